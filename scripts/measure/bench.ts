@@ -2,6 +2,7 @@
 
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { findRuntimes } from "../shared/application.ts";
 import { temporaryFolder, usualLoad } from "../shared/cluster.ts";
 import {
   integer,
@@ -30,12 +31,19 @@ import {
   watchLoad,
 } from "../shared/programs.ts";
 import { drawChart } from "./bench/chart.ts";
-import { formatRows, getLoads, type NamedLoad, putLoads, type Row } from "./bench/results.ts";
+import {
+  formatRows,
+  getLoads,
+  type NamedLoad,
+  putLoads,
+  type Row,
+  type Turn,
+} from "./bench/results.ts";
+import { withServerTimes } from "./bench/server-times.ts";
 import {
   type BoatCluster,
   clientHostId,
   etcdPeer,
-  type Figures,
   figuresOf,
   type Generator,
   gatewayPeer,
@@ -50,7 +58,8 @@ const { flags, usageError } = parseCommandLine({
   description: `Compares durable puts on three nodes of rusty-boat, etcd and Valkey, under the same closed-loop load and on the same
 cores. All run in a new network namespace with the packet size of Ethernet, and their load generators take turns.
 Valkey has two replicas, syncs each write, and waits for one replica. etcd and the load generator of both need Go;
-a missing system is left out. Compare only the ratios of one run; absolute values depend on the machine.`,
+a missing system is left out. The table also has the processor time per request of the busiest server ("leader") and of
+the others. Compare only the ratios of one run; absolute values depend on the machine.`,
   flags: {
     only: pattern("only the loads whose names match"),
     turns: integer("turns of each system for each load", { default: 3 }),
@@ -67,7 +76,7 @@ a missing system is left out. Compare only the ratios of one run; absolute value
     against: text("FILE", "also compare with another executable of rusty-boat"),
     "no-peers": toggle("leave out etcd and Valkey"),
     gets: toggle("also measure linearizable gets"),
-    library: toggle("also compare with the library on Node.js as the client"),
+    library: toggle("also use the library as the client, on Node.js and on Bun"),
     "etcd-api": toggle("use etcd's client for rusty-boat too, through a gateway; without Valkey"),
     json: text("FILE", "also write the figures of each turn to this file"),
     chart: text("FILE", "also write the ratios to this file, as a chart in SVG"),
@@ -94,8 +103,8 @@ type System = {
   readonly canRun?: (load: NamedLoad) => boolean;
   /** Whether its servers need the warm-up before the first turn. */
   readonly hasJit?: boolean;
-  /** Whether it uses the servers of another system. */
-  readonly sharesServers?: boolean;
+  /** Whether it is another client of the first system. */
+  readonly isLibrary?: boolean;
   /** For a load generator with a JIT compiler, in each turn. */
   readonly warmupMs?: number;
 };
@@ -129,20 +138,24 @@ const startPeer = (peer: Peer, system: Omit<System, "generator">): System[] =>
     : leaveOut(system.name, peer.reason);
 
 /** The same nodes, with the npm package as the client. */
-async function startLibrary({ nodes, secretFile }: BoatCluster): Promise<System[]> {
-  const name = "Node.js";
-  const node = Bun.which("node");
-  if (node === null) return leaveOut(name, "node is not on the PATH");
+async function startLibraries({
+  nodes,
+  secretFile,
+  generator: { pids = [] },
+}: BoatCluster): Promise<System[]> {
   await buildLibrary();
   const source = await Bun.file(join(import.meta.dir, "bench", "library-load.ts")).text();
   const program = join(temporaryFolder(), "library-load.mjs");
   writeFileSync(program, new Bun.Transpiler({ loader: "ts" }).transformSync(source));
-  const words = [node, program, join(root, "dist", "library", "index.js")];
-  const generator: Generator = (load, length) => {
-    const parameters = [{ nodes, secretFile }, load, length].map((part) => JSON.stringify(part));
-    return network.host(clientHostId).start([...words, ...parameters]);
-  };
-  return [{ name, generator, warmupMs: 3000, sharesServers: true }];
+  return (await findRuntimes()).map(({ name, path }) => {
+    const words = [path, program, join(root, "dist", "library", "index.js")];
+    const start: Generator = (load, length) => {
+      const parameters = [{ nodes, secretFile }, load, length].map((part) => JSON.stringify(part));
+      return network.host(clientHostId).start([...words, ...parameters]);
+    };
+    const generator = Object.assign(start, { pids });
+    return { name: `library on ${name}`, generator, warmupMs: 3000, isLibrary: true };
+  });
 }
 
 async function startBuild(program: string, isOtherBuild: boolean): Promise<[System, BoatCluster]> {
@@ -162,7 +175,7 @@ async function startSystems(): Promise<readonly [System, ...System[]]> {
   }
   const [own, cluster] = await startBuild(flags.program ?? executable, false);
   if (flags.against !== undefined) others.push((await startBuild(flags.against, true))[0]);
-  if (flags.library) others.push(...(await startLibrary(cluster)));
+  if (flags.library) others.push(...(await startLibraries(cluster)));
   if (!flags["etcd-api"]) return [own, ...others];
   const gateway = await gatewayPeer(cluster);
   if (gateway.kind === "unavailable") return fail(`--etcd-api: ${gateway.reason}`);
@@ -170,8 +183,8 @@ async function startSystems(): Promise<readonly [System, ...System[]]> {
 }
 
 async function warmUp(systems: readonly System[]): Promise<void> {
-  for (const { name, generator, hasJit, canRun, sharesServers } of systems) {
-    if (sharesServers) continue;
+  for (const { name, generator, hasJit, canRun, isLibrary } of systems) {
+    if (isLibrary) continue;
     say(`preparing ${name}`);
     const length = hasJit && flags.warmup > 0 ? { seconds: flags.warmup } : { ops: 64 };
     await figuresOf(generator({ ...usualLoad, connections: 64 }, length));
@@ -184,18 +197,25 @@ async function warmUp(systems: readonly System[]): Promise<void> {
 async function compare(load: NamedLoad, systems: readonly System[]): Promise<Row> {
   const results = systems
     .filter(({ canRun }) => canRun?.(load) !== false)
-    .map((system) => ({ ...system, figures: [] as Figures[] }));
+    .map((system) => ({ ...system, figures: [] as Turn[] }));
   for (let turn = 1; turn <= turns; turn++) {
     const rates: string[] = [];
     for (const { name, generator, warmupMs = 0, figures } of results) {
-      const measured = await figuresOf(generator(load, { seconds, warmupMs }));
+      const running = figuresOf(generator(load, { seconds, warmupMs }));
+      const measured = await withServerTimes(generator.pids ?? [], running);
       figures.push(measured);
       rates.push(`${name} ${number(measured.opsPerSecond)}/s`);
     }
     say(`${load.name}, turn ${turn} of ${turns}: ${rates.join(", ")}`);
   }
-  const others = results.slice(1).map(({ name, figures }) => [name, figures]);
-  return { load, own: results[0]!.figures, others: Object.fromEntries(others) };
+  const byName = (areLibraries: boolean): Row["others"] =>
+    Object.fromEntries(
+      results
+        .slice(1)
+        .filter(({ isLibrary = false }) => isLibrary === areLibraries)
+        .map(({ name, figures }) => [name, figures]),
+    );
+  return { load, own: results[0]!.figures, others: byName(false), libraries: byName(true) };
 }
 
 if (flags.program === undefined) await buildExecutable();
@@ -209,9 +229,8 @@ for (const load of loads) rows.push(await compare(load, systems));
 
 const client = flags["etcd-api"] ? ", etcd's client" : "";
 const conditions = `Three nodes with fdatasync, ${opened.description}${client}; medians of ${counted(turns, "turn")} of ${seconds} s`;
-const showsTargets = opened.description === `MTU ${ethernetMtu}` && !flags["etcd-api"];
 const footer = [`${conditions}.`, `${machine()}; ${machineLoad()}.`, ...notes];
-process.stdout.write(`${formatRows(rows, { showsTargets })}\n\n${footer.join("\n")}\n`);
+process.stdout.write(`${formatRows(rows)}\n\n${footer.join("\n")}\n`);
 if (flags.json !== undefined) {
   const report = { machine: machine(), conditions, rows };
   writeFileSync(flags.json, `${JSON.stringify(report, null, 2)}\n`);

@@ -26,6 +26,7 @@ export type Figures = {
   readonly ops: number;
   readonly opsPerSecond: number;
   readonly p50Ms: number | null;
+  readonly p99Ms: number | null;
   readonly maxMs: number | null;
   readonly errors: number;
 };
@@ -36,7 +37,10 @@ export type Length = ({ readonly seconds: number } | { readonly ops: number }) &
 };
 
 /** Starts a load generator. SIGINT ends it early. */
-export type Generator = (load: Load, length: Length) => Child;
+export type Generator = ((load: Load, length: Length) => Child) & {
+  /** The processes of the servers that it sends to, if they are known. */
+  readonly pids?: readonly number[];
+};
 
 export async function figuresOf(generator: Child): Promise<Figures> {
   const [stdout, stderr] = await Promise.all([generator.stdout.text(), generator.stderr.text()]);
@@ -44,13 +48,16 @@ export async function figuresOf(generator: Child): Promise<Figures> {
   // The exit code is no criterion: a generator also reports if it was interrupted, or if all requests have failed.
   const report = stdout.split("\n").find((line) => line.includes('"opsPerSecond"'));
   if (report === undefined) throw new Error(`the load generator has failed: ${stdout}${stderr}`);
-  const { ops, opsPerSecond, p50Ms, maxMs, errors } = JSON.parse(report);
-  return { ops, opsPerSecond, p50Ms, maxMs, errors };
+  const { ops, opsPerSecond, p50Ms, p99Ms, maxMs, errors } = JSON.parse(report);
+  return { ops, opsPerSecond, p50Ms, p99Ms, maxMs, errors };
 }
 
-const generatorOf =
-  (network: Network, words: readonly string[]): Generator =>
-  (load, length) =>
+function generatorOf(
+  network: Network,
+  words: readonly string[],
+  servers: readonly Child[],
+): Generator {
+  const start: Generator = (load, length) =>
     network
       .host(clientHostId)
       .start([
@@ -59,6 +66,8 @@ const generatorOf =
         ...("ops" in length ? ["--ops", `${length.ops}`] : ["--seconds", `${length.seconds}`]),
         ...["--warmup", `${length.warmupMs ?? 0}ms`, "--timeout", `${length.timeoutMs ?? 5000}ms`],
       ]);
+  return Object.assign(start, { pids: servers.map(({ pid }) => pid) });
+}
 
 export const runOn = (host: Host, words: readonly string[]): Promise<string> =>
   outputOf(host.start(words), words);
@@ -110,7 +119,7 @@ export async function startBoat(
     ]);
   const nodes = serverIds.map((id) => addressOf(network, id, firstPort)).join();
   const peers = serverIds.map((id) => `${id}=${addressOf(network, id, firstPort)}`).join();
-  for (const id of serverIds) startNode(id, network.host(id), ["--peers", peers]);
+  const servers = serverIds.map((id) => startNode(id, network.host(id), ["--peers", peers]));
   const words = (...command: readonly string[]): string[] => [
     ...[program, ...command],
     ...["--nodes", nodes, "--secret-file", secretFile],
@@ -120,7 +129,7 @@ export async function startBoat(
   await run("client", "put", "ready", "1", "--timeout", "30s");
   return {
     ...{ nodes, secretFile, words, run, folderOf },
-    generator: generatorOf(network, words("client", "bench", "--json")),
+    generator: generatorOf(network, words("client", "bench", "--json"), servers),
     startLearner: (id, host) => startNode(id, host, ["--join", nodes, "--learner"]),
   };
 }
@@ -130,9 +139,9 @@ export type Peer =
   | { readonly kind: "available"; readonly start: (network: Network) => Generator }
   | { readonly kind: "unavailable"; readonly reason: string };
 
-/** `startServers` returns the flags with which the load generator in Go finds the servers. */
+/** `startServers` also returns the flags with which the load generator in Go finds the servers. */
 async function withLoadProgram(
-  startServers: (network: Network) => readonly string[],
+  startServers: (network: Network) => { servers: readonly Child[]; flags: readonly string[] },
 ): Promise<Peer> {
   const source = join(import.meta.dir, "go", "load");
   const built = await prepareGoProgram(source, [`go.etcd.io/etcd/client/v3@v${etcdVersion}`]);
@@ -140,7 +149,10 @@ async function withLoadProgram(
   const program = join(built.folder, "load");
   return {
     kind: "available",
-    start: (network) => generatorOf(network, [program, ...startServers(network)]),
+    start(network) {
+      const { servers, flags } = startServers(network);
+      return generatorOf(network, [program, ...flags], servers);
+    },
   };
 }
 
@@ -153,9 +165,11 @@ export async function etcdPeer({ isLeaderOnly = false } = {}): Promise<Peer> {
       address: addressOf(network, id, ports.etcd),
       peerUrl: `http://${addressOf(network, id, ports.etcdPeers)}`,
     }));
-    for (const [at, member] of members.entries())
-      startServer(network.host(at + 1), etcdWords(programs.folder, member, members));
-    return ["--nodes", members.map(({ address }) => address).join(), `--leader=${isLeaderOnly}`];
+    const servers = members.map((member, at) =>
+      startServer(network.host(at + 1), etcdWords(programs.folder, member, members)),
+    );
+    const nodes = members.map(({ address }) => address).join();
+    return { servers, flags: ["--nodes", nodes, `--leader=${isLeaderOnly}`] };
   });
 }
 
@@ -168,17 +182,20 @@ export async function valkeyPeer(): Promise<Peer> {
   }
   return withLoadProgram((network) => {
     const folder = temporaryFolder();
-    for (const id of serverIds) {
+    const servers = serverIds.map((id) => {
       const host = network.host(id);
       mkdirSync(join(folder, `${id}`));
-      startServer(host, [
+      return startServer(host, [
         ...[program, "--bind", host.ip, "--port", `${ports.valkey + id - 1}`],
         ...["--protected-mode", "no", "--dir", join(folder, `${id}`), "--save", ""],
         ...["--appendonly", "yes", "--appendfsync", "always", "--repl-diskless-sync-delay", "0"],
         ...(id === 1 ? [] : ["--replicaof", network.host(1).ip, `${ports.valkey}`]),
       ]);
-    }
-    return ["--system", "valkey", "--nodes", addressOf(network, 1, ports.valkey)];
+    });
+    return {
+      servers,
+      flags: ["--system", "valkey", "--nodes", addressOf(network, 1, ports.valkey)],
+    };
   });
 }
 
@@ -187,5 +204,5 @@ export const gatewayPeer = (cluster: BoatCluster): Promise<Peer> =>
   withLoadProgram((network) => {
     const address = `127.0.0.1:${ports.gateway}`;
     startServer(network.host(clientHostId), cluster.words("cluster", "etcd", "--etcd", address));
-    return ["--nodes", address];
+    return { servers: [], flags: ["--nodes", address] };
   });

@@ -1,5 +1,5 @@
 /**
- * Sends requests with the npm package, for `bun run measure bench`. It runs on Node.js, so it imports nothing else:
+ * Sends requests with the npm package, for `bun run measure bench`. It also runs on Node.js, so it imports nothing else:
  * `node library-load.js PACKAGE OPTIONS LOAD SPAN`. Prints the figures of `client bench --json`.
  */
 import type { Boat, connect } from "../../../src/index.ts";
@@ -42,6 +42,8 @@ const start = performance.now();
 const latencies = await run(seconds * 1000);
 const ops = latencies.length;
 const opsPerSecond = (1000 * ops) / (performance.now() - start);
-const [p50Ms = null, maxMs = null] = [latencies[ops >> 1], latencies.at(-1)];
-process.stdout.write(JSON.stringify({ ops, opsPerSecond, p50Ms, maxMs, errors }));
+const [p50Ms, p99Ms, maxMs] = [0.5, 0.99, 1].map(
+  (share) => latencies[Math.floor(share * (ops - 1))] ?? null,
+);
+process.stdout.write(JSON.stringify({ ops, opsPerSecond, p50Ms, p99Ms, maxMs, errors }));
 for (const boat of boats) boat.close();

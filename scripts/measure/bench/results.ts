@@ -4,39 +4,41 @@ import { median, type Summary, summary } from "../statistics.ts";
 import type { Figures } from "../systems.ts";
 import { bytes, counted, markdownTable, number } from "../table.ts";
 
-export type NamedLoad = Required<Load> & {
-  readonly name: string;
-  /** The ratios to reach at an MTU of 1500, by the name of the other system. */
-  readonly targets: Readonly<Record<string, number>>;
-};
+export type NamedLoad = Required<Load> & { readonly name: string };
 
-function named(parts: Partial<Load>, targets: NamedLoad["targets"] = {}): NamedLoad {
+function named(parts: Partial<Load>): NamedLoad {
   const load = { ...usualLoad, connections: 1, ...parts };
   const { mix, clients, connections, valueBytes } = load;
   const sharing = clients === 1 ? "" : ` on ${counted(connections, "connection")}`;
   const name = `${mix}, ${counted(clients, "client")}${sharing}, ${bytes(valueBytes)}`;
-  return { ...load, name, targets };
+  return { ...load, name };
 }
 
 export const putLoads: readonly NamedLoad[] = [
-  named({ clients: 1 }, { etcd: 1.6 }),
-  named({}, { etcd: 7, Valkey: 2.5 }),
-  named({ connections: 64 }, { etcd: 4, Valkey: 1 }),
-  named({ clients: 256, valueBytes: 1024 }, { etcd: 6, Valkey: 1.5 }),
-  named({ clients: 16, connections: 16, valueBytes: 64 << 10 }, { etcd: 2, Valkey: 1 }),
+  named({ clients: 1 }),
+  named({}),
+  named({ connections: 64 }),
+  named({ clients: 256, valueBytes: 1024 }),
+  named({ clients: 16, connections: 16, valueBytes: 64 << 10 }),
 ];
 
 export const getLoads: readonly NamedLoad[] = [
+  named({ mix: "get", clients: 1 }),
   named({ mix: "get" }),
   named({ mix: "get", connections: 64 }),
 ];
 
+/** `serverUs`: the processor time of each server per request, the busiest first. */
+export type Turn = Figures & { readonly serverUs: readonly number[] };
+
 export type Row = {
   readonly load: NamedLoad;
   /** The figures of each turn. */
-  readonly own: readonly Figures[];
+  readonly own: readonly Turn[];
   /** The same for each other system that can run the load. */
-  readonly others: Readonly<Record<string, readonly Figures[]>>;
+  readonly others: Readonly<Record<string, readonly Turn[]>>;
+  /** The same for the library on each runtime, as the client of the same nodes. */
+  readonly libraries?: Readonly<Record<string, readonly Turn[]>>;
 };
 
 /** Each ratio is that of one turn, because the speed of a machine changes between turns. */
@@ -52,45 +54,53 @@ export const othersIn = (rows: readonly Row[]): readonly string[] => [
   ...new Set(rows.flatMap(({ others }) => Object.keys(others))),
 ];
 
-const rateOf = (turns: readonly Figures[]): string =>
-  number(median(turns.map(({ opsPerSecond }) => opsPerSecond)));
+const medianOf = (turns: readonly Turn[], figure: (turn: Turn) => number | null | undefined) =>
+  number(median(turns.map((turn) => figure(turn) ?? Number.NaN)));
 
-function comparisonCells(row: Row, other: string, hasTargets: boolean): readonly string[] {
+function ratioCell(row: Row, other: string): string {
   const ratio = ratioTo(row, other);
-  if (ratio === null) return hasTargets ? ["", "", ""] : ["", ""];
-  const range = `${formatRatio(ratio.min)} to ${formatRatio(ratio.max)}`;
-  const cells = [rateOf(row.others[other]!), `${formatRatio(ratio.median)} (${range})`];
-  if (!hasTargets) return cells;
-  const target = row.load.targets[other];
-  if (target === undefined) return [...cells, ""];
-  return [...cells, `${target}${ratio.median >= target ? "" : ", missed"}`];
+  if (ratio === null) return "";
+  return `${formatRatio(ratio.median)} (${formatRatio(ratio.min)} to ${formatRatio(ratio.max)})`;
 }
 
-/** The table, and a line for each system whose requests have failed. */
-export function formatRows(rows: readonly Row[], { showsTargets = false } = {}): string {
+const cellsOf = (turns: readonly Turn[]): readonly string[] => [
+  medianOf(turns, ({ opsPerSecond }) => opsPerSecond),
+  medianOf(turns, ({ p50Ms }) => p50Ms),
+  medianOf(turns, ({ p99Ms }) => p99Ms),
+  medianOf(turns, ({ serverUs }) => serverUs[0]),
+  medianOf(turns, ({ serverUs }) => median(serverUs.slice(1))),
+];
+
+/** The table, with a line for each client and each system, and a sentence for each one whose requests have failed. */
+export function formatRows(rows: readonly Row[]): string {
   const others = othersIn(rows);
-  const hasTargets = (other: string): boolean =>
-    showsTargets && rows.some(({ load }) => other in load.targets);
-  const heads = others.flatMap((other) => [
-    ...[`${other}, ops/s`, `× ${other}:`],
-    ...(hasTargets(other) ? ["target:"] : []),
-  ]);
+  const linesOf = (row: Row): string[][] =>
+    [
+      ...Object.entries({ "rusty-boat": row.own, ...row.libraries }).map(([name, own]) => [
+        ...[name, ...cellsOf(own)],
+        ...others.map((other) => ratioCell({ ...row, own }, other)),
+      ]),
+      ...Object.entries(row.others).map(([name, turns]) => [
+        ...[name, ...cellsOf(turns)],
+        ...others.map(() => ""),
+      ]),
+    ].map((cells, at) => [at === 0 ? row.load.name : "", ...cells]);
   const table = markdownTable(
-    ["load:", "ops/s", "p50 ms", ...heads],
-    rows.map((row) => [
-      row.load.name,
-      rateOf(row.own),
-      number(median(row.own.map(({ p50Ms }) => p50Ms ?? Number.NaN))),
-      ...others.flatMap((other) => comparisonCells(row, other, hasTargets(other))),
-    ]),
+    [
+      ...["load:", "system:", "ops/s", "p50 ms", "p99 ms", "leader µs", "follower µs"],
+      ...others.map((other) => `× ${other}:`),
+    ],
+    rows.flatMap(linesOf),
   );
   const failures = rows.flatMap((row) =>
-    Object.entries({ "rusty-boat": row.own, ...row.others }).flatMap(([name, turns]) => {
-      const errors = turns.reduce((sum, turn) => sum + turn.errors, 0);
-      return errors === 0
-        ? []
-        : [`${row.load.name}: ${counted(errors, "request")} of ${name} failed.`];
-    }),
+    Object.entries({ "rusty-boat": row.own, ...row.libraries, ...row.others }).flatMap(
+      ([name, turns]) => {
+        const errors = turns.reduce((sum, turn) => sum + turn.errors, 0);
+        return errors === 0
+          ? []
+          : [`${row.load.name}: ${counted(errors, "request")} of ${name} failed.`];
+      },
+    ),
   );
   return [table, ...failures].join("\n\n");
 }
