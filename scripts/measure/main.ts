@@ -17,7 +17,7 @@ await runSubcommand({
     queue: "completed jobs per second, in turns with BullMQ on Valkey",
     backlog: "the time per job with 1,000 and with 1,000,000 jobs waiting",
     watches: "what idle watches cost a node, and how fast many watches resume",
-    embedded: "the time of `open`, and the memory of an idle embedded node",
+    embedded: "calls of an embedded node beside SQLite, the time of `open`, and its memory",
     paging: "reading many keys in pages through etcd's API, in turns with etcd",
     "page-cost": "what the live page and /metrics cost the writers",
     "etcd-perf": "`etcdctl check perf` against etcd and against rusty-boat",

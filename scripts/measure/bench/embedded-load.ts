@@ -1,0 +1,93 @@
+/**
+ * Calls an embedded node in turns with SQLite and with a bare round trip to a thread, for `bun run measure embedded`. It also runs on
+ * Node.js, so it imports nothing else: `node embedded-load.mjs TURNS MILLISECONDS`. Prints a `Comparison` for each load.
+ */
+import { Worker } from "node:worker_threads";
+import type { open as Open } from "../../../src/embedded.ts";
+
+/** `processorUs`: of all threads of the process, per call. */
+export type CallFigures = Readonly<Record<"perSecond" | "p50Us" | "p99Us" | "processorUs", number>>;
+
+export type Comparison = {
+  readonly load: string;
+  readonly other: string;
+  /** `theirs` is null if the runtime has no SQLite. */
+  readonly turns: readonly { readonly own: CallFigures; readonly theirs: CallFigures | null }[];
+};
+
+type Call = () => unknown;
+
+const [turnCount, turnMs] = process.argv.slice(2, 4).map(Number) as [number, number];
+const warmupTurns = 3;
+
+const key = (): string => `key-${Math.floor(Math.random() * 1000)}`;
+let valueCount = 0;
+/** SQLite does not write a row that is unchanged. */
+const value = (): string => `${valueCount++}`.padEnd(64, "x");
+
+/** In WAL mode, with a sync at each commit. Node.js has SQLite from version 22.13 on. */
+async function openSqlite(file: string): Promise<Call | null> {
+  const name = process.versions.bun === undefined ? "node:sqlite" : "bun:sqlite";
+  const sqlite = await import(name).catch(() => null);
+  if (sqlite === null) return null;
+  const database = new (sqlite.DatabaseSync ?? sqlite.Database)(file);
+  database.exec("PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL");
+  database.exec("CREATE TABLE kv (key TEXT PRIMARY KEY, value TEXT) WITHOUT ROWID");
+  const insert = database.prepare("INSERT OR REPLACE INTO kv VALUES (?, ?)");
+  return () => insert.run(key(), value());
+}
+
+async function run(callers: number, call: Call): Promise<CallFigures> {
+  const latencies: number[] = [];
+  const [start, before] = [performance.now(), process.cpuUsage()];
+  const caller = async (): Promise<void> => {
+    for (let began = performance.now(); began < start + turnMs; ) {
+      await call();
+      const ended = performance.now();
+      latencies.push(ended - began);
+      began = ended;
+    }
+  };
+  await Promise.all(Array.from({ length: callers }, caller));
+  const [elapsedMs, { user, system }] = [performance.now() - start, process.cpuUsage(before)];
+  const sorted = Float64Array.from(latencies).sort();
+  const quantileUs = (share: number): number =>
+    1000 * sorted[Math.floor(share * (sorted.length - 1))]!;
+  return {
+    perSecond: (1000 * sorted.length) / elapsedMs,
+    p50Us: quantileUs(0.5),
+    p99Us: quantileUs(0.99),
+    processorUs: (user + system) / sorted.length,
+  };
+}
+
+const packageName = "rusty-boat/embedded";
+const { open }: { open: typeof Open } = await import(packageName);
+const boat = await open({ data: `state-${process.pid}` });
+const insert = await openSqlite(`state-${process.pid}.db`);
+const echo = new Worker(
+  `import("node:worker_threads").then(({ parentPort }) =>
+    parentPort.on("message", (message) => parentPort.postMessage(message)))`,
+  { eval: true },
+);
+const roundTrip: Call = () =>
+  new Promise((resolve) => echo.once("message", resolve).postMessage(1));
+const put: Call = () => boat.put(key(), value());
+const get: Call = () => boat.get(key());
+
+const loads = [
+  { load: "put, 1 caller", callers: 1, own: put, other: "SQLite", theirs: insert },
+  { load: "put, 64 callers", callers: 64, own: put, other: "SQLite", theirs: insert },
+  { load: "get, 1 caller", callers: 1, own: get, other: "thread round trip", theirs: roundTrip },
+];
+const comparisons: Comparison[] = [];
+for (const { load, callers, own, other, theirs } of loads) {
+  for (let turn = 0; turn < warmupTurns; turn++) await run(callers, own);
+  const turns = [];
+  for (let turn = 0; turn < turnCount; turn++)
+    turns.push({ own: await run(callers, own), theirs: theirs && (await run(callers, theirs)) });
+  comparisons.push({ load, other, turns });
+}
+await echo.terminate();
+await boat.dispose();
+process.stdout.write(JSON.stringify(comparisons));
