@@ -2,6 +2,7 @@
 import { loadBackupCode } from "#embedded-backup";
 import { assert } from "./base/assert.ts";
 import type { NodeBackup } from "./embedded/backup/node-backup.ts";
+import { DirectClients } from "./embedded/direct-route.ts";
 import { toBoatError, withOptionNames } from "./embedded/errors.ts";
 import { describeFailure } from "./embedded/failure.ts";
 import type { Access } from "./embedded/messages.ts";
@@ -18,7 +19,7 @@ import {
   type Settings,
   toSettings,
 } from "./embedded/options.ts";
-import { SharedNode } from "./embedded/sharing/shared-node.ts";
+import { type ClientWays, SharedNode } from "./embedded/sharing/shared-node.ts";
 import { ClientNetwork } from "./embedded/thread-network.ts";
 import { Boat, BoatError } from "./index.ts";
 import type { EmbeddedNode } from "./library/embedded-node.ts";
@@ -36,12 +37,16 @@ export type { LogEntry, OpenOptions } from "./embedded/options.ts";
 export async function open(options: OpenOptions): Promise<Boat> {
   const settings = toSettings(options, "open");
   const network = new ClientNetwork();
-  const { running, access, makesBackup } = await startNode(settings, options, network);
-  const openSocket = access.hasPort ? null : network.openSocket;
+  const direct = new DirectClients();
+  const { running, access, makesBackup } = await startNode(settings, options, { network, direct });
+  const ways = {
+    openDirectRoute: direct.open,
+    ...(!access.hasPort && { openSocket: network.openSocket }),
+  };
   const failed = running.failed.then((cause) => reportFailure(cause, options));
   const warn = (message: string): void =>
     queueMicrotask(() => (options.log ?? printProblems)({ level: "warn", message }));
-  const node = { ...access, openSocket, failed, warn, makesBackup, stop: () => running.stop() };
+  const node = { ...access, ways, failed, warn, makesBackup, stop: () => running.stop() };
   let backup: NodeBackup | null = null;
   const stop = (): Promise<void> => running.stop(backup?.stop());
   try {
@@ -57,15 +62,15 @@ export async function open(options: OpenOptions): Promise<Boat> {
 async function startNode(
   settings: Settings,
   options: OpenOptions,
-  network: ClientNetwork,
+  clients: ClientWays,
 ): Promise<{ running: RunningNode; access: Access; makesBackup: () => boolean }> {
   const backup = options.backup === undefined ? null : resolveLocation(options.backup);
   if (options.shared === true) {
-    const running = new SharedNode({ settings, backup }, options, network);
+    const running = new SharedNode({ settings, backup }, options, clients);
     return { running, access: await running.start(), makesBackup: running.makesBackup };
   }
   const task = { call: "open", settings, backup } as const;
-  const { thread, result } = await NodeThread.start(task, options, network);
+  const { thread, result } = await NodeThread.start(task, options, clients.direct);
   assert(result.kind === "serving", "without `shared`, a folder that is held is an error");
   return { running: thread, access: result.access, makesBackup: () => true };
 }

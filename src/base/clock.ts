@@ -10,4 +10,6 @@ export interface Clock {
   readonly scheduleAt: (time: Millis, callback: () => void) => () => void;
   /** Calls `callback` once, after the inputs that have already arrived. */
   readonly defer: (callback: () => void) => void;
+  /** Calls `callback` once, when the running code has ended and before any input. A simulated clock has no need for it. */
+  readonly beforeInput?: (callback: () => void) => void;
 }

@@ -330,12 +330,23 @@ export class ClientCore {
   }
 
   drainOutput(): ClientOutput {
+    const { datagrams, wakeAt } = this.drainDatagrams();
+    return { datagrams, completed: this.drainCompleted(), wakeAt };
+  }
+
+  /** Whether results or updates of watches wait for the caller. */
+  get hasResults(): boolean {
+    return this.#requests.completed.length > 0 || this.watches.hasUpdates;
+  }
+
+  /** Like drainOutput(), but the results stay. */
+  drainDatagrams(): Omit<ClientOutput, "completed"> {
     this.#sendQueued();
     const watchesAt = this.watches.step(this.#now);
     const datagrams = this.#transport.drainDatagrams(this.#now);
     const timeoutAt = minTime(this.#requests.nextTimeoutAt, this.#resumeAt);
     const wakeAt = minTime(minTime(timeoutAt, watchesAt), this.#transport.nextDeadline());
-    return { datagrams, completed: this.drainCompleted(), wakeAt };
+    return { datagrams, wakeAt };
   }
 
   /**

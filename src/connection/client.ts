@@ -1,6 +1,6 @@
 /**
  * Connects `ClientCore`, the client's logic without I/O, to a socket and a clock. Requests that are submitted in the
- * same turn of the event loop share datagrams.
+ * same turn of the event loop share datagrams. A lone request does not wait for the end of that turn.
  */
 
 import { type Address, isLoopback } from "../base/address.ts";
@@ -88,6 +88,8 @@ export class Client {
   /** The value of `now` while results are delivered; otherwise null. */
   #frozenNow: Millis | null = null;
   #isClosed = false;
+  /** After several results, their callers submit again, and should share a batch. */
+  #lastResultCount = 0;
   readonly #storeListeners = new Set<() => void>();
   /** The store at the start of the last turn. */
   #store: KnownStore | null = null;
@@ -137,8 +139,24 @@ export class Client {
     this.#waiting.add(this.#core.submit(request, now), onResult);
     this.#core.stalls.expectTurnAt(now);
     // While results are delivered, the request is sent at the end of the same turn.
-    if (this.#frozenNow === null) this.#loop.schedule();
+    if (this.#frozenNow !== null) return;
+    const isLone = this.#waiting.size === 1 && this.#lastResultCount <= 1;
+    if (isLone && this.clock.beforeInput !== undefined) this.clock.beforeInput(this.#sendLone);
+    else this.#loop.schedule();
   }
+
+  /** It delivers no result: a caller who repeats a call that fails at once would keep the process from reading its inputs. */
+  readonly #sendLone = (): void => {
+    if (this.#loop.isScheduled || this.#isClosed) return;
+    const now = this.clock.now();
+    this.#core.stalls.onTurn(now);
+    this.#core.tick(now);
+    const { datagrams, wakeAt } = this.#core.drainDatagrams();
+    this.#socket.send(datagrams);
+    this.#core.stalls.expectTurnAt(wakeAt);
+    if (this.#core.hasResults) this.#loop.schedule();
+    else this.#loop.wakeAt(wakeAt);
+  };
 
   request(request: Request): Promise<RequestResult> {
     return new Promise((resolve) => this.submit(request, resolve));
@@ -239,6 +257,8 @@ export class Client {
   }
 
   #deliverResults(completed: readonly CompletedRequest[]): void {
+    if (completed.length === 0) return;
+    this.#lastResultCount = completed.length;
     this.#frozenNow = this.clock.now();
     try {
       for (const { handle, result } of completed) this.#waiting.remove(handle)?.(result);

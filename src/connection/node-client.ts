@@ -52,7 +52,7 @@ export class NodeClient {
   /** Returns null if the host name has no address. */
   static async open(node: Address, access: NodeAccess): Promise<NodeClient | null> {
     // A gateway resolves the names of the members for its clients.
-    const isRelayed = access.machine !== undefined && access.machine !== realMachine;
+    const isRelayed = (access.machine ?? realMachine).openSocket !== realMachine.openSocket;
     const address = isRelayed ? node : await resolveAddress(node);
     if (address === null) return null;
     const nodes = [{ id: null, address }];

@@ -2,6 +2,7 @@
 import type { OperatorErrorDetails } from "../base/error.ts";
 import type { NodeId } from "../base/ids.ts";
 import type { NodeAddress } from "../client/nodes.ts";
+import type { Batch, DirectAccess } from "./direct-route.ts";
 import type { Settings } from "./options.ts";
 import type { NetworkSettings } from "./sharing/network-settings.ts";
 
@@ -44,7 +45,9 @@ export type Held = {
 
 /** What the thread answers to each call. */
 export type Results = {
-  readonly open: { readonly kind: "serving"; readonly access: Access } | Held;
+  readonly open:
+    | { readonly kind: "serving"; readonly access: Access; readonly direct: DirectAccess }
+    | Held;
   readonly acceptCopiedData: boolean;
 };
 
@@ -53,13 +56,10 @@ export type Failure =
   | { readonly kind: "operator"; readonly details: OperatorErrorDetails }
   | { readonly kind: "bug"; readonly message: string; readonly stack: string };
 
-/** See thread-network.ts. */
-export type Datagrams = { readonly kind: "datagrams"; readonly buffer: ArrayBuffer };
-
-export type ToNode = Datagrams | { readonly kind: "stop" };
+export type ToNode = Batch | { readonly kind: "stop" };
 
 export type FromNode =
-  | Datagrams
+  | Batch
   | { readonly kind: "log"; readonly level: "info" | "warn"; readonly message: string }
   | { readonly kind: "ready"; readonly result: Results[keyof Results] }
   /** The last message. The files, the lock and the socket are released. */

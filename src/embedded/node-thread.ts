@@ -3,11 +3,11 @@ import type { Worker } from "node:worker_threads";
 import { startWorker } from "#start-worker";
 import { AbortError, type BoatError } from "../index.ts";
 import { deferred } from "../platform/deferred.ts";
+import { type DirectClients, isBatch } from "./direct-route.ts";
 import { toBoatError, withOptionNames } from "./errors.ts";
 import { describeFailure } from "./failure.ts";
 import type { Failure, FromNode, Results, Task, ToNode } from "./messages.ts";
 import type { LogEntry, OpenOptions } from "./options.ts";
-import type { ClientNetwork } from "./thread-network.ts";
 
 export type Listeners = Pick<OpenOptions, "log" | "signal">;
 
@@ -27,7 +27,7 @@ export function printProblems({ level, message }: LogEntry): void {
 }
 
 export class NodeThread implements RunningNode {
-  readonly #network: ClientNetwork | null;
+  readonly #clients: DirectClients | null;
   readonly #worker: Worker;
   readonly #folder: string;
   readonly #listeners: Listeners;
@@ -38,8 +38,8 @@ export class NodeThread implements RunningNode {
   /** undefined: the thread has not said why it ends. */
   #failure: Failure | null | undefined;
 
-  private constructor(task: Task, listeners: Listeners, network: ClientNetwork | null) {
-    this.#network = network;
+  private constructor(task: Task, listeners: Listeners, clients: DirectClients | null) {
+    this.#clients = clients;
     this.#folder = task.settings.data;
     this.#listeners = listeners;
     // Without the application's flags, which can load its instrumentation, or change how the program is read.
@@ -54,16 +54,16 @@ export class NodeThread implements RunningNode {
     this.#worker.on("exit", () => this.#onExit());
   }
 
-  /** Resolves when the node serves, and is linked to `network`. Otherwise it rejects with a BoatError, after the thread has ended. */
+  /** Resolves when the node serves, and is connected to `clients`. Otherwise it rejects with a BoatError, after the thread has ended. */
   static async start<Call extends Task["call"]>(
     task: Task & { readonly call: Call },
     listeners: Listeners,
-    network: ClientNetwork | null = null,
+    clients: DirectClients | null = null,
   ): Promise<{ readonly thread: NodeThread; readonly result: Results[Call] }> {
     const { signal } = listeners;
     await stoppingThreads.get(task.settings.data);
     throwIfAborted(signal);
-    const thread = NodeThread.#create(task, listeners, network);
+    const thread = NodeThread.#create(task, listeners, clients);
     const stop = (): void => void thread.stop();
     signal?.addEventListener("abort", stop);
     try {
@@ -75,9 +75,9 @@ export class NodeThread implements RunningNode {
     }
   }
 
-  static #create(task: Task, listeners: Listeners, network: ClientNetwork | null): NodeThread {
+  static #create(task: Task, listeners: Listeners, clients: DirectClients | null): NodeThread {
     try {
-      return new NodeThread(task, listeners, network);
+      return new NodeThread(task, listeners, clients);
     } catch (error) {
       throw toBoatError(describeFailure(error), task.settings.data);
     }
@@ -95,26 +95,33 @@ export class NodeThread implements RunningNode {
     return promise;
   }
 
-  #post(message: ToNode, transfer: ArrayBuffer[] = []): void {
+  readonly #post = (message: ToNode, transfer?: ArrayBuffer[]): void => {
     if (this.#failure === undefined) this.#worker.postMessage(message, transfer);
-  }
+  };
 
   /** Other messages are from the runtime, or from a tool that it has loaded into the thread. */
   #onMessage(message: FromNode | null): void {
+    if (isBatch(message)) return this.#clients?.receive(message);
     switch (message?.kind) {
-      case "datagrams":
-        return this.#network?.receive(new Uint8Array(message.buffer));
       case "log":
         return this.#log({ level: message.level, message: withOptionNames(message.message) });
       case "ready":
         this.#isReady = true;
-        this.#network?.link(({ buffer }) => this.#post({ kind: "datagrams", buffer }, [buffer]));
+        this.#connect(message.result);
         return this.#ready.resolve(message.result);
       case "stopped":
         return this.#end(message.failure);
       default:
         return;
     }
+  }
+
+  #connect(result: Results[keyof Results]): void {
+    if (typeof result === "boolean" || result.kind !== "serving") return;
+    const { access, direct } = result;
+    const own = access.nodes.filter(({ id }) => id === direct.node.node);
+    const addresses = access.hasPort ? own.map(({ address }) => address) : null;
+    this.#clients?.connect(direct, addresses, { postMessage: this.#post });
   }
 
   /** A request to join can still be under way, and would keep the thread alive. */

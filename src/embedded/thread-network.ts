@@ -1,7 +1,7 @@
 /**
- * Carries the datagrams between a node without a port and its clients. A *link* takes batches of them: as messages between two
- * threads (node-thread.ts), or through the folder's socket (sharing/). Both sides run their usual code on it, with channels, sessions
- * and retries. So when another process takes over the node, the clients only get another link.
+ * Carries the datagrams between a node without a port and its guests (sharing/). A *link* takes batches of them through the folder's
+ * socket. Both sides run their usual code on it, with channels, sessions and retries. So when another process takes over the node, the
+ * clients only get another link. The clients of the node's own process use direct-route.ts.
  *
  * A batch has the datagrams of one `send`, each as: port of the client (u16), length (u32), bytes.
  */

@@ -16,6 +16,7 @@ import { thisMachine } from "../platform/secure-socket.ts";
 import { acceptCopy } from "../storage/copy-detection.ts";
 import { nodesInFolder } from "../upgrade/detect-format.ts";
 import { toNodeConfig } from "./config.ts";
+import { DirectServer, isBatch } from "./direct-route.ts";
 import { describeFailure } from "./failure.ts";
 import { explainHeld, FolderHeldError, lockEmbeddedJournal } from "./lock.ts";
 import type { FromNode, Held, Task, ToNode } from "./messages.ts";
@@ -25,8 +26,7 @@ import { NodeNetwork } from "./thread-network.ts";
 
 const application = must(parentPort, "this is a worker thread");
 
-const post = (message: FromNode, transfer: ArrayBuffer[] = []): void =>
-  application.postMessage(message, transfer);
+const post = (message: FromNode): void => application.postMessage(message);
 
 const log: Logger = {
   print: (message) => post({ kind: "log", level: "info", message }),
@@ -58,14 +58,15 @@ async function runNode(
   // A take-over must not begin an empty store in the place of the one that its clients know.
   if (expected !== null && !nodesInFolder(listFolder(config.dataFolder)).includes(config.id))
     throw folderLostError(config.dataFolder);
+  const direct = new DirectServer(application);
+  const { openSocket } = hasPort ? thisMachine : network;
   const node = startNode(config, log, {
-    machine: hasPort ? thisMachine : { ...thisMachine, openSocket: network.openSocket },
+    machine: { ...thisMachine, openSocket, openDirectRoute: direct.open },
     ownsThreadPool: false,
     lockJournal: ({ dataFolder, id }) => lockEmbeddedJournal(dataFolder, id, guests.accept),
   });
-  const link = network.addLink(({ buffer }) => post({ kind: "datagrams", buffer }, [buffer]));
   application.on("message", (message: ToNode) => {
-    if (message.kind === "datagrams") link.receive(new Uint8Array(message.buffer));
+    if (isBatch(message)) direct.receive(message);
     else node.stop().catch(() => undefined);
   });
   const admission = await Promise.race([node.admitted, node.stopped]);
@@ -79,7 +80,7 @@ async function runNode(
     throw portNeededError(config.id, members);
   }
   const access = { ...accessTo(config), cluster, hasPeers: !isAlone };
-  post({ kind: "ready", result: { kind: "serving", access } });
+  post({ kind: "ready", result: { kind: "serving", access, direct: direct.access } });
   guests.admit({ access, settings: networkSettings(settings), backup });
   freeStartupMemory();
   await node.stopped;

@@ -15,8 +15,8 @@ export type EmbeddedNode = {
   readonly cluster: number;
   readonly secretFile: string | null;
   readonly datagramBytesMax: number;
-  /** The way to a node without a port. null: UDP. */
-  readonly openSocket: ClientMachine["openSocket"] | null;
+  /** The ways to it: a direct one in its own process, and for a node without a port also the folder's socket. */
+  readonly ways: Partial<Pick<ClientMachine, "openSocket" | "openDirectRoute">>;
   readonly warn: (message: string) => void;
   /** Whether the options or the journal name other members. */
   readonly hasPeers: boolean;
@@ -32,10 +32,9 @@ export type EmbeddedNode = {
 
 /** @internal */
 export async function targetOfEmbedded(node: EmbeddedNode): Promise<ClientTarget> {
-  const { secretFile, datagramBytesMax, openSocket } = node;
+  const { secretFile, datagramBytesMax, ways } = node;
   const keys = secretFile === null ? wellKnownKeys : followSecretFile(secretFile);
   const nodes = node.nodes.map((address) => ({ ...address, pid: null }));
   const target = await resolveCluster({ nodes, gateways: [], clusterId: node.cluster, keys });
-  const machine = openSocket === null ? realMachine : { ...realMachine, openSocket };
-  return { ...target, datagramBytesMax, machine };
+  return { ...target, datagramBytesMax, machine: { ...realMachine, ...ways } };
 }

@@ -24,6 +24,10 @@ export class EventLoop {
     return this.#isStopped;
   }
 
+  get isScheduled(): boolean {
+    return this.#isScheduled;
+  }
+
   /** Runs one turn for everything that has arrived by then. */
   schedule(): void {
     if (this.#isScheduled || this.#isStopped) return;

@@ -45,6 +45,7 @@ export class ReplicaDriver {
   readonly #diskQueue: DiskQueue;
   #inbox: ReplicaInput[] = [];
   #inboxBytes = 0;
+  #isPerformingEffects = false;
 
   constructor(options: ReplicaDriverOptions) {
     this.#options = options;
@@ -67,7 +68,7 @@ export class ReplicaDriver {
 
   push(input: ReplicaInput): void {
     this.#inbox.push(input);
-    this.#loop.schedule();
+    if (!this.#isPerformingEffects) this.#loop.schedule();
   }
 
   /**
@@ -93,7 +94,7 @@ export class ReplicaDriver {
     }
   }
 
-  #turn(now: Millis): Millis {
+  #turn(now: Millis, isSecond = false): Millis {
     const inputs = this.#inbox;
     this.#inbox = [];
     this.#inboxBytes = 0;
@@ -107,6 +108,12 @@ export class ReplicaDriver {
       return noDeadline;
     }
     this.#performDiskEffects(now, effects.disk);
+    if (this.#inbox.length > 0) {
+      // The disk has answered at once. If this turn has sent something, the next one first reads the answers to that.
+      if (!isSecond && effects.datagrams.length === 0)
+        return this.#turn(this.#options.clock.now(), true);
+      this.#loop.schedule();
+    }
     // If `wakeAt` has passed, the replica has postponed work, such as applying entries, and the next turn is scheduled
     // at once. If this turn had no inputs, the next turn is left to the timer, so that empty turns cannot form a busy
     // loop.
@@ -117,11 +124,14 @@ export class ReplicaDriver {
 
   /** After a disk error, the remaining effects are not performed, and the replica stops in its next turn. */
   #performDiskEffects(now: Millis, effects: readonly DiskEffect[]): void {
+    this.#isPerformingEffects = true;
     try {
       this.#diskQueue.perform(now, effects);
     } catch (error) {
       if (!(error instanceof DiskError)) throw error;
       this.push({ kind: "disk-failed", error });
+    } finally {
+      this.#isPerformingEffects = false;
     }
   }
 }

@@ -3,6 +3,7 @@
 import { openUdpSocket } from "#udp-socket";
 import type { Address } from "../base/address.ts";
 import type { Clock } from "../base/clock.ts";
+import type { NodeId } from "../base/ids.ts";
 import type { Network, OutgoingDatagram } from "../base/network.ts";
 import type { Random } from "../base/random.ts";
 import type { DatagramToSend, ReceivedDatagram } from "../protocol/datagram.ts";
@@ -11,10 +12,22 @@ import {
   SecureChannels,
   type SecureChannelsOptions,
 } from "../protocol/secure-channels.ts";
-import type { StreamTo } from "../protocol/stream/status.ts";
+import type { Route, StreamTo } from "../protocol/stream/status.ts";
 import { EventLoop } from "./event-loop.ts";
 import { systemClock, systemRandom } from "./system.ts";
 import type { SocketEvents, UdpSocket } from "./udp-socket.ts";
+
+/** A way to some destinations that needs no channel, because they are in this process (embedded/direct-route.ts). */
+export type DirectRoute = {
+  /** Returns null for other destinations. */
+  readonly routeTo: (to: Address, receiver: NodeId | 0) => Route | null;
+  readonly send: (datagrams: readonly DatagramToSend[]) => void;
+  readonly close: () => void;
+};
+
+export type OpenDirectRoute = (
+  socket: Pick<SecureSocketOptions, "me" | "onDatagram">,
+) => DirectRoute;
 
 /** What a process uses of the machine that it runs on. */
 export type Machine<Socket extends Network = Network> = {
@@ -22,6 +35,7 @@ export type Machine<Socket extends Network = Network> = {
   readonly random: () => Random;
   readonly openSocket: (listen: Address, events: SocketEvents) => Promise<Socket>;
   readonly openChannels: (options: SecureChannelsOptions) => Channels;
+  readonly openDirectRoute?: OpenDirectRoute;
 };
 
 export const thisMachine: Machine<UdpSocket> = {
@@ -57,7 +71,7 @@ type SecureSocketOptions = Omit<SecureChannelsOptions, "random" | "transmit" | "
 
 /** Port 0 selects any free port. */
 export async function openSecureSocket<Socket extends Network>(
-  { clock, random, openSocket, openChannels }: Machine<Socket>,
+  { clock, random, openSocket, openChannels, openDirectRoute }: Machine<Socket>,
   listen: Address,
   { onDatagram, onConnectionRefused, links, ...options }: SecureSocketOptions,
 ): Promise<SecureSocket<Socket>> {
@@ -86,7 +100,7 @@ export async function openSecureSocket<Socket extends Network>(
     channels.send(now, []);
     return channels.nextDeadline;
   });
-  return {
+  const secure: SecureSocket<Socket> = {
     ...socket,
     streamTo: channels.streamTo,
     limitUse: channels.limitUse,
@@ -98,6 +112,31 @@ export async function openSecureSocket<Socket extends Network>(
     close: () => {
       if (!loop.isStopped) channels.prepareClose(clock.now());
       loop.stop();
+      socket.close();
+    },
+  };
+  const direct = openDirectRoute?.({ me: options.me, onDatagram });
+  return direct === undefined ? secure : withDirectRoute(secure, direct);
+}
+
+function withDirectRoute<Socket extends Network>(
+  socket: SecureSocket<Socket>,
+  direct: DirectRoute,
+): SecureSocket<Socket> {
+  const isDirect = ({ to, receiver }: DatagramToSend): boolean =>
+    direct.routeTo(to, receiver) !== null;
+  return {
+    ...socket,
+    streamTo: (to: Address, receiver: NodeId | 0) =>
+      direct.routeTo(to, receiver) ?? socket.streamTo(to, receiver),
+    send: (datagrams: readonly DatagramToSend[]) => {
+      if (datagrams.length === 0) return;
+      if (datagrams.every(isDirect)) return direct.send(datagrams);
+      direct.send(datagrams.filter(isDirect));
+      socket.send(datagrams.filter((datagram) => !isDirect(datagram)));
+    },
+    close: () => {
+      direct.close();
       socket.close();
     },
   };

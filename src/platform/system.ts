@@ -10,6 +10,7 @@ import { RealTime } from "./real-time.ts";
 /** `setTimeout` does not support more than 2^31 - 1 ms. */
 const timeoutMsMax = 2 ** 30;
 
+const resolved = Promise.resolve();
 const realTime = new RealTime();
 
 /** Milliseconds since the process started. Not affected by changes of the system time. */
@@ -28,6 +29,8 @@ export const systemClock: Clock = {
     return () => cancel();
   },
   defer: realTime.defer,
+  // Test runners fake `queueMicrotask`.
+  beforeInput: (callback) => void resolved.then(callback),
 };
 
 /** Random numbers of the operating system, for timeouts and for cryptography. */

@@ -102,6 +102,10 @@ export class Watches {
     return updated;
   }
 
+  get hasUpdates(): boolean {
+    return this.#updated.size > 0;
+  }
+
   onMessage(node: Node, message: ServerMessage, now: Millis): void {
     if (this.#unbound.size > 0 && message.kind.startsWith("watch-")) this.#bindAll();
     if (message.kind === "watch-events") {

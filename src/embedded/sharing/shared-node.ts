@@ -10,6 +10,7 @@ import { BoatError } from "../../index.ts";
 import { folderLostError } from "../../node/folder-lost.ts";
 import { deferred } from "../../platform/deferred.ts";
 import { systemClock } from "../../platform/system.ts";
+import type { DirectClients } from "../direct-route.ts";
 import { toBoatError } from "../errors.ts";
 import { describeFailure } from "../failure.ts";
 import type { Access, Held, Task, Welcome } from "../messages.ts";
@@ -34,12 +35,16 @@ const timing = {
   warningMs: 5000,
 } as const;
 
+/** How the clients reach the node: as its guests, and when this process holds the folder. */
+export type ClientWays = { readonly network: ClientNetwork; readonly direct: DirectClients };
+
 type Role =
   | { readonly kind: "holder"; readonly thread: NodeThread; readonly access: Access }
   | ({ readonly kind: "guest"; readonly frames: Frames } & Welcome);
 
 export class SharedNode implements RunningNode {
   readonly #network: ClientNetwork;
+  readonly #direct: DirectClients;
   readonly #listeners: Listeners;
   readonly #backup: string | null;
   #settings: Settings;
@@ -56,11 +61,12 @@ export class SharedNode implements RunningNode {
   constructor(
     { settings, backup = null }: Pick<Task, "settings" | "backup">,
     listeners: Listeners,
-    network: ClientNetwork,
+    { network, direct }: ClientWays,
   ) {
     this.#settings = settings;
     this.#backup = backup;
     this.#network = network;
+    this.#direct = direct;
     this.#listeners = listeners;
   }
 
@@ -142,7 +148,7 @@ export class SharedNode implements RunningNode {
     const [settings, backup] = [this.#settings, this.#backup];
     const task = { call: "open", isShared: true, settings, backup, cluster } as const;
     const listeners = { ...this.#listeners, signal: this.#stopping.signal };
-    const { thread, result } = await NodeThread.start(task, listeners, this.#network);
+    const { thread, result } = await NodeThread.start(task, listeners, this.#direct);
     if (result.kind === "serving") return { kind: "holder", thread, access: result.access };
     await thread.stop();
     this.#own = result;

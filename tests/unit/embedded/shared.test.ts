@@ -6,6 +6,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { nodeId } from "../../../src/base/ids.ts";
 import { endpointOf, resolveTarget } from "../../../src/cli/args/target.ts";
+import { DirectClients } from "../../../src/embedded/direct-route.ts";
 import { Frames } from "../../../src/embedded/sharing/frames.ts";
 import { enter, findHolder, receiveGuest } from "../../../src/embedded/sharing/greeting.ts";
 import { SharedNode } from "../../../src/embedded/sharing/shared-node.ts";
@@ -160,7 +161,10 @@ test("a folder in a build's output is warned of; when it is deleted, no write is
 test("one opener makes the backup: the holder, or a guest whose target the holder does not have", async () => {
   const settings = { data: at("backup") };
   const start = async (backup: string | null) => {
-    const node = new SharedNode({ settings, backup }, common, new ClientNetwork());
+    const node = new SharedNode({ settings, backup }, common, {
+      network: new ClientNetwork(),
+      direct: new DirectClients(),
+    });
     await node.start();
     return node;
   };

@@ -1,0 +1,96 @@
+/** The way between a node and the clients of its own process, with both ends in one thread. */
+import { expect, test } from "bun:test";
+import type { Address } from "../../../src/base/address.ts";
+import { millis, nodeId } from "../../../src/base/ids.ts";
+import {
+  type Batch,
+  DirectClients,
+  DirectServer,
+  isBatch,
+} from "../../../src/embedded/direct-route.ts";
+import type { DatagramToSend, ReceivedDatagram } from "../../../src/protocol/datagram.ts";
+
+const nodeAddress: Address = { host: "10.0.0.1", port: 7101 };
+const node = { cluster: 7, node: nodeId(1), incarnation: 9 };
+
+function connect(addresses: readonly Address[] | null = [nodeAddress]) {
+  const posted = { toNode: [] as Batch[], toClients: [] as Batch[] };
+  const portTo = (queue: Batch[]) => ({
+    postMessage: (batch: Batch, transfer: ArrayBuffer[] = []) =>
+      void queue.push(structuredClone(batch, { transfer })),
+  });
+  const server = new DirectServer(portTo(posted.toClients));
+  const clients = new DirectClients();
+  const open = (side: DirectServer | DirectClients) => {
+    const received: ReceivedDatagram[] = [];
+    return { ...side.open({ me: node, onDatagram: (one) => received.push(one) }), received };
+  };
+  const atNode = open(server);
+  clients.connect(server.access, addresses, portTo(posted.toNode));
+  const deliver = (): void => {
+    for (const batch of posted.toNode.splice(0)) server.receive(batch);
+    for (const batch of posted.toClients.splice(0)) clients.receive(batch);
+  };
+  return { atNode, openClient: () => open(clients), deliver, posted };
+}
+
+const bytesOf = (length: number): Uint8Array => Uint8Array.from({ length }, (_, at) => 255 - at);
+
+const message = (to: Address, body: Uint8Array, isStreamed = false): DatagramToSend => ({
+  ...{ to, receiver: 0, kind: "request-batch", body },
+  streamedAt: isStreamed ? millis(0) : undefined,
+});
+
+test.each([0, 300, 4086, 4087, 100_000])("a body of %d bytes arrives unchanged", (length) => {
+  const { atNode, openClient, deliver, posted } = connect();
+  const client = openClient();
+  client.send([message(nodeAddress, bytesOf(length))]);
+  client.send([message(nodeAddress, bytesOf(1)), message(nodeAddress, bytesOf(length))]);
+  expect(posted.toNode.map(isBatch)).toEqual([true, true]);
+  deliver();
+  expect(atNode.received.map(({ body }) => body)).toEqual([length, 1, length].map(bytesOf));
+});
+
+test("a response reaches only the client that has asked, from the address that it has asked", () => {
+  const { atNode, openClient, deliver } = connect();
+  const clients = [openClient(), openClient(), openClient()];
+  for (const [at, client] of clients.entries()) client.send([message(nodeAddress, bytesOf(at))]);
+  deliver();
+  clients[2]!.close();
+  atNode.send(atNode.received.map(({ from, body }) => message(from, body)));
+  deliver();
+  expect(clients.map(({ received }) => received.map(({ body }) => body.length))).toEqual([
+    [0],
+    [1],
+    [],
+  ]);
+  expect(clients[0]!.received[0]).toMatchObject({ from: nodeAddress, sender: node });
+});
+
+test("other nodes, and clients of other processes, have no direct route", () => {
+  const { atNode, openClient } = connect();
+  expect(openClient().routeTo({ ...nodeAddress, port: 7102 }, 0)).toBeNull();
+  expect(atNode.routeTo({ host: "127.0.0.1", port: 1 }, 0)).toBeNull();
+  expect(atNode.routeTo({ host: "localhost", port: 1 }, nodeId(2))).toBeNull();
+  const guest = new DirectClients().open({ me: node, onDatagram: () => {} });
+  expect(guest.routeTo(nodeAddress, 0)).toBeNull();
+  const withoutPort = connect(null).openClient();
+  expect(withoutPort.routeTo({ ...nodeAddress, port: 7102 }, 0)).not.toBeNull();
+});
+
+test("what waits for a thread that does not read is counted, and large messages beyond 8 MiB are dropped", () => {
+  const { atNode, openClient, deliver } = connect();
+  const client = openClient();
+  const route = client.routeTo(nodeAddress, 0)!;
+  for (let count = 0; count < 4; count++)
+    client.send([message(nodeAddress, new Uint8Array(3 << 20), true)]);
+  client.send([message(nodeAddress, bytesOf(5))]);
+  expect(route.pendingBytes >> 20).toBe(6);
+  deliver();
+  expect(route.pendingBytes).toBe(0);
+  expect(atNode.received.map(({ body }) => body.length)).toEqual([3 << 20, 3 << 20, 5]);
+});
+
+test("messages of other tools in the thread are no batches", () => {
+  expect(["ready", "", null, 1, { kind: "log" }].filter(isBatch)).toEqual([]);
+});
