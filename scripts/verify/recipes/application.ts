@@ -115,8 +115,13 @@ export class Application {
     return pick<() => Promise<unknown>>(this.process.random, [
       () => this.#transact((tx) => this.#transfer(tx)),
       () => this.#transact((tx) => this.#transfer(tx)),
-      () =>
-        this.#transact(async (tx) => tx.put("audit", textOf(await tx.list({ prefix: "bank/" })))),
+      (isSlow = this.process.random.below(3) === 0) =>
+        this.#transact(async (tx) => {
+          const bank = await tx.list({ prefix: "bank/" });
+          // A slow audit loses to the transfers, and then reserves the accounts.
+          if (isSlow) await this.process.sleep(150);
+          tx.put("audit", textOf(bank));
+        }),
       () => this.#write((id) => this.#boat.put("commit", id)),
       () => this.#readBank(),
       () => this.#addJob(),

@@ -34,7 +34,7 @@ export class RecipesModel implements MachineModel {
   readonly commits = new Set<string>();
   readonly jobs = new JobsModel();
   readonly admissions: number[] = [];
-  readonly counts = { audits: 0 };
+  readonly counts = { audits: 0, reservations: 0 };
   /** Grows when a restore of all keys begins, and when it ends. */
   epoch = 0;
   readonly #machine: StoreMachine;
@@ -218,6 +218,9 @@ export class RecipesModel implements MachineModel {
       const last = this.#tokens.get(key) ?? 0;
       check(Number(value) >= last, `${key} gets the token ${value} after ${last}`);
       this.#tokens.set(key, Number(value));
-    } else if (lockPattern.test(key)) this.#native.add(key);
+    } else if (lockPattern.test(key)) {
+      this.#native.add(key);
+      if (key.includes(":transact")) this.counts.reservations += 1;
+    }
   }
 }
