@@ -10,6 +10,8 @@ export type Child = ReturnType<typeof start>;
 
 export type Host = {
   readonly ip: string;
+  /** The words before a command that runs on this host. */
+  readonly enter: readonly string[];
   /** The process ends with the network at the latest. */
   readonly start: (words: readonly string[]) => Child;
 };
@@ -82,7 +84,7 @@ class Processes implements AsyncDisposable {
   }
 
   host(ip: string, enter: readonly string[]): Host {
-    return { ip, start: (words) => this.add(start([...enter, ...words])) };
+    return { ip, enter, start: (words) => this.add(start([...enter, ...words])) };
   }
 
   #kill(): void {
