@@ -8,7 +8,7 @@ import { isLockKey, itemBytes } from "../operations/limits.ts";
 export const reserveShares = {
   /** The completion of a job, with the writes of its handler. */
   "job-result": 1 / 4,
-  /** A job is taken, renewed, retried or completed, or has failed; a queue is paused. */
+  /** A job is taken, renewed, retried or completed, or has failed; a queue is paused, or counts a start for its `limit`. */
   job: 2 / 4,
   /** A lease, and small keys that end with it. The sessions, locks and elections of etcd's clients are such. */
   session: 3 / 4,
@@ -19,14 +19,16 @@ export type ReserveUse = keyof typeof reserveShares;
 
 const lockItemBytesMax = 16 << 10;
 const sessionItemBytesMax = 1 << 10;
+/** Room for a window with all its admissions (rate-window.ts). */
+const controlItemBytesMax = 8 << 10;
 /** Room for an error with its stack. */
 const jobGrowthBytesMax = 32 << 10;
 
 /** The keys of library/recipes/queue/jobs.ts that contain a job. */
 const jobKeyPattern = /^queue\/.*?\/:(waiting|waiting_ranked|running|failed)\//s;
 
-/** The keys that pause a queue. */
-const pausePattern = /^queue\/.*?\/:(waiting\/!paused|signal)$/s;
+/** The keys that control the workers of a queue: its pause, its signals, and the window of its `limit`. */
+const controlPattern = /^queue\/.*?\/:(waiting\/!paused|signal|signal\/restored|limit\/\d+)$/s;
 
 /** The new state of a key; null: it is deleted. A lease that does not exist yet is created by the write. */
 export type KeyWrite = {
@@ -43,7 +45,7 @@ export function reserveUseOf(
   growthBytes: number,
   store: { has(key: string): boolean; isGranted(lease: LeaseId): boolean },
 ): ReserveUse | null {
-  let [isLock, isSession, isInQueues, isPause, endsRun] = [true, true, true, true, false];
+  let [isLock, isSession, isInQueues, isControl, endsRun] = [true, true, true, true, false];
   let [removedJobs, addedJobs] = [0, 0];
   for (const [key, write] of writes) {
     const jobState = jobKeyPattern.exec(key)?.[1];
@@ -57,12 +59,12 @@ export function reserveUseOf(
     isLock &&= isLockKey(key) && write.lease !== noLease && bytes <= lockItemBytesMax;
     isSession &&= store.isGranted(write.lease) && bytes <= sessionItemBytesMax;
     isInQueues &&= key.startsWith("queue/");
-    isPause &&= pausePattern.test(key) && bytes <= sessionItemBytesMax;
+    isControl &&= controlPattern.test(key) && bytes <= controlItemBytesMax;
     if (jobState !== undefined && !store.has(key)) addedJobs += 1;
   }
   if (isLock) return "lock";
   if (isSession) return "session";
-  if (isPause) return "job";
+  if (isControl) return "job";
   if (isInQueues && addedJobs <= removedJobs && growthBytes <= removedJobs * jobGrowthBytesMax)
     return "job";
   return endsRun ? "job-result" : null;

@@ -126,3 +126,61 @@ test("at feature level 2, plain jobs work, and what needs level 3 says so", asyn
   await queue.result(id);
   expect([seen, warnings]).toEqual([[2, 1], []]);
 });
+
+test("in a full store, jobs are looked up, moved and cancelled, and a worker with a `limit` empties the queue", async () => {
+  const capacity = { memoryBytes: 200_000, diskBytes: 1e9, historyBytes: 1 << 20 };
+  await t.restart({ prepare: (server) => (server.capacity = capacity) });
+  await t.cluster.advance("4s");
+  const queue = t.boat.queue("q");
+  for (const id of ["a", "b", "c", "d"]) await queue.add(id, { id, delayMs: 9e6, priority: 1 });
+  await queue.repeat("beat", "tick", { everyMs: 60_000 });
+  await t.boat.put("ballast", "x".repeat(190_000));
+  const fill = async () => {
+    for (const size of [300, 0])
+      while (await t.boat.put(`${t.cluster.now}`, "x".repeat(size)).catch(() => null));
+  };
+  const calls = [
+    () => queue.reschedule("a", { delayMs: 0 }),
+    () => queue.reschedule("b", { delayMs: 0 }),
+    () => queue.cancel("c"),
+    () => t.boat.transact((tx) => tx.cancel(queue, "d")),
+  ];
+  for (const call of calls) expect(await fill().then(call)).toBe(true);
+  await fill();
+  const seen = await collect(queue, { limit: { jobs: 1, windowMs: 300 } });
+  await t.cluster.advance(200);
+  expect(seen).toEqual(["a"]);
+  await t.cluster.advance(300);
+  expect([seen, (await queue.get("b"))?.state, warnings]).toEqual([["a", "b"], "completed", []]);
+  // The job of a moment waits for room, and that is told.
+  await fill();
+  await t.cluster.skip("1m");
+  await t.boat.delete("ballast");
+  await t.cluster.advance("2s");
+  expect([seen, warnings[0]?.text]).toEqual([["a", "b", "tick"], expect.stringContaining("quota")]);
+});
+
+test("downtime counts for delays, schedules and the times of kept jobs, and ends no pause", async () => {
+  const [queue, paused] = [t.boat.queue("q"), t.boat.queue("paused")];
+  const seen: unknown[] = [];
+  const handler = ({ data }) => (data === "fails" ? Promise.reject(new Error()) : seen.push(data));
+  for (const one of [queue, paused]) await one.work(handler, { attempts: 1, onError: () => 0 });
+  await paused.pause();
+  await paused.add("paused");
+  await queue.add("fails", { id: "fails", keepFailedMs: 86_400_000 });
+  await queue.add("reminder", { id: "reminder", delayMs: 86_400_000, priority: -1 });
+  await queue.add("later", { id: "later", runAt: t.cluster.timeOfDay + 9 * 86_400_000 });
+  await queue.repeat("hourly", "tick", { cron: "0 * * * *" });
+  const result = queue.result("reminder");
+  await t.cluster.advance(50);
+  t.cluster.kill(1);
+  await t.cluster.skip("3d");
+  await t.cluster.restart();
+  await result;
+  await t.cluster.advance("3s");
+  expect([seen.toSorted(), await queue.get("fails"), await queue.cancel("later")]).toEqual([
+    ["reminder", "tick"],
+    null,
+    true,
+  ]);
+});
