@@ -160,9 +160,8 @@ export class BatchWriter {
     },
   ): Promise<void> {
     const { line = 0, cluster, revision = this.#knownRevision } = from;
-    const all = await this.expiry.remaining(given, cluster);
-    const puts = all.filter(({ value }) => value !== null).map(({ key }) => key);
-    const names = await this.#jobKeys.rename(puts, from.leadMs ?? 0);
+    const remaining = await this.expiry.remaining(given, cluster);
+    const { changes: all, names } = await this.#jobKeys.correct(remaining, from.leadMs ?? 0);
     const nameOf = (key: string): string => names.get(key) ?? key;
     const sorted = await this.#live?.sort(all, {
       revision,
@@ -172,6 +171,7 @@ export class BatchWriter {
     const changes = (sorted?.rest ?? all).map((change) =>
       names.has(change.key) ? { ...change, key: nameOf(change.key) } : change,
     );
+    this.#jobKeys.onWritten([...(sorted?.written ?? []), ...changes]);
     if (sorted !== undefined) {
       this.done.keys += sorted.written.length;
       this.done.entries += sorted.revisions.length;
@@ -211,6 +211,13 @@ export class BatchWriter {
   /** Throws the error of the first batch that has failed. */
   async finish(): Promise<void> {
     if (!(await this.settle())) throw this.#failure?.error;
+  }
+
+  /** Call it after the last batch. */
+  async end(): Promise<void> {
+    await this.finish();
+    await this.#live?.finish();
+    await this.#jobKeys.wakeWorkers();
   }
 
   /** Writes the keys that create a lease one by one, and then the others together. */

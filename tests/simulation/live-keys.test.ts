@@ -50,7 +50,7 @@ async function start() {
     for (let at = 0; at < keys.length; at += 2)
       await writer.write(keys.slice(at, at + 2), { cluster: isOwn ? target.cluster : null });
     await writer.finish();
-    if (ends) await live.finish();
+    if (ends) await writer.end();
     return writer.warnings;
   }
   async function backUp(): Promise<BackupTarget> {
@@ -210,3 +210,61 @@ test("a running job without a clock key is due in a store with less cluster time
   const { results } = await fresh.boat.txn({ do: [{ take: running, into: "taken/" }] });
   expect(results).toMatchObject([{ entries: [{ bytes: encodeUtf8("job") }] }]);
 });
+
+test.each([
+  [365, 0],
+  [0, 365],
+])(
+  "restored jobs are found by their ids if clocks were set back by %d and %d days",
+  async (...days) => {
+    const [old, fresh] = [await start(), await start()];
+    const today = old.cluster.timeOfDay;
+    for (const [at, { cluster }] of [old, fresh].entries()) {
+      await cluster.skip(days[at]! * 86_400_000);
+      await cluster.setTimeOfDay(today);
+    }
+    const jobs = {
+      running: {},
+      "ranked running": { priority: -1 },
+      waiting: {},
+      ranked: { priority: 1 },
+      delayed: { delayMs: 9e6 },
+      "ranked delayed": { delayMs: 9e6, priority: 1 },
+    };
+    const [ids, before, after] = [Object.keys(jobs), old.boat.queue("q"), fresh.boat.queue("q")];
+    for (const [id, options] of Object.entries(jobs)) await before.add(id, { id, ...options });
+    await before.work(() => new Promise(() => undefined), { concurrency: 2, ttlMs: 500 });
+    await old.cluster.advance(50);
+    await before.pause();
+    const look = (queue: typeof before) => Promise.all(ids.map((id) => queue.get(id)));
+    const saved = await look(before);
+    await fresh.cluster.advance(500);
+    await restoreBackup({ ...fresh.options, target: await old.backUp() });
+    expect(await look(after)).toEqual(saved);
+    // A worker puts the running jobs back.
+    await fresh.work();
+    expect((await look(after)).map((job) => job?.state)).toEqual([
+      ...["waiting", "waiting", "waiting", "waiting", "delayed", "delayed"],
+    ]);
+    for (const id of ids) expect([id, await after.cancel(id)]).toEqual([id, true]);
+  },
+);
+
+test.each(["an import", "a restore"])(
+  "an idle worker notices the schedules and the running jobs that %s brings",
+  async (how) => {
+    const [old, fresh] = [await start(), await start()];
+    const [queue, seen] = [old.boat.queue("q"), []];
+    await queue.repeat("hourly", "tick", { cron: "0 * * * *" });
+    await queue.add("running");
+    await queue.work(() => new Promise(() => undefined), { ttlMs: 500 });
+    await queue.cancel((await queue.add("cancelled")).id);
+    await fresh.cluster.skip(3_590_000);
+    await fresh.boat.queue("q").work(({ data }) => void seen.push(data), { ttlMs: 500 });
+    await fresh.cluster.advance("2s");
+    if (how === "an import") await fresh.load(await old.save(), { isOwn: false });
+    else await restoreBackup({ ...fresh.options, target: await old.backUp() });
+    await fresh.cluster.advance("12s");
+    expect(seen).toEqual(["running", "tick"]);
+  },
+);

@@ -167,8 +167,7 @@ export class Operator {
     const { cluster } = this.#process.target;
     for (let at = 0; at < this.#exported.length; at += 8)
       await writer.write(this.#exported.slice(at, at + 8), { cluster });
-    await writer.finish();
-    await live.finish();
+    await writer.end();
     if (live.leftOutKeys > 0) this.#run.count("importsBesideLiveKeys");
     using copy = await destination.source.copy({ ...listAllKeys, includeValues: true });
     this.#exported = [...copy.pages()]

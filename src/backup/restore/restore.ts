@@ -426,7 +426,7 @@ class Restore {
       await writer.write(batches.take(), from);
       await writer.finish();
     }
-    await work.live?.finish();
+    await writer.end();
     if (!onlyAdds) return;
     const counts = this.#counts;
     counts.added -= writer.keptKeys;

@@ -333,8 +333,7 @@ async function importAll(
       await writer.write(puts, batch);
       showProgress(progress);
     }
-    await writer.finish();
-    await live.finish();
+    await writer.end();
   } catch (error) {
     await writer.settle();
     if (error instanceof Interrupted) await messages.printLine(progress());

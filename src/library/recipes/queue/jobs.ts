@@ -17,6 +17,7 @@
  *    tick/TIME-NAME     empty; orders the schedules by their next run
  *    limit/WINDOW       the jobs that have started in the window of a `limit`
  *    signal             tells the workers of a cancellation, a pause, or a new schedule
+ *    signal/restored    exists for a moment, after an import or a restore has written schedules or running jobs
  */
 import type { Random } from "../../../base/random.ts";
 import {

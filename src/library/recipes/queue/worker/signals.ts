@@ -1,4 +1,4 @@
-/** Tells a worker of cancellations, pauses and new schedules, by a watch on the key `signal` of its queue. */
+/** Tells a worker of cancellations, pauses, new schedules and restored keys, by a watch on the keys `signal…` of its queue. */
 import type { Entry } from "../../../entry.ts";
 import { type Host, retryMs, sleep } from "../../host.ts";
 import type { QueueKeys, Signal } from "../jobs.ts";
@@ -22,7 +22,7 @@ export async function followSignals(
     start = {}
   ) {
     try {
-      const watch = host.root.watch({ key: keys.signal, ...start, signal, atLeader: true });
+      const watch = host.root.watch({ prefix: keys.signal, ...start, signal, atLeader: true });
       if (start.after === undefined)
         watch.ready.then(
           () => onSignal({}, 0),

@@ -57,7 +57,7 @@ export class Upkeep {
     this.#lookAfter(this.#options.ttlMs);
   }
 
-  /** The time of day has jumped. */
+  /** The time of day has jumped, or an import or a restore may have brought jobs. */
   wake(): void {
     this.#lookAfter(0);
   }

@@ -107,7 +107,8 @@ export class Worker {
   #onSignal(signal: Signal, revision: number): void {
     // The reply with a job can come after the signal.
     this.#signalsOfTake?.push({ signal, revision });
-    if (signal.cancelled === undefined) this.#ticker.wake();
+    if (signal.cancelled === undefined)
+      for (const part of [this.#ticker, this.#upkeep]) part.wake();
     this.#obey(signal, revision);
   }
 
