@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import { seededRandom } from "../../../src/base/random.ts";
 import { ClientCore } from "../../../src/client/client-core.ts";
-import { StoreTracker } from "../../../src/client/known-store.ts";
+import { refersToStore, StoreTracker } from "../../../src/client/known-store.ts";
 import { statusResponseSchema } from "../../../src/protocol/status-messages.ts";
 import { storeCodec } from "../../../src/store/operations/messages.ts";
 import { watchEventsSchema } from "../../../src/store/operations/watch-messages.ts";
@@ -70,3 +70,77 @@ test.each([
     expect(tracker.onDatagram({ node: 1, incarnation: 2 }, tag, 0).isInDoubt).toBe(isInDoubt);
   },
 );
+
+/** Three nodes of a store without an id at revision 9. At time 100, node 1 has a new data folder. */
+function doubt(tag = { id: 0, unnamedUntil: 0 }) {
+  const tracker = new StoreTracker(() => 3);
+  const unnamed = { id: 0, unnamedUntil: 0 };
+  const hear = (node: number, incarnation: number, now = 200) =>
+    tracker.onDatagram({ node, incarnation }, unnamed, now);
+  for (const node of [1, 2, 3]) tracker.isCurrent(hear(node, 1, 0));
+  for (const revision of [9, 4]) tracker.onRevision(revision);
+  return { tracker, hear, first: tracker.onDatagram({ node: 1, incarnation: 2 }, tag, 100) };
+}
+
+test("a node with its earlier data folder ends the doubt: only a member was replaced", () => {
+  const { tracker, hear, first } = doubt();
+  hear(1, 2);
+  expect([tracker.isCurrent(first), tracker.isOtherStore(first, 200)]).toEqual([false, false]);
+  hear(2, 1);
+  expect([tracker.isCurrent(first), hear(4, 1).isInDoubt]).toEqual([true, false]);
+});
+
+test("the store is another one if all nodes have new folders, or no earlier one responds for 5 s", () => {
+  const { tracker, hear, first } = doubt();
+  hear(2, 2);
+  expect([5099, 5100].map((now) => tracker.isOtherStore(first, now))).toEqual([false, true]);
+  hear(3, 2);
+  expect(tracker.isOtherStore(first, 200)).toBe(true);
+  const old = tracker.current;
+  tracker.replace(first);
+  expect([old.isReplaced, tracker.current]).toEqual([true, { id: 0, isReplaced: false }]);
+  expect(tracker.isCurrent(first)).toBe(true);
+  tracker.replace(null);
+  expect(tracker.current).toBeNull();
+});
+
+test.each([
+  [{ id, unnamedUntil: 8 }, true],
+  [{ id, unnamedUntil: 9 }, false],
+  [null, false],
+])("a node in doubt that says %j has another store: %p", (tag, isOther) => {
+  const { tracker, first } = doubt(tag);
+  expect(tracker.isOtherStore(first, 200)).toBe(isOther);
+});
+
+const put = { kind: "put", key: "k", condition: { kind: "always" }, expiry: null };
+const number = (field: string, operand: number) => ({ kind: "number", field, operand });
+const txn = (fields) => ({
+  ...{ kind: "txn", compare: { kind: "and", operands: [] }, success: [], failure: [] },
+  ...fields,
+});
+
+test.each([
+  [put, false],
+  [{ ...put, expiry: { kind: "ttl" } }, false],
+  [{ ...put, expiry: { kind: "lease" } }, true],
+  [{ ...put, kind: "update", condition: { kind: "revision" } }, true],
+  [{ kind: "delete", key: "k" }, false],
+  [{ kind: "get", revision: 0 }, false],
+  [{ kind: "get", revision: 1 }, true],
+  [{ kind: "history", before: 1 }, false],
+  [{ kind: "history", before: 2 }, true],
+  [{ kind: "jump", revision: 9 }, false],
+  [{ kind: "lease-grant", lease: 9 }, false],
+  [{ kind: "lease-revoke", lease: 9 }, true],
+  [{ kind: "leases-keep-alive", leases: [9] }, true],
+  [txn({ success: [put] }), false],
+  [txn({ success: [put, { kind: "lease-revoke", lease: 9 }] }), true],
+  [txn({ failure: [txn({ compare: number("created", 2) })] }), true],
+  [txn({ compare: number("revision", 0) }), false],
+  [txn({ compare: number("count", 2) }), false],
+  [txn({ compare: { kind: "not", operand: number("lease", 2) } }), true],
+  [txn({ compare: { kind: "or", operands: [{ kind: "exists" }, number("revision", 2)] } }), true],
+])("%j means something else in another store: %p", (operation, refers) => {
+  expect(refersToStore(operation)).toBe(refers);
+});

@@ -236,6 +236,38 @@ describe("observe", () => {
     expect((await next).value).toBe(expected);
   });
 
+  test.each(["a", "z", null])(
+    "in a new store whose leader is %p, goes on with it",
+    async (name) => {
+      const { cluster, boat, other } = await start();
+      await other.put("earlier", "");
+      await other.put(entry(0), "a");
+      const leaders = boat.observe("e");
+      await leaders.next();
+      const next = leaders.next();
+      await cluster.advance("1s");
+      cluster.pause(boat);
+      cluster.reinstall();
+      const later = await cluster.connect();
+      if (name !== null) await later.put(entry(0), name);
+      cluster.resume(boat);
+      await cluster.advance("10s");
+      expect((await next).value).toBe(name);
+      await later.put(entry(0), "b");
+      expect((await leaders.next()).value).toBe("b");
+    },
+  );
+
+  test("yields nothing if its signal is aborted, and `throw` does not wait for a change", async () => {
+    const { boat } = await start();
+    expect((await boat.observe("e", { signal: AbortSignal.abort() }).next()).done).toBe(true);
+    const leaders = boat.observe("e");
+    await leaders.next();
+    const next = leaders.next();
+    expect(await outcome(leaders.throw({ code: "mine" }))).toBe("mine");
+    expect((await next).done).toBe(true);
+  });
+
   test.each(["return", "signal", "close"])("ends by %s while nothing changes", async (how) => {
     const { cluster, boat } = await start();
     const stop = new AbortController();

@@ -1,0 +1,40 @@
+/** Warnings of the recipes: none is lost in silence, and none floods the output. */
+import { afterEach, expect, mock, spyOn, test } from "bun:test";
+import { limitedWarnings, warn, warnOnce } from "../../../src/library/recipes/warnings.ts";
+
+afterEach(() => mock.restore());
+const listen = () => spyOn(process, "emitWarning").mockImplementation(() => {}).mock.calls;
+
+test("a warning has the library's type, its code, and its detail if there is one", () => {
+  const calls = listen();
+  warn("a", "first", "stack");
+  for (const text of ["second", "second", "third"]) warnOnce("b", text);
+  expect(calls).toStrictEqual([
+    ["first", { type: "RustyBoatWarning", code: "a", detail: "stack" }],
+    ["second", { type: "RustyBoatWarning", code: "b" }],
+    ["third", { type: "RustyBoatWarning", code: "b" }],
+  ]);
+});
+
+test.each([
+  [3, "next"],
+  [10, "next"],
+  [11, "next (1 such warnings before this one were not printed)"],
+])("after %d warnings of a code in a minute, the next minute begins with %j", (count, first) => {
+  const calls = listen();
+  let now = 500;
+  const limited = limitedWarnings({ now: () => now });
+  for (let at = 0; at < count; at++) {
+    limited("a", "text");
+    now = 60_499;
+  }
+  limited("b", "other");
+  now = 60_500;
+  limited("a", "next");
+  limited("a", "later");
+  const burst = [
+    ...Array(9).fill("text"),
+    "text (further ones are not printed for a minute; `onError` gets all)",
+  ];
+  expect(calls.map(([text]) => text)).toEqual([...burst.slice(0, count), "other", first, "later"]);
+});
