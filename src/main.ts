@@ -2,6 +2,7 @@
 /** Entry point: runs the command line with the process's arguments, environment and streams. */
 import { writeSync } from "node:fs";
 import { isatty } from "node:tty";
+import { toSafeMessage } from "./base/safe-message.ts";
 import { aliasTable } from "./cli/aliases/table.ts";
 import { rootCommand } from "./cli/commands/root.ts";
 import { formatError, toOperatorError } from "./cli/output/format-error.ts";
@@ -19,7 +20,10 @@ function crash(thrown: unknown): never {
   const error = toOperatorError(thrown);
   const stack = thrown instanceof Error && error !== thrown ? `\n${thrown.stack ?? ""}` : "";
   try {
-    writeSync(stderr, `${formatError(error, { format: "text", colors: noColors })}${stack}\n`);
+    writeSync(
+      stderr,
+      `${formatError(error, { format: "text", colors: noColors })}${toSafeMessage(stack)}\n`,
+    );
   } catch {
     // stderr is closed or its disk is full; the exit code remains.
   }
@@ -34,6 +38,8 @@ const exit = await runCommandLine(rootCommand, {
   environment: process.env,
   aliases: aliasTable,
   isStdinTerminal: isatty(0),
+  // In `--help | less`, stderr is still the terminal.
+  columns: () => (isatty(1) ? process.stdout : process.stderr).columns,
   stdout: { sink: Bun.stdout.writer(), isTerminal: isatty(1) },
   stderr: { sink: Bun.stderr.writer(), isTerminal: isatty(stderr) },
 });

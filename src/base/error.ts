@@ -3,6 +3,7 @@
  * and exits with the exit code (docs/reference/cli.md). Bugs are assertion errors instead; invalid input from the network is not
  * an error.
  */
+import { hideKeys } from "./safe-message.ts";
 
 export const exitCodes = {
   ok: 0,
@@ -66,8 +67,12 @@ export class OperatorError extends Error {
   readonly details: OperatorErrorDetails;
 
   constructor(details: OperatorErrorDetails) {
-    super(`${details.message} (${details.reason})`);
-    this.details = details;
+    const [message, reason] = [hideKeys(details.message), hideKeys(details.reason)];
+    const suggestions = details.suggestions.map((one) =>
+      typeof one === "string" ? hideKeys(one) : one,
+    );
+    super(`${message} (${reason})`);
+    this.details = { ...details, message, reason, suggestions };
   }
 }
 

@@ -19,6 +19,7 @@ type VariadicArgument = {
   readonly min: 0 | 1;
   /** The arguments are a command line: from its first word on, flags belong to it. */
   readonly isCommandLine?: true;
+  readonly isPath?: true;
 };
 
 type CommandHelp = {
@@ -37,12 +38,19 @@ export type CommandExit = ExitCode | 130 | 143 | ChildExitCode;
 
 export type CommandLoaders = Readonly<Record<string, () => Promise<Command>>>;
 
+/** The subcommands of a large group, by the heading under which its help lists them. */
+export type CommandsByTask = Readonly<Record<string, CommandLoaders>>;
+
+export const commandsOf = (tasks: CommandsByTask): CommandLoaders =>
+  Object.assign({}, ...Object.values(tasks));
+
 /** A node of the command tree: a group with subcommands, or a leaf that can be run. */
 export type Command = CommandHelp & {
   readonly args: ArgsDef;
   readonly rest: VariadicArgument | null;
   /** Subcommands by name, loaded when needed; null for a leaf. */
   readonly commands: CommandLoaders | null;
+  readonly tasks?: CommandsByTask;
   /** Subcommand that a group runs if none is given. */
   readonly defaultCommand: string | null;
   /** Runs a leaf with the flags and arguments of `context.line`; null for a group. */
@@ -61,6 +69,7 @@ export const globalArgs = {
   data: {
     type: "string",
     valueHint: "folder",
+    isPath: true,
     default: "data",
     description: "Folder with cluster.json and the nodes' files",
   },
@@ -76,7 +85,7 @@ export const globalArgs = {
     options: ["bash", "zsh", "fish"],
     description: "Print the script that completes commands and flags in a shell",
   },
-} as const satisfies ArgsDef;
+} as const satisfies Record<string, ArgDef & { readonly isPath?: true }>;
 
 export const flagsOf = (args: ArgsDef): readonly (readonly [name: string, definition: ArgDef])[] =>
   Object.entries(args).filter(([, { type }]) => type !== "positional");
@@ -134,13 +143,16 @@ export function command<const T extends ArgsDef>(
 }
 
 export const group = (
-  options: CommandHelp & {
-    readonly commands: CommandLoaders;
-    readonly defaultCommand?: string;
-    /** Flags that may precede the subcommand. */
-    readonly args?: ArgsDef;
-  },
-): Command => ({ defaultCommand: null, args: {}, ...options, rest: null, start: null });
+  options: CommandHelp &
+    ({ readonly commands: CommandLoaders } | { readonly tasks: CommandsByTask }) & {
+      readonly defaultCommand?: string;
+      /** Flags that may precede the subcommand. */
+      readonly args?: ArgsDef;
+    },
+): Command => ({
+  ...{ defaultCommand: null, args: {}, ...options, rest: null, start: null },
+  commands: "tasks" in options ? commandsOf(options.tasks) : options.commands,
+});
 
 /** Keeps names of an earlier release working (aliases/table.ts). */
 export type Alias = OutputAlias & {
@@ -178,6 +190,8 @@ export type CommandContext = {
   /** The aliases of all commands. */
   readonly aliases: readonly Alias[];
   readonly isStdinTerminal: boolean;
+  /** Returns the width of the terminal, if there is one. */
+  readonly columns?: (() => number | undefined) | undefined;
   /** Results, on stdout. */
   readonly output: Output;
   /** Hints and progress, on stderr. */

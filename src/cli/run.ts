@@ -31,6 +31,7 @@ type ProcessIO = {
   /** Names of earlier releases. If absent, only the current names are accepted and printed. */
   readonly aliases?: readonly Alias[];
   readonly isStdinTerminal: boolean;
+  readonly columns?: CommandContext["columns"];
   /** Set by the prompt and by tests. If absent, each command connects to the cluster that its flags name. */
   readonly client?: ClientContext;
   readonly stdout: ProcessStream;
@@ -67,7 +68,9 @@ async function runParsed(root: NamedCommand, context: CommandContext): Promise<C
     return exitCodes.ok;
   }
   if (help === true) {
-    await output.printLine(await formatHelp(command, output.colors));
+    const columns =
+      Number(context.environment["COLUMNS"]) || context.columns?.() || Number.POSITIVE_INFINITY;
+    await output.printLine(await formatHelp(command, { colors: output.colors, columns }));
     return exitCodes.ok;
   }
   if (error !== null) throw error;
@@ -107,6 +110,7 @@ function createContext(line: CommandLine, io: ProcessIO): CommandContext {
     environment,
     aliases,
     isStdinTerminal,
+    columns: io.columns,
     output: new Output({
       ...stream(io.stdout),
       format,

@@ -1,6 +1,8 @@
 /** The application's side of the thread in which its node runs (worker.ts). A failure of the node ends only that thread. */
+
 import type { Worker } from "node:worker_threads";
 import { startWorker } from "#start-worker";
+import { toSafeMessage } from "../base/safe-message.ts";
 import { AbortError, type BoatError } from "../index.ts";
 import { deferred } from "../platform/deferred.ts";
 import { type DirectClients, isBatch } from "./direct-route.ts";
@@ -23,7 +25,7 @@ export type RunningNode = {
 const stoppingThreads = new Map<string, Promise<void>>();
 
 export function printProblems({ level, message }: LogEntry): void {
-  if (level !== "info") process.emitWarning(message, "RustyBoatWarning");
+  if (level !== "info") process.emitWarning(toSafeMessage(message), "RustyBoatWarning");
 }
 
 export class NodeThread implements RunningNode {

@@ -3,6 +3,7 @@
  * process; these values are counted by the nodes. Names that begin with `etcd_` have the same meaning as in etcd
  * (docs/reference/etcd-api.md, "Alerts").
  */
+import { escapeTerminalControls } from "../base/safe-message.ts";
 import {
   getField,
   getIntegerField,
@@ -354,7 +355,8 @@ export function histogramLines(
 /** Unlike JSON, the format has only three escapes, and refuses others. */
 export const sampleLine = (name: string, labels: Labels, value: number): string => {
   const texts = Object.entries(labels).map(
-    ([label, text]) => `${label}="${`${text}`.replace(/["\\]/g, "\\$&").replaceAll("\n", "\\n")}"`,
+    ([label, text]) =>
+      `${label}="${escapeTerminalControls(`${text}`).replace(/["\\]/g, "\\$&").replaceAll("\n", "\\n")}"`,
   );
   return texts.length === 0 ? `${name} ${value}` : `${name}{${texts.join(",")}} ${value}`;
 };

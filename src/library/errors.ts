@@ -1,5 +1,6 @@
 /** Errors of the library. Each one says whether the request took effect. */
 import { isUint48, type Revision } from "../base/ids.ts";
+import { toSafeMessage } from "../base/safe-message.ts";
 import {
   classifyReply,
   classifyResult,
@@ -43,7 +44,7 @@ export class BoatError extends Error {
 
   /** @internal */
   constructor(message: string, { code, applied, cause, settle }: BoatErrorDetails) {
-    super(message, cause === undefined ? undefined : { cause });
+    super(toSafeMessage(message), cause === undefined ? undefined : { cause });
     this.code = code;
     this.applied = applied;
     this.#settle = settle ?? null;

@@ -3,10 +3,11 @@
  * stderr cannot be written: its reader has exited or is too slow, or the disk is full.
  */
 import { createConsola, LogLevels } from "consola/basic";
+import { toSafeMessage } from "../base/safe-message.ts";
 import type { LogLevel } from "./config.ts";
 
 export type Logger = {
-  /** Writes text as it is, on every log level. */
+  /** Writes text without a time, on every log level. */
   readonly print: (text: string) => void;
   readonly info: (message: string) => void;
   readonly warn: (message: string) => void;
@@ -22,9 +23,10 @@ export function createLogger(level: LogLevel): Logger {
     throttleMin: Number.MAX_SAFE_INTEGER,
     formatOptions: { date: true },
   });
-  const withTime = (message: string): string => `${new Date().toISOString()} ${message}`;
+  const withTime = (message: string): string =>
+    `${new Date().toISOString()} ${toSafeMessage(message)}`;
   return {
-    print: (text) => stream.write(`${text}\n`),
+    print: (text) => stream.write(`${toSafeMessage(text)}\n`),
     info: (message) => consola.info(withTime(message)),
     warn: (message) => consola.warn(withTime(message)),
   };

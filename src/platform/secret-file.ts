@@ -17,6 +17,7 @@ import {
 } from "node:fs";
 import { join } from "node:path";
 import { errorCode, errorMessage, exitCodes, OperatorError } from "../base/error.ts";
+import { hideKeys } from "../base/safe-message.ts";
 import { decodeTextFile, EncodingError } from "../base/text-file.ts";
 import {
   deriveRoleKey,
@@ -178,6 +179,7 @@ function readSmallFile(path: string): string {
   } catch (error) {
     if (error instanceof OperatorError) throw error;
     if (error instanceof EncodingError) throw badSecretError(path, error.message, error.suggestion);
+    if (hideKeys(path) !== path || /(^|[/\\:])[0-9a-f]{64}\s*$/i.test(path)) throw keyAsPathError();
     throw new OperatorError({
       code: "secret-unreadable",
       message: `the secret file ${path} cannot be read`,
@@ -187,6 +189,18 @@ function readSmallFile(path: string): string {
     });
   }
 }
+
+const keyAsPathError = (): OperatorError =>
+  new OperatorError({
+    code: "secret-unreadable",
+    message: "the secret file cannot be read",
+    reason: "a key was passed in place of the name of its file",
+    suggestions: [
+      "write the key into a file that only you can read, and pass the path of that file",
+      "in a program: connect({ secret }) takes the key itself",
+    ],
+    exitCode: exitCodes.environment,
+  });
 
 /** Not if the file is mounted read-only, or belongs to another user. */
 function canChangeMode(path: string): boolean {

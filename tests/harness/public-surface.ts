@@ -9,8 +9,12 @@ import { runProgram } from "./real-cluster.ts";
 export async function listHelp(program: string, words: readonly string[] = []): Promise<string[]> {
   const { stdout } = await runProgram(program, [...words, "--help"]);
   const name = ["rusty-boat", ...words].join(" ");
+  // A description can continue on the next line, and a large group has several sections of commands.
+  const text = stdout.replace(/\n {3,}/g, "  ");
   const rowsOf = (title: string): readonly string[] =>
-    new RegExp(`^${title}\\n((?:  .*\\n)+)`, "m").exec(stdout)?.[1]?.match(/(?<=^ {2}).+/gm) ?? [];
+    [...text.matchAll(new RegExp(`^${title}\\n((?:  .*\\n)+)`, "gm"))].flatMap(
+      ([, rows = ""]) => rows.match(/(?<=^ {2}).+/gm) ?? [],
+    );
   const lines = [
     `command ${name}`,
     ...rowsOf("Arguments").map((_, at) => `argument ${name} ${at + 1}`),
@@ -25,7 +29,7 @@ export async function listHelp(program: string, words: readonly string[] = []): 
     for (const variable of row.match(/RUSTY_BOAT_\w+(?=\]$)/) ?? [])
       lines.push(`variable ${name} ${variable}`);
   }
-  for (const row of rowsOf("Commands"))
+  for (const row of rowsOf("Commands.*"))
     lines.push(...(await listHelp(program, [...words, row.split(" ")[0]!])));
   return lines;
 }

@@ -21,6 +21,8 @@ export type ValueType<Value> = {
   readonly example: string;
   /** For invalid text, the closest of these words replaces the example. */
   readonly words?: readonly string[];
+  /** Shells complete it with the names of files. */
+  readonly isPath?: true;
   /** See `repeated`. */
   readonly isRepeated?: true;
 };
@@ -71,6 +73,11 @@ export function optionalArgument<Value = string>(description: string, type?: Val
 export function text(valueHint = ""): ValueType<string> {
   return { valueHint, parse: (value) => value, expected: "a text", example: "" };
 }
+
+export const filePath = (valueHint = "file"): ValueType<string> => ({
+  ...text(valueHint),
+  isPath: true,
+});
 
 export const hasValueType = (
   definition: ArgDef,

@@ -23,6 +23,7 @@ import {
   positionalNames,
 } from "../command.ts";
 import { hasValueType, parseValue, repeatSeparator } from "./flag-values.ts";
+import { findMeantCommands, findSubcommand } from "./meant-command.ts";
 import * as syntaxErrors from "./syntax-errors.ts";
 import { conflictingFlags } from "./usage-errors.ts";
 
@@ -52,10 +53,15 @@ export async function parseCommandLine(
       const joined = earlier === undefined ? flag.value : earlier + repeatSeparator + flag.value;
       commandLineFlags.set(flag.name, joined);
     } else if (command.commands === null) positionals.push(word);
-    else if (Object.hasOwn(command.subcommands, word))
-      command = await enter(word, command.subcommands[word]!);
-    else if (command.name === root.name && word === "help") commandLineFlags.set("help", "true");
-    else errors.push(syntaxErrors.unknownCommand(word, command));
+    else {
+      const name = findSubcommand(word, command.subcommands);
+      if (name !== null) command = await enter(name, command.subcommands[name]!);
+      else if (command.name === root.name && word === "help") commandLineFlags.set("help", "true");
+      else if (errors.length === 0) {
+        const meant = await findMeantCommands(word, command, root);
+        errors.push(syntaxErrors.unknownCommand(word, command, meant));
+      }
+    }
   }
   if (errors.length === 0 && command.commands !== null && commandLineFlags.get("help") !== "true") {
     if (command.defaultCommand !== null)

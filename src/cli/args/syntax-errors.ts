@@ -31,17 +31,17 @@ export function unknownFlag(typed: string, args: ArgsDef, command: NamedCommand)
   });
 }
 
-export function unknownCommand(typed: string, command: NamedCommand): OperatorError {
+export function unknownCommand(
+  typed: string,
+  command: NamedCommand,
+  meant: readonly string[],
+): OperatorError {
   const known = Object.keys(command.commands ?? {});
-  const closest = closestMatch(typed, known);
   return usageError({
     code: "unknown-command",
     message: `${command.name}: unknown command "${typed}"`,
     reason: `valid commands are ${known.join(", ")}`,
-    suggestions:
-      closest === null
-        ? [helpCommand(command)]
-        : [`${command.name} ${closest}`, helpCommand(command)],
+    suggestions: [...meant, helpCommand(command)],
   });
 }
 

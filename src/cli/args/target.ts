@@ -14,7 +14,7 @@ import { readClusterFile } from "../../devcluster/cluster-file.ts";
 import { findFolderNode } from "../../embedded/sharing/folder-client.ts";
 import { findSecretFile, followSecretFile } from "../../platform/secret-file.ts";
 import { type RoleKeys, wellKnownKeys } from "../../protocol/encryption.ts";
-import { clusterId, option, parseValue, text } from "./flag-values.ts";
+import { clusterId, filePath, option, parseValue, text } from "./flag-values.ts";
 import { invalidValue } from "./usage-errors.ts";
 
 /** The values remain text, because suggested commands repeat them. */
@@ -29,14 +29,14 @@ export const targetArgs = {
   ),
   "secret-file": option(
     "File with a secret or a key (default: the one of `cluster up`)",
-    text("file"),
+    filePath(),
   ),
 } as const;
 
 /** `--secret-file` of the commands that need the secret itself, not a key. */
 export const clusterSecretArg = option(
   "File with the secret of the cluster; default: `secret` in the data folder",
-  text("file"),
+  filePath(),
 );
 
 export const targetFlagNames = ["nodes", "cluster-id", "secret-file"] as const;

@@ -1,6 +1,6 @@
 /** Scripts that complete commands and flags in bash, zsh and fish, generated from the definitions of the commands. */
 import type { ArgsDef } from "citty";
-import { type Command, flagsOf, globalArgs } from "../command.ts";
+import { type Command, flagsOf, globalArgs, positionalNames } from "../command.ts";
 
 type Shell = (typeof globalArgs.completion.options)[number];
 
@@ -14,10 +14,13 @@ type Position = {
   readonly commands: readonly Word[];
   /** Without those of every command. */
   readonly flags: readonly Flag[];
+  /** Its arguments can be files. */
+  readonly takesPaths: boolean;
 };
 
 type Flag = Word & {
   readonly takesValue: boolean;
+  readonly isPath: boolean;
   /** The valid values; null if the flag accepts other text. */
   readonly values: readonly string[] | null;
 };
@@ -35,7 +38,11 @@ async function listPositions(command: Command, path: string): Promise<readonly P
     commands.push({ text: name, description: firstSentence(child.description) });
     nested.push(...(await listPositions(child, `${path} ${name}`.trim())));
   }
-  return [{ path, commands, flags: describeFlags(command.args) }, ...nested];
+  const { args, rest } = command;
+  const takesPaths =
+    (rest?.isPath ?? rest?.isCommandLine ?? false) ||
+    positionalNames(args).some((name) => "isPath" in args[name]!);
+  return [{ path, commands, flags: describeFlags(args), takesPaths }, ...nested];
 }
 
 function describeFlags(args: ArgsDef): readonly Flag[] {
@@ -43,7 +50,7 @@ function describeFlags(args: ArgsDef): readonly Flag[] {
     const values = definition.type === "enum" ? (definition.options ?? null) : null;
     const takesValue = definition.type !== "boolean";
     const description = firstSentence(definition.description ?? "");
-    return { text: `--${name}`, description, takesValue, values };
+    return { text: `--${name}`, description, takesValue, values, isPath: "isPath" in definition };
   });
 }
 
@@ -61,20 +68,31 @@ const quote = (text: string): string => `'${text.replaceAll("'", "'\\''")}'`;
 const pathPattern = (positions: readonly Position[]): string =>
   positions.flatMap(({ path }) => (path === "" ? [] : quote(path))).join("|");
 
-/** One branch of a case statement for each flag with fixed values. */
-const valueBranches = (
-  positions: readonly Position[],
-  command: (values: string) => string,
-): string =>
-  positions
-    .flatMap(({ path, flags }) =>
-      flags.flatMap(({ text, values }) =>
-        values === null
-          ? []
-          : [`    ${quote(`${path} ${text}`.trim())}) ${command(values.join(" "))};;`],
-      ),
-    )
+/** What a shell runs to complete a value. */
+type ValueCommands = {
+  readonly paths: string;
+  readonly words: (values: string) => string;
+  readonly nothing: string;
+};
+
+/** The branches of a case statement on `COMMAND --FLAG`, for the flags that take a value. */
+function valueBranches(positions: readonly Position[], commands: ValueCommands): string {
+  const patterns = [
+    ...positions.flatMap(({ path, flags }) =>
+      flags.map((flag) => ({ flag, pattern: quote(`${path} ${flag.text}`) })),
+    ),
+    ...globalFlags.map((flag) => ({ flag, pattern: `*${quote(` ${flag.text}`)}` })),
+  ].filter(({ flag }) => flag.takesValue);
+  const byCommand = Map.groupBy(patterns, ({ flag: { isPath, values } }) =>
+    isPath ? commands.paths : values === null ? commands.nothing : commands.words(values.join(" ")),
+  );
+  return [...byCommand]
+    .map(([command, some]) => `    ${some.map(({ pattern }) => pattern).join("|")}) ${command};;`)
     .join("\n");
+}
+
+const takingPaths = (positions: readonly Position[]): string =>
+  pathPattern(positions.filter(({ takesPaths }) => takesPaths));
 
 function bashScript(positions: readonly Position[]): string {
   const branches = positions.map(({ path, commands, flags }) => {
@@ -83,20 +101,29 @@ function bashScript(positions: readonly Position[]): string {
   });
   return `# Completes rusty-boat in bash: source <(rusty-boat --completion bash)
 _rusty_boat() {
-  local at next place="" words=""
+  local at next place="" words="" current="\${COMP_WORDS[COMP_CWORD]}" previous="\${COMP_WORDS[COMP_CWORD-1]}"
+  # In --flag=value, the = is a word of its own. Without a reply, bash offers files.
+  [[ "$previous" == = ]] && previous="\${COMP_WORDS[COMP_CWORD-2]}"
+  [[ "$current" == = ]] && current=""
+  COMPREPLY=()
   for ((at = 1; at < COMP_CWORD; at++)); do
     next="\${place:+$place }\${COMP_WORDS[at]}"
     case "$next" in ${pathPattern(positions)}) place="$next";; esac
   done
-  case "\${place:+$place }\${COMP_WORDS[COMP_CWORD-1]}" in
-${valueBranches(positions, (values) => `words=${quote(values)}`)}
+  case "$place $previous" in
+${valueBranches(positions, {
+  paths: "return",
+  words: (values) => `words=${quote(values)}`,
+  nothing: "compopt +o default 2>/dev/null; return",
+})}
   esac
   if [[ -z "$words" ]]; then
+    case "$place" in ${takingPaths(positions)}) [[ "$current" == -* ]] || return 0;; esac
     case "$place" in
 ${branches.join("\n")}
     esac
   fi
-  COMPREPLY=($(compgen -W "$words" -- "\${COMP_WORDS[COMP_CWORD]}"))
+  COMPREPLY=($(compgen -W "$words" -- "$current"))
 }
 complete -o default -F _rusty_boat rusty-boat
 `;
@@ -112,15 +139,24 @@ function zshScript(positions: readonly Position[]): string {
   return `#compdef rusty-boat
 # Completes rusty-boat in zsh: source <(rusty-boat --completion zsh)
 _rusty_boat() {
-  local word next place=""
+  local word next place="" previous="\${words[CURRENT-1]}"
   local -a items
   for word in "\${(@)words[2,CURRENT-1]}"; do
     next="\${place:+$place }$word"
     case "$next" in (${pathPattern(positions)}) place="$next";; esac
   done
-  case "\${place:+$place }\${words[CURRENT-1]}" in
-${valueBranches(positions, (values) => `compadd -- ${values}; return`)}
+  if [[ "\${words[CURRENT]}" == --*=* ]]; then
+    previous="\${words[CURRENT]%%=*}"
+    compset -P 1 '*='
+  fi
+  case "$place $previous" in
+${valueBranches(positions, {
+  paths: "_files; return",
+  words: (values) => `compadd -- ${values}; return`,
+  nothing: "return 1",
+})}
   esac
+  case "$place" in (${takingPaths(positions)}) [[ "\${words[CURRENT]}" == -* ]] || { _files; return; };; esac
   case "$place" in
 ${branches.join("\n")}
   esac
@@ -131,8 +167,10 @@ compdef _rusty_boat rusty-boat
 }
 
 function fishScript(positions: readonly Position[]): string {
-  const flagLine = (condition: string, { text, description, takesValue, values }: Flag): string => {
-    const value = values === null ? (takesValue ? " -r" : "") : ` -x -a ${quote(values.join(" "))}`;
+  const flagLine = (condition: string, flag: Flag): string => {
+    const { text, description, takesValue, isPath, values } = flag;
+    const choices = values === null ? "" : ` -a ${quote(values.join(" "))}`;
+    const value = isPath ? " -r -F" : takesValue ? ` -x${choices}` : "";
     return `complete -c rusty-boat${condition} -l ${text.slice(2)}${value} -d ${quote(description)}`;
   };
   const lines = positions.flatMap(({ path, commands, flags }) => {

@@ -12,6 +12,7 @@ import {
   type OperatorErrorDetails,
   type Suggestion,
 } from "../../base/error.ts";
+import { hideKeys } from "../../base/safe-message.ts";
 import { release } from "../../node/release.ts";
 import { type TargetFlags, targetFlagNames } from "../args/target.ts";
 import { escapeControl, shellQuote } from "./format-values.ts";
@@ -50,7 +51,7 @@ export function formatError(
   },
 ): string {
   const { format, colors, target = defaultTarget, withOldFields = (result) => result } = options;
-  const suggestions = details.suggestions.map((item) => formatSuggestion(item, target));
+  const suggestions = details.suggestions.map((item) => hideKeys(formatSuggestion(item, target)));
   const result = {
     text: () => formatText(details, suggestions, colors),
     json: () => withOldFields({ error: errorJson(details, suggestions) }),

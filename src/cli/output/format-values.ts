@@ -4,6 +4,7 @@ import { unreachable } from "../../base/assert.ts";
 import { decodeUtf8, fromBinaryString } from "../../base/bytes.ts";
 import { pluralize } from "../../base/plural.ts";
 import { replaceInvisible } from "../../base/printable.ts";
+import { escapeCharacter } from "../../base/safe-message.ts";
 import {
   bytes,
   formatSexp,
@@ -187,11 +188,7 @@ export const shellQuote = (text: string): string =>
   shellSafe.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`;
 
 /** Escapes control characters, so that untrusted text cannot control the terminal. */
-export const escapeControl = (text: string): string =>
-  replaceInvisible(text, (character) => {
-    const code = character.codePointAt(0) ?? 0;
-    return code < 0x100 ? `\\x${code.toString(16).padStart(2, "0")}` : `\\u{${code.toString(16)}}`;
-  });
+export const escapeControl = (text: string): string => replaceInvisible(text, escapeCharacter);
 
 /** One line for each row, with the cells below each other. */
 export function formatColumns(rows: readonly (readonly string[])[]): readonly string[] {

@@ -7,35 +7,96 @@ import type { Colors } from "./output.ts";
 
 type Row = readonly [left: string, right: string];
 
-export async function formatHelp(command: NamedCommand, colors: Colors): Promise<string> {
+/** `columns` is infinite without a terminal, so that `grep` finds a flag together with its description. */
+type Layout = { readonly colors: Colors; readonly columns: number };
+
+const indent = "  ";
+/** Of a description that is below its name. */
+const hangingIndent = "      ";
+/** Names get at most this share of a line. */
+const nameShareMax = 0.4;
+/** For a line without a limit. */
+const nameColumnsMax = 60;
+
+export async function formatHelp(command: NamedCommand, layout: Layout): Promise<string> {
+  const paragraph = (text: string): string => wrap(text.split(" "), layout.columns).join("\n");
+  const tasks = await commandSections(command);
+  const commandRows = tasks.flatMap(({ rows }) => rows);
   const sections = [
-    command.description,
-    section(colors, "Usage", [[usageLine(command, ["[FLAGS]"]), ""]]),
-    section(colors, "Commands", await commandRows(command)),
-    section(colors, "Arguments", argumentRows(command)),
-    section(colors, "Flags", flagRows(command.args)),
-    section(colors, "Flags of every command", flagRows(globalArgs)),
-    section(colors, "Examples", Object.entries(command.examples)),
-    command.commands === null ? "" : `For help on a command, run: ${command.name} COMMAND --help`,
+    paragraph(command.description),
+    section(layout, "Usage", [[usageLine(command, ["[FLAGS]"]), ""]]),
+    ...tasks.map(({ title, rows }) => section(layout, title, rows, commandRows)),
+    section(layout, "Arguments", argumentRows(command)),
+    section(layout, "Flags", flagRows(command.args)),
+    section(layout, "Flags of every command", flagRows(globalArgs)),
+    section(layout, "Examples", Object.entries(command.examples)),
+    command.commands === null
+      ? ""
+      : paragraph(`For help on a command, run: ${command.name} COMMAND --help`),
   ];
   return sections.filter((text) => text !== "").join("\n\n");
 }
 
-function section(colors: Colors, title: string, rows: readonly Row[]): string {
+/** The descriptions begin in one column with those of `aligned`. A description is below its name if that is too long. */
+function section(
+  { colors, columns }: Layout,
+  title: string,
+  rows: readonly Row[],
+  aligned = rows,
+): string {
   if (rows.length === 0) return "";
-  const width = Math.max(...rows.map(([left]) => left.length));
-  const lines = rows.map(([left, right]) =>
-    right === "" ? `  ${left}` : `  ${colors.cyan(left.padEnd(width))}  ${right}`,
-  );
+  const widthMax = Math.min(nameColumnsMax, columns * nameShareMax);
+  const fitting = aligned.filter(([left]) => left.length <= widthMax);
+  const isStacked = 2 * fitting.length <= aligned.length;
+  const width = isStacked ? 0 : Math.max(...fitting.map(([left]) => left.length));
+  const margin = isStacked ? hangingIndent : " ".repeat(width + 2 * indent.length);
+  const lines = rows.flatMap(([left, right]) => {
+    const names = wrapCommand(left, columns).map((line) =>
+      title === "Usage" ? line : colors.cyan(line),
+    );
+    const description = right === "" ? [] : wrap(right.split(" "), columns - margin.length);
+    if (left.length <= width && right !== "")
+      names[0] += `${" ".repeat(width - left.length)}${indent}${description.shift()}`;
+    return [...names.map((line) => indent + line), ...description.map((line) => margin + line)];
+  });
   return [colors.bold(title), ...lines].join("\n");
 }
 
-async function commandRows(command: Command): Promise<Row[]> {
-  const rows: Row[] = [];
-  for (const [name, load] of Object.entries(command.commands ?? {})) {
-    rows.push([name, (await load()).description]);
+/** A word that is longer than a line stays whole. */
+function wrap(words: readonly string[], columns: number): string[] {
+  const lines: string[] = [];
+  for (const word of words) {
+    const last = lines.at(-1);
+    if (last === undefined || last.length + 1 + word.length > columns) lines.push(word);
+    else lines[lines.length - 1] = `${last} ${word}`;
   }
-  return rows;
+  return lines;
+}
+
+/** Breaks a command line as a shell reads it: with a backslash, and not within quotes or between a flag and its value. */
+function wrapCommand(text: string, columns: number): string[] {
+  if (indent.length + text.length <= columns || !text.includes("rusty-boat ")) return [text];
+  const words = text.match(/(?:--[\w-]+ (?!-))?(?:'[^']*'|"[^"]*"|\S)+/g) ?? [];
+  const continuation = " \\";
+  return wrap(words, columns - 2 * indent.length - continuation.length).map(
+    (line, at, all) =>
+      `${at === 0 ? "" : indent}${line}${at === all.length - 1 ? "" : continuation}`,
+  );
+}
+
+async function commandSections({ tasks, commands }: Command) {
+  const titled =
+    tasks === undefined
+      ? [["Commands", commands ?? {}] as const]
+      : Object.entries(tasks).map(([task, some]) => [`Commands to ${task}`, some] as const);
+  const sections: { readonly title: string; readonly rows: readonly Row[] }[] = [];
+  for (const [title, loaders] of titled) {
+    const rows: Row[] = [];
+    for (const [name, load] of Object.entries(loaders))
+      rows.push([name, (await load()).description]);
+    sections.push({ title, rows });
+  }
+  return sections;
 }
 
 function argumentRows(command: Command): Row[] {

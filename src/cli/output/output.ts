@@ -7,6 +7,7 @@
 import { styleText } from "node:util";
 import { concat, encodeUtf8 } from "../../base/bytes.ts";
 import { errorCode, errorMessage, exitCodes, OperatorError } from "../../base/error.ts";
+import { escapeTerminalControls, formatJson, hideKeys } from "../../base/safe-message.ts";
 import { formatSexp } from "../../base/sexpr.ts";
 import {
   createFieldAdder,
@@ -41,7 +42,7 @@ export const formatResult = (result: CommandResult, format: Format): string =>
   format === "text" ? result.text() : formatData(result.json(), format);
 
 export const formatData = (data: unknown, format: "json" | "sexpr"): string =>
-  format === "json" ? JSON.stringify(data) : formatSexp(jsonToSexp(data));
+  format === "json" ? formatJson(data) : formatSexp(jsonToSexp(data));
 
 /**
  * Sends the bytes at once and reports every error. Both calls are made in the same turn of the event
@@ -104,11 +105,11 @@ export class Output {
 
   /** Prints one line of JSON, whatever the format is. */
   printJson(data: object): Promise<void> {
-    return this.printLine(JSON.stringify(this.withOldFields(data)));
+    return this.printLine(formatJson(this.withOldFields(data)));
   }
 
   printLine(text: string): Promise<void> {
-    return this.write(`${text}\n`);
+    return this.write(`${toPrintable(text, this.colors)}\n`);
   }
 
   /**
@@ -163,7 +164,8 @@ export class Messages {
   }
 
   async printLine(text: string): Promise<void> {
-    await writeAndFlush(this.#sink, `${text}\n`).catch(() => undefined);
+    const line = toPrintable(hideKeys(text), this.colors);
+    await writeAndFlush(this.#sink, `${line}\n`).catch(() => undefined);
   }
 }
 
@@ -179,6 +181,18 @@ const createColors = (apply: (style: Style, text: string) => string): Colors =>
 
 const ansiColors = createColors((style, text) => styleText(style, text, { validateStream: false }));
 export const noColors = createColors((_, text) => text);
+
+/** What `ansiColors` writes. */
+const colorCodes = new RegExp(`(${"\x1b"}\\[(?:1|2|22|31|32|33|36|39)m)`);
+
+/** Escapes all control characters but those of our colours. Commands escape users' text themselves; this catches what one has missed. */
+export const toPrintable = (text: string, colors: Colors): string =>
+  colors === noColors
+    ? escapeTerminalControls(text)
+    : text
+        .split(colorCodes)
+        .map((part, at) => (at % 2 === 0 ? escapeTerminalControls(part) : part))
+        .join("");
 
 /**
  * Terminal colours. `--color` decides; by default a terminal gets colours unless `NO_COLOR` is set.

@@ -20,7 +20,7 @@ import {
   type NamedCommand,
   named,
 } from "../command.ts";
-import { clientCommands } from "../commands/client/client-commands.ts";
+import { clientTasks } from "../commands/client/client-commands.ts";
 import type { ClientContext } from "../commands/client/connection.ts";
 import { clientArgs } from "../commands/client/context.ts";
 import { runOperation } from "../commands/client/run-operation.ts";
@@ -88,7 +88,7 @@ export class LineRunner {
   }
 
   #runCommand(root: NamedCommand, words: readonly string[]): Promise<CommandExit> {
-    const { output, messages, isStdinTerminal, aliases } = this.#context;
+    const { output, messages, isStdinTerminal, aliases, columns } = this.#context;
     const stdout: OutputSink = {
       write: (bytes) => this.#trackClosedPipe(() => output.write(bytes)),
       flush: () => this.#trackClosedPipe(() => output.flush()),
@@ -103,6 +103,7 @@ export class LineRunner {
       aliases,
       client: this.#client,
       isStdinTerminal,
+      columns,
       stdout: { sink: stdout, isTerminal: output.isTerminal },
       stderr: { sink: stderr, isTerminal: messages.isTerminal },
     });
@@ -134,7 +135,7 @@ const promptCommands = named(
       "# text": "a comment",
       ".exit": "like Ctrl-D; Ctrl-C ends the running command",
     },
-    commands: clientCommands,
+    tasks: clientTasks,
   }),
 );
 

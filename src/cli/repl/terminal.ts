@@ -23,6 +23,7 @@ import type { TargetFlags } from "../args/target.ts";
 import type { CommandContext, CommandExit } from "../command.ts";
 import { clientCommands } from "../commands/client/client-commands.ts";
 import type { ClientContext, CommandConnection } from "../commands/client/connection.ts";
+import { escapeControl } from "../output/format-values.ts";
 import type { Messages } from "../output/output.ts";
 import { createInterruption, type SignalName, Signals, signalExitCode } from "../signals.ts";
 import { LineRunner } from "./line-runner.ts";
@@ -273,7 +274,7 @@ type CompletionContext =
   | { readonly kind: "none" };
 
 const commandNames = [...Object.keys(clientCommands), ".help", ".exit"];
-const commandsWithKey = /^(put|get|del|cas|incr|mput|ls|history|watch)$/;
+const commandsWithKey = /^(put|get|del|cas|incr|mput|ls|list|history|watch)$/;
 const operations = [
   ...["put", "get", "delete", "cas", "list", "incr", "if", "do", "noop"],
   ...["Set", "Get", "Delete", "Noop"],
@@ -328,4 +329,5 @@ async function findKeys(typed: string, cluster: Connection): Promise<readonly st
 }
 
 /** Whether a key can be typed without quotes. */
-const needsNoQuotes = (key: string): boolean => /^[^\s"'\\\p{Cc}-][^\s"'\\\p{Cc}]*$/u.test(key);
+const needsNoQuotes = (key: string): boolean =>
+  /^[^\s"'\\-][^\s"'\\]*$/.test(key) && escapeControl(key) === key;

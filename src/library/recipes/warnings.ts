@@ -1,8 +1,10 @@
 /** Warnings of the recipes, for what is no error but must not go unnoticed. They are those of the process, so its flags can silence them. */
 import type { Clock } from "../../base/clock.ts";
+import { toSafeMessage } from "../../base/safe-message.ts";
 
 /** @internal `detail` is printed below the text. A browser has only its console. */
-export function warn(code: string, text: string, detail?: string): void {
+export function warn(code: string, message: string, more?: string): void {
+  const [text, detail] = [toSafeMessage(message), more && toSafeMessage(more)];
   const emitWarning = globalThis.process?.emitWarning;
   if (emitWarning === undefined) console.warn(`rusty-boat: ${text}`, detail ?? "");
   else emitWarning(text, { type: "RustyBoatWarning", code, ...(detail ? { detail } : {}) });

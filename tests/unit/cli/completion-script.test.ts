@@ -1,6 +1,6 @@
 /** The completion scripts, run by the shells themselves. */
 import { describe, expect, test } from "bun:test";
-import { writeFileSync } from "node:fs";
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { rootCommand } from "../../../src/cli/commands/root.ts";
@@ -8,8 +8,8 @@ import { runArgv } from "./support.ts";
 
 /** For each shell: a program that prints the completions of a line. `$1` is the script, the others are the words. */
 const programs = {
-  bash: `source "$1"; shift; COMP_WORDS=("$@"); COMP_CWORD=$(($#-1)); _rusty_boat; printf '%s\\n' "\${COMPREPLY[@]}"`,
-  zsh: `compdef() { :; }; _describe() { print -l -- \${(M)\${items%%:*}:#$words[CURRENT]*}; }; compadd() { shift; print -l -- $*; }
+  bash: `compopt() { files=; }; files=app.key; source "$1"; shift; COMP_WORDS=("$@"); COMP_CWORD=$(($#-1)); _rusty_boat; printf '%s\\n' "\${COMPREPLY[@]-$files}"`,
+  zsh: `compdef() { :; }; _files() { print app.key; }; _describe() { print -l -- \${(M)\${items%%:*}:#$words[CURRENT]*}; }; compadd() { shift; print -l -- $*; }
     source "$1"; shift; words=("$@"); CURRENT=$#; _rusty_boat`,
   fish: `source $argv[1]; complete -C "$argv[2..-1]" | string replace -r '\\t.*' ''`,
 } as const;
@@ -18,14 +18,17 @@ describe.each(Object.keys(programs) as (keyof typeof programs)[])("%s", (shell) 
   const isInstalled = Bun.which(shell) !== null;
   if (!isInstalled) process.stderr.write(`skipped: ${shell} is not installed\n`);
 
-  test.skipIf(!isInstalled)("completes commands, flags and their values", async () => {
+  test.skipIf(!isInstalled)("completes commands, flags, their values, and files", async () => {
     const { stdout } = await runArgv(rootCommand, ["--completion", shell]);
-    const script = join(tmpdir(), `rusty-boat-completion-${process.pid}.${shell}`);
+    const cwd = mkdtempSync(join(tmpdir(), "rusty-boat-completion-"));
+    using _ = { [Symbol.dispose]: () => rmSync(cwd, { recursive: true }) };
+    const script = join(cwd, ".script");
+    writeFileSync(join(cwd, "app.key"), "");
     writeFileSync(script, stdout);
     const complete = (...words: readonly string[]): readonly string[] => {
       const name = shell === "fish" ? [] : [shell];
       const argv = [shell, "-c", programs[shell], ...name, script, "rusty-boat", ...words];
-      const lines = Bun.spawnSync(argv).stdout.toString().trim().split("\n");
+      const lines = Bun.spawnSync(argv, { cwd }).stdout.toString().trim().split("\n");
       return lines.sort();
     };
     expect(complete("cl")).toEqual(["client", "cluster"]);
@@ -43,5 +46,14 @@ describe.each(Object.keys(programs) as (keyof typeof programs)[])("%s", (shell) 
       "operator",
       "reader",
     ]);
+    const expectingFiles = [
+      ...["client get --secret-file", "client --secret-file", "client import", "inspect"],
+      ...["--data", "cluster up --data", "cluster backup", "cluster restore", "node --http-cert"],
+      ...["client put k --file", "inspect a.log --diff", "cluster recover --out"],
+    ];
+    for (const line of expectingFiles)
+      expect(complete(...line.split(" "), ""), line).toEqual(["app.key"]);
+    expect(complete("client", "import", "--form")).toEqual(["--format"]);
+    expect(complete("client", "put", "--ttl", "")).toEqual([""]);
   });
 });

@@ -1,25 +1,35 @@
 /** The commands that exist both on the command line and at the prompt. */
-import type { CommandLoaders } from "../../command.ts";
+import { type CommandsByTask, commandsOf } from "../../command.ts";
 
-export const clientCommands = {
-  put: async () => (await import("./write-commands.ts")).putCommand,
-  get: async () => (await import("./read-commands.ts")).getCommand,
-  del: async () => (await import("./write-commands.ts")).deleteCommand,
-  cas: async () => (await import("./write-commands.ts")).casCommand,
-  incr: async () => (await import("./write-commands.ts")).incrCommand,
-  mput: async () => (await import("./write-commands.ts")).mputCommand,
-  txn: async () => (await import("./write-commands.ts")).txnCommand,
-  ls: async () => (await import("./read-commands.ts")).listCommand,
-  du: async () => (await import("./du.ts")).duCommand,
-  export: async () => (await import("./export-import.ts")).exportCommand,
-  import: async () => (await import("./export-import.ts")).importCommand,
-  history: async () => (await import("./read-commands.ts")).historyCommand,
-  compact: async () => (await import("./write-commands.ts")).compactCommand,
-  lease: async () => (await import("./lease-commands.ts")).leaseGroup,
-  outcome: async () => (await import("./write-commands.ts")).outcomeCommand,
-  status: async () => (await import("../cluster/status.ts")).statusCommand,
-  watch: async () => (await import("./watch.ts")).watchCommand,
-  lock: async () => (await import("./lock-commands.ts")).lockCommand,
-  elect: async () => (await import("./lock-commands.ts")).electCommand,
-  queue: async () => (await import("./queue/queue-commands.ts")).queueGroup,
-} satisfies CommandLoaders;
+export const clientTasks = {
+  read: {
+    get: async () => (await import("./read-commands.ts")).getCommand,
+    ls: async () => (await import("./read-commands.ts")).listCommand,
+    watch: async () => (await import("./watch.ts")).watchCommand,
+    history: async () => (await import("./read-commands.ts")).historyCommand,
+    du: async () => (await import("./du.ts")).duCommand,
+  },
+  write: {
+    put: async () => (await import("./write-commands.ts")).putCommand,
+    del: async () => (await import("./write-commands.ts")).deleteCommand,
+    cas: async () => (await import("./write-commands.ts")).casCommand,
+    incr: async () => (await import("./write-commands.ts")).incrCommand,
+    mput: async () => (await import("./write-commands.ts")).mputCommand,
+    txn: async () => (await import("./write-commands.ts")).txnCommand,
+    outcome: async () => (await import("./write-commands.ts")).outcomeCommand,
+  },
+  coordinate: {
+    lock: async () => (await import("./lock-commands.ts")).lockCommand,
+    elect: async () => (await import("./lock-commands.ts")).electCommand,
+    lease: async () => (await import("./lease-commands.ts")).leaseGroup,
+    queue: async () => (await import("./queue/queue-commands.ts")).queueGroup,
+  },
+  "manage the store": {
+    status: async () => (await import("../cluster/status.ts")).statusCommand,
+    export: async () => (await import("./export-import.ts")).exportCommand,
+    import: async () => (await import("./export-import.ts")).importCommand,
+    compact: async () => (await import("./write-commands.ts")).compactCommand,
+  },
+} satisfies CommandsByTask;
+
+export const clientCommands = commandsOf(clientTasks);

@@ -1,6 +1,6 @@
 /** `rusty-boat client`: reads and writes the store. Without a command, it starts a prompt. */
 import { group } from "../../command.ts";
-import { clientCommands } from "./client-commands.ts";
+import { clientTasks } from "./client-commands.ts";
 import { clientArgs } from "./context.ts";
 
 /** The group's flags may precede the command. Without a command, they apply to the prompt. */
@@ -17,10 +17,12 @@ export const clientCommand = group({
     "rusty-boat client bench --seconds 10": "measure throughput and latency",
   },
   defaultCommand: "prompt",
-  commands: {
-    ...clientCommands,
-    bench: async () => (await import("./bench.ts")).benchCommand,
-    prompt: async () => (await import("../../repl/prompt.ts")).promptCommand,
+  tasks: {
+    ...clientTasks,
+    "try it out": {
+      bench: async () => (await import("./bench.ts")).benchCommand,
+      prompt: async () => (await import("../../repl/prompt.ts")).promptCommand,
+    },
   },
   args: clientArgs,
 });

@@ -12,12 +12,14 @@ import { expiryOf } from "../../../backup/saved-expiry.ts";
 import { type BackupSource, CompactedError } from "../../../backup/source.ts";
 import { Spool } from "../../../backup/spool.ts";
 import { appliedState, errorMessage, exitCodes, OperatorError } from "../../../base/error.ts";
+import { formatJson } from "../../../base/safe-message.ts";
 import { restoreIncompleteError } from "../../../client/restore-mark.ts";
 import { type ListOperation, putOperation } from "../../../store/operations/command.ts";
 import { isPlausibleRevision } from "../../../store/operations/jump.ts";
 import { validateOperation } from "../../../store/operations/validation.ts";
 import {
   argument,
+  filePath,
   flag,
   keyType,
   option,
@@ -104,7 +106,7 @@ async function exportAll(
       throw revisionUnavailableError(operation.revision);
     throw incompleteExportError(error, lines.keys);
   }
-  await output.printLine(JSON.stringify(lines.last()));
+  await output.printLine(formatJson(lines.last()));
   await output.flush();
   await warn(scope.context, unknownTtls.warnings);
   if (messages.isTerminal && !output.isTerminal) {
@@ -137,6 +139,7 @@ const incompleteExportError = ({ details }: OperatorError, keys: number): Operat
 export const importArgs = {
   file: argument(
     "Output of `export`, `etcdctl get -w json` or `consul kv export`; - for standard input",
+    filePath(),
   ),
   format: option(
     `Format of the records: ${importFormats.join(", ")} (default: recognised by their fields)`,

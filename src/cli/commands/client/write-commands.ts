@@ -21,6 +21,7 @@ import {
   argument,
   duration,
   encodeArgument,
+  filePath,
   flag,
   keyType,
   leaseId,
@@ -59,7 +60,7 @@ export const putCommand = command({
     key: argument(keyDescription, keyType),
     value: optionalArgument("Value of up to 1.5 MiB", valueType),
     stdin: flag("Read the value from standard input"),
-    file: option("Read the value from a file", text("file")),
+    file: option("Read the value from a file", filePath()),
     "if-absent": flag("Write only if the key does not exist"),
     "if-revision": option(
       "Write only if the key has this revision; 0: if it does not exist",

@@ -36,6 +36,7 @@ const dayMs = 24 * 60 * 60 * 1000;
 
 export const targetType: ValueType<BackupTarget> = {
   valueHint: "target",
+  isPath: true,
   parse: (word) => (isTargetLocation(word) ? new BackupTarget(word) : null),
   expected: "a folder, or s3://BUCKET/PREFIX",
   example: "backups",

@@ -16,6 +16,7 @@ import type { NodeAction, Partition } from "../../../gateway/control-action.ts";
 import { formatError, toOperatorError } from "../../output/format-error.ts";
 import { escapeControl } from "../../output/format-values.ts";
 import type { Colors, Output } from "../../output/output.ts";
+import { toPrintable } from "../../output/output.ts";
 import type { Signals } from "../../signals.ts";
 import { parseGroups } from "./control-commands.ts";
 import { type DisplayedEvent, type EventView, EventWriter, formatEvent } from "./events.ts";
@@ -162,7 +163,9 @@ export class Dashboard implements EventView {
     if (above.length === 0 && table.join("\n") === this.#visibleLines.join("\n")) return;
     const erase = this.#eraseSequence();
     this.#visibleLines = table;
-    this.#write(`${erase}${[...above, ...table].join("\n")}\n`);
+    this.#write(
+      `${erase}${[...above.map((line) => toPrintable(line, output.colors)), ...table].join("\n")}\n`,
+    );
   }
 
   #eraseSequence(): string {

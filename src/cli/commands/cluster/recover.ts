@@ -34,7 +34,7 @@ import {
   planRecoveredFormat1Journal,
   readFormat1Journal,
 } from "../../../upgrade/format1-journal.ts";
-import { countIn, flag, nodeName, option, text } from "../../args/flag-values.ts";
+import { countIn, filePath, flag, nodeName, option } from "../../args/flag-values.ts";
 import { invalidValue, usageError } from "../../args/usage-errors.ts";
 import { type CommandContext, command } from "../../command.ts";
 import { pluralize } from "../../output/format-values.ts";
@@ -43,7 +43,7 @@ export const recoverCommand = command({
   description: "Create a new cluster from the log of one node, if a majority of the nodes is lost.",
   args: {
     "dry-run": flag("Print which logs are readable and which writes may be lost"),
-    out: option("Data folder of the new cluster", text("folder")),
+    out: option("Data folder of the new cluster", filePath("folder")),
     from: option("Node whose log to use; --dry-run prints the best one", nodeName),
     // Not `--nodes`: RUSTY_BOAT_NODES contains addresses for the client.
     size: option(

@@ -8,7 +8,14 @@ import {
   readCertificates,
 } from "../../../gateway/certificates.ts";
 import type { GatewayConfig } from "../../../node/config.ts";
-import { address, durationIn, flag, option, text, type ValueType } from "../../args/flag-values.ts";
+import {
+  address,
+  durationIn,
+  filePath,
+  flag,
+  option,
+  type ValueType,
+} from "../../args/flag-values.ts";
 import type { ArgValues, CommandContext } from "../../command.ts";
 import { clientUrlsType } from "./client-urls.ts";
 
@@ -39,8 +46,8 @@ const urlPath: ValueType<string> = {
 };
 
 export const tlsArgs = {
-  "http-cert": option("File with the certificate for --http, in PEM format", text("file")),
-  "http-key": option("File with the private key of the certificate", text("file")),
+  "http-cert": option("File with the certificate for --http, in PEM format", filePath()),
+  "http-key": option("File with the private key of the certificate", filePath()),
   "http-origin": option(
     "Other sites whose pages may connect with the library, and the site of a reverse proxy",
     origins,
@@ -61,11 +68,11 @@ export const etcdArgs = {
     "An etcd watch with progress notifications gets one after this time without a change. Default: 10m",
     durationIn({ min: 100, max: 24 * 60 * 60 * 1000 }),
   ),
-  "etcd-cert": option("File with the certificate for --etcd, in PEM format", text("file")),
-  "etcd-key": option("File with the private key of the certificate", text("file")),
+  "etcd-cert": option("File with the certificate for --etcd, in PEM format", filePath()),
+  "etcd-key": option("File with the private key of the certificate", filePath()),
   "etcd-ca": option(
     "File with the authority that signs the certificates of etcd clients; outside this machine, they need one",
-    text("file"),
+    filePath(),
   ),
   "etcd-insecure": flag(
     "Serve --etcd to other machines without certificates: every client that reaches it can read and change all keys",

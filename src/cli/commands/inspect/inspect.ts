@@ -7,7 +7,14 @@ import { must, unreachable } from "../../../base/assert.ts";
 import { exitCodes } from "../../../base/error.ts";
 import { idLimits } from "../../../base/ids.ts";
 import { DiskError } from "../../../storage/disk.ts";
-import { countIn, flag, keyType, option, text, type ValueType } from "../../args/flag-values.ts";
+import {
+  countIn,
+  filePath,
+  flag,
+  keyType,
+  option,
+  type ValueType,
+} from "../../args/flag-values.ts";
 import { pickExclusive } from "../../args/parse-args.ts";
 import { conflictingFlags, invalidValue } from "../../args/usage-errors.ts";
 import {
@@ -64,7 +71,7 @@ const inspectArgs = {
   ),
   diff: option(
     "Compare with the log of another node. Exits with 1 if they conflict",
-    text("other"),
+    filePath("other"),
   ),
   store: option("Of the files of a backup, read only those of this store", storeType),
   follow: flag("Print new records as they are written", { alias: "f" }),
@@ -78,6 +85,7 @@ export const inspectCommand = command({
     description:
       "A log file such as data/node1.log, a snapshot, or a file of a backup. Older files of the same node are found automatically",
     min: 1,
+    isPath: true,
   },
   examples: {
     "rusty-boat inspect data/node1.log": "all records, one per line",

@@ -7,6 +7,7 @@
 import { bytesJson, keyJson } from "../../../base/bytes.ts";
 import { exitCodes } from "../../../base/error.ts";
 import { formatHash } from "../../../base/ids.ts";
+import { formatJson } from "../../../base/safe-message.ts";
 import { formatSexp } from "../../../base/sexpr.ts";
 import type { Session } from "../../../machine/sessions.ts";
 import type { Lease } from "../../../store/leases/leases.ts";
@@ -69,7 +70,7 @@ export async function printState(
   const isJson = output.format === "json";
   const format = (value: object): string => {
     const data = output.hasOldFields ? output.withOldFields(value) : value;
-    return isJson ? JSON.stringify(data) : formatSexp(jsonToSexp(data));
+    return isJson ? formatJson(data) : formatSexp(jsonToSexp(data));
   };
   const [sectionIndent, itemIndent] = output.format === "text" ? ["\n  ", "\n    "] : [" ", " "];
   const { revision, contentHash } = store.keys;

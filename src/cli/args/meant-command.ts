@@ -1,0 +1,97 @@
+/** Finds the command that an unknown word was meant to be: a typo, a command of another group, or the word of another program. */
+import type { CommandLoaders, NamedCommand } from "../command.ts";
+import { closestMatch } from "./usage-errors.ts";
+
+/** Each of the two is accepted for the other. */
+const spellings = new Map([
+  ["ls", "list"],
+  ["list", "ls"],
+]);
+
+/** Returns the name under which the group has this subcommand, or null. */
+export const findSubcommand = (word: string, commands: CommandLoaders): string | null =>
+  [word, spellings.get(word) ?? word].find((name) => Object.hasOwn(commands, name)) ?? null;
+
+/** The words of Redis, etcd, Consul and shells for our commands. They are only suggested. */
+const otherWords: Readonly<Record<string, string>> = {
+  put: "set setex setnx write add create insert update store expire",
+  mput: "mset",
+  get: "read cat show fetch mget exists ttl",
+  del: "delete rm remove unlink",
+  ls: "list keys scan dir range",
+  list: "ls keys show",
+  incr: "increment inc incrby decr",
+  txn: "transaction transact multi",
+  watch: "subscribe monitor",
+  export: "dump",
+  import: "load",
+  queue: "job jobs",
+  prompt: "repl shell",
+  up: "start run init create",
+  down: "shutdown",
+  resume: "unpause continue",
+  status: "info health member members nodes ps",
+  doctor: "check diagnose",
+  add: "join",
+  remove: "delete del rm leave",
+  transfer: "move-leader",
+  backup: "snapshot save",
+  key: "keys user users auth token",
+  gateway: "http console ui",
+  node: "server serve agent",
+  create: "add new",
+  grant: "create add new",
+  revoke: "delete del rm remove",
+  "keep-alive": "renew",
+  cancel: "delete del rm remove",
+};
+
+const suggestionsMax = 3;
+
+/** Returns whole command names, the most likely first. `group` is the one in which `typed` is unknown. */
+export async function findMeantCommands(
+  typed: string,
+  group: NamedCommand,
+  root: NamedCommand,
+): Promise<readonly string[]> {
+  const word = typed.toLowerCase();
+  // What is unknown in `client queue` is about queues, and no command for nodes.
+  const isNested = group.name.split(" ").length > root.name.split(" ").length + 1;
+  const all = await listCommands(isNested ? group : root);
+  const own = all.filter(({ parent }) => parent === group.name);
+  const exact = (some: readonly Listed[]) => some.filter(({ name }) => name === word);
+  const translated = (some: readonly Listed[]) =>
+    some.filter(({ name }) => otherWords[name]?.split(" ").includes(word));
+  const misspelled = (some: readonly Listed[]) => {
+    const closest = closestMatch(
+      word,
+      some.map(({ name }) => name),
+    );
+    return some.filter(({ name }) => name === closest && word !== `un${name}`);
+  };
+  const candidates = [
+    ...[exact(own), translated(own)],
+    // `list` and `create` alone do not mean the commands for named keys.
+    ...[2, 3].flatMap((depthMax) => {
+      const near = all.filter(({ depth }) => depth <= depthMax);
+      return [exact(near), translated(near)];
+    }),
+    ...[misspelled(own), misspelled(all)],
+  ];
+  const best = candidates.find(({ length }) => length > 0) ?? [];
+  return best.slice(0, suggestionsMax).map(({ parent, name }) => `${parent} ${name}`);
+}
+
+type Listed = { readonly parent: string; readonly name: string; readonly depth: number };
+
+async function listCommands(
+  { name: parent, commands }: Pick<NamedCommand, "name" | "commands">,
+  depth = 1,
+): Promise<readonly Listed[]> {
+  const all: Listed[] = [];
+  for (const [name, load] of Object.entries(commands ?? {})) {
+    const below = await listCommands({ ...(await load()), name: `${parent} ${name}` }, depth + 1);
+    all.push({ parent, name, depth }, ...below);
+  }
+  return all;
+}

@@ -1,0 +1,68 @@
+/** The help of all commands, and what is suggested for a word that is no command. */
+import { expect, test } from "bun:test";
+import { parseCommandLine } from "../../../src/cli/args/parse-args.ts";
+import { rootCommand } from "../../../src/cli/commands/root.ts";
+import { runArgv } from "./support.ts";
+
+async function allCommands(command = rootCommand, words = []) {
+  const all = [words];
+  for (const [name, load] of Object.entries(command.commands ?? {}))
+    all.push(...(await allCommands(await load(), [...words, name])));
+  return all;
+}
+
+const help = async (words, COLUMNS?) =>
+  (await runArgv(rootCommand, [...words, "--help"], { environment: { COLUMNS } })).stdout;
+
+test("each help fits into 80 columns, and loses no word", async () => {
+  const wordsOf = (text) => text.replaceAll(" \\\n", " ").split(/\s+/);
+  for (const words of await allCommands()) {
+    const wrapped = await help(words, "80");
+    expect(wrapped.split("\n").filter((line) => line.length > 80)).toEqual([]);
+    expect(wordsOf(wrapped)).toEqual(wordsOf(await help(words)));
+  }
+});
+
+test.each(["cluster", "client"])(
+  "%s lists its commands by task, at most eight in a block",
+  async (name) => {
+    const blocks = (await help([name]))
+      .split("\n\n")
+      .filter((one) => one.startsWith("Commands to "));
+    const names = blocks.map((block) => block.match(/(?<=^ {2})\S+/gm));
+    expect(Math.max(...names.map(({ length }) => length))).toBeLessThanOrEqual(8);
+    expect(names.flat()).toEqual(Object.keys((await rootCommand.commands[name]()).commands));
+  },
+);
+
+test.each([
+  ["client list", "client ls"],
+  ["client lease list", "client lease ls"],
+  ["client queue list", "client queue ls"],
+  ["cluster key ls", "cluster key list"],
+])("%s is %s", async (typed, name) => {
+  const line = await parseCommandLine(rootCommand, typed.split(" "), {});
+  expect([line.error, line.command.name]).toEqual([null, `rusty-boat ${name}`]);
+});
+
+test.each([
+  ["put color blue", ["client put"]],
+  ["set", ["client put"]],
+  ["client set", ["client put"]],
+  ["client SET", ["client put"]],
+  ["client rm", ["client del"]],
+  ["list", ["client ls"]],
+  ["status", ["client status", "cluster status"]],
+  ["client up", ["cluster up"]],
+  ["cluster get", ["client get"]],
+  ["cluster start", ["cluster up"]],
+  ["cluster stauts", ["cluster status"]],
+  ["cluster revoke", ["client lease revoke", "cluster key revoke"]],
+  ["cluster key rm", ["cluster key revoke"]],
+  ["client queue add", []],
+  ["client unlock", []],
+  ["xyzzy", []],
+])("%s suggests %j", async (typed, meant) => {
+  const { error } = await parseCommandLine(rootCommand, typed.split(" "), {});
+  expect(error.details.suggestions.slice(0, -1)).toEqual(meant.map((one) => `rusty-boat ${one}`));
+});
