@@ -190,7 +190,8 @@ export class Process {
 function kindOf(operation: Operation): string {
   if (operation.kind === "txn") return operation.success.slice(0, 2).map(kindOf).join();
   const keys = "key" in operation ? operation.key : "prefix" in operation ? operation.prefix : "";
-  return `${operation.kind} ${keys.replace(/[^/]*$/, "")}`;
+  // The name of a worker, in the key of a running job, contains a slash.
+  return `${operation.kind} ${keys.replace(/~.*$/, "").replace(/[^/]*$/, "")}`;
 }
 
 /** While `work` runs, the requests of these processes pass through `Process.submit`. */

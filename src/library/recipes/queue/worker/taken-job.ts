@@ -88,17 +88,17 @@ export class TakenJob {
     const isOld = now >= since + ttlMs / 2;
     // Only once: on a cluster that is slower than that, the job would never begin.
     if (isOld) await this.#renew(ttlMs);
-    // The reply can be so late that another worker has the job.
-    if (this.#host.clock.now() >= now + ttlMs) this.abort("its lease was not renewed in time");
     this.#renewLater(ttlMs, isOld ? now : since);
   }
 
   #renewLater(ttlMs: number, renewedAt: number): void {
     if (this.#entry === null) return;
     const host = this.#host;
+    const onLate = (): void => this.abort("its lease was not renewed in time");
+    // The reply to a renewal can be so late that another worker has the job. Until a timer noticed that, the handler would go on.
+    if (host.clock.now() >= renewedAt + ttlMs) onLate();
     this.#cancelTimer = callAfter(host, renewedAt + ttlMs / 3 - host.clock.now(), async () => {
       const sentAt = host.clock.now();
-      const onLate = (): void => this.abort("its lease was not renewed in time");
       this.#cancelTimer = callAfter(host, renewedAt + ttlMs - sentAt, onLate);
       await this.#renew(ttlMs);
       this.#cancelTimer();
