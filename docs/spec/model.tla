@@ -14,6 +14,7 @@ CONSTANTS
     RoundsMax,         \* Heartbeat rounds of each leader.
     ReadsMax,
     StepDownsMax,
+    HintsMax,          \* Reports, true or forged, that the port of the leader is closed.
     TransfersMax,
     SnapshotsMax
 
@@ -57,6 +58,7 @@ LimitedStep(i) ==
            \E target \in Targets(Current(server[i])) : ChangeMembership(i, target)
     \/ RequestRead(i, used.reads) /\ Uses("reads", ReadsMax)
     \/ RequestReadIndex(i, used.reads, {used.reads}) /\ Uses("reads", ReadsMax)
+    \/ ForgetLeader(i) /\ Uses("hints", HintsMax)
     \/ StepDown(i) /\ Uses("stepDowns", StepDownsMax)
     \/ Uses("transfers", TransfersMax) /\ \E j \in Servers : StartTransfer(i, j)
     \/ Uses("snapshots", SnapshotsMax) /\ \E index \in 1..LogLengthMax : Compact(i, index)
@@ -107,7 +109,8 @@ LeaderInit ==
 
 ModelInit ==
     /\ IF LogsConflict THEN ConflictInit ELSE IF HasLeader THEN LeaderInit ELSE Init
-    /\ used = [restarts |-> 0, changes |-> 0, reads |-> 0, stepDowns |-> 0, transfers |-> 0, snapshots |-> 0]
+    /\ used = [restarts |-> 0, changes |-> 0, reads |-> 0, stepDowns |-> 0, hints |-> 0,
+               transfers |-> 0, snapshots |-> 0]
 
 ModelNext == \E i \in Servers : LimitedStep(i) \/ (UnlimitedStep(i) /\ UNCHANGED used)
 

@@ -498,6 +498,12 @@ ElectionTimeout(i, preVote) ==
     /\ server[i].role.kind # "leader"
     /\ Complete(i, OnElectionTimeout(server[i], preVote), messages)
 
+\* The port of the leader is reported as closed (src/raft/closed-port.ts), or a pre-candidate gives way to another one. Anyone
+\* can forge that report, so the action does not depend on the state of the leader. The server then has no recent leader.
+ForgetLeader(i) ==
+    /\ server[i].role.kind \in {"follower", "pre-candidate"}
+    /\ Complete(i, BecomeFollower(server[i], None), messages)
+
 \* Check-quorum (dissertation 6.2), or a disk that does not respond.
 StepDown(i) ==
     /\ server[i].role.kind = "leader"
@@ -571,7 +577,8 @@ ContinueChange(i, successor) ==
     /\ successor \in {None} \cup (DOMAIN server[i].role.followers \cap Current(server[i]).voters)
     /\ Complete(i, ContinueMembershipChange(server[i], successor), messages)
 
-\* Dissertation 3.10. The leader accepts no commands while it transfers its leadership.
+\* Dissertation 3.10. The leader accepts no commands while it transfers its leadership. A planned stop is a transfer, which
+\* can fail, and then a `Restart`.
 StartTransfer(i, target) ==
     /\ server[i].role.kind = "leader"
     /\ server[i].role.transfer = None
@@ -637,6 +644,7 @@ Step(i) ==
     \/ \E m \in messages, hasRecentLeader, resetsProgress \in BOOLEAN :
            ReceiveMessage(i, m, hasRecentLeader, resetsProgress)
     \/ \E preVote \in BOOLEAN : ElectionTimeout(i, preVote)
+    \/ ForgetLeader(i)
     \/ StepDown(i)
     \/ \E count \in Nat : Propose(i, count)
     \/ \E ranges \in SUBSET (Servers \X Nat \X Nat) : SendAppends(i, ranges)

@@ -149,6 +149,7 @@ Synced(i) ==
 RaftStep(i) ==
     CASE Action = "ReceiveMessage" -> Receive(i)
       [] Action = "ElectionTimeout" -> ElectionTimeout(i, Run.preVote)
+      [] Action = "ForgetLeader" -> ForgetLeader(i)
       [] Action = "StepDown" -> StepDown(i)
       [] Action = "Propose" -> Propose(i, Arguments)
       [] Action = "SendAppends" -> SendAppends(i, Arguments)

@@ -15,6 +15,9 @@ export type OutgoingDatagram = {
   readonly isMtuProbe?: true;
 };
 
+/** A datagram of this length only probes the port. The receiver ignores it. */
+export const portProbeBytes = 1;
+
 /** How many datagrams, and bytes, Linux sends with one system call (`UDP_SEGMENT`). */
 export const segmentLimits = { countMax: 64, bytesMax: 65_000 } as const;
 
@@ -36,6 +39,8 @@ export interface Network {
   readonly canForbidFragments?: boolean;
   /** Does not report errors. The datagrams may be lost. */
   readonly send: (datagrams: readonly OutgoingDatagram[]) => void;
+  /** Asks whether a process listens at the numeric address. The answer, if any, is a refusal, which goes to the socket's owner. */
+  readonly probePort?: (to: Address) => void;
   /** No datagram is received after this call. */
   readonly close: () => void;
 }

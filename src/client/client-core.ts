@@ -277,7 +277,7 @@ export class ClientCore {
    */
   onConnectionRefused(address: Address | null, now: Millis): void {
     this.#advanceTo(now);
-    const node = address === null ? null : this.#nodes.findByAddress(address);
+    const node = address === null ? null : this.#transport.nodeAt(address);
     const candidates = this.#nodes.all.filter((candidate) =>
       mayHaveRefusedConnection(candidate, this.#now),
     );
@@ -290,9 +290,36 @@ export class ClientCore {
     refusing.refusedAt = this.#now;
     this.#nodes.markSuspect(refusing, this.#now);
     this.#abandonNode(refusing);
+    if (node !== null) this.#resendTo(node);
     for (const pending of this.#requests.active) {
       const { spec } = pending;
       if (spec.kind === "node-query" && spec.node === refusing) this.#timeOut(pending);
+    }
+  }
+
+  /** The node has restarted, and could not decrypt the last datagrams. */
+  onChannelLost(address: Address): void {
+    const node = this.#transport.nodeAt(address);
+    if (node !== null) this.#resendTo(node);
+  }
+
+  #onStopNotice(node: Node, notice: Extract<ServerMessage, { kind: "stop-notice" }>): void {
+    const leader = this.#nodes.addFromHint(notice, this.#now);
+    this.#nodes.markSuspect(node, this.#now);
+    if (leader !== null && leader !== node) this.#leaderFinder.onSuccessor(node, leader);
+    this.watches.onConnectionRefused(node, this.#now);
+    this.#abandonNode(node);
+    this.#resendTo(node);
+  }
+
+  /** The node will not answer the requests that it has got. They can have had an effect, so their attempts stay open. */
+  #resendTo(node: Node): void {
+    for (const pending of this.#requests.active) {
+      const { state, lastAttempt, openAttempts } = pending;
+      if (state !== "waiting" || lastAttempt?.node !== node) continue;
+      // A query has no other node to go to, and would be refused again at once.
+      if (pending.spec.kind === "node-query" && isSuspect(node, this.#now)) continue;
+      if (openAttempts.includes(lastAttempt)) this.#requests.enqueue(pending);
     }
   }
 
@@ -552,6 +579,8 @@ export class ClientCore {
       case "watch-part":
       case "watch-end":
         return this.#onWatchMessage(node, store, message);
+      case "stop-notice":
+        return this.#onStopNotice(node, message);
       case "other-cluster":
       case "dropped":
         return;
@@ -886,6 +915,7 @@ export class ClientCore {
 
   /** The node has sent nothing since this attempt. */
   #onSilence({ node, sentAt }: Attempt): void {
+    this.#transport.probePort(node, this.#now);
     if (!this.#nodes.onTimeout(node, sentAt, this.#now)) return;
     // Another cluster may now run at this address and ignore our requests. It would still answer `requestMembers`,
     // which sends a status request.

@@ -43,6 +43,7 @@ export type Node = {
   isNumeric: boolean;
   /** When the kernel last reported that no process listens at the address. */
   refusedAt: Millis;
+  probedAt: Millis;
   /** When the periodic refresh of the member list last asked this node. */
   membersRequestedAt: Millis | null;
   /** The highest feature level of its release, according to the status that arrived at `statusAt`. */
@@ -78,6 +79,7 @@ const initialNodeState: Omit<Node, "index" | "address" | "id"> = {
   lastLargeAttempt: 0,
   isNumeric: false,
   refusedAt: distantPast,
+  probedAt: distantPast,
   membersRequestedAt: null,
   supportedLevel: null,
   statusAt: distantPast,
@@ -345,6 +347,13 @@ export class LeaderFinder {
     // also cause suspicion, and skipping a live leader would cost more than one request.
     if (isSuspect(hint, now)) this.#backOff(now);
     this.#setTarget(hint);
+  }
+
+  /** A node that stops has named the leader. */
+  onSuccessor(stopping: Node, leader: Node): void {
+    if (this.isConfirmed && this.target !== stopping) return;
+    this.resumeAt = distantPast;
+    if (this.target !== leader) this.#setTarget(leader);
   }
 
   /** The node does not respond. */

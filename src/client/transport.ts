@@ -5,7 +5,7 @@
  * from time to time, which contains the addresses of the members.
  */
 
-import type { Address, ResolveHost } from "../base/address.ts";
+import { type Address, addressesEqual, type ResolveHost } from "../base/address.ts";
 import { must, unreachable } from "../base/assert.ts";
 import { addMs, type Millis, type NodeId, noStore, type StoreId } from "../base/ids.ts";
 import type { Random } from "../base/random.ts";
@@ -21,7 +21,11 @@ import {
 } from "../protocol/datagram.ts";
 import type { TransferMessage } from "../protocol/reliable-transfer.ts";
 import { Routes, splitMessageBytes } from "../protocol/routes.ts";
-import { statusRequestSchema, statusResponseSchema } from "../protocol/status-messages.ts";
+import {
+  statusRequestSchema,
+  statusResponseSchema,
+  stopNoticeSchema,
+} from "../protocol/status-messages.ts";
 import { type StreamTo, smallBatchBytes, smallFirst } from "../protocol/stream/status.ts";
 import { identityIn, type StoreTag } from "../store/operations/identity.ts";
 import {
@@ -54,6 +58,8 @@ export type ClientTransportOptions = {
   readonly datagramBytesMax: number;
   /** Default: no channel has a stream. */
   readonly streamTo?: StreamTo;
+  /** See `Network`. The refusal goes to `ClientCore.onConnectionRefused`. */
+  readonly probePort?: ((address: Address) => void) | undefined;
   readonly random: Random;
   /** Nodes whose hosts are names: when they move, their names have other addresses. */
   readonly namedNodes?: {
@@ -70,6 +76,11 @@ export type ServerMessage =
   | { readonly kind: "watch-events"; readonly batch: WatchEvents }
   | { readonly kind: "watch-part"; readonly part: WatchPart }
   | { readonly kind: "watch-end"; readonly end: WatchEnd }
+  | {
+      readonly kind: "stop-notice";
+      readonly leader: NodeId | null;
+      readonly address: string | null;
+    }
   /** A chunk of an incomplete message, or the acknowledgement of a chunk. */
   | { readonly kind: "chunk" }
   | { readonly kind: "dropped" };
@@ -146,6 +157,20 @@ export class ClientTransport {
     this.sendNodeQuery(node, membersRequestId, { kind: "status" });
   }
 
+  /** If the node's process has ended, its kernel says so sooner than a further timeout would. */
+  probePort(node: Node, now: Millis): void {
+    if (now < addMs(node.probedAt, clientTiming.timeoutMsMin)) return;
+    node.probedAt = now;
+    this.#options.probePort?.(this.#numericAddress(node));
+  }
+
+  /** Finds a node by the numeric address to which its datagrams are sent. */
+  nodeAt(address: Address): Node | null {
+    const isThere = (node: Node): boolean => addressesEqual(this.#numericAddress(node), address);
+    const nodes = this.#nodes.all.filter(isThere);
+    return nodes.sort((a, b) => b.lastRequestAt - a.lastRequestAt)[0] ?? null;
+  }
+
   sendWatchRequest(node: Node, request: WatchRequest): void {
     this.routes.send(node, "watch-request", watchRequestSchema.encode(request));
   }
@@ -200,7 +225,7 @@ export class ClientTransport {
       if (levelIn(text) > this.#nodes.levelMax) this.#nodes.levelMax = Number.POSITIVE_INFINITY;
       this.#nodes.onMembers(memberAddressesIn(text), now);
     }
-    this.#requestMembersIfDue(node, now);
+    if (message.kind !== "stop-notice") this.#requestMembersIfDue(node, now);
     return { node, message };
   }
 
@@ -299,6 +324,10 @@ function decodeServerMessage({ kind, body }: TransferMessage, cluster: number): 
     case "watch-end": {
       const end = watchEndSchema.decode(body);
       return end === null ? dropped : { kind, end };
+    }
+    case "stop-notice": {
+      const notice = stopNoticeSchema.decode(body);
+      return notice === null ? dropped : { kind, ...notice };
     }
     case "status-response": {
       const status = statusResponseSchema.decode(body);

@@ -104,7 +104,8 @@ export class Client {
   static async open(target: ClientTarget): Promise<Client> {
     const { clock } = machineOf(target);
     const streamTo: StreamTo = (to, receiver) => socket.streamTo(to, receiver);
-    const core = new ClientCore({ ...coreOptions(target), streamTo }, clock.now());
+    const probePort = (address: Address): void => socket.probePort?.(address);
+    const core = new ClientCore({ ...coreOptions(target), streamTo, probePort }, clock.now());
     const socket = await openSocket(target, core, () => client.#loop.schedule());
     const client = new Client(core, socket, clock);
     return client;
@@ -285,7 +286,7 @@ const coreOptions = (target: ClientTarget) => {
 /** Opens a socket whose datagrams go to `core`. `onInput` is called after each of them. */
 const openSocket = (
   target: ClientTarget,
-  core: Pick<ClientCore, "receive" | "onConnectionRefused" | "onOtherSecret">,
+  core: Pick<ClientCore, "receive" | "onConnectionRefused" | "onChannelLost" | "onOtherSecret">,
   onInput: () => void,
 ): Promise<SecureSocket> => {
   const machine = machineOf(target);
@@ -302,8 +303,12 @@ const openSocket = (
       if (reason === "wrong-key") core.onOtherSecret(from);
       if (reason === "no-named-keys") core.onOtherSecret(from, true);
     },
-    onConnectionRefused: () => {
-      core.onConnectionRefused(null, machine.clock.now());
+    onChannelLost: (address) => {
+      core.onChannelLost(address);
+      onInput();
+    },
+    onConnectionRefused: (address) => {
+      core.onConnectionRefused(address ?? null, machine.clock.now());
       onInput();
     },
   });

@@ -162,6 +162,7 @@ async function serve(
     machine,
     monitor,
     streamTo: (to, receiver) => socket.streamTo(to, receiver),
+    probePort: (address) => socket.probePort?.(address),
     definition: storeDefinition({
       hashSeed: randomId(),
       watchBytesMax: monitor.budgets.watchBytes,
@@ -192,6 +193,9 @@ async function serve(
     isMtuFixed: config.isMtuFixed,
     clientBytesMax: monitor.budgets.pendingBytes,
     onDatagram: (datagram) => driver.onDatagram(datagram),
+    onConnectionRefused: (address) => {
+      if (address !== undefined) driver.push({ kind: "port-refused", address });
+    },
     onDropped: (reason) => replica.counters.add(`dropped-${reason}`),
   });
   defer(() => socket.close());
@@ -227,8 +231,7 @@ async function serve(
   const locationRecorder = startLocationRecorder({ disk, node: config.id, journal, warn });
   try {
     const reason = await Promise.race([stopRequested, failed.promise]);
-    if (reason === "transfer")
-      await Promise.race([transferLeadership(driver, replica), failed.promise]);
+    if (reason === "transfer") await Promise.race([handOver(driver, replica), failed.promise]);
     await Promise.race([completeWrites(driver, journal), failed.promise]);
     locationRecorder.record();
   } finally {
@@ -245,6 +248,7 @@ type OpenOptions = Pick<
   readonly addresses: AddressSettings;
   readonly monitor: CapacityMonitor;
   readonly streamTo: StreamTo;
+  readonly probePort: (address: Address) => void;
 };
 
 /**
@@ -255,7 +259,7 @@ async function openReplica(
   config: NodeConfig,
   options: OpenOptions,
 ): Promise<{ journal: Journal; replica: Replica; start: StartState } | "stopped"> {
-  const { definition, keys, log, streamTo } = options;
+  const { definition, keys, log, streamTo, probePort } = options;
   const startedAt = systemClock.now();
   const opened = await openNodeJournal(config, options);
   if (opened === "stopped") return opened;
@@ -268,6 +272,7 @@ async function openReplica(
     ...replicaSettings(config, options, recovered),
     secretIds,
     streamTo,
+    probePort,
     keys,
     unixMs: Date.now,
   };
@@ -337,17 +342,10 @@ async function openNodeJournal(
 /**
  * Transfers the leadership before the node stops, so that the cluster does not wait for an election timeout.
  */
-export async function transferLeadership(
-  driver: Pick<ReplicaDriver, "push">,
-  replica: Replica,
-): Promise<void> {
-  if (replica.state.role.kind !== "leader" || replica.state.role.followers.size === 0) return;
+async function handOver(driver: ReplicaDriver, replica: Replica): Promise<void> {
+  driver.push({ kind: "hand-over" });
   const deadline = systemClock.now() + transferTiming.waitMs;
-  while (replica.state.role.kind === "leader" && systemClock.now() < deadline) {
-    // Repeated, because the chosen successor may not respond. The replica then chooses another one.
-    driver.push({ kind: "transfer-leadership", target: null });
-    await sleep(transferTiming.pollMs);
-  }
+  while (!replica.hasHandedOver && systemClock.now() < deadline) await sleep(transferTiming.pollMs);
 }
 
 /**

@@ -4,7 +4,7 @@ import { openUdpSocket } from "#udp-socket";
 import type { Address } from "../base/address.ts";
 import type { Clock } from "../base/clock.ts";
 import type { NodeId } from "../base/ids.ts";
-import type { Network, OutgoingDatagram } from "../base/network.ts";
+import { type Network, type OutgoingDatagram, portProbeBytes } from "../base/network.ts";
 import type { Random } from "../base/random.ts";
 import type { DatagramToSend, ReceivedDatagram } from "../protocol/datagram.ts";
 import {
@@ -79,7 +79,7 @@ export async function openSecureSocket<Socket extends Network>(
     ...(onConnectionRefused === undefined ? {} : { onConnectionRefused }),
     acceptsJoined: true,
     onDatagram: (from, bytes) => {
-      if (links?.acceptsFrom(from) === false) return;
+      if (bytes.length === portProbeBytes || links?.acceptsFrom(from) === false) return;
       for (const datagram of channels.receive(clock.now(), from, bytes)) onDatagram(datagram);
       loop.wakeAt(channels.nextDeadline);
     },

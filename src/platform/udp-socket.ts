@@ -15,6 +15,7 @@ import { libc, winsock } from "./libc.ts";
 import { listenError } from "./listen-error.ts";
 import { hostToBind } from "./local-hosts.ts";
 import { type ReceiveBuffer, setLargestBuffer } from "./socket-buffers.ts";
+import { PortProbes } from "./sockets/port-probe.ts";
 import { UdpOffload } from "./udp-offload.ts";
 
 export type UdpSocket = Network & {
@@ -30,10 +31,8 @@ export type SocketEvents = {
   readonly onDatagram: OnDatagram;
   /** Whether `onDatagram` can take several datagrams in one buffer (protocol/joined-datagrams.ts). */
   readonly acceptsJoined?: boolean;
-  /**
-   * The kernel reports that no process listens at one of the addresses; it does not report which.
-   */
-  readonly onConnectionRefused?: () => void;
+  /** The kernel reports that no process listens at one of the addresses. It tells which only after `probePort`. */
+  readonly onConnectionRefused?: (address?: Address) => void;
 };
 
 /** Port 0 selects any free port. */
@@ -61,6 +60,7 @@ export async function openUdpSocket(listen: Address, events: SocketEvents): Prom
   // Only Linux lets an IPv6 socket send to a plain IPv4 address.
   const mapsIpv4 = isIpv6 && process.platform !== "linux";
   if (events.acceptsJoined === true) offload?.joinReceived();
+  const probes = new PortProbes((address) => events.onConnectionRefused?.(address));
   let refused = 0;
   return {
     acceptsSegments: offload?.canSegment === true,
@@ -68,7 +68,11 @@ export async function openUdpSocket(listen: Address, events: SocketEvents): Prom
     address: { host: hostname, port: udp.port },
     receiveBuffer,
     refused: () => refused,
-    close: () => udp.close(),
+    probePort: probes.probe,
+    close() {
+      probes.close();
+      udp.close();
+    },
     send(given) {
       const datagrams = mapsIpv4 ? given.map(mapIpv4) : given;
       const isLimited = datagrams.some(isForUnauthenticated) && isSendBufferFilling(udp);

@@ -103,6 +103,7 @@ const codes = {
   "client-chunk": 0x90,
   "client-chunk-ack": 0x91,
   "watch-part": 0x92,
+  "stop-notice": 0x93,
 } as const;
 
 export type DatagramKind = keyof typeof codes;

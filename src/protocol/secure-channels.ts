@@ -221,6 +221,8 @@ export type SecureChannelsOptions = {
   readonly transmit: (datagrams: readonly OutgoingDatagram[]) => void;
   /** `address`: the source of a received datagram, or the destination of one that was not sent. */
   readonly onDropped?: (reason: DropReason, address: Address) => void;
+  /** The process at this address does not know its channel, so the last datagrams were lost. That report can be forged. */
+  readonly onChannelLost?: (address: Address) => void;
   /** Default: `channelLimits.datagramsMax`. Only tests change it. */
   readonly datagramsMax?: number;
   /** Without it, the process announces no streams, as the releases before them. */
@@ -788,19 +790,22 @@ export class SecureChannels {
     const channel = this.#channels.get(readU48(bytes, handshakeAt));
     // If the `open` is unanswered, a datagram may only have overtaken it, so the channel is kept.
     if (channel === undefined || channel.openMessage !== null) return "unknown-channel";
-    this.#stopSendingIn(channel);
+    for (const address of this.#stopSendingIn(channel)) this.#options.onChannelLost?.(address);
     return null;
   }
 
-  /** Stops sending in the channel. Starts a new handshake, unless the other process is a client. */
-  #stopSendingIn(channel: Channel): void {
+  /** Stops sending in the channel. Starts a new handshake, unless the other process is a client. Returns its destinations. */
+  #stopSendingIn(channel: Channel): readonly Address[] {
     const { me } = this.#options;
+    const destinations: Address[] = [];
     for (const link of this.#links.values()) {
       if (link.channel !== channel) continue;
       link.channel = null;
+      destinations.push(link.to);
       if (me.node === 0 || link.receiver !== 0) this.#sendHello(link);
       else this.#links.delete(link.to, link.receiver);
     }
+    return destinations;
   }
 
   #addChannel(

@@ -1,7 +1,10 @@
-/** The messages with which a client asks one node for its state. */
+/** The messages with which a client learns the state of one node. */
 
-import { struct, text, uint } from "./schema.ts";
+import { addressText, node, nullable, struct, text, uint } from "./schema.ts";
 
 export const statusRequestSchema = struct({ id: uint });
 /** `text` is one s-expression. */
 export const statusResponseSchema = struct({ id: uint, text });
+
+/** The sender is about to stop, and handles no further request. `address` is that of the leader, if known. */
+export const stopNoticeSchema = struct({ leader: nullable(node), address: nullable(addressText) });

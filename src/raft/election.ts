@@ -5,6 +5,7 @@
 import { assert } from "../base/assert.ts";
 import type { NodeId } from "../base/ids.ts";
 import { addMs, distantPast, nextTerm, noIndex } from "../base/ids.ts";
+import { afterPreVoteAnswer, isLeaderPortClosed, repeatEarlyPreVote } from "./closed-port.ts";
 import { isLessUpToDate } from "./log.ts";
 import { isVoter, memberIds } from "./membership.ts";
 import type {
@@ -47,6 +48,7 @@ function startPreVote(state: RaftState): void {
   const { me } = state.settings;
   state.role = { kind: "pre-candidate", votes: new Map([[me, true]]) };
   resetElectionTimer(state);
+  repeatEarlyPreVote(state);
   for (const to of otherVoters(state)) {
     const lastEntry = state.log.last;
     send(state, { kind: "pre-vote-request", from: me, to, term: nextTerm(state.term), lastEntry });
@@ -91,6 +93,8 @@ function leaderSilenceText(state: RaftState): string {
   const { id } = state.lastLeader;
   if (id === null) return "no message from a leader since the start";
   const silentMs = leaderSilentMs(state);
+  if (isLeaderPortClosed(state))
+    return `no message from n${id} for ${silentMs} ms, and its port is closed`;
   return id === state.settings.me
     ? `no leader since it stepped down ${silentMs} ms ago`
     : `no message from n${id} for ${silentMs} ms`;
@@ -112,6 +116,7 @@ export function onPreVoteRequest(state: RaftState, m: PreVoteRequest): void {
   const term = answer === "granted" ? m.term : state.term;
   const from = state.settings.me;
   send(state, { kind: "pre-vote-response", from, to: m.from, term, answer });
+  afterPreVoteAnswer(state, m, answer);
 }
 
 function preVoteAnswer(state: RaftState, m: PreVoteRequest): VoteAnswer {

@@ -9,6 +9,7 @@
 import { unreachable } from "../base/assert.ts";
 import type { FeatureLevel, LogIndex, Millis, NodeId } from "../base/ids.ts";
 import { millis, minTime } from "../base/ids.ts";
+import { onLeaderPortClosed } from "./closed-port.ts";
 import {
   onElectionTimeout,
   onPreVoteRequest,
@@ -52,6 +53,8 @@ export type RaftInput =
   | { readonly kind: "message"; readonly message: Message }
   /** Time has passed. */
   | { readonly kind: "tick" }
+  /** The leader is silent, and no process seems to listen at its address. This can be wrong. */
+  | { readonly kind: "leader-port-closed" }
   /** Commands of clients. Ignored if `proposalRefusal` returns a reason. */
   | { readonly kind: "propose"; readonly commands: readonly Uint8Array[] }
   /** Like "propose", for an entry that raises the feature level. */
@@ -118,6 +121,8 @@ function handleInput(state: RaftState, input: RaftInput): void {
       return onMessage(state, input.message);
     case "tick":
       return onTick(state);
+    case "leader-port-closed":
+      return onLeaderPortClosed(state);
     case "propose":
       return propose(state, input.commands);
     case "propose-level":

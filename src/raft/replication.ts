@@ -42,6 +42,7 @@ export function onLeaderContact(state: RaftState, leader: NodeId): void {
   assert(state.role.kind !== "leader", "a term has at most one leader");
   becomeFollower(state, leader);
   state.lastLeaderContactAt = state.now;
+  state.closedPort = null;
   state.lastLeader.id = leader;
   state.lastLeader.heardAt = state.now;
   resetElectionTimer(state);

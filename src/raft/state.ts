@@ -259,6 +259,8 @@ export type RaftState = {
   electionDeadline: Millis;
   /** When the last append, heartbeat or snapshot chunk from the leader of the current term arrived. */
   lastLeaderContactAt: Millis;
+  /** Set when the port of the leader of `term` was reported as closed (closed-port.ts). */
+  closedPort: { readonly term: Term; readonly until: Millis } | null;
   /**
    * The last leader of any term, and when this server heard from it. Used only in the events that explain an election
    * to the operator.
@@ -310,6 +312,7 @@ export function createRaftState(
     followerReads: createFollowerReads(),
     electionDeadline: noDeadline,
     lastLeaderContactAt: distantPast,
+    closedPort: null,
     lastLeader: { id: null, heardAt: distantPast },
     effects: createRaftEffects(),
   };

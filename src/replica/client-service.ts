@@ -72,6 +72,10 @@ export class ClientService implements ApplyListener {
   #heldReadsTriedAt: LogIndex | null = null;
   #timeSetInTerm: EntryId["term"] | null = null;
   readonly #isTimePending: () => boolean;
+  readonly #awaitsLeader: (now: Millis) => boolean;
+  /** Requests for the leader that wait for the end of an election or a transfer. */
+  #awaitingLeader: { from: Address; sender: Caller; request: ClientRequest }[] = [];
+  #awaitingBytes = 0;
   #nextReadId: ReadId = 1;
   /**
    * The store contains everything that was committed before this time; null: unknown since the server started. When the
@@ -106,6 +110,7 @@ export class ClientService implements ApplyListener {
     gate: Gate;
     counters: Counters;
     isTimePending?: () => boolean;
+    awaitsLeader?: (now: Millis) => boolean;
     step: typeof step;
     pendingBytesMax?: number | undefined;
     slowdown: () => Backlog["slowdown"];
@@ -121,6 +126,7 @@ export class ClientService implements ApplyListener {
     this.#gate = options.gate;
     this.#counters = options.counters;
     this.#isTimePending = options.isTimePending ?? (() => false);
+    this.#awaitsLeader = options.awaitsLeader ?? (() => false);
   }
 
   receive(from: Address, caller: Caller, requests: readonly ClientRequest[]): void {
@@ -135,6 +141,11 @@ export class ClientService implements ApplyListener {
 
   /** Handles the requests of all datagrams of a turn. Their writes are proposed in one Raft step. */
   handleRequests(now: Millis): void {
+    if (this.#awaitingLeader.length > 0 && !this.#awaitsLeader(now)) {
+      this.#awaitingBytes = 0;
+      for (const { from, sender, request } of this.#awaitingLeader.splice(0))
+        this.handleOne(now, from, sender, request);
+    }
     for (const { from, caller, requests } of this.#received)
       for (const request of requests) this.handleOne(now, from, caller, request);
     this.#received = [];
@@ -158,6 +169,10 @@ export class ClientService implements ApplyListener {
     }
     if (body.kind === "bounded-staleness-read")
       return this.#handleBoundedRead(now, { origin, caller }, body);
+    if (this.#awaitsLeader(now) && this.#awaitingBytes < awaitingBytesMax) {
+      this.#awaitingBytes += requestBytes + (body.kind === "write" ? body.command.length : 0);
+      return void this.#awaitingLeader.push({ from, sender, request });
+    }
     if (this.#state.role.kind !== "leader") return this.answer(origin, this.#notLeader());
     if (body.kind === "write") return this.#proposeWrite(origin, caller, body.command);
     this.#addRead({ origin, caller, operation: body.operation, withAge: false });
@@ -425,6 +440,9 @@ export class ClientService implements ApplyListener {
 
 const heldReadMsMax = 1000;
 const heldDatagramsMax = 256;
+/** Of the requests that wait for a leader. Each counts as `requestBytes` and its command. */
+const awaitingBytesMax = 4 << 20;
+const requestBytes = 256;
 
 const busy: RequestOutcome = { kind: "busy" };
 /** Another entry was committed at the index of the write, so this attempt had no effect. */

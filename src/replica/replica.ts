@@ -72,6 +72,8 @@ import {
   unknownCommandError,
 } from "./errors.ts";
 import { FactKeeper } from "./fact-keeper.ts";
+import { LeaderMonitor } from "./failover/leader-monitor.ts";
+import { PlannedStop } from "./failover/planned-stop.ts";
 import { IdentityHandshake } from "./identity-handshake.ts";
 import { LevelKeeper } from "./level-keeper.ts";
 import { LinkMonitor } from "./link-monitor.ts";
@@ -106,9 +108,13 @@ export type ReplicaInput =
   | { readonly kind: "tick" }
   /** Transfer leadership to `target`; null: to the responsive voter with the longest log. */
   | { readonly kind: "transfer-leadership"; readonly target: NodeId | null }
+  /** The answer to `probePort`: no process listens at the address. */
+  | { readonly kind: "port-refused"; readonly address: Address }
+  /** The process will stop. A leader looks for a successor until `hasHandedOver`. */
+  | { readonly kind: "hand-over" }
   /**
-   * The process is about to stop. The replica ignores further datagrams, completes its disk writes, and writes the
-   * journal's trailer.
+   * The process is about to stop. The replica tells its clients, ignores further datagrams, completes its disk writes, and
+   * writes the journal's trailer.
    */
   | { readonly kind: "prepare-stop" };
 
@@ -164,6 +170,8 @@ export type ReplicaSettings = ReplicaTransportSettings &
     readonly pendingBytesMax?: number;
     /** The free space of the disk that a snapshot may use. Default: unlimited. */
     readonly spareDiskBytes?: () => number;
+    /** See `Network`. Without it, only the election timeout detects a dead leader. */
+    readonly probePort?: ((address: Address) => void) | undefined;
     /** How old log entries are packed in memory. Only tests change it. */
     readonly packing?: PackingOptions;
   };
@@ -198,6 +206,8 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   readonly #backupServer: BackupServer;
   readonly #recorder: ActivityRecorder;
   readonly #linkMonitor: LinkMonitor;
+  readonly #leaderMonitor: LeaderMonitor;
+  readonly #plannedStop: PlannedStop;
   /** The membership configuration that was last passed to the transport. */
   #transportConfiguration: Configuration;
   #now: Millis;
@@ -276,7 +286,14 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       upToDateAt: () => this.clientService.upToDateAt,
       refresh: () => this.clientService.requestReadIndexIfOlder(this.#now, -1),
     });
+    this.#leaderMonitor = new LeaderMonitor({
+      ...{ state, counters, step: this.#step, probePort: settings.probePort },
+      addressOf: (peer) => transport.peers.addresses.streamTargetOf(peer),
+    });
+    this.#plannedStop = new PlannedStop({ state, transport, step: this.#step });
     this.clientService = new ClientService({
+      awaitsLeader: (at) =>
+        this.#plannedStop.awaitsLeader(at) || this.#leaderMonitor.awaitsLeader(at),
       isTimePending: () => this.#timerProposer.holdsReads,
       gate: this.#gate,
       levels,
@@ -423,6 +440,11 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     return this.#otherMembers().length > 0;
   }
 
+  /** Whether it can stop without causing an election timeout. See the input "hand-over". */
+  get hasHandedOver(): boolean {
+    return this.#plannedStop.hasHandedOver;
+  }
+
   /** Id of the cluster. */
   get cluster(): number {
     return this.#settings.cluster;
@@ -555,7 +577,13 @@ export class Replica<Machine extends StateMachine = StateMachine> {
         return;
       case "transfer-leadership":
         return this.#transferLeadership(input.target);
+      case "port-refused":
+        return this.#leaderMonitor.onRefused(this.#now, input.address);
+      case "hand-over":
+        return this.#plannedStop.startHandOver(this.#now);
       case "prepare-stop":
+        // The clients of the only member have no other node to turn to.
+        if (this.#otherMembers().length > 0) this.#plannedStop.notifyClients();
         this.#isStopping = true;
         this.#timerProposer.recordTime(this.#now);
         return this.persister.prepareStop(this.#now);
@@ -582,8 +610,9 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     const caller = this.#gate.callerOf(sender);
     for (const message of this.#transport.receiveFromClient(this.#now, datagram)) {
       const admitted = this.#gate.admit(from, caller, message);
-      if (admitted !== null && this.#canHandle(admitted))
-        this.#onClientMessage(from, caller, admitted);
+      if (admitted === null) continue;
+      this.#plannedStop.onClient(this.#now, from);
+      if (this.#canHandle(admitted)) this.#onClientMessage(from, caller, admitted);
     }
   }
 
@@ -721,6 +750,8 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   #handleRequestsAndTimers(): void {
     const now = this.#now;
     this.#levels.advanceFounding(now, this.#identityHandshake.unconfirmed.length > 0);
+    if (!this.#isStopping) this.#leaderMonitor.advance(now);
+    this.#plannedStop.advance(now);
     let isPrepared = true;
     for (const fact of this.#facts) isPrepared = fact.prepareRequests(now) && isPrepared;
     if (isPrepared) this.clientService.handleRequests(now);
@@ -825,6 +856,9 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       this.#timerProposer.nextDeadline(),
     );
     const disk = minTime(this.persister.nextDeadline(), this.snapshots.nextDeadline(this.#now));
-    return minTime(minTime(raft, network), minTime(disk, machine));
+    const failover = this.#isStopping
+      ? noDeadline
+      : minTime(this.#leaderMonitor.nextDeadline(), this.#plannedStop.nextDeadline(this.#now));
+    return minTime(minTime(minTime(raft, failover), network), minTime(disk, machine));
   }
 }

@@ -58,7 +58,11 @@ import {
 import type { TransferMessage } from "../protocol/reliable-transfer.ts";
 import type { RequestOf, ResponseOf } from "../protocol/requests.ts";
 import { Routes, splitMessageBytes } from "../protocol/routes.ts";
-import { statusRequestSchema, statusResponseSchema } from "../protocol/status-messages.ts";
+import {
+  statusRequestSchema,
+  statusResponseSchema,
+  stopNoticeSchema,
+} from "../protocol/status-messages.ts";
 import { type StreamTo, smallFirst } from "../protocol/stream/status.ts";
 import type { Message } from "../raft/message.ts";
 import type { FollowerRoute } from "../raft/state.ts";
@@ -452,6 +456,13 @@ export class ReplicaTransport {
 
   sendStatus(status: { to: Address; id: number; text: string }): void {
     this.clients.send(status.to, "status-response", statusResponseSchema.encode(status));
+  }
+
+  /** It follows the responses of this turn. */
+  sendStopNotice(clients: ReadonlySet<Address>, leader: NodeId | null): void {
+    this.#sendResponses();
+    const body = stopNoticeSchema.encode({ leader, address: this.addressText(leader) });
+    for (const to of clients) this.clients.send(to, "stop-notice", body);
   }
 
   sendActivity(to: Address, activity: NodeActivity): void {

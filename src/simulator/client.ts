@@ -51,6 +51,7 @@ export type SimClientOptions = {
 type SimSocket = {
   readonly send: (datagrams: readonly DatagramToSend[]) => void;
   readonly streamTo: StreamTo;
+  readonly probePort: (to: Address) => void;
   readonly close: () => void;
 };
 
@@ -60,6 +61,7 @@ export function openSocket(
   },
   address: Address,
   onDatagram: (datagram: ReceivedDatagram) => void,
+  hints?: Record<"onRefused" | "onChannelLost", (address: Address) => void>,
 ): SimSocket {
   const { clock, network, keys, datagramBytesMax = datagramBytesDefault.network } = options;
   const channels = new SecureChannels({
@@ -67,6 +69,7 @@ export function openSocket(
     keys,
     random: seededRandom(address.port * 2 ** 32 + Math.floor(clock.now())),
     transmit: (datagrams) => socket.send(datagrams),
+    onChannelLost: (to) => hints?.onChannelLost(to),
     ...(options.isOld === true ? {} : simStreams(datagramBytesMax)),
   });
   let alarmAt = noDeadline;
@@ -84,17 +87,18 @@ export function openSocket(
     channels.send(clock.now(), datagrams);
     setAlarm();
   };
-  const socket = network.open(address, (from, bytes) => {
+  const receive = (from: Address, bytes: Uint8Array): void => {
     const datagrams = channels.receive(clock.now(), from, bytes);
     setAlarm();
     for (const datagram of datagrams) onDatagram(datagram);
-  });
+  };
+  const socket = network.open(address, receive, hints?.onRefused);
   const close = (): void => {
     cancelAlarm();
     alarmAt = distantPast;
     socket.close();
   };
-  return { send, streamTo: channels.streamTo, close };
+  return { send, streamTo: channels.streamTo, probePort: (to) => socket.probePort?.(to), close };
 }
 
 /** A request with its operation, times and result, for checkers. */
@@ -145,11 +149,24 @@ export class SimClient {
     // The clocks of servers may run at twice the rate.
     const session = { sessionWindow, sessionIdleMsMax: sessionIdleMs / 4 };
     const streamTo: StreamTo = (to, receiver) => this.#socket.streamTo(to, receiver);
-    this.#core = new ClientCore({ ...options, ...session, streamTo }, clock.now());
-    this.#socket = openSocket(options, address, (datagram) => {
-      if (this.#isClosed) return;
+    const isOld = options.isOld === true;
+    const probePort = isOld ? undefined : (to: Address) => this.#socket.probePort(to);
+    this.#core = new ClientCore({ ...options, ...session, streamTo, probePort }, clock.now());
+    const onDatagram = (datagram: ReceivedDatagram): void => {
+      if (this.#isClosed || (isOld && datagram.kind === "stop-notice")) return;
       this.#core.receive(datagram, clock.now());
       this.#flush();
+    };
+    this.#socket = openSocket(options, address, onDatagram, {
+      onRefused: (to) => {
+        this.#core.onConnectionRefused(to, clock.now());
+        this.#flushSoon();
+      },
+      onChannelLost: (to) => {
+        if (isOld) return;
+        this.#core.onChannelLost(to);
+        this.#flushSoon();
+      },
     });
   }
 

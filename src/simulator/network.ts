@@ -7,7 +7,12 @@ import { type Address, addressesEqual, formatAddress, parseAddress } from "../ba
 import { assert, must } from "../base/assert.ts";
 import type { Clock } from "../base/clock.ts";
 import { type Millis, millis } from "../base/ids.ts";
-import type { Network, OnDatagram, OutgoingDatagram } from "../base/network.ts";
+import {
+  type Network,
+  type OnDatagram,
+  type OutgoingDatagram,
+  portProbeBytes,
+} from "../base/network.ts";
 import { between, type Random } from "../base/random.ts";
 import { kindOfDatagram, type VisibleKind } from "../protocol/datagram.ts";
 import type { SecureChannelsOptions } from "../protocol/secure-channels.ts";
@@ -70,10 +75,15 @@ type Socket = {
 export class SimNetwork {
   deliveryModel: DeliveryModel = { planDeliveries: (sent) => [deliverReliably(sent)] };
   readonly rules = new Set<DropRule>();
+  /** Whether the sockets that are opened from now on can probe a port. */
+  reportsClosedPorts = false;
+  /** The probes that one of these rules matches are refused, although a process may listen. */
+  readonly forgeries = new Set<DropRule>();
   /** By name in the coverage report. */
   readonly counts = {
     blocked: 0,
     duplicated: 0,
+    "refusals-forged": 0,
     "delivered-after-restart": 0,
     "duplicates-after-restart": 0,
   };
@@ -88,12 +98,15 @@ export class SimNetwork {
     this.#clock = clock;
   }
 
-  open(address: Address, onDatagram: OnDatagram): Network {
+  open(address: Address, onDatagram: OnDatagram, onRefused?: (to: Address) => void): Network {
     assert(!this.#sockets.has(formatAddress(address)), "an address has at most one socket");
     const socket: Socket = { isOpen: true, onDatagram, boundAddress: address, address };
     this.#sockets.set(formatAddress(address), socket);
+    const probePort = (to: Address): void =>
+      this.#probe(socket.address, to, () => socket.isOpen && onRefused?.(to));
     return {
       address,
+      ...(this.reportsClosedPorts && { probePort }),
       send: (datagrams) => {
         if (socket.isOpen) for (const datagram of datagrams) this.#send(socket.address, datagram);
       },
@@ -141,6 +154,26 @@ export class SimNetwork {
     }
     for (const delivery of this.deliveryModel.planDeliveries(sent, this.#clock.now()))
       this.#schedule(from, sent, delivery);
+  }
+
+  /** A probe and its refusal can be lost, delayed and duplicated like other datagrams. */
+  #probe(from: Address, to: Address, onRefused: () => void): void {
+    const [prober, target] = [formatAddress(from), formatAddress(to)];
+    const pass = (link: { from: string; to: string }, onArrival: () => void): void => {
+      if ([...this.rules].some((isBlocked) => isBlocked(link, null))) return;
+      const sent = { ...link, bytes: new Uint8Array(portProbeBytes) };
+      const now = this.#clock.now();
+      for (const { delayMs } of this.deliveryModel.planDeliveries(sent, now))
+        this.#clock.scheduleAt(millis(now + delayMs), onArrival);
+    };
+    const link = { from: prober, to: target };
+    if ([...this.forgeries].some((isForged) => isForged(link, null))) {
+      this.counts["refusals-forged"] += 1;
+      return void this.#clock.scheduleAt(millis(this.#clock.now() + 1), onRefused);
+    }
+    pass(link, () => {
+      if (!this.#sockets.has(target)) pass({ from: target, to: prober }, onRefused);
+    });
   }
 
   #schedule(

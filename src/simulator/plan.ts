@@ -50,6 +50,8 @@ const scheduledFaults = {
   upgrade: [0.35, 40],
   "disk-fill": [0.15, 6],
   "wrong-time": [0.4, 5],
+  "planned-stop": [0.2, 5],
+  "forged-refusal": [0.2, 8],
 } as const;
 
 export type ScheduledFaultKind = keyof typeof scheduledFaults;
@@ -213,6 +215,9 @@ export function drawPlan(seed: number, options: PlanOptions = {}) {
       ? null
       : drawBottleneck(seededRandom(seed + 2 ** 43), datagramBytesMax),
     hasOldClients: seededRandom(seed + 2 ** 42).below(4) === 0,
+    /** Whether the kernels refuse a probe of a closed port. */
+    reportsClosedPorts:
+      faultRates["forged-refusal"] > 0 || seededRandom(seed + 2 ** 27).below(3) === 0,
     /** Occurrences per ten election timeouts; 0: never. */
     faultRates,
     /** The servers that start with a release of the first feature level. */
@@ -355,6 +360,8 @@ const ownStreamOffsets: Partial<Record<ScheduledFaultKind, number>> = {
   upgrade: 2 ** 38,
   "disk-fill": 2 ** 41,
   "wrong-time": 2 ** 30,
+  "planned-stop": 2 ** 29,
+  "forged-refusal": 2 ** 28,
 };
 
 function drawFaultRates(

@@ -232,7 +232,11 @@ export class SimServer {
     const opening = this.#open();
     const { identity } = opening.kind === "opened" ? opening.recovered : opening.salvage;
     const address = must(this.#settings.addresses.get(this.id), "a server has an address");
-    const network = this.#network.open(address, (from, bytes) => this.#onDatagram(from, bytes));
+    const network = this.#network.open(
+      address,
+      (from, bytes) => this.#onDatagram(from, bytes),
+      (refusing) => this.push({ kind: "port-refused", address: refusing }),
+    );
     this.#startCount += 1;
     this.failure = null;
     const channels = new SecureChannels({
@@ -302,6 +306,10 @@ export class SimServer {
       ...own,
       ...recovered.identity,
       unixMs: this.unixMs,
+      probePort:
+        this.#network.reportsClosedPorts && this.supportedLevel !== firstLevel
+          ? (address: Address) => this.#running?.network.probePort?.(address)
+          : undefined,
     };
     const step = this.runRaftStep;
     const replica = new Replica({ settings, definition, journal, recovered, random, now, step });
@@ -323,24 +331,19 @@ export class SimServer {
   }
 
   /** Stops the process as SIGTERM does (node/start-node.ts): a leader transfers its leadership, then the journal gets its trailer. */
-  shutDown(): void {
+  shutDown(exit = (): void => this.kill()): void {
     const running = this.#running;
-    if (running?.kind !== "replica") return this.kill();
+    if (running?.kind !== "replica") return exit();
     const { replica, journal } = running;
-    const hasSuccessor = (): boolean => {
-      const { role } = replica.state;
-      if (role.kind !== "leader" || role.followers.size === 0) return true;
-      this.push({ kind: "transfer-leadership", target: null });
-      return false;
-    };
-    this.#waitUntil(hasSuccessor, shutdownTiming.transferMs, () => {
-      this.push({ kind: "prepare-stop" });
-      this.#waitUntil(
-        () => journal.hasTrailer,
-        shutdownTiming.lastSyncMs,
-        () => this.kill(),
-      );
-    });
+    this.push({ kind: "hand-over" });
+    this.#waitUntil(
+      () => replica.hasHandedOver,
+      shutdownTiming.transferMs,
+      () => {
+        this.push({ kind: "prepare-stop" });
+        this.#waitUntil(() => journal.hasTrailer, shutdownTiming.lastSyncMs, exit);
+      },
+    );
   }
 
   /** Calls `next` when the condition is true, at the latest after `waitMs`. Never, if the process ends before. */

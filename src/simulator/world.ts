@@ -96,6 +96,7 @@ export class World<Model extends MachineModel = MachineModel> {
       plan.bottleneck,
     );
     this.cluster.network.deliveryModel = this.delivery;
+    this.cluster.network.reportsClosedPorts = plan.reportsClosedPorts;
     this.model = createModel(this.coverage);
     this.safety = new SafetyChecker(this);
     this.messages = new MessageChecker(plan.datagramBytesMax, this.safety, this.coverage);

@@ -277,7 +277,7 @@ const revealing: Partial<Record<DatagramKind, () => Uint8Array>> = {
 const unanswered = [
   ...["response-batch", "status-response", "admin-response", "activity-response"],
   ...["backup-response", "watch-events", "watch-part", "watch-end"],
-  ...["watch-cancel", "client-chunk-ack"],
+  ...["watch-cancel", "client-chunk-ack", "stop-notice"],
 ];
 
 async function checkMessages(target: ClientTarget, to: Address, named: Record<string, RoleKeys>) {

@@ -31,6 +31,7 @@ const defaultBounds = {
   RoundsMax: 0,
   ReadsMax: 0,
   StepDownsMax: 0,
+  HintsMax: 0,
   TransfersMax: 0,
   SnapshotsMax: 0,
 };
@@ -80,7 +81,7 @@ export const specModels: readonly SpecModel[] = [
   {
     name: "everything",
     scope:
-      "3 servers, 4 terms, 6 entries, 2 restarts, 2 membership changes, reads, transfers, snapshots",
+      "3 servers, 4 terms, 6 entries, 2 restarts, 2 membership changes, reads, forged hints, transfers, snapshots",
     bounds: {
       ...{ PreVote: "TRUE", DisksAreLate: "TRUE", TermMax: 4, LogLengthMax: 6, RestartsMax: 2 },
       ...{
@@ -88,6 +89,7 @@ export const specModels: readonly SpecModel[] = [
         RoundsMax: 4,
         ReadsMax: 2,
         StepDownsMax: 2,
+        HintsMax: 2,
         TransfersMax: 1,
         SnapshotsMax: 2,
       },

@@ -280,8 +280,16 @@ export class RaftRecorder {
       { action, arguments: String(argument), sent, readsReady },
     ];
     switch (input.kind) {
-      case "message":
-        return [this.#receive(state, input.message, result)];
+      case "message": {
+        const received = this.#receive(state, input.message, result);
+        const givesWay =
+          input.message.kind === "pre-vote-request" && state.role.kind !== before.role;
+        return givesWay
+          ? [received, { action: "ForgetLeader", arguments: "{}", sent: [] }]
+          : [received];
+      }
+      case "leader-port-closed":
+        return hasChanged ? one("ForgetLeader") : [];
       case "tick":
       case "disk-stalled":
         if (before.role === "leader") return hasChanged ? one("StepDown") : [];

@@ -12,6 +12,7 @@ import { listenError } from "../listen-error.ts";
 import { hostToBind } from "../local-hosts.ts";
 import { resolveAddress } from "../resolve-host.ts";
 import { bufferBytes, type ReceiveBuffer, setLargestBuffer } from "../socket-buffers.ts";
+import { PortProbes } from "../sockets/port-probe.ts";
 import type { SocketEvents, UdpSocket } from "../udp-socket.ts";
 
 /** Port 0 selects any free port. */
@@ -21,6 +22,7 @@ export async function openUdpSocket(listen: Address, events: SocketEvents): Prom
   const isIpv6 = local.host.includes(":");
   const socket = createSocket({ type: isIpv6 ? "udp6" : "udp4", lookup: lookupName });
   await bind(socket, local);
+  const probes = new PortProbes((address) => events.onConnectionRefused?.(address));
   let refused = 0;
   const onError = (error: unknown): void => {
     if (error !== null) refused += 1;
@@ -34,7 +36,11 @@ export async function openUdpSocket(listen: Address, events: SocketEvents): Prom
     address: { host: local.host, port: socket.address().port },
     receiveBuffer: enlargeBuffers(socket),
     refused: () => refused,
-    close: () => socket.close(),
+    probePort: probes.probe,
+    close() {
+      probes.close();
+      socket.close();
+    },
     send(datagrams) {
       for (const { to, bytes, isForUnauthenticated } of datagrams) {
         const host = isIpv6 && isIP(to.host) === 4 ? `::ffff:${to.host}` : to.host;

@@ -193,6 +193,8 @@ export class RepairingReplica {
       case "tick":
       case "disk-room":
       case "transfer-leadership":
+      case "port-refused":
+      case "hand-over":
       case "prepare-stop":
         return;
       default:

@@ -59,6 +59,8 @@ export class FaultInjector {
   readonly #electionTimeoutMs: number;
   readonly #restartRandom: Random;
   readonly #replacementRandom: Random;
+  /** The processes that have begun a planned stop. */
+  readonly #stopping = new Map<SimServer, SimServer["replica"]>();
   #running = true;
 
   constructor(world: World, workload: SimulatedClients) {
@@ -90,6 +92,8 @@ export class FaultInjector {
   /** Injects no further faults. Current faults stay. */
   stop(): void {
     this.#running = false;
+    for (const [server, replica] of this.#stopping)
+      if (server.replica === replica) this.#world.kill(server);
     this.disks.stop();
     this.#membership.stop();
   }
@@ -193,6 +197,10 @@ export class FaultInjector {
         coverage.add("kills");
         world.kill(server);
         return this.#restartLater(server);
+      case "planned-stop":
+        return this.#stopInOrder(pick(random, [server, ...world.cluster.leaders()]));
+      case "forged-refusal":
+        return this.#forgeRefusals(random);
       case "power-cut":
         return world.crash(server, random.below(4) === 0 ? "lose-all" : random);
       case "blackout": {
@@ -241,6 +249,30 @@ export class FaultInjector {
       default:
         return this.disks.inject(kind, server, random);
     }
+  }
+
+  #stopInOrder(server: SimServer): void {
+    const world = this.#world;
+    if (server.replica === null || this.#stopping.get(server) === server.replica) return;
+    this.#stopping.set(server, server.replica);
+    world.coverage.add("planned-stops");
+    world.recordEvent("planned-stop", `n${server.id}`);
+    server.shutDown(() => {
+      world.kill(server);
+      this.#restartLater(server);
+    });
+  }
+
+  /** The probes of some servers and clients are refused, whoever listens. A forgery that outlasts the faults must do no harm either. */
+  #forgeRefusals(random: Random): void {
+    const world = this.#world;
+    const all = [...world.addressNames(world.servers), ...this.#workload.addressNames()];
+    const victims = sample(random, all, 1 + random.below(all.length));
+    const rule: DropRule = ({ from }) => victims.includes(from);
+    const { forgeries } = world.cluster.network;
+    world.recordEvent("forged-refusals", ...victims);
+    forgeries.add(rule);
+    this.#after(exponential(random, 3 * this.#electionTimeoutMs), () => forgeries.delete(rule));
   }
 
   /** Only one machine has a wrong time of day. It is ahead, behind, or right again. */

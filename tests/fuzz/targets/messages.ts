@@ -16,6 +16,7 @@ import type { AnySchema } from "../../../src/protocol/schema.ts";
 import {
   statusRequestSchema,
   statusResponseSchema,
+  stopNoticeSchema,
 } from "../../../src/protocol/status-messages.ts";
 import { operationSchema, replySchema } from "../../../src/store/operations/encoding.ts";
 import { storeCodec } from "../../../src/store/operations/messages.ts";
@@ -73,6 +74,7 @@ export const schemasByKind: Partial<Record<DatagramKind, Codec & AnySchema>> = {
   "watch-cancel": watch.watchCancelSchema,
   "watch-filters": watch.watchFiltersSchema,
   "watch-part": watch.watchPartSchema,
+  "stop-notice": stopNoticeSchema,
   "admin-request": adminRequestSchema,
   "admin-response": adminResponseSchema,
   "activity-request": activityRequestSchema,

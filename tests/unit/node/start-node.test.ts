@@ -8,21 +8,7 @@ import { connect } from "../../../src/index.ts";
 import { nodeDefaults } from "../../../src/node/config.ts";
 import { createLogger } from "../../../src/node/logger.ts";
 import { processHost } from "../../../src/node/process-host.ts";
-import { startNode, transferLeadership } from "../../../src/node/start-node.ts";
-import { becomeFollower } from "../../../src/raft/roles.ts";
-import { LoneReplica } from "../../harness/lone-replica.ts";
-
-test("a leader that stops repeats the transfer until it is a follower", async () => {
-  const leader = new LoneReplica();
-  leader.winElection();
-  let attempts = 0;
-  const push = (): void => {
-    attempts += 1;
-    if (attempts === 3) becomeFollower(leader.replica.state, null);
-  };
-  await transferLeadership({ push }, leader.replica);
-  expect(attempts).toBe(3);
-});
+import { startNode } from "../../../src/node/start-node.ts";
 
 test("nodes run side by side in one process, install no signal handlers, and release folder and port", async () => {
   const folder = mkdtempSync(join(tmpdir(), "rusty-boat-"));

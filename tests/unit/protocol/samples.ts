@@ -41,6 +41,7 @@ import { chunkAckSchema, chunkSchema } from "../../../src/protocol/reliable-tran
 import {
   statusRequestSchema,
   statusResponseSchema,
+  stopNoticeSchema,
 } from "../../../src/protocol/status-messages.ts";
 import type { Message } from "../../../src/raft/message.ts";
 import type { EntryId } from "../../../src/raft/types.ts";
@@ -291,6 +292,10 @@ export const samples: readonly Sample[] = [
       ...{ id: 5, from: toRevision(42), to: toRevision(44), current: toRevision(50), ageMs: 35 },
       events: [keyVersion("color", 42, "blue"), keyVersion("color", 44, null)],
     }),
+  },
+  {
+    kind: "stop-notice",
+    body: stopNoticeSchema.encode({ leader: nodeId(2), address: "10.0.0.2:7101" }),
   },
   {
     kind: "watch-part",

@@ -1,0 +1,173 @@
+/** How long writes wait when the leader is stopped in order or killed, and what a forged refusal of a port can do. */
+import { describe, expect, test } from "bun:test";
+import { encodeUtf8 } from "../../src/base/bytes.ts";
+import { firstLevel } from "../../src/machine/feature-level.ts";
+import { defaultRaftTiming } from "../../src/raft/state.ts";
+import { SimCluster } from "../../src/simulator/cluster.ts";
+
+const { heartbeatMs, electionMsMin } = defaultRaftTiming;
+const get = { kind: "get", key: "k", revision: 0 };
+const put = {
+  ...{ kind: "put", key: "k", value: encodeUtf8("v"), condition: { kind: "always" } },
+  expiry: null,
+};
+
+/** A cluster with a leader, and a client that has written to it. */
+function start({ seed = 1, servers = 3, reportsClosedPorts = true, before = () => {} } = {}) {
+  const cluster = new SimCluster({ seed, servers });
+  cluster.network.reportsClosedPorts = reportsClosedPorts;
+  before(cluster);
+  cluster.start();
+  const client = cluster.client();
+  /** Returns how long the write has taken. */
+  const write = (): number => {
+    const request = client.submit(put);
+    cluster.runUntil(() => request.result !== null, 10_000);
+    expect(request.result?.kind).toBe("committed");
+    return request.completedAt - request.startedAt;
+  };
+  /** The longest of the writes that follow each other for this time. */
+  const longestWrite = (ms: number): number => {
+    let longest = 0;
+    for (const end = cluster.clock.now() + ms; cluster.clock.now() < end; )
+      longest = Math.max(longest, write());
+    return longest;
+  };
+  write();
+  cluster.clock.advance(200 + seed);
+  const leader = () => cluster.leadersByTerm()[0];
+  const term = () => leader().replica.state.term;
+  const followers = () => [...cluster.servers.values()].filter((server) => server !== leader());
+  return { cluster, client, write, longestWrite, leader, term, followers };
+}
+
+describe("a planned stop", () => {
+  test("no write of a rolling restart waits for a timeout, also at a node that has forgotten the client's channel", () => {
+    const { cluster, longestWrite, leader, term } = start({ reportsClosedPorts: false });
+    for (let round = 0; round < 4; round++) {
+      const [stopping, termBefore] = [leader(), term()];
+      stopping.shutDown();
+      expect(longestWrite(80)).toBeLessThan(40);
+      expect([stopping.isRunning, term()]).toEqual([false, termBefore + 1]);
+      stopping.start();
+      cluster.clock.advance(2500);
+    }
+  });
+
+  test("a client that was idle meanwhile goes straight to the successor", () => {
+    const { cluster, write, leader } = start({ reportsClosedPorts: false });
+    leader().shutDown();
+    cluster.clock.advance(1000);
+    expect(write()).toBeLessThan(20);
+  });
+
+  test("if the first successor is dead, the leader chooses another one, and answers meanwhile", () => {
+    const { cluster, client, leader, followers } = start();
+    const [stopping, [dead, other]] = [leader(), followers()];
+    dead.kill();
+    stopping.shutDown();
+    cluster.clock.advance(5);
+    expect(stopping.replica.state.role.transfer.target).toBe(dead.id);
+    const read = client.submit(get);
+    expect(cluster.runUntil(() => read.result?.kind === "committed", 100)).toBe(true);
+    expect(cluster.runUntil(() => !stopping.isRunning, electionMsMin + 100)).toBe(true);
+    expect(leader()).toBe(other);
+  });
+
+  test("a leader without a quorum stops when it steps down", () => {
+    const { cluster, leader, followers } = start();
+    const stopping = leader();
+    for (const server of followers()) server.kill();
+    stopping.shutDown();
+    expect(cluster.runUntil(() => !stopping.isRunning, electionMsMin + 100)).toBe(true);
+  });
+});
+
+describe("a killed leader", () => {
+  test.each([3, 5])(
+    "of %i servers is replaced in one term, soon after a missed heartbeat",
+    (servers) => {
+      for (let seed = 1; seed <= 4; seed++) {
+        const { client, cluster, write, leader, term } = start({ seed, servers });
+        const [killed, termBefore] = [leader(), term()];
+        // With even seeds, the follower that would ask first lacks the last entry.
+        const first = killed.id === 1 ? 2 : 1;
+        if (seed % 2 === 0) cluster.partition([killed.id], [first]);
+        client.submit(put);
+        cluster.clock.advance(3);
+        killed.kill();
+        cluster.network.rules.clear();
+        expect(write()).toBeLessThan(2.5 * heartbeatMs);
+        expect(term()).toBe(termBefore + 1);
+      }
+    },
+  );
+
+  test("of two followers that ask at the same time, one gives way", () => {
+    const { cluster, leader, term, followers } = start();
+    const [termBefore, both] = [term(), followers()];
+    leader().kill();
+    cluster.runUntil(() => both.some(({ replica }) => replica.state.closedPort !== null), 200);
+    for (const server of both) server.pause();
+    cluster.clock.advance(heartbeatMs);
+    for (const server of both) server.resume();
+    expect(cluster.runUntil(() => cluster.leaders().length === 1, 20)).toBe(true);
+    expect(term()).toBe(termBefore + 1);
+  });
+
+  test("without a refusal, and beside a release that does not probe, the election timeout applies", () => {
+    const oldRelease = (cluster) => {
+      for (const id of [1, 2]) cluster.server(id).changeRelease(firstLevel);
+    };
+    for (const options of [{ reportsClosedPorts: false }, { before: oldRelease }]) {
+      const { write, leader } = start(options);
+      leader().kill();
+      expect(write()).toBeGreaterThan(electionMsMin - heartbeatMs);
+    }
+  });
+});
+
+describe("a leader that is alive keeps its term through a stall", () => {
+  function expectSameTerm({ cluster, leader, term }, stalls = 1): void {
+    const [stalled, termBefore] = [leader(), term()];
+    for (let stall = 0; stall < stalls; stall++) {
+      stalled.pause();
+      cluster.clock.advance(electionMsMin - 2 * heartbeatMs);
+      stalled.resume();
+      cluster.clock.advance(electionMsMin);
+    }
+    expect([leader().id, term()]).toEqual([stalled.id, termBefore]);
+  }
+
+  test("because its port is open", () => expectSameTerm(start()));
+
+  test("if a minority gets forged refusals", () => {
+    const world = start();
+    const [victim] = world.followers();
+    const name = world.cluster.addressName(victim.id);
+    world.cluster.network.forgeries.add(({ from }) => from === name);
+    expectSameTerm(world, 2);
+    const counters = Object.fromEntries(victim.replica.counters.sorted());
+    expect(counters).toMatchObject({ "leader-ports-closed": 1, "refusals-disproved": 1 });
+  });
+
+  test("if a firewall refuses all probes", () =>
+    expectSameTerm(start({ before: ({ network }) => network.forgeries.add(() => true) })));
+});
+
+test("forged refusals at a majority replace a stalled leader, which then serves no outdated read", () => {
+  const { cluster, write, leader, term } = start();
+  const [stalled, termBefore] = [leader(), term()];
+  const reader = cluster.client();
+  reader.submit(get);
+  cluster.clock.advance(100);
+  cluster.network.forgeries.add(({ from }) => from !== `127.0.0.1:${reader.address.port}`);
+  stalled.pause();
+  expect(write()).toBeLessThan(electionMsMin / 2);
+  expect(term()).toBe(termBefore + 1);
+  cluster.partition([stalled.id], [1, 2, 3]);
+  stalled.resume();
+  const read = reader.submit(get);
+  cluster.runUntil(() => read.result !== null, 5000);
+  expect(read.result).toMatchObject({ kind: "committed", term: termBefore + 1 });
+});

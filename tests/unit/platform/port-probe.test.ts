@@ -1,0 +1,25 @@
+import { expect, test } from "bun:test";
+import { deferred } from "../../../src/platform/deferred.ts";
+import { openUdpSocket } from "../../../src/platform/udp-socket.ts";
+
+test("a probe names the address whose port is closed, and not one that is open", async () => {
+  const local = { host: "127.0.0.1", port: 0 };
+  const [arrived, refused] = [deferred(), deferred()];
+  const refusals = [];
+  const open = await openUdpSocket(local, { onDatagram: arrived.resolve });
+  const closed = await openUdpSocket(local, { onDatagram() {} });
+  const prober = await openUdpSocket(local, {
+    onDatagram() {},
+    onConnectionRefused: (address) => refused.resolve(refusals.push(address)),
+  });
+  closed.close();
+  try {
+    prober.probePort(open.address);
+    await arrived.promise;
+    prober.probePort(closed.address);
+    await refused.promise;
+    expect(refusals).toEqual([closed.address]);
+  } finally {
+    for (const socket of [open, prober]) socket.close();
+  }
+});
