@@ -316,7 +316,7 @@ const quotaAdvice: Readonly<Record<string, string>> = {
   memory:
     "delete keys, or give that node more (`memoryBytes`, if it is embedded); `rusty-boat cluster doctor` names it",
   "named-key":
-    "delete keys, or use a named key with a larger quota; `rusty-boat client du` shows the sizes",
+    "delete keys (`rusty-boat client du` shows the sizes), or have an operator raise it with `rusty-boat cluster key quota NAME SIZE`",
   "rate-limits":
     "names make room when their windows end: use shorter windows or fewer names, or give the nodes more memory",
 };

@@ -5,6 +5,7 @@ import {
   formatLimitUse,
   isNearLimit,
   type LimitUse,
+  limitKind,
   limitUseToSexp,
   type MeasuredUse,
   type SharedLimit,
@@ -79,7 +80,9 @@ export class LimitMonitor {
     const { limit, used, max } = use;
     const last = this.#searches.get(limit);
     const hasChanged = last === undefined || Math.abs(used - last.used) > changeShare * max;
-    if (!hasChanged && now < addMs(last.at, timing.keepMs)) return last.top;
+    // The fullest quota of a user can be that of another one now.
+    const mayKeep = !hasChanged && limitKind(limit).isOfUser !== true;
+    if (mayKeep && now < addMs(last.at, timing.keepMs)) return last.top;
     const top = use.findTop();
     if (top === "pending") {
       this.#isSearching = true;

@@ -17,6 +17,8 @@ type LimitKind = {
   readonly title: string;
   /** Each node has its own. */
   readonly isOfNode?: true;
+  /** Each user has its own. This is that of the user who is nearest to it. */
+  readonly isOfUser?: true;
   /** What it counts; missing for bytes. */
   readonly unit?: string;
   /** What happens at the limit, and what the operator can do. */
@@ -35,8 +37,9 @@ export const sharedLimits = {
   },
   "named-key": {
     title: "the quota of a named key",
+    isOfUser: true,
     advice:
-      "At its quota, its writes are refused: delete keys, or create the key again with a larger --quota.",
+      "At its quota, its writes are refused: delete keys, or raise it with `rusty-boat cluster key quota NAME SIZE`.",
   },
   disk: {
     title: "the room on the disk",
@@ -122,8 +125,11 @@ export const nameOfClient = (
   { host }: { readonly host: string },
 ): string => (caller.claim === undefined ? `host ${host}` : nameOfKey(caller.claim.name));
 
+/** `toLocaleString` would load 5 MiB of locale data into a node that is near a limit. */
 export const formatAmount = (limit: SharedLimit, amount: number): string =>
-  limitKind(limit).unit === undefined ? formatBytes(amount) : amount.toLocaleString("en");
+  limitKind(limit).unit === undefined
+    ? formatBytes(amount)
+    : `${amount}`.replace(/\B(?=(\d{3})+$)/g, ",");
 
 export const formatTopUser = ({ limit, top }: LimitUse): string | null =>
   top && `${top.name} has ${formatAmount(limit, top.used)}`;
@@ -133,9 +139,10 @@ export function formatLimitUse(use: LimitUse, node: number): string {
   const { limit, used, max } = use;
   if (limit === "disk")
     return `the disk of node ${node} is nearly full (the store has ${formatBytes(used)}, and the node has room for ${formatBytes(max)})`;
-  const { title, unit, isOfNode } = limitKind(limit);
+  const { title, unit, isOfNode, isOfUser } = limitKind(limit);
   const share = used >= max ? "used up" : `${Math.floor((100 * used) / max)} % used`;
   const amounts = `${formatAmount(limit, used)} of ${formatAmount(limit, max)}${unit ? ` ${unit}` : ""}`;
+  if (isOfUser && use.top !== null) return `the quota of ${use.top.name} is ${share} (${amounts})`;
   const details = use.top === null ? amounts : `${amounts}; ${formatTopUser(use)}`;
   return `${title}${isOfNode ? ` of node ${node}` : ""} is ${share} (${details})`;
 }

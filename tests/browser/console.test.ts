@@ -92,7 +92,7 @@ describe.skipIf(!hasChromium)(`the console${skipped}`, () => {
     await boat.put("limit", "0", { ttlMs: 600_000 });
     await show("#view=keys&name=limit");
     await button(page, "Undo this change").click();
-    await shows(/3 writes/);
+    await shows(/3 writes.* written at 20\d\d-\d\d-\d\d \d\d:/);
     expect([await textOf("limit"), await expiry()]).toEqual(["100", undefined]);
     await button(page, /^TTL$/).click();
     await page.getByLabel("Time to live").fill("3 weeks");
@@ -270,6 +270,11 @@ describe.skipIf(!hasChromium)(`the console${skipped}`, () => {
     await page
       .getByRole("row", { name: new RegExp(`Node 1 leader.*127.0.0.1:${basePort}.*MiB of`) })
       .waitFor();
+    await page
+      .locator(".sizes")
+      .getByRole("row", { name: /customers\/ 100,00\d/ })
+      .waitFor();
+    await page.locator(".limit", { hasText: /^Leases\d+ of 100,000/ }).waitFor();
     await page.locator(".backup", { hasText: "Unknown" }).waitFor();
     await cluster.runClusterCommand("backup", join(cluster.folder, "backup"));
     await page.locator(".backup", { hasText: /\d s old.*No key has changed since/ }).waitFor();

@@ -70,6 +70,14 @@ test("a key is created, used, reissued for a new secret, and revoked", async () 
   expect((await asKey("put", "config/1", "x")).stderr).toContain(
     'the key "billing" has no right to write "config/1"',
   );
+  const setQuota = (size: string) => run("cluster", "key", "quota", "billing", size);
+  expect((await setQuota("1KiB")).stdout).toBe(
+    'the key "billing" uses 182 bytes of its quota of 1 KiB\n',
+  );
+  const putLarge = () => asKey("put", "billing/2", "x".repeat(1000));
+  expect((await putLarge()).stderr).toContain("rusty-boat cluster key quota NAME SIZE");
+  expect((await setQuota("none")).stdout).toBe('the key "billing" has no quota\n');
+  expect((await putLarge()).exit).toBe(0);
   expect((await asKey("history", "billing/1")).stdout).toMatch(
     /^\d+ {2}\S+Z {2}billing {2}paid\n$/,
   );

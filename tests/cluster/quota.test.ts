@@ -76,6 +76,9 @@ test("the command line, etcd's API, doctor and the metrics say that the store is
     1,
     expect.stringContaining("--memory-max of node 1"),
   ]);
+  expect(doctor.stdout).toContain('The largest is prefix "k/"');
+  const du = await runExecutable(["client", "du", "--data", cluster.folder]);
+  expect(du.stdout.split("\n")[1]).toMatch(/^ +[\d.]+ MiB +\d+ {2}k\/$/);
   const metrics = await getText(`http://127.0.0.1:${basePort - 1}/metrics`);
   expect(metrics).toContain('rusty_boat_quota_warning{node="1"} 1');
 });

@@ -136,6 +136,7 @@ const forbidden = {
     { change: { kind: "create-key", name: "more", grants: [], key: anyKey } },
     { change: { kind: "revoke-key", name: "other" } },
     { change: { kind: "revoke-all-keys" } },
+    { change: { kind: "set-key-quota", name: "other", quotaBytes: 1 } },
   ],
   "access-read": [
     { query: { kind: "principals", after: "" } },

@@ -99,6 +99,27 @@ test("rate limits warn before they are refused", () => {
   expect(problem()).toMatch(/^the share of rate limits is 8\d % used .* prefix "rate-limit\/ip\/"/);
 });
 
+test("the named key that is nearest to its quota is named, with its present size", () => {
+  const { send, problem } = startCluster();
+  const create = (name: string): Operation => {
+    const key = { id: name.repeat(32), secret: 1, createdAt: 0, expiresAt: null };
+    const grants = prefixGrants({ read: [], write: [`${name}/`] });
+    return {
+      kind: "access",
+      change: { kind: "create-key", name, grants, key, quotaBytes: 1 << 20 },
+    };
+  };
+  send(create("a"), create("b"), put("a/1", 1018 * 1024 - 166));
+  expect(problem()).toBe('the quota of key "a" is 99 % used (1018 KiB of 1 MiB).');
+  send(put("b/1", (1 << 20) - 200));
+  expect(problem()).toBe('the quota of key "b" is 99 % used (1 MiB of 1 MiB).');
+  const raise = (name: string): Operation => ({
+    ...{ kind: "access", change: { kind: "set-key-quota", name, quotaBytes: 2 << 20 } },
+  });
+  send(raise("a"), raise("b"));
+  expect(problem()).toBeNull();
+});
+
 test("a small disk warns, although it does not set the quota", () => {
   const { cluster, capacity, send, problem } = startCluster({ servers: 3 });
   cluster.server(2).capacity = { ...capacity, diskBytes: 1000 };

@@ -58,7 +58,9 @@ export class AccessTable {
   set({ name, grants, key, quotaBytes }: PrincipalRecord, serial: number): void {
     const rights = rightsOf(grants);
     const quota = quotaBytes === undefined ? null : { bytes: quotaBytes, intervals: rights.write };
-    if (quota !== null && !this.bySerial.has(serial)) this.sizes.track(quota.intervals);
+    const hadQuota = this.bySerial.get(serial)?.quota != null;
+    if (quota !== null && !hadQuota) this.sizes.track(rights.write);
+    if (quota === null && hadQuota) this.sizes.untrack(rights.write);
     const principal: Principal = {
       name,
       grants,
@@ -113,6 +115,12 @@ export function applyAccessChange(
       if (principal?.key == null) return { kind: "missing" };
       const key = { ...principal.key, secret: change.secret };
       table.set({ ...principal, key }, principal.serial);
+      break;
+    }
+    case "set-key-quota": {
+      const principal = table.byName.get(change.name);
+      if (principal?.key == null) return { kind: "missing" };
+      table.set({ ...principal, quotaBytes: change.quotaBytes }, principal.serial);
       break;
     }
     case "revoke-all-keys":

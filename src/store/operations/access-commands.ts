@@ -95,6 +95,8 @@ export const accessChangeSchema = union({
   /** Notes that the key was derived again, from a new secret. "changed" or "missing". */
   "reissue-key": [2, { id: keyId, secret: uint32 }],
   "revoke-all-keys": [3, {}],
+  /** From feature level 3 on. Without `quotaBytes`, the key has no quota any more. "changed" or "missing". */
+  "set-key-quota": [4, { name, quotaBytes }],
   /** Also for a user with the role "root". */
   users: [20, { change: userChangeSchema }],
 });

@@ -123,6 +123,7 @@ function levelOfFields(operation: Operation): number {
   if (operation.kind === "admit") return operation.mode === undefined ? 2 : 3;
   if (operation.kind === "access-read" && operation.query.kind === "principals")
     return operation.query.withQuotas === undefined ? 2 : 3;
+  if (operation.kind === "access" && operation.change.kind === "set-key-quota") return 3;
   if (operation.kind === "access" && operation.change.kind === "create-key")
     return operation.change.quotaBytes === undefined ? 2 : 3;
   const isExtended =

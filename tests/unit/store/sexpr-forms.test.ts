@@ -174,6 +174,10 @@ test.each([
     '(create-key "app" (read "a" "b"))',
   ],
   [change({ kind: "reissue-key", id: "7", secret: 1 }), '(reissue-key "7")'],
+  [
+    change({ kind: "set-key-quota", name: "app", quotaBytes: 9 }),
+    '(set-key-quota "app" (quota 9))',
+  ],
   [users({ kind: "enable-auth" }), "(enable-auth)"],
   [users({ kind: "grant-role", name: "al", role: "team" }), '(grant-role "al" "team")'],
   [

@@ -7,6 +7,7 @@ import { usedBytes } from "../../../src/store/keys/quota.ts";
 import { rateLimitIntervals } from "../../../src/store/keys/range-sizes.ts";
 import { Slices } from "../../../src/store/keys/slices.ts";
 import type { Operation, TxnOperation } from "../../../src/store/operations/command.ts";
+import { levelOfOperation } from "../../../src/store/operations/levels.ts";
 import { prefixGrants } from "../../../src/store/operations/rights.ts";
 import { put, SessionStore } from "./session-store.ts";
 
@@ -191,11 +192,39 @@ test("a key above its quota can delete, fail its jobs, and take a bounded number
   expect(repeatUntilRefused((at) => write(large(at)))).toBe(31);
 });
 
+const setKeyQuota = (name: string, quotaBytes?: number): Operation => ({
+  kind: "access",
+  change: { kind: "set-key-quota", name, quotaBytes },
+});
+
+test("the quota of a key is raised, lowered, removed and set again while its session goes on", () => {
+  const bench = new SessionStore();
+  const write = createKey(bench, "web", ["web/"], 300);
+  let count = 0;
+  const putsWith = (quotaBytes?: number) => {
+    bench.write(setKeyQuota("web", quotaBytes));
+    bench.restart();
+    return [1, 2].map(() => write(put(`web/${count++}`, 100)).kind === "written");
+  };
+  // A key takes 270 bytes.
+  expect([300, 810, 500, undefined, 1620].map(putsWith)).toEqual([
+    ...[
+      [true, false],
+      [true, true],
+      [false, false],
+      [true, true],
+      [true, false],
+    ],
+  ]);
+  expect(bench.write(setKeyQuota("other", 1))).toMatchObject({ answer: { kind: "missing" } });
+  expect(levelOfOperation(setKeyQuota("web"))).toBe(3);
+});
+
 test("the sizes of overlapping prefixes stay right while keys and quotas come and go", () => {
   const name = fc.stringMatching(/^[ab]{1,3}$/);
   const step = fc.oneof(
     fc.tuple(fc.constant("put"), name, fc.nat(300)),
-    fc.tuple(fc.constantFrom("delete", "create", "revoke", "restart"), name, fc.nat(3)),
+    fc.tuple(fc.constantFrom("delete", "create", "revoke", "quota", "restart"), name, fc.nat(3)),
   );
   const property = fc.property(fc.array(step, { minLength: 30, maxLength: 60 }), (steps) => {
     const bench = new SessionStore();
@@ -205,6 +234,7 @@ test("the sizes of overlapping prefixes stay right while keys and quotas come an
       if (kind === "put") bench.write(put(name, number));
       else if (kind === "delete") bench.write(del(name));
       else if (kind === "restart") bench.restart();
+      else if (kind === "quota") bench.write(setKeyQuota(name, number < 2 ? kib : undefined));
       else if (byName.has(name))
         bench.write({ kind: "access", change: { kind: "revoke-key", name } });
       else createKey(bench, name, [name.slice(number)], kib);
@@ -215,7 +245,7 @@ test("the sizes of overlapping prefixes stay right while keys and quotas come an
           (sum, [key, { value }]) => sum + 160 + 2 * key.length + value.length,
           0,
         );
-        expect(keys.sizes.bytesIn(quota!.intervals)).toBe(bytes);
+        if (quota !== null) expect(keys.sizes.bytesIn(quota.intervals)).toBe(bytes);
       }
     }
   });

@@ -15,7 +15,11 @@ import { formatSecret } from "../../../platform/secret-text.ts";
 import { systemRandom } from "../../../platform/system.ts";
 import { formatKeyId, keysOf } from "../../../protocol/encryption.ts";
 import { deriveNamedKey, isKeyName, keyNameRule } from "../../../protocol/named-keys.ts";
-import { accessLimits, type NamedKey } from "../../../store/operations/access-commands.ts";
+import {
+  accessLimits,
+  type ListedPrincipal,
+  type NamedKey,
+} from "../../../store/operations/access-commands.ts";
 import { storeLimits } from "../../../store/operations/command.ts";
 import { type Grant, prefixGrants } from "../../../store/operations/rights.ts";
 import {
@@ -51,6 +55,8 @@ const prefixes = repeated({
   example: "billing/",
 });
 
+const quotaSize = sizeIn({ min: 1024, max: accessLimits.quotaBytesMax, example: 100 << 20 });
+
 const nameArgs = { name: argument("Name of the key", keyName), ...clientArgs } as const;
 
 const sender =
@@ -70,7 +76,7 @@ const createCommand = command({
     ),
     quota: option(
       "Refuse its writes if its --write prefixes would hold more than this (default: no limit)",
-      sizeIn({ min: 1024, max: accessLimits.quotaBytesMax, example: 100 << 20 }),
+      quotaSize,
     ),
   },
   examples: {
@@ -199,6 +205,61 @@ const formatName = (name: string): string => formatKey(toBinaryString(encodeUtf8
 
 const formatTime = (unixMs: number): string => `${new Date(unixMs).toISOString().slice(0, 16)}Z`;
 
+const quotaOrNone: ValueType<number | "none"> = {
+  ...quotaSize,
+  parse: (word) => (word === "none" ? word : quotaSize.parse(word)),
+  expected: `${quotaSize.expected}, or none`,
+};
+
+const quotaCommand = command({
+  description:
+    "Set, change or remove the quota of a named key. Its programs go on with the same key.",
+  args: {
+    name: nameArgs.name,
+    size: argument("What its --write prefixes may hold, or none", quotaOrNone),
+    ...clientArgs,
+  },
+  examples: {
+    "rusty-boat cluster key quota web 200MiB": "",
+    "rusty-boat cluster key quota web none": "only the quota of the store limits it",
+  },
+  run: (call) =>
+    withConnection(call, async (scope) => {
+      const { name, size } = call.args;
+      const send = sender(scope, `the change of the quota of the key "${name}"`);
+      const read = async () => (await readPrincipals(send)).find((one) => one.name === name);
+      const before = await read();
+      if (before?.key == null) throw missingError(name);
+      const quotaBytes = size === "none" ? undefined : size;
+      if (quotaBytes !== undefined && prefixesOf(before.grants, false).length === 0)
+        throw usageError({
+          code: "invalid-argument",
+          message: `the key "${name}" cannot have a quota`,
+          reason: "a key that only reads stores nothing",
+          suggestions: [{ purpose: "see which keys may write", command: "cluster key list" }],
+        });
+      const reply = await send({
+        kind: "access",
+        change: { kind: "set-key-quota", name, quotaBytes },
+      });
+      if (reply.kind !== "access" || reply.answer.kind !== "changed") throw missingError(name);
+      const quota = (await read())?.quota;
+      await call.context.output.print({
+        text: () => formatQuota(name, quota),
+        json: () => ({
+          ...{ ok: true, name },
+          ...(quota && { quotaBytes: quota.bytes, usedBytes: quota.usedBytes }),
+        }),
+      });
+    }),
+});
+
+function formatQuota(name: string, quota: ListedPrincipal["quota"]): string {
+  if (quota === undefined) return `the key "${name}" has no quota`;
+  const use = `the key "${name}" uses ${formatBytes(quota.usedBytes)} of its quota of ${formatBytes(quota.bytes)}`;
+  return quota.usedBytes < quota.bytes ? use : `${use}; its writes that add data are refused`;
+}
+
 const revokeCommand = command({
   description: "End a named key and its children. Exit 1 if it does not exist.",
   args: nameArgs,
@@ -253,6 +314,7 @@ export const keyCommand = group({
   commands: {
     create: async () => createCommand,
     list: async () => listCommand,
+    quota: async () => quotaCommand,
     revoke: async () => revokeCommand,
     reissue: async () => reissueCommand,
   },
