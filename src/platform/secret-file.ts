@@ -10,7 +10,6 @@ import {
   constants,
   existsSync,
   readFileSync,
-  renameSync,
   rmSync,
   statSync,
   writeFileSync,
@@ -27,6 +26,7 @@ import {
   roles,
   type Secret,
 } from "../protocol/encryption.ts";
+import { replaceFile } from "./locks/replace-file.ts";
 import { formatSecret, parseSecret, parseSecrets } from "./secret-text.ts";
 
 const fileBytesMax = 4096;
@@ -58,7 +58,7 @@ export function writeSecrets(path: string, secrets: readonly Secret[]): void {
   try {
     rmSync(temporary, { force: true });
     writeFileSync(temporary, text, { mode: 0o600, flag: "wx", flush: true });
-    renameSync(temporary, path);
+    replaceFile({ from: temporary, to: path });
   } catch (error) {
     throw new OperatorError({
       code: "secret-unwritable",

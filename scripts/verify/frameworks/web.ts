@@ -1,7 +1,7 @@
 /** The guide's module in Next.js and in Vite's SSR. */
 import assert from "node:assert/strict";
 import { join } from "node:path";
-import { until } from "../../shared/processes.ts";
+import { type Program, until } from "../../shared/processes.ts";
 import type { Project, Row } from "./project.ts";
 
 const port = 35_920;
@@ -19,13 +19,27 @@ const writePages = ({ write }: Project): void =>
   write({
     "next.config.js": 'export default { output: "standalone" };',
     "app/layout.js": "export default ({ children }) => <html><body>{children}</body></html>;",
-    "app/page.js": `import { boat } from "../lib/boat.js";
-      export const dynamic = "force-dynamic";
-      export default async () => <p>{"visits: " + (await boat.get("visits"))?.text()}</p>;`,
     // A worker of the build renders it.
     "app/static/page.js": `import { boat } from "../../lib/boat.js";
       export default async () => <p>{"builds: " + (await boat.increment("builds"))}</p>;`,
   });
+
+/** From the request that reloads the module on, no job runs with the old handler. */
+async function checkEditedHandler({ edit }: Project, server: Program): Promise<void> {
+  let jobs = 0;
+  const runJob = async (): Promise<void> => {
+    await request("/mail", "POST");
+    await server.printed(new RegExp(`( to ann.*?){${++jobs}}`, "s"));
+  };
+  await runJob();
+  edit("lib/jobs.js", { from: "mail to", to: "letter to" });
+  await until(async () => {
+    await runJob();
+    return server.text.includes("letter to") || Bun.sleep(300).then(() => false);
+  }, "the new handler");
+  for (let job = 0; job < 5; job++) await runJob();
+  assert.doesNotMatch(server.text, /letter to.*mail to/s);
+}
 
 export const webRows: readonly Row[] = [
   {
@@ -66,7 +80,6 @@ export const webRows: readonly Row[] = [
       writePages(project);
       const server = project.run(`node_modules/.bin/next dev -H 127.0.0.1 -p ${port}`);
       await server.printed(/Ready/);
-      assert.equal(await request("/visits", "POST"), "1");
       assert.match(await request("/"), /visits: 1/);
       project.edit("lib/boat.js", {
         from: "export const",
@@ -74,11 +87,11 @@ export const webRows: readonly Row[] = [
       });
       let visits = 1;
       await until(async () => {
-        assert.equal(await request("/visits", "POST"), `${++visits}`);
+        assert.match(await request("/"), RegExp(`visits: ${++visits}<`));
         return server.text.includes("reloaded") || Bun.sleep(300).then(() => false);
       }, "the reload");
-      await server.printed(new RegExp(`(mail to ann.*?){${visits}}`, "s"));
       assert.equal(await project.command("client get visits"), `${visits}`);
+      await checkEditedHandler(project, server);
       assert.doesNotMatch(server.text, /Error|RustyBoatWarning|⚠/);
     },
   },
@@ -86,7 +99,14 @@ export const webRows: readonly Row[] = [
     ...{ name: "next build, and its standalone server", runtime: 24, packages: next },
     async check(project) {
       writePages(project);
-      assert.doesNotMatch(await project.run("node_modules/.bin/next build").output(), /[Ww]arning/);
+      project.write({
+        "add.js": `import { boat } from "./lib/boat.js";
+          await boat.queue("mail").add({ to: "bob" });
+          await boat.dispose();`,
+      });
+      await project.run("add.js").output();
+      const built = await project.run("node_modules/.bin/next build").output();
+      assert.doesNotMatch(built, /[Ww]arning|mail to/);
       const start = (variables: object) =>
         project.run(".next/standalone/server.js", {
           PORT: port,
@@ -96,8 +116,9 @@ export const webRows: readonly Row[] = [
       const misplaced = await start({}).printed(/lies in .*\.next, which the next build/);
       await misplaced.exit("SIGKILL");
       const server = await start({ STATE: join(project.folder, "state") }).printed(/Ready/);
-      assert.equal(await request("/visits", "POST"), "1");
-      assert.match(await request("/"), /visits: 1/);
+      await server.printed(/mail to bob/);
+      for (const visit of [1, 2]) assert.match(await request("/"), RegExp(`visits: ${visit}<`));
+      await request("/mail", "POST");
       assert.match(await request("/static"), /builds: 1/);
       await server.printed(/mail to ann/);
       assert.equal(await project.command("client get builds"), "1");

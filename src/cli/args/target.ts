@@ -1,6 +1,7 @@
 /** The flags that select a cluster, and the search for it (connection/cluster-search.ts) with the client's key. */
 
-import { resolve } from "node:path";
+import { join, resolve } from "node:path";
+import type { Suggestion } from "../../base/error.ts";
 import type { ClientMachine, ClientTarget } from "../../connection/client.ts";
 import {
   addressForms,
@@ -14,6 +15,7 @@ import { readClusterFile } from "../../devcluster/cluster-file.ts";
 import { findFolderNode } from "../../embedded/sharing/folder-client.ts";
 import { findSecretFile, followSecretFile } from "../../platform/secret-file.ts";
 import { type RoleKeys, wellKnownKeys } from "../../protocol/encryption.ts";
+import { activeSegmentName } from "../../storage/file-names.ts";
 import { clusterId, filePath, option, parseValue, text } from "./flag-values.ts";
 import { invalidValue } from "./usage-errors.ts";
 
@@ -49,8 +51,8 @@ export type Target = FoundCluster & {
   readonly keys: RoleKeys;
   /** Only if the nodes are reached through gateways, or through the socket of an embedded node's folder. */
   readonly machine?: ClientMachine;
-  /** The node runs in the application that has the data folder open. */
-  readonly isEmbedded?: true;
+  /** The log file of a node that runs in the application that has the data folder open. */
+  readonly embeddedLog?: string;
 };
 
 /** RUSTY_BOAT_NODES is the variable of `--nodes`. Like it, RUSTY_BOAT_URL applies only to commands that have this flag. */
@@ -98,10 +100,21 @@ export async function resolveTarget(
     nodes: embedded.nodes.map((node) => ({ ...node, pid: null })),
     clusterId: id === undefined ? embedded.cluster : found.clusterId,
     source: embedded.source,
-    isEmbedded: true,
+    embeddedLog: join(args.data, activeSegmentName(embedded.id)),
     ...(machine === null ? {} : { machine }),
   };
 }
+
+/** What to do if no node responds. Null unless the node is embedded. */
+export const embeddedAdvice = ({
+  embeddedLog,
+}: Pick<Target, "embeddedLog">): readonly Suggestion[] | null =>
+  embeddedLog === undefined
+    ? null
+    : [
+        "start the application: the node runs inside it",
+        { purpose: "read the files without it", command: "inspect", args: [embeddedLog] },
+      ];
 
 const keysIn = (secretFile: string | null): RoleKeys =>
   secretFile === null ? wellKnownKeys : followSecretFile(secretFile);

@@ -10,6 +10,7 @@ import type { Frames } from "./frames.ts";
 import { enter, findHolder, type Place } from "./greeting.ts";
 
 export type FolderNode = Pick<Access, "nodes" | "cluster" | "secretFile"> & {
+  readonly id: Place["node"];
   /** Only for a node without a port. */
   readonly machine: ClientMachine | null;
   /** For error messages. */
@@ -36,9 +37,15 @@ export async function findFolderNode(folder: string): Promise<FolderNode | null>
     holder.frames.close();
     if (welcome === null) continue;
     const machine = welcome.access.hasPort ? null : folderMachine(place);
-    return { ...welcome.access, machine, source: `the application that has ${folder} open` };
+    return {
+      ...welcome.access,
+      id: node,
+      machine,
+      source: `the application that has ${folder} open`,
+    };
   }
   return {
+    id,
     nodes: [{ id, address: { host: "127.0.0.1", port: 0 } }],
     cluster: 0,
     secretFile: findSecretFile(folder),

@@ -103,7 +103,7 @@ async function connectWhenReady(place: Place, signal: AbortSignal) {
 }
 
 /** Also under the fake timers of a test runner. */
-const pause = (ms: number): Promise<void> =>
+export const pause = (ms: number): Promise<void> =>
   new Promise((resolve) => systemClock.scheduleAt(addMs(systemClock.now(), ms), resolve));
 
 const isHello = (message: unknown): message is Hello =>

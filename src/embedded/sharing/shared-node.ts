@@ -24,7 +24,7 @@ import {
 import type { Settings } from "../options.ts";
 import type { ClientNetwork } from "../thread-network.ts";
 import type { Frames } from "./frames.ts";
-import { enter, findHolder, type Place } from "./greeting.ts";
+import { enter, findHolder, type Place, pause } from "./greeting.ts";
 import { networkSettings } from "./network-settings.ts";
 
 const timing = {
@@ -202,9 +202,6 @@ export class SharedNode implements RunningNode {
     queueMicrotask(() => (this.#listeners.log ?? printProblems)({ level, message }));
   }
 }
-
-const pause = (ms: number): Promise<void> =>
-  new Promise((resolve) => systemClock.scheduleAt(addMs(systemClock.now(), ms), resolve));
 
 type Way = Pick<Access, "nodes" | "hasPort" | "secretFile">;
 

@@ -5,7 +5,7 @@ import type { Socket } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { nodeId } from "../../../src/base/ids.ts";
-import { endpointOf, resolveTarget } from "../../../src/cli/args/target.ts";
+import { embeddedAdvice, endpointOf, resolveTarget } from "../../../src/cli/args/target.ts";
 import { DirectClients } from "../../../src/embedded/direct-route.ts";
 import { Frames } from "../../../src/embedded/sharing/frames.ts";
 import { enter, findHolder, receiveGuest } from "../../../src/embedded/sharing/greeting.ts";
@@ -84,6 +84,10 @@ test("a holder without the option serves guests and the command line, and names 
   await holder.dispose();
   const stopped = await resolveTarget({ data });
   expect(stopped.source).toContain("no application has open");
+  expect(embeddedAdvice(stopped)).toMatchObject([
+    expect.stringContaining("start the application"),
+    { command: "inspect", args: [join(data, "node1.log")] },
+  ]);
   await using early = await Boat.open(await endpointOf(stopped), common.timeoutMs);
   await using _ = await open({ ...common, data });
   for (const boat of [command, early]) expect((await boat.get("large"))?.text()).toBe(large);

@@ -1,6 +1,7 @@
 /** What the `client` commands need to reach a cluster. The command line, the prompt and the tests each provide it. */
 
 import type { NodeAccess } from "../../../backup/source.ts";
+import type { Suggestion } from "../../../base/error.ts";
 import type { NodeAddress } from "../../../client/nodes.ts";
 import type { WatchOptions } from "../../../client/watches/watch.ts";
 import type { Client } from "../../../connection/client.ts";
@@ -21,6 +22,8 @@ export type CommandConnection = {
   readonly source: string;
   /** Whether the cluster was started on this machine with `cluster up`. */
   readonly isLocalCluster: boolean;
+  /** What to do if the node of an application does not respond. */
+  readonly embeddedAdvice?: readonly Suggestion[] | null;
   readonly openWatch: (
     watch: WatchOptions,
   ) => Promise<Pick<WatchStream, "next" | "close" | "storeId">>;

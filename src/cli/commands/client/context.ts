@@ -14,6 +14,7 @@ import { interruptibleBy } from "../../../platform/interruptible.ts";
 import type { Operation, Reply } from "../../../store/operations/command.ts";
 import { durationIn, option, requestIdType } from "../../args/flag-values.ts";
 import {
+  embeddedAdvice,
   endpointOf,
   resolveTarget,
   type Target,
@@ -156,6 +157,7 @@ async function openConnection(flags: TargetFlags): Promise<CommandConnection> {
     nodes: client,
     source: target.source,
     isLocalCluster: target.isLocalCluster,
+    embeddedAdvice: embeddedAdvice(target),
     openWatch: async (watch) => client.watch(watch),
     members: () => members.known,
     interruptedBy,

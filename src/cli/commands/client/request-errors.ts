@@ -124,11 +124,11 @@ export function noNodeAnswersError(
     message: "no node answered",
     reason: `${failure.reason}; timeout ${formatDuration(timeoutMs)}, nodes from ${connection.source}`,
     suggestions: hasFailedNode(nodes)
-      ? [
+      ? ((needsSecret ? null : connection.embeddedAdvice) ?? [
           ...(connection.isLocalCluster ? [{ command: "cluster up" }] : []),
           ...(needsSecret ? ["pass the secret of the cluster: --secret-file FILE"] : []),
           "specify the nodes: --nodes HOST:PORT,…",
-        ]
+        ])
       : [suggestWaiting(scope)],
     effect: "nothing was done, a retry is safe",
   });

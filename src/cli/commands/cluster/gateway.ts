@@ -66,7 +66,7 @@ export const gatewayCommand = command({
       const { nodes, datagramBytesMax, machine } = await resolveEndpoint(target);
       // Such a node has no key that its user could paste into the page.
       const ownToken =
-        target.isEmbedded && target.secretFile === null
+        target.embeddedLog !== undefined && target.secretFile === null
           ? randomBytes(24).toString("base64url")
           : null;
       const token = target.isLocalCluster

@@ -32,7 +32,7 @@ import { explainRestore, parseRestoreMark, restoreMarkOf } from "../../../client
 import { queryCluster } from "../../../connection/node-client.ts";
 import { isNearLimit, limitKind } from "../../../machine/shared-limits.ts";
 import { duration, option } from "../../args/flag-values.ts";
-import { resolveTarget, type Target, targetArgs } from "../../args/target.ts";
+import { embeddedAdvice, resolveTarget, type Target, targetArgs } from "../../args/target.ts";
 import { command } from "../../command.ts";
 import { escapeControl, formatColumns, shellQuote } from "../../output/format-values.ts";
 import type { Colors, CommandResult } from "../../output/output.ts";
@@ -68,7 +68,7 @@ export const statusCommand = command({
 
 export function throwWithoutQuorum(
   status: ClusterStatus,
-  target: Pick<Target, "source" | "isLocalCluster" | "isDefaultAddress">,
+  target: Pick<Target, "source" | "isLocalCluster" | "isDefaultAddress" | "embeddedLog">,
 ): void {
   if (status.quorum === "yes") return;
   const unreachable = status.nodes.filter((node) => node.status === null);
@@ -86,7 +86,7 @@ export function throwWithoutQuorum(
       code: "no-cluster",
       message: "no node responds",
       reason: `tried the nodes of ${target.source}; ${errors.join(", ") || "the list is empty"}`,
-      suggestions: [
+      suggestions: embeddedAdvice(target) ?? [
         ...(target.isLocalCluster || target.isDefaultAddress ? [{ command: "cluster up" }] : []),
         "pass the addresses of the nodes: --nodes HOST:PORT,…",
       ],
@@ -266,7 +266,11 @@ function cellsOf(
   members: ReportedMembers | null,
 ): readonly string[] {
   const name = id === null ? "?" : `node${id}`;
-  const cells = [name, formatAddress(address), pid === null ? "-" : `${pid}`];
+  const cells = [
+    name,
+    address.port === 0 ? "no port" : formatAddress(address),
+    pid === null ? "-" : `${pid}`,
+  ];
   if (status === null) return cells;
   const { term, commit, applied, last, revision, release, level } = status;
   const role = memberLabels[memberKind(members, id) ?? ""] ?? escapeControl(status.role);
