@@ -29,7 +29,7 @@ Exit code 1: a goal is missed.`,
     "base-port": integer("first port of the parts large-store, quota and ttl", {
       default: usualBasePort,
     }),
-    quick: toggle("200000 puts in 8 steps, 100000 entries, one turn, 100 MB"),
+    quick: toggle("200000 puts in 8 steps, 100000 entries, one turn, 100 MB, quotas without peaks"),
     json: text("FILE", "also write the figures to this file"),
   },
 });
@@ -65,7 +65,11 @@ const parts: readonly Part[] = [
   { name: "snapshot", measure: () => snapshotRows(snapshotKeys) },
   { name: "ttl", measure: () => ttlRows(flags.quick ? 100_000 : 1_000_000, flags["base-port"]) },
   { name: "large-store", measure: () => largeStoreRows(megabytes, flags["base-port"]) },
-  { name: "quota", measure: () => quotaRows(flags.size, flags["base-port"]) },
+  {
+    name: "quota",
+    measure: () =>
+      quotaRows({ only: flags.size, withPeaks: !flags.quick, basePort: flags["base-port"] }),
+  },
 ];
 
 await buildExecutable();

@@ -26,15 +26,10 @@ const memoryLimits = {
   /** The default leaves three quarters to the application. */
   share: 1 / 4,
   bytesMin: 128 * mib,
-  /** In a small container, a quarter holds hardly any data. The default then grows to this size, or to this share. */
-  small: { bytes: 230 * mib, share: 0.45 },
 } as const;
 
-export function defaultMemoryBytes(limitBytes: number): number {
-  const { share, small, bytesMin } = memoryLimits;
-  const bytes = Math.max(limitBytes * share, Math.min(limitBytes * small.share, small.bytes));
-  return Math.max(bytesMin, Math.floor(bytes / mib) * mib);
-}
+export const defaultMemoryBytes = (limitBytes: number): number =>
+  Math.max(memoryLimits.bytesMin, Math.floor((limitBytes * memoryLimits.share) / mib) * mib);
 
 /** Describes the values that an option accepts. */
 type Rule = readonly [expected: string, isValid: (value: unknown) => boolean];

@@ -40,7 +40,7 @@ export type OpenOptions = {
   readonly clusterId?: string;
   /** If the journal is damaged, the node fetches the lost entries from the other nodes. Default: `open` fails. */
   readonly repair?: boolean;
-  /** What the node may add to the memory of the process. The quota of the store follows from it. Default: a quarter of the container's limit, or of the machine; up to 45 % of a small one. */
+  /** What the node may add to the memory of the process. The quota of the store follows from it. Default: a quarter of the container's limit, or of the machine. */
   readonly memoryBytes?: number;
   /** A folder or `s3://BUCKET/PREFIX`, the same for all instances. It gets a full copy, and then each change within about a second. */
   readonly backup?: string;

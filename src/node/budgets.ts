@@ -12,7 +12,7 @@ import { watcherLimits } from "../store/operations/watch-messages.ts";
 const mib = 2 ** 20;
 
 /** The runtime, its compiled code and its uncollected garbage. An application has loaded most of that anyway. */
-const runtimeBytes = { process: 152 * mib, bunThread: 129 * mib, nodeThread: 74 * mib } as const;
+const runtimeBytes = { process: 152 * mib, thread: 57 * mib } as const;
 /** Memory for each byte of the quota: slabs have unused space, and garbage grows with the heap. */
 const memoryPerStoreByte = 1.25;
 /** The snapshot, the next one, the log between them, and the log while the next one is written. Older snapshots give way to these. */
@@ -32,6 +32,10 @@ export type Budgets = {
   readonly watchBytes: number;
   /** The log and the old versions that a snapshot or a follower holds, if the store is full. Writes are slowed to stay within it. */
   readonly backlogBytes: number;
+  /** The part of a snapshot that is written in one turn. */
+  readonly sliceBytes: number;
+  /** A received snapshot that is loaded besides the old store. */
+  readonly secondStateBytes: number;
   /** The size of the store for which the memory is sufficient. */
   readonly storeBytes: number;
 };
@@ -43,8 +47,6 @@ export function budgetsFor(machine: {
   readonly segmentBytesMax: number;
   /** The node is a thread of an application, and `memoryBytes` is what it may add. */
   readonly isEmbedded?: boolean | undefined;
-  /** The runtime is Node.js, whose threads need less memory under a load of tiny keys. */
-  readonly isOnNode?: boolean;
 }): Budgets {
   const share = Math.max(mib, wholeMib(Math.min(machine.memoryBytes, machine.diskBytes) / 32));
   const logBytes = Math.min(defaultSnapshotSettings.everyBytes, share);
@@ -54,18 +56,20 @@ export function budgetsFor(machine: {
   const pendingBytes = Math.min(requestLimits.writeBytesMax, pendingShare);
   const historyBytes = Math.min(storeLimits.historyBytesMax, Math.max(2 * mib, share));
   const watchBytes = Math.min(watcherLimits.keptBytesMax, Math.max(2 * mib, share));
-  const backlogBytes = 3 * wholeMib(machine.memoryBytes / 32);
+  const backlogBytes = (machine.isEmbedded === true ? 2 : 3) * wholeMib(machine.memoryBytes / 32);
   // An old version takes up to twice the size that it counts. The streams to the clients hold `pendingBytes` too, and
   // the keys of watches take `watchBytes` too.
   const budgetBytes = backlogBytes + 2 * pendingBytes + 2 * historyBytes + 2 * watchBytes;
-  const thread = machine.isOnNode === true ? "nodeThread" : "bunThread";
-  const ownBytes = runtimeBytes[machine.isEmbedded === true ? thread : "process"];
+  const ownBytes = runtimeBytes[machine.isEmbedded === true ? "thread" : "process"];
   const roomBytes = (machine.memoryBytes - ownBytes - budgetBytes) / memoryPerStoreByte;
   // Locks and jobs have a reserve above the quota.
   const storeBytes = wholeMib(roomBytes - reserveBytesOf(roomBytes));
   return {
     ...{ logBytes, keptLogBytes, pendingBytes, historyBytes },
     ...{ watchBytes, backlogBytes },
+    sliceBytes: Math.min(defaultSnapshotSettings.sliceBytesMax, backlogBytes / 8),
+    // In memory, tiny keys take eight times their size in a snapshot.
+    secondStateBytes: Math.min(defaultSnapshotSettings.secondStateBytesMax, backlogBytes / 8),
     // A node that starts reads whole segments.
     segmentBytes: Math.min(machine.segmentBytesMax, share),
     storeBytes: Math.max(quotaBytesMin, storeBytes),

@@ -38,7 +38,6 @@ export async function startCapacityMonitor(config: NodeConfig): Promise<Capacity
     diskBytes: disk.roomBytes,
     segmentBytesMax,
     isEmbedded,
-    isOnNode: process.versions.bun === undefined,
   });
   let isMeasuring = false;
   const timer = setInterval(async () => {

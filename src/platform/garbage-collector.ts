@@ -28,12 +28,21 @@ export const garbageLimits = {
   uncheckedBytesMax: 1 << 20,
   /** A thread is collected when its traffic has this share of its memory. */
   threadTrafficShare: 1 / 64,
+  /**
+   * Tiny keys cause a hundred times their size in garbage, and by itself the runtime lets that grow to the size of the store. So a
+   * thread is also collected when its objects have grown by this share of its memory.
+   */
+  threadGrowthShare: 1 / 64,
+  /** The objects are measured when traffic and work have this share. */
+  threadCheckShare: 1 / 16_384,
 } as const;
 
 export type Heap = {
   readonly now: () => number;
   /** null: this is a thread of an application, about which the resident size says nothing. */
   readonly residentBytes: (() => number) | null;
+  /** The memory that this thread has for objects, with its garbage, and without the contents of arrays. */
+  readonly objectBytes: () => number;
   /** Runs a full collection. Returns the size of the live objects. */
   readonly collect: () => number;
 };
@@ -47,6 +56,10 @@ export class GarbageCollector {
   #lowestBytes = 0;
   #trafficBytes = 0;
   #trafficBytesMax: number;
+  /** Of a thread. */
+  #memoryBytesMax = Number.POSITIVE_INFINITY;
+  #workBytes = 0;
+  #objectBytesAfterCollection = 0;
   #last: { readonly endedAt: number; readonly durationMs: number };
 
   constructor(heap: Heap) {
@@ -59,17 +72,34 @@ export class GarbageCollector {
   /** Tells how much memory the process may use. */
   setMemoryMax(bytes: number): void {
     this.#allowedBytes = Math.min(garbageLimits.ampleBytes, bytes / 4);
-    if (this.#heap.residentBytes === null)
-      this.#trafficBytesMax = garbageLimits.threadTrafficShare * bytes;
+    if (this.#heap.residentBytes !== null) return;
+    this.#trafficBytesMax = garbageLimits.threadTrafficShare * bytes;
+    this.#memoryBytesMax = bytes;
   }
 
   /** Bytes have come from or gone to the network or the disk. Their copies are most of the garbage. */
   onTraffic(bytes: number): void {
     this.#trafficBytes += bytes;
-    if (this.#trafficBytes < this.#trafficBytesMax) return;
+    if (this.#trafficBytes < this.#trafficBytesMax) return this.onWork(bytes);
     this.#trafficBytes = 0;
-    if (this.#heap.residentBytes === null) this.#heap.collect();
+    if (this.#heap.residentBytes === null) this.#collectThread();
     else this.collectIfDue();
+  }
+
+  /** So many bytes are decoded or encoded. A node that starts, catches up or writes a snapshot does much of that without any traffic. */
+  onWork(bytes: number): void {
+    const { threadCheckShare, threadGrowthShare } = garbageLimits;
+    this.#workBytes += bytes;
+    if (this.#workBytes < threadCheckShare * this.#memoryBytesMax) return;
+    this.#workBytes = 0;
+    const grownBytes = this.#heap.objectBytes() - this.#objectBytesAfterCollection;
+    if (grownBytes > threadGrowthShare * this.#memoryBytesMax) this.#collectThread();
+  }
+
+  #collectThread(): void {
+    this.#heap.collect();
+    this.#trafficBytes = 0;
+    this.#objectBytesAfterCollection = this.#heap.objectBytes();
   }
 
   /** Long synchronous work calls this, because no timer runs meanwhile. Returns the resident size. */
@@ -131,6 +161,7 @@ function collectorOnNode(): Heap["collect"] {
 export const garbageCollector = new GarbageCollector({
   now: () => performance.now(),
   residentBytes: isMainThread ? () => process.memoryUsage.rss() : null,
+  objectBytes: () => process.memoryUsage().heapTotal,
   collect: process.versions.bun === undefined ? collectorOnNode() : collectOnBun,
 });
 

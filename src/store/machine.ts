@@ -76,6 +76,8 @@ type StoreOptions = {
   readonly chooseId?: () => StoreIdCommand;
   /** The time of day of this server's machine. Default: the server takes no part in the time of day of the store. */
   readonly unixMs?: () => number;
+  /** Called with the size of each command that is not a plain put, and of each block of a snapshot that is written or loaded. */
+  readonly onWork?: (bytes: number) => void;
 };
 
 export function storeDefinition(options: StoreOptions = {}): MachineDefinition<StoreMachine> {
@@ -88,7 +90,13 @@ export function storeDefinition(options: StoreOptions = {}): MachineDefinition<S
     const machine = create();
     setLevel(machine.store, level);
     const loader = new StoreDeserializer(machine.store);
-    return { add: (block) => loader.add(block), finish: () => loader.finish() && machine };
+    return {
+      add(block) {
+        options.onWork?.(block.bytes.length);
+        return loader.add(block);
+      },
+      finish: () => loader.finish() && machine,
+    };
   };
   return {
     create,
@@ -125,8 +133,13 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
   readonly #levels: LevelTable;
   readonly #chooseId: () => StoreIdCommand;
   readonly #limitsAt: (level: FeatureLevel) => StoreLimits;
+  readonly #onWork: StoreOptions["onWork"];
 
-  constructor(store: Store, options: Pick<StoreOptions, "levels" | "limitsAt" | "chooseId"> = {}) {
+  constructor(
+    store: Store,
+    options: Pick<StoreOptions, "levels" | "limitsAt" | "chooseId" | "onWork"> = {},
+  ) {
+    this.#onWork = options.onWork;
     this.store = store;
     this.access = new StoreAccess(store);
     this.expiry = new StoreExpiry(store);
@@ -191,6 +204,7 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
     if (put !== null && from === 0) return applyPlainPut(this.store, position.time, put);
     const reply = put && applyNamedPut(this.store, position.time, put, directSerial(bytes));
     if (reply !== null) return reply;
+    this.#onWork?.(bytes.length);
     const command = decoded ?? decodeCommand(bytes);
     if (command === null || levelOfCommand(command, this.#levels) > this.store.level) return null;
     if (command.kind === "time") this.expiry.timeSetAt = position.index;
@@ -208,7 +222,15 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
   }
 
   snapshot(blockBytes: number): SectionReader {
-    return new StoreSerializer(this.store, blockBytes);
+    const blocks = new StoreSerializer(this.store, blockBytes);
+    return {
+      next: () => {
+        const block = blocks.next();
+        this.#onWork?.(block?.bytes.length ?? 0);
+        return block;
+      },
+      end: () => blocks.end(),
+    };
   }
 
   get hash(): number {

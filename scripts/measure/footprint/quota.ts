@@ -79,8 +79,15 @@ async function embeddedSites(memoryMib: number, quotaMib: number): Promise<reado
   }));
 }
 
-/** `only`: a part of the name of a size and a shape, such as "512MiB, tiny". */
-export async function quotaRows(only: string, basePort: number): Promise<readonly Row[]> {
+type Choice = {
+  /** A part of the name of a size and a shape, such as "512MiB, tiny". */
+  readonly only: string;
+  /** false: only the quotas, which takes seconds. */
+  readonly withPeaks: boolean;
+  readonly basePort: number;
+};
+
+export async function quotaRows({ only, withPeaks, basePort }: Choice): Promise<readonly Row[]> {
   if (memoryOf(process.pid) === null) return [notMeasured("quota", "needs /proc")];
   const sites = [
     ...(await embeddedSites(128, 32)),
@@ -88,12 +95,14 @@ export async function quotaRows(only: string, basePort: number): Promise<readonl
   ];
   const rows: Row[] = [];
   for (const site of sites) {
-    for (const shape of shapes) {
-      const name = `${site.name}, ${shape.name}`;
+    for (const shape of withPeaks ? shapes : [null]) {
+      const name = shape === null ? site.name : `${site.name}, ${shape.name}`;
       if (!name.includes(only)) continue;
       say(name);
-      const run = new Run(site, await site.prepare(), shape, basePort);
-      rows.push(...(await run.measure()).map((row) => ({ ...row, what: `${name}: ${row.what}` })));
+      const run = new Run(site, await site.prepare(), shape ?? shapes[0], basePort);
+      rows.push(
+        ...(await run.measure(withPeaks)).map((row) => ({ ...row, what: `${name}: ${row.what}` })),
+      );
     }
   }
   return rows;
@@ -121,7 +130,7 @@ class Run {
     this.#addresses = ids.map((id) => `127.0.0.1:${basePort + id}`);
   }
 
-  async measure(): Promise<readonly Row[]> {
+  async measure(withPeaks: boolean): Promise<readonly Row[]> {
     const kill = (): void => {
       for (const child of this.#processes.values()) child.kill("SIGKILL");
     };
@@ -129,7 +138,9 @@ class Run {
     try {
       for (const id of ids) this.#start(id);
       await using boat = await connect({ nodes: this.#addresses, ...options });
-      await this.#measure(boat);
+      await boat.put("first", "", options);
+      await this.#readQuota();
+      if (withPeaks) await this.#measurePeaks(boat);
     } finally {
       cancel();
       kill();
@@ -139,9 +150,7 @@ class Run {
     return this.#rows;
   }
 
-  async #measure(boat: Boat): Promise<void> {
-    await boat.put("first", "", options);
-    await this.#readQuota();
+  async #measurePeaks(boat: Boat): Promise<void> {
     const { term } = await boat.status();
     await this.#peak("while it is filled", () => this.#fill(boat));
     // The log then has the size of the store, so each node writes a snapshot meanwhile.

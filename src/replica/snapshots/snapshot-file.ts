@@ -40,6 +40,8 @@ export type SnapshotSettings = {
   readonly blockBytes: number;
   /** A snapshot is written in slices of this size. The server handles other inputs between two slices. */
   readonly sliceBytes: number;
+  /** Their size under a heavy load. The buffer for a slice can take twice as much. */
+  readonly sliceBytesMax: number;
   /** Size of the chunks in which a snapshot is sent. */
   readonly chunkBytes: number;
   /**
@@ -56,6 +58,7 @@ export const defaultSnapshotSettings: SnapshotSettings = {
   keptBytesMax: 32 << 20,
   blockBytes: 1 << 15,
   sliceBytes: 1 << 16,
+  sliceBytesMax: 1 << 22,
   chunkBytes: 1 << 18,
   secondStateBytesMax: 4 << 20,
 };
@@ -68,7 +71,6 @@ export const snapshotLimits = {
    * grow up to `sliceBytesMax`, until the snapshot is written this many times as fast as the journal.
    */
   bytesPerJournalByte: 16,
-  sliceBytesMax: 1 << 22,
   /** While writes are slowed for a snapshot, its slices are this many times the usual size. */
   hurryFactor: 8,
   /** With a large state, the log in memory may have this share of its size, so that a restarted follower rarely needs a snapshot. */

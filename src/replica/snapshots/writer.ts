@@ -25,6 +25,7 @@ export class SnapshotWriter {
   readonly #encoder: SnapshotEncoder;
   readonly #sections: SectionReader;
   readonly #sliceBytes: number;
+  readonly #sliceBytesMax: number;
   #nextSliceAt: Millis;
   #slices = 0;
   #bytes = 0;
@@ -35,7 +36,7 @@ export class SnapshotWriter {
     machine: StateMachine;
     level: FeatureLevel;
     metadata: SnapshotMetadata;
-    settings: Pick<SnapshotSettings, "blockBytes" | "sliceBytes">;
+    settings: Pick<SnapshotSettings, "blockBytes" | "sliceBytes" | "sliceBytesMax">;
     nextOperationId: () => number;
     now: Millis;
   }) {
@@ -45,6 +46,7 @@ export class SnapshotWriter {
     this.#encoder = new SnapshotEncoder({ ...metadata, cluster, level });
     this.#sections = machine.snapshot(settings.blockBytes);
     this.#sliceBytes = settings.sliceBytes;
+    this.#sliceBytesMax = settings.sliceBytesMax;
     const { index } = metadata.last;
     const temporary = temporarySnapshotName(me, index, "made");
     this.file = new TemporaryFile({ temporary, final: snapshotName(me, index) }, nextOperationId);
@@ -67,7 +69,7 @@ export class SnapshotWriter {
   advance(now: Millis, dueBytes = 0): readonly DiskEffect[] {
     if (now >= this.nextDeadline()) {
       this.#nextSliceAt = addMs(now, snapshotLimits.sliceMs);
-      const missingBytes = Math.min(dueBytes - this.#bytes, snapshotLimits.sliceBytesMax);
+      const missingBytes = Math.min(dueBytes - this.#bytes, this.#sliceBytesMax);
       this.#writeSlice(Math.max(this.#sliceBytes, missingBytes));
     }
     return this.file.drainDiskEffects();

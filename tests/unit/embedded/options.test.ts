@@ -108,9 +108,10 @@ test("a full store names the option, and a restore the command that has the flag
   );
 });
 
-test("in a container of 512 MiB, a node on Bun has a quota of at least 32 MiB", () => {
+test("in a container of 512 MiB, a node takes 128 MiB, and has a quota of at least 32 MiB", () => {
   const config = configOf({ memoryBytes: defaultMemoryBytes(512 * 2 ** 20) });
   const machine = { ...config, memoryBytes: config.memoryBytesMax, diskBytes: Infinity };
+  expect(machine.memoryBytes).toBe(128 * 2 ** 20);
   expect(budgetsFor(machine).storeBytes).toBeGreaterThanOrEqual(32 * 2 ** 20);
 });
 

@@ -51,16 +51,20 @@ test.each([
   expect(budgets(memoryMib).storeBytes).toBeGreaterThanOrEqual(quotaMib * mib);
 });
 
-test.each([
-  ["Bun", false],
-  ["Node.js", true],
-])("docs/reference/limits.md has the quotas of an embedded node on %s", (name, isOnNode) => {
-  const machine = { diskBytes: Infinity, segmentBytesMax: mib, isEmbedded: true, isOnNode };
+test("docs/reference/limits.md has the quotas of an embedded node", () => {
+  const machine = { diskBytes: Infinity, segmentBytesMax: mib, isEmbedded: true };
   const quotas = [128, 160, 256, 512, 1024].map((size) =>
     formatBytes(budgetsFor({ ...machine, memoryBytes: size * mib }).storeBytes),
   );
   const document = readFileSync(join(import.meta.dir, "../../../docs/reference/limits.md"), "utf8");
-  expect(document).toContain(`| quota on ${name} | ${quotas.join(" | ")} |`);
+  expect(document).toContain(`| quota | ${quotas.join(" | ")} |`);
+});
+
+test("a small node writes smaller slices, and loads only smaller snapshots besides its store", () => {
+  expect([256, 512].map((size) => budgets(size))).toMatchObject([
+    { sliceBytes: 3 * mib, secondStateBytes: 3 * mib },
+    { sliceBytes: 4 * mib, secondStateBytes: 4 * mib },
+  ]);
 });
 
 test("the changes that are kept for watchers follow the memory", () => {

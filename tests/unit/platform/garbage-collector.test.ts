@@ -1,6 +1,8 @@
 /** When the garbage of the process is collected. */
 import { expect, test } from "bun:test";
 import { GarbageCollector, garbageLimits } from "../../../src/platform/garbage-collector.ts";
+import { storeDefinition } from "../../../src/store/machine.ts";
+import { encodeCommand } from "../../../src/store/operations/encoding.ts";
 
 const mib = 2 ** 20;
 
@@ -11,6 +13,7 @@ function processWith(liveBytes: number, fixedBytes = 60 * mib) {
   const collector = new GarbageCollector({
     now: () => heap.nowMs,
     residentBytes,
+    objectBytes: () => 0,
     collect: () => {
       Object.assign(heap, {
         nowMs: heap.nowMs + 10,
@@ -71,10 +74,49 @@ test("an idle process is collected once per interval, also if that frees too lit
 test("a thread of an application is collected by its traffic, in proportion to its memory", () => {
   let collections = 0;
   const collect = () => collections++;
-  const collector = new GarbageCollector({ now: () => 0, residentBytes: null, collect });
+  const collector = new GarbageCollector({
+    now: () => 0,
+    residentBytes: null,
+    objectBytes: () => 0,
+    collect,
+  });
   collector.onTraffic(100 * mib);
   expect(collections).toBe(0);
   collector.setMemoryMax(640 * mib);
   for (let count = 0; count < 100; count++) collector.onTraffic(mib);
   expect(collections).toBe(10);
+});
+
+test("a thread is also collected by the objects that small inputs cause, and only by those", () => {
+  const heap = { garbageBytes: 0, peakBytes: 0, collections: 0 };
+  const collector = new GarbageCollector({
+    ...{ now: () => 0, residentBytes: null, objectBytes: () => 10 * mib + heap.garbageBytes },
+    collect: () => {
+      heap.garbageBytes = 0;
+      return heap.collections++;
+    },
+  });
+  collector.setMemoryMax(128 * mib);
+  const work = (garbageBytes: number): void => {
+    for (let count = 0; count < 1000; count++) {
+      heap.garbageBytes += garbageBytes;
+      heap.peakBytes = Math.max(heap.peakBytes, heap.garbageBytes);
+      if (count % 2 === 0) collector.onTraffic(1024);
+      else collector.onWork(1024);
+    }
+  };
+  work(0);
+  expect(heap.collections).toBe(1);
+  work(100 * 1024);
+  expect(heap.peakBytes).toBeWithin(2 * mib, 3 * mib);
+});
+
+test("the store reports the commands and the blocks that it works on between its traffic", () => {
+  const sizes: number[] = [];
+  const { create, restore } = storeDefinition({ onWork: (bytes) => sizes.push(bytes) });
+  const [machine, command] = [create(), encodeCommand({ kind: "register", nonce: 1 })];
+  machine.apply(command, { index: 1, time: 0 }, null);
+  const block = machine.snapshot(1000).next()!;
+  restore(1).add(block);
+  expect(sizes).toEqual([command.length, block.bytes.length, block.bytes.length]);
 });
