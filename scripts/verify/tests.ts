@@ -14,6 +14,7 @@ const testMsMax = 600_000;
 /** Unit tests that take several seconds. They stay in their folders, where `bun run verify mutants` finds them. */
 const longUnitTests = [
   "tests/unit/backup/load.test.ts",
+  "tests/unit/library/beyond-one-page.test.ts",
   "tests/unit/library/transact-limits.test.ts",
   "tests/unit/replica/backlog.test.ts",
   "tests/unit/embedded/shared.test.ts",

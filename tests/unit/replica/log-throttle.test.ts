@@ -2,7 +2,12 @@
 import { expect, test } from "bun:test";
 import { millis } from "../../../src/base/ids.ts";
 import type { RaftState } from "../../../src/raft/state.ts";
-import { LogThrottle, type WriteKind } from "../../../src/replica/log-throttle.ts";
+import {
+  isPreferred,
+  LogThrottle,
+  throttleLimits,
+  type WriteKind,
+} from "../../../src/replica/log-throttle.ts";
 
 const mib = 1 << 20;
 
@@ -52,4 +57,11 @@ test("a slowdown that lasts is logged, once a minute", () => {
   expect(events).toEqual([]);
   admitted(10_000, mib);
   expect(events).toMatchObject([{ text: expect.stringContaining("until node 2 has caught up") }]);
+});
+
+test("only small writes for upkeep or coordination go before others", () => {
+  const { smallBytesMax } = throttleLimits;
+  const kinds = [{ isUpkeep: true }, { isCoordination: true }, {}];
+  expect(kinds.map((kind) => isPreferred(smallBytesMax, kind))).toEqual([true, true, false]);
+  expect(kinds.some((kind) => isPreferred(smallBytesMax + 1, kind))).toBe(false);
 });

@@ -1,0 +1,58 @@
+/** Which writes may use the reserve of a full store. Each row differs from one that may in a single respect. */
+import { expect, test } from "bun:test";
+import { reserveUseOf } from "../../../src/store/keys/reserve.ts";
+import { itemBytes } from "../../../src/store/operations/limits.ts";
+
+const [granted, ttl] = [7, 8];
+const job = (state: string, id = "old") => `queue/a/b/:${state}/${id}`;
+const store = { has: (key: string) => key.endsWith("old"), isGranted: (id) => id === granted };
+const put = (key: string, lease = 0, bytes = 500) => [
+  key,
+  { lease, value: new Uint8Array(bytes - itemBytes(key.length, 0)) },
+];
+const remove = (key: string) => [key, null];
+const KiB = 1024;
+
+test.each([
+  ["the entry of a lock", [put("lock/a/1", ttl, 16 * KiB)], "lock"],
+  ["a larger entry", [put("lock/a/1", ttl, 16 * KiB + 1)], null],
+  ["an entry without a lease", [put("lock/a/1")], null],
+  ["an entry beside another key", [put("k", ttl), put("lock/a/1", ttl)], null],
+  ["a key of a granted lease", [put("k", granted, KiB)], "session"],
+  ["a larger key", [put("k", granted, KiB + 1)], null],
+  ["a key with a TTL", [put("k", ttl), put("l", granted)], null],
+  ["a pause", [put("queue/q/:waiting/!paused", 0, 8 * KiB)], "job"],
+  ["a signal and a window", [put("queue/q/:signal"), put("queue/q/:limit/1000")], "job"],
+  ["a larger window", [put("queue/q/:limit/1000", 0, 8 * KiB + 1)], null],
+  ["a key that only begins like a signal", [put("queue/q/:signals")], null],
+  ["a key that only ends like one", [put("my/queue/q/:signal")], null],
+  ["a new job", [put(job("waiting", "new"))], null],
+  ["a job that is taken", [remove(job("waiting_ranked")), put(job("running", "new"))], "job"],
+  ["a job that is retried", [remove(job("failed")), put(job("waiting", "new"))], "job"],
+  ["a job that never was", [remove(job("failed", "no")), put(job("waiting", "new"))], null],
+  ["another key for a job", [remove("queue/q/:id/old"), put(job("waiting", "new"))], null],
+  [
+    "two jobs for one",
+    [remove(job("failed")), put(job("failed", "1")), put(job("failed", "2"))],
+    null,
+  ],
+  [
+    "a job that stays",
+    [remove(job("failed")), put(job("waiting")), put(job("failed", "2"))],
+    "job",
+  ],
+  [
+    "the writes of a handler",
+    [remove(job("running")), remove(job("failed")), put("k")],
+    "job-result",
+  ],
+  ["writes with a cancellation", [remove(job("waiting")), put("k")], null],
+])("%s", (_, writes, use) => {
+  expect(reserveUseOf(writes, 1, store)).toBe(use);
+});
+
+test("each job that changes its state may grow by 32 KiB", () => {
+  const writes = [remove(job("waiting")), remove(job("failed")), put(job("failed", "new"))];
+  const uses = [64 * KiB, 64 * KiB + 1].map((bytes) => reserveUseOf(writes, bytes, store));
+  expect(uses).toEqual(["job", null]);
+});
