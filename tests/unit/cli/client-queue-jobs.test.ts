@@ -65,7 +65,7 @@ test("a failed and a running job are shown, with the texts of programs escaped",
     /state +failed\n.*\n\nattempt 1 {2}TIME\n {2}Error: no\\.* at .*caused by: .*refused/s,
   );
   expect(texts.join("").replaceAll("\n", "")).not.toMatch(/\p{Cc}/u);
-  expect((await run("cancel mail a\x1b")).stderr).toContain("is failed");
+  expect((await run("cancel mail a\x1b")).stderr).toMatch(/is failed.*client queue discard mail/s);
   expect((await run("cancel mail b")).stdout).toBe("ok  job cancelled\n");
   await t.cluster.advance(300);
   expect([signal.aborted, (await run("show mail b")).exit]).toEqual([true, 1]);

@@ -54,8 +54,15 @@ const noSuchJob = (
     reason:
       found === undefined
         ? "a job is forgotten when it is cancelled or discarded, and some time after its completion"
-        : "the command is not for a job in this state",
+        : found === "failed"
+          ? "a failed job is deleted by `discard`, and run again by `retry`"
+          : "the command is not for a job in this state",
     suggestions: [
+      ...(found === "failed" ? ["discard", "retry"] : []).map((verb) => ({
+        command: `client queue ${verb}`,
+        args: [queue, id],
+        flags: [],
+      })),
       {
         command: "client queue show",
         args: found === undefined ? [queue] : [queue, id],
