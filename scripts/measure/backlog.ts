@@ -1,5 +1,5 @@
-/** `bun run measure backlog`: the time per job with few and with many jobs waiting. */
-import { type Boat, connect } from "../../src/index.ts";
+/** `bun run measure backlog`: the time per job and per call of a queue, with few and with many jobs waiting. */
+import { type Boat, connect, type Queue } from "../../src/index.ts";
 import { connectOptionsOf, withCluster } from "../shared/cluster.ts";
 import { integer, parseCommandLine } from "../shared/command-line.ts";
 import { buildExecutable, machine, say, watchLoad } from "../shared/programs.ts";
@@ -8,12 +8,13 @@ import { markdownTable, number } from "./table.ts";
 
 const { flags } = parseCommandLine({
   name: "measure backlog",
-  description: `Two clusters have a queue each, a short and a long one, and take turns. One worker takes and completes jobs, one at
-a time, and each job adds another, so the length stays. Exit code 1: a job of the long queue takes more than 1.25
-times as long.`,
+  description: `Two clusters have a queue each, a short and a long one, and take turns. A third of the jobs has a priority, and a third
+is delayed. One worker takes and completes jobs, one at a time, and each job adds another, so the length stays. Then each
+call is repeated. Exit code 1: with the long queue, one of them takes more than 1.25 times as long.`,
   flags: {
     waiting: integer("jobs in the long queue", { default: 1_000_000 }),
-    jobs: integer("jobs in each measurement", { default: 1000 }),
+    jobs: integer("jobs in each measurement", { default: 300 }),
+    calls: integer("calls of each kind in each measurement", { default: 30 }),
     nodes: integer("nodes of each cluster", { default: 1 }),
     turns: integer("turns, after one to warm up", { default: 9 }),
     "base-port": integer("first port of the clusters", { default: 17_800 }),
@@ -23,13 +24,16 @@ times as long.`,
 const ratioMax = 1.25;
 const partJobs = 500;
 const data = { to: "a@example.org" };
+const later = { delayMs: 86_400_000 };
+const kinds = [{}, { priority: 1 }, later];
 
 async function fill(boat: Boat, jobs: number): Promise<void> {
   const queue = boat.queue("jobs");
   for (let added = 0; added < jobs; added += partJobs) {
     if (added > 0 && added % 200_000 === 0) say(`${number(added)} jobs added`);
     await boat.transact((tx) => {
-      for (let at = added; at < Math.min(jobs, added + partJobs); at++) tx.add(queue, data);
+      for (let at = added; at < Math.min(jobs, added + partJobs); at++)
+        tx.add(queue, data, kinds[at % kinds.length]);
     });
   }
 }
@@ -50,9 +54,43 @@ async function work(boat: Boat): Promise<number> {
   return await promise;
 }
 
+/** In this order, they leave the queue as it was. */
+const calls: Record<string, (queue: Queue, id: string, boat: Boat) => Promise<unknown>> = {
+  add: (queue, id) => queue.add(data, { id, priority: 1, ...later }),
+  get: (queue, id) => queue.get(id),
+  "get, unknown id": (queue) => queue.get("0".repeat(24)),
+  "list of 50 waiting": (queue) => queue.list({ state: "waiting", limit: 50 }),
+  "list of 50 delayed": (queue) => queue.list({ state: "delayed", limit: 50 }),
+  summary: (queue) => queue.summary(),
+  result: (queue) => queue.result("completed"),
+  reschedule: (queue, id) => queue.reschedule(id, later),
+  "tx.cancel, tx.add": (queue, id, boat) =>
+    boat.transact(
+      async (tx) => (await tx.cancel(queue, id)) && tx.add(queue, data, { id, ...later }),
+    ),
+  cancel: (queue, id) => queue.cancel(id),
+  "pause, resume": (queue) => queue.pause().then(() => queue.resume()),
+  repeat: (queue, id) => queue.repeat(id, data, { everyMs: later.delayMs }),
+  schedules: (queue) => queue.schedules(),
+  removeSchedule: (queue, id) => queue.removeSchedule(id),
+};
+
+/** Returns the microseconds per call. */
+async function repeatCall(boat: Boat, name: string): Promise<number> {
+  const [queue, startedAt] = [boat.queue("jobs"), performance.now()];
+  for (let at = 0; at < flags.calls; at++)
+    if ((await calls[name]!(queue, `${at}`, boat)) === false)
+      throw new Error(`${name} has had no effect`);
+  return (1000 * (performance.now() - startedAt)) / flags.calls;
+}
+
 await buildExecutable();
 const loadAverage = watchLoad();
-const cases = [1000, flags.waiting].map((waiting) => ({ waiting, times: [] as number[] }));
+const lengths = [1000, flags.waiting];
+const rows = ["a job", ...Object.keys(calls)].map((name) => ({
+  name,
+  times: lengths.map((): number[] => []),
+}));
 const optionsAt = (at: number) => ({ nodes: flags.nodes, basePort: flags["base-port"] + 50 * at });
 
 await withCluster(optionsAt(0), (short) =>
@@ -60,30 +98,39 @@ await withCluster(optionsAt(0), (short) =>
     await using first = await connect({ ...(await connectOptionsOf(short)), timeoutMs: 60_000 });
     await using second = await connect({ ...(await connectOptionsOf(long)), timeoutMs: 60_000 });
     const boats = [first, second];
-    for (const [at, { waiting }] of cases.entries()) await fill(boats[at]!, waiting);
+    for (const [at, boat] of boats.entries()) {
+      // The worker takes it first.
+      await boat
+        .queue("jobs")
+        .add(data, { id: "completed", priority: -1, keepIdMs: later.delayMs });
+      await fill(boat, lengths[at]! - 1);
+    }
     for (let turn = 0; turn <= flags.turns; turn++) {
       say(turn === 0 ? "warming up" : `turn ${turn} of ${flags.turns}`);
-      for (const [at, { times }] of cases.entries()) {
-        const time = await work(boats[at]!);
-        if (turn > 0) times.push(time);
+      for (const { name, times } of rows) {
+        for (const [at, boat] of boats.entries()) {
+          const time = await (name in calls ? repeatCall(boat, name) : work(boat));
+          if (turn > 0) times[at]!.push(time);
+        }
       }
     }
-    for (const [at, { waiting }] of cases.entries()) {
-      const counts = await boats[at]!.queue("jobs").counts();
-      if (counts.waiting !== waiting)
-        throw new Error(`${counts.waiting} jobs wait instead of ${waiting}`);
+    for (const [at, boat] of boats.entries()) {
+      const { waiting, delayed } = await boat.queue("jobs").counts();
+      if (waiting + delayed !== lengths[at])
+        throw new Error(`the queue has ${waiting + delayed} jobs instead of ${lengths[at]}`);
     }
   }),
 );
 
-const ratioOf = (times: readonly number[]): number => median(times) / median(cases[0]!.times);
+const ratioOf = ([short, long]: readonly number[][]): number =>
+  median(long!.map((time, turn) => time / short![turn]!));
 const table = markdownTable(
-  ["jobs waiting", "µs per job", "ratio"],
-  cases.map(({ waiting, times }) => [
-    number(waiting),
-    number(median(times)),
+  ["µs:", ...lengths.map((length) => `${number(length)} jobs`), "ratio"],
+  rows.map(({ name, times }) => [
+    name,
+    ...times.map((one) => number(median(one))),
     ratioOf(times).toFixed(2),
   ]),
 );
 process.stdout.write(`${table}\n\n${machine()}, ${loadAverage()}\n`);
-process.exit(ratioOf(cases[1]!.times) <= ratioMax ? 0 : 1);
+process.exit(rows.every(({ times }) => ratioOf(times) <= ratioMax) ? 0 : 1);
