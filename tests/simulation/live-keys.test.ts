@@ -268,3 +268,15 @@ test.each(["an import", "a restore"])(
     expect(seen).toEqual(["running", "tick"]);
   },
 );
+
+test("a worker follows a schedule that a restore has set back", async () => {
+  const { cluster, boat, options, backUp } = await start();
+  const seen: string[] = [];
+  await boat.queue("q").repeat("hourly", 0, { cron: "0 * * * *" });
+  await boat.queue("q").work(({ id }) => void seen.push(id));
+  const target = await backUp();
+  await cluster.skip("1h");
+  await restoreBackup({ ...options, target, overwrites: true });
+  await cluster.advance("2s");
+  expect(seen).toEqual(Array(2).fill("hourly@2030-01-01T01:00:00.000Z"));
+});
