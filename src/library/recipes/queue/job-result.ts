@@ -30,13 +30,13 @@ export async function awaitResult(
     while (!ended.signal.aborted) {
       const { job, revision } = await findJob(host.root, keys, id, options);
       if (job === null) {
-        const text = `${call}: there is no ${name}; it was never added, was cancelled, or was completed more than \`keepIdMs\` ago`;
+        const text = `${call}: there is no ${name}; it was never added, was cancelled, or is completed and no longer kept, which \`keepIdMs\` of \`add\` prevents`;
         throw new BoatError(text, { code: "job-unknown", applied: "no" });
       }
       const hasEnded = job.place === "completed" || job.place === "failed";
       const last = hasEnded
         ? job
-        : await host.wait(watchEnd(host, keys, { job, name, revision, signal: ended.signal }));
+        : await host.wait(watchEnd(host, keys, { id, name, revision, signal: ended.signal }));
       if (last !== null) return outcomeOf(keys, last, name);
     }
   } finally {
@@ -50,7 +50,7 @@ export async function awaitResult(
 }
 
 type Watched = {
-  readonly job: StoredJob;
+  readonly id: string;
   readonly name: string;
   readonly revision: number;
   readonly signal: AbortSignal;
@@ -60,9 +60,8 @@ type Watched = {
 async function watchEnd(
   host: Host,
   keys: QueueKeys,
-  { job, name, revision, signal }: Watched,
+  { id, name, revision, signal }: Watched,
 ): Promise<StoredJob | null> {
-  const { id } = job.record;
   const ended = new AbortController();
   const forget = callOnAbort([signal], () => ended.abort());
   const watch = (key: string) =>
@@ -70,14 +69,11 @@ async function watchEnd(
   const completion = async (): Promise<StoredJob | null> => {
     for await (const change of watch(keys.id + id)) {
       if (change.type === "delete") {
-        const unkept = await host.root.get(keys.unkept, { at: change.revision });
-        if (job.record.isRecent && unkept?.revision === change.revision)
-          return { ...job, place: "completed" };
         const text = `${call}: ${name} is gone: it was cancelled, or completed without being kept`;
         throw new BoatError(text, { code: "job-cancelled", applied: "no" });
       }
-      const completed = completedJob(change);
-      if (completed !== null) return completed;
+      const job = completedJob(change);
+      if (job !== null) return job;
     }
     return null;
   };
@@ -89,11 +85,7 @@ async function watchEnd(
   try {
     return await Promise.race([failure(), completion()]);
   } catch (error) {
-    if (
-      signal.aborted ||
-      (error instanceof BoatError && ["compacted", "revision-unavailable"].includes(error.code))
-    )
-      return null;
+    if (signal.aborted || (error instanceof BoatError && error.code === "compacted")) return null;
     throw error;
   } finally {
     forget();

@@ -12,7 +12,6 @@
  *    id/ID              exists while `add` with this id adds nothing: the stamp of the job in `waiting`, or the completed job
  *    done/STAMP         the id of a completed job; due when `id/ID` is to be deleted
  *    recent/STAMP       the same for jobs that are kept only while few are completed after them: an array of the ids of one transaction
- *    unkept             the number of jobs that were completed in a rush, without a result, and so not kept
  *    repeat/NAME        a schedule
  *    tick/TIME-NAME     empty; orders the schedules by their next run
  *    limit/WINDOW       the jobs that have started in the window of a `limit`
@@ -126,7 +125,7 @@ export type JobEnd = {
 };
 
 const keyNames = {
-  ...{ clock: "clock", signal: "signal", unkept: "unkept", paused: `waiting/${pauseMark}` },
+  ...{ clock: "clock", signal: "signal", paused: `waiting/${pauseMark}` },
   ...{ waiting: "waiting/", ranked: "waiting_ranked/", anyWaiting: "waiting", running: "running/" },
   ...{ failed: "failed/", failure: "failure/", id: "id/", done: "done/", recent: "recent/" },
   ...{ repeat: "repeat/", tick: "tick/", limit: "limit/" },
@@ -146,7 +145,7 @@ export const nameEnd = "/:";
 
 /** @internal Its group is the name. */
 export const queueKeyPattern =
-  /^queue\/(.+?)\/:(?:(?:clock|signal|unkept)$|(?:waiting|waiting_ranked|running|failed|failure|id|done|recent|repeat|tick|limit)\/)/s;
+  /^queue\/(.+?)\/:(?:(?:clock|signal)$|(?:waiting|waiting_ranked|running|failed|failure|id|done|recent|repeat|tick|limit)\/)/s;
 
 /** @internal */
 export const keepIdMsDefault = 300_000;

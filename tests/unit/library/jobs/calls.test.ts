@@ -383,15 +383,13 @@ test("jobs that are completed together are listed in pages", async () => {
   ]).toEqual([times(40, (at) => 39 - at), 40, true]);
 });
 
-test("in a rush, jobs without a result are not kept, and a call that waits for one returns", async () => {
+test("the jobs of a long backlog are kept, also if they are short and have no result", async () => {
   const queue = t.boat.queue<number>("q");
-  const ids = await t.boat.transact((tx) => times(1000, (at) => tx.add(queue, at)));
-  const waiting = queue.result(ids[800]!);
-  await queue.get(ids[800]!);
-  await queue.work(({ data }) => (data === 801 ? "kept" : undefined));
-  expect([await waiting, await queue.result(ids[801]!)]).toEqual([undefined, "kept"]);
-  expect([(await queue.get(ids[400]!))?.state, await queue.get(ids[800]!)]).toEqual([
-    "completed",
-    null,
+  const ids = await t.boat.transact((tx) => times(1500, (at) => tx.add(queue, at)));
+  await collect(queue);
+  await queue.result(ids.at(-1)!);
+  expect([await queue.result(ids[1400]!), (await queue.summary()).completed]).toEqual([
+    undefined,
+    1500,
   ]);
 });

@@ -79,31 +79,21 @@ export function keepSteps(
   return value === null ? [note] : [markAbsolute({ put: keys.id + id, value }), note];
 }
 
-/** @internal By the revision of the counter, `result` tells this deletion from a cancellation. */
-export const unkeptSteps = (keys: QueueKeys, { id }: JobRecord): AnyTxnStep[] => [
-  markAbsolute({ delete: keys.id + id }),
-  markAbsolute({ increment: keys.unkept }),
-];
-
-/** @internal The steps of several completions, with one key below `recent/` and one increment of `unkept` for all. `at`: where the steps of each begin. */
+/** @internal The steps of several completions, with one key below `recent/` for all. `at`: where the steps of each begin. */
 export function joinCompletions(
   keys: QueueKeys,
   completions: readonly (readonly AnyTxnStep[])[],
 ): { readonly steps: AnyTxnStep[]; readonly at: number[] } {
   const [steps, at, ids]: [AnyTxnStep[], number[], string[]] = [[], [], []];
   let note: AnyTxnStep | undefined;
-  let unkept = 0;
   for (const completion of completions) {
     at.push(steps.length);
     for (const step of completion) {
       if ("schedule" in step && step.schedule === keys.recent) {
         ids.push(...(step.value as string[]));
         note ??= { ...step, value: ids };
-      } else if ("increment" in step && step.increment === keys.unkept) unkept += 1;
-      else steps.push(step);
+      } else steps.push(step);
     }
   }
-  if (note !== undefined) steps.push(note);
-  if (unkept > 0) steps.push(markAbsolute({ increment: keys.unkept, by: unkept }));
-  return { steps, at };
+  return { steps: note === undefined ? steps : [...steps, note], at };
 }

@@ -12,7 +12,7 @@ import { deleteId, isFullError, type QueueKeys, unlessFull } from "../jobs.ts";
 import { type Change, type Completions, sendChange } from "./completions.ts";
 import type { FullStore } from "./full-store.ts";
 import type { Reports } from "./job-reports.ts";
-import { encodeBare, encodeCompleted, keepSteps, unkeptSteps } from "./kept-jobs.ts";
+import { encodeBare, encodeCompleted, keepSteps } from "./kept-jobs.ts";
 import type { TakenJob } from "./taken-job.ts";
 import { backoffMsDefault, type Settings } from "./work-options.ts";
 
@@ -38,8 +38,6 @@ export type Runner = {
   readonly completions: Completions;
   readonly fullStore: FullStore;
   readonly reports: Reports;
-  /** Whether the worker is emptying a long backlog of jobs that are shorter than a request. */
-  readonly isInRush: () => boolean;
   readonly onKeptRecent: (valueBytes: number) => void;
 };
 
@@ -119,20 +117,12 @@ export class JobRun {
       (step) => "unique" in step && step.unique === keys.id + record.id,
     );
     const before = isAddedAgain ? deleteId(keys, record).map(markAbsolute) : [];
-    const isEmpty =
-      this.#result === undefined && record.failures === 0 && record.progress === undefined;
-    const isUnkept = record.isRecent === true && isEmpty && this.#runner.isInRush();
     const alone = (change: Change) => sendChange(host.boat, change);
     const complete = async (value: Uint8Array | null, send = alone) => {
-      const after = isAddedAgain
-        ? []
-        : isUnkept && value === null
-          ? unkeptSteps(keys, record)
-          : keepSteps(keys, record, value);
+      const after = isAddedAgain ? [] : keepSteps(keys, record, value);
       const outcome = await taken.complete(conditions, [...before, ...steps, ...after], send);
       if (typeof outcome === "string") return outcome;
-      if (record.isRecent && value !== null && !isAddedAgain)
-        this.#runner.onKeptRecent(value.length);
+      if (record.isRecent && after.length > 1) this.#runner.onKeptRecent(value!.length);
       this.#tx.jobs.onCommitted(outcome.slice(0, before.length + steps.length));
       return "completed";
     };
@@ -142,14 +132,12 @@ export class JobRun {
       this.#onHandled(false);
       return result;
     };
-    const value =
-      isUnkept || (record.keepIdMs === 0 && !record.isRecent)
-        ? null
-        : encodeCompleted(record, {
-            result: this.#result,
-            end: taken.end(),
-            storedBytes: taken.original.bytes.length,
-          });
+    const kept = {
+      result: this.#result,
+      end: taken.end(),
+      storedBytes: taken.original.bytes.length,
+    };
+    const value = record.keepIdMs === 0 && !record.isRecent ? null : encodeCompleted(record, kept);
     let outcome = await complete(value, conditions.length === 0 ? shared : alone).catch(
       async (error: unknown) => {
         if (!isFullError(error)) throw error;

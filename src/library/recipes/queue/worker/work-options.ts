@@ -32,7 +32,7 @@ export type WorkOptions<Data = unknown> = CallOptions & {
   readonly keepFailedMs?: number;
   /** The lease of a job: the time after which it returns if this process dies. The worker renews it. Default: 10000. */
   readonly ttlMs?: number;
-  /** The most jobs that are taken ahead, while jobs are shorter than a request. 0: none. Default: 100. */
+  /** The most jobs that are taken ahead, while jobs are shorter than a request. 0: none. Default: 500. */
   readonly prefetch?: number;
   /**
    * Called with each error of a handler and each conflict, and without a job for errors of the worker itself. The worker continues.
@@ -78,7 +78,7 @@ export function checkWorkOptions(options: WorkOptions): {
     limit,
     keepFailedMs,
     ttlMs = 10_000,
-    prefetch = 100,
+    prefetch = 500,
     onError,
     ...limits
   } = options;

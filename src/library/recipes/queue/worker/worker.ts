@@ -29,8 +29,6 @@ import {
 
 /** A job whose lease has ended this often runs alone. After one end, all jobs of a process that was killed for another reason would. */
 const expiriesBeforeAlone = 2;
-/** In a rush, keeping a job costs more than running it, and later ones would soon replace it. */
-const rushJobsMin = 500;
 const takenJobsMax = 500;
 const stopMsDefault = 10_000;
 
@@ -66,8 +64,6 @@ export class Worker {
   /** By the local clock: the `limit` admits no job before. */
   #limitedUntil = 0;
   #hasBacklog = false;
-  /** The jobs of the current backlog that were taken while jobs were shorter than a request. */
-  #takenAhead = 0;
   /** Those since the current request for jobs was sent. */
   #signalsOfTake: SeenSignal[] | null = null;
   #returningCount = 0;
@@ -99,7 +95,6 @@ export class Worker {
       completions: new Completions(host.boat, this.#keys, {
         keepsOrder: settings.concurrency === 1,
       }),
-      isInRush: () => this.#takenAhead > rushJobsMin && this.#prefetch.count > 0,
       onKeptRecent: (bytes) => this.#upkeep.onKeptRecent(bytes),
     };
   }
@@ -255,9 +250,6 @@ export class Worker {
     };
     const { entries, nextMs, revision } = await takeJobs(host, this.#keys, how);
     this.#hasBacklog = nextMs === 0;
-    this.#takenAhead = this.#hasBacklog
-      ? this.#takenAhead + (this.#prefetch.count > 0 ? entries.length : 0)
-      : 0;
     this.#due.onTaken(revision, nextMs);
     this.#upkeep.onTake();
     // Without a backlog, jobs that are taken ahead would be missing at idle workers.
