@@ -129,11 +129,12 @@ export async function queryCluster(
   return clusterStatus(withoutRepetitions(reports));
 }
 
-/** A node that did not respond at one address may have responded at another one. */
+/** One report for each node: from an address at which it has responded, or else from its first one. */
 function withoutRepetitions(reports: readonly NodeStatusReport[]): readonly NodeStatusReport[] {
   const answered = new Map(reports.flatMap((node) => (node.status ? [[node.id, node]] : [])));
+  const reportOf = (id: NodeId) => answered.get(id) ?? reports.find((node) => node.id === id);
   return reports
-    .filter((node) => node.id === null || (answered.get(node.id) ?? node) === node)
+    .filter((node) => node.id === null || reportOf(node.id) === node)
     .sort((a, b) => (a.id ?? Infinity) - (b.id ?? Infinity));
 }
 

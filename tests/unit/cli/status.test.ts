@@ -265,6 +265,17 @@ test("one node is enough to find the others", async () => {
   ]);
 });
 
+test("a node that responds at neither of its two addresses counts once", async () => {
+  const nodes = [1, 2].map((id) => ({ id, pid: null, address: { host: `10.0.0.${id}`, port: 1 } }));
+  const leads = report(1, '(role leader) (term 7) (leader 1) (addresses (2 "10.1.0.2:1"))');
+  const status = await queryCluster(
+    { clusterId: 0xabc, keys: wellKnownKeys, nodes },
+    500,
+    async (query) => query.nodes.map(({ host }) => (host === "10.0.0.1" ? leads : refused)),
+  );
+  expect(status.nodes.map(({ address }) => address.host)).toEqual(["10.0.0.1", "10.0.0.2"]);
+});
+
 test("if only the caller cannot reach the leader, the status names it, and the quorum is not false", () => {
   const { text, json } = result(silent, follower(2, 1), follower(3, 1));
   expect(text()).toContain("leader node1 does not respond, term 7, quorum unknown, 2 of 3");
