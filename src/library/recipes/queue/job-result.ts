@@ -1,4 +1,6 @@
-/** `result`: waits for the end of a job, by watches on the two keys that can tell it. */
+/** `result`: waits for the end of a job, by watches on the keys that can tell it. */
+import { realTimeMin } from "../../../store/operations/time.ts";
+import { formatDue } from "../../../store/operations/timed-command.ts";
 import { checkOptions } from "../../arguments.ts";
 import { abortError, type CallOptions, callOptions } from "../../calls.ts";
 import { BoatError, closedError, TimeoutError } from "../../errors.ts";
@@ -8,6 +10,8 @@ import { describeJob, type StoredJob } from "./job-types.ts";
 import { checkJobId, type QueueKeys } from "./jobs.ts";
 
 const call = "result";
+/** The stamps below `realTimeMin` begin with it. */
+const earlierScale = /^0*/.exec(formatDue(realTimeMin - 1))![0];
 
 /** @internal Without `timeoutMs`, it waits as long as the job takes. */
 export async function awaitResult(
@@ -56,7 +60,7 @@ type Watched = {
   readonly signal: AbortSignal;
 };
 
-/** Returns null if the signal is aborted, or the watch must begin again. */
+/** Returns null if the signal is aborted, or the job must be looked up again. */
 async function watchEnd(
   host: Host,
   keys: QueueKeys,
@@ -64,10 +68,10 @@ async function watchEnd(
 ): Promise<StoredJob | null> {
   const ended = new AbortController();
   const forget = callOnAbort([signal], () => ended.abort());
-  const watch = (key: string) =>
-    host.root.watch({ key, after: revision, signal: ended.signal, atLeader: true });
+  const watch = (watched: { readonly key: string } | { readonly prefix: string }) =>
+    host.root.watch({ ...watched, after: revision, signal: ended.signal, atLeader: true });
   const completion = async (): Promise<StoredJob | null> => {
-    for await (const change of watch(keys.id + id)) {
+    for await (const change of watch({ key: keys.id + id })) {
       if (change.type === "delete") {
         const text = `${call}: ${name} is gone: it was cancelled, or completed without being kept`;
         throw new BoatError(text, { code: "job-cancelled", applied: "no" });
@@ -78,12 +82,18 @@ async function watchEnd(
     return null;
   };
   const failure = async (): Promise<StoredJob | null> => {
-    for await (const change of watch(keys.failed + id))
+    for await (const change of watch({ key: keys.failed + id }))
       if (change.type === "put") return failedJob(keys, change);
     return null;
   };
+  // A worker of feature level 2 leaves `id/ID` as it is, and only says when that is to be deleted.
+  const earlierCompletion = async (): Promise<null> => {
+    for await (const change of watch({ prefix: keys.done + earlierScale }))
+      if (change.type === "put" && change.text() === id) break;
+    return null;
+  };
   try {
-    return await Promise.race([failure(), completion()]);
+    return await Promise.race([failure(), completion(), earlierCompletion()]);
   } catch (error) {
     if (signal.aborted || (error instanceof BoatError && error.code === "compacted")) return null;
     throw error;

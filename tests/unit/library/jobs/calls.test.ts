@@ -341,6 +341,18 @@ test("jobs that an earlier release adds, retries, fails or completes are found",
   ]);
 });
 
+test("`result` ends when a worker of an earlier release completes the job", async () => {
+  const [queue, old] = [t.boat.queue("q"), earlierRelease(t.boat)];
+  await queue.add(0, { id: "a" });
+  const error = errorOf(queue.result("a", { timeoutMs: 1000 }));
+  await t.cluster.advance(50);
+  await old.complete((await old.take()).entries[0]);
+  expect(await error).toMatchObject({
+    code: "result-not-kept",
+    message: expect.stringContaining("earlier release"),
+  });
+});
+
 test("arguments of BullMQ and a Buffer get a warning", async () => {
   const queue = t.boat.queue("bull", { attempts: 5 });
   await t.boat.queue("plain").add("text", { id: "text" });
