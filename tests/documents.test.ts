@@ -83,6 +83,16 @@ test("the index links to every page", () => {
 
 const manual = ["README.md", "docs/tutorial.md", ...guides, ...filesOf("docs/reference/*.md")];
 
+test("no page repeats a section, has a table without rows, or leaves a picture open", () => {
+  for (const page of manual) {
+    const text = proseOf(page);
+    const sections = text.match(/^## .*/gm) ?? [];
+    expect(sections, page).toEqual([...new Set(sections)]);
+    expect(text.match(/^\|[-:|]+\|\n(?!\|).*/gm), page).toBeNull();
+    expect(text.split("<picture>").length, page).toBe(text.split("</picture>").length);
+  }
+});
+
 test("a table cell has at most 35 words", () => {
   const long = [...manual, ...filesOf("docs/internals/*.md")].flatMap((page) =>
     (proseOf(page).match(/^\|.*/gm) ?? [])
@@ -94,7 +104,11 @@ test("a table cell has at most 35 words", () => {
 });
 
 test("earlier releases are left to docs/compatibility.md and the formats", () => {
-  expect(manual.filter((page) => /(?<![\d.])0\.[12]\.0\b/.test(proseOf(page)))).toEqual([]);
+  expect(
+    [...manual, "docs/performance.md"].filter((page) =>
+      /(?<![\d.])0\.[12]\.0\b/.test(proseOf(page)),
+    ),
+  ).toEqual([]);
 });
 
 test("every page with examples in TypeScript is run by a test", () => {

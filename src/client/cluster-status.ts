@@ -252,7 +252,8 @@ export type StatusResult =
   | { readonly kind: "answered"; readonly text: string; readonly cluster: number }
   /** No process listens at the address. */
   | { readonly kind: "refused" }
-  | { readonly kind: "other-secret" }
+  /** `keyName`: that of the named key of the client. */
+  | { readonly kind: "other-secret"; readonly keyName?: string | undefined }
   /** The named key of the client is not valid. */
   | { readonly kind: "denied"; readonly reason: string }
   | { readonly kind: "silent"; readonly ms: number }
@@ -279,7 +280,10 @@ export function toNodeStatusReport(
   if (result === undefined || result.kind === "refused") {
     return { ...failed, error: "connection refused" };
   }
-  if (result.kind === "other-secret") return { ...failed, error: "it has another secret" };
+  if (result.kind === "other-secret") {
+    const advice = result.keyName && `; after a new one: cluster key reissue ${result.keyName}`;
+    return { ...failed, error: `it has another secret${advice ?? ""}` };
+  }
   if (result.kind === "denied") return { ...failed, error: result.reason };
   if (result.kind === "unresolved") return { ...failed, error: "the host name has no address" };
   if (result.kind === "silent") return { ...failed, error: `silent for ${result.ms} ms` };

@@ -6,26 +6,33 @@ import type { Denial } from "../store/operations/denial.ts";
 import type { KeyInterval } from "../store/operations/rights.ts";
 import { prefixOfInterval } from "../store/operations/rights.ts";
 
-/** Names the key and the right that it lacks. */
-export function explainDenial(denial: Denial): string {
-  const key =
+/** `isOfChild`: the client has a child of the key that the denial names (own-key.ts). */
+export type OwnDenial = Denial & { readonly isOfChild?: true };
+
+/** Names the key and the right that it lacks. The parent of a child key can have that right, and can outlive the child. */
+export function explainDenial(denial: OwnDenial): string {
+  const named =
     denial.name === "" ? "the key of this client" : `the key ${JSON.stringify(denial.name)}`;
+  const key = denial.isOfChild === true ? `this child of ${named}` : named;
   switch (denial.kind) {
     case "unknown":
-      return `${key} was revoked, or this cluster has not created it`;
+      return `${named} was revoked, or this cluster has not created it`;
     case "expired":
       return `${key} has expired`;
     case "keys":
       return `${key} has no right to ${denial.right} ${formatInterval(denial)}`;
     case "child":
-      return `this child of ${key} is not valid: its parent has no right to ${denial.right} ${formatInterval(denial)}`;
+      return `this child of ${named} is not valid: its parent has no right to ${denial.right} ${formatInterval(denial)}`;
     case "lease":
-      return `${key} has no right to lease ${denial.lease}: it needs the right to all keys of that lease`;
+      return `${key} has no right to lease ${denial.lease}: it needs the right to all keys of that lease, and a lease without keys belongs to its creator`;
     case "session":
       return `${key} has no right to this request id, which belongs to another key`;
     case "restore-ended":
       return "another command has finished or abandoned the restore meanwhile";
     case "role":
+      // Released nodes name a role for this, although any right to write is enough.
+      if (denial.action === "create a lease")
+        return `${key} has no right to create a lease: that needs the right to write some keys`;
       return `${key} has no right to ${denial.action}: that needs the role "${denial.needs}"`;
     default:
       return unreachable(denial);

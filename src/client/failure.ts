@@ -20,6 +20,7 @@ import {
   invalidOperationReasons,
 } from "../store/operations/validation.ts";
 import { explainDenial } from "./denial.ts";
+import { findRejectedKey } from "./own-key.ts";
 import {
   formatNodeReports,
   formatRequestId,
@@ -166,7 +167,7 @@ export function classifyResult(result: FailedResult, operation?: Operation): Req
             `a node rejected the request (${reason.refusal}); client and node versions probably differ`,
           );
     case "unreachable":
-      return timeout(reason.kind, explainSilence(nodes));
+      return { ...timeout(reason.kind, explainSilence(nodes)), ...reissueAdvice(nodes) };
     case "no-leader": {
       const hasMajority = 2 * nodes.filter(hasAnswered).length > nodes.length;
       const report = formatNodeReports(nodes);
@@ -194,6 +195,16 @@ export function classifyResult(result: FailedResult, operation?: Operation): Req
     default:
       return unreachable(reason);
   }
+}
+
+function reissueAdvice(nodes: readonly NodeReport[]): Pick<Failure, "advice"> {
+  const key = findRejectedKey(nodes);
+  if (key === undefined) return {};
+  const command = `\`rusty-boat cluster key reissue ${key.name}\``;
+  const then = key.isChild
+    ? "the parent of this key again; make a new child from it"
+    : "this key again";
+  return { advice: `if the secret of the cluster was replaced, ${command} prints ${then}` };
 }
 
 const storeReplaced =
@@ -268,10 +279,13 @@ function classifyUnknown({
   }
   const failure =
     reason === "deadline"
-      ? timeout(
-          "outcome-unknown",
-          blockedMs === undefined ? formatNodeReports(nodes) : explainBlocked(blockedMs),
-        )
+      ? {
+          ...timeout(
+            "outcome-unknown",
+            blockedMs === undefined ? formatNodeReports(nodes) : explainBlocked(blockedMs),
+          ),
+          ...reissueAdvice(nodes),
+        }
       : timeout("outcome-expired", explainLostReply(reason, requestId));
   return { ...failure, applied: "unknown" };
 }

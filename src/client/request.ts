@@ -219,6 +219,8 @@ export type NodeReport = {
   readonly id: NodeId | null;
   readonly address: Address;
   readonly reachability: Reachability;
+  /** The named key of this client, if the node has another secret. */
+  readonly rejectedKey?: { readonly name: string; readonly isChild: boolean };
   /** It is busy because a restore into the store has not finished. */
   readonly isRestoring?: true;
   /** It has reported that it slows writes. */

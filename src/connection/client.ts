@@ -10,6 +10,7 @@ import { SequentialMap } from "../base/sequential-map.ts";
 import { ClientCore } from "../client/client-core.ts";
 import type { KnownStore } from "../client/known-store.ts";
 import type { NodeAddress } from "../client/nodes.ts";
+import { ownDenial, ownFailure, ownReports } from "../client/own-key.ts";
 import type {
   CompletedRequest,
   NodeReport,
@@ -18,6 +19,7 @@ import type {
   RequestResult,
 } from "../client/request.ts";
 import type { Watch, WatchOptions } from "../client/watches/watch.ts";
+import type { KeyClaim } from "../machine/access.ts";
 import { EventLoop } from "../platform/event-loop.ts";
 import { HostResolver } from "../platform/resolve-host.ts";
 import {
@@ -94,7 +96,10 @@ export class Client {
   /** The store at the start of the last turn. */
   #store: KnownStore | null = null;
 
-  private constructor(core: ClientCore, socket: SecureSocket, clock: Clock) {
+  readonly #keys: RoleKeys;
+
+  private constructor(core: ClientCore, socket: SecureSocket, clock: Clock, keys: RoleKeys) {
+    this.#keys = keys;
     this.clock = clock;
     this.#loop = new EventLoop(clock, (now) => this.#turn(now));
     this.#core = core;
@@ -107,7 +112,7 @@ export class Client {
     const probePort = (address: Address): void => socket.probePort?.(address);
     const core = new ClientCore({ ...coreOptions(target), streamTo, probePort }, clock.now());
     const socket = await openSocket(target, core, () => client.#loop.schedule());
-    const client = new Client(core, socket, clock);
+    const client = new Client(core, socket, clock, target.keys);
     return client;
   }
 
@@ -117,6 +122,11 @@ export class Client {
    */
   get now(): Millis {
     return this.#frozenNow ?? this.clock.now();
+  }
+
+  /** Only for a named key. It can change with the key file. */
+  get #claim(): KeyClaim | undefined {
+    return this.#keys.of("named")[0]?.claim;
   }
 
   get levelMax(): number {
@@ -176,7 +186,8 @@ export class Client {
     const watch = watches.add(options, this.now);
     const stream = new WatchStream(watch, {
       clock: this.clock,
-      report: () => this.report(),
+      report: () => ownReports(this.report(), this.#claim),
+      ownDenial: (denial) => ownDenial(denial, this.#claim),
       drainEvents: () => {
         this.#loop.schedule();
         return watches.drainEvents(watch, this.now);
@@ -262,7 +273,12 @@ export class Client {
     this.#lastResultCount = completed.length;
     this.#frozenNow = this.clock.now();
     try {
-      for (const { handle, result } of completed) this.#waiting.remove(handle)?.(result);
+      for (const { handle, result } of completed)
+        this.#waiting.remove(handle)?.(
+          result.kind === "rejected" || result.kind === "unknown"
+            ? ownFailure(result, this.#claim)
+            : result,
+        );
     } finally {
       this.#frozenNow = null;
     }

@@ -72,6 +72,14 @@ export async function readUsers(send: SendAccess): Promise<readonly ListedUser[]
   }
 }
 
+/** Says why a prefix probably permits less than its author expects; otherwise null. Such a prefix is valid, because keys can contain any bytes. */
+export function findPrefixMistake(prefix: string): string | null {
+  const literal = `the prefix ${JSON.stringify(prefix)} covers only keys that begin with exactly these characters`;
+  if (/[*?{[]|^\^|%$/.test(prefix)) return `${literal}: a prefix is no pattern`;
+  if (/[,;|\s]/.test(prefix)) return `${literal}: it is not a list`;
+  return /^["']/.test(prefix) ? `${literal}: the quotes are part of it` : null;
+}
+
 export type NewKey = {
   readonly name: string;
   /** See `prefixGrants` (store/operations/rights.ts). */

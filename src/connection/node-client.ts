@@ -15,6 +15,7 @@ import {
 import { explainDenial } from "../client/denial.ts";
 import {
   denialIn,
+  formatReachability,
   type NodeQuery,
   type NodeResponse,
   type Reachability,
@@ -93,11 +94,15 @@ export const queryStatus: QueryStatus = ({ nodes, keys, machine, timeoutMs }) =>
       const node = await NodeClient.open(address, { cluster: 0, keys, machine });
       if (node === null) return { kind: "unresolved" };
       const response = await node.ask({ kind: "status" }, timeoutMs);
-      const { kind } = node.reachability;
+      const { reachability } = node;
       node.close();
       if (response?.kind === "status") return { ...response, kind: "answered" };
       if (node.refusal !== null) return { kind: "denied", reason: node.refusal };
-      if (kind === "refused" || kind === "other-secret") return { kind };
+      if (reachability.kind === "refused") return reachability;
+      if (reachability.kind === "other-secret")
+        return reachability.lacksNamedKeys === true
+          ? { kind: "denied", reason: `it ${formatReachability(reachability)}` }
+          : { kind: reachability.kind, keyName: keys.of("named")[0]?.claim?.name };
       return { kind: "silent", ms: timeoutMs };
     }),
   );

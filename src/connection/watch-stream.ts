@@ -5,6 +5,7 @@
 
 import type { Clock } from "../base/clock.ts";
 import { addMs, type Millis, millis, noStore, type Revision, type StoreId } from "../base/ids.ts";
+import type { OwnDenial } from "../client/denial.ts";
 import type { StorePin } from "../client/known-store.ts";
 import type { NodeReport } from "../client/request.ts";
 import { type Watch, type WatchEnded, watchWindowBytes } from "../client/watches/watch.ts";
@@ -31,6 +32,7 @@ export type StreamHost = {
   readonly clock: Clock;
   readonly drainEvents: () => readonly KeyVersion[];
   readonly report: () => readonly NodeReport[];
+  readonly ownDenial: (denial: OwnDenial) => OwnDenial;
   readonly askForProgress: () => void;
   readonly onClose: () => void;
 };
@@ -130,6 +132,7 @@ export class WatchStream {
 
   #interruption(silentMs: number): WatchInterruption | null {
     const { ended, isAccepted } = this.#watch;
+    if (ended?.kind === "denied") return { ...ended, denial: this.#host.ownDenial(ended.denial) };
     if (ended !== null) return ended;
     if (this.#isClosed) return { kind: "closed" };
     const now = this.#host.clock.now();

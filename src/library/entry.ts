@@ -3,6 +3,7 @@
 import { encodeUtf8, fromBinaryString, toBinaryString } from "../base/bytes.ts";
 import { type KeyTimes, type KeyVersion, storeLimits } from "../store/operations/command.ts";
 import { type Argument, checkArgument, describeValue, fieldError } from "./arguments.ts";
+import { notJsonError } from "./errors.ts";
 import { tagOf, toJson } from "./json-value.ts";
 
 /** Bytes (also those of an ArrayBuffer) are stored as they are, text as UTF-8, and other objects and arrays as JSON. */
@@ -24,7 +25,7 @@ export type Entry = {
   readonly bytes: Uint8Array;
   /** Decodes the value as UTF-8. */
   text(): string;
-  /** Parses the value as JSON. Throws a SyntaxError if it is not JSON. */
+  /** Parses the value as JSON. Otherwise throws a SyntaxError, which is also a BoatError (`invalid-value`). */
   json<T = unknown>(): T;
 };
 
@@ -136,7 +137,7 @@ export const entryOf = (
       ...timesOf(stored),
       bytes: stored.value,
       text: () => decoder.decode(stored.value),
-      json: <T>() => JSON.parse(decoder.decode(stored.value).replace(/^\ufeff/, "")) as T,
+      json: <T>() => parseJson(decoder.decode(stored.value)) as T,
     },
     stored,
   );
@@ -154,4 +155,12 @@ export function toListed(page: {
   );
   const fields = { revision: { value: page.revision }, hasMore: { value: page.hasMore } };
   return Object.defineProperties(items, fields) as Listed<ListedKey>;
+}
+
+function parseJson(text: string): unknown {
+  try {
+    return JSON.parse(text.replace(/^\ufeff/, ""));
+  } catch (error) {
+    throw notJsonError((error as SyntaxError).message);
+  }
 }

@@ -104,6 +104,19 @@ for (const [name, errorClass] of Object.entries(classes)) {
   });
 }
 
+/** @internal Programs catch it as the error of `JSON.parse`, so it is that, with the mark and the members of a BoatError. */
+export const notJsonError = (message: string): SyntaxError =>
+  Object.defineProperties(
+    Object.assign(new SyntaxError(toSafeMessage(message)), {
+      code: "invalid-value",
+      applied: "no",
+    }),
+    {
+      [Symbol.for("rusty-boat.BoatError")]: { value: true },
+      settle: { value: async (): Promise<SettledOutcome> => ({ applied: false }) },
+    },
+  );
+
 /** @internal `closed` is the signal of the client. If its embedded node has failed, that is the reason of the signal. */
 export function closedError(closed?: AbortSignal, applied: Applied = "no"): BoatError {
   if (!(closed?.reason instanceof BoatError))

@@ -18,7 +18,7 @@ import {
 } from "./arguments.ts";
 import { type CallOptions, type Calls, callOptions, withStackOfCall } from "./calls.ts";
 import { encodeKey, encodeValue } from "./entry.ts";
-import { closedError, replyError } from "./errors.ts";
+import { BoatError, closedError, replyError } from "./errors.ts";
 import { Lease } from "./lease.ts";
 import { type Held, Lock, type LockOptions, lockLostError } from "./lock.ts";
 import { isTraced, traced } from "./tracing.ts";
@@ -153,19 +153,31 @@ export class Holdings {
 
   async #grant({ ttlMs, ...options }: CallOptions & { readonly ttlMs: number }): Promise<Lease> {
     const { client, closed } = this.#calls;
-    const requestedAt = client.now;
+    const startedAt = client.now;
     const grant = { kind: "lease-grant", ttlMs, lease: noLease } as const;
     const pin: StorePin = {};
     const { reply } = await this.#calls.send(grant, options, { pin });
     if (reply.kind !== "lease-granted") throw replyError(reply);
     const { lease: id } = reply;
+    let requestedAt = startedAt;
+    // The TTL counts from the request. After a slow one, too little of it is left, until a renewal is quicker.
+    while (client.now - requestedAt > ttlMs / 2) {
+      const waitedMs = client.now - requestedAt;
+      const timeoutMs = startedAt + (options.timeoutMs ?? this.#calls.timeoutMs) - client.now;
+      if (timeoutMs <= 0) throw slowGrantError(ttlMs, waitedMs);
+      requestedAt = client.now;
+      const renewal = { kind: "lease-keep-alive", lease: id } as const;
+      const renewed = await this.#calls.send(renewal, { ...options, timeoutMs }, { pin });
+      if (renewed.reply.kind !== "lease-renewed") throw slowGrantError(ttlMs, waitedMs);
+    }
     const revoke = async (): Promise<unknown> =>
       pin.store?.isReplaced === true
         ? null
         : this.#calls.send({ kind: "lease-revoke", lease: id }, {});
-    const onEnd = (): void => void this.#leases.delete(lease);
+    const onEnd = (ended: Lease): void => void this.#leases.delete(ended);
     const services = this.#services;
-    const lease: Lease = new Lease({ services, id, ttlMs, requestedAt, revoke, closed, onEnd });
+    const lease = new Lease({ services, id, ttlMs, requestedAt, revoke, closed, onEnd });
+    if (lease.signal.aborted) throw slowGrantError(ttlMs, client.now - requestedAt);
     this.#leases.add(lease);
     return lease;
   }
@@ -197,6 +209,13 @@ export class Holdings {
     cancel();
   }
 }
+
+/** The lease has no keys, and ends by itself. */
+const slowGrantError = (ttlMs: number, waitedMs: number): BoatError =>
+  new BoatError(
+    `lease: the cluster needed ${Math.round(waitedMs)} ms to answer, too long for a lease of ${ttlMs} ms: try again, or use a longer \`ttlMs\``,
+    { code: "lease-lost", applied: "no" },
+  );
 
 function parseHoldArguments<T>(
   rest: HoldArguments<T>,

@@ -15,7 +15,7 @@ export class Lease {
   readonly #lost = new AbortController();
   readonly #revoke: () => Promise<unknown>;
   readonly #closed: AbortSignal;
-  readonly #onEnd: () => void;
+  readonly #onEnd: (lease: Lease) => void;
   readonly #loop: EventLoop;
   #isStopped = false;
 
@@ -30,7 +30,7 @@ export class Lease {
     /** Aborted when the client is closed. */
     readonly closed: AbortSignal;
     /** Called when the lease is revoked or lost. */
-    readonly onEnd: () => void;
+    readonly onEnd: (lease: Lease) => void;
   }) {
     this.id = options.id;
     this.#services = options.services;
@@ -53,7 +53,7 @@ export class Lease {
   async revoke(): Promise<void> {
     this.#stop();
     await this.#revoke();
-    this.#onEnd();
+    this.#onEnd(this);
   }
 
   /** @internal The client is disposed of. */
@@ -75,7 +75,7 @@ export class Lease {
 
   readonly #onLost = (): void => {
     this.#stop();
-    this.#onEnd();
+    this.#onEnd(this);
     this.#lost.abort(
       new BoatError(`lease ${this.id} may have ended`, { code: "lease-lost", applied: "unknown" }),
     );

@@ -16,6 +16,7 @@ import {
 import { type CallOptions, type Calls, callOptions } from "./calls.ts";
 import { decodeKey, encodeBound } from "./entry.ts";
 import { invalidOperationError } from "./errors.ts";
+import { warnOnce } from "./recipes/warnings.ts";
 
 /** Options of `createKey` and `childKey`. A prefix also covers the locks, elections, semaphores, queues and rate limits whose names begin with it. */
 export type KeyOptions = CallOptions & {
@@ -90,6 +91,12 @@ function checkKeyOptions({ calls, prefix }: Scope, options: KeyOptions, call: st
   const grants = prefixGrants({ read: prefixesOf("read"), write: prefixesOf("write") });
   checkArgument(grants.length > 0, '`read` or `write` must name a prefix; "" is all keys', call);
   if (!areKeyGrants(grants)) throw invalidOperationError("invalid-access");
+  for (const one of [options.read ?? [], options.write ?? []].flat()) {
+    const mistake = typeof one === "string" ? keys.findPrefixMistake(one) : null;
+    const advice =
+      'pass "billing/" for all keys below it, "" for all keys, or an array of prefixes';
+    if (mistake !== null) warnOnce("literal-prefix", `${call}: ${mistake}; ${advice}`);
+  }
   const ttlMs = checkTtl(options.ttlMs, { call, name: "ttlMs" }) ?? null;
   const { unixMs = Date.now, random } = calls.machine;
   return { grants, ttlMs, unixMs: unixMs(), random: random() };

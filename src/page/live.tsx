@@ -3,7 +3,8 @@ import { signal } from "@preact/signals";
 import { render } from "preact";
 import { errorMessage } from "../base/error.ts";
 import { Console } from "./console/console.tsx";
-import { readAddress } from "./console/route.ts";
+import { keepFocus } from "./console/focus.ts";
+import { type Route, readAddress } from "./console/route.ts";
 import { upperFirst } from "./format.ts";
 import { LiveCluster } from "./live/live-cluster.ts";
 import { openSession } from "./live/session.ts";
@@ -24,6 +25,8 @@ const collectMs = { min: 100, max: 1000 } as const;
 const updatePeriods = 10;
 let waitMs: number = collectMs.min;
 let isWaiting = false;
+/** People run `cluster up` to watch the nodes. Everywhere else, they come for their keys. */
+let firstView: Route["view"] = "keys";
 
 function onUpdate(): void {
   if (isWaiting) return;
@@ -51,7 +54,10 @@ function onEnded(reason: string): void {
 async function open(key: string): Promise<void> {
   access.value = "opening";
   try {
-    source.value = new LiveCluster(await openSession(key), { onUpdate, onEnded });
+    const session = await openSession(key);
+    firstView = session.controlsProcesses ? "cluster" : "keys";
+    readAddress(firstView);
+    source.value = new LiveCluster(session, { onUpdate, onEnded });
     sessionStorage.setItem(keyName, key);
     access.value = "open";
   } catch (error) {
@@ -110,7 +116,7 @@ function openAddress(): string | null {
     chosenTime.value = Number(parameters.get("at"));
     isRunning.value = false;
   }
-  readAddress();
+  readAddress(firstView);
   return parameters.get("key");
 }
 
@@ -122,5 +128,6 @@ addEventListener("popstate", () => {
   location.reload();
 });
 render(<Page />, document.getElementById("page")!);
+keepFocus(document.getElementById("page")!);
 open(key);
 startFrames();

@@ -85,6 +85,29 @@ describe.skipIf(!hasChromium)(`the console${skipped}`, () => {
     await boat.delete(key);
   });
 
+  test("a long value is edited in parts and saved as a whole, and the keyboard keeps its place", async () => {
+    const users = Array.from({ length: 3000 }, (_, id) => ({ id, name: `user ${id}` }));
+    const hasFocus = (name: string) => page.locator(":focus", { hasText: name }).waitFor();
+    await boat.put("long", users);
+    await show("#view=keys&name=long");
+    await button(page, "Edit").press("Enter");
+    await page.getByText("Lines 1 to 2,000 of 12,002.").waitFor();
+    await page.getByLabel("Find in all parts").fill("user 2999");
+    await page.keyboard.press("Enter");
+    await page.locator("textarea:focus").waitFor();
+    await page.keyboard.type("last");
+    await page.keyboard.press("Control+Enter");
+    await hasFocus("Edit");
+    expect(await textOf("long")).toBe(JSON.stringify(users).replace("user 2999", "last"));
+    await button(page, /^TTL$/).press("Enter");
+    await page.getByLabel("Time to live").fill("1h");
+    await page.keyboard.press("Enter");
+    await hasFocus("Edit");
+    await button(page, /^Delete$/).press("Enter");
+    await button(page, "Delete the key").press("Enter");
+    await hasFocus("Create");
+  });
+
   test("a TTL is set and removed, and an undo restores the expiry with the value", async () => {
     const expiry = async () => (await boat.get("limit"))!.expiresAt;
     const shows = (facts: RegExp) => page.locator(".facts", { hasText: facts }).waitFor();

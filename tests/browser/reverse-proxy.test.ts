@@ -140,6 +140,9 @@ describe.skipIf(nginx === null)(
         expect(browser.problems).toEqual([]);
         const allowed = new RegExp(`^(data:|http://${site}${path})`);
         const page = await browser.open(`http://${site}${path}#key=${secret}`, { allowed });
+        // Away from `cluster up`, the page opens on the keys.
+        await button(page, "New key").waitFor();
+        await page.getByRole("link", { name: "Cluster", exact: true }).click();
         await headline(page, /^Node 1 leads/);
         expect(await button(page, /^(Kill|Stop|Pause|Isolate) /).count()).toBe(0);
         await page.getByRole("link", { name: "Keys" }).click();

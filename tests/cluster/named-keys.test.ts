@@ -9,6 +9,7 @@ import { checkAllKinds } from "../harness/access-cases.ts";
 import {
   buildExecutable,
   eventually,
+  executable,
   RealCluster,
   runExecutable,
 } from "../harness/real-cluster.ts";
@@ -90,14 +91,44 @@ test("a key is created, used, reissued for a new secret, and revoked", async () 
     const content = readFileSync(path);
     expect(content.includes(bytes) || content.includes(bytes, 0, "hex"), name).toBe(false);
   }
-  await run("cluster", "rotate-secret");
+  const warning = /warning: the end of the old secret cuts off \d named keys?: billing/;
+  const onTerminal = async (answer: string) => {
+    let screen = "";
+    const words = [executable, "cluster", "rotate-secret", "--data", cluster.folder];
+    const data = (terminal: Bun.Terminal, bytes: Uint8Array) => {
+      const wasAsked = screen.includes("[y/N]");
+      screen += new TextDecoder().decode(bytes);
+      if (!wasAsked && screen.includes("[y/N]")) terminal.write(answer);
+    };
+    const child = Bun.spawn(words, { terminal: { data } });
+    const exit = await child.exited;
+    child.terminal.close();
+    return { exit, screen };
+  };
+  expect(await onTerminal("\r")).toEqual({ exit: 1, screen: expect.stringMatching(warning) });
+  expect(await listed()).toEndWith("old-secret");
+  expect((await run("cluster", "rotate-secret")).stderr).toMatch(warning);
   expect(await listed()).toEndWith("secret-replaced");
   expect((await asKey("get", "billing/1", "--timeout", "300ms")).stderr).toContain(
-    "another secret",
+    "cluster key reissue billing",
   );
   await keyFile("billing", "reissue", "billing");
   expect((await asKey("get", "billing/1")).stdout).toBe("paid");
   await run("cluster", "key", "revoke", "billing");
   expect((await asKey("get", "billing/1")).stderr).toContain('the key "billing" was revoked');
   expect(await listed()).toBeUndefined();
+});
+
+test("a prefix with a star or a comma is a warning, and is listed in quotes", async () => {
+  const rights = ["--write", "a/*", "--write", "a/,b/", "--read", "*", "--read", '#x"2a"'];
+  const { stderr } = await run("cluster", "key", "create", "glob", ...rights);
+  expect(stderr.match(/(?<=^warning: key "glob": the prefix )\S+/gm)).toEqual([
+    '"a/*"',
+    '"a/,b/"',
+    '"*"',
+  ]);
+  expect((await run("cluster", "key", "list")).stdout).toMatch(
+    /^glob +"a\/\*" "a\/,b\/" +\* "\*" /m,
+  );
+  await run("cluster", "key", "revoke", "glob");
 });

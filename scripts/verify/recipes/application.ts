@@ -3,7 +3,11 @@ import { emptyBytes } from "../../../src/base/bytes.ts";
 import { Client } from "../../../src/connection/client.ts";
 import { Boat, BoatError, type Held, type Mirror, type Tx } from "../../../src/index.ts";
 import { pick } from "../../../src/simulator/distributions.ts";
-import { type Operation, putOperation } from "../../../src/store/operations/command.ts";
+import {
+  type Operation,
+  putOperation,
+  storeLimits,
+} from "../../../src/store/operations/command.ts";
 import { type Holder, Holders } from "./holders.ts";
 import { type JobData, jobLimit } from "./jobs-model.ts";
 import { check, rate } from "./model.ts";
@@ -134,6 +138,7 @@ export class Application {
       () => this.#callLimited(),
       () => this.#boat.queue("jobs").retry({ all: true }),
       () => this.#changeNote(),
+      () => this.#useLease(),
     ])();
   }
 
@@ -203,6 +208,24 @@ export class Application {
     const key = `notes/${random.below(5)}`;
     if (random.below(4) === 0) return this.#boat.delete(key);
     return this.#boat.put(key, `${random.below(2)}`, pick(random, [{}, { ttlMs: 3_600_000 }]));
+  }
+
+  /** Its TTL can be shorter than a stall of its grant. */
+  async #useLease(): Promise<void> {
+    const { process } = this;
+    const ttlMs = pick(process.random, [storeLimits.leaseMsMin, this.#run.ttlMs]);
+    await using lease = await this.#boat.lease({ ttlMs });
+    check(!lease.signal.aborted, "a new lease is lost already");
+    this.#run.count("leases");
+    this.#checkReason(lease.signal);
+    await process.sleep(process.random.below(50));
+  }
+
+  /** Only BoatErrors leave the library: as rejections (`#attempt`), through `onError`, and as the reasons of signals. */
+  #checkReason(signal: AbortSignal): void {
+    signal.addEventListener("abort", () => {
+      if (!(signal.reason instanceof BoatError)) this.#run.bugs.push(signal.reason);
+    });
   }
 
   async #callLimited(): Promise<void> {
@@ -326,7 +349,10 @@ export class Application {
     const start = (): void => void (hasEnded || holders.onStart(holder));
     // After a conflict, a handler runs again at once, like the rest of a handler after a pause.
     if (this.#begun.has(signal)) process.whenAwake(start);
-    else start();
+    else {
+      start();
+      this.#checkReason(signal);
+    }
     this.#begun.add(signal);
     return {
       [Symbol.dispose]: () => {
@@ -390,6 +416,7 @@ export class Application {
       isExempt: () => displaced.has(key) || !site.world.model.isNative(key),
     };
     this.#run.count("holds");
+    this.#checkReason(signal);
     holders.onStart(holder, limit);
     try {
       if (random.below(8) === 0) this.#displace(key);

@@ -15,7 +15,7 @@ export const countNames = [
     "ticks",
     "limitedStarts",
   ],
-  ...["holds", "locksTakenOver", "toldAfterPause", "displaced"],
+  ...["holds", "leases", "locksTakenOver", "toldAfterPause", "displaced"],
   ...["backupsRead", "importsBesideLiveKeys", "prefixesRestored"],
   ...["installations", "refusedBackups", "interruptedRestores", "restores"],
   ...["pauses", "delays", "parts", "lostParts"],

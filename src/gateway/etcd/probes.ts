@@ -11,7 +11,7 @@ import type { CallCounters } from "./call-counters.ts";
 import { etcdClusterVersion, etcdVersion, readAlarms } from "./maintenance.ts";
 import type { EtcdServices } from "./services.ts";
 
-type ProbedServices = Pick<EtcdServices, "store" | "view" | "observe">;
+type ProbedServices = Pick<EtcdServices, "store" | "view" | "observe" | "findKeyProblem">;
 type Answer = { readonly status: number; readonly body: string; readonly type?: string };
 
 /** Returns the problem, or null. A check also fails if it throws, or if the node does not respond. */
@@ -21,8 +21,10 @@ type Check = (own: NodeStatus, services: ProbedServices) => Promise<string | nul
 const serializableRead: Check = async () => null;
 
 /** The server could read through another node, so it first checks its own. */
-const linearizableRead: Check = async (own, { store }) =>
-  readinessProblem(own, ["disk", "leader", "applied"]) ?? store.currentRevision().then(() => null);
+const linearizableRead: Check = async (own, services) =>
+  readinessProblem(own, ["disk", "leader", "applied"]) ??
+  (await services.findKeyProblem()) ??
+  services.store.currentRevision().then(() => null);
 
 const checksByPath = new Map<string, ReadonlyMap<string, Check>>([
   ["/livez", new Map([["serializable_read", serializableRead]])],

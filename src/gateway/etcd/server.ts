@@ -14,6 +14,7 @@ import type { ControlAction } from "../control-action.ts";
 import { stopTiming } from "../stop-timing.ts";
 import { Callers, commonNameOf } from "./auth/callers.ts";
 import { Passwords } from "./auth/passwords.ts";
+import { findKeyProblem, watchServerKey } from "./auth/server-key.ts";
 import { Tokens } from "./auth/tokens.ts";
 import { OpenCalls } from "./calls.ts";
 import { serveGrpc } from "./grpc/grpc.ts";
@@ -35,6 +36,8 @@ export type EtcdServerOptions = {
   /** Interval of the progress notifications of watches. */
   readonly progressMs?: number | undefined;
   readonly identity: ServerIdentity;
+  /** Is told when the server begins to refuse all clients. */
+  readonly warn?: (problem: string) => void;
   /** `members`: those that the server has learned. */
   readonly observe: (members: readonly NodeAddress[]) => Promise<readonly FeedMessage[]>;
   readonly control: (action: ControlAction, members: readonly NodeAddress[]) => Promise<void>;
@@ -131,6 +134,7 @@ export class EtcdServer {
       target,
       observe,
       control,
+      findKeyProblem: () => findKeyProblem({ client, target }),
       feed: new ChangeFeed(client),
       guard: new WatchGuard(store),
       tokens: new Tokens(target.keys, Date.now),
@@ -138,7 +142,9 @@ export class EtcdServer {
     };
     const server = new EtcdServer(services, client, options);
     const history = new HistoryKeeper(store);
+    const stopKeyChecks = watchServerKey(services, (problem) => options.warn?.(problem));
     void server.#stopped.promise.then(() => {
+      stopKeyChecks();
       history.close();
       members.close();
     });

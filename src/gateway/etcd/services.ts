@@ -32,6 +32,8 @@ export type EtcdServices = WatchSource & {
   readonly view: MemberView;
   /** Asks the nodes for their status. */
   readonly observe: () => Promise<readonly FeedMessage[]>;
+  /** Why the key of the server makes it refuse all clients; otherwise null. */
+  readonly findKeyProblem: () => Promise<string | null>;
   readonly control: (action: ControlAction) => Promise<void>;
 };
 

@@ -1,10 +1,11 @@
 /** The editor of a value. It saves only if the key still has the version with which the editing began. */
-import { useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
+import { useEffect, useMemo, useState } from "preact/hooks";
 import { formatBytes } from "../../base/byte-size.ts";
 import { bytesEqual } from "../../base/bytes.ts";
 import { type StoredValue, storeLimits } from "../../store/operations/command.ts";
 import { askFirst } from "../components/confirmation.tsx";
 import { formatNumber } from "../format.ts";
+import { partLimits } from "../model/text-parts.ts";
 import {
   type Editable,
   fromEditable,
@@ -16,6 +17,7 @@ import {
 } from "../model/value-text.ts";
 import { useAction } from "./controls.tsx";
 import { replaceValue } from "./store.ts";
+import { TextField } from "./text-field.tsx";
 import { Difference } from "./value.tsx";
 
 /** `base` null: the key did not exist. */
@@ -35,6 +37,29 @@ const notationNotes: Readonly<Record<Notation, string>> = {
   hex: "Each pair of hexadecimal digits is one byte.",
 };
 
+/** The bytes of a draft, and what is wrong with them. */
+function check(draft: Draft, wasJson: boolean) {
+  const value = fromEditable(draft);
+  return {
+    value,
+    syntaxError: wasJson && draft.notation !== "hex" ? jsonError(draft.text) : null,
+    isChanged: value === null || !bytesEqual(value, draft.base?.value ?? new Uint8Array()),
+    isTooLong: value !== null && value.length > storeLimits.valueBytesMax,
+  };
+}
+
+const typingPauseMs = 300;
+
+/** The check of a long text would delay each keystroke, so it waits for a pause. */
+function useSettled(draft: Draft): Draft {
+  const [settled, setSettled] = useState(draft);
+  useEffect(() => {
+    const timer = setTimeout(() => setSettled(draft), typingPauseMs);
+    return () => clearTimeout(timer);
+  }, [draft]);
+  return draft.text.length > partLimits.characters ? settled : draft;
+}
+
 export function Editor(props: {
   readonly name: string;
   readonly isNew?: boolean;
@@ -49,23 +74,16 @@ export function Editor(props: {
       drafts.get(draftName) ?? { ...toEditable(current?.value ?? new Uint8Array()), base: current },
   );
   const { base, text, notation } = draft;
-  const value = useMemo(() => fromEditable(draft), [draft]);
-  const syntaxError = useMemo(() => {
-    const wasJson = base !== null && isJson(textOf(base.value) ?? "");
-    return wasJson && notation !== "hex" ? jsonError(text) : null;
-  }, [draft]);
+  const wasJson = useMemo(() => base !== null && isJson(textOf(base.value) ?? ""), [base]);
+  const settled = useSettled(draft);
+  const checked = useMemo(() => check(settled, wasJson), [settled]);
+  const checkNow = () => (settled === draft ? checked : check(draft, wasJson));
+  const { value, syntaxError, isTooLong } = checked;
   const { isBusy, run } = useAction();
-  const field = useRef<HTMLTextAreaElement>(null);
-  useLayoutEffect(() => {
-    if (isNew) return;
-    field.current!.setSelectionRange(0, 0);
-    field.current!.focus();
-  }, []);
   const isOutdated = !isBusy && current?.revision !== base?.revision;
-  const isChanged = value === null || !bytesEqual(value, base?.value ?? new Uint8Array());
-  const isTooLong = value !== null && value.length > storeLimits.valueBytesMax;
-  const canSave =
+  const maySave = ({ value, isTooLong, isChanged }: typeof checked): boolean =>
     value !== null && !isTooLong && name !== "" && !isBusy && (isChanged || base === null);
+  const canSave = maySave(checked);
   const close = (isSaved: boolean): void => {
     drafts.delete(draftName);
     onClose(isSaved);
@@ -76,10 +94,12 @@ export function Editor(props: {
       text: "They are not saved.",
       action: "Discard",
     };
-    if (!isChanged || (await askFirst(question))) close(false);
+    if (!checkNow().isChanged || (await askFirst(question))) close(false);
   };
   const save = async (over: StoredValue | null): Promise<void> => {
-    if (!canSave) return;
+    const now = checkNow();
+    const { value, syntaxError } = now;
+    if (value === null || !maySave(now)) return;
     const question = {
       title: "Save a value that is not JSON?",
       text: `The value was JSON, and the new one is not: ${syntaxError}.`,
@@ -105,16 +125,12 @@ export function Editor(props: {
   };
   return (
     <div class="editor">
-      <textarea
-        ref={field}
-        aria-label="Value"
-        spellcheck={false}
-        autocapitalize="off"
-        rows={Math.min(20, Math.max(5, text.split("\n", 20).length + 1))}
-        value={text}
+      <TextField
+        text={text}
+        takesFocus={!isNew}
         onKeyDown={onKeyDown}
-        onInput={(event) => {
-          const next = { ...draft, text: event.currentTarget.value };
+        onChange={(typed) => {
+          const next = { ...draft, text: typed };
           drafts.set(draftName, next);
           setDraft(next);
         }}

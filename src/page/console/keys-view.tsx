@@ -154,7 +154,7 @@ function Listing({ place }: { readonly place: Route }) {
   useEffect(() => {
     if (!isCurrent) return;
     list.current!.scrollTop = 0;
-    if (document.activeElement === document.body && find === "")
+    if (document.activeElement?.matches("body, main, section") && find === "")
       list
         .current!.querySelector<HTMLElement>(place.name === "" ? "a.row" : "a.row[aria-current]")
         ?.focus();

@@ -3,13 +3,17 @@ import { useEffect, useRef, useState } from "preact/hooks";
 import { formatBytes } from "../../base/byte-size.ts";
 import { statusOf } from "../../client/cluster-activity.ts";
 import { formatInterval } from "../../client/denial.ts";
-import { readPrincipalsPage, revokeNamedKey } from "../../connection/named-keys.ts";
+import {
+  findPrefixMistake,
+  readPrincipalsPage,
+  revokeNamedKey,
+} from "../../connection/named-keys.ts";
 import { formatKeyId } from "../../protocol/encryption.ts";
 import type { ListedPrincipal, NamedKey } from "../../store/operations/access-commands.ts";
 import { type Grant, prefixOfInterval } from "../../store/operations/rights.ts";
 import { askFirst } from "../components/confirmation.tsx";
 import { Name } from "../components/stored-text.tsx";
-import { formatKey, formatSpan, toKey } from "../format.ts";
+import { formatKey, formatSpan, toKey, upperFirst } from "../format.ts";
 import { useLoaded } from "../loading.ts";
 import { parentOf } from "../model/folders.ts";
 import type { Read } from "../model/reader.ts";
@@ -192,9 +196,16 @@ export function Prefixes({ grants }: { readonly grants: readonly Grant[] }) {
         const place = prefix.endsWith("/")
           ? { folder: prefix }
           : { folder: parentOf(prefix), find: prefix };
+        const mistake = findPrefixMistake(formatKey(prefix));
         return (
           <Link key={at} to={routeTo({ view: "keys", ...place })}>
             <Name name={prefix} />
+            {mistake === null ? null : (
+              <span class="error" title={`${upperFirst(mistake)}.`}>
+                {" "}
+                (literally)
+              </span>
+            )}
           </Link>
         );
       })}

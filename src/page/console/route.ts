@@ -50,11 +50,14 @@ export function formatRoute(place: Route): string {
   return `#view=${place.view}${parts.join("")}`;
 }
 
-export function parseRoute(hash: string): Route {
+/** `firstView` is that of an address that names none. */
+export function parseRoute(hash: string, firstView: Route["view"] = "cluster"): Route {
   const textOf = (field: string): string =>
     decode(new RegExp(`[#&]${field}=([^&]*)`).exec(hash)?.[1] ?? "");
   const place = routeTo({
-    view: views.find((view) => view === textOf("view")) ?? "cluster",
+    view:
+      views.find((view) => view === textOf("view")) ??
+      (textOf("at") === "" ? firstView : "cluster"),
     ...Object.fromEntries(fields.map((field) => [field, textOf(field)])),
   });
   // The link of an earlier release to the failed jobs of a queue.
@@ -69,6 +72,6 @@ export function navigate(place: Route, { replaces = false } = {}): void {
   history[replaces ? "replaceState" : "pushState"](place, "", formatRoute(place));
 }
 
-export function readAddress(): void {
-  route.value = (history.state as Route | null) ?? parseRoute(location.hash);
+export function readAddress(firstView: Route["view"]): void {
+  route.value = (history.state as Route | null) ?? parseRoute(location.hash, firstView);
 }

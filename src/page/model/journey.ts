@@ -46,7 +46,7 @@ export function journeyOf(
     const committed = progress.find(({ commit }) => commit >= index);
     return {
       node: id,
-      isLeader: (committed?.followers.length ?? 0) > 0,
+      isLeader: recording.nodes.length === 1 || (committed?.followers.length ?? 0) > 0,
       received: reached("last"),
       durable: reached("durable"),
       committed: reached("commit"),
@@ -94,8 +94,7 @@ export function inCausalOrder(
   recorded: readonly NodeSteps[],
   confirmed: readonly number[],
 ): Pick<Journey, "nodes" | "quorum"> {
-  const leader =
-    recorded.find(({ isLeader }) => isLeader) ?? (recorded.length === 1 ? recorded[0] : undefined);
+  const leader = recorded.find(({ isLeader }) => isLeader);
   if (leader?.committed == null) return { nodes: recorded, quorum: [] };
   const [sentAt, committedAt] = [leader.received ?? Number.NEGATIVE_INFINITY, leader.committed];
   const within = (time: number | null, min: number, max = Number.POSITIVE_INFINITY) =>

@@ -278,7 +278,10 @@ test.each([
     { ...keys("a", "b"), kind: "child" },
     'this child of the key "app" is not valid: its parent has no right to read the keys below "a"',
   ],
-  [{ kind: "lease", lease: 7 }, "lease 7: it needs the right to all keys of that lease"],
+  [
+    { kind: "lease", lease: 7 },
+    "lease 7: it needs the right to all keys of that lease, and a lease without keys belongs to its creator",
+  ],
   [{ kind: "session" }, "this request id, which belongs to another key"],
   [{ kind: "role", action: "compact", needs: "client" }, 'compact: that needs the role "client"'],
 ])("denial %# names the key and the right", (denied, text) => {

@@ -1,21 +1,31 @@
 /** The probes of a member that is a learner, is behind, or does not respond. tests/cluster/etcd-members.test.ts compares the others with etcd. */
+
 import { expect, test } from "bun:test";
 import type { ServerResponse } from "node:http";
 import { parseNodeStatus } from "../../../src/client/cluster-status.ts";
+import { Client, machineOf } from "../../../src/connection/client.ts";
+import { findKeyProblem, watchServerKey } from "../../../src/gateway/etcd/auth/server-key.ts";
 import { OpenCalls } from "../../../src/gateway/etcd/calls.ts";
 import { watchService } from "../../../src/gateway/etcd/grpc/grpc-health.ts";
 import type { MemberView } from "../../../src/gateway/etcd/members.ts";
 import { serveProbe } from "../../../src/gateway/etcd/probes.ts";
 import type { EtcdServices } from "../../../src/gateway/etcd/services.ts";
+import { keysOfSecret } from "../../../src/library/target.ts";
+import { simulatedEtcd } from "./simulated-etcd.ts";
 
 const follower = `(node 1 (role follower) (term 1) (leader 2) (commit 7) (log (last 7)) (applied 7)
   (members (voters 1 2)))`;
 
 /** `status` is null if the node does not respond. Reads succeed, through another node. */
-function probe(status: string | null, url: string): Promise<string> {
+function probe(status: string | null, url: string, keyProblem = null): Promise<string> {
   const own = async () => parseNodeStatus(status ?? "") ?? Promise.reject(new Error("silent"));
   const store = { currentRevision: async () => 1 };
-  const services = { view: { own }, store, observe: async () => [] } as unknown as EtcdServices;
+  const services = {
+    view: { own },
+    store,
+    observe: async () => [],
+    findKeyProblem: async () => keyProblem,
+  } as unknown as EtcdServices;
   return new Promise((resolve) => {
     const writeHead = (code: number) => {
       response.end = (body: string) => resolve(`${code} ${body}`);
@@ -46,6 +56,43 @@ test("all probes fail if the node does not respond, although the server can read
   expect(await probe(follower, "/readyz")).toBe("200 ok\n");
   for (const path of ["/livez", "/readyz", "/health", "/health?serializable=true", "/metrics"])
     expect(await probe(null, path)).toStartWith("503");
+});
+
+test("a server that refuses all clients is alive, but neither ready nor healthy", async () => {
+  expect(await probe(follower, "/livez", "wrong key")).toBe("200 ok\n");
+  for (const path of ["/readyz", "/health"])
+    expect(await probe(follower, path, "wrong key")).toMatch(/^503 .*wrong key/s);
+});
+
+test("a server needs an operator key once authentication is enabled, and a key that is valid", async () => {
+  const { cluster, boat, target, store } = await simulatedEtcd();
+  const holderOf = async (keys) => {
+    const client = await Client.open({ ...target, keys });
+    const request = (sent) => machineOf(target).wait(client.request(sent));
+    return { client: { now: client.now, request }, target: { keys } };
+  };
+  const problemOf = async (keys) => findKeyProblem(await holderOf(keys));
+  const roleKeys = (role) => ({ of: (one) => (one === role ? target.keys.of(role) : []) });
+  const named = keysOfSecret(await boat.createKey("app", { write: "" }));
+  const revoked = keysOfSecret(await boat.createKey("old", { write: "" }));
+  await boat.revokeKey("old");
+  const others = [roleKeys("client"), roleKeys("reader"), named];
+  for (const keys of others) expect(await problemOf(keys)).toBeNull();
+  expect(await problemOf(revoked)).toStartWith('the key "old" was revoked');
+  const changes = [
+    { kind: "add-user", name: "root", passwordHash: null },
+    { kind: "grant-role", name: "root", role: "root" },
+    { kind: "enable-auth" },
+  ];
+  for (const change of changes)
+    await store.request({ kind: "access", change: { kind: "users", change } });
+  expect(await problemOf(roleKeys("operator"))).toBeNull();
+  for (const keys of others) expect(await problemOf(keys)).toContain("an operator key");
+  const warning = Promise.withResolvers();
+  const stop = watchServerKey(await holderOf(named), warning.resolve);
+  expect(await warning.promise).toContain("refuses all of them");
+  stop();
+  cluster.close();
 });
 
 test("a watch of the health service sends only changes", async () => {

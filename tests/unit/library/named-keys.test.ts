@@ -1,5 +1,5 @@
 /** Named keys as a program uses them. tests/unit/replica/access.test.ts has the cases for each kind of request. */
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import type { Boat } from "../../../src/index.ts";
 import { testCluster } from "../../../src/testing.ts";
 
@@ -99,13 +99,20 @@ test("a child has only its own rights, needs no write, and expires", async () =>
   expect(await commits()).toEqual(before);
   const child = await cluster.connect({ secret });
   await child.put("billing/7/a", "1");
-  await expect(child.get("billing/8/a")).rejects.toMatchObject(refusal('read "billing/8/a"'));
+  await expect(child.get("billing/8/a")).rejects.toMatchObject(
+    refusal('this child of the key "billing" has no right to read "billing/8/a"'),
+  );
+  await expect(firstChange(child, "billing/8/")).rejects.toMatchObject(
+    refusal("this child of the key"),
+  );
   await expect(child.childKey({ read: "billing/7/", ttlMs: 1000 })).rejects.toThrow("only a named");
   await expect(billing.childKey({ write: "config/", ttlMs: 1000 })).rejects.toMatchObject(
     refusal('no right to write the keys below "config/"'),
   );
   await cluster.advance("10s");
-  await expect(child.get("billing/7/a")).rejects.toMatchObject(refusal("has expired"));
+  await expect(child.get("billing/7/a")).rejects.toMatchObject(
+    refusal('this child of the key "billing" has expired'),
+  );
 });
 
 test("the arguments are checked, and a name is used once", async () => {
@@ -177,4 +184,37 @@ test("a key that another client attaches to a lease does not end the lock that h
   await operator.put("shop/x", "", { lease: waiter.lease });
   await cluster.advance("10s");
   expect(lock.signal.aborted).toBe(false);
+});
+
+test("a key that only reads is told what a lease needs", async () => {
+  const { cluster, operator } = await setUp();
+  const reader = await cluster.connect({ secret: await operator.createKey("r", { read: "" }) });
+  await expect(reader.lease({ ttlMs: 1000 })).rejects.toMatchObject(
+    refusal("that needs the right to write some keys"),
+  );
+});
+
+test("a prefix that looks like a pattern or a list is a warning", async () => {
+  const { operator, billing } = await setUp();
+  using warning = spyOn(process, "emitWarning").mockImplementation(() => {});
+  const mistakes = ["*", "a/*", "a/**", "^a/", "a/%", "{a,b}/", "a/,b/", "a/ b/", "'a/'"];
+  for (const [at, write] of [...mistakes, "", "a/", "a:b.c-", "é/"].entries())
+    await operator.createKey(`k${at}`, { write });
+  await billing.childKey({ read: ["billing/1/", "billing/*"], ttlMs: 1000 });
+  const named = warning.mock.calls.map(([text]) => /the prefix "(.*?)" covers only/.exec(text)[1]);
+  expect(named).toEqual([...mistakes, "billing/*"]);
+});
+
+test("a named key from another secret is told to ask for a new issue, in calls and in watches", async () => {
+  const { cluster, billing, secret } = await setUp();
+  const child = await billing.childKey({ read: "billing/", ttlMs: 60_000 });
+  for (const text of [secret, child]) {
+    const boat = await cluster.connect({ secret: text.slice(0, -64) + "0".repeat(64) });
+    const errors = [];
+    for (const call of [boat.get("billing/a"), firstChange(boat, "billing/")])
+      call.catch((error) => errors.push(error.message));
+    await cluster.advance(12_000);
+    const advice = expect.stringContaining("`rusty-boat cluster key reissue billing` prints");
+    expect(errors).toEqual([advice, advice]);
+  }
 });

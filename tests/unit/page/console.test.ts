@@ -1,15 +1,17 @@
 /** What the console computes from the store: folders, searches, locks, and values as text. */
+
 import { describe, expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { revision } from "../../../src/base/ids.ts";
 import { waiterKey } from "../../../src/client/locks/lock-queue.ts";
 import { differenceOf } from "../../../src/page/model/difference.ts";
 import { folderLimits, parentOf, readFolder } from "../../../src/page/model/folders.ts";
-import { inCausalOrder } from "../../../src/page/model/journey.ts";
+import { inCausalOrder, journeyOf } from "../../../src/page/model/journey.ts";
 import { hasQuorum } from "../../../src/page/model/link-state.ts";
 import { readLocks } from "../../../src/page/model/lock-list.ts";
 import { newSearch, searchNames } from "../../../src/page/model/name-search.ts";
 import type { Read } from "../../../src/page/model/reader.ts";
+import { partAround, partFrom, partLimits } from "../../../src/page/model/text-parts.ts";
 import {
   fromEditable,
   indentJson,
@@ -244,4 +246,38 @@ test.each([
   [[1], ["3>2"], false],
 ])("three voters without %j and the links %j have a quorum: %j", (stopped, cuts, expected) => {
   expect(hasQuorum({ voters: [1, 2, 3], stopped, cuts: new Set<string>(cuts) })).toBe(expected);
+});
+
+test.each([
+  ["short lines", "a\n".repeat(30_000)],
+  ["one line of surrogate pairs", `a${"😀".repeat(60_000)}`],
+  ["lines of all lengths", `a\n${"b".repeat(120_000)}\n${"c".repeat(40_000)}\nd`],
+])("the parts of %s are small, well-formed, and the whole text", (_, text) => {
+  const parts = [];
+  for (let from = 0; from < text.length; from += parts.at(-1).length)
+    parts.push(text.slice(from, partFrom(text, from).to));
+  expect(parts.join("")).toBe(text);
+  for (const part of parts) {
+    expect(part.isWellFormed() && part.length <= partLimits.characters).toBe(true);
+    expect(part.split("\n").length).toBeLessThanOrEqual(partLimits.lines + 1);
+  }
+  for (const at of [0, 3999, 4000, 50_001, text.length]) {
+    const { from, to } = partAround(text, at);
+    expect(from <= at && at <= to, `${at}`).toBe(true);
+  }
+});
+
+test("the only node of a cluster is the leader in the way of an entry, although it has no followers", () => {
+  const progress = [0, 1].map((n) => ({
+    at: n,
+    last: n,
+    durable: n,
+    commit: n,
+    applied: n,
+    followers: [],
+  }));
+  const recording = { nodes: [{ id: 1, progress, entries: new Map(), termOf: () => 1 }] };
+  expect(journeyOf(recording, 1, { at: 1, writes: [] }).nodes).toMatchObject([
+    { isLeader: true, committed: 1 },
+  ]);
 });

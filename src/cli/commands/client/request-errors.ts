@@ -125,8 +125,11 @@ export function noNodeAnswersError(
     reason: `${failure.reason}; timeout ${formatDuration(timeoutMs)}, nodes from ${connection.source}`,
     suggestions: hasFailedNode(nodes)
       ? ((needsSecret ? null : connection.embeddedAdvice) ?? [
-          ...(connection.isLocalCluster ? [{ command: "cluster up" }] : []),
-          ...(needsSecret ? ["pass the secret of the cluster: --secret-file FILE"] : []),
+          ...(needsSecret
+            ? [failure.advice ?? "pass the secret of the cluster: --secret-file FILE"]
+            : connection.isLocalCluster
+              ? [{ command: "cluster up" }]
+              : []),
           "specify the nodes: --nodes HOST:PORT,…",
         ])
       : [suggestWaiting(scope)],

@@ -140,6 +140,7 @@ export const etcdCommand = command({
           hostNames: args["etcd-host"] ?? [],
           observe: (members) => observer.observe(members),
           target: endpoint,
+          warn: (problem) => void context.messages.printLine(`warning: ${problem}`),
           progressMs: args["etcd-progress-interval"],
           identity: {
             node: args.local === true ? (endpoint.nodes[0] ?? null) : null,

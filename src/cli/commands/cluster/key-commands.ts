@@ -1,9 +1,18 @@
 /** `cluster key`: the named keys of a cluster (docs/guides/access.md). */
+
 import { formatBytes } from "../../../base/byte-size.ts";
-import { encodeUtf8, keyJson, toBinaryString } from "../../../base/bytes.ts";
+import {
+  decodeUtf8,
+  encodeUtf8,
+  fromBinaryString,
+  keyJson,
+  toBinaryString,
+} from "../../../base/bytes.ts";
 import { exitCodes, OperatorError, type Suggestion } from "../../../base/error.ts";
+import { formatSexp } from "../../../base/sexpr.ts";
 import {
   createNamedKey,
+  findPrefixMistake,
   readPrincipals,
   readUsers,
   revokeNamedKey,
@@ -22,6 +31,7 @@ import {
 } from "../../../store/operations/access-commands.ts";
 import { storeLimits } from "../../../store/operations/command.ts";
 import { type Grant, prefixGrants } from "../../../store/operations/rights.ts";
+import { keyToSexp } from "../../../store/operations/sexpr.ts";
 import {
   argument,
   durationIn,
@@ -110,9 +120,27 @@ const createCommand = command({
       const result = await createNamedKey(sender(scope, `the creation of the key "${name}"`), key);
       if (result.kind !== "created") throw notCreatedError(name, result.kind);
       await printKey(scope, name, result.text);
+      await warnOfPrefixes(scope, name, grants);
     });
   },
 });
+
+async function warnOfPrefixes(
+  { context: { messages } }: OperationScope,
+  name: string,
+  grants: readonly Grant[],
+): Promise<void> {
+  const mistakes = grants.flatMap(({ from }) => findMistake(from) ?? []);
+  for (const mistake of mistakes) await messages.printLine(`warning: key "${name}": ${mistake}`);
+  if (mistakes.length > 0)
+    await messages.printLine(
+      "  to correct it, revoke the key and create it again, with one flag for each prefix: --write billing/ --write shop/",
+    );
+}
+
+/** A prefix that is no text was written as bytes, on purpose. */
+const findMistake = (prefix: string): string | null =>
+  findPrefixMistake(decodeUtf8(fromBinaryString(prefix)) ?? "");
 
 const printKey = ({ context }: OperationScope, name: string, secret: string): Promise<void> =>
   context.output.print({ text: () => secret, json: () => ({ ok: true, name, secret }) });
@@ -181,6 +209,7 @@ const listCommand = command({
           users,
         }),
       });
+      for (const { name, grants } of keys) await warnOfPrefixes(scope, name, grants);
       if (tables.length === 0 && output.format === "text")
         await messages.printLine("the cluster has no named keys");
     }),
@@ -197,8 +226,14 @@ function stateOf({ expiresAt, secret }: NamedKey, secrets: readonly string[]): s
 const prefixesOf = (grants: readonly Grant[], isRead: boolean): readonly string[] =>
   grants.filter(({ access }) => (access === "read") === isRead).map(({ from }) => from);
 
-const formatPrefixes = (some: readonly string[]): string =>
-  some.map((prefix) => (prefix === "" ? "*" : formatKey(prefix))).join(" ") || "-";
+const formatPrefixes = (some: readonly string[]): string => some.map(formatPrefix).join(" ") || "-";
+
+/** Without quotes, a star means all keys, a dash means none, and a space separates prefixes. */
+function formatPrefix(prefix: string): string {
+  if (prefix === "") return "*";
+  const isAmbiguous = prefix === "-" || findMistake(prefix) !== null;
+  return isAmbiguous ? formatSexp(keyToSexp(prefix)) : formatKey(prefix);
+}
 
 /** That of a user or a role can have any characters. */
 const formatName = (name: string): string => formatKey(toBinaryString(encodeUtf8(name)));

@@ -4,10 +4,14 @@
  * The nodes follow their secret file. First it contains the new secret and the old one. When every node accepts the new
  * secret, the old one is removed. If the command is interrupted, the file and the nodes show how far it was.
  */
+
 import { resolve } from "node:path";
+import { createInterface } from "node:readline";
 import { formatAddress } from "../../../base/address.ts";
 import { exitCodes, OperatorError, type Suggestion } from "../../../base/error.ts";
 import type { NodeId } from "../../../base/ids.ts";
+import { pluralize } from "../../../base/plural.ts";
+import { readPrincipals } from "../../../connection/named-keys.ts";
 import { queryCluster } from "../../../connection/node-client.ts";
 import {
   createSecret,
@@ -26,6 +30,8 @@ import {
   targetArgs,
 } from "../../args/target.ts";
 import { type CommandContext, command } from "../../command.ts";
+import { withConnection } from "../client/context.ts";
+import { execute } from "../client/run-operation.ts";
 
 export const clientSecretCommand = command({
   description: "Print a key for clients, derived from the secret of the cluster.",
@@ -57,6 +63,7 @@ export const rotateSecretCommand = command({
   description: "Replace the secret of the cluster while it runs, or continue to do so.",
   args: {
     "keep-old": flag("Keep the old secret valid, until the command runs without this flag"),
+    yes: flag("On a terminal, do not ask before named keys end with the old secret"),
     timeout: option("Maximum time to wait for the nodes", duration, { default: "60s" }),
     ...targetArgs,
   },
@@ -74,26 +81,101 @@ export const rotateSecretCommand = command({
       writeSecrets(path, [newest, old]);
     }
     const id = idOf(newest);
-    if (old !== undefined) {
+    if (old !== undefined)
       await waitForNodes(rotation, {
         goal: "to accept the new secret",
         isDone: (ids) => ids.includes(id),
         next: [{ purpose: "then continue", command: "cluster rotate-secret" }],
       });
+    const keys = await findKeysOfOldSecret(rotation, id);
+    const printOutcome = (outcome: string): Promise<void> =>
+      context.output.print({
+        text: () => outcome,
+        json: () => ({ ok: true, secret: id, outcome, keysToReissue: keys }),
+      });
+    const isAtRisk = keys?.length !== 0;
+    if (isAtRisk) await context.messages.printLine(describeEndingKeys(keys));
+    if (old !== undefined) {
       if (args["keep-old"] === true)
-        return printOutcome(context, id, "all nodes accept the new secret and the old one");
+        return printOutcome("all nodes accept the new secret and the old one");
+      const canAsk = context.isStdinTerminal && context.messages.isTerminal;
+      if (isAtRisk && canAsk && args.yes !== true) {
+        const askedAt = performance.now();
+        if (!(await confirm("Remove the old secret now?"))) throw keptError();
+        rotation.deadline += performance.now() - askedAt;
+      }
       writeSecrets(path, [newest]);
     }
     await waitForNodes(rotation, {
       goal: "to reject the old secret",
       isDone: (ids) => ids.join() === id,
     });
-    await printOutcome(context, id, "all nodes use the new secret; the old one is not valid");
+    await printOutcome("all nodes use the new secret; the old one is not valid");
+    await context.messages.printLine(
+      "programs with a key from `cluster client-secret` need one from the new secret",
+    );
   },
 });
 
-const printOutcome = (context: CommandContext, id: string, text: string): Promise<void> =>
-  context.output.print({ text: () => text, json: () => ({ ok: true, secret: id, outcome: text }) });
+const listMs = 5000;
+
+/** The names of the named keys that are valid, and not issued from the new secret. null: the cluster does not answer. */
+async function findKeysOfOldSecret(
+  { args, context }: Rotation,
+  newId: string,
+): Promise<readonly string[] | null> {
+  const { nodes } = await queryCluster(await resolveTarget(args), pollTiming.responseMs);
+  if (nodes.every(({ status }) => status === null)) return null;
+  const secrets = nodes.flatMap(({ status }) => status?.secrets ?? []);
+  try {
+    const principals = await withConnection(
+      { context, args: { ...args, timeout: listMs } },
+      (scope) =>
+        readPrincipals(
+          async (operation) =>
+            (await execute(scope, { name: "the list of named keys", operation })).reply,
+        ),
+    );
+    return principals.flatMap(({ name, key }) => {
+      if (key === null || (key.expiresAt ?? Number.POSITIVE_INFINITY) <= Date.now()) return [];
+      const id = formatKeyId({ id: key.secret });
+      return id !== newId && secrets.includes(id) ? [name] : [];
+    });
+  } catch (error) {
+    if (!(error instanceof OperatorError)) throw error;
+    // Such a cluster has no named keys.
+    return ["level-too-low", "refused"].includes(error.details.code) ? [] : null;
+  }
+}
+
+const describeEndingKeys = (names: readonly string[] | null): string =>
+  [
+    names === null
+      ? "warning: named keys end with the old secret, and the cluster does not answer which ones it has"
+      : `warning: the end of the old secret cuts off ${pluralize(names.length, "named key")}: ${names.join(", ")}`,
+    "  print each one again, and give it to its program: rusty-boat cluster key reissue NAME",
+  ].join("\n");
+
+/** Anything but yes is no, also Ctrl-C and Ctrl-D. */
+async function confirm(question: string): Promise<boolean> {
+  const terminal = createInterface({ input: process.stdin, output: process.stderr });
+  const answer = await new Promise<string>((resolve) => {
+    terminal.on("close", () => resolve(""));
+    terminal.question(`${question} [y/N] `, resolve);
+  });
+  terminal.close();
+  return /^y(es)?$/i.test(answer.trim());
+}
+
+const keptError = (): OperatorError =>
+  new OperatorError({
+    code: "rotation-incomplete",
+    message: "the old secret is still valid",
+    reason: "its removal was not confirmed",
+    suggestions: [{ purpose: "when all programs have new keys", command: "cluster rotate-secret" }],
+    exitCode: exitCodes.negative,
+    effect: "all nodes accept the new secret and the old one",
+  });
 
 export const secretFileOf = async (args: TargetFlags): Promise<string> =>
   (await resolveTarget(args)).secretFile ?? secretPath(resolve(args.data));

@@ -1,0 +1,41 @@
+/**
+ * Adds to a failure what only the client knows: which named key it has. A node knows a child key by the name of its parent, and a
+ * node with another secret knows nothing about the key.
+ */
+import type { KeyClaim } from "../machine/access.ts";
+import type { OwnDenial } from "./denial.ts";
+import type { NodeReport, RequestResult } from "./request.ts";
+
+export const ownDenial = (denial: OwnDenial, claim: KeyClaim | undefined): OwnDenial =>
+  claim === undefined || claim.child === null ? denial : { ...denial, isOfChild: true };
+
+export const ownReports = (
+  nodes: readonly NodeReport[],
+  claim: KeyClaim | undefined,
+): readonly NodeReport[] =>
+  nodes.map((node) =>
+    claim !== undefined && node.reachability.kind === "other-secret"
+      ? { ...node, rejectedKey: { name: claim.name, isChild: claim.child !== null } }
+      : node,
+  );
+
+export function ownFailure(
+  result: Extract<RequestResult, { kind: "rejected" | "unknown" }>,
+  claim: KeyClaim | undefined,
+): RequestResult {
+  if (claim === undefined) return result;
+  const named = { ...result, nodes: ownReports(result.nodes, claim) };
+  if (named.kind === "unknown")
+    return named.denial === undefined
+      ? named
+      : { ...named, denial: ownDenial(named.denial, claim) };
+  const { reason } = named;
+  if (reason.kind !== "denied") return named;
+  return { ...named, reason: { ...reason, denial: ownDenial(reason.denial, claim) } };
+}
+
+/** The named key that the nodes do not accept, because they have another secret than the one from which it was issued. */
+export const findRejectedKey = (nodes: readonly NodeReport[]): NodeReport["rejectedKey"] =>
+  nodes.find(
+    ({ reachability }) => reachability.kind === "other-secret" && !reachability.lacksNamedKeys,
+  )?.rejectedKey;
