@@ -13,6 +13,8 @@ export class Program {
   /** stdout and stderr. */
   text = "";
   readonly ended: Promise<number>;
+  /** How long `exit` waits. */
+  exitMs = waitMs;
 
   constructor(folder: string, words: readonly string[], variables: object = {}) {
     const env = { ...process.env, ...variables };
@@ -40,7 +42,7 @@ export class Program {
 
   async exit(signal?: NodeJS.Signals): Promise<number> {
     if (signal !== undefined) this.child.kill(signal);
-    await until(() => !running.has(this), "the end of a process");
+    await until(() => !running.has(this), "the end of a process", this.exitMs);
     return this.ended;
   }
 
@@ -60,8 +62,12 @@ export class Program {
   }
 }
 
-export async function until(holds: () => boolean | Promise<boolean>, what: string): Promise<void> {
-  const deadline = performance.now() + waitMs;
+export async function until(
+  holds: () => boolean | Promise<boolean>,
+  what: string,
+  ms = waitMs,
+): Promise<void> {
+  const deadline = performance.now() + ms;
   while (!(await holds())) {
     assert.ok(performance.now() < deadline, `waited in vain for ${what}`);
     await Bun.sleep(10);

@@ -117,6 +117,7 @@ export async function runJob(
     for (const [at, runtime] of machine.runtimes.entries()) {
       const settings = { hosts, isEmulated, port: basePort + 5, data: `state/${at}` };
       const program = startOn(machine, [...runtime, file], { ...settings, ...more });
+      if (isEmulated) program.exitMs *= 5;
       assert.match(await program.output(), /^passed/m);
     }
   };
