@@ -35,6 +35,8 @@ export const garbageLimits = {
   threadGrowthShare: 1 / 64,
   /** The objects are measured when traffic and work have this share. */
   threadCheckShare: 1 / 16_384,
+  /** Each turn counts as this much work. A scan for watchers, or a count, causes garbage without any traffic. */
+  turnBytes: 2048,
 } as const;
 
 export type Heap = {
