@@ -6,6 +6,7 @@ await runSubcommand({
   folder: import.meta.dir,
   subcommands: {
     bench: "throughput and latency, in turns with etcd, Valkey or another build",
+    everyday: "the cost of an idle node, and the gap in writes when the leader fails, beside etcd",
     network: "snapshots and large values on links with delay, loss or a bottleneck",
     pipeline: "CPU time of a put without the operating system",
     footprint: "memory, files, start time, and the gap after a leader fails",

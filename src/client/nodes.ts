@@ -315,6 +315,7 @@ export class LeaderFinder {
   #redirects = 0;
   /** Backoffs since the last confirmation. Each one doubles the next pause. */
   #backoffs = 0;
+  #lastConfirmed: Node | null = null;
   /** Last node that was chosen by round robin, not by a redirect. */
   #roundRobinNode: Node;
   readonly #nodes: Nodes;
@@ -331,6 +332,7 @@ export class LeaderFinder {
   onConfirmed(epoch: number): void {
     if (epoch !== this.epoch) return;
     this.isConfirmed = true;
+    this.#lastConfirmed = this.target;
     this.#redirects = 0;
     this.#backoffs = 0;
   }
@@ -354,6 +356,8 @@ export class LeaderFinder {
     if (this.isConfirmed && this.target !== stopping) return;
     this.resumeAt = distantPast;
     if (this.target !== leader) this.#setTarget(leader);
+    // The leader has just handed over, so a probe would only delay the writes.
+    if (this.#lastConfirmed === stopping) this.onConfirmed(this.epoch);
   }
 
   /** The node does not respond. */

@@ -71,6 +71,8 @@ export type Proposal<Command> = WriteId & {
 export type MachineTimer = {
   /** `noDeadline` if nothing waits. */
   dueAt(): Millis;
+  /** Whether something expires unless a client renews it. A pause of the leader must not count against that. */
+  hasLeases?(): boolean;
   command(now: Millis): Uint8Array;
   /** Proposed when the leader stops while something waits, so that the log contains the time that has passed. */
   commandAtStop(): Uint8Array;

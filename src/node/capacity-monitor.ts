@@ -1,6 +1,7 @@
-/** Measures the disk of a running node, and provides its budgets and its present capacity. */
+/** Measures the disk of a running node, and provides its budgets and its present capacity. It has no timer: the node's turns drive it. */
+import { distantPast, type Millis } from "../base/ids.ts";
 import type { Capacity } from "../machine/quota.ts";
-import { type FolderSpace, measureFolder } from "../platform/resources.ts";
+import { type FolderSpace, measureFolder, measureFreeBytes } from "../platform/resources.ts";
 import {
   activeSegmentName,
   closedSegmentNames,
@@ -10,14 +11,22 @@ import {
 import { type Budgets, budgetsFor, capacityOf, type DiskUse, diskReserveBytes } from "./budgets.ts";
 import type { NodeConfig } from "./config.ts";
 
-const measureMs = 500;
+const timing = {
+  /** The interval while the node writes or has clients, and for `busyForMs` after that. */
+  busyMs: 500,
+  busyForMs: 2000,
+  idleMs: 5000,
+} as const;
 
 export type CapacityMonitor = {
   readonly budgets: Budgets;
   readonly capacity: () => Capacity;
   /** The free space of the disk, less the reserve for the budgets. */
   readonly spareDiskBytes: () => number;
-  readonly stop: () => void;
+  readonly beforeTurn: (
+    now: Millis,
+    turn: { readonly isBusy: boolean; readonly isWaking: boolean },
+  ) => void;
 };
 
 export async function startCapacityMonitor(config: NodeConfig): Promise<CapacityMonitor> {
@@ -40,17 +49,29 @@ export async function startCapacityMonitor(config: NodeConfig): Promise<Capacity
     isEmbedded,
   });
   let isMeasuring = false;
-  const timer = setInterval(async () => {
-    if (isMeasuring) return;
+  let [measuredAt, busyAt] = [distantPast, distantPast];
+  const beforeTurn: CapacityMonitor["beforeTurn"] = (now, { isBusy, isWaking }) => {
+    if (isBusy) busyAt = now;
+    const intervalMs = now - busyAt < timing.busyForMs ? timing.busyMs : timing.idleMs;
+    if (isMeasuring || now - measuredAt < intervalMs) return;
+    measuredAt = now;
+    if (isWaking) {
+      // The node's own files have not changed while it slept, and this turn must not use the old free space.
+      const space = { ...disk, freeBytes: measureFreeBytes(dataFolder) };
+      disk = { ...space, ...diskUseOf(space) };
+      return;
+    }
     isMeasuring = true;
-    disk = await measure();
-    isMeasuring = false;
-  }, measureMs);
+    void measure().then((measured) => {
+      disk = measured;
+      isMeasuring = false;
+    });
+  };
   return {
     budgets,
     capacity: () => capacityOf(budgets, disk),
     spareDiskBytes: () => disk.freeBytes - diskReserveBytes(budgets),
-    stop: () => clearInterval(timer),
+    beforeTurn,
   };
 }
 

@@ -1,8 +1,8 @@
 /**
  * Notices that the files of a running node are deleted, moved or replaced. The system still accepts writes to an open file then, but
- * no start would find them. It has no timer: the driver asks before each turn.
+ * no start would find them. It has no timer: the driver asks before each turn, and the system reports changes while the node sleeps.
  */
-import { existsSync } from "node:fs";
+import { existsSync, watch } from "node:fs";
 import { basename, dirname, join, resolve } from "node:path";
 import { distantPast, type Millis, type NodeId } from "../base/ids.ts";
 import type { FileDisk } from "../platform/disk.ts";
@@ -27,6 +27,16 @@ export function guardFolder(
     checkedAt = now;
     if (!disk.isInPlace(journal)) throw folderLostError(disk.folder);
   };
+}
+
+/** Calls `onChange` when the folder or one of its files changes, until the result is called. Where that fails, the next turn notices. */
+export function watchFolder(folder: string, onChange: () => void): () => void {
+  try {
+    const watcher = watch(folder, { persistent: false }, onChange).on("error", onChange);
+    return () => watcher.close();
+  } catch {
+    return () => {};
+  }
 }
 
 /** Tools that empty their folder, by its name. */

@@ -27,7 +27,7 @@ export function startLocationRecorder({
   readonly journal: Pick<Journal, "end">;
   readonly warn: (message: string) => void;
   readonly everyMs?: number;
-}): { readonly record: () => void; readonly stop: () => void } {
+}): Readonly<Record<"record" | "onSleep" | "onWake" | "stop", () => void>> {
   let recorded = journal.end;
   const record = (): void => {
     const { end } = journal;
@@ -41,6 +41,23 @@ export function startLocationRecorder({
       warn(`n${node} cannot update the location file of its journal: ${error.details.reason}`);
     }
   };
-  const timer = setInterval(record, everyMs);
-  return { record, stop: () => clearInterval(timer) };
+  let isAsleep = false;
+  let timer: ReturnType<typeof setInterval> | null = null;
+  const stop = (): void => {
+    clearInterval(timer ?? undefined);
+    timer = null;
+  };
+  const onWake = (): void => {
+    isAsleep = false;
+    timer ??= setInterval(() => {
+      record();
+      // A node that sleeps writes nothing.
+      if (isAsleep) stop();
+    }, everyMs);
+  };
+  onWake();
+  const onSleep = (): void => {
+    isAsleep = true;
+  };
+  return { record, onSleep, onWake, stop };
 }

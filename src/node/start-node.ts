@@ -29,7 +29,7 @@ import { emptyConfiguration, memberIds } from "../raft/membership.ts";
 import type { Configuration } from "../raft/types.ts";
 import { replayOptions } from "../replica/applier.ts";
 import type { AddressSettings } from "../replica/peer-addresses.ts";
-import { Replica, type ReplicaSettings } from "../replica/replica.ts";
+import { Replica, type ReplicaInput, type ReplicaSettings } from "../replica/replica.ts";
 import { checkNotCopied, recordLocation } from "../storage/copy-detection.ts";
 import type { Journal } from "../storage/journal.ts";
 import { type OpenedJournal, openJournal, type RecoveredJournal } from "../storage/open-journal.ts";
@@ -38,7 +38,7 @@ import { chooseStoreId } from "../store/operations/jump.ts";
 import { nodesInFolder } from "../upgrade/detect-format.ts";
 import { type CapacityMonitor, startCapacityMonitor } from "./capacity-monitor.ts";
 import { derivedClusterId, electionMsMaxFor, type NodeConfig } from "./config.ts";
-import { findBuildOutput, guardFolder } from "./folder-guard.ts";
+import { findBuildOutput, guardFolder, watchFolder } from "./folder-guard.ts";
 import { discoverClusterId, type StartState, updateMembership } from "./join.ts";
 import type { BlockedLinks } from "./link-filter.ts";
 import { LinkFilter } from "./link-filter.ts";
@@ -48,7 +48,7 @@ import { release } from "./release.ts";
 import { openOrRepair, type RepairOptions } from "./repair.ts";
 
 /** A leader that stops waits up to `waitMs` for another node to take over the leadership. */
-const transferTiming = { waitMs: 1500, pollMs: 10 } as const;
+const transferTiming = { waitMs: 1500, pollMs: 2 } as const;
 /** A node that stops waits up to `waitMs` for its last fsync. */
 const lastSyncTiming = { waitMs: 1000, pollMs: 5 } as const;
 
@@ -157,7 +157,6 @@ async function serve(
   defer(() => disk.close());
   garbageCollector.setMemoryMax(config.memoryBytesMax);
   const monitor = await startCapacityMonitor(config);
-  defer(monitor.stop);
   const opened = await openReplica(config, {
     machine,
     monitor,
@@ -201,6 +200,18 @@ async function serve(
   });
   defer(() => socket.close());
   replica.channelUse = socket.limitUse;
+  // Periodically writes the journal's length to the location file, so that a restored backup is detected.
+  const locationRecorder = startLocationRecorder({
+    disk,
+    node: config.id,
+    journal,
+    warn: log.warn,
+  });
+  defer(locationRecorder.stop);
+  const checkFolder = guardFolder(disk, config.id);
+  /** Set while the node sleeps. */
+  let stopWatching: (() => void) | null = null;
+  defer(() => stopWatching?.());
   const driver = new ReplicaDriver({
     replica,
     clock: systemClock,
@@ -211,7 +222,19 @@ async function serve(
       garbageCollector.onWork(garbageLimits.turnBytes);
     },
     log: ({ code, text }) => (isWarning(code) ? log.warn(text) : log.info(text)),
-    beforeTurn: guardFolder(disk, config.id),
+    beforeTurn(now, inputs) {
+      checkFolder(now, inputs);
+      monitor.beforeTurn(now, { isBusy: inputs.some(isWork), isWaking: replica.isAsleep });
+    },
+    afterTurn() {
+      if (replica.isAsleep === (stopWatching !== null)) return;
+      stopWatching?.();
+      stopWatching = replica.isAsleep
+        ? watchFolder(disk.folder, () => driver.push({ kind: "tick" }))
+        : null;
+      if (replica.isAsleep) locationRecorder.onSleep();
+      else locationRecorder.onWake();
+    },
     onStopped: (error) => failed.reject(error),
   });
   defer(() => driver.stop());
@@ -228,20 +251,19 @@ async function serve(
   updateMembership({ config, identity, start, replica, log, keys, signal, onMember }).catch(
     failed.reject,
   );
-  const { warn } = log;
-  // Periodically writes the journal's length to the location file, so that a restored backup is detected.
-  const locationRecorder = startLocationRecorder({ disk, node: config.id, journal, warn });
   try {
     const reason = await Promise.race([stopRequested, failed.promise]);
     if (reason === "transfer") await Promise.race([handOver(driver, replica), failed.promise]);
     await Promise.race([completeWrites(driver, journal), failed.promise]);
     locationRecorder.record();
   } finally {
-    locationRecorder.stop();
     aborter.abort();
     log.info(`n${config.id} has stopped`);
   }
 }
+
+const isWork = (input: ReplicaInput): boolean =>
+  input.kind === "datagram" ? input.datagram.sender.role !== "peer" : input.kind !== "tick";
 
 type OpenOptions = Pick<
   RepairOptions,
@@ -440,6 +462,7 @@ const replicaSettings = (
   },
   gatewayProblems: config.gatewayProblems,
   preVote: true,
+  idles: true,
   release,
 });
 

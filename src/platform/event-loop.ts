@@ -3,7 +3,10 @@
  * and what has arrived, and performs what the core returns.
  */
 import type { Clock } from "../base/clock.ts";
-import { type Millis, noDeadline } from "../base/ids.ts";
+import { distantPast, type Millis, noDeadline } from "../base/ids.ts";
+
+/** See `dropEarlyTimer`. */
+const timerMsMin = 20;
 
 export class EventLoop {
   readonly #clock: Clock;
@@ -11,6 +14,7 @@ export class EventLoop {
   #isScheduled = false;
   #isStopped = false;
   #timerAt: Millis = noDeadline;
+  #timerSetAt: Millis = distantPast;
   #cancelTimer: (() => void) | null = null;
   readonly #run = () => this.run();
 
@@ -43,6 +47,17 @@ export class EventLoop {
   stop(): void {
     this.#isStopped = true;
     this.#cancelTimer?.();
+  }
+
+  /**
+   * For a deadline that each input postpones: with rare inputs, each would be followed by an empty turn. With frequent ones, the timer
+   * stays for a while. The turn must return `time`.
+   */
+  dropEarlyTimer(now: Millis, time: Millis): void {
+    if (time <= this.#timerAt || now - this.#timerSetAt < timerMsMin) return;
+    this.#cancelTimer?.();
+    this.#timerAt = noDeadline;
+    this.#timerSetAt = now;
   }
 
   /** The timer is only replaced if the new time is earlier: an early turn does no harm. */

@@ -18,8 +18,10 @@ export const garbageLimits = {
   /** Collections take at most this share of the time, unless the memory exceeds its limit by `urgentBytes`. */
   timeShareMax: 1 / 10,
   urgentBytes: 24 << 20,
-  /** The memory is checked at the first interval while it changes, otherwise at the second. */
-  checkMs: { changing: 20, steady: 200 },
+  /** The memory is checked at the first interval while it changes, otherwise at the second. Without traffic, that grows to the third. */
+  checkMs: { changing: 20, steady: 200, idle: 3200 },
+  /** Between two checks, less than this is no change, and no traffic. */
+  idleBytes: { change: 256 << 10, traffic: 16 << 10 },
   /** A node with ample memory may grow to this size. With a small store, earlier collections would take 8 % of a leader's time. */
   ampleBytes: 256 << 20,
   /** Objects can become garbage without any growth, so a large process is collected at this interval too. */
@@ -61,6 +63,10 @@ export class GarbageCollector {
   /** Of a thread. */
   #memoryBytesMax = Number.POSITIVE_INFINITY;
   #workBytes = 0;
+  /** Traffic and work since the timer's last check. */
+  #bytesSinceCheck = 0;
+  /** Set while the timer has a long interval. */
+  #checkSoon: (() => void) | null = null;
   #objectBytesAfterCollection = 0;
   #last: { readonly endedAt: number; readonly durationMs: number };
 
@@ -92,6 +98,8 @@ export class GarbageCollector {
   onWork(bytes: number): void {
     const { threadCheckShare, threadGrowthShare } = garbageLimits;
     this.#workBytes += bytes;
+    this.#bytesSinceCheck += bytes;
+    if (this.#bytesSinceCheck >= garbageLimits.idleBytes.traffic) this.#checkSoon?.();
     if (this.#workBytes < threadCheckShare * this.#memoryBytesMax) return;
     this.#workBytes = 0;
     const grownBytes = this.#heap.objectBytes() - this.#objectBytesAfterCollection;
@@ -132,12 +140,22 @@ export class GarbageCollector {
 
   /** Checks the memory until the process ends. The timer does not keep the process alive. */
   start(): void {
-    const { changing, steady } = garbageLimits.checkMs;
-    const check = (bytesBefore: number): void => {
-      const bytes = this.collectIfDue();
-      setTimeout(check, bytes === bytesBefore ? steady : changing, bytes).unref();
+    const { checkMs, idleBytes } = garbageLimits;
+    const checkAfter = (ms: number, bytesBefore: number): void => {
+      const timer = setTimeout(() => {
+        const bytes = this.collectIfDue();
+        const isIdle = this.#bytesSinceCheck < idleBytes.traffic && ms >= checkMs.steady;
+        this.#bytesSinceCheck = 0;
+        if (Math.abs(bytes - bytesBefore) >= idleBytes.change) checkAfter(checkMs.changing, bytes);
+        else checkAfter(isIdle ? Math.min(2 * ms, checkMs.idle) : checkMs.steady, bytes);
+      }, ms).unref();
+      const checkSoon = (): void => {
+        clearTimeout(timer);
+        checkAfter(checkMs.changing, bytesBefore);
+      };
+      this.#checkSoon = ms > checkMs.steady ? checkSoon : null;
     };
-    setTimeout(check, steady, 0).unref();
+    checkAfter(checkMs.steady, 0);
   }
 }
 

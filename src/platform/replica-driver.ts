@@ -24,6 +24,7 @@ type ReplicaDriverOptions = {
   readonly log: (event: NodeEvent) => void;
   /** If it throws, the replica stops without this turn. */
   readonly beforeTurn?: (now: Millis, inputs: readonly ReplicaInput[]) => void;
+  readonly afterTurn?: () => void;
   /**
    * Called once when the replica stops: with an OperatorError, or with an unexpected error thrown
    * by the replica. After that the driver sends nothing.
@@ -108,6 +109,7 @@ export class ReplicaDriver {
       return noDeadline;
     }
     this.#performDiskEffects(now, effects.disk);
+    this.#options.afterTurn?.();
     if (this.#inbox.length > 0) {
       // The disk has answered at once. If this turn has sent something, the next one first reads the answers to that.
       if (!isSecond && effects.datagrams.length === 0)
@@ -117,7 +119,10 @@ export class ReplicaDriver {
     // If `wakeAt` has passed, the replica has postponed work, such as applying entries, and the next turn is scheduled
     // at once. If this turn had no inputs, the next turn is left to the timer, so that empty turns cannot form a busy
     // loop.
-    if (effects.wakeAt > now || inputs.length === 0) return effects.wakeAt;
+    if (effects.wakeAt > now || inputs.length === 0) {
+      this.#loop.dropEarlyTimer(now, effects.wakeAt);
+      return effects.wakeAt;
+    }
     this.#loop.schedule();
     return noDeadline;
   }

@@ -1,5 +1,5 @@
 /** How much memory and disk space this machine gives a process. */
-import { readFileSync, type StatsFs } from "node:fs";
+import { readFileSync, type StatsFs, statfsSync } from "node:fs";
 import { readdir, stat, statfs } from "node:fs/promises";
 import { totalmem } from "node:os";
 import { dirname, join } from "node:path";
@@ -45,6 +45,15 @@ export const freeBytesOf = (
   space: Pick<StatsFs, "bavail" | "bsize" | "blocks"> & { readonly frsize?: number },
 ): number =>
   space.blocks === 0 ? Number.POSITIVE_INFINITY : space.bavail * (space.frsize || space.bsize);
+
+/** Like `measureFolder` for the free space alone, but it blocks. */
+export function measureFreeBytes(folder: string): number {
+  try {
+    return freeBytesOf(statfsSync(folder));
+  } catch {
+    return Number.POSITIVE_INFINITY;
+  }
+}
 
 /** The free space in a folder, and the sizes of some of its files. It uses the thread pool, so a disk that hangs does not block the caller. */
 export async function measureFolder(

@@ -108,7 +108,8 @@ const otherVoters = (state: RaftState): readonly NodeId[] =>
 /** Whether this server is the leader, or has received a message from the leader within the minimum election timeout. */
 export function hasRecentLeader(state: RaftState): boolean {
   if (state.role.kind === "leader") return true;
-  return state.now < addMs(state.lastLeaderContactAt, state.settings.timing.electionMsMin);
+  const silentMsMax = state.settings.timing.electionMsMin + state.leaderSlackMs;
+  return state.now < addMs(state.lastLeaderContactAt, silentMsMax);
 }
 
 export function onPreVoteRequest(state: RaftState, m: PreVoteRequest): void {

@@ -46,12 +46,12 @@ export function startTransfer(state: RaftState, target: NodeId): TransferResult 
 export function bestTransferTarget(state: RaftState): NodeId | null {
   if (state.role.kind !== "leader") return null;
   const { now, settings } = state;
+  const silentMsMax = responsiveHeartbeats * settings.timing.heartbeatMs + state.role.pace.slackMs;
   let best: NodeId | null = null;
   let bestMatch = -1;
   for (const [id, progress] of state.role.followers) {
     if (!state.membership.current.voters.includes(id) || progress.matchIndex <= bestMatch) continue;
-    if (now > addMs(progress.lastContactAt, responsiveHeartbeats * settings.timing.heartbeatMs))
-      continue;
+    if (now > addMs(progress.lastContactAt, silentMsMax)) continue;
     best = id;
     bestMatch = progress.matchIndex;
   }

@@ -8,7 +8,7 @@
  */
 import { unreachable } from "../base/assert.ts";
 import type { FeatureLevel, LogIndex, Millis, NodeId } from "../base/ids.ts";
-import { millis, minTime } from "../base/ids.ts";
+import { addMs, millis, minTime } from "../base/ids.ts";
 import { onLeaderPortClosed } from "./closed-port.ts";
 import {
   onElectionTimeout,
@@ -20,6 +20,7 @@ import {
   shouldIgnoreVoteRequest,
 } from "./election.ts";
 import { forwardReadsToLeader, onReadIndexResponse, readIndexRetryAt } from "./follower-reads.ts";
+import { noteWork } from "./heartbeat-pace.ts";
 import { captureBeforeStep, checkState, checkStep } from "./invariants.ts";
 import { continueTransfer, startTransfer } from "./leadership-transfer.ts";
 import { continueMembershipChange, startMembershipChange } from "./membership-change.ts";
@@ -53,6 +54,8 @@ export type RaftInput =
   | { readonly kind: "message"; readonly message: Message }
   /** Time has passed. */
   | { readonly kind: "tick" }
+  /** The leader had nothing to do since its last input, and no lease exists. All that time counts as cluster time. */
+  | { readonly kind: "idled" }
   /** The leader is silent, and no process seems to listen at its address. This can be wrong. */
   | { readonly kind: "leader-port-closed" }
   /** Commands of clients. Ignored if `proposalRefusal` returns a reason. */
@@ -86,7 +89,14 @@ export type RaftInput =
    * Once per turn, after all messages and proposals. The leader sends new entries and due heartbeats; a follower sends
    * its read index requests.
    */
-  | { readonly kind: "flush"; readonly routeTo?: (follower: NodeId) => FollowerRoute };
+  | Flush;
+
+type Flush = {
+  readonly kind: "flush";
+  readonly routeTo?: (follower: NodeId) => FollowerRoute;
+  /** Whether the leader may send fewer heartbeats while it has no work. */
+  readonly mayIdle?: boolean;
+};
 
 /** Why this server accepts no commands now. */
 export type ProposalRefusal = "not-leader" | "transferring-leadership";
@@ -100,7 +110,10 @@ export function step(state: RaftState, now: Millis, input: RaftInput): void {
   const before = captureBeforeStep(state);
   const elapsedMs = Math.max(0, now - state.now);
   state.now = millis(Math.max(now, state.now));
-  if (state.role.kind === "leader") advanceClusterTime(state, state.role, elapsedMs);
+  const { role } = state;
+  if (role.kind === "leader" && input.kind === "idled")
+    role.clusterTime = addMs(role.clusterTime, elapsedMs);
+  else if (role.kind === "leader") advanceClusterTime(state, role, elapsedMs);
   handleInput(state, input);
   checkState(state);
   checkStep(before, state);
@@ -121,6 +134,8 @@ function handleInput(state: RaftState, input: RaftInput): void {
       return onMessage(state, input.message);
     case "tick":
       return onTick(state);
+    case "idled":
+      return;
     case "leader-port-closed":
       return onLeaderPortClosed(state);
     case "propose":
@@ -145,7 +160,7 @@ function handleInput(state: RaftState, input: RaftInput): void {
     case "disk-full":
       return becomeFollower(state, null);
     case "flush":
-      return flush(state, input.routeTo);
+      return flush(state, input);
     default:
       return unreachable(input);
   }
@@ -175,7 +190,7 @@ function onDiskStalled(state: RaftState): void {
   becomeFollower(state, null);
 }
 
-function flush(state: RaftState, routeTo?: (follower: NodeId) => FollowerRoute): void {
+function flush(state: RaftState, { routeTo, mayIdle = false }: Flush): void {
   const { role } = state;
   forwardReadsToLeader(state);
   if (role.kind !== "leader") return;
@@ -186,6 +201,7 @@ function flush(state: RaftState, routeTo?: (follower: NodeId) => FollowerRoute):
   // Check on every flush, not at `nextHeartbeatAt`: each heartbeat round for reads postpones that time, so under a
   // constant load of reads it is never reached.
   resendOverdue(state, role);
+  noteWork(state, role, mayIdle);
   if (state.now >= role.nextHeartbeatAt) sendHeartbeats(state, role);
   replicate(state, role);
   if (needsHeartbeatRound(state, role)) {

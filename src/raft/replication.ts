@@ -19,6 +19,7 @@ import {
   noDeadline,
   noIndex,
 } from "../base/ids.ts";
+import { leaderSlackAfter, nextHeartbeatInterval } from "./heartbeat-pace.ts";
 import { estimatedEntryBytes } from "./log.ts";
 import { memberIds } from "./membership.ts";
 import type {
@@ -38,7 +39,7 @@ import type { EntryId } from "./types.ts";
 // Follower
 
 /** Called for each append, heartbeat and snapshot chunk from the leader of the current term. */
-export function onLeaderContact(state: RaftState, leader: NodeId): void {
+export function onLeaderContact(state: RaftState, leader: NodeId, slackMs = 0): void {
   assert(state.role.kind !== "leader", "a term has at most one leader");
   becomeFollower(state, leader);
   state.lastLeaderContactAt = state.now;
@@ -46,6 +47,8 @@ export function onLeaderContact(state: RaftState, leader: NodeId): void {
   state.lastLeader.id = leader;
   state.lastLeader.heardAt = state.now;
   resetElectionTimer(state);
+  state.leaderSlackMs = slackMs;
+  state.electionDeadline = addMs(state.electionDeadline, slackMs);
 }
 
 /** Paper Fig. 2, AppendEntries RPC, receiver. */
@@ -118,7 +121,7 @@ export function onHeartbeat(state: RaftState, m: Heartbeat): void {
   // Each term counts its rounds from 1. If the response contained the round of the old term, the sender could mistake it
   // for a round of the current term, and confirm reads with it.
   if (m.term < term) return send(state, { kind, from, to, term, round: 0, matchIndex: noIndex });
-  onLeaderContact(state, m.from);
+  onLeaderContact(state, m.from, leaderSlackAfter(state));
   state.commitIndex = maxIndex(state.commitIndex, minIndex(m.commitIndex, state.confirmedIndex));
   const known = state.lastClusterTime;
   if (term === state.log.lastTerm && (term !== known.term || m.clusterTime > known.time))
@@ -345,9 +348,9 @@ function sendAppend(state: RaftState, to: NodeId, progress: Progress): LogIndex 
 /** Begins a heartbeat round. If a quorum answers it, the reads that are attached to it are confirmed (reads.ts). */
 export function sendHeartbeats(state: RaftState, role: Leader): void {
   const { term, settings } = state;
-  const { me: from, timing } = settings;
+  const { me: from } = settings;
+  role.nextHeartbeatAt = addMs(state.now, nextHeartbeatInterval(state, role));
   role.round += 1;
-  role.nextHeartbeatAt = addMs(state.now, timing.heartbeatMs);
   const { round } = role;
   const clusterTime = millis(Math.floor(role.clusterTime));
   for (const [to, progress] of role.followers) {
@@ -392,7 +395,8 @@ function quorumContactAt(state: RaftState, role: Leader): Millis {
  */
 export function checkQuorum(state: RaftState, role: Leader): void {
   const lastContactAt = quorumContactAt(state, role);
-  if (state.now < addMs(lastContactAt, state.settings.timing.electionMsMin)) return;
+  const silentMsMax = state.settings.timing.electionMsMin + role.pace.slackMs;
+  if (state.now < addMs(lastContactAt, silentMsMax)) return;
   const silent = memberIds(state.membership.current).filter(
     (id) => (role.followers.get(id)?.lastContactAt ?? state.now) <= lastContactAt,
   );

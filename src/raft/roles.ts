@@ -68,6 +68,13 @@ export function becomeLeader(state: RaftState): void {
     clusterTime: initialClusterTime(state),
     round: 0,
     nextHeartbeatAt: state.now,
+    pace: {
+      intervalMs: state.settings.timing.heartbeatMs,
+      slackMs: 0,
+      slowedAt: distantPast,
+      workedAt: state.now,
+      lastIndex: noIndex,
+    },
     nextAppendAt: noDeadline,
     reads: { pending: [], confirming: null },
     transfer: null,

@@ -65,6 +65,8 @@ export type RaftSettings = {
   readonly appendBytesMax: number;
   /** Whether a server runs a pre-vote before it campaigns (dissertation 9.6). */
   readonly preVote: boolean;
+  /** Whether heartbeats become rarer in an idle cluster (heartbeat-pace.ts). */
+  readonly idles?: boolean;
   /** How old log entries are packed in memory. Default: `defaultPacking`. */
   readonly packing?: PackingOptions;
 };
@@ -150,6 +152,18 @@ export type LeadershipTransfer = {
   timeoutNowSentAt: Millis | null;
 };
 
+/** See heartbeat-pace.ts. */
+export type HeartbeatPace = {
+  intervalMs: number;
+  /** By how much followers may be silent for longer than usual. */
+  slackMs: number;
+  /** When the last interval began that was longer than usual. */
+  slowedAt: Millis;
+  /** When the leader was last seen to have work, and the end of its log then. */
+  workedAt: Millis;
+  lastIndex: LogIndex;
+};
+
 export type Role =
   | { readonly kind: "follower"; readonly leader: NodeId | null }
   /** `votes` contains the answers so far: true if the server granted its vote. */
@@ -169,6 +183,7 @@ export type Leader = {
   /** Number of the latest heartbeat round of this term. */
   round: number;
   nextHeartbeatAt: Millis;
+  readonly pace: HeartbeatPace;
   /** When a spare follower gets the entries that were held back. */
   nextAppendAt: Millis;
   reads: LeaderReads;
@@ -259,6 +274,8 @@ export type RaftState = {
   electionDeadline: Millis;
   /** When the last append, heartbeat or snapshot chunk from the leader of the current term arrived. */
   lastLeaderContactAt: Millis;
+  /** By how much the leader may be silent for longer than usual, because it is idle. */
+  leaderSlackMs: number;
   /** Set when the port of the leader of `term` was reported as closed (closed-port.ts). */
   closedPort: { readonly term: Term; readonly until: Millis } | null;
   /**
@@ -312,6 +329,7 @@ export function createRaftState(
     followerReads: createFollowerReads(),
     electionDeadline: noDeadline,
     lastLeaderContactAt: distantPast,
+    leaderSlackMs: 0,
     closedPort: null,
     lastLeader: { id: null, heardAt: distantPast },
     effects: createRaftEffects(),

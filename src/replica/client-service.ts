@@ -303,6 +303,11 @@ export class ClientService implements ApplyListener {
     return { kind: "not-leader", leader, address: this.#transport.addressText(leader) };
   }
 
+  /** Whether requests wait for a later turn. */
+  get isWaiting(): boolean {
+    return this.#received.length > 0 || this.#readCount > 0;
+  }
+
   get pendingReadCount(): number {
     return this.#readCount;
   }

@@ -11,7 +11,7 @@ import type { Configuration } from "../raft/types.ts";
 import type { Applier } from "./applier.ts";
 import type { TimerProposer } from "./timer-proposer.ts";
 
-/** No timer is set for them: a server has a turn with each heartbeat, and at least once a second. */
+/** No timer is set for them: a server has a turn with each heartbeat, and about once a second unless it is asleep. */
 const timing = { announceMs: 900, urgentAnnounceMs: 20, urgentForMs: 2000 } as const;
 
 /** The last announcement of each member that this process has heard, its own included. */

@@ -75,6 +75,7 @@ import { FactKeeper } from "./fact-keeper.ts";
 import { LeaderMonitor } from "./failover/leader-monitor.ts";
 import { PlannedStop } from "./failover/planned-stop.ts";
 import { IdentityHandshake } from "./identity-handshake.ts";
+import { IdlePolicy } from "./idle/idle-policy.ts";
 import { LevelKeeper } from "./level-keeper.ts";
 import { LinkMonitor } from "./link-monitor.ts";
 import type { MachineDefinition, MachineService } from "./machine-definition.ts";
@@ -154,6 +155,9 @@ const deferredTurnsMax = 2;
 /** Interval between the steps in which an idle server frees memory. */
 const reclaimMs = 1;
 
+/** What is sent once a second may wait this long for the turn of a heartbeat. */
+const periodicSlackMs = 250;
+
 /** Their senders repeat these messages, or turn to another server. */
 const needsMachine = (message: IncomingMessage): boolean =>
   message.kind === "service" ||
@@ -170,6 +174,8 @@ export type ReplicaSettings = ReplicaTransportSettings &
     readonly pendingBytesMax?: number;
     /** The free space of the disk that a snapshot may use. Default: unlimited. */
     readonly spareDiskBytes?: () => number;
+    /** Whether an idle server has fewer turns (idle/idle-policy.ts). */
+    readonly idles?: boolean | undefined;
     /** See `Network`. Without it, only the election timeout detects a dead leader. */
     readonly probePort?: ((address: Address) => void) | undefined;
     /** How old log entries are packed in memory. Only tests change it. */
@@ -208,6 +214,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   readonly #linkMonitor: LinkMonitor;
   readonly #leaderMonitor: LeaderMonitor;
   readonly #plannedStop: PlannedStop;
+  readonly #idle: IdlePolicy;
   /** The membership configuration that was last passed to the transport. */
   #transportConfiguration: Configuration;
   #now: Millis;
@@ -266,7 +273,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     const { appendBytesMax } = this.#transport;
     const packing = settings.packing === undefined ? {} : { packing: settings.packing };
     this.state = createRaftState(
-      { me, timing, preVote, appendBytesMax, ...packing },
+      { me, timing, preVote, idles: settings.idles === true, appendBytesMax, ...packing },
       { ...recovered, baseTime: recovered.snapshot?.metadata.time ?? millis(0) },
       random,
     );
@@ -291,6 +298,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       addressOf: (peer) => transport.peers.addresses.streamTargetOf(peer),
     });
     this.#plannedStop = new PlannedStop({ state, transport, step: this.#step });
+    this.#idle = new IdlePolicy({ state, applier, step: this.#step });
     this.clientService = new ClientService({
       awaitsLeader: (at) =>
         this.#plannedStop.awaitsLeader(at) || this.#leaderMonitor.awaitsLeader(at),
@@ -445,6 +453,11 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     return this.#plannedStop.hasHandedOver;
   }
 
+  /** Whether it is the only member, and has no regular turns until the next input. */
+  get isAsleep(): boolean {
+    return this.#idle.isAsleep;
+  }
+
   /** Id of the cluster. */
   get cluster(): number {
     return this.#settings.cluster;
@@ -525,6 +538,8 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   handle(now: Millis, inputs: readonly ReplicaInput[]): ReplicaEffects {
     if (now > this.#now) this.#now = now;
     this.#gate.advanceTo(this.#now);
+    const hasInput = inputs.some(({ kind }) => kind !== "tick");
+    this.#idle.beginTurn(this.#now, { unixMs: this.#gate.unixMs, hasInput });
     for (const fact of this.#facts) fact.beginTurn(this.#now);
     this.clientService.resetReadBudget();
     const defersApply = this.#canDeferApply(inputs);
@@ -545,6 +560,8 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     const disk = this.persister.drainDiskEffects(this.#now);
     const events = this.#events.splice(0);
     this.#recorder.onTurn(this.#now, this.state, this.applied, events);
+    const isServing = this.clientService.isWaiting || (this.#service?.ageMsMax ?? null) !== null;
+    this.#idle.endTurn(this.#now, isServing);
     return { datagrams, disk, events, wakeAt: this.#wakeAt(), stop: null };
   }
 
@@ -754,6 +771,8 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     this.#plannedStop.advance(now);
     let isPrepared = true;
     for (const fact of this.#facts) isPrepared = fact.prepareRequests(now) && isPrepared;
+    // The free space of the disk may have changed during the sleep.
+    if (this.#idle.hasWoken) for (const fact of this.#facts) fact.advance(now);
     if (isPrepared) this.clientService.handleRequests(now);
     else this.clientService.holdRequests();
     const kind = this.persister.isStalled(now) ? "disk-stalled" : "tick";
@@ -767,7 +786,8 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     for (const fact of this.#facts) fact.advance(now);
     this.#timerProposer.propose(now);
     this.clientService.startReads(now);
-    this.#step(this.state, now, { kind: "flush", routeTo: this.#transport.routeTo });
+    const { mayIdle } = this.#idle;
+    this.#step(this.state, now, { kind: "flush", routeTo: this.#transport.routeTo, mayIdle });
     this.#applyConfiguration();
   }
 
@@ -842,10 +862,17 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     const raft =
       this.#isDiskFull || this.persister.isStalled(this.#now)
         ? addMs(this.#now, this.#settings.timing.heartbeatMs)
-        : nextDeadline(this.state);
+        : this.isAsleep
+          ? noDeadline
+          : nextDeadline(this.state);
     const probes = minTime(
       this.#identityHandshake.nextDeadline(),
-      this.#linkMonitor.nextDeadline(),
+      this.isAsleep
+        ? noDeadline
+        : addMs(
+            this.#linkMonitor.nextDeadline(),
+            this.state.settings.idles === true ? periodicSlackMs : 0,
+          ),
     );
     const network = minTime(
       this.#transport.nextDeadline(),

@@ -48,6 +48,7 @@ export type SimServerSettings = Pick<
   ReplicaSettings,
   | "timing"
   | "preVote"
+  | "idles"
   | "datagramBytesMax"
   | "snapshots"
   | "packing"

@@ -271,6 +271,7 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
       encodeCommand(
         this.#needsId ? this.#chooseId() : { kind: "expire", leases: this.expiry.takeExpired(now) },
       ),
+    hasLeases: () => this.store.leases.byId.size > 0,
     commandAtStop: () => encodeCommand({ kind: "expire", leases: [] }),
   };
 

@@ -40,7 +40,7 @@ describe.skipIf(!hasChromium)(`the page of a real cluster${skipped}`, () => {
       .click();
     await page.getByRole("dialog", { name: "Give up the quorum?" }).press("Escape");
     await page
-      .locator(".cluster-events li", { hasText: /leads term \d+Its election timeout ended after/ })
+      .locator(".cluster-events li", { hasText: /leads term \d+It campaigned after/ })
       .first()
       .waitFor();
     await button(page, /^Start node \d$/).click();

@@ -39,7 +39,7 @@ describe.skipIf(!hasChromium)(`the page on the simulator${skipped}`, () => {
     await headline(page, /^Node \d leads, but node 4 does not respond/);
     const reason = page.locator(".cluster-events li").first();
     expect(await reason.textContent()).toMatch(
-      /leads term 2Its election timeout ended after [\d.]+ m?s without a message from node 4\. .*Votes: nodes .* No writes for/,
+      /leads term 2It campaigned after [\d.]+ m?s without a message from node 4\. .*Votes: nodes .* No writes for/,
     );
     await page.locator(".playback .run", { hasText: "Pause" }).click();
     await button(page, "Copy link").click();

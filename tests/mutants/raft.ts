@@ -75,7 +75,7 @@ export const raftMutants: readonly Mutant[] = [
     name: "leader-stays-without-a-quorum",
     why: "A leader without contact to a quorum never steps down, and its reads never fail.",
     file: "raft/replication.ts",
-    before: "if (state.now < addMs(lastContactAt, state.settings.timing.electionMsMin)) return;",
+    before: "if (state.now < addMs(lastContactAt, silentMsMax)) return;",
     after: "if (lastContactAt >= role.electedAt) return;",
   },
   {

@@ -83,7 +83,7 @@ function Reason({ election }: { readonly election: Election }) {
           : null}
         {silence === undefined || isTransfer
           ? null
-          : `Its election timeout ended after ${formatMs(silence.ms)} without a message from ${from}. `}
+          : `It campaigned after ${formatMs(silence.ms)} without a message from ${from}. `}
         {losers.length === 0
           ? null
           : `${upperFirst(formatNodes([...new Set(losers.map(({ node }) => node))].sort((a, b) => a - b)))} did not get a majority. `}

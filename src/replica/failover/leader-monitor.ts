@@ -76,7 +76,10 @@ export class LeaderMonitor {
     }
     const { heartbeatMs, electionMsMin } = settings.timing;
     if (!port.isTrusted || now >= addMs(heardAt, electionMsMin)) return;
-    const overdueAt = addMs(heardAt, failoverTiming.overdueHeartbeats * heartbeatMs);
+    const overdueAt = addMs(
+      heardAt,
+      failoverTiming.overdueHeartbeats * heartbeatMs + state.leaderSlackMs,
+    );
     if (now < overdueAt) this.#wakeAt = overdueAt;
     else if (port.refusedAt === null) {
       if (now >= addMs(port.probedAt, heartbeatMs)) this.#probe(now, port, role.leader);

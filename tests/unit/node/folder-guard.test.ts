@@ -4,7 +4,7 @@ import { cpSync, mkdirSync, mkdtempSync, renameSync, rmSync, writeFileSync } fro
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { millis, nodeId } from "../../../src/base/ids.ts";
-import { findBuildOutput, guardFolder } from "../../../src/node/folder-guard.ts";
+import { findBuildOutput, guardFolder, watchFolder } from "../../../src/node/folder-guard.ts";
 import { FileDisk } from "../../../src/platform/disk.ts";
 
 const root = mkdtempSync(join(tmpdir(), "rusty-boat-guard-"));
@@ -51,3 +51,15 @@ test.each([
   writeFileSync(join(root, "app", "package.json"), "{}");
   expect(findBuildOutput(join(root, folder))).toBe(output && join(root, output));
 });
+
+for (const [name, lose] of Object.entries(losses))
+  test(`a node that sleeps is woken when its folder is ${name}`, async () => {
+    const folder = join(root, `sleeping-${name}`);
+    mkdirSync(folder);
+    writeFileSync(join(folder, "node1.log"), "");
+    const { promise, resolve } = Promise.withResolvers();
+    const stop = watchFolder(folder, () => resolve("woken"));
+    lose(folder);
+    expect(await promise).toBe("woken");
+    stop();
+  });
