@@ -19,6 +19,7 @@ import type { DatagramToSend, ReceivedDatagram } from "../protocol/datagram.ts";
 import { entryLimits } from "../protocol/entry.ts";
 import type { RequestRefusalReason } from "../protocol/requests.ts";
 import { RoundTrip } from "../protocol/round-trip.ts";
+import { membersRequestId } from "../protocol/status-messages.ts";
 import { smallBatchBytes } from "../protocol/stream/status.ts";
 import { isReadOperation, storeLimits } from "../store/operations/command.ts";
 import { isCoordination } from "../store/operations/coordination.ts";
@@ -71,7 +72,6 @@ import { clientLimits, clientTiming, responseTimeoutBounds } from "./timing.ts";
 import {
   ClientTransport,
   type ClientTransportOptions,
-  membersRequestId,
   type ServerMessage,
   storeTagIn,
 } from "./transport.ts";

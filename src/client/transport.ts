@@ -22,6 +22,7 @@ import {
 import type { TransferMessage } from "../protocol/reliable-transfer.ts";
 import { Routes, splitMessageBytes } from "../protocol/routes.ts";
 import {
+  membersRequestId,
   statusRequestSchema,
   statusResponseSchema,
   stopNoticeSchema,
@@ -84,9 +85,6 @@ export type ServerMessage =
   /** A chunk of an incomplete message, or the acknowledgement of a chunk. */
   | { readonly kind: "chunk" }
   | { readonly kind: "dropped" };
-
-/** Id of the status requests for the list of members. Other requests have ids above 0. */
-export const membersRequestId = 0;
 
 /** Bytes reserved in a batch for the fields around one request. */
 const requestHeaderBytes = 64;

@@ -51,7 +51,10 @@ export class FileDisk implements Disk {
   readonly #onSynced: (synced: SyncCompleted) => void;
   readonly #appendDescriptors = new Map<string, number>();
   /** What the name of each of these files referred to when `isInPlace` first looked. An open file keeps its inode. */
-  readonly #inodes = new Map<string, { readonly dev: bigint; readonly ino: bigint }>();
+  readonly #inodes = new Map<
+    string,
+    { readonly path: string; readonly dev: bigint; readonly ino: bigint }
+  >();
   readonly #fsyncPolicy: FsyncPolicy;
   readonly #driveFlush: DriveFlush | null;
   /** Bytes appended to each file since its last sync. */
@@ -96,9 +99,10 @@ export class FileDisk implements Disk {
   isInPlace(name: string): boolean {
     try {
       this.#descriptor(name);
-      const { dev, ino } = statSync(this.#path(name), { bigint: true });
       const known = this.#inodes.get(name);
-      if (known === undefined) this.#inodes.set(name, { dev, ino });
+      const path = known?.path ?? this.#path(name);
+      const { dev, ino } = statSync(path, { bigint: true });
+      if (known === undefined) this.#inodes.set(name, { path, dev, ino });
       return known === undefined || (known.dev === dev && known.ino === ino);
     } catch (error) {
       // Other errors say nothing about the file.

@@ -28,6 +28,11 @@ export const garbageLimits = {
   intervalMs: 15_000,
   /** A large write is copied several times, and garbage can grow faster than the timer sees it. So it is also checked after this much traffic. */
   uncheckedBytesMax: 1 << 20,
+  /**
+   * A process collects its young objects after this much traffic. That is cheap, and the next copies reuse their memory. After a
+   * full collection the system gets the memory back, and each page costs a fault when it is used again.
+   */
+  youngBytesMax: 8 << 20,
   /** A thread is collected when its traffic has this share of its memory. */
   threadTrafficShare: 1 / 64,
   /**
@@ -49,6 +54,7 @@ export type Heap = {
   readonly objectBytes: () => number;
   /** Runs a full collection. Returns the size of the live objects. */
   readonly collect: () => number;
+  readonly collectYoung?: (() => void) | undefined;
 };
 
 export class GarbageCollector {
@@ -59,6 +65,7 @@ export class GarbageCollector {
   /** The lowest resident size since the last collection. The system gets freed memory back with a delay. */
   #lowestBytes = 0;
   #trafficBytes = 0;
+  #youngBytes = 0;
   #trafficBytesMax: number;
   /** Of a thread. */
   #memoryBytesMax = Number.POSITIVE_INFINITY;
@@ -87,6 +94,11 @@ export class GarbageCollector {
 
   /** Bytes have come from or gone to the network or the disk. Their copies are most of the garbage. */
   onTraffic(bytes: number): void {
+    this.#youngBytes += bytes;
+    if (this.#youngBytes >= garbageLimits.youngBytesMax) {
+      this.#youngBytes = 0;
+      this.#heap.collectYoung?.();
+    }
     this.#trafficBytes += bytes;
     if (this.#trafficBytes < this.#trafficBytesMax) return this.onWork(bytes);
     this.#trafficBytes = 0;
@@ -183,6 +195,8 @@ export const garbageCollector = new GarbageCollector({
   residentBytes: isMainThread ? () => process.memoryUsage.rss() : null,
   objectBytes: () => process.memoryUsage().heapTotal,
   collect: process.versions.bun === undefined ? collectorOnNode() : collectOnBun,
+  collectYoung:
+    isMainThread && process.versions.bun !== undefined ? () => Bun.gc(false) : undefined,
 });
 
 /** On Bun: frees the compiled code and the garbage of this thread's start, once, a second from now. */

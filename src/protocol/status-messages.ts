@@ -2,6 +2,9 @@
 
 import { addressText, node, nullable, struct, text, uint } from "./schema.ts";
 
+/** The id with which a client asks for the members. It gets only the part of the status that it reads. Other requests have ids above 0. */
+export const membersRequestId = 0;
+
 export const statusRequestSchema = struct({ id: uint });
 /** `text` is one s-expression. */
 export const statusResponseSchema = struct({ id: uint, text });

@@ -4,7 +4,7 @@ import { indexAfter, type NodeId } from "../base/ids.ts";
 import type { Sexp } from "../base/sexpr.ts";
 import { formatSexp, list, type SexpList, symbol, symbolOrString, tagged } from "../base/sexpr.ts";
 import { latestLevel } from "../machine/feature-level.ts";
-import { slowdownToSexp } from "../machine/slowdown.ts";
+import { type Slowdown, slowdownToSexp } from "../machine/slowdown.ts";
 import { describeState } from "../raft/describe.ts";
 import type { RaftState } from "../raft/state.ts";
 import type { Journal } from "../storage/journal.ts";
@@ -67,6 +67,29 @@ export function describeReplica(options: {
       ...(unconfirmed.length === 0 ? [] : [tagged("unconfirmed-by", ...unconfirmed)]),
       ...(rejecting.length === 0 ? [] : [tagged("rejected-by", ...rejecting)]),
       ...(gatewayProblems.length === 0 ? [] : [tagged("gateway-problems", ...gatewayProblems)]),
+    ),
+  );
+}
+
+/** What every client asks for once a second. The whole status takes several times as long, and does not fit a datagram. */
+export function describeForClients(options: {
+  me: NodeId;
+  addresses: ReadonlyMap<NodeId, string>;
+  software: Software;
+  level: number;
+  machine: readonly Sexp[];
+  slowdown: Slowdown | null;
+}): string {
+  const { me, addresses, software, level, machine, slowdown } = options;
+  return formatSexp(
+    tagged(
+      "node",
+      me,
+      describeAddresses(addresses),
+      ...describeSoftware(software),
+      tagged("level", level),
+      ...machine,
+      ...(slowdown === null ? [] : [slowdownToSexp(slowdown)]),
     ),
   );
 }

@@ -27,6 +27,7 @@ import {
 } from "../base/ids.ts";
 import type { NodeEvent } from "../base/node-event.ts";
 import type { Random } from "../base/random.ts";
+import type { Sexp } from "../base/sexpr.ts";
 import { type Caller, isRestricted } from "../machine/access.ts";
 import { latestLevel } from "../machine/feature-level.ts";
 import { LimitMonitor } from "../machine/limit-monitor.ts";
@@ -37,6 +38,7 @@ import { isChangesQuery } from "../protocol/backup-messages.ts";
 import type { DatagramToSend, ReceivedDatagram } from "../protocol/datagram.ts";
 import type { LevelMessage, LinkProbe, RepairRequest } from "../protocol/peer-messages.ts";
 import type { TransferMessage } from "../protocol/reliable-transfer.ts";
+import { membersRequestId } from "../protocol/status-messages.ts";
 import { bestTransferTarget } from "../raft/leadership-transfer.ts";
 import { estimatedEntryBytes, type PackingOptions } from "../raft/log.ts";
 import { memberIds } from "../raft/membership.ts";
@@ -62,7 +64,7 @@ import { Applier, recoveredState } from "./applier.ts";
 import { BackupServer } from "./backup-server.ts";
 import { ClientService } from "./client-service.ts";
 import { Counters } from "./counters.ts";
-import { describeReplica } from "./describe.ts";
+import { describeForClients, describeReplica } from "./describe.ts";
 import { DivergenceCheck } from "./divergence-check.ts";
 import {
   diskFailedError,
@@ -151,6 +153,8 @@ export const stopEffects = (
  * follower.
  */
 const deferredTurnsMax = 2;
+/** Fewer entries are applied in less time than a further turn takes. */
+const deferredEntriesMin = 3;
 
 /** Interval between the steps in which an idle server frees memory. */
 const reclaimMs = 1;
@@ -493,7 +497,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       counters,
       waiting,
       snapshots: this.snapshots,
-      machine: applier.isLoading ? [] : (this.#definition.describe?.(applier.machine) ?? []),
+      machine: this.#describeMachine(),
       service: [
         ...(this.#service?.describe() ?? []),
         ...this.#facts.flatMap((fact) => fact.describe()),
@@ -507,6 +511,22 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       software: this.#settings,
       secrets: this.#settings.secretIds?.() ?? [],
       gatewayProblems: this.#settings.gatewayProblems?.() ?? [],
+    });
+  }
+
+  #describeMachine(): readonly Sexp[] {
+    const { isLoading, machine } = this.applier;
+    return isLoading ? [] : (this.#definition.describe?.(machine) ?? []);
+  }
+
+  #describeForClients(): string {
+    return describeForClients({
+      me: this.#settings.me,
+      addresses: this.#transport.peers.memberAddresses(),
+      software: this.#settings,
+      level: this.applier.level,
+      machine: this.#describeMachine(),
+      slowdown: this.snapshots.backlog.slowdown,
     });
   }
 
@@ -542,7 +562,6 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     this.#idle.beginTurn(this.#now, { unixMs: this.#gate.unixMs, hasInput });
     for (const fact of this.#facts) fact.beginTurn(this.#now);
     this.clientService.resetReadBudget();
-    const defersApply = this.#canDeferApply(inputs);
     for (const input of inputs) {
       if (this.#failure === null) this.#processInput(input);
     }
@@ -552,7 +571,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     const effects = drainEffects(this.state);
     this.#events.push(...effects.events);
     this.#sendMessages(effects);
-    this.#apply(effects, defersApply);
+    this.#apply(effects, this.#canDeferApply(inputs));
     const { divergence } = this.#divergenceCheck;
     if (divergence !== null) this.#failure = storeDivergedError(this.#settings.me, divergence);
     if (this.#failure !== null) return stopEffects(this.#failure, this.#events.splice(0));
@@ -572,6 +591,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
    */
   #canDeferApply(inputs: readonly ReplicaInput[]): boolean {
     if (this.state.role.kind === "leader" || this.#deferredTurns >= deferredTurnsMax) return false;
+    if (this.state.commitIndex - this.applier.applied < deferredEntriesMin) return false;
     return inputs.some(({ kind }) => kind !== "tick");
   }
 
@@ -646,7 +666,10 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       case "service":
         return this.#onServiceMessage(from, caller, message.message);
       case "status-request": {
-        const text = this.describe({ showsUsers: !isRestricted(caller) });
+        const text =
+          message.id === membersRequestId
+            ? this.#describeForClients()
+            : this.describe({ showsUsers: !isRestricted(caller) });
         return this.#transport.sendStatus({ to: from, id: message.id, text });
       }
       case "activity-request": {

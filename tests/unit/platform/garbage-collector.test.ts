@@ -120,3 +120,13 @@ test("the store reports the commands and the blocks that it works on between its
   restore(1).add(block);
   expect(sizes).toEqual([command.length, block.bytes.length, block.bytes.length]);
 });
+
+test("a process collects its young objects by its traffic, although its memory does not grow", () => {
+  let collections = 0;
+  const collector = new GarbageCollector({
+    ...{ now: () => 0, residentBytes: () => 60 * mib, objectBytes: () => 0, collect: () => 0 },
+    collectYoung: () => collections++,
+  });
+  for (let count = 0; count < 80; count++) collector.onTraffic(mib);
+  expect(collections).toBe(10);
+});

@@ -1,14 +1,28 @@
 /**
  * What operations cost in a cluster without faults: how long they take, and which datagrams the servers send. A lost
- * notification or an early return is otherwise hidden, because a later retry corrects it.
+ * notification or an early return is otherwise hidden, because a later retry corrects it. At the end are the steps of one call in each process.
  */
 
 import { describe, expect, test } from "bun:test";
 import { must } from "../../../src/base/assert.ts";
+import {
+  levelIn,
+  memberAddressesIn,
+  revisionIn,
+  supportedLevelIn,
+} from "../../../src/client/cluster-status.ts";
+import {
+  membersRequestId,
+  statusRequestSchema,
+  statusResponseSchema,
+} from "../../../src/protocol/status-messages.ts";
 import type { ConfigurationChange } from "../../../src/raft/configuration-change.ts";
 import { snapshotLimits } from "../../../src/replica/snapshots/snapshot-file.ts";
 import { putOperation } from "../../../src/store/operations/command.ts";
+import { identityIn } from "../../../src/store/operations/identity.ts";
 import { watcherLimits } from "../../../src/store/operations/watch-messages.ts";
+import { CountedCluster } from "../../harness/counted-cluster.ts";
+import { fromClient } from "../../harness/lone-replica.ts";
 import {
   chunkBytes,
   commit,
@@ -237,5 +251,61 @@ describe.each(clusters)("in $name", ({ rounds, seed }) => {
       return () => follower.replica !== null;
     });
     expect(cost).toEqual({ ms: 4 * networkMs, datagrams: ["2 repair-response"] });
+  });
+});
+
+describe("the steps of a call", () => {
+  /** It sends without a deferral, and needs one to deliver the result. It sets no timer. */
+  const client = { sends: 1, deferrals: 1 };
+
+  test("an embedded node answers in the turn of the event loop in which the call arrives, without a cipher", async () => {
+    const counted = await CountedCluster.start("embedded");
+    expect(counted.stepsOf(put(64))).toEqual({
+      client,
+      leader: { deferrals: 1, turns: 2, syncs: 1, sends: 1 },
+    });
+    expect(counted.stepsOf(get)).toEqual({ client, leader: { deferrals: 1, turns: 1, sends: 1 } });
+    expect(counted.stepsOf(put(64 << 10))).toEqual(counted.stepsOf(put(64)));
+  });
+
+  test("calls that are made together share one message and one sync", async () => {
+    const counted = await CountedCluster.start("embedded");
+    expect(counted.stepsOf(...Array.from({ length: 64 }, () => put(64)))).toEqual({
+      client: { sends: 1, deferrals: 2 },
+      leader: { deferrals: 1, turns: 2, syncs: 1, sends: 1 },
+    });
+  });
+
+  test("on three nodes, a put takes four encrypted datagrams, and a follower wakes once", async () => {
+    const counted = await CountedCluster.start("three nodes");
+    expect(counted.stepsOf(put(64))).toEqual({
+      client: { ...client, encryptions: 1 },
+      leader: { deferrals: 3, turns: 3, syncs: 1, sends: 2, encryptions: 2 },
+      follower: { deferrals: 1, turns: 2, syncs: 1, sends: 1, encryptions: 1 },
+    });
+    expect(counted.stepsOf(get)).toEqual({
+      client: { ...client, encryptions: 1 },
+      leader: { deferrals: 2, turns: 2, sends: 2, encryptions: 3 },
+      follower: { deferrals: 1, turns: 1, sends: 1, encryptions: 1 },
+    });
+  });
+
+  test("the members, for which a client asks every second, take one datagram and no stream", async () => {
+    const counted = await CountedCluster.start("three nodes");
+    const [replica] = counted.replicas;
+    const request = fromClient(
+      "status-request",
+      statusRequestSchema.encode({ id: membersRequestId }),
+    );
+    const { datagrams } = replica!.handle(counted.clock.now(), [request]);
+    const { body } = datagrams.find(({ kind }) => kind === "status-response")!;
+    expect(body.length).toBeLessThan(300);
+    const { text } = statusResponseSchema.decode(body)!;
+    const readAll = (status: string) =>
+      [memberAddressesIn, supportedLevelIn, levelIn, revisionIn, identityIn].map((read) =>
+        read(status),
+      );
+    expect(readAll(text)).toEqual(readAll(replica!.describe()));
+    expect(memberAddressesIn(text)).toHaveLength(3);
   });
 });
