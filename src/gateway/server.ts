@@ -23,6 +23,7 @@ import type { Server } from "bun";
 import { type Address, isLoopback } from "../base/address.ts";
 import { encodeUtf8 } from "../base/bytes.ts";
 import { errorMessage, OperatorError } from "../base/error.ts";
+import { toSafeMessage } from "../base/safe-message.ts";
 import { type FeedMessage, statusOf } from "../client/cluster-activity.ts";
 import { diagnoseCluster } from "../client/diagnosis.ts";
 import type { NodeAddress } from "../client/nodes.ts";
@@ -441,7 +442,7 @@ const isBusy = ({ pendingRequests, pendingWebSockets }: Server<RelayedClient>): 
 const binary = { "content-type": "application/octet-stream" };
 
 const errorResponse = (status: number, error: string): Response =>
-  Response.json({ error }, { status });
+  Response.json({ error: toSafeMessage(error) }, { status });
 
 function statusJson(messages: readonly FeedMessage[]): object {
   const nodes = messages.map((message) => {

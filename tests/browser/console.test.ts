@@ -99,10 +99,12 @@ describe.skipIf(!hasChromium)(`the console${skipped}`, () => {
     await page.keyboard.press("Control+Enter");
     await hasFocus("Edit");
     expect(await textOf("long")).toBe(JSON.stringify(users).replace("user 2999", "last"));
+    await page.locator(".facts", { hasText: "2 writes" }).waitFor();
     await button(page, /^TTL$/).press("Enter");
     await page.getByLabel("Time to live").fill("1h");
     await page.keyboard.press("Enter");
     await hasFocus("Edit");
+    await page.locator(".facts", { hasText: "expires" }).waitFor();
     await button(page, /^Delete$/).press("Enter");
     await button(page, "Delete the key").press("Enter");
     await hasFocus("Create");
@@ -136,7 +138,7 @@ describe.skipIf(!hasChromium)(`the console${skipped}`, () => {
     for (const key of ["shop/open", "prices/tea", "hidden/hidden"])
       await boat.put(key, key, { ttlMs: 600_000 });
     await using _lock = await boat.lock("hidden");
-    const own = await open(`#key=${secret}`);
+    const own = await open(`#key=${secret}&view=cluster`);
     const routes: string[] = [];
     own.on("request", (sent) => routes.push(sent.url()));
     const shown = async (text: string | RegExp) => {

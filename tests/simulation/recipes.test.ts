@@ -5,7 +5,7 @@ import { runRecipes } from "../../scripts/verify/recipes/world.ts";
 const seeds = [1, 2, 3, 18];
 const floors = [
   ...["commits", "audits", "jobs", "admissions", "mirrorUpdates", "pauses", "delays", "lostParts"],
-  ...["locksTakenOver", "backupsRead", "importsBesideLiveKeys", "prefixesRestored"],
+  ...["leases", "locksTakenOver", "backupsRead", "importsBesideLiveKeys", "prefixesRestored"],
   ...["refusedBackups", "interruptedRestores", "restores"],
 ];
 

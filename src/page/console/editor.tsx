@@ -83,7 +83,7 @@ export function Editor(props: {
   const isOutdated = !isBusy && current?.revision !== base?.revision;
   const maySave = ({ value, isTooLong, isChanged }: typeof checked): boolean =>
     value !== null && !isTooLong && name !== "" && !isBusy && (isChanged || base === null);
-  const canSave = maySave(checked);
+  const canSave = maySave(checked) || (settled !== draft && !isBusy);
   const close = (isSaved: boolean): void => {
     drafts.delete(draftName);
     onClose(isSaved);

@@ -64,7 +64,7 @@ export function TextField(props: {
         <div class="actions">
           <span class="note">
             Lines {formatNumber(lineAt(text, from))} to {formatNumber(lineAt(text, to - 1))} of{" "}
-            {formatNumber(lineAt(text, text.length - 1))}. All parts are saved.
+            {formatNumber(lineAt(text, text.length - 1))}. Saving writes all parts.
           </span>
           <Pager
             paging={{ from, earlier }}

@@ -119,6 +119,10 @@ describe("each route", () => {
     }
     for (const route of ["POST /", "GET /request", "GET /boatlivez", "GET /other/livez"])
       expect(await http.seen(route)).toEqual([404, { error: `${route} does not exist` }]);
+    expect(await http.seen(`GET /peer:${"0".repeat(64)}`)).toEqual([
+      404,
+      { error: "GET /peer:<hidden> does not exist" },
+    ]);
   });
 
   test("but the health checks is refused on a network without a certificate", async () => {
