@@ -648,7 +648,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     for (const message of this.#transport.receiveFromClient(this.#now, datagram)) {
       const admitted = this.#gate.admit(from, caller, message);
       if (admitted === null) continue;
-      this.#plannedStop.onClient(this.#now, from);
+      this.#plannedStop.onClient(from);
       if (this.#canHandle(admitted)) this.#onClientMessage(from, caller, admitted);
     }
   }

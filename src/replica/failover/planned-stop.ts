@@ -33,12 +33,7 @@ export class PlannedStop {
     this.#options = options;
   }
 
-  onClient(now: Millis, from: Address): void {
-    if (now >= this.#periodEndsAt) {
-      this.#periodEndsAt = addMs(now, recentClients.periodMs);
-      this.#earlierClients = this.#clients;
-      this.#clients = new Set();
-    }
+  onClient(from: Address): void {
     if (this.#clients.size < recentClients.perPeriodMax) this.#clients.add(from);
   }
 
@@ -51,6 +46,11 @@ export class PlannedStop {
   /** Called once per turn. If a successor does not take over, Raft cancels the transfer, and another one is chosen here. */
   advance(now: Millis): void {
     const { state, step } = this.#options;
+    if (now >= this.#periodEndsAt) {
+      this.#periodEndsAt = addMs(now, recentClients.periodMs);
+      this.#earlierClients = this.#clients;
+      this.#clients = new Set();
+    }
     if (this.#handOver === null || state.role.kind !== "leader") return;
     this.#handOver.term = state.term;
     this.#handOver.ledAt = now;

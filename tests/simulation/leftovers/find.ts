@@ -22,7 +22,7 @@ const lasting = names(
   // One entry for each peer or client.
   "AddressMap.#byHost AddressMap.#byHost[] LevelKeeper.#peers PeerAddresses.#members PeerAddresses.#sources PeerAddresses.#sources[]",
   "Peers.#reported PeerAddresses.#reported Peers.#confirmedBy Peers.#incarnations Peers.#members Replica.state.role.followers Replica.state.role.votes",
-  "SecureChannels.#channels SecureChannels.#channelCount",
+  "SecureChannels.#channels SecureChannels.#channelCount PlannedStop.#clients PlannedStop.#earlierClients",
   // A server that was removed or stays cut off never answers. What waits for it is bounded.
   "AddressMap.#byHost[][].waiting SecureChannels.#channels[].link.waiting SecureChannels.#pendingHandshakes",
   "SnapshotSenderPool.#senders SnapshotSender.#chunks SnapshotSender.#chunkBytes",
