@@ -13,6 +13,8 @@ const blockBytesMax = 8192;
 export class OrderedKeys {
   /** Blocks are not empty, and all keys of a block are less than those of the next one. */
   readonly #blocks: KeyBlock[] = [];
+  /** The `count` of each block. Summing these needs no access to the blocks, each of which would miss the cache. */
+  readonly #counts: number[] = [];
 
   get isEmpty(): boolean {
     return this.#blocks.length === 0;
@@ -23,15 +25,21 @@ export class OrderedKeys {
     const blockAt = this.#findBlock(key);
     const block = this.#blocks[blockAt]!;
     block.add(key);
-    if (block.usedBytes > blockBytesMax && block.count > 1)
-      this.#blocks.splice(blockAt + 1, 0, block.split());
+    if (block.usedBytes > blockBytesMax && block.count > 1) {
+      const second = block.split();
+      this.#blocks.splice(blockAt + 1, 0, second);
+      this.#counts.splice(blockAt, 1, block.count, second.count);
+    } else this.#counts[blockAt] = block.count;
   }
 
   remove(key: string): void {
     const blockAt = this.#findBlock(key);
     const block = must(this.#blocks[blockAt], "a removed key is in a block");
     block.remove(key);
-    if (block.count === 0) this.#blocks.splice(blockAt, 1);
+    if (block.count === 0) {
+      this.#blocks.splice(blockAt, 1);
+      this.#counts.splice(blockAt, 1);
+    } else this.#counts[blockAt] = block.count;
   }
 
   /** Returns the keys >= `from`, in order. The set must not change before the last one is read. */
@@ -60,7 +68,7 @@ export class OrderedKeys {
     if (this.isEmpty || from >= end) return 0;
     const [first, last] = [this.#findBlock(from), this.#findBlock(end)];
     let count = this.#blocks[last]!.lowerBound(end) - this.#blocks[first]!.lowerBound(from);
-    for (let blockAt = first; blockAt < last; blockAt++) count += this.#blocks[blockAt]!.count;
+    for (let blockAt = first; blockAt < last; blockAt++) count += this.#counts[blockAt]!;
     return count;
   }
 
