@@ -1,6 +1,7 @@
 /** The lease of a job, with a clock that the test sets. */
 import { expect, test } from "bun:test";
 import { keysOfQueue } from "../../../../src/library/recipes/queue/jobs.ts";
+import { JobRun } from "../../../../src/library/recipes/queue/worker/run-job.ts";
 import { TakenJob } from "../../../../src/library/recipes/queue/worker/taken-job.ts";
 
 test.each([
@@ -33,3 +34,25 @@ test.each([
     expect(job.signal.aborted).toBe(isAborted);
   },
 );
+
+test("a job whose lease has ended while it waited goes back, also before its timer", async () => {
+  const keys = keysOfQueue("q");
+  const entry = {
+    key: `${keys.running}0`,
+    revision: 1,
+    json: () => ({ id: "a", failures: 0, expiries: 0 }),
+  };
+  const sent = [];
+  let now = 0;
+  const host = {
+    clock: { now: () => now, scheduleAt: () => () => undefined },
+    root: {
+      txn: async (change) => sent.push(change.do[1].put) && { succeeded: true, results: [] },
+    },
+  };
+  const job = new TakenJob(host, keys, entry);
+  await job.hold(900, now);
+  now = 900;
+  await new JobRun({ host }, job, () => undefined).run();
+  expect([job.signal.aborted, sent]).toEqual([true, [expect.stringContaining(keys.waiting)]]);
+});

@@ -72,6 +72,7 @@ export class JobRun {
     const [{ host, completions }, taken] = [this.#runner, this.#taken];
     const { error } = taken.record;
     if (error !== undefined) return await this.#fail(new Error(error));
+    taken.abortIfLate();
     if (taken.loss !== null) return await taken.giveBack();
     const parts = {
       work: (tx: Tx) => this.#work(tx),
@@ -175,6 +176,7 @@ export class JobRun {
     reports.onSetback(error, taken, "runs again after a conflict");
     const ms = Math.min(conflictBackoff.firstMs * 2 ** (count - 1), conflictBackoff.maxMs);
     await host.wait(sleep(host, ms / 2 + host.random.below(ms / 2), { signal: taken.signal }));
+    taken.abortIfLate();
     taken.signal.throwIfAborted();
   }
 

@@ -26,6 +26,7 @@ import {
 import { type Change, sendChange } from "./completions.ts";
 
 const progressLengthMax = 10_000;
+const lateText = "its lease was not renewed in time";
 
 type Send = (change: Change) => Promise<AnyTxnResult>;
 
@@ -56,6 +57,8 @@ export class TakenJob {
   /** The last change. They are sent one after the other, because each replaces the key. */
   #change: Promise<unknown> = Promise.resolve();
   #unsentProgress: Promise<unknown> | null = null;
+  /** By the local clock. */
+  #leaseEndsAt = Number.POSITIVE_INFINITY;
   #cancelTimer = (): void => undefined;
 
   constructor(host: Host, keys: QueueKeys, entry: Entry) {
@@ -94,16 +97,21 @@ export class TakenJob {
   #renewLater(ttlMs: number, renewedAt: number): void {
     if (this.#entry === null) return;
     const host = this.#host;
-    const onLate = (): void => this.abort("its lease was not renewed in time");
-    // The reply to a renewal can be so late that another worker has the job. Until a timer noticed that, the handler would go on.
-    if (host.clock.now() >= renewedAt + ttlMs) onLate();
+    this.#leaseEndsAt = renewedAt + ttlMs;
+    this.abortIfLate();
     this.#cancelTimer = callAfter(host, renewedAt + ttlMs / 3 - host.clock.now(), async () => {
       const sentAt = host.clock.now();
-      this.#cancelTimer = callAfter(host, renewedAt + ttlMs - sentAt, onLate);
+      this.abortIfLate();
+      this.#cancelTimer = callAfter(host, this.#leaseEndsAt - sentAt, () => this.abort(lateText));
       await this.#renew(ttlMs);
       this.#cancelTimer();
       this.#renewLater(ttlMs, sentAt);
     });
+  }
+
+  /** After a pause of the process, other code can run before the timer of the lease, although another worker may have the job. */
+  abortIfLate(): void {
+    if (this.#host.clock.now() >= this.#leaseEndsAt) this.abort(lateText);
   }
 
   abort(reason: string): void {
