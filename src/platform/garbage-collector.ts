@@ -28,6 +28,8 @@ export const garbageLimits = {
   intervalMs: 15_000,
   /** A large write is copied several times, and garbage can grow faster than the timer sees it. So it is also checked after this much traffic. */
   uncheckedBytesMax: 1 << 20,
+  /** Small keys cause more garbage, and no timer runs while a node applies a long log. So it is checked after this much work too. */
+  uncheckedWorkBytesMax: 64 << 10,
   /**
    * A process collects its young objects after this much traffic. That is cheap, and the next copies reuse their memory. After a
    * full collection the system gets the memory back, and each page costs a fault when it is used again.
@@ -108,12 +110,15 @@ export class GarbageCollector {
 
   /** So many bytes are decoded or encoded. A node that starts, catches up or writes a snapshot does much of that without any traffic. */
   onWork(bytes: number): void {
-    const { threadCheckShare, threadGrowthShare } = garbageLimits;
+    const { uncheckedWorkBytesMax, threadCheckShare, threadGrowthShare } = garbageLimits;
+    const isThread = this.#heap.residentBytes === null;
     this.#workBytes += bytes;
     this.#bytesSinceCheck += bytes;
     if (this.#bytesSinceCheck >= garbageLimits.idleBytes.traffic) this.#checkSoon?.();
-    if (this.#workBytes < threadCheckShare * this.#memoryBytesMax) return;
+    const bytesMax = isThread ? threadCheckShare * this.#memoryBytesMax : uncheckedWorkBytesMax;
+    if (this.#workBytes < bytesMax) return;
     this.#workBytes = 0;
+    if (!isThread) return void this.collectIfDue();
     const grownBytes = this.#heap.objectBytes() - this.#objectBytesAfterCollection;
     if (grownBytes > threadGrowthShare * this.#memoryBytesMax) this.#collectThread();
   }

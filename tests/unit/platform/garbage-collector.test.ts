@@ -49,6 +49,17 @@ test("garbage that grows very fast is bounded too", () => {
   expect(run(500, { ms: 1, bytes: 4 * mib })).toBeLessThan(1220 * mib);
 });
 
+test("garbage is bounded while a long log is applied, when no timer runs", () => {
+  const { heap, collector } = processWith(200 * mib);
+  let peakBytes = 0;
+  for (let entry = 0; entry < 2000; entry++) {
+    heap.garbageBytes += 200 << 10;
+    peakBytes = Math.max(peakBytes, heap.garbageBytes);
+    collector.onWork(2048);
+  }
+  expect(peakBytes).toBeLessThan(100 * mib);
+});
+
 test("collections that free little take at most their share of the time", () => {
   const { heap, run } = processWith(100 * mib, 500 * mib);
   run(1000, { ms: 1, bytes: mib / 4 });
