@@ -94,6 +94,7 @@ export class RecipesModel implements MachineModel {
     for (const { key, text } of changes) {
       if (text === null) continue;
       if (key === "app/commit" && !this.#saved!.commits.has(text)) this.commits.add(text);
+      if (key === "rate-limit/app/calls" && changes.length === 1) this.admissions.push(0);
       if (isJobKey(key)) this.jobs.added.add(JSON.parse(text).data.name);
     }
   }
