@@ -21,6 +21,7 @@ const datagramBytesMax = 60_000;
 const deadlineMs = 5000;
 /** Time that passes per round. */
 const roundMs = { electing: 5, serving: 0.3 } as const;
+const startUnixMs = Date.now();
 const firstPort = 7101;
 const ids = [1, 2, 3].map(nodeId);
 const addressOf = (id: NodeId) => ({ host: "127.0.0.1", port: firstPort + id - 1 });
@@ -65,7 +66,7 @@ class Pipeline {
   readonly #load: PipelineLoad;
   readonly #spentByNode = new Map<NodeId, Spent>(ids.map((id) => [id, { us: 0 }]));
   readonly #spentByClient: Spent = { us: 0 };
-  readonly #replicas = new Map(ids.map((id) => [id, newReplica(id, this.#now)]));
+  readonly #replicas = new Map(ids.map((id) => [id, newReplica(id, () => this.#now)]));
   readonly #inboxes = new Map<NodeId, ReplicaInput[]>(ids.map((id) => [id, [{ kind: "tick" }]]));
   #answers: ReceivedDatagram[] = [];
   readonly #client: ClientCore;
@@ -167,6 +168,7 @@ class Pipeline {
       this.#nextOperations.push(this.#newPut());
     const sent = timed(this.#spentByClient, () => {
       for (const answer of answers) this.#client.receive(answer, this.#now);
+      this.#client.tick(this.#now);
       const { datagrams, completed } = this.#client.drainOutput();
       for (const { result } of completed) {
         if (result.kind !== "committed") throw new Error(`a put is ${result.kind}`);
@@ -198,11 +200,11 @@ function timed<T>(spent: Spent, work: () => T): T {
   return result;
 }
 
-function newReplica(me: NodeId, now: Millis): Replica {
+function newReplica(me: NodeId, clock: () => Millis): Replica {
   const incarnation = 70 + me;
   const configuration = { voters: ids, outgoing: [], learners: [] };
   const disk = new SimDisk({ folder: `n${me}`, onSyncStarted: () => {} });
-  const definition = storeDefinition();
+  const definition = storeDefinition({ unixMs: () => startUnixMs + clock() });
   const opened = openJournal({
     restore: definition.restore,
     disk,
@@ -216,6 +218,6 @@ function newReplica(me: NodeId, now: Millis): Replica {
       ...{ timing: defaultRaftTiming, preVote: true },
       addresses: new Map(ids.map((id) => [id, addressOf(id)])),
     },
-    ...{ ...opened, definition, random: seededRandom(me), now },
+    ...{ ...opened, definition, random: seededRandom(me), now: clock() },
   });
 }
