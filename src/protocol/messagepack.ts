@@ -250,11 +250,27 @@ function readInteger(token: number): number | null {
   return token === 0xcb ? readLargeInteger() : null;
 }
 
-/** Integers from 2^32 on are encoded as float 64. Only they can be out of range, and the check is slow. */
+/** Integers from 2^32 on are encoded as float 64. Each put has one, its session, so they are taken apart without the slow general check. */
 function readLargeInteger(): number | null {
-  for (let byte = 0; byte < 8; byte++) float.setUint8(byte, source[offset++] ?? 0);
+  const high = readWord(offset);
+  const low = readWord(offset + 4);
+  offset += 8;
+  const exponent = (high >>> 20) - 1023;
+  if (exponent >= 32 && exponent < 48) {
+    const fractionBits = 52 - exponent;
+    if (low << (32 - fractionBits) !== 0) return null;
+    return ((high & 0xfffff) | 0x100000) * (1 << (32 - fractionBits)) + (low >>> fractionBits);
+  }
+  float.setInt32(0, high);
+  float.setInt32(4, low);
   const value = float.getFloat64(0);
   return isUint48(value) && !Object.is(value, -0) ? value : null;
+}
+
+/** Big-endian and signed. Missing bytes count as 0. */
+function readWord(at: number): number {
+  const bytes = source;
+  return (bytes[at]! << 24) | (bytes[at + 1]! << 16) | (bytes[at + 2]! << 8) | bytes[at + 3]!;
 }
 
 function skipBinary(): number | null {
