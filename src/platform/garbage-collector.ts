@@ -35,6 +35,8 @@ export const garbageLimits = {
    * full collection the system gets the memory back, and each page costs a fault when it is used again.
    */
   youngBytesMax: 8 << 20,
+  /** With fewer live objects, the runtime does that often enough by itself. */
+  youngLiveBytesMin: 128 << 20,
   /** A thread is collected when its traffic has this share of its memory. */
   threadTrafficShare: 1 / 64,
   /**
@@ -99,7 +101,7 @@ export class GarbageCollector {
     this.#youngBytes += bytes;
     if (this.#youngBytes >= garbageLimits.youngBytesMax) {
       this.#youngBytes = 0;
-      this.#heap.collectYoung?.();
+      if (this.#liveBytes >= garbageLimits.youngLiveBytesMin) this.#heap.collectYoung?.();
     }
     this.#trafficBytes += bytes;
     if (this.#trafficBytes < this.#trafficBytesMax) return this.onWork(bytes);

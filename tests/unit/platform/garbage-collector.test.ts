@@ -132,12 +132,20 @@ test("the store reports the commands and the blocks that it works on between its
   expect(sizes).toEqual([command.length, block.bytes.length, block.bytes.length]);
 });
 
-test("a process collects its young objects by its traffic, although its memory does not grow", () => {
-  let collections = 0;
-  const collector = new GarbageCollector({
-    ...{ now: () => 0, residentBytes: () => 60 * mib, objectBytes: () => 0, collect: () => 0 },
-    collectYoung: () => collections++,
-  });
-  for (let count = 0; count < 80; count++) collector.onTraffic(mib);
-  expect(collections).toBe(10);
-});
+test.each([
+  [500, 10],
+  [50, 0],
+])(
+  "with %d MiB of live objects, 80 MiB of traffic cause %d collections of the young ones",
+  (live, expected) => {
+    let collections = 0;
+    const collector = new GarbageCollector({
+      ...{ now: () => 0, residentBytes: () => (live + 60) * mib, objectBytes: () => 0 },
+      collect: () => live * mib,
+      collectYoung: () => collections++,
+    });
+    collector.collectIfDue();
+    for (let count = 0; count < 80; count++) collector.onTraffic(mib);
+    expect(collections).toBe(expected);
+  },
+);
