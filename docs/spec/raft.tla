@@ -498,10 +498,10 @@ ElectionTimeout(i, preVote) ==
     /\ server[i].role.kind # "leader"
     /\ Complete(i, OnElectionTimeout(server[i], preVote), messages)
 
-\* The port of the leader is reported as closed (src/raft/closed-port.ts), or a pre-candidate gives way to another one. Anyone
+\* The port of the leader is reported as closed (src/raft/closed-port.ts), a pre-candidate gives way, or the disk is full. Anyone
 \* can forge that report, so the action does not depend on the state of the leader. The server then has no recent leader.
 ForgetLeader(i) ==
-    /\ server[i].role.kind \in {"follower", "pre-candidate"}
+    /\ server[i].role.kind # "leader"
     /\ Complete(i, BecomeFollower(server[i], None), messages)
 
 \* Check-quorum (dissertation 6.2), or a disk that does not respond.

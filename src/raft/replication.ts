@@ -401,11 +401,11 @@ export function checkQuorum(state: RaftState, role: Leader): void {
     (id) => (role.followers.get(id)?.lastContactAt ?? state.now) <= lastContactAt,
   );
   const names = silent.map((id) => `n${id}`).join(", ");
-  const { me, timing } = state.settings;
+  const { me } = state.settings;
   reportEvent(
     state,
     "quorum-lost",
-    `n${me} steps down: no quorum, no response from ${names} for ${timing.electionMsMin} ms`,
+    `n${me} steps down: no quorum, no response from ${names} for ${Math.round(silentMsMax)} ms`,
   );
   becomeFollower(state, null);
 }

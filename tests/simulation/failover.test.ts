@@ -83,6 +83,14 @@ describe("a planned stop", () => {
   });
 });
 
+test("a write to a node that has restarted waits for a handshake, not for a timeout", () => {
+  const { cluster, write } = start({ servers: 1 });
+  cluster.server(1).kill();
+  cluster.server(1).start();
+  cluster.clock.advance(3 * electionMsMin);
+  expect(write()).toBeLessThan(20);
+});
+
 describe("a killed leader", () => {
   test.each([3, 5])(
     "of %i servers is replaced in one term, soon after a missed heartbeat",
@@ -107,7 +115,13 @@ describe("a killed leader", () => {
     const { cluster, leader, term, followers } = start();
     const [termBefore, both] = [term(), followers()];
     leader().kill();
-    cluster.runUntil(() => both.some(({ replica }) => replica.state.closedPort !== null), 200);
+    cluster.partition([both[0].id], [both[1].id]);
+    cluster.clock.advance(2 * heartbeatMs);
+    expect(both.map(({ replica }) => replica.state.role.kind)).toEqual([
+      "pre-candidate",
+      "pre-candidate",
+    ]);
+    cluster.network.rules.clear();
     for (const server of both) server.pause();
     cluster.clock.advance(heartbeatMs);
     for (const server of both) server.resume();

@@ -289,7 +289,8 @@ export class RaftRecorder {
           : [received];
       }
       case "leader-port-closed":
-        return hasChanged ? one("ForgetLeader") : [];
+      case "disk-full":
+        return hasChanged ? one(before.role === "leader" ? "StepDown" : "ForgetLeader") : [];
       case "tick":
       case "disk-stalled":
         if (before.role === "leader") return hasChanged ? one("StepDown") : [];
