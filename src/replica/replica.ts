@@ -213,7 +213,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   readonly adminHandler: AdminHandler;
   readonly snapshots: SnapshotManager;
   readonly repairServer: RepairServer;
-  readonly #backupServer: BackupServer;
+  readonly backupServer: BackupServer;
   readonly #recorder: ActivityRecorder;
   readonly #linkMonitor: LinkMonitor;
   readonly #leaderMonitor: LeaderMonitor;
@@ -333,7 +333,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       chunkReader: snapshots.chunkReader,
       counters,
     });
-    this.#backupServer = new BackupServer({
+    this.backupServer = new BackupServer({
       transport,
       snapshots,
       hasDiskRoom: () =>
@@ -439,7 +439,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       supportedLevel: this.#supportedLevel,
       onTooNew: () => this.#stopAsTooOld(null),
       pinnedUntil: (file) =>
-        millis(Math.max(this.repairServer.pinnedUntil(file), this.#backupServer.pinnedUntil(file))),
+        millis(Math.max(this.repairServer.pinnedUntil(file), this.backupServer.pinnedUntil(file))),
     });
   }
 
@@ -501,7 +501,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       service: [
         ...(this.#service?.describe() ?? []),
         ...this.#facts.flatMap((fact) => fact.describe()),
-        ...this.#backupServer.describe(this.#now),
+        ...this.backupServer.describe(this.#now),
         ...this.#limitMonitor.describe(this.#now, { showsUsers }),
       ],
       disk: this.#isDiskFull ? "full" : this.persister.isStalled(this.#now) ? "stalled" : null,
@@ -685,7 +685,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
         return this.#transport.sendAdminResponse(from, { id, outcome });
       }
       case "backup-request":
-        return this.#backupServer.onRequest(this.#now, from, message.request);
+        return this.backupServer.onRequest(this.#now, from, message.request);
       default:
         return unreachable(message);
     }
@@ -801,7 +801,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     const kind = this.persister.isStalled(now) ? "disk-stalled" : "tick";
     this.#step(this.state, now, { kind: this.#isDiskFull ? "disk-full" : kind });
     this.snapshots.activateCompleted(now);
-    this.#backupServer.protectDisk();
+    this.backupServer.protectDisk();
     // The staleness of the state machine is computed from a recent read index.
     const ageMsMax = this.#service?.ageMsMax ?? null;
     if (ageMsMax !== null) this.clientService.requestReadIndexIfOlder(now, ageMsMax);

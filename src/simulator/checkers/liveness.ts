@@ -457,7 +457,7 @@ export class LivenessChecker {
 
 /**
  * Advances the time until no server has anything in progress. Returns what remains after the time for which a server keeps
- * a snapshot that a peer has fetched. Also in an idle cluster, a lease can expire at any time, and its entry waits for
+ * a snapshot that a backup or a peer has fetched. Also in an idle cluster, a lease can expire at any time, and its entry waits for
  * the disk.
  */
 function waitUntilIdle(
@@ -465,7 +465,10 @@ function waitUntilIdle(
   servers: readonly SimServer[],
   absentCount: number,
 ): string | null {
-  const end = addMs(clock.now(), fetchTiming.keepAfterRequestMs);
+  const pins = servers.flatMap(({ id, disk, replica }) =>
+    snapshotNames(id, disk.list()).map((name) => replica?.backupServer.pinnedUntil(name) ?? 0),
+  );
+  const end = Math.max(clock.now(), ...pins) + fetchTiming.keepAfterRequestMs;
   for (;;) {
     const server = servers.find((one) => idleProblem(one, absentCount) !== null);
     if (server === undefined) return null;
