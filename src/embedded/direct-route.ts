@@ -1,5 +1,5 @@
 /**
- * The way between a node and the clients in its own process. Their threads share an address space, and messages between them arrive
+ * The route between an embedded node and the clients in its process. Their threads share an address space, and messages between them arrive
  * once and in order. So they need no channel: no handshake, no cipher, no acknowledgement. Such a client has the rights of an
  * operator, as the secret of the node gives them.
  *
@@ -45,7 +45,7 @@ const headerBytes = 9;
 const shortBatch = new Uint8Array(4096);
 const sides = { node: 0, clients: 1 } as const;
 
-/** One end of the way. */
+/** One end of the route. */
 class Link {
   readonly route: Route;
   readonly #port: Port;

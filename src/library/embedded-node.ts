@@ -15,7 +15,7 @@ export type EmbeddedNode = {
   readonly cluster: number;
   readonly secretFile: string | null;
   readonly datagramBytesMax: number;
-  /** The ways to it: a direct one in its own process, and for a node without a port also the folder's socket. */
+  /** A client in the node's process uses the direct route. Other clients reach a node without a port through the folder's socket. */
   readonly ways: Partial<Pick<ClientMachine, "openSocket" | "openDirectRoute">>;
   readonly warn: (message: string) => void;
   /** Whether the options or the journal name other members. */

@@ -183,7 +183,7 @@ function runInstallations(run: Run, claims: Claims) {
   if (plan.seed % 4 !== 2 || plan.start.index > 0) return runPhases(site.world, clients);
   const lost = runPhases(site.world, clients, { skipsLiveness: true });
   if (lost.failure !== null) return lost;
-  // A backup can exceed a small quota, and a member that stays cut off keeps that quota. The restore would be refused for ever.
+  // A partitioned member keeps its small quota. If the backup exceeded that quota, the cluster would reject every restore.
   const capacities = plan.capacities.map((one) => ({ ...one, memoryBytes: 1e7, diskBytes: 1e7 }));
   const next = { ...plan, capacities, seed: plan.seed + 2 ** 31, steps: plan.steps / 2 };
   site.reinstall(install(next, model));

@@ -102,7 +102,7 @@ function bashScript(positions: readonly Position[]): string {
   return `# Completes rusty-boat in bash: source <(rusty-boat --completion bash)
 _rusty_boat() {
   local at next place="" words="" current="\${COMP_WORDS[COMP_CWORD]}" previous="\${COMP_WORDS[COMP_CWORD-1]}"
-  # In --flag=value, the = is a word of its own. Without a reply, bash offers files.
+  # Bash splits --flag=value into three words. If COMPREPLY is empty, it completes file names.
   [[ "$previous" == = ]] && previous="\${COMP_WORDS[COMP_CWORD-2]}"
   [[ "$current" == = ]] && current=""
   COMPREPLY=()

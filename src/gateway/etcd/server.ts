@@ -36,7 +36,7 @@ export type EtcdServerOptions = {
   /** Interval of the progress notifications of watches. */
   readonly progressMs?: number | undefined;
   readonly identity: ServerIdentity;
-  /** Is told when the server begins to refuse all clients. */
+  /** Called when the server begins to refuse all clients. */
   readonly warn?: (problem: string) => void;
   /** `members`: those that the server has learned. */
   readonly observe: (members: readonly NodeAddress[]) => Promise<readonly FeedMessage[]>;

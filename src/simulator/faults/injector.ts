@@ -263,7 +263,7 @@ export class FaultInjector {
     });
   }
 
-  /** The probes of some servers and clients are refused, whoever listens. A forgery that outlasts the faults must do no harm either. */
+  /** Refuses the probes of some servers and clients, also at open ports. A forgery may continue into the liveness phase. */
   #forgeRefusals(random: Random): void {
     const world = this.#world;
     const all = [...world.addressNames(world.servers), ...this.#workload.addressNames()];

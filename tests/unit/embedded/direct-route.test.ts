@@ -1,4 +1,4 @@
-/** The way between a node and the clients of its own process, with both ends in one thread. */
+/** The direct route of an embedded node, with both ends in one thread. */
 import { expect, test } from "bun:test";
 import type { Address } from "../../../src/base/address.ts";
 import { millis, nodeId } from "../../../src/base/ids.ts";

@@ -237,7 +237,7 @@ describe("observe", () => {
   });
 
   test.each(["a", "z", null])(
-    "in a new store whose leader is %p, goes on with it",
+    "yields the leader %p of a store that replaces the observed one",
     async (name) => {
       const { cluster, boat, other } = await start();
       await other.put("earlier", "");

@@ -186,7 +186,7 @@ test("a key that another client attaches to a lease does not end the lock that h
   expect(lock.signal.aborted).toBe(false);
 });
 
-test("a key that only reads is told what a lease needs", async () => {
+test("the refusal of a lease for a read-only key names the missing right", async () => {
   const { cluster, operator } = await setUp();
   const reader = await cluster.connect({ secret: await operator.createKey("r", { read: "" }) });
   await expect(reader.lease({ ttlMs: 1000 })).rejects.toMatchObject(
@@ -205,7 +205,7 @@ test("a prefix that looks like a pattern or a list is a warning", async () => {
   expect(named).toEqual([...mistakes, "billing/*"]);
 });
 
-test("a named key from another secret is told to ask for a new issue, in calls and in watches", async () => {
+test("calls and watches suggest `key reissue` for a named key from another secret", async () => {
   const { cluster, billing, secret } = await setUp();
   const child = await billing.childKey({ read: "billing/", ttlMs: 60_000 });
   for (const text of [secret, child]) {

@@ -197,7 +197,7 @@ const setKeyQuota = (name: string, quotaBytes?: number): Operation => ({
   change: { kind: "set-key-quota", name, quotaBytes },
 });
 
-test("the quota of a key is raised, lowered, removed and set again while its session goes on", () => {
+test("the quota of a key is raised, lowered, removed and set again within one session", () => {
   const bench = new SessionStore();
   const write = createKey(bench, "web", ["web/"], 300);
   let count = 0;

@@ -247,8 +247,7 @@ const quotaOrNone: ValueType<number | "none"> = {
 };
 
 const quotaCommand = command({
-  description:
-    "Set, change or remove the quota of a named key. Its programs go on with the same key.",
+  description: "Set, change or remove the quota of a named key. The key stays valid.",
   args: {
     name: nameArgs.name,
     size: argument("What its --write prefixes may hold, or none", quotaOrNone),

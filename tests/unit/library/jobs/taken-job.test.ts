@@ -4,18 +4,19 @@ import { keysOfQueue } from "../../../../src/library/recipes/queue/jobs.ts";
 import { JobRun } from "../../../../src/library/recipes/queue/worker/run-job.ts";
 import { TakenJob } from "../../../../src/library/recipes/queue/worker/taken-job.ts";
 
+const keys = keysOfQueue("q");
+const entry = {
+  key: `${keys.running}0`,
+  revision: 1,
+  json: () => ({ id: "a", failures: 0, expiries: 0 }),
+};
+
 test.each([
   [899, false],
   [900, true],
 ])(
   "if the process stops for %d ms at the reply to a renewal, the signal needs no timer",
   async (stopMs, isAborted) => {
-    const keys = keysOfQueue("q");
-    const entry = {
-      key: `${keys.running}0`,
-      revision: 1,
-      json: () => ({ id: "a", failures: 0, expiries: 0 }),
-    };
     const timers = [];
     let now = 0;
     const host = {
@@ -36,12 +37,6 @@ test.each([
 );
 
 test("a job whose lease has ended while it waited goes back, also before its timer", async () => {
-  const keys = keysOfQueue("q");
-  const entry = {
-    key: `${keys.running}0`,
-    revision: 1,
-    json: () => ({ id: "a", failures: 0, expiries: 0 }),
-  };
   const sent = [];
   let now = 0;
   const host = {

@@ -152,7 +152,7 @@ test("in a full store, jobs are looked up, moved and cancelled, and a worker wit
   expect(seen).toEqual(["a"]);
   await t.cluster.advance(300);
   expect([seen, (await queue.get("b"))?.state, warnings]).toEqual([["a", "b"], "completed", []]);
-  // The job of a moment waits for room, and that is told.
+  // In a full store, the worker delays the job of a schedule, and warns.
   await fill();
   await t.cluster.skip("1m");
   await t.boat.delete("ballast");
