@@ -154,8 +154,22 @@ async function runJob({ name, words }: Job): Promise<Counts> {
   const times = `${seconds} s (processor: ${cpuSeconds} s)`;
   const output = counts.failed > 0 ? text : text.replace(summaryLines, "");
   process.stdout.write(`${name}: ${formatCounts(counts)}, ${times}\n${output}`);
+  if (counts.failed > 0) failures.push(formatFailure(name, text));
   rmSync(folder, { recursive: true, force: true });
   return counts;
+}
+
+/** They are printed again before the total, because a log of CI may show only its end. */
+const failures: string[] = [];
+
+/** The errors and the names of the failed tests, or the last lines if the process has reported no test. */
+function formatFailure(name: string, text: string): string {
+  const lines = text.trimEnd().split("\n");
+  const named = lines.filter((line) =>
+    /^(\(fail\) |error: |Expected|Received|\{ seed: )/.test(line),
+  );
+  const shown = named.length > 0 ? named.slice(0, 20) : lines.slice(-20);
+  return [`FAILED: ${name}`, ...shown.map((line) => `  ${line.slice(0, 300)}`), ""].join("\n");
 }
 
 /** What `bun test` prints in every run. */
@@ -216,6 +230,7 @@ const lanes = Array.from({ length: Math.min(8, 2 * availableParallelism()) }, (_
   at % 4 === 0 ? runLane(computing, waiting) : runLane(waiting, computing),
 );
 await Promise.all(lanes);
+process.stdout.write(failures.join(""));
 process.stdout.write(`the tests took ${Math.round((performance.now() - began) / 1000)} s\n`);
 process.stdout.write(`${formatCounts(total)}\n`);
 process.exitCode = total.failed === 0 ? 0 : 1;

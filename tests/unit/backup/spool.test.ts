@@ -1,8 +1,8 @@
 import { afterEach, expect, test } from "bun:test";
-import fc from "fast-check";
 import { Spool, TemporaryFileError } from "../../../src/backup/spool.ts";
 import { concat } from "../../../src/base/bytes.ts";
 import { exitCodes } from "../../../src/base/error.ts";
+import { fc } from "../../harness/properties.ts";
 
 const { TMPDIR = "" } = process.env;
 afterEach(() => {

@@ -1,5 +1,5 @@
 /** Any s-expression, for properties. */
-import fc from "fast-check";
+
 import {
   bytes,
   dottedList,
@@ -10,6 +10,7 @@ import {
   string,
   symbol,
 } from "../../../src/base/sexpr.ts";
+import { fc } from "../../harness/properties.ts";
 
 const atom: fc.Arbitrary<Sexp> = fc.oneof(
   fc

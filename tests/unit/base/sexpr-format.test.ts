@@ -1,5 +1,4 @@
 import { expect, test } from "bun:test";
-import fc from "fast-check";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import {
   dottedList,
@@ -12,6 +11,7 @@ import {
   symbolOrString,
   tagged,
 } from "../../../src/base/sexpr.ts";
+import { fc } from "../../harness/properties.ts";
 import { anySexp } from "./arbitrary.ts";
 
 const cases: readonly (readonly [claim: string, value: Sexp, text: string])[] = [

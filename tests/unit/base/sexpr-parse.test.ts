@@ -1,5 +1,4 @@
 import { expect, test } from "bun:test";
-import fc from "fast-check";
 import {
   formatSexp,
   getField,
@@ -11,6 +10,7 @@ import {
   type SexpErrorDetails,
   sexpLimits,
 } from "../../../src/base/sexpr.ts";
+import { fc } from "../../harness/properties.ts";
 
 const accepted: readonly (readonly [claim: string, text: string, canonical: string])[] = [
   ["the original's Set", '(Set "k" "v")', '(Set "k" "v")'],

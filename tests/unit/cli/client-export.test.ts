@@ -4,13 +4,13 @@ import { afterAll, describe, expect, test } from "bun:test";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import fc from "fast-check";
 import { ExportLines, parseExportLine } from "../../../src/backup/export-format.ts";
 import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
 import { aliasTable as aliases } from "../../../src/cli/aliases/table.ts";
 import { type KeyVersion, storeLimits } from "../../../src/store/operations/command.ts";
 import { chooseJump } from "../../../src/store/operations/jump.ts";
 import { keyVersion } from "../../harness/key-versions.ts";
+import { fc } from "../../harness/properties.ts";
 import { client, clusterWith, FakeCluster } from "./client-support.ts";
 
 const folder = mkdtempSync(join(tmpdir(), "rusty-boat-export-"));

@@ -1,13 +1,13 @@
 /** Output of the `client` commands as text, JSON and s-expression (docs/reference/client.md). */
 
 import { describe, expect, test } from "bun:test";
-import fc from "fast-check";
 import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
 import { logIndex, term } from "../../../src/base/ids.ts";
 import { keyType } from "../../../src/cli/args/flag-values.ts";
 import { formatKey } from "../../../src/cli/output/format-values.ts";
 import { storeLimits } from "../../../src/store/operations/command.ts";
 import { foundReply } from "../../harness/key-versions.ts";
+import { fc } from "../../harness/properties.ts";
 import { client, clusterWith, FakeCluster } from "./client-support.ts";
 
 describe("put", () => {

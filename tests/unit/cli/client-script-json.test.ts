@@ -1,7 +1,7 @@
 /** JSON as a word of a script or of the prompt. */
 import { expect, test } from "bun:test";
-import fc from "fast-check";
 import { parseLine } from "../../../src/cli/repl/parse-line.ts";
+import { fc } from "../../harness/properties.ts";
 import { client, FakeCluster } from "./client-support.ts";
 
 const wordsOf = (text: string): readonly string[] | string => {

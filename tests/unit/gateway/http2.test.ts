@@ -4,10 +4,10 @@ import { once } from "node:events";
 import { connect } from "node:http2";
 import { type AddressInfo, createServer } from "node:net";
 import { Duplex } from "node:stream";
-import fc from "fast-check";
 import { concat, encodeUtf8, fromHex } from "../../../src/base/bytes.ts";
 import { encodeHeaders, HeaderDecoder, HpackError } from "../../../src/gateway/etcd/grpc/hpack.ts";
 import { Http2Connection, Http2Stream } from "../../../src/gateway/etcd/grpc/http2.ts";
+import { fc } from "../../harness/properties.ts";
 
 const decode = (decoder: HeaderDecoder, hex: string) =>
   decoder.decode(fromHex(hex.replaceAll(" ", ""))!).map((header) => header.join(" "));

@@ -1,6 +1,5 @@
 /** The encoding of Protocol Buffers: known bytes, round trips, and malformed input. */
 import { describe, expect, test } from "bun:test";
-import fc from "fast-check";
 import { fromHex, toHex } from "../../../src/base/bytes.ts";
 import {
   binaryString,
@@ -15,6 +14,7 @@ import {
   text,
 } from "../../../src/gateway/etcd/grpc/protobuf.ts";
 import { rangeRequest, requestOp, txnRequest } from "../../../src/gateway/etcd/messages.ts";
+import { fc } from "../../harness/properties.ts";
 
 const inner = message({ id: field(1, int64) });
 const sample = message({

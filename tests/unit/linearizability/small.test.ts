@@ -1,6 +1,5 @@
 /** Compares the checker with the definition of linearizability on small histories. */
 import { describe, expect, test } from "bun:test";
-import fc from "fast-check";
 import { checkHistory, isLinearizable } from "../../../src/simulator/linearizability/check.ts";
 import {
   anyState,
@@ -11,6 +10,7 @@ import {
   type RegisterValue,
 } from "../../../src/simulator/linearizability/model.ts";
 import { Search } from "../../../src/simulator/linearizability/search.ts";
+import { fc } from "../../harness/properties.ts";
 import { someOrderExists } from "./brute-force.ts";
 
 const value: fc.Arbitrary<string> = fc.constantFrom("a", "b", "ab");

@@ -1,5 +1,5 @@
 /** Generators of all messages, for property tests. */
-import fc from "fast-check";
+
 import { toBinaryString } from "../../../src/base/bytes.ts";
 import {
   idLimits,
@@ -29,6 +29,7 @@ import type {
   ClientResponse,
   RequestOutcome,
 } from "../../../src/store/operations/messages.ts";
+import { fc } from "../../harness/properties.ts";
 import { operationsWith } from "../store/arbitrary.ts";
 
 export const count = fc.oneof(

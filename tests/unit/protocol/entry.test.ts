@@ -1,6 +1,5 @@
 /** Encoding of log entries. */
 import { describe, expect, test } from "bun:test";
-import fc from "fast-check";
 import { AssertionError } from "../../../src/base/assert.ts";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { idLimits, logIndex, millis, nodeId, term } from "../../../src/base/ids.ts";
@@ -13,6 +12,7 @@ import {
   writeEntry,
 } from "../../../src/protocol/entry.ts";
 import type { Entry } from "../../../src/raft/types.ts";
+import { fc } from "../../harness/properties.ts";
 import { configuration as anyConfiguration } from "./arbitrary.ts";
 
 const counter = fc.integer({ min: 1, max: idLimits.uint48Max });

@@ -1,8 +1,8 @@
 /** Joining bursts must save system calls, and must not change the datagrams that the kernel cuts from them. */
 import { expect, test } from "bun:test";
-import fc from "fast-check";
 import { segmentLimits } from "../../../src/base/network.ts";
 import { addSegments } from "../../../src/protocol/joined-datagrams.ts";
+import { fc } from "../../harness/properties.ts";
 
 const addresses = [1, 2].map((port) => ({ host: "127.0.0.1", port }));
 const memories = [new ArrayBuffer(1 << 20), new ArrayBuffer(1 << 20)];

@@ -1,9 +1,9 @@
 /** The encoder of frequent messages writes what the library writes, and malformed bytes do not reach the library. */
 import { expect, test } from "bun:test";
-import fc from "fast-check";
 import { fromHex, toBinaryString } from "../../../src/base/bytes.ts";
 import { packer, packValue, unpacker, unpackValue } from "../../../src/protocol/messagepack.ts";
 import { encodeCommand } from "../../../src/store/operations/encoding.ts";
+import { fc } from "../../harness/properties.ts";
 import { put } from "./samples.ts";
 
 const bytes = (hex: string): Uint8Array => fromHex(hex.replaceAll(" ", ""))!;

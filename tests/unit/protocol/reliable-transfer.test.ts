@@ -1,6 +1,5 @@
 /** Messages larger than a datagram are delivered once and intact, or not at all. */
 import { expect, test } from "bun:test";
-import fc from "fast-check";
 import { concat, toHex } from "../../../src/base/bytes.ts";
 import { millis, noDeadline } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
@@ -16,6 +15,7 @@ import {
   senderTiming,
   transferLimits,
 } from "../../../src/protocol/reliable-transfer.ts";
+import { fc } from "../../harness/properties.ts";
 import { Link, reliableLink } from "./link.ts";
 
 const random = seededRandom(7);

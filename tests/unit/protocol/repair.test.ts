@@ -1,6 +1,5 @@
 /** Messages of journal repair. */
 import { describe, expect, test } from "bun:test";
-import fc from "fast-check";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { logIndex, millis, noIndex, term } from "../../../src/base/ids.ts";
 import { packValue } from "../../../src/protocol/messagepack.ts";
@@ -11,6 +10,7 @@ import {
   repairResponseSchema,
 } from "../../../src/protocol/peer-messages.ts";
 import type { Entry } from "../../../src/raft/types.ts";
+import { fc } from "../../harness/properties.ts";
 
 const snapshotId = { last: { index: logIndex(40), term: term(2) }, bytes: 1000, checksum: 7 };
 

@@ -1,7 +1,7 @@
 /** The replay window compared with a set of all numbers. */
 import { expect, test } from "bun:test";
-import fc from "fast-check";
 import { ReplayWindow, replayWindowSize } from "../../../src/protocol/replay-window.ts";
+import { fc } from "../../harness/properties.ts";
 
 test("a number is new once, and only within the window", () => {
   const step = fc.oneof(fc.integer({ min: -100, max: 100 }), fc.integer({ min: -2100, max: 5000 }));

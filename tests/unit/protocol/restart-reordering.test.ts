@@ -1,9 +1,9 @@
 /** Chunks and acks of a process that has ended arrive between those of the process that replaced it. */
 import { expect, test } from "bun:test";
-import fc from "fast-check";
 import { millis } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
 import { ReliableTransfer } from "../../../src/protocol/reliable-transfer.ts";
+import { fc } from "../../harness/properties.ts";
 
 const now = millis(0);
 const startProcess = (seed: number) =>

@@ -1,7 +1,6 @@
 /** Every message is decoded as it was encoded, and the result does not refer to the received bytes. */
 
 import { expect, test } from "bun:test";
-import fc from "fast-check";
 import { logIndex, nodeId, revision, term } from "../../../src/base/ids.ts";
 import {
   type AdminRequest,
@@ -29,6 +28,7 @@ import {
 import { packRequests, storeCodec } from "../../../src/store/operations/messages.ts";
 import { isPlainPut } from "../../../src/store/operations/plain-put.ts";
 import { encodeRequestBatch, encodeResponseBatch } from "../../harness/batches.ts";
+import { fc } from "../../harness/properties.ts";
 import {
   anyAdminCommand,
   anyAdminOutcome,

@@ -1,6 +1,5 @@
 /** Channels between processes: handshake, replay, restarts, new addresses, and what a key permits. */
 import { describe, expect, test } from "bun:test";
-import fc from "fast-check";
 import { seededRandom } from "../../../src/base/random.ts";
 import {
   bodyBytesMax,
@@ -12,6 +11,7 @@ import {
 import { keysOf, type RoleKeys } from "../../../src/protocol/encryption.ts";
 import { channelLimits } from "../../../src/protocol/secure-channels.ts";
 import { sourceBudget } from "../../../src/protocol/source-budget.ts";
+import { fc } from "../../harness/properties.ts";
 import {
   addressOf,
   cluster,

@@ -1,7 +1,6 @@
 /** Messages of watches, and the store hash. */
 
 import { describe, expect, test } from "bun:test";
-import fc from "fast-check";
 import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
 import { revision } from "../../../src/base/ids.ts";
 import { packValue } from "../../../src/protocol/messagepack.ts";
@@ -18,6 +17,7 @@ import {
   watchRequestSchema,
 } from "../../../src/store/operations/watch-messages.ts";
 import { keyVersion } from "../../harness/key-versions.ts";
+import { fc } from "../../harness/properties.ts";
 
 const key = fc.uint8Array({ minLength: 1, maxLength: 20 }).map(toBinaryString);
 const value = fc.option(

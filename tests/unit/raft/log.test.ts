@@ -1,6 +1,5 @@
 /** The in-memory log and the configurations in it. */
 import { expect, test } from "bun:test";
-import fc from "fast-check";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { logIndex, millis, nodeId, term } from "../../../src/base/ids.ts";
 import {
@@ -13,6 +12,7 @@ import {
 import { configurationProblem, Membership, memberIds } from "../../../src/raft/membership.ts";
 import type { Configuration, Entry } from "../../../src/raft/types.ts";
 import { initialEntry } from "../../harness/cluster.ts";
+import { fc } from "../../harness/properties.ts";
 import { appendRequest, entryId, Solo } from "../../harness/solo.ts";
 
 const logOf = (...terms: readonly number[]): Log =>

@@ -1,7 +1,6 @@
 /** Reading records for `inspect`, also from files that are being written. */
 
 import { describe, expect, test } from "bun:test";
-import fc from "fast-check";
 import { must } from "../../../src/base/assert.ts";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { nodeId, noIndex } from "../../../src/base/ids.ts";
@@ -23,6 +22,7 @@ import {
   type ReadPosition,
 } from "../../../src/storage/record-reader.ts";
 import { readSegment, type SegmentEnd, scanJournal } from "../../../src/storage/scan.ts";
+import { fc } from "../../harness/properties.ts";
 import { contents, me, open, performRandomStep, scan, Workbench } from "./workbench.ts";
 
 const active = "node1.log";

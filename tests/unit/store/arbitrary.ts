@@ -1,5 +1,5 @@
 /** Random operations. */
-import fc from "fast-check";
+
 import { type Revision, revision as toRevision } from "../../../src/base/ids.ts";
 import {
   type Compare,
@@ -12,6 +12,7 @@ import {
   storeLimits,
   type TxnOperation,
 } from "../../../src/store/operations/command.ts";
+import { fc } from "../../harness/properties.ts";
 
 const kind = <Kind extends string>(name: Kind) => fc.constant(name);
 

@@ -1,6 +1,5 @@
 /** The content hash: updated with every change, and equal to the hash calculated from scratch. */
 import { describe, expect, test } from "bun:test";
-import fc from "fast-check";
 import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
 import { formatHash, revision as toRevision } from "../../../src/base/ids.ts";
 import { computeContentHash } from "../../../src/store/keys/content-hash.ts";
@@ -11,6 +10,7 @@ import {
   putValue,
 } from "../../../src/store/keys/keyspace.ts";
 import { storeLimits } from "../../../src/store/operations/command.ts";
+import { fc } from "../../harness/properties.ts";
 
 type Change = { readonly key: string; readonly value: string | null; readonly revision: number };
 

@@ -1,7 +1,6 @@
 /** The fast path for an encoded put has the same effect as the ordinary command. */
 
 import { expect, test } from "bun:test";
-import fc from "fast-check";
 import { must } from "../../../src/base/assert.ts";
 import { logIndex, millis } from "../../../src/base/ids.ts";
 import { applyPlainPut } from "../../../src/store/apply-plain-put.ts";
@@ -10,6 +9,7 @@ import { putOperation } from "../../../src/store/operations/command.ts";
 import { decodeCommand, encodeCommand } from "../../../src/store/operations/encoding.ts";
 import { viewPlainPut } from "../../../src/store/operations/plain-put.ts";
 import { applyCommand, createStore } from "../../../src/store/store.ts";
+import { fc } from "../../harness/properties.ts";
 import { anyOperation } from "./arbitrary.ts";
 import { readVersions } from "./scan.ts";
 

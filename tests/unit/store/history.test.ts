@@ -1,6 +1,5 @@
 /** Lists at earlier revisions. */
 import { describe, expect, test } from "bun:test";
-import fc from "fast-check";
 import { must } from "../../../src/base/assert.ts";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { logIndex, millis, nextRevision, revision as toRevision } from "../../../src/base/ids.ts";
@@ -15,6 +14,7 @@ import {
   storeLimits,
 } from "../../../src/store/operations/command.ts";
 import { applyCommand, createStore, readStore } from "../../../src/store/store.ts";
+import { fc } from "../../harness/properties.ts";
 
 const put = (key: string, text: string): Operation => ({
   ...putOperation(key, encodeUtf8(text)),

@@ -1,7 +1,6 @@
 /** The key table behaves like a Map of which a copy is kept at every revision. */
 import { heapStats } from "bun:jsc";
 import { afterAll, beforeAll, describe, expect, test } from "bun:test";
-import fc from "fast-check";
 import { encodeUtf8, toBinaryString, toHex } from "../../../src/base/bytes.ts";
 import { revision as toRevision } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
@@ -15,6 +14,7 @@ import {
 } from "../../../src/store/keys/slab-allocator.ts";
 import type { KeyVersion } from "../../../src/store/operations/command.ts";
 import { type StoredValue, storeLimits } from "../../../src/store/operations/command.ts";
+import { fc } from "../../harness/properties.ts";
 import { readVersions } from "./scan.ts";
 
 const key = (text: string): string => toBinaryString(encodeUtf8(text));

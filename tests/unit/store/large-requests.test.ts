@@ -1,6 +1,5 @@
 /** What feature level 2 has for the sizes of etcd: long keys, unbounded changes, tags of leases, and history for a time. */
 import { describe, expect, test } from "bun:test";
-import fc from "fast-check";
 import { featureLevel, logIndex, millis } from "../../../src/base/ids.ts";
 import { OrderedKeys } from "../../../src/store/keys/ordered-keys.ts";
 import {
@@ -18,6 +17,7 @@ import { changePageSchema } from "../../../src/store/operations/watch-messages.t
 import { restoreStore, storeSections } from "../../../src/store/snapshot-sections.ts";
 import { applyCommand, createStore, readStore, setLevel } from "../../../src/store/store.ts";
 import { readChangePage } from "../../../src/store/watches/change-pages.ts";
+import { fc } from "../../harness/properties.ts";
 
 const bytes = (length) => new Uint8Array(length);
 const all = { prefix: "", from: "", to: "" };

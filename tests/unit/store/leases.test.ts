@@ -1,6 +1,5 @@
 /** Leases: expiry, renewal, revocation and attached keys. */
 import { describe, expect, test } from "bun:test";
-import fc from "fast-check";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { logIndex, millis, noDeadline, revision } from "../../../src/base/ids.ts";
 import { ExpiryHeap } from "../../../src/store/leases/expiry-heap.ts";
@@ -13,6 +12,7 @@ import {
   type StoreCommand,
 } from "../../../src/store/operations/command.ts";
 import { applyCommand, createStore, type Store } from "../../../src/store/store.ts";
+import { fc } from "../../harness/properties.ts";
 
 /** A store with one session, which applies commands at given times. */
 class Bench {

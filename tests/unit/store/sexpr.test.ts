@@ -1,6 +1,5 @@
 /** Operations and replies as s-expressions: formatting, parsing, syntax errors. */
 import { expect, test } from "bun:test";
-import fc from "fast-check";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { millis, revision as toRevision } from "../../../src/base/ids.ts";
 import { formatSexp, parseSexp } from "../../../src/base/sexpr.ts";
@@ -15,6 +14,7 @@ import {
   parseOperation,
   replyToSexp,
 } from "../../../src/store/operations/sexpr.ts";
+import { fc } from "../../harness/properties.ts";
 import { anyOperation } from "./arbitrary.ts";
 
 test("every formatted operation can be parsed", () => {

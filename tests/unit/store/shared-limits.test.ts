@@ -1,6 +1,5 @@
 /** What keeps one program from stopping the others: the reserve, the quotas of named keys, and the share of rate limits. */
 import { expect, test } from "bun:test";
-import fc from "fast-check";
 import { featureLevel } from "../../../src/base/ids.ts";
 import { waiterKey } from "../../../src/client/locks/lock-queue.ts";
 import { usedBytes } from "../../../src/store/keys/quota.ts";
@@ -9,6 +8,7 @@ import { Slices } from "../../../src/store/keys/slices.ts";
 import type { Operation, TxnOperation } from "../../../src/store/operations/command.ts";
 import { levelOfOperation } from "../../../src/store/operations/levels.ts";
 import { prefixGrants } from "../../../src/store/operations/rights.ts";
+import { fc } from "../../harness/properties.ts";
 import { put, SessionStore } from "./session-store.ts";
 
 const kib = 1024;
@@ -238,7 +238,8 @@ test("the sizes of overlapping prefixes stay right while keys and quotas come an
       else if (byName.has(name))
         bench.write({ kind: "access", change: { kind: "revoke-key", name } });
       else createKey(bench, name, [name.slice(number)], kib);
-      const { keys, access } = bench.store;
+      const { keys, access, slices } = bench.store;
+      while (slices.hasWork) slices.advance();
       for (const { grants, quota } of access.byName.values()) {
         const own = [...keys].filter(([key]) => key.startsWith(grants[0]!.from));
         const bytes = own.reduce(

@@ -1,6 +1,5 @@
 /** The slab allocator: slots do not overlap, are reused, and empty slabs are released. */
 import { expect, test } from "bun:test";
-import fc from "fast-check";
 import { seededRandom } from "../../../src/base/random.ts";
 import {
   byteOffset,
@@ -9,6 +8,7 @@ import {
   sizeClass,
   slabIndex,
 } from "../../../src/store/keys/slab-allocator.ts";
+import { fc } from "../../harness/properties.ts";
 
 const size = fc.oneof(
   fc.integer({ min: 1, max: 300 }),

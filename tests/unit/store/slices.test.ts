@@ -1,6 +1,6 @@
 import { expect, test } from "bun:test";
-import fc from "fast-check";
 import { Slices } from "../../../src/store/keys/slices.ts";
+import { fc } from "../../harness/properties.ts";
 
 test("changes happen in order, at once if they are few and first, and otherwise in full slices", () => {
   fc.assert(

@@ -1,7 +1,6 @@
 /** Serialization of the store into snapshot blocks, also while the store changes. */
 
 import { describe, expect, test } from "bun:test";
-import fc from "fast-check";
 import { concat, encodeUtf8, toHex } from "../../../src/base/bytes.ts";
 import { idLimits, logIndex, millis } from "../../../src/base/ids.ts";
 import type { SectionBlock } from "../../../src/machine/state-machine.ts";
@@ -14,6 +13,7 @@ import {
 import { replySchema } from "../../../src/store/operations/encoding.ts";
 import { StoreDeserializer, StoreSerializer } from "../../../src/store/snapshot-sections.ts";
 import { applyCommand, createStore, type Store } from "../../../src/store/store.ts";
+import { fc } from "../../harness/properties.ts";
 import { anyOperation } from "../store/arbitrary.ts";
 import { readVersions } from "../store/scan.ts";
 

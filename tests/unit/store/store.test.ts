@@ -1,5 +1,4 @@
 import { expect, test } from "bun:test";
-import fc from "fast-check";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { logIndex, millis, revision, term } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
@@ -19,6 +18,7 @@ import {
   type TxnOperation,
 } from "../../../src/store/operations/command.ts";
 import { applyCommand, createStore, readStore, type Store } from "../../../src/store/store.ts";
+import { fc } from "../../harness/properties.ts";
 import { anyOperation } from "./arbitrary.ts";
 
 /** Low limits, so that a short run reaches all of them. */

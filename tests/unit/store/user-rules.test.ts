@@ -1,6 +1,5 @@
 /** Random changes of users and roles, compared with a model of the rules in etcd's server/auth/store.go; and the limits. */
 import { expect, test } from "bun:test";
-import fc from "fast-check";
 import { AccessTable } from "../../../src/store/access/access-table.ts";
 import { answerUserQuery, applyUserChange } from "../../../src/store/access/user-operations.ts";
 import { accessLimits } from "../../../src/store/operations/access-commands.ts";
@@ -12,6 +11,7 @@ import {
 } from "../../../src/store/operations/user-commands.ts";
 import { StoreDeserializer, StoreSerializer } from "../../../src/store/snapshot-sections.ts";
 import { createStore, setLevel } from "../../../src/store/store.ts";
+import { fc } from "../../harness/properties.ts";
 
 const [names, roles] = [
   ["root", "bob", "al", ""],
