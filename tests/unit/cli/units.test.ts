@@ -1,6 +1,5 @@
 /** Parsing of durations, sizes, counts and node ids; suggestions for misspelled words. */
 import { expect, test } from "bun:test";
-import { check, integer, property } from "fast-check";
 import { formatDuration, parseDuration } from "../../../src/base/duration.ts";
 import {
   formatSize,
@@ -10,6 +9,7 @@ import {
   parseSize,
 } from "../../../src/cli/args/flag-values.ts";
 import { closestMatch, editDistance } from "../../../src/cli/args/usage-errors.ts";
+import { fc } from "../../harness/properties.ts";
 
 test.each([
   ["250ms", 250],
@@ -83,8 +83,8 @@ test.each(["", "1KB", "1M", "-1", "0.5", "0.3KiB"])("%p is not a size", (text) =
 });
 
 test("formatted durations and sizes are parsed back exactly", () => {
-  check(
-    property(integer({ min: 0, max: 1e12 }), (n) => {
+  fc.assert(
+    fc.property(fc.integer({ min: 0, max: 1e12 }), (n) => {
       expect(parseDuration(formatDuration(n))).toBe(n);
       expect(parseSize(formatSize(n))).toBe(n);
     }),
