@@ -67,7 +67,7 @@ const runtimes = await findRuntimes();
 function cellsOf({ load, other, turns }: Comparison): readonly string[] {
   const medianOf = (side: "own" | "theirs", field: keyof CallFigures): string =>
     number(median(turns.map((turn) => turn[side]?.[field] ?? Number.NaN)));
-  const own = (["perSecond", "p50Us", "p99Us", "processorUs"] as const).map((field) =>
+  const own = (["perSecond", "p50Us", "p99Us", "processorUs", "wakeUps"] as const).map((field) =>
     medianOf("own", field),
   );
   if (turns[0]?.theirs === null) return [load, ...own, `no ${other} in this runtime`, "", ""];
@@ -90,7 +90,7 @@ async function measureCalls(): Promise<string> {
     const comparisons = await resultOf<Comparison[]>(path, "calls.mjs", ...lengths);
     rows.push(...comparisons.map((comparison) => [name, ...cellsOf(comparison)]));
   }
-  const own = ["calls/s", "p50 µs", "p99 µs", "processor µs"];
+  const own = ["calls/s", "p50 µs", "p99 µs", "processor µs", "wake-ups"];
   return markdownTable(["medians:", "load:", ...own, "beside:", "calls/s", "ratio:"], rows);
 }
 

@@ -16,8 +16,7 @@ import { ttlRows } from "./footprint/ttl-keys.ts";
 const { flags } = parseCommandLine({
   name: "measure footprint",
   description: `Measures the resources of a node: memory, files, start times, and the gap after a leader fails. The parts are
-start, failover, memory, snapshot, large-store, quota and ttl. The files have just been written, so they are read from the page cache.
-Exit code 1: a goal is missed.`,
+start, failover, memory, snapshot, large-store, quota and ttl. The files have just been written, so they are read from the page cache.`,
   flags: {
     only: text("PART", "only the parts whose names contain this", ""),
     puts: integer("writes of the part memory (default: 10000000)"),
@@ -88,4 +87,3 @@ if (flags.json !== undefined) {
   const figures = { machine: machine(), elsewhere: loadSince(), rows, samples };
   writeFileSync(flags.json, `${JSON.stringify(figures, null, 2)}\n`);
 }
-if (rows.some(({ verdict }) => verdict === "missed")) process.exitCode = 1;

@@ -5,8 +5,10 @@
 import { Worker } from "node:worker_threads";
 import type { open as Open } from "../../../src/embedded.ts";
 
-/** `processorUs`: of all threads of the process, per call. */
-export type CallFigures = Readonly<Record<"perSecond" | "p50Us" | "p99Us" | "processorUs", number>>;
+/** `processorUs` and `wakeUps`: of all threads of the process, per call. */
+export type CallFigures = Readonly<
+  Record<"perSecond" | "p50Us" | "p99Us" | "processorUs" | "wakeUps", number>
+>;
 
 export type Comparison = {
   readonly load: string;
@@ -40,6 +42,7 @@ async function openSqlite(file: string): Promise<Call | null> {
 async function run(callers: number, call: Call): Promise<CallFigures> {
   const latencies: number[] = [];
   const [start, before] = [performance.now(), process.cpuUsage()];
+  const waitsBefore = process.resourceUsage().voluntaryContextSwitches;
   const caller = async (): Promise<void> => {
     for (let began = performance.now(); began < start + turnMs; ) {
       await call();
@@ -58,6 +61,7 @@ async function run(callers: number, call: Call): Promise<CallFigures> {
     p50Us: quantileUs(0.5),
     p99Us: quantileUs(0.99),
     processorUs: (user + system) / sorted.length,
+    wakeUps: (process.resourceUsage().voluntaryContextSwitches - waitsBefore) / sorted.length,
   };
 }
 

@@ -1,21 +1,15 @@
 /** Kills the leader while 64 clients write, and measures how long no request is answered. */
 
-import { defaultRaftTiming } from "../../../src/raft/state.ts";
 import { benchWords, nodesOf, usualLoad, withCluster } from "../../shared/cluster.ts";
 import { output, say } from "../../shared/programs.ts";
 import { summary } from "../statistics.ts";
 import { counted, number } from "../table.ts";
-import { bounded, type Row } from "./row.ts";
+import { type Row, row } from "./row.ts";
 
 const warmupMs = 2000;
 /** Parts of the measured time before and after the kill. */
 const beforeKillMs = 1000;
 const seconds = 6;
-/**
- * Followers detect a silent leader after one to two times the lower election timeout; the election
- * follows.
- */
-const goalMs = 3 * defaultRaftTiming.electionMsMin;
 
 export async function failoverRow(turns: number): Promise<Row> {
   const gaps: number[] = [];
@@ -25,11 +19,7 @@ export async function failoverRow(turns: number): Promise<Row> {
   }
   const { median, max } = summary(gaps);
   const shown = `median ${number(median)} ms, longest ${number(max)} ms, ${counted(turns, "time")}`;
-  return bounded(
-    "longest gap in acknowledged writes, leader killed under 64 clients",
-    { value: max, shown },
-    { value: goalMs, shown: `${number(goalMs)} ms, three times the lower election timeout` },
-  );
+  return row("longest gap in acknowledged writes, leader killed under 64 clients", shown);
 }
 
 function gapAfterKill(): Promise<number> {

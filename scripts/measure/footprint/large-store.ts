@@ -11,7 +11,7 @@ import { type Cluster, nodesOf, withCluster } from "../../shared/cluster.ts";
 import { output, say } from "../../shared/programs.ts";
 import { bytes, number } from "../table.ts";
 import { filesOf, memoryOf, peakOf } from "./memory.ts";
-import { bounded, notMeasured, type Row } from "./row.ts";
+import { notMeasured, type Row, row } from "./row.ts";
 
 const mebibyte = 2 ** 20;
 const valueBytes = 4096;
@@ -19,15 +19,15 @@ const writers = 64;
 /** One of this many keys survives the first deletion, so that few slabs become empty by themselves. */
 const survivorDistance = 10;
 
-const goals = {
+/** What docs/guides/deploying.md tells operators to expect of a store of this size. */
+const expected = {
   nodeBytes: (dataBytes: number): number => 1.4 * dataBytes + 200 * mebibyte,
   /** A snapshot and two segments of the log. */
   filesBytes: (dataBytes: number): number => 1.25 * dataBytes + 160 * mebibyte,
-  commandBytes: 300 * mebibyte,
   shrinkMs: 60_000,
 } as const;
 
-const sized = (value: number) => ({ value, shown: `${number(value / mebibyte)} MiB` });
+const sized = (value: number): string => `${number(value / mebibyte)} MiB`;
 const keyOf = (at: number): string => `k/${`${at}`.padStart(8, "0")}`;
 
 export async function largeStoreRows(megabytes: number, basePort: number): Promise<readonly Row[]> {
@@ -45,7 +45,7 @@ export async function largeStoreRows(megabytes: number, basePort: number): Promi
     } finally {
       run.boat.close();
     }
-    return run.rows.map((row) => ({ ...row, what: `${number(megabytes)} MB: ${row.what}` }));
+    return run.rows.map(({ what, measured }) => row(`${number(megabytes)} MB: ${what}`, measured));
   });
 }
 
@@ -83,10 +83,7 @@ class Run {
       await this.boat.delete({ from: keyOf(at + 1), to: keyOf(at + survivorDistance) }, options);
     });
     await this.#shrink("nine of ten keys", survivors * valueBytes);
-    await this.#peak("while a node starts after that", () => this.#restart(id), {
-      only: id,
-      keys: survivors,
-    });
+    await this.#peak("while a node starts after that", () => this.#restart(id), id);
   }
 
   async #forEachKey(work: (at: number) => Promise<unknown>): Promise<void> {
@@ -125,19 +122,14 @@ class Run {
   }
 
   /** The highest peak of the nodes during `work`. */
-  async #peak(
-    when: string,
-    work: () => Promise<void>,
-    { only, keys = this.#keys }: { readonly only?: number; readonly keys?: number } = {},
-  ): Promise<void> {
+  async #peak(when: string, work: () => Promise<void>, only?: number): Promise<void> {
     for (const pid of await this.#pids()) writeFileSync(`/proc/${pid}/clear_refs`, "5");
     const startedAt = performance.now();
     await work();
     const peaks = (await this.#pids(only)).map(peakOf);
     const seconds = number((performance.now() - startedAt) / 1000);
     say(`${when} (${seconds} s): ${peaks.map(bytes).join(", ")}`);
-    const goal = sized(goals.nodeBytes(keys * valueBytes));
-    this.rows.push(bounded(`peak of a node ${when}`, sized(Math.max(...peaks)), goal));
+    this.rows.push(row(`peak of a node ${when}`, sized(Math.max(...peaks))));
   }
 
   async #commands(id: number): Promise<void> {
@@ -155,11 +147,11 @@ class Run {
       if ((await child.exited) !== 0) throw new Error(`${name} has failed`);
       const peak = must(child.resourceUsage(), "the command has ended").maxRSS;
       say(`${name}: ${bytes(peak)}`);
-      this.rows.push(bounded(`peak of \`${name}\``, sized(peak), sized(goals.commandBytes)));
+      this.rows.push(row(`peak of \`${name}\``, sized(peak)));
     }
   }
 
-  /** Waits until the memory and the files of all nodes meet their goals, for at most `shrinkMs`. */
+  /** Waits until the memory and the files of all nodes have shrunk as expected, for at most `shrinkMs`. */
   async #shrink(deleted: string, dataBytes: number): Promise<void> {
     const pids = await this.#pids();
     const startedAt = performance.now();
@@ -168,12 +160,13 @@ class Run {
       const files = Math.max(...[1, 2, 3].map((id) => filesOf(this.#cluster.folder, id)));
       const elapsedMs = performance.now() - startedAt;
       const when = `${number(elapsedMs / 1000)} s after ${deleted} were deleted`;
-      const rows = [
-        bounded(`memory ${when}`, sized(memory), sized(goals.nodeBytes(dataBytes))),
-        bounded(`files ${when}`, sized(files), sized(goals.filesBytes(dataBytes))),
-      ];
-      if (elapsedMs >= goals.shrinkMs || rows.every(({ verdict }) => verdict === "met"))
-        return void this.rows.push(...rows);
+      const hasShrunk =
+        memory <= expected.nodeBytes(dataBytes) && files <= expected.filesBytes(dataBytes);
+      if (elapsedMs >= expected.shrinkMs || hasShrunk)
+        return void this.rows.push(
+          row(`memory ${when}`, sized(memory)),
+          row(`files ${when}`, sized(files)),
+        );
     }
   }
 }

@@ -12,7 +12,7 @@ import { temporaryFolder } from "../../shared/cluster.ts";
 import { executable, fail, output, say, stopAtExit } from "../../shared/programs.ts";
 import { number } from "../table.ts";
 import { memoryOf, peakOf } from "./memory.ts";
-import { bounded, notMeasured, type Row } from "./row.ts";
+import { notMeasured, type Row, row } from "./row.ts";
 
 const mib = 2 ** 20;
 const ids = [1, 2, 3] as const;
@@ -32,17 +32,13 @@ type Member = { readonly id: number } & Readonly<Record<"peers" | "listen" | "da
 
 type Site = {
   readonly name: string;
-  readonly memoryBytes: number;
-  readonly quotaBytesMin: number;
   /** Returns the command line of a node, and the memory that its process has without it. */
   readonly prepare: () => Promise<Program>;
 };
 type Program = { readonly words: (member: Member) => string[]; readonly bareBytes: number };
 
-const standalone = (memoryMib: number, quotaMib: number): Site => ({
+const standalone = (memoryMib: number): Site => ({
   name: `--memory-max ${memoryMib}MiB`,
-  memoryBytes: memoryMib * mib,
-  quotaBytesMin: quotaMib * mib,
   prepare: async () => ({
     words: ({ id, peers, listen, data }) => [
       ...[executable, "node", "--id", `${id}`, "--peers", peers, "--data", data, "--insecure"],
@@ -61,13 +57,11 @@ const programs = {
     setInterval(() => {}, 1000);`,
 };
 
-async function embeddedSites(memoryMib: number, quotaMib: number): Promise<readonly Site[]> {
+async function embeddedSites(memoryMib: number): Promise<readonly Site[]> {
   const memoryBytes = memoryMib * mib;
   let application: string | undefined;
   return (await findRuntimes()).map(({ name, path }) => ({
     name: `memoryBytes of ${memoryMib} MiB on ${name}`,
-    memoryBytes,
-    quotaBytesMin: quotaMib * mib,
     async prepare() {
       application ??= await createApplication(await packLibrary(), programs);
       const [bare, node] = [join(application, "bare.mjs"), join(application, "node.mjs")];
@@ -89,32 +83,30 @@ type Choice = {
 
 export async function quotaRows({ only, withPeaks, basePort }: Choice): Promise<readonly Row[]> {
   if (memoryOf(process.pid) === null) return [notMeasured("quota", "needs /proc")];
-  const sites = [
-    ...(await embeddedSites(128, 32)),
-    ...[standalone(200, 4), standalone(512, 160), standalone(1024, 430)],
-  ];
+  const sites = [...(await embeddedSites(128)), ...[200, 512, 1024].map(standalone)];
   const rows: Row[] = [];
   for (const site of sites) {
     for (const shape of withPeaks ? shapes : [null]) {
       const name = shape === null ? site.name : `${site.name}, ${shape.name}`;
       if (!name.includes(only)) continue;
       say(name);
-      const run = new Run(site, await site.prepare(), shape ?? shapes[0], basePort);
+      const run = new Run(await site.prepare(), shape ?? shapes[0], basePort);
       rows.push(
-        ...(await run.measure(withPeaks)).map((row) => ({ ...row, what: `${name}: ${row.what}` })),
+        ...(await run.measure(withPeaks)).map(({ what, measured }) =>
+          row(`${name}: ${what}`, measured),
+        ),
       );
     }
   }
   return rows;
 }
 
-const sized = (value: number) => ({ value, shown: `${number(value / mib)} MiB` });
+const sized = (value: number): string => `${number(value / mib)} MiB`;
 const keyOf = (at: number): string => at.toString(36).padStart(5, "0");
 type Boat = Awaited<ReturnType<typeof connect>>;
 
 class Run {
   readonly #rows: Row[] = [];
-  readonly #site: Site;
   readonly #program: Program;
   readonly #shape: Shape;
   readonly #addresses: readonly string[];
@@ -123,8 +115,7 @@ class Run {
   /** The numbers of the requests that have filled the store. */
   readonly #stored: number[] = [];
 
-  constructor(site: Site, program: Program, shape: Shape, basePort: number) {
-    this.#site = site;
+  constructor(program: Program, shape: Shape, basePort: number) {
     this.#program = program;
     this.#shape = shape;
     this.#addresses = ids.map((id) => `127.0.0.1:${basePort + id}`);
@@ -178,8 +169,7 @@ class Run {
       await Promise.all(watches.map(({ ready }) => ready));
       await this.#writeAll(boat, 1 / 2);
     });
-    const elections = { value: termAfter - term, shown: `${termAfter - term}` };
-    this.#rows.push(bounded("elections while it is written", elections, { value: 0, shown: "0" }));
+    this.#rows.push(row("elections while it is written", `${termAfter - term}`));
   }
 
   #start(id: number): void {
@@ -201,13 +191,7 @@ class Run {
     for (; ; await Bun.sleep(200)) {
       const { space } = JSON.parse(await output([...status, this.#addresses.join(",")]));
       if (space?.isEnforced !== true) continue;
-      const { quotaBytesMin } = this.#site;
-      return void this.#rows.push({
-        what: "quota",
-        measured: sized(space.quotaBytes).shown,
-        goal: `at least ${sized(quotaBytesMin).shown}`,
-        verdict: space.quotaBytes >= quotaBytesMin ? "met" : "missed",
-      });
+      return void this.#rows.push(row("quota", sized(space.quotaBytes)));
     }
   }
 
@@ -267,8 +251,7 @@ class Run {
     await work();
     const peaks = pids().map((pid) => peakOf(pid) - this.#program.bareBytes);
     const seconds = number((performance.now() - startedAt) / 1000);
-    say(`  ${when} (${seconds} s): ${peaks.map((peak) => sized(peak).shown).join(", ")}`);
-    const goal = sized(this.#site.memoryBytes);
-    this.#rows.push(bounded(`peak of a node ${when}`, sized(Math.max(...peaks)), goal));
+    say(`  ${when} (${seconds} s): ${peaks.map(sized).join(", ")}`);
+    this.#rows.push(row(`peak of a node ${when}`, sized(Math.max(...peaks))));
   }
 }

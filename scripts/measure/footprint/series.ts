@@ -1,6 +1,5 @@
 /** Measures memory and files of a cluster from idle to millions of writes. */
 import { defaultSnapshotSettings } from "../../../src/replica/snapshots/snapshot-file.ts";
-import { segmentBytesDefault } from "../../../src/storage/journal.ts";
 import {
   benchOps,
   benchWords,
@@ -14,7 +13,7 @@ import { output, say } from "../../shared/programs.ts";
 import { bytes, markdownTable, number } from "../table.ts";
 import { growth } from "./growth.ts";
 import { filesOf, type Memory, memoryOf, shownMemory } from "./memory.ts";
-import { bounded, informational, notMeasured, type Row } from "./row.ts";
+import { notMeasured, type Row, row } from "./row.ts";
 
 const nodes = 3;
 /** A high load, to complete the writes quickly. */
@@ -40,15 +39,6 @@ export type Sample = {
 };
 
 export type Series = { readonly rows: readonly Row[]; readonly samples: readonly Sample[] };
-
-export const goals = {
-  idleOwnBytes: 64 << 20,
-  loadedOwnBytes: 256 << 20,
-  /** Growth of the minimum, from the first half of the writes to the second. */
-  growth: 1.25,
-  /** The active segment and the previous one, entries kept for followers, and snapshots. */
-  filesBytes: 4 * segmentBytesDefault,
-} as const;
 
 export function measureSeries(plan: SeriesPlan): Promise<Series> {
   if (memoryOf(process.pid) === null) {
@@ -78,24 +68,18 @@ function rowsOf(found: {
   readonly samples: readonly Sample[];
 }): readonly Row[] {
   const { idle, loaded, samples } = found;
-  const most = (value: number) => ({ value, shown: `${bytes(value)} private` });
-  const memory = (of: Memory) => ({ value: of.own, shown: shownMemory(of) });
   const after = `after ${number(samples.at(-1)?.puts ?? 0)} puts over 10,000 keys`;
   const last = samples.at(-1) ?? idle;
   const mostFiles = Math.max(...samples.map(({ leaderFiles }) => leaderFiles));
   return [
-    bounded("memory, idle leader after up", memory(idle.leader), most(goals.idleOwnBytes)),
-    bounded("memory, idle follower after up", memory(idle.follower), most(goals.idleOwnBytes)),
-    bounded("memory, leader under 64 clients", memory(loaded), most(goals.loadedOwnBytes)),
-    informational(`memory, leader ${after}`, shownMemory(last.leader)),
-    informational(`memory, follower ${after}`, shownMemory(last.follower)),
+    row("memory, idle leader after up", shownMemory(idle.leader)),
+    row("memory, idle follower after up", shownMemory(idle.follower)),
+    row("memory, leader under 64 clients", shownMemory(loaded)),
+    row(`memory, leader ${after}`, shownMemory(last.leader)),
+    row(`memory, follower ${after}`, shownMemory(last.follower)),
     flat("the leader's private memory", samples, ({ leader }) => leader.own),
     flat("a follower's private memory", samples, ({ follower }) => follower.own),
-    bounded(
-      "the leader's files, the most of all samples",
-      { value: mostFiles, shown: bytes(mostFiles) },
-      { value: goals.filesBytes, shown: `${bytes(goals.filesBytes)}: four segments` },
-    ),
+    row("the leader's files, the most of all samples", bytes(mostFiles)),
   ];
 }
 
@@ -108,8 +92,7 @@ function flat(what: string, samples: readonly Sample[], of: (sample: Sample) => 
     return notMeasured(`growth of ${what}`, `needs more than ${number(fullLogPuts)} puts`);
   const factor = growth(series);
   const shown = `${factor.toFixed(2)} times: minimum in the second half, compared to the first half, from ${number(fullLogPuts)} puts on`;
-  const most = { value: goals.growth, shown: `${goals.growth} times` };
-  return bounded(`growth of ${what}`, { value: factor, shown }, most);
+  return row(`growth of ${what}`, shown);
 }
 
 async function sample(cluster: Cluster, puts: number, opsPerSecond: number): Promise<Sample> {

@@ -19,9 +19,10 @@ import {
 import { outputOf, say, start, stopAtExit } from "../../shared/programs.ts";
 import { copyLogs, preparedCluster, prepareLogs } from "../prepared.ts";
 import { number } from "../table.ts";
-import { bounded, informational, notMeasured, type Row } from "./row.ts";
+import { notMeasured, type Row, row } from "./row.ts";
 
-const goalMs = 10;
+/** Responses that take longer are counted. */
+const slowMs = 10;
 const warmupPuts = 200_000;
 /** The removal of the old files belongs to a snapshot. */
 const cleanupMs = 500;
@@ -38,23 +39,18 @@ export async function snapshotRows(keys: number): Promise<readonly Row[]> {
   const { alone, underLoad, between, timer } = await measurePauses(keys);
   const what = `slowest response during snapshots of ${number(keys)} keys`;
   if (underLoad.length === 0) return [notMeasured(what, "the node took too few snapshots")];
-  const goal = { value: goalMs, shown: `${number(goalMs)} ms` };
   return [
-    bounded(`${what}, without other load`, slowest(alone), goal),
-    informational(
-      "longest sleep of 1 ms in the measuring process, meanwhile",
-      slowest(timer).shown,
-    ),
-    bounded(`${what}, under full load`, slowest(underLoad), goal),
-    informational("slowest response under full load, between snapshots", slowest(between).shown),
+    row(`${what}, without other load`, slowest(alone)),
+    row("longest sleep of 1 ms in the measuring process, meanwhile", slowest(timer)),
+    row(`${what}, under full load`, slowest(underLoad)),
+    row("slowest response under full load, between snapshots", slowest(between)),
   ];
 }
 
-function slowest(latencies: readonly number[]) {
+function slowest(latencies: readonly number[]): string {
   const value = latencies.reduce((max, ms) => Math.max(max, ms), 0);
-  const slow = latencies.filter((ms) => ms > goalMs).length;
-  const shown = `${number(value)} ms; ${slow} of ${number(latencies.length)} above ${goalMs} ms`;
-  return { value, shown };
+  const slow = latencies.filter((ms) => ms > slowMs).length;
+  return `${number(value)} ms; ${slow} of ${number(latencies.length)} above ${slowMs} ms`;
 }
 
 function measurePauses(keys: number): Promise<Latencies> {

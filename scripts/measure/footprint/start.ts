@@ -10,9 +10,7 @@ import { executable, say } from "../../shared/programs.ts";
 import { copyLogs, preparedCluster, prepareLogs } from "../prepared.ts";
 import { median } from "../statistics.ts";
 import { counted, number } from "../table.ts";
-import { bounded, informational, type Row } from "./row.ts";
-
-export const goals = { startMs: 3000 } as const;
+import { type Row, row } from "./row.ts";
 
 const address = { host: "127.0.0.1", port: 17_790 };
 const waitMsMax = 120_000;
@@ -48,15 +46,10 @@ function rowsOf(entries: number, starts: readonly Start[]): readonly Row[] {
   const middle = (of: (start: Start) => number): number => median(starts.map(of));
   const shown = (ms: number): string =>
     `median ${number(ms)} ms, ${counted(starts.length, "time")}`;
-  const listens = middle(({ listensMs }) => listensMs);
-  const goal = { value: goals.startMs, shown: `${number(goals.startMs)} ms` };
   return [
-    bounded(`${start}, until it listens`, { value: listens, shown: shown(listens) }, goal),
-    informational(
-      `${start}, reading the journal alone`,
-      shown(middle(({ journalMs }) => journalMs)),
-    ),
-    informational(
+    row(`${start}, until it listens`, shown(middle(({ listensMs }) => listensMs))),
+    row(`${start}, reading the journal alone`, shown(middle(({ journalMs }) => journalMs))),
+    row(
       `${start}, until a put is acknowledged; its election timeout is part of it`,
       shown(middle(({ servesMs }) => servesMs)),
     ),

@@ -13,9 +13,8 @@ import { applyCommand, createStore, setLevel } from "../../../src/store/store.ts
 import { connectOptionsOf, statusOf, withCluster } from "../../shared/cluster.ts";
 import { say } from "../../shared/programs.ts";
 import { number } from "../table.ts";
-import { bounded, informational, notMeasured, type Row } from "./row.ts";
+import { notMeasured, type Row, row } from "./row.ts";
 
-const extraBytesMax = { value: 48, shown: "48 bytes" };
 const value = new Uint8Array(32);
 const batchKeys = 1000;
 const keyAt = (at: number): string => `session/${10_000_000 + at}`;
@@ -55,7 +54,7 @@ function storeRows(keys: number): readonly Row[] {
   const expiring = fillStore(keys, true);
   const extra = (name: "memoryBytes" | "quotaBytes") => {
     const bytes = (expiring[name] - plain[name]) / keys;
-    return { value: bytes, shown: `${bytes.toFixed(1)} bytes above ${number(plain[name] / keys)}` };
+    return `${bytes.toFixed(1)} bytes above ${number(plain[name] / keys)}`;
   };
   const machine = new StoreMachine(expiring.store);
   const time = millis(2000);
@@ -69,13 +68,9 @@ function storeRows(keys: number): readonly Row[] {
   turnsMs.sort((a, b) => a - b);
   const turns = `${number(turnsMs.at(-1)!)} ms; median ${number(turnsMs[turnsMs.length >> 1]!)} ms`;
   return [
-    bounded(
-      `memory of each of ${number(keys)} keys with a TTL`,
-      extra("memoryBytes"),
-      extraBytesMax,
-    ),
-    bounded("its share of the quota", extra("quotaBytes"), extraBytesMax),
-    informational("longest turn of the store while all of them expire", turns),
+    row(`memory of each of ${number(keys)} keys with a TTL`, extra("memoryBytes")),
+    row("its share of the quota", extra("quotaBytes")),
+    row("longest turn of the store while all of them expire", turns),
   ];
 }
 
@@ -122,9 +117,9 @@ function clusterRows(keys: number, basePort: number): Promise<readonly Row[]> {
     await locking;
     const elections = (await statusOf(cluster)).term - term;
     return [
-      bounded(what, { value: elections, shown: `${elections}` }, { value: 0, shown: "0" }),
-      informational("time until all are deleted", `${(deletionMs / 1000).toFixed(1)} s`),
-      informational("slowest lock meanwhile", `${number(slowestLockMs)} ms`),
+      row(what, `${elections}`),
+      row("time until all are deleted", `${(deletionMs / 1000).toFixed(1)} s`),
+      row("slowest lock meanwhile", `${number(slowestLockMs)} ms`),
     ];
   });
 }

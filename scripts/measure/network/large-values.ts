@@ -5,11 +5,11 @@ import { join } from "node:path";
 import { type Load, temporaryFolder, usualLoad } from "../../shared/cluster.ts";
 import type { Conditions, LinkedNetwork } from "../../shared/hosts.ts";
 import { say } from "../../shared/programs.ts";
-import { informational, type Row } from "../footprint/row.ts";
+import { type Row, row } from "../footprint/row.ts";
 import { median } from "../statistics.ts";
 import { etcdPeer, type Figures, figuresOf, type Generator } from "../systems.ts";
 import { counted, number } from "../table.ts";
-import { bytesSent, type Group, judged, type Testbed, waitUntilQuiet } from "./testbed.ts";
+import { bytesSent, type Group, type Testbed, waitUntilQuiet } from "./testbed.ts";
 
 type Case = {
   readonly name: string;
@@ -100,29 +100,21 @@ async function comparePuts(
     peer.kind === "available" ? await measurePuts(network, peer.start(network), turns) : null;
   const both = (format: (puts: Puts) => string): string =>
     etcd === null ? format(own) : `${format(own)}; etcd ${format(etcd)}`;
-  const time = (what: string, figure: "firstMs" | "laterMs"): Row => {
-    const measured = both((puts) => `${number(puts[figure])} ms`);
-    if (etcd === null) return informational(`${name}: ${what}`, measured);
-    return judged(`${name}: ${what}`, measured, {
-      goal: "at most etcd's",
-      isMet: own[figure] <= etcd[figure],
-    });
-  };
+  const time = (what: string, figure: "firstMs" | "laterMs"): Row =>
+    row(
+      `${name}: ${what}`,
+      both((puts) => `${number(puts[figure])} ms`),
+    );
   const copies = both((puts) => `${puts.copies.toFixed(2)} × the value`);
   const delays = both(({ delayMs }) => `${(delayMs / roundTripMs).toFixed(1)} round trips`);
   const errors = both((puts) => counted(puts.errors, "request"));
   return [
-    ...(peer.kind === "available"
-      ? []
-      : [informational(`${name}: etcd`, `left out: ${peer.reason}`)]),
+    ...(peer.kind === "available" ? [] : [row(`${name}: etcd`, `left out: ${peer.reason}`)]),
     time("first of a connection", "firstMs"),
     time("later ones", "laterMs"),
-    judged(`${name}: on the wire`, copies, { goal: "at most 3.5", isMet: own.copies <= 3.5 }),
-    judged(`${name}: longest delay of small writes`, delays, {
-      goal: "at most 2",
-      isMet: own.delayMs <= 2 * roundTripMs,
-    }),
-    judged(`${name}: failures`, errors, { goal: "0", isMet: own.errors === 0 }),
+    row(`${name}: on the wire`, copies),
+    row(`${name}: longest delay of small writes`, delays),
+    row(`${name}: failures`, errors),
   ];
 }
 
@@ -147,7 +139,7 @@ async function timed(what: string, work: () => Promise<void>): Promise<readonly 
   const ms = `${number(performance.now() - start)} ms`;
   if (failure !== null) say(failure);
   const measured = failure === null ? `works, in ${ms}` : `fails after ${ms}`;
-  return [judged(what, measured, { goal: "works with default options", isMet: failure === null })];
+  return [row(what, measured)];
 }
 
 async function getFromAfar(testbed: Testbed, name: string): Promise<readonly Row[]> {

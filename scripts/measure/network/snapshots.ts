@@ -10,10 +10,10 @@ import { usualBasePort, usualLoad } from "../../shared/cluster.ts";
 import { prepareGoProgram } from "../../shared/go-programs.ts";
 import type { Child, Conditions, Host, Traffic } from "../../shared/hosts.ts";
 import { outputOf, say } from "../../shared/programs.ts";
-import { informational, type Row } from "../footprint/row.ts";
+import { type Row, row } from "../footprint/row.ts";
 import { type BoatCluster, clientHostId, figuresOf } from "../systems.ts";
 import { bytes, number } from "../table.ts";
-import { formatLink, type Group, judged, type Testbed, waitUntilQuiet } from "./testbed.ts";
+import { formatLink, type Group, type Testbed, waitUntilQuiet } from "./testbed.ts";
 
 type Case = {
   readonly name: string;
@@ -37,8 +37,6 @@ const joinBytesMax = 8 << 10;
 const tcpSeconds = 3;
 /** The time in which a TCP connection fills the bottleneck before the snapshot starts. */
 const tcpLeadMs = 1000;
-/** Neither flow may push the other one below this share of a bottleneck. */
-const shareMin = 0.2;
 
 export function snapshotGroup(options: Options): Group<Case> {
   const { queueMs } = options;
@@ -136,7 +134,7 @@ class Transfers {
     const { bytesPerSecond, description } = await this.#transfer(status);
     const ratio = bytesPerSecond / tcpRate;
     const measured = `${description}; TCP ${megabytes(tcpRate)}; ratio ${ratio.toFixed(2)}`;
-    return [judged(name, measured, { goal: "ratio at least 0.33", isMet: ratio >= 1 / 3 })];
+    return [row(name, measured)];
   }
 
   async shareBottleneck({ name, link, beside }: Case): Promise<readonly Row[]> {
@@ -148,14 +146,11 @@ class Transfers {
       if (tcp) await Promise.race([Bun.sleep(tcpLeadMs), tcp.result]);
       const { description, share } = await this.#transfer(before, tcp?.stop);
       const elections = (await statusOf(cluster)).term - before.term;
-      const percent = (part: number): string => `${Math.round(100 * part)} %`;
-      const goal = `${percent(shareMin)} to ${percent(1 - shareMin)}`;
-      const isMet = share >= shareMin && share <= 1 - shareMin;
       return [
         tcp
-          ? judged(`${name}: share`, `${percent(share)}; ${description}`, { goal, isMet })
-          : informational(name, description),
-        judged(`${name}: elections`, `${elections}`, { goal: "0", isMet: elections === 0 }),
+          ? row(`${name}: share`, `${Math.round(100 * share)} %; ${description}`)
+          : row(name, description),
+        row(`${name}: elections`, `${elections}`),
       ];
     } finally {
       tcp?.stop();

@@ -17,12 +17,6 @@ export type Group<Case extends { readonly name: string }> = {
   readonly prepare: (testbed: Testbed) => Promise<(one: Case) => Promise<readonly Row[]>>;
 };
 
-export const judged = (
-  what: string,
-  measured: string,
-  { goal, isMet }: { readonly goal: string; readonly isMet: boolean },
-): Row => ({ what, measured, goal, verdict: isMet ? "met" : "missed" });
-
 export const formatLink = ({ roundTripMs, lossPercent }: Conditions): string =>
   `${roundTripMs} ms${lossPercent === undefined ? "" : `, ${lossPercent} % loss`}`;
 

@@ -1,8 +1,8 @@
-/** Footprint measurements: memory figures of the system, growth, and verdicts. */
+/** Footprint measurements: memory figures of the system, growth, and the table. */
 import { describe, expect, test } from "bun:test";
 import { growth } from "../../../scripts/measure/footprint/growth.ts";
 import { memoryOf, parseRollup } from "../../../scripts/measure/footprint/memory.ts";
-import { bounded, informational, rowsTable } from "../../../scripts/measure/footprint/row.ts";
+import { notMeasured, row, rowsTable } from "../../../scripts/measure/footprint/row.ts";
 
 const rollup = [
   "00200000-7fff01234000 ---p 00000000 00:00 0                              [rollup]",
@@ -51,23 +51,10 @@ describe("the growth of a series", () => {
   });
 });
 
-describe("a row", () => {
-  const most = { value: 100, shown: "100 ms" };
-
-  test("meets its goal if the value is at most the goal", () => {
-    expect(bounded("start", { value: 100, shown: "100 ms" }, most).verdict).toBe("met");
-    expect(bounded("start", { value: 100.1, shown: "100.1 ms" }, most).verdict).toBe("missed");
-    expect(bounded("start", { value: Number.NaN, shown: "-" }, most).verdict).toBe("missed");
-  });
-
-  test("is formatted with and without a goal", () => {
-    const rows = [
-      bounded("start", { value: 7, shown: "7 ms" }, most),
-      informational("files", "1 MiB"),
-    ];
-    expect(rowsTable(rows).split("\n").slice(2)).toEqual([
-      "| start | 7 ms | at most 100 ms | met |",
-      "| files | 1 MiB |  | no goal |",
-    ]);
-  });
+test("the table has the figures, or the reason why one is missing", () => {
+  const rows = [row("start", "7 ms"), notMeasured("memory", "needs /proc")];
+  expect(rowsTable(rows).split("\n").slice(2)).toEqual([
+    "| start | 7 ms |",
+    "| memory | not measured: needs /proc |",
+  ]);
 });
