@@ -87,6 +87,20 @@ export function copyRange({ bytes, from, to }: ByteRange, target: Uint8Array, at
   copy.call(bytes, target, at, from, to);
 }
 
+/** Below this size, freeing a buffer costs more than it saves. */
+export const freedBytesMin = 16 << 10;
+
+/**
+ * Frees a large buffer that nothing reads again, so that the next one reuses its memory. Left to the garbage collector, each one
+ * takes new pages from the system. `bytes` is empty afterwards, unless it is only a part of its buffer, or the runtime cannot do that.
+ */
+export function freeBytes(bytes: Uint8Array): void {
+  if (bytes.length < freedBytesMin) return;
+  const buffer: { readonly byteLength: number; transfer?(length: number): unknown } = bytes.buffer;
+  // On Bun, the result of a cipher has one spare byte.
+  if (bytes.byteOffset === 0 && buffer.byteLength <= bytes.length + 1) buffer.transfer?.(0);
+}
+
 export function concat(parts: readonly Uint8Array[]): Uint8Array {
   let length = 0;
   for (const part of parts) length += part.length;

@@ -78,6 +78,7 @@ export async function openSecureSocket<Socket extends Network>(
   const socket = await openSocket(listen, {
     ...(onConnectionRefused === undefined ? {} : { onConnectionRefused }),
     acceptsJoined: true,
+    keepsBytes: false,
     onDatagram: (from, bytes) => {
       if (bytes.length === portProbeBytes || links?.acceptsFrom(from) === false) return;
       for (const datagram of channels.receive(clock.now(), from, bytes)) onDatagram(datagram);

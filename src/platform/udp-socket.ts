@@ -4,6 +4,7 @@
  */
 
 import type { Address } from "../base/address.ts";
+import { freeBytes } from "../base/bytes.ts";
 import { errorCode } from "../base/error.ts";
 import {
   type Network,
@@ -31,6 +32,8 @@ export type SocketEvents = {
   readonly onDatagram: OnDatagram;
   /** Whether `onDatagram` can take several datagrams in one buffer (protocol/joined-datagrams.ts). */
   readonly acceptsJoined?: boolean;
+  /** If false, the bytes are valid only during the call of `onDatagram`. Default: true. */
+  readonly keepsBytes?: boolean;
   /** The kernel reports that no process listens at one of the addresses. It tells which only after `probePort`. */
   readonly onConnectionRefused?: (address?: Address) => void;
 };
@@ -47,6 +50,7 @@ export async function openUdpSocket(listen: Address, events: SocketEvents): Prom
       data: (_socket, bytes, port, host) => {
         // Bun does not reuse the buffer, so the bytes can be kept.
         events.onDatagram(sources.intern(unmapIpv4(host), port), bytes);
+        if (events.keepsBytes === false) freeBytes(bytes);
       },
       // The runtime passes only the error, whatever its types say. EMSGSIZE is the answer to a probe of the MTU.
       error: (...args: readonly unknown[]) => {

@@ -36,6 +36,7 @@ import { assert } from "../base/assert.ts";
 import {
   type ByteRange,
   emptyBytes,
+  freeBytes,
   sliceForReading,
   toBinaryString,
   toHex,
@@ -321,7 +322,7 @@ export class SecureChannels {
 
   /**
    * Returns the messages for the caller. `bytes` are one datagram, or several that the kernel has joined. Never throws,
-   * whatever the bytes are.
+   * whatever the bytes are, and keeps no view of them.
    */
   receive(now: Millis, from: Address, bytes: Uint8Array): readonly ReceivedDatagram[] {
     this.#advanceTo(now);
@@ -463,7 +464,9 @@ export class SecureChannels {
     channel.sentCount += 1;
     const bytes = this.#buffer.allocate(burstBytesOf(packet.length, datagramBytes));
     writeHeader(bytes, streamCodes.stream, channel.id, channel.sentCount);
-    writeBurst(bytes, encrypt(channel.sendKey, nonceIn(bytes), packet), datagramBytes);
+    const sealed = encrypt(channel.sendKey, nonceIn(bytes), packet);
+    writeBurst(bytes, sealed, datagramBytes);
+    freeBytes(sealed.ciphertext);
     const to = channel.address;
     const burst = { to, bytes, segmentBytes: datagramBytes };
     if (isMtuProbe) this.#outgoing.push({ to, bytes, isMtuProbe });

@@ -1,5 +1,5 @@
 /** The receiving half of a stream. It puts packets in order, delivers each message once, and acknowledges the packets. */
-import { copyRange } from "../../base/bytes.ts";
+import { copyRange, freeBytes } from "../../base/bytes.ts";
 import { addMs, distantPast, type Millis, minTime, noDeadline } from "../../base/ids.ts";
 import { readU32 } from "../../base/little-endian.ts";
 import {
@@ -55,7 +55,7 @@ export class StreamReceiver {
     return offset <= this.#offset;
   }
 
-  /** Keeps `packet`. Returns false if the sender has broken a limit; the stream cannot continue then. */
+  /** Keeps or frees `packet`. Returns false if the sender has broken a limit; the stream cannot continue then. */
   onPacket(now: Millis, header: PacketHeader, packet: Uint8Array, onMessage: OnMessage): boolean {
     const { offset, isPadding } = header;
     const end = offset + packet.length - packetHeaderBytes;
@@ -88,6 +88,7 @@ export class StreamReceiver {
     const header = this.#header;
     let at = packetHeaderBytes + this.#offset - offset;
     if (at < packet.length) this.#offset += packet.length - at;
+    let hasViews = false;
     while (at < packet.length) {
       if (this.#body === null) {
         header[this.#filledBytes++] = packet[at++]!;
@@ -99,6 +100,7 @@ export class StreamReceiver {
         if (at + length > packet.length) this.#body = new Uint8Array(length);
         else {
           onMessage(header[0]!, packet.subarray(at, at + length));
+          hasViews = true;
           at += length;
         }
         continue;
@@ -113,6 +115,7 @@ export class StreamReceiver {
       this.#filledBytes = 0;
       onMessage(header[0]!, body);
     }
+    if (!hasViews) freeBytes(packet);
     return true;
   }
 

@@ -157,7 +157,7 @@ export class Streams<Channel> {
     return true;
   }
 
-  /** Keeps `packet`. */
+  /** Keeps or frees `packet`. */
   onPacket(now: Millis, stream: Stream<Channel>, packet: Uint8Array, onMessage: OnMessage): void {
     const { receiver } = stream;
     const header = readPacketHeader(packet);

@@ -1,6 +1,6 @@
-/** Memory that a slice of received bytes keeps alive. */
+/** Memory that received bytes and their slices keep alive. */
 import { expect, test } from "bun:test";
-import { sliceForKeeping } from "../../../src/base/bytes.ts";
+import { freeBytes, freedBytesMin, sliceForKeeping } from "../../../src/base/bytes.ts";
 
 const retainedBytes = (all: number, length: number): number =>
   sliceForKeeping(new Uint8Array(all), 7, 7 + length).buffer.byteLength;
@@ -12,4 +12,16 @@ test("a long slice of a datagram is a view, a short one is a copy", () => {
 
 test("a slice of a large message is a copy", () => {
   expect(retainedBytes(1 << 20, 1000)).toBeLessThan(2000);
+});
+
+test.each([
+  ["a large buffer", [freedBytesMin, 0, freedBytesMin], true],
+  ["one with a spare byte", [freedBytesMin + 1, 0, freedBytesMin], true],
+  ["a small one", [freedBytesMin - 1, 0, freedBytesMin - 1], false],
+  ["the beginning of a larger one", [freedBytesMin + 2, 0, freedBytesMin], false],
+  ["the end of a larger one", [freedBytesMin + 1, 1, freedBytesMin + 1], false],
+])("%s, %j, is freed: %p", (_, [length, from, to], isFreed) => {
+  const bytes = new Uint8Array(length);
+  freeBytes(bytes.subarray(from, to));
+  expect(bytes.length).toBe(isFreed ? 0 : length);
 });

@@ -106,3 +106,17 @@ test("a datagram that is too large for the path is not reported as a refused con
   await arrived.promise;
   expect(refusals).toBe(0);
 });
+
+test("a socket frees a large buffer after its receiver has returned, unless that keeps it", async () => {
+  const lengthsOf = async (options) => {
+    const { promise, resolve } = Promise.withResolvers();
+    const onDatagram = (_, bytes) => resolve({ bytes, length: bytes.length });
+    const socket = await openUdpSocket(local, { ...options, onDatagram });
+    sockets.push(socket);
+    socket.send([{ to: socket.address, bytes: bodyOf(20_000) }]);
+    const { bytes, length } = await promise;
+    return [length, bytes.length];
+  };
+  expect(await lengthsOf({})).toEqual([20_000, 20_000]);
+  expect(await lengthsOf({ keepsBytes: false })).toEqual([20_000, 0]);
+});

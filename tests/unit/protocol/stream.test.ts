@@ -1,5 +1,5 @@
 /** The stream of a channel on simulated paths: what arrives, how fast, and what it does to other traffic. */
-import { describe, expect, test } from "bun:test";
+import { describe, expect, spyOn, test } from "bun:test";
 import { noDeadline } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
 import { streamLimits } from "../../../src/protocol/stream/packets.ts";
@@ -52,6 +52,24 @@ describe("messages", () => {
     }
     path.runUntil(() => two.streamed.length === bodies.length);
     expect(arrivedAt(two)).toEqual(sumsOf(bodies));
+  });
+
+  test("a large one frees its encrypted and its decrypted copy, but not a packet that contains a whole message", () => {
+    const { path, one, two } = start();
+    // Packets grow while none is lost.
+    one.stream(two, [bodyOf(2 * mebibyte)]);
+    path.runUntil(() => two.streamed.pop() !== undefined);
+    const { transfer } = ArrayBuffer.prototype;
+    let freedBytes = 0;
+    using _ = spyOn(ArrayBuffer.prototype, "transfer").mockImplementation(function (length) {
+      freedBytes += this.byteLength;
+      return transfer.call(this, length);
+    });
+    const bodies = [bodyOf(mebibyte), bodyOf(10), bodyOf(mebibyte, 1)];
+    one.stream(two, bodies);
+    path.runUntil(() => two.streamed.length === bodies.length);
+    expect(arrivedAt(two)).toEqual(sumsOf(bodies));
+    expect(freedBytes / (2 * mebibyte)).toBeWithin(1.5, 2.01);
   });
 
   test("the largest arrives; a larger one is dropped and counted", () => {
