@@ -454,17 +454,23 @@ function codeOf(code: string): DiskErrorCode {
 export const fsyncLimits = {
   /** A sync of more bytes always runs in the thread pool. */
   bytesMax: 1 << 18,
-  /** Syncs run in the event loop only up to this average duration. */
+  /**
+   * Syncs run in the event loop only if this share of them takes at most `fastMs`. A busy processor prolongs most syncs of a fast disk,
+   * and the thread pool would make it busier.
+   */
   fastMs: 1,
+  fastShareMin: 1 / 8,
+  /** And only up to this average duration. */
+  averageMsMax: 5,
   /** A sync that takes at least this long is slow, and moves the following syncs to the thread pool. */
-  slowMs: 10,
+  slowMs: 30,
   /**
    * Number of consecutive syncs below `slowMs` before syncs run in the event loop: after the start, and after a slow
    * sync.
    */
   fastSyncsNeeded: { atFirst: 32, afterSlowSync: 1000 },
-  /** Weight of the newest sync in the moving average. */
-  smoothing: 1 / 8,
+  /** Weight of the newest sync in the moving averages. */
+  smoothing: 1 / 32,
 } as const;
 
 /**
@@ -483,6 +489,7 @@ export const fsyncLimits = {
 export class FsyncPolicy {
   readonly isAlwaysInline: boolean;
   #averageMs = 0;
+  #fastShare = 0;
   #fastSyncsLeft: number = fsyncLimits.fastSyncsNeeded.atFirst;
 
   constructor({ isAlwaysInline = false } = {}) {
@@ -492,15 +499,17 @@ export class FsyncPolicy {
   /** Returns how to sync this number of bytes. */
   modeFor(bytes: number): "inline" | "thread-pool" {
     if (bytes > fsyncLimits.bytesMax) return "thread-pool";
-    return this.#fastSyncsLeft === 0 && this.#averageMs <= fsyncLimits.fastMs
-      ? "inline"
-      : "thread-pool";
+    const { fastShareMin, averageMsMax } = fsyncLimits;
+    const isFast = this.#fastShare >= fastShareMin && this.#averageMs <= averageMsMax;
+    return isFast && this.#fastSyncsLeft === 0 ? "inline" : "thread-pool";
   }
 
   /** Records the duration of a sync, including the switches to the thread pool and back. */
   record(ms: number, bytes: number): void {
     if (bytes > fsyncLimits.bytesMax) return;
-    this.#averageMs += (ms - this.#averageMs) * fsyncLimits.smoothing;
+    const { fastMs, smoothing } = fsyncLimits;
+    this.#averageMs += (ms - this.#averageMs) * smoothing;
+    this.#fastShare += (Number(ms <= fastMs) - this.#fastShare) * smoothing;
     if (ms >= fsyncLimits.slowMs) this.#fastSyncsLeft = fsyncLimits.fastSyncsNeeded.afterSlowSync;
     else if (this.#fastSyncsLeft > 0) this.#fastSyncsLeft -= 1;
   }

@@ -34,3 +34,14 @@ test("large syncs use `async` and do not affect the policy for small ones", () =
   policy.record(50, bytesMax + 1);
   expect(policy.modeFor(smallBytes)).toBe("inline");
 });
+
+test.each([
+  ["a fast disk whose syncs a busy processor prolongs", [0.4, 1.5, 2.5, 4, 1, 12], "inline"],
+  ["a disk that is rarely fast", [0.4, ...Array(15).fill(2)], "thread-pool"],
+  ["a disk that is often fast, but slow on average", [0.4, 0.4, 20], "thread-pool"],
+])("%s", (_, durationsMs, mode) => {
+  const policy = recordSyncs(100, 0.2);
+  for (let round = 0; round < 100; round++)
+    for (const ms of durationsMs) policy.record(ms, smallBytes);
+  expect(policy.modeFor(smallBytes)).toBe(mode);
+});
