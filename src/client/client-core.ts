@@ -809,6 +809,8 @@ export class ClientCore {
         if (outcome.reply.kind === "denied") return this.#onRefused(pending, outcome.reply, true);
         if (outcome.reply.kind !== "registered") return;
         this.#addSession(new ClientSession(outcome.reply.session, this.#now, this.#sessionLimits));
+        // Another store would know this session id too. Only the data folders of several nodes tell them apart (known-store.ts).
+        if (this.#stores.current?.id === noStore) this.#askAllNodes();
         return this.#completeInternal(pending, "register");
       case "command":
         return this.#onCommandReply(attempt, outcome);

@@ -113,8 +113,8 @@ test("a mirror lists again; locks, leases and jobs are lost; the worker goes on"
 });
 
 describe("a client", () => {
-  function start(level) {
-    const cluster = new SimCluster({ seed: 3, servers: 3 });
+  function start(level, seed = 3) {
+    const cluster = new SimCluster({ seed, servers: 3 });
     const install = (supported) => {
       for (const server of cluster.servers.values()) {
         if (server.isRunning) server.kill();
@@ -133,10 +133,11 @@ describe("a client", () => {
   }
   const put = (key, options) => putOperation(key, new Uint8Array(1), options);
 
-  test.each([2, 3])(
-    "of a store without an id gets no foreign reply from one of level %d",
-    (level) => {
-      const { cluster, install, run } = start(2);
+  // With the later seeds, the client asks the leader first, and needs no other node for its write.
+  test.each([2, 3].flatMap((level) => [3, 11, 13].map((seed) => [level, seed])))(
+    "of a store without an id gets no foreign reply from one of level %d (seed %d)",
+    (level, seed) => {
+      const { cluster, install, run } = start(2, seed);
       const old = cluster.client();
       run(old, put("first"));
       install(level);
