@@ -14,6 +14,7 @@ import { type Batch, DirectClients, DirectServer } from "../../src/embedded/dire
 import { ReplicaDriver } from "../../src/platform/replica-driver.ts";
 import { type Machine, openSecureSocket } from "../../src/platform/secure-socket.ts";
 import * as encryption from "../../src/protocol/encryption.ts";
+import { packer } from "../../src/protocol/messagepack.ts";
 import { SecureChannels } from "../../src/protocol/secure-channels.ts";
 import { defaultRaftTiming } from "../../src/raft/state.ts";
 import { Replica } from "../../src/replica/replica.ts";
@@ -24,8 +25,8 @@ import { storeDefinition } from "../../src/store/machine.ts";
 import type { Operation } from "../../src/store/operations/command.ts";
 import { addressOf, clientAddress, cluster } from "./lone-replica.ts";
 
-/** `sends` are system calls, or messages to the other thread. Each encryption is also decrypted by its receiver. */
-type Step = "turns" | "deferrals" | "timers" | "sends" | "encryptions" | "syncs";
+/** `sends` are system calls, or messages to the other thread. Each encryption is also decrypted by its receiver. Each encoding allocates a buffer. */
+type Step = "turns" | "deferrals" | "timers" | "sends" | "encodings" | "encryptions" | "syncs";
 export type Steps = Partial<Record<Step, number>>;
 
 const keys = encryption.wellKnownKeys;
@@ -165,6 +166,14 @@ export class CountedCluster {
     steps[step] = (steps[step] ?? 0) + 1;
   }
 
+  #countCalls(owner, name: string, step: Step) {
+    const original = owner[name];
+    return spyOn(owner, name).mockImplementation((...parameters) => {
+      this.#count(step);
+      return original(...parameters);
+    });
+  }
+
   /** Submits the operations together, from outside a turn as the library does. Returns when all processes are idle again. */
   call(...operations: readonly Operation[]): void {
     const deadline = addMs(this.clock.now(), 5000);
@@ -185,11 +194,12 @@ export class CountedCluster {
 
   /** The steps that most of a series of calls take, so without heartbeats. `follower` is the one that the commit needs. */
   stepsOf(...operations: readonly Operation[]): Record<string, Steps | undefined> {
-    const { encrypt } = encryption;
-    const spy = spyOn(encryption, "encrypt").mockImplementation((...parameters) => {
-      this.#count("encryptions");
-      return encrypt(...parameters);
-    });
+    const spies = [
+      this.#countCalls(encryption, "encrypt", "encryptions"),
+      ...["toBytes", "toBytesWithBinary", "endBatch"].map((name) =>
+        this.#countCalls(packer, name, "encodings"),
+      ),
+    ];
     const results: string[] = [];
     try {
       for (let count = 0; count < callCount; count++) {
@@ -201,7 +211,7 @@ export class CountedCluster {
         results.push(JSON.stringify({ client, leader: nodes[leader], follower }));
       }
     } finally {
-      spy.mockRestore();
+      for (const spy of spies) spy.mockRestore();
     }
     const countOf = (result: string): number => results.filter((one) => one === result).length;
     const usual = results.find((result) => 2 * countOf(result) > callCount);

@@ -256,23 +256,26 @@ describe.each(clusters)("in $name", ({ rounds, seed }) => {
 
 describe("the steps of a call", () => {
   /** It sends without a deferral, and needs one to deliver the result. It sets no timer. */
-  const client = { sends: 1, deferrals: 1 };
+  const client = { encodings: 1, sends: 1, deferrals: 1 };
 
   test("an embedded node answers in the turn of the event loop in which the call arrives, without a cipher", async () => {
     const counted = await CountedCluster.start("embedded");
     expect(counted.stepsOf(put(64))).toEqual({
       client,
-      leader: { deferrals: 1, turns: 2, syncs: 1, sends: 1 },
+      leader: { deferrals: 1, turns: 2, syncs: 1, encodings: 1, sends: 1 },
     });
-    expect(counted.stepsOf(get)).toEqual({ client, leader: { deferrals: 1, turns: 1, sends: 1 } });
+    expect(counted.stepsOf(get)).toEqual({
+      client,
+      leader: { deferrals: 1, turns: 1, encodings: 1, sends: 1 },
+    });
     expect(counted.stepsOf(put(64 << 10))).toEqual(counted.stepsOf(put(64)));
   });
 
   test("calls that are made together share one message and one sync", async () => {
     const counted = await CountedCluster.start("embedded");
     expect(counted.stepsOf(...Array.from({ length: 64 }, () => put(64)))).toEqual({
-      client: { sends: 1, deferrals: 2 },
-      leader: { deferrals: 1, turns: 2, syncs: 1, sends: 1 },
+      client: { encodings: 1, sends: 1, deferrals: 2 },
+      leader: { deferrals: 1, turns: 2, syncs: 1, encodings: 1, sends: 1 },
     });
   });
 
@@ -280,13 +283,13 @@ describe("the steps of a call", () => {
     const counted = await CountedCluster.start("three nodes");
     expect(counted.stepsOf(put(64))).toEqual({
       client: { ...client, encryptions: 1 },
-      leader: { deferrals: 3, turns: 3, syncs: 1, sends: 2, encryptions: 2 },
-      follower: { deferrals: 1, turns: 2, syncs: 1, sends: 1, encryptions: 1 },
+      leader: { deferrals: 3, turns: 3, syncs: 1, encodings: 2, sends: 2, encryptions: 2 },
+      follower: { deferrals: 1, turns: 2, syncs: 1, encodings: 1, sends: 1, encryptions: 1 },
     });
     expect(counted.stepsOf(get)).toEqual({
       client: { ...client, encryptions: 1 },
-      leader: { deferrals: 2, turns: 2, sends: 2, encryptions: 3 },
-      follower: { deferrals: 1, turns: 1, sends: 1, encryptions: 1 },
+      leader: { deferrals: 2, turns: 2, encodings: 3, sends: 2, encryptions: 3 },
+      follower: { deferrals: 1, turns: 1, encodings: 1, sends: 1, encryptions: 1 },
     });
   });
 
