@@ -309,7 +309,8 @@ function decodeServerMessage({ kind, body }: TransferMessage, cluster: number): 
     case "response-batch": {
       // A response of a later release is ignored like a lost one. The others of its batch count.
       const batch = storeCodec.decodeTagged(body, () => undefined);
-      return batch === null ? dropped : { kind: "responses", ...batch };
+      if (batch === null) return dropped;
+      return { kind: "responses", responses: batch.responses, tag: batch.tag };
     }
     case "watch-events": {
       const batch = watchEventsSchema.decode(body);

@@ -13,7 +13,7 @@ import { latestLevel } from "../machine/feature-level.ts";
 import type { StateMachine } from "../machine/state-machine.ts";
 import { deferred, sleep } from "../platform/deferred.ts";
 import { createDataFolder, FileDisk, FsyncPolicy, listFolder } from "../platform/disk.ts";
-import { garbageCollector, garbageLimits } from "../platform/garbage-collector.ts";
+import { garbageCollector } from "../platform/garbage-collector.ts";
 import { canSendTo } from "../platform/local-hosts.ts";
 import { isSealed } from "../platform/locks/journal-lock.ts";
 import type { FileLock } from "../platform/locks/socket-lock.ts";
@@ -219,7 +219,7 @@ async function serve(
     send: (datagrams) => {
       socket.send(datagrams);
       for (const { body } of datagrams) garbageCollector.onTraffic(body.length);
-      garbageCollector.onWork(garbageLimits.turnBytes);
+      garbageCollector.onTurn();
     },
     log: ({ code, text }) => (isWarning(code) ? log.warn(text) : log.info(text)),
     beforeTurn(now, inputs) {

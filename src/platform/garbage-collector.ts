@@ -28,7 +28,7 @@ export const garbageLimits = {
   intervalMs: 15_000,
   /** A large write is copied several times, and garbage can grow faster than the timer sees it. So it is also checked after this much traffic. */
   uncheckedBytesMax: 1 << 20,
-  /** Small keys cause more garbage, and no timer runs while a node applies a long log. So it is checked after this much work too. */
+  /** Small keys cause more garbage, and no timer runs while a node applies a long log. So it is checked after this much work in one turn. */
   uncheckedWorkBytesMax: 64 << 10,
   /**
    * A process collects its young objects after this much traffic. That is cheap, and the next copies reuse their memory. After a
@@ -46,7 +46,7 @@ export const garbageLimits = {
   threadGrowthShare: 1 / 64,
   /** The objects are measured when traffic and work have this share. */
   threadCheckShare: 1 / 16_384,
-  /** Each turn counts as this much work. A scan for watchers, or a count, causes garbage without any traffic. */
+  /** Each turn of a thread counts as this much work. A scan for watchers, or a count, causes garbage without any traffic. */
   turnBytes: 2048,
 } as const;
 
@@ -103,10 +103,12 @@ export class GarbageCollector {
       this.#youngBytes = 0;
       if (this.#liveBytes >= garbageLimits.youngLiveBytesMin) this.#heap.collectYoung?.();
     }
+    const isThread = this.#heap.residentBytes === null;
     this.#trafficBytes += bytes;
-    if (this.#trafficBytes < this.#trafficBytesMax) return this.onWork(bytes);
+    if (this.#trafficBytes < this.#trafficBytesMax)
+      return isThread ? this.onWork(bytes) : this.#onActivity(bytes);
     this.#trafficBytes = 0;
-    if (this.#heap.residentBytes === null) this.#collectThread();
+    if (isThread) this.#collectThread();
     else this.collectIfDue();
   }
 
@@ -115,14 +117,25 @@ export class GarbageCollector {
     const { uncheckedWorkBytesMax, threadCheckShare, threadGrowthShare } = garbageLimits;
     const isThread = this.#heap.residentBytes === null;
     this.#workBytes += bytes;
-    this.#bytesSinceCheck += bytes;
-    if (this.#bytesSinceCheck >= garbageLimits.idleBytes.traffic) this.#checkSoon?.();
+    this.#onActivity(bytes);
     const bytesMax = isThread ? threadCheckShare * this.#memoryBytesMax : uncheckedWorkBytesMax;
     if (this.#workBytes < bytesMax) return;
     this.#workBytes = 0;
     if (!isThread) return void this.collectIfDue();
     const grownBytes = this.#heap.objectBytes() - this.#objectBytesAfterCollection;
     if (grownBytes > threadGrowthShare * this.#memoryBytesMax) this.#collectThread();
+  }
+
+  /** A turn has ended. A process leaves the check to its timer, because reading the resident size takes as long as a put. */
+  onTurn(): void {
+    if (this.#heap.residentBytes === null) return this.onWork(garbageLimits.turnBytes);
+    this.#workBytes = 0;
+    this.#onActivity(garbageLimits.turnBytes);
+  }
+
+  #onActivity(bytes: number): void {
+    this.#bytesSinceCheck += bytes;
+    if (this.#bytesSinceCheck >= garbageLimits.idleBytes.traffic) this.#checkSoon?.();
   }
 
   #collectThread(): void {

@@ -236,6 +236,11 @@ export class ReliableTransfer<Peer extends string | number> {
     return incomplete;
   }
 
+  /** Whether a message of this kind is a chunk, or the acknowledgement of chunks. */
+  isTransferKind(kind: DatagramKind): boolean {
+    return kind === this.#chunkKind || kind === this.#ackKind;
+  }
+
   /** Returns the datagrams to send now, acks first. The number of chunks per call is limited. */
   drainDatagrams(now: Millis): readonly TransferDatagram<Peer>[] {
     if (now >= this.#nextCleanupAt) this.#removeExpired(now);

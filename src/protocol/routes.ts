@@ -101,6 +101,8 @@ export class Routes<To, Key extends string | number> {
   }
 
   receive(from: To, message: TransferMessage, now: Millis): ReceiveResult {
+    // The key of a client is a new string.
+    if (!this.#transfers.isTransferKind(message.kind)) return { kind: "message", message };
     return this.#transfers.receive(this.#options.keyOf(from), message, now);
   }
 

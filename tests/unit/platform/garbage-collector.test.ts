@@ -149,3 +149,29 @@ test.each([
     expect(collections).toBe(expected);
   },
 );
+
+test("a process reads its resident size once per MiB of traffic, however many turns that takes", () => {
+  let reads = 0;
+  const collector = new GarbageCollector({
+    ...{ now: () => 0, objectBytes: () => 0, collect: () => 0 },
+    residentBytes: () => ++reads,
+  });
+  for (let turn = 0; turn < 1024; turn++) {
+    collector.onTraffic(4096);
+    collector.onWork(1024);
+    collector.onTurn();
+  }
+  expect(reads).toBe(4);
+});
+
+test("a thread has no timer, so it is also collected by turns without traffic", () => {
+  const heap = { bytes: 0, collections: 0 };
+  const collector = new GarbageCollector({
+    ...{ now: () => 0, residentBytes: null, objectBytes: () => heap.bytes },
+    collect: () => heap.collections++,
+  });
+  collector.setMemoryMax(128 * mib);
+  heap.bytes = 10 * mib;
+  for (let turn = 0; turn < 100; turn++) collector.onTurn();
+  expect(heap.collections).toBe(1);
+});
