@@ -57,6 +57,8 @@ export type NodeStatus = {
   readonly isDiskFull: boolean;
   /** Whether it loads a received snapshot. Until that ends, it has no store. */
   readonly isLoading: boolean;
+  /** Whether it receives a snapshot, or still lacks entries that were committed before its start. */
+  readonly isCatchingUp: boolean;
   /** Initial members that have not confirmed the identity of the node yet. Until then it does not vote. */
   readonly unconfirmedBy: readonly number[];
   /** Those of them that know another data folder of the node. */
@@ -146,6 +148,9 @@ export function parseNodeStatus(text: string): NodeStatus | null {
     isDiskStalled: getTextField(value, "disk") === "stalled",
     isDiskFull: getTextField(value, "disk") === "full",
     isLoading: getField(value, "loading-snapshot") !== null,
+    isCatchingUp: ["catching-up", "receiving-snapshot"].some(
+      (name) => getField(value, name) !== null,
+    ),
     unconfirmedBy: integersIn(value, "unconfirmed-by"),
     rejectedBy: integersIn(value, "rejected-by"),
     gatewayProblems: stringsIn(value, "gateway-problems"),

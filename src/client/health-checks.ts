@@ -51,6 +51,7 @@ const isReady: readonly Check[] = [
     name: "applied",
     findProblem: (status) => {
       if (status?.isLoading === true) return "it is loading a snapshot";
+      if (status?.isCatchingUp === true) return "it is catching up with the leader";
       const missing = status === null ? 0 : status.commit - status.applied;
       return missing > unappliedEntriesMax ? `${missing} committed entries are not applied` : null;
     },

@@ -463,6 +463,7 @@ const replicaSettings = (
   gatewayProblems: config.gatewayProblems,
   preVote: true,
   idles: true,
+  checksCatchUp: true,
   release,
 });
 

@@ -26,6 +26,7 @@ export function describeReplica(options: {
   /** The fields of the machine's service and of its facts. */
   service: readonly Sexp[];
   counters: Counters;
+  isCatchingUp: boolean;
   /** Peers that have not confirmed this server's incarnation yet. */
   unconfirmed: readonly NodeId[];
   /** Whether a write to the journal takes longer than an election timeout. */
@@ -63,6 +64,7 @@ export function describeReplica(options: {
       ...service,
       tagged("counters", ...counts),
       ...(options.disk === null ? [] : [tagged("disk", symbol(options.disk))]),
+      ...(options.isCatchingUp ? [tagged("catching-up")] : []),
       ...(slowdown === null ? [] : [slowdownToSexp(slowdown)]),
       ...(unconfirmed.length === 0 ? [] : [tagged("unconfirmed-by", ...unconfirmed)]),
       ...(rejecting.length === 0 ? [] : [tagged("rejected-by", ...rejecting)]),

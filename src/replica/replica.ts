@@ -74,6 +74,7 @@ import {
   unknownCommandError,
 } from "./errors.ts";
 import { FactKeeper } from "./fact-keeper.ts";
+import { CatchUpMonitor } from "./failover/catch-up-monitor.ts";
 import { LeaderMonitor } from "./failover/leader-monitor.ts";
 import { PlannedStop } from "./failover/planned-stop.ts";
 import { IdentityHandshake } from "./identity-handshake.ts";
@@ -180,6 +181,8 @@ export type ReplicaSettings = ReplicaTransportSettings &
     readonly spareDiskBytes?: () => number;
     /** Whether an idle server has fewer turns (idle/idle-policy.ts). */
     readonly idles?: boolean | undefined;
+    /** Whether a follower finds out when it has caught up after its start (failover/catch-up-monitor.ts). */
+    readonly checksCatchUp?: boolean | undefined;
     /** See `Network`. Without it, only the election timeout detects a dead leader. */
     readonly probePort?: ((address: Address) => void) | undefined;
     /** How old log entries are packed in memory. Only tests change it. */
@@ -218,6 +221,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   readonly #linkMonitor: LinkMonitor;
   readonly #leaderMonitor: LeaderMonitor;
   readonly #plannedStop: PlannedStop;
+  readonly #catchUp: CatchUpMonitor;
   readonly #idle: IdlePolicy;
   /** The membership configuration that was last passed to the transport. */
   #transportConfiguration: Configuration;
@@ -317,6 +321,11 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       counters,
       pendingBytesMax: settings.pendingBytesMax,
       slowdown: () => this.snapshots.backlog.slowdown,
+    });
+    this.#catchUp = new CatchUpMonitor({
+      state,
+      reads: this.clientService,
+      checksCatchUp: settings.checksCatchUp === true,
     });
     this.adminHandler = new AdminHandler({ state, transport, levels, step: this.#step });
     this.snapshots = this.#createSnapshotManager(recovered, definition);
@@ -505,6 +514,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
         ...this.#limitMonitor.describe(this.#now, { showsUsers }),
       ],
       disk: this.#isDiskFull ? "full" : this.persister.isStalled(this.#now) ? "stalled" : null,
+      isCatchingUp: this.#catchUp.isCatchingUp,
       unconfirmed: this.#identityHandshake.unconfirmed,
       rejecting: this.#identityHandshake.rejectingPeers,
       addresses: this.#transport.peers.memberAddresses(),
@@ -805,6 +815,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     // The staleness of the state machine is computed from a recent read index.
     const ageMsMax = this.#service?.ageMsMax ?? null;
     if (ageMsMax !== null) this.clientService.requestReadIndexIfOlder(now, ageMsMax);
+    this.#catchUp.advance(now);
     // First, because leases that expire all the time would always have a command in flight.
     for (const fact of this.#facts) fact.advance(now);
     this.#timerProposer.propose(now);
@@ -836,6 +847,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       if (message.term < this.state.term || !this.#identityHandshake.maySend(message)) continue;
       this.#transport.sendMessage(message);
     }
+    if (this.persister.durabilityGate.waitingCount === 0) this.#plannedStop.announceSuccessor();
     this.#identityHandshake.sendDue(this.#now);
     const request = snapshots.backlog.drainRequest();
     if (request !== null)

@@ -217,6 +217,7 @@ export function drawPlan(seed: number, options: PlanOptions = {}) {
     hasOldClients: seededRandom(seed + 2 ** 42).below(4) === 0,
     /** Whether idle servers have fewer turns, as real nodes do. */
     idles: seededRandom(seed + 2 ** 26).below(2) === 0,
+    checksCatchUp: true,
     /** Whether the kernels refuse a probe of a closed port. */
     reportsClosedPorts:
       faultRates["forged-refusal"] > 0 || seededRandom(seed + 2 ** 27).below(3) === 0,

@@ -49,6 +49,7 @@ export type SimServerSettings = Pick<
   | "timing"
   | "preVote"
   | "idles"
+  | "checksCatchUp"
   | "datagramBytesMax"
   | "snapshots"
   | "packing"

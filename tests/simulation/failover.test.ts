@@ -1,8 +1,9 @@
 /** How long writes wait when the leader is stopped in order or killed, and what a forged refusal of a port can do. */
-import { describe, expect, test } from "bun:test";
+import { describe, expect, spyOn, test } from "bun:test";
 import { encodeUtf8 } from "../../src/base/bytes.ts";
 import { firstLevel } from "../../src/machine/feature-level.ts";
 import { defaultRaftTiming } from "../../src/raft/state.ts";
+import { ReplicaTransport } from "../../src/replica/transport.ts";
 import { SimCluster } from "../../src/simulator/cluster.ts";
 
 const { heartbeatMs, electionMsMin } = defaultRaftTiming;
@@ -52,6 +53,37 @@ describe("a planned stop", () => {
       stopping.start();
       cluster.clock.advance(2500);
     }
+  });
+
+  test.each([
+    [3, "with its vote, which decides the election", ["vote-response", "stop-notice"]],
+    [5, "only when that leads", ["vote-response"]],
+  ])("of %i servers, it names its successor %s", (servers, _, withVote) => {
+    const { cluster, leader, write } = start({ servers });
+    const { replica } = leader();
+    const handle = replica.handle.bind(replica);
+    const turns = [];
+    replica.handle = (...inputs) => {
+      const effects = handle(...inputs);
+      turns.push(effects.datagrams.map(({ kind }) => kind));
+      return effects;
+    };
+    leader().shutDown();
+    expect(write()).toBeLessThan(40);
+    cluster.clock.advance(100);
+    const isRelevant = (kind) => kind === "vote-response" || kind === "stop-notice";
+    const sent = turns.map((kinds) => kinds.filter(isRelevant)).filter(({ length }) => length > 0);
+    expect(sent).toEqual([withVote, ["stop-notice"]]);
+  });
+
+  test("a transfer without a stop sends no notice", () => {
+    const { cluster, leader } = start();
+    const first = leader();
+    using sendStopNotice = spyOn(ReplicaTransport.prototype, "sendStopNotice");
+    first.push({ kind: "transfer-leadership", target: null });
+    cluster.clock.advance(100);
+    expect(leader()).not.toBe(first);
+    expect(sendStopNotice).not.toHaveBeenCalled();
   });
 
   test("a client that was idle meanwhile goes straight to the successor", () => {

@@ -1,11 +1,19 @@
 /**
  * What a server does for the others before it stops in order. A leader transfers its leadership, and stays until it knows its
  * successor. The requests that arrive meanwhile wait, and are then redirected. At last, every server tells its recent clients that it
- * stops, and who leads. So no client waits for a timeout.
+ * stops, and who leads. So no client waits for a timeout. If its vote decides the election, it tells them as soon as it has voted.
  */
 import type { Address } from "../../base/address.ts";
-import { addMs, distantPast, type Millis, noDeadline, type Term } from "../../base/ids.ts";
+import {
+  addMs,
+  distantPast,
+  type Millis,
+  type NodeId,
+  noDeadline,
+  type Term,
+} from "../../base/ids.ts";
 import { bestTransferTarget } from "../../raft/leadership-transfer.ts";
+import { tallyVotes } from "../../raft/quorum.ts";
 import type { step } from "../../raft/raft.ts";
 import { knownLeader, type RaftState } from "../../raft/state.ts";
 import type { ReplicaTransport } from "../transport.ts";
@@ -28,6 +36,7 @@ export class PlannedStop {
   #periodEndsAt: Millis = distantPast;
   /** `ledAt`: the last turn that began with this server as the leader of `term`. */
   #handOver: { readonly holdUntil: Millis; term: Term; ledAt: Millis } | null = null;
+  #announcedTerm: Term | null = null;
 
   constructor(options: PlannedStopOptions) {
     this.#options = options;
@@ -85,9 +94,28 @@ export class PlannedStop {
       : noDeadline;
   }
 
+  /**
+   * Called when no message waits for the disk, so a vote has been sent. The clients then reach the successor while it commits its
+   * first entry, and not a round trip and a sync later.
+   */
+  announceSuccessor(): void {
+    const { state } = this.#options;
+    const { role, term, votedFor, membership, settings } = state;
+    if (this.#handOver === null || term === this.#announcedTerm) return;
+    if (role.kind !== "follower" || votedFor === null || votedFor === settings.me) return;
+    const hasVoted = (id: NodeId): boolean => id === votedFor || id === settings.me;
+    if (tallyVotes(membership.current, hasVoted) !== "won") return;
+    this.#announcedTerm = term;
+    this.#sendNotice(votedFor);
+  }
+
   notifyClients(): void {
-    const { state, transport } = this.#options;
-    const leader = state.role.kind === "follower" ? state.role.leader : null;
+    const { role } = this.#options.state;
+    this.#sendNotice(role.kind === "follower" ? role.leader : null);
+  }
+
+  #sendNotice(leader: NodeId | null): void {
+    const { transport } = this.#options;
     transport.sendStopNotice(new Set([...this.#earlierClients, ...this.#clients]), leader);
   }
 }

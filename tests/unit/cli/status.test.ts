@@ -69,6 +69,7 @@ describe("a node's description", () => {
       isDiskStalled: false,
       isDiskFull: false,
       isLoading: false,
+      isCatchingUp: false,
       gatewayProblems: [],
       unconfirmedBy: [],
       rejectedBy: [],

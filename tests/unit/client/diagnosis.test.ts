@@ -124,6 +124,7 @@ describe("with a leader", () => {
     [3, [says(2, { applied: 4000 })], well],
     [3, [says(2, { applied: 3999 })], notReady("applied: 1001 committed entries are not applied")],
     [3, [says(2, { "loading-snapshot": "" })], notReady("applied: it is loading a snapshot")],
+    [3, [says(2, { "catching-up": "" })], notReady("applied: it is catching up with the leader")],
     [3, [says(2, { "gateway-problems": '"a" "b"' })], notReady("gateways: a; b")],
     [3, [allSay(space(799, [1000, 1000]))], well],
     [3, [set(3, { syncMs: 19.9 })], well],

@@ -21,7 +21,7 @@ test("a status with only the needed fields is one of release 0.1.0", () => {
     ...{ id: 2, role: "leader", term: 3, commit: 40, applied: 40, last: 42, leader: null },
     ...{ revision: null, contentHash: null, snapshot: 0, snapshotBytes: 0, members: noMembers },
     ...{ addresses: [], secrets: [], unconfirmedBy: [], rejectedBy: [], gatewayProblems: [] },
-    ...{ isDiskStalled: false, isLoading: false, space: null, backup: null },
+    ...{ isDiskStalled: false, isLoading: false, isCatchingUp: false, space: null, backup: null },
     ...{ release: "0.1.0", level: 1, supportedLevel: 1 },
   });
   expect([
@@ -62,6 +62,8 @@ test.each([
   ["(disk stalled)", { isDiskStalled: true }],
   ["(disk fine)", {}],
   ["(loading-snapshot (last 1 1))", { isLoading: true }],
+  ["(receiving-snapshot (last 1 1))", { isCatchingUp: true }],
+  ["(catching-up)", { isCatchingUp: true }],
   ["(unconfirmed-by 1 3)", { unconfirmedBy: [1, 3] }],
   ["(rejected-by 3)", { rejectedBy: [3] }],
   ['(gateway-problems "a")', { gatewayProblems: ["a"] }],

@@ -1,0 +1,102 @@
+/** A rolling restart: when a node is ready again, and what the leader says if the next one stops too early. */
+import { expect, test } from "bun:test";
+import { parseNodeStatus } from "../../../src/client/cluster-status.ts";
+import { readinessProblem } from "../../../src/client/health-checks.ts";
+import { defaultRaftTiming } from "../../../src/raft/state.ts";
+import { SimCluster } from "../../../src/simulator/cluster.ts";
+import { putOperation } from "../../../src/store/operations/command.ts";
+
+const { heartbeatMs, electionMsMin } = defaultRaftTiming;
+
+/** A follower has missed 30 writes, and starts again. The small chunks make its snapshot slow. */
+function restartFollower({ needsSnapshot = true, servers = 3 } = {}) {
+  const snapshots = needsSnapshot ? { everyEntries: 10, keptEntriesMax: 0, chunkBytes: 16 } : {};
+  const cluster = new SimCluster({
+    seed: 4,
+    servers,
+    settings: { snapshots, checksCatchUp: true },
+  });
+  cluster.start();
+  const client = cluster.client();
+  const submit = (key = "k") =>
+    client.submit(putOperation(key, new Uint8Array(20_000)), { timeoutMs: 60_000 });
+  const write = (key) => {
+    const request = submit(key);
+    expect(cluster.runUntil(() => request.result?.kind === "committed", 10_000)).toBe(true);
+  };
+  write();
+  const [leader] = cluster.leaders();
+  const [restarted, other] = [...cluster.servers.values()].filter((one) => one !== leader);
+  restarted.kill();
+  cluster.clock.advance(3 * electionMsMin);
+  for (let at = 0; at < 30; at++) write(`k${at % 10}`);
+  restarted.start();
+  const warnings = () =>
+    leader.events.filter(({ code }) => code === "writes-slowed").map(({ text }) => text);
+  return { cluster, leader, restarted, other, submit, warnings };
+}
+
+const problemOf = ({ replica }, checks = ["leader", "applied"]) =>
+  readinessProblem(parseNodeStatus(replica.describe()), checks);
+
+test.each([false, true])(
+  "a node is not ready before it has caught up (with a snapshot: %p)",
+  (needsSnapshot) => {
+    const { cluster, leader, restarted, other } = restartFollower({ needsSnapshot });
+    expect([problemOf(restarted), problemOf(restarted, ["applied"])]).toEqual([
+      "no leader is known",
+      null,
+    ]);
+    cluster.runUntil(() => restarted.replica.state.role.leader !== null, 5000);
+    expect(problemOf(restarted)).toBe("it is catching up with the leader");
+    expect([leader, other].map((one) => problemOf(one))).toEqual([null, null]);
+    for (let ms = 0; problemOf(restarted) !== null && ms < 10_000; ms += 5)
+      cluster.clock.advance(5);
+    expect([problemOf(restarted), restarted.replica.applied]).toEqual([
+      null,
+      leader.replica.applied,
+    ]);
+  },
+);
+
+test("a node that has led stays ready when it becomes a follower", () => {
+  const { cluster, leader } = restartFollower({ needsSnapshot: false });
+  cluster.clock.advance(1000);
+  leader.push({ kind: "transfer-leadership", target: null });
+  cluster.runUntil(() => leader.replica.state.role.leader > 0, 1000);
+  expect(problemOf(leader)).toBeNull();
+});
+
+test("a leader warns once if writes wait for the snapshot of a follower", () => {
+  const { cluster, leader, restarted, other, submit, warnings } = restartFollower();
+  cluster.runUntil(() => restarted.replica.snapshots.inProgress.receiving !== null, 5000);
+  submit();
+  cluster.clock.advance(heartbeatMs);
+  other.kill();
+  cluster.clock.advance(electionMsMin + heartbeatMs);
+  expect(warnings()).toEqual([]);
+  const request = submit();
+  cluster.clock.advance(heartbeatMs);
+  expect(request.result).toBeNull();
+  expect(cluster.runUntil(() => request.result?.kind === "committed", 30_000)).toBe(true);
+  expect(warnings()).toEqual([
+    expect.stringContaining(
+      `n${leader.id}: writes wait until n${restarted.id} has received a snapshot`,
+    ),
+  ]);
+});
+
+test("it does not blame a snapshot if the others are a majority, or if that follower is down", () => {
+  for (const servers of [5, 3]) {
+    const { cluster, restarted, other, submit, warnings } = restartFollower({ servers });
+    cluster.runUntil(() => restarted.replica.snapshots.inProgress.receiving !== null, 5000);
+    if (servers === 3) restarted.kill();
+    cluster.clock.advance(heartbeatMs);
+    other.kill();
+    for (let count = 0; count < 20; count++) {
+      submit();
+      cluster.clock.advance(heartbeatMs);
+    }
+    expect(warnings()).toEqual([]);
+  }
+});
