@@ -594,6 +594,10 @@ export class ClientCore {
     this.#held.delete(store);
     if (!this.#stores.isCurrent(store)) return this.#checkStore();
     if (store.tag?.id === noStore) this.#stores.onRevision(revisionIn(status));
+    // The status may have named further nodes.
+    if (this.#session !== null && this.#stores.needsSecondNode)
+      for (const other of this.#nodes.all)
+        if (other !== node) this.#transport.requestMembers(other);
     for (const message of held) this.#onWatchMessage(node, store, message);
   }
 
@@ -809,8 +813,7 @@ export class ClientCore {
         if (outcome.reply.kind === "denied") return this.#onRefused(pending, outcome.reply, true);
         if (outcome.reply.kind !== "registered") return;
         this.#addSession(new ClientSession(outcome.reply.session, this.#now, this.#sessionLimits));
-        // Another store would know this session id too. Only the data folders of several nodes tell them apart (known-store.ts).
-        if (this.#stores.current?.id === noStore) this.#askAllNodes();
+        if (this.#stores.needsSecondNode) this.#askAllNodes();
         return this.#completeInternal(pending, "register");
       case "command":
         return this.#onCommandReply(attempt, outcome);

@@ -56,6 +56,11 @@ export class StoreTracker {
     return known;
   }
 
+  /** Whether a new installation would pass for a replaced member. It gives out the same session ids, so a write could get a foreign reply. */
+  get needsSecondNode(): boolean {
+    return this.current?.id === noStore && this.#byNode.size === 1;
+  }
+
   /** Whether the node has the current store. The first one that says which it has, decides. */
   isCurrent({ tag, isInDoubt }: NodeStore): boolean {
     if (tag === null || isInDoubt) return false;

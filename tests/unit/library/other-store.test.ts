@@ -2,8 +2,10 @@
 import { describe, expect, test } from "bun:test";
 import { featureLevel } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
+import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
+import { SimClient } from "../../../src/simulator/client.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
-import { putOperation } from "../../../src/store/operations/command.ts";
+import { putOperation, storeLimits } from "../../../src/store/operations/command.ts";
 import { chooseSuccessor } from "../../../src/store/operations/jump.ts";
 import { testCluster } from "../../../src/testing.ts";
 
@@ -147,6 +149,28 @@ describe("a client", () => {
       const { kind } = run(old, put("second"));
       expect(kind === "committed" ? isStored("second") : kind === "unknown").toBe(true);
       expect([run(old, put("third")).kind, isStored("third")]).toEqual(["committed", true]);
+    },
+  );
+
+  test.each([3, 11, 13])(
+    "that was given only the leader's address gets none either (seed %d)",
+    (seed) => {
+      const { cluster, install, run } = start(2, seed);
+      const { id } = cluster.leaders()[0];
+      const old = new SimClient({
+        ...{ clock: cluster.clock, network: cluster.network, random: cluster.random },
+        ...{ cluster: 0, keys: wellKnownKeys, datagramBytesMax: 1200, storeLimits },
+        address: { ...cluster.addressOf(id), port: 60_000 },
+        nodes: [{ id, address: cluster.addressOf(id) }],
+      });
+      run(old, put("first"));
+      cluster.clock.advance(100);
+      install(2);
+      const young = cluster.client();
+      for (const key of ["a", "b"]) run(young, put(key));
+      const { kind } = run(old, put("second"));
+      const isStored = cluster.leaders()[0].replica.machine.store.keys.has("second");
+      expect(kind).toBe(isStored ? "committed" : "unknown");
     },
   );
 
