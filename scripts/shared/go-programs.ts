@@ -18,7 +18,7 @@ import { basename, join } from "node:path";
 import { output, say } from "./programs.ts";
 
 /** For programs that the scripts install. */
-export const cache = join(process.env["XDG_CACHE_HOME"] ?? join(homedir(), ".cache"), "rusty-boat");
+export const cache = join(process.env["XDG_CACHE_HOME"] || join(homedir(), ".cache"), "rusty-boat");
 
 type GoPrograms = {
   readonly version: string;
