@@ -87,7 +87,7 @@ export function copyRange({ bytes, from, to }: ByteRange, target: Uint8Array, at
   copy.call(bytes, target, at, from, to);
 }
 
-/** Below this size, freeing a buffer costs more than it saves. */
+/** Smaller buffers are left to the garbage collector, so small messages pay nothing for this. */
 export const freedBytesMin = 16 << 10;
 
 /**

@@ -12,6 +12,21 @@ afterAll(() => cluster.destroy());
 
 const doctor = () => cluster.runClusterCommand("doctor");
 
+test("a follower asks for a read index after its start, by which it knows that it has caught up", async () => {
+  const client = await cluster.client();
+  // The first leader needs none, and may have changed since.
+  let asked = 0;
+  const text = await eventually("a read index", async () => {
+    const address = { host: "127.0.0.1", port: 7880 + (asked++ % 3) };
+    const query = { kind: "status" };
+    const { response } = await client.submitToNode({ address, query, deadline: client.now + 5000 });
+    const status = response?.text ?? "";
+    return status.includes("(read-indexes ") && !status.includes("(catching-up)") ? status : null;
+  });
+  client.close();
+  expect(text).toMatch(/\(read-indexes [1-9]/);
+});
+
 test("all nodes follow", async () => {
   const leader = await cluster.leader();
   const others = [1, 2, 3].filter((id) => id !== leader);

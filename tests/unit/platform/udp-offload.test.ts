@@ -1,5 +1,5 @@
 /** Bursts between real sockets, with and without the offloads of the kernel. */
-import { afterEach, expect, test } from "bun:test";
+import { afterEach, expect, mock, test } from "bun:test";
 import { concat } from "../../../src/base/bytes.ts";
 import { millis } from "../../../src/base/ids.ts";
 import { openSecureSocket, thisMachine } from "../../../src/platform/secure-socket.ts";
@@ -119,4 +119,12 @@ test("a socket frees a large buffer after its receiver has returned, unless that
   };
   expect(await lengthsOf({})).toEqual([20_000, 20_000]);
   expect(await lengthsOf({ keepsBytes: false })).toEqual([20_000, 0]);
+});
+
+test("the channels let their socket free its buffers", async () => {
+  const openSocket = mock(openUdpSocket);
+  const me = { cluster: 1, node: 1, incarnation: 1 };
+  const options = { me, keys: wellKnownKeys, datagramBytesMax: 1200, onDatagram() {} };
+  sockets.push(await openSecureSocket({ ...thisMachine, openSocket }, local, options));
+  expect(openSocket.mock.calls[0][1].keepsBytes).toBe(false);
 });
