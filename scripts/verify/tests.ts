@@ -162,11 +162,11 @@ async function runJob({ name, words }: Job): Promise<Counts> {
 /** They are printed again before the total, because a log of CI may show only its end. */
 const failures: string[] = [];
 
-/** The errors and the names of the failed tests, or the last lines if the process has reported no test. */
+/** The errors, the differences and the names of the failed tests, or the last lines if the process has reported no test. */
 function formatFailure(name: string, text: string): string {
   const lines = text.trimEnd().split("\n");
   const named = lines.filter((line) =>
-    /^(\(fail\) |error: |Expected|Received|\{ seed: )/.test(line),
+    /^(\(fail\) |error: |Expected|Received|[-+] |\{ seed: )/.test(line),
   );
   const shown = named.length > 0 ? named.slice(0, 20) : lines.slice(-20);
   return [`FAILED: ${name}`, ...shown.map((line) => `  ${line.slice(0, 300)}`), ""].join("\n");

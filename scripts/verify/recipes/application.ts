@@ -63,10 +63,12 @@ export class Application {
     });
   }
 
-  /** Returns whether the call has succeeded. */
+  /** Returns whether the call has succeeded. It is also pending while a pause delays its start. */
   call(work: (boat: Boat) => Promise<unknown>): { isOk: boolean } {
     const result = { isOk: false };
+    this.pending += 1;
     this.process.spawn(async () => {
+      this.pending -= 1;
       result.isOk = await this.#attempt(() => work(this.#boat));
     });
     return result;

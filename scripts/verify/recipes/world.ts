@@ -21,6 +21,7 @@ import { Operator } from "./operator.ts";
 import { withStalls } from "./process.ts";
 import { type CountName, Run } from "./run.ts";
 import { type Installation, Site } from "./site.ts";
+import { withFixedStacks } from "./stacks.ts";
 
 function recipeClients(run: Run, claims: Claims, operator: Operator): SimulatedClients {
   const { site } = run;
@@ -136,7 +137,7 @@ function checkClaims(claims: Claims, models: readonly RecipesModel[]): void {
 const mildFaults: readonly FaultKind[] = ["duplicate", "kill", "client-cut", "client-restart"];
 
 /** The plan of the seed, with at least two clients, which fail, and room for some jobs. */
-function planOf(seed: number): SimulationPlan {
+export function planOf(seed: number): SimulationPlan {
   const random = seededRandom(seed + 2 ** 45);
   const isMild = seed % 2 === 0;
   const without = new Set(isMild ? faultKinds.filter((kind) => !mildFaults.includes(kind)) : []);
@@ -171,7 +172,7 @@ function planOf(seed: number): SimulationPlan {
   };
 }
 
-const install = (plan: SimulationPlan, saved: RecipesModel | null = null): Installation =>
+export const install = (plan: SimulationPlan, saved: RecipesModel | null = null): Installation =>
   new World(plan, { createModel: () => new RecipesModel(plan, saved) });
 
 /** In every fourth run, the nodes lose their disks and are installed again, while the applications go on. */
@@ -196,7 +197,9 @@ export function runRecipes(seed: number) {
   const site = new Site(install(planOf(seed)));
   const run = new Run(site);
   const claims = new Claims(run);
-  const { failure } = withStalls(run.processes, () => runInstallations(run, claims));
+  const { failure } = withFixedStacks(() =>
+    withStalls(run.processes, () => runInstallations(run, claims)),
+  );
   for (const { model } of site.installations) {
     run.count("commits", model.commits.size);
     run.count("jobs", model.jobs.completed.size);
