@@ -1,6 +1,6 @@
-/** The orderly stop of a node. */
+/** The start and the orderly stop of a node. */
 
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -9,50 +9,69 @@ import { nodeDefaults } from "../../../src/node/config.ts";
 import { createLogger } from "../../../src/node/logger.ts";
 import { processHost } from "../../../src/node/process-host.ts";
 import { startNode } from "../../../src/node/start-node.ts";
+import { garbageCollector } from "../../../src/platform/garbage-collector.ts";
+
+const start = (dataFolder: string, port = 0) => {
+  const listen = { host: "127.0.0.1", port };
+  const config = {
+    ...{
+      ...nodeDefaults,
+      memoryBytesMax: 2 ** 30,
+      heartbeatMs: 10,
+      electionMsMin: 100,
+      id: 1,
+      clusterId: 7,
+      datagramBytesMax: 1200,
+    },
+    ...{
+      listen,
+      advertise: listen,
+      advertiseClient: null,
+      peers: new Map([[1, listen]]),
+      join: null,
+    },
+    ...{ dataFolder, secretFile: null, repair: true, http: null, etcd: null },
+  };
+  return startNode(config, createLogger("silent"), processHost);
+};
 
 test("nodes run side by side in one process, install no signal handlers, and release folder and port", async () => {
   const folder = mkdtempSync(join(tmpdir(), "rusty-boat-"));
   const handlers = () =>
     ["SIGTERM", "SIGINT", "SIGUSR1"].map((name) => process.listenerCount(name));
   const handlersBefore = handlers();
-  const start = (name: string, port = 0) => {
-    const listen = { host: "127.0.0.1", port };
-    const config = {
-      ...{
-        ...nodeDefaults,
-        memoryBytesMax: 2 ** 30,
-        heartbeatMs: 10,
-        electionMsMin: 100,
-        id: 1,
-        clusterId: 7,
-        datagramBytesMax: 1200,
-      },
-      ...{
-        listen,
-        advertise: listen,
-        advertiseClient: null,
-        peers: new Map([[1, listen]]),
-        join: null,
-      },
-      ...{ dataFolder: join(folder, name), secretFile: null, repair: true, http: null, etcd: null },
-    };
-    return startNode(config, createLogger("silent"), processHost);
-  };
-  const first = start("a");
+  const first = start(join(folder, "a"));
   const { port } = (await first.listening)!;
   await using boat = await connect({ nodes: `127.0.0.1:${port}`, timeoutMs: 60_000 });
   await boat.put("k", "v");
 
-  const second = start("b");
+  const second = start(join(folder, "b"));
   await second.listening;
   expect((await boat.get("k"))?.text()).toBe("v");
-  await expect(start("a").stopped).rejects.toMatchObject({ details: { exitCode: 7 } });
+  await expect(start(join(folder, "a")).stopped).rejects.toMatchObject({
+    details: { exitCode: 7 },
+  });
   expect(handlers()).toEqual(handlersBefore);
 
   await Promise.all([first.stop(), second.stop()]);
-  const again = start("a", port);
+  const again = start(join(folder, "a"), port);
   expect((await boat.get("k"))?.text()).toBe("v");
   expect(again.describe()).toContain("(keys 1)");
   await again.stop();
   rmSync(folder, { recursive: true });
+});
+
+test("the garbage collector learns of each turn, so that separate turns do not add up to long work", async () => {
+  const folder = mkdtempSync(join(tmpdir(), "rusty-boat-"));
+  using onTurn = spyOn(garbageCollector, "onTurn");
+  const node = start(folder);
+  const { port } = (await node.listening)!;
+  await using boat = await connect({ nodes: `127.0.0.1:${port}`, timeoutMs: 60_000 });
+  await boat.put("k", "v");
+  onTurn.mockClear();
+  for (let count = 0; count < 20; count++) await boat.put("k", "v");
+  const turns = onTurn.mock.calls.length;
+  await node.stop();
+  rmSync(folder, { recursive: true });
+  expect(turns).toBeGreaterThanOrEqual(20);
 });
