@@ -72,7 +72,7 @@ const etcdLockPattern = /^(.+)\/([0-9a-f]{1,16})$/s;
 /** A shorter id can equal the number of an ordinary key by chance. */
 const distinctDigitsMin = 8;
 const queuePattern =
-  /^queue\/(.+?)\/:(?:(?:clock|signal|import)$|(?:waiting|waiting_ranked|running|failed|failure|id|done|recent|repeat|tick|limit)\/)/s;
+  /^queue\/(.+?)\/:(?:(?:clock|signal|import)$|(?:waiting|waiting_ranked|running|failed|failure|id|done|recent|repeat|tick|reserved|limit)\/)/s;
 const ratePrefix = "rate-limit/";
 const shownNamesMax = 3;
 

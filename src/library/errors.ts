@@ -151,6 +151,16 @@ export function replyError(reply: Reply, operation?: Operation): BoatError {
   return new BoatError(withAdvice(failure), { code: failure.library, applied: "no" });
 }
 
+/** @internal A call that reads, and then relies on what it has read, tries this often. Otherwise a faster writer could delay it without end. */
+export const racesMax = 20;
+
+/** @internal `cause`: what has happened in each of the `racesMax` attempts. */
+export const racesLostError = (call: string, cause: string, advice: string): BoatError =>
+  new BoatError(`${call}: ${cause} during each of ${racesMax} attempts: ${advice}`, {
+    code: "conflict",
+    applied: "no",
+  });
+
 /** @internal `hint` is added if no node answers. */
 export const rejectionError = (
   { reason, nodes }: Pick<Extract<RequestResult, { kind: "rejected" }>, "reason" | "nodes">,

@@ -10,6 +10,7 @@ import {
   noLease,
   type Operation,
   type Reply,
+  storeLimits,
 } from "../store/operations/command.ts";
 import type { TimeReply } from "../store/operations/time.ts";
 import { readClock as clockReading } from "../store/operations/timed-command.ts";
@@ -31,7 +32,7 @@ import {
   type ListedKey,
   toListed,
 } from "./entry.ts";
-import { BoatError, replyError } from "./errors.ts";
+import { BoatError, racesLostError, racesMax, replyError } from "./errors.ts";
 import { encodeRange, type Range } from "./range.ts";
 
 /** Options of `list` and `pages`. */
@@ -166,15 +167,24 @@ export async function remainingTtl(
   checkOptions(options, callOptions, "ttl");
   // Unlike a get, a list can leave out the value.
   const first = { ...listAllKeys, prefix: encoded, limit: 1 };
-  for (;;) {
+  const readKey = async () => {
     const [item] = (await reader(calls, options, "listed")(first)).items;
-    if (item?.key !== encoded) return null;
-    if (item.lease === noLease) return Number.POSITIVE_INFINITY;
-    const operation = { kind: "leases", after: item.lease - 1, limit: 1 } as const;
-    const { now, items } = await reader(calls, options, "leases-listed")(operation);
-    // Otherwise the lease has ended between the two reads.
-    if (items[0]?.lease === item.lease) return Math.max(0, items[0].deadline - now);
+    return item?.key === encoded ? item : null;
+  };
+  let item = await readKey();
+  for (let attempt = 1; item !== null && item.lease !== noLease; attempt++) {
+    if (attempt > racesMax) throw racesLostError("ttl", "the key got a new TTL", "try again");
+    // Each put with a TTL gives the key a lease with a higher id. So a further attempt reads the key and the later leases together.
+    const limit = attempt === 1 ? 1 : storeLimits.listKeysMax;
+    const [current, { now, items }] = await Promise.all([
+      attempt === 1 ? item : readKey(),
+      reader(calls, options, "leases-listed")({ kind: "leases", after: item.lease - 1, limit }),
+    ]);
+    const found = items.find(({ lease }) => lease === current?.lease);
+    if (found !== undefined) return Math.max(0, found.deadline - now);
+    item = current;
   }
+  return item === null ? null : Number.POSITIVE_INFINITY;
 }
 
 /** @internal */

@@ -1,6 +1,7 @@
 /** Cancelling and rescheduling a job, and pausing a queue. All need feature level 3. */
 import { checkArgument, checkOptions } from "../../arguments.ts";
 import { type CallOptions, callOptions } from "../../calls.ts";
+import { racesLostError, racesMax } from "../../errors.ts";
 import type { AnyTxnStep } from "../../transaction.ts";
 import { findJob } from "./job-lookup.ts";
 import type { StoredJob } from "./job-types.ts";
@@ -42,7 +43,7 @@ export async function cancelJob(
 ): Promise<boolean> {
   checkJobId(keys, id, "cancel");
   checkOptions(options, callOptions, "cancel");
-  return await changeJob(calls, keys, { id, options }, (job) => {
+  return await changeJob(calls, keys, { call: "cancel", id, options }, (job) => {
     const steps = cancelSteps(keys, job);
     // With this key, the queue still exists after its only job. So an import does not bring that back.
     return (
@@ -64,7 +65,7 @@ export async function rescheduleJob(
   const { delayMs, runAt, ...limits } = options;
   checkArgument((delayMs ?? runAt) !== undefined, "give `delayMs` or `runAt`", call);
   const time = checkJobTime(options, call);
-  return await changeJob(calls, keys, { id, options: limits }, ({ place, entry, record }) =>
+  return await changeJob(calls, keys, { call, id, options: limits }, ({ place, entry, record }) =>
     place === "queued"
       ? [{ delete: entry.key }, ...enqueueAgain(keys, withIdKey(record), time)]
       : null,
@@ -79,10 +80,14 @@ const withIdKey = (record: JobRecord): JobRecord =>
 async function changeJob(
   { root }: QueueCalls,
   keys: QueueKeys,
-  { id, options }: { readonly id: string; readonly options: CallOptions },
+  {
+    call,
+    id,
+    options,
+  }: { readonly call: string; readonly id: string; readonly options: CallOptions },
   stepsFor: (job: StoredJob) => AnyTxnStep[] | null,
 ): Promise<boolean> {
-  for (;;) {
+  for (let attempt = 1; attempt <= racesMax; attempt++) {
     const { job } = await findJob(root, keys, id, options);
     const steps = job && stepsFor(job);
     if (job === null || steps === null) return false;
@@ -92,6 +97,8 @@ async function changeJob(
     const change = { if: [isThere], do: steps, else: [needsLevel3(keys)] };
     if ((await root.txn(change, options)).succeeded) return true;
   }
+  const cause = `job ${JSON.stringify(id)} has started or ended a run`;
+  throw racesLostError(call, cause, "pause the queue first");
 }
 
 /** @internal */

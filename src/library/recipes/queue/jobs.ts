@@ -14,6 +14,7 @@
  *    recent/STAMP       the same for jobs that are kept only while few are completed after them: an array of the ids of one transaction
  *    repeat/NAME        a schedule
  *    tick/TIME-NAME     empty; orders the schedules by their next run
+ *    reserved/NAME      exists for a moment, while the workers must not move a schedule on, because a slow `repeat` changes it
  *    limit/WINDOW       the jobs that have started in the window of a `limit`
  *    signal             tells the workers of a cancellation, a pause, or a new schedule
  *    signal/restored    exists for a moment, after an import or a restore has written schedules or running jobs
@@ -128,7 +129,7 @@ const keyNames = {
   ...{ clock: "clock", signal: "signal", paused: `waiting/${pauseMark}` },
   ...{ waiting: "waiting/", ranked: "waiting_ranked/", anyWaiting: "waiting", running: "running/" },
   ...{ failed: "failed/", failure: "failure/", id: "id/", done: "done/", recent: "recent/" },
-  ...{ repeat: "repeat/", tick: "tick/", limit: "limit/" },
+  ...{ repeat: "repeat/", tick: "tick/", reserved: "reserved/", limit: "limit/" },
 };
 
 /** @internal `name` is that of the queue. */
@@ -145,7 +146,7 @@ export const nameEnd = "/:";
 
 /** @internal Its group is the name. */
 export const queueKeyPattern =
-  /^queue\/(.+?)\/:(?:(?:clock|signal)$|(?:waiting|waiting_ranked|running|failed|failure|id|done|recent|repeat|tick|limit)\/)/s;
+  /^queue\/(.+?)\/:(?:(?:clock|signal)$|(?:waiting|waiting_ranked|running|failed|failure|id|done|recent|repeat|tick|reserved|limit)\/)/s;
 
 /** @internal */
 export const keepIdMsDefault = 300_000;

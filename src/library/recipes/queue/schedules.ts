@@ -1,13 +1,17 @@
 /**
  * Schedules. `repeat/NAME` has the definition and the next moment, and `tick/TIME-NAME` orders these moments. Any worker adds the job of a
  * moment that has come (ticker.ts), in a transaction that also moves the schedule on. So each moment has one job.
+ * That changes `repeat/NAME`, perhaps faster than a distant client can read and write it. So `repeat` reserves it (reservations.ts).
  */
 import { digits, formatDue } from "../../../store/operations/timed-command.ts";
 import { checkOptions } from "../../arguments.ts";
 import { type CallOptions, callOptions } from "../../calls.ts";
 import type { Entry } from "../../entry.ts";
+import { racesLostError, racesMax } from "../../errors.ts";
 import type { KeyCalls } from "../../key-calls.ts";
 import type { AnyTxnStep } from "../../transaction.ts";
+import type { Host } from "../host.ts";
+import { notReserved, type Reservable, reserve } from "../reservations.ts";
 import { signalStep } from "./job-changes.ts";
 import {
   checkJobData,
@@ -48,10 +52,24 @@ type ScheduleRecord = {
   readonly data: unknown;
 };
 
+/** The checked arguments of `repeat`. `json`: the data. */
+type Definition = Pick<ScheduleRecord, "timing" | "rules"> & {
+  readonly name: string;
+  readonly json: string;
+};
+
+/** Processes that start together with the same new schedule lose once, and need no reservation. */
+const lossesBeforeReservation = 2;
+
 /** The id of the job of a moment. */
 const jobIdOf = (name: string, at: number): string => `${name}@${new Date(at).toISOString()}`;
 const tickKey = (keys: QueueKeys, name: string, at: number): string =>
   `${keys.tick}${formatDue(at)}-${name}`;
+/** Its key is in the queue, so the rights for the queue cover it. */
+const reservableOf = (keys: QueueKeys, name: string): Reservable => ({
+  key: keys.reserved + name,
+  name,
+});
 const isSame = (a: unknown, b: unknown): boolean => JSON.stringify(a) === JSON.stringify(b);
 
 function parseSchedule(entry: Entry | null): ScheduleRecord | null {
@@ -80,12 +98,13 @@ function replaceSteps(
 
 /** @internal Writes nothing if the queue has this schedule. */
 export async function setSchedule(
-  { root, unixMs }: QueueCalls,
+  host: Host,
   keys: QueueKeys,
   { name, data }: { readonly name: string; readonly data: unknown },
   options: RepeatOptions,
 ): Promise<{ changed: boolean; nextAt: number | null }> {
   const call = "repeat";
+  const { unixMs } = host;
   checkJobId(keys, name, call, "name");
   checkJobId(keys, jobIdOf(name, 0), call, "name");
   checkOptions(options, ["cron", "timeZone", "everyMs", ...ruleOptions, ...callOptions], call);
@@ -100,25 +119,55 @@ export async function setSchedule(
     json,
     call,
   );
-  const key = keys.repeat + name;
-  for (;;) {
-    const entry = await root.get(key, limits);
-    const before = parseSchedule(entry);
-    const keepsTiming = before !== null && isSame(before.timing, timing);
-    if (keepsTiming && isSame(before.rules, rules) && JSON.stringify(before.data) === json)
-      return { changed: false, nextAt: before.nextAt };
-    const { unixMs: now } = await root.readTime(limits);
-    const nextAt = keepsTiming
-      ? before.nextAt
-      : nextRun(timing, { last: Math.max(now, before?.lastAt ?? 0), now });
-    const after = { timing, rules, nextAt, lastAt: before?.lastAt, data: JSON.parse(json) };
-    const change = {
-      if: [{ key, revision: entry?.revision ?? 0 }],
-      do: [...replaceSteps(keys, name, { before, after }), signalStep(keys, {})],
-      else: [needsLevel3(keys)],
-    };
-    if ((await root.txn(change, limits)).succeeded) return { changed: true, nextAt };
+  const reservables = [reservableOf(keys, name)];
+  const patience = { options: () => limits, onWait: () => undefined };
+  for (let attempt = 1, runMs = 0; attempt <= racesMax; attempt++) {
+    const release =
+      attempt > lossesBeforeReservation
+        ? await reserve(host, { reservables, runMs }, patience)
+        : null;
+    const startedAt = host.clock.now();
+    try {
+      const outcome = await writeSchedule(host.root, keys, { name, timing, rules, json }, limits);
+      if (outcome !== null) return outcome;
+      runMs = Math.max(runMs, host.clock.now() - startedAt);
+    } finally {
+      await release?.();
+    }
   }
+  const cause = `the schedule ${JSON.stringify(name)} has changed`;
+  throw racesLostError(call, cause, "remove the schedule first");
+}
+
+/** One attempt. Returns null if the schedule has changed since its read. */
+async function writeSchedule(
+  root: KeyCalls,
+  keys: QueueKeys,
+  { name, timing, rules, json }: Definition,
+  limits: CallOptions,
+): Promise<{ changed: boolean; nextAt: number | null } | null> {
+  const key = keys.repeat + name;
+  const entry = await root.get(key, limits);
+  const before = parseSchedule(entry);
+  const keepsTiming = before !== null && isSame(before.timing, timing);
+  if (keepsTiming && isSame(before.rules, rules) && JSON.stringify(before.data) === json)
+    return { changed: false, nextAt: before.nextAt };
+  const { unixMs: now } = await root.readTime(limits);
+  const nextAt = keepsTiming
+    ? before.nextAt
+    : nextRun(timing, { last: Math.max(now, before?.lastAt ?? 0), now });
+  const after = { timing, rules, nextAt, lastAt: before?.lastAt, data: JSON.parse(json) };
+  const change = {
+    if: [{ key, revision: entry?.revision ?? 0 }],
+    do: [
+      ...replaceSteps(keys, name, { before, after }),
+      // The signal wakes the workers, which must then find no reservation.
+      { delete: reservableOf(keys, name).key },
+      signalStep(keys, {}),
+    ],
+    else: [needsLevel3(keys)],
+  };
+  return (await root.txn(change, limits)).succeeded ? { changed: true, nextAt } : null;
 }
 
 /** @internal In the order of their names. */
@@ -149,21 +198,22 @@ export async function removeSchedule(
 ): Promise<boolean> {
   checkJobId(keys, name, "removeSchedule", "name");
   checkOptions(options, callOptions, "removeSchedule");
-  for (;;) {
-    const entry = await root.get(keys.repeat + name, options);
-    if (entry === null) return false;
-    const steps = replaceSteps(keys, name, { before: parseSchedule(entry), after: null });
-    const isUnchanged = { key: entry.key, revision: entry.revision };
-    if ((await root.txn({ if: [isUnchanged], do: steps }, options)).succeeded) return true;
-  }
+  const entry = await root.get(keys.repeat + name, options);
+  if (entry === null) return false;
+  const steps = replaceSteps(keys, name, { before: parseSchedule(entry), after: null });
+  // If a worker has moved the schedule on meanwhile, `runTick` deletes the new key below `tick/`, and adds no job.
+  return (await root.txn({ if: [{ key: entry.key, exists: true }], do: steps }, options)).succeeded;
 }
 
-/** @internal Adds the job of a moment that has come, unless another worker does. Moments between it and `now` get no job. */
+/**
+ * @internal Adds the job of a moment that has come, unless another worker does. Moments between it and `now` get no job.
+ * Returns false if the schedule is reserved.
+ */
 export async function runTick(
   root: KeyCalls,
   keys: QueueKeys,
   { key, now }: { readonly key: string; readonly now: number },
-): Promise<void> {
+): Promise<boolean> {
   const stamp = key.slice(keys.tick.length);
   const [at, name] = [timeOfStamp(stamp), stamp.slice(digits + 1)];
   const entry = await root.get(keys.repeat + name);
@@ -186,5 +236,11 @@ export async function runTick(
       scheduleStep(keys, job, { value: job, delayMs: 0 }),
     ];
   }
-  await root.txn({ if: [isUnchanged], do: steps });
+  const reservable = reservableOf(keys, name);
+  const { succeeded, results } = await root.txn({
+    if: [isUnchanged, notReserved(reservable)],
+    do: steps,
+    else: [{ get: reservable.key }],
+  });
+  return succeeded || results[0] === null;
 }

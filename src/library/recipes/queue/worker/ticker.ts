@@ -56,11 +56,18 @@ export class Ticker {
     const { unixMs: now } = await root.readTime();
     const waitMsOf = ({ key }: { key: string }): number =>
       timeOfStamp(key.slice(keys.tick.length)) - now;
-    const due = ticks.filter((tick) => waitMsOf(tick) <= 0);
-    for (const outcome of await Promise.allSettled(
-      due.map(({ key }) => runTick(root, keys, { key, now })),
-    ))
+    const outcomes = await Promise.allSettled(
+      ticks.map(async (tick) => {
+        if (waitMsOf(tick) > 0) return waitMsOf(tick);
+        // The holder of a reservation sends a signal with its change, unless it dies.
+        return (await runTick(root, keys, { key: tick.key, now })) ? 0 : retryMs;
+      }),
+    );
+    let waitMs = waitMsMax;
+    for (const outcome of outcomes) {
       if (outcome.status === "rejected") throw outcome.reason;
-    return Math.min(Math.max(0, waitMsOf(ticks[0]!)), waitMsMax);
+      waitMs = Math.min(waitMs, outcome.value);
+    }
+    return waitMs;
   }
 }
