@@ -143,7 +143,7 @@ export function planOf(seed: number): SimulationPlan {
   const without = new Set(isMild ? faultKinds.filter((kind) => !mildFaults.includes(kind)) : []);
   const plan = drawPlan(seed, { without });
   const clients = Math.max(isMild ? 3 : 2, plan.clients);
-  const { storeLimits, faultRates, leases } = plan;
+  const { storeLimits, faultRates, leases, snapshots } = plan;
   return {
     ...plan,
     ...(isMild
@@ -156,6 +156,8 @@ export function planOf(seed: number): SimulationPlan {
     requestsInFlight: Math.max(2, plan.requestsInFlight),
     thinkTimeMsMean: isMild ? 200 : Math.min(50, plan.thinkTimeMsMean),
     leases: { ...leases, lockTtlMs: isMild ? pick(random, [300, 600]) : leases.lockTtlMs },
+    // In smaller slices, the snapshots of these stores can outlast the time in which a server must become idle.
+    snapshots: { ...snapshots, sliceBytes: Math.max(1000, snapshots.sliceBytes ?? 0) },
     storeLimits: {
       ...storeLimits,
       sessionsMax: Math.max(storeLimits.sessionsMax, 2 * clients + 3),
