@@ -154,9 +154,13 @@ export function replyError(reply: Reply, operation?: Operation): BoatError {
 /** @internal A call that reads, and then relies on what it has read, tries this often. Otherwise a faster writer could delay it without end. */
 export const racesMax = 20;
 
-/** @internal `cause`: what has happened in each of the `racesMax` attempts. */
-export const racesLostError = (call: string, cause: string, advice: string): BoatError =>
-  new BoatError(`${call}: ${cause} during each of ${racesMax} attempts: ${advice}`, {
+/** @internal `cause`: what has happened in each attempt. */
+export const racesLostError = (
+  call: string,
+  attempts: number,
+  { cause, advice }: Readonly<Record<"cause" | "advice", string>>,
+): BoatError =>
+  new BoatError(`${call}: ${cause} (attempts: ${attempts}): ${advice}`, {
     code: "conflict",
     applied: "no",
   });

@@ -173,7 +173,11 @@ export async function remainingTtl(
   };
   let item = await readKey();
   for (let attempt = 1; item !== null && item.lease !== noLease; attempt++) {
-    if (attempt > racesMax) throw racesLostError("ttl", "the key got a new TTL", "try again");
+    if (attempt > racesMax)
+      throw racesLostError("ttl", racesMax, {
+        cause: "the key gets new TTLs too fast",
+        advice: "try again",
+      });
     // Each put with a TTL gives the key a lease with a higher id. So a further attempt reads the key and the later leases together.
     const limit = attempt === 1 ? 1 : storeLimits.listKeysMax;
     const [current, { now, items }] = await Promise.all([

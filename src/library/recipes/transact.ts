@@ -5,7 +5,7 @@
  */
 import { checkArgument, checkOptions } from "../arguments.ts";
 import { abortError, type CallOptions, callOptions } from "../calls.ts";
-import { BoatError, closedError, TimeoutError } from "../errors.ts";
+import { BoatError, closedError, racesMax, TimeoutError } from "../errors.ts";
 import type { AnyTxnStep, TxnCondition } from "../transaction.ts";
 import { callAfter, type Host, sleep } from "./host.ts";
 import { conditionsMax } from "./read-set.ts";
@@ -19,6 +19,7 @@ import {
 } from "./reservations.ts";
 import type { Turn } from "./turns.ts";
 import { Tx, turnKinds } from "./tx.ts";
+import { warnOnce } from "./warnings.ts";
 
 /** @internal Executes the steps if the conditions hold, and returns whether they did. */
 export type Commit = (
@@ -301,11 +302,20 @@ class Runs<T> {
     this.#conflicts += 1;
     this.#obstacle = describeConflict(key);
     const { onConflict } = this.#parts;
-    if (onConflict === undefined) return;
+    if (onConflict === undefined) return this.#warnOfEndlessRuns();
     // Its pause must not keep the others waiting.
     this.#endTurn();
     const error = new BoatError(this.#obstacle, { code: "conflict", applied: "no" });
     await onConflict({ key, count: this.#conflicts, error });
+  }
+
+  /** A writer that does not wait for reservations, such as `put` or a worker, can win every time. */
+  #warnOfEndlessRuns(): void {
+    if (this.#conflicts !== racesMax || this.#deadline !== Number.POSITIVE_INFINITY) return;
+    warnOnce(
+      "transact-conflicts",
+      `a call of \`transact\` has had ${racesMax} conflicts, and continues without a limit: ${this.#obstacle}. Pass \`timeoutMs\` to end it. If it cancels a job, pause the queue first`,
+    );
   }
 }
 

@@ -1,14 +1,16 @@
 /** The commands of `client queue` for jobs, pauses and schedules, beside the library on a simulated cluster. */
 import { expect, spyOn, test } from "bun:test";
 import { Client } from "../../../src/connection/client.ts";
+import { BoatError } from "../../../src/index.ts";
+import * as jobChanges from "../../../src/library/recipes/queue/job-changes.ts";
 import { gate, useBench } from "../library/recipe-support.ts";
 import { client } from "./client-support.ts";
 
 const t = useBench();
 
-async function commandLine() {
+async function commandLine(options = {}) {
   const open = spyOn(Client, "open");
-  await t.cluster.connect();
+  await t.cluster.connect(options);
   const cluster = await open.mock.results[0]!.value;
   open.mockRestore();
   return async (line: string) => {
@@ -93,4 +95,36 @@ test("a queue is paused, its delayed jobs are listed in pages and rescheduled, a
     (await run("unschedule mail digest")).exit,
     (await run("unschedule mail digest")).exit,
   ]).toEqual([0, 1]);
+});
+
+test("a job that moves during `cancel` or `reschedule` is a conflict, with the advice to pause", async () => {
+  await t.boat.queue("mail").add(1, { id: "poll" });
+  const run = await commandLine();
+  const lost = new BoatError("cancel: it moves", { code: "conflict", applied: "no" });
+  const outcomes = [
+    ["cancel", "cancelJob", () => Promise.reject(lost), "cancel: it moves"],
+    ["cancel", "cancelJob", async () => false, 'job "poll" is waiting now, but was not'],
+    ["reschedule", "rescheduleJob", async () => false, 'job "poll" is waiting now, but was not'],
+  ] as const;
+  for (const [verb, name, outcome, reason] of outcomes) {
+    using _ = spyOn(jobChanges, name).mockImplementation(outcome);
+    const { exit, stderr } = await run(`${verb} mail poll`);
+    expect(exit).toBe(1);
+    for (const text of ["error[conflict]", reason, "client queue pause"])
+      expect(stderr).toContain(text);
+  }
+  await t.boat.queue("mail").work(() => gate().opened);
+  await t.cluster.advance(100);
+  expect((await run("reschedule mail poll")).stderr).toContain(
+    '[no-such-job]: job "poll" of queue "mail" is running',
+  );
+});
+
+test("a named key, which may not list all queues, is advised to list those of a prefix", async () => {
+  const secret = await t.boat.createKey("mon", { write: "mon/" });
+  await t.boat.queue("mon/poll").add(1);
+  const [named, operator] = [await commandLine({ secret }), await commandLine()];
+  expect((await named("show mon/typo")).stderr).toContain("client queue ls PREFIX");
+  expect((await named("ls mon/")).stdout).toContain("mon/poll");
+  expect((await operator("show mon/typo")).stderr).toContain("rusty-boat client queue ls");
 });

@@ -2,9 +2,11 @@
 import { afterEach, expect, mock, spyOn, test } from "bun:test";
 import { Client } from "../../../src/connection/client.ts";
 import type { Boat } from "../../../src/index.ts";
-import { errorOf, requestsOf, useBench } from "./recipe-support.ts";
+import { useWarnings } from "./jobs/support.ts";
+import { errorOf, requestsOf, times, useBench } from "./recipe-support.ts";
 
 const t = useBench();
+const warnings = useWarnings();
 afterEach(() => mock.restore());
 
 /** Delays each request of this client. `onRequest` can change the delay. Returns the operations that it has submitted since. */
@@ -89,9 +91,9 @@ test("a reservation outlasts the attempt of a very slow client", async () => {
 test("a call that is aborted releases its reservation", async () => {
   const { distant, queue } = await busySchedule();
   const stop = new AbortController();
-  let times = 0;
+  let reads = 0;
   await slowDown(distant, 150, ({ kind }) => {
-    if (kind === "time" && ++times === 3) queueMicrotask(() => stop.abort());
+    if (kind === "time" && ++reads === 3) queueMicrotask(() => stop.abort());
     return 150;
   });
   const error = await errorOf(queue.repeat("beat", "new", { everyMs: 100, signal: stop.signal }));
@@ -123,20 +125,66 @@ test("`repeat` gives up if a writer ignores the reservation", async () => {
   expect(await errorOf(queue.repeat("beat", "new", { cron: "0 7 * * *" }))).toMatchObject({
     ...{ code: "conflict", applied: "no" },
     message:
-      'repeat: the schedule "beat" has changed during each of 20 attempts: remove the schedule first',
+      'repeat: the schedule "beat" changes between each read and the write (attempts: 20): allow more time, or remove the schedule first',
   });
   expect(operations.filter(({ kind }) => kind === "time").length).toBe(20);
 });
 
-test("`cancel` says so if a job runs again faster than its round trips, and the advice works", async () => {
+/** The job "poll" runs every 20 ms. Returns its queue for a slow client. */
+async function busyJob() {
   const [queue, workers] = [t.boat.queue("q"), t.other.queue("q")];
   await workers.work((_, { tx }) => void tx.add(workers, null, { id: "poll", delayMs: 20 }));
   await queue.add(null, { id: "poll" });
-  const operations = await slowDown(t.boat, 60);
+  return { queue, operations: await slowDown(t.boat, 60) };
+}
+
+test("no attempt of `cancel` starts after its `timeoutMs`", async () => {
+  const { queue } = await busyJob();
+  const startedAt = t.cluster.timeOfDay;
+  expect((await errorOf(queue.cancel("poll", { timeoutMs: 1000 }))).code).toBe("conflict");
+  expect(t.cluster.timeOfDay - startedAt).toBeWithin(1000, 1400);
+});
+
+test("no attempt of `repeat` starts after its `timeoutMs`", async () => {
+  const { distant, queue } = await busySchedule();
+  await slowDown(distant, 150);
+  const error = await errorOf(queue.repeat("beat", "new", { everyMs: 100, timeoutMs: 700 }));
+  expect([error.code, error.message]).toEqual([
+    "conflict",
+    expect.stringContaining("(attempts: 2)"),
+  ]);
+});
+
+test.each([
+  ["without", {}, 1],
+  ["with", { timeoutMs: 60_000 }, 0],
+])(
+  "`transact` %s `timeoutMs` has 25 conflicts, and warns only if it has no limit",
+  async (name, options, count) => {
+    let runs = 0;
+    await t.boat.transact(async (tx) => {
+      expect(warnings.length).toBe(runs < 20 ? 0 : count);
+      await tx.get(`hot/${name}`);
+      if (++runs <= 25) await t.other.put(`hot/${name}`, runs);
+      tx.put("copy", runs);
+    }, options);
+    expect(warnings).toMatchObject(
+      times(count, () => ({
+        code: "transact-conflicts",
+        text: expect.stringContaining(
+          '20 conflicts, and continues without a limit: the key "hot/without"',
+        ),
+      })),
+    );
+  },
+);
+
+test("`cancel` says so if a job runs again faster than its round trips, and the advice works", async () => {
+  const { queue, operations } = await busyJob();
   expect(await errorOf(queue.cancel("poll"))).toMatchObject({
     ...{ code: "conflict", applied: "no" },
     message:
-      'cancel: job "poll" has started or ended a run during each of 20 attempts: pause the queue first',
+      'cancel: job "poll" starts or ends a run between each read and the change (attempts: 20): pause the queue first',
   });
   expect(operations.filter(({ kind }) => kind === "txn").length).toBe(20);
   await queue.pause();
@@ -184,7 +232,7 @@ test("`ttl` gives up if its two reads never meet the same lease", async () => {
   const operations = await slowDown(t.boat, 0, ({ kind }) => (kind === "leases" ? 50 : 0));
   expect(await errorOf(t.boat.ttl("session"))).toMatchObject({
     ...{ code: "conflict", applied: "no" },
-    message: "ttl: the key got a new TTL during each of 20 attempts: try again",
+    message: "ttl: the key gets new TTLs too fast (attempts: 20): try again",
   });
   expect(operations.filter(({ kind }) => kind === "leases").length).toBe(20);
 });

@@ -1,11 +1,12 @@
 /** Cancelling and rescheduling a job, and pausing a queue. All need feature level 3. */
 import { checkArgument, checkOptions } from "../../arguments.ts";
 import { type CallOptions, callOptions } from "../../calls.ts";
-import { racesLostError, racesMax } from "../../errors.ts";
+import { racesLostError } from "../../errors.ts";
 import type { AnyTxnStep } from "../../transaction.ts";
 import { findJob } from "./job-lookup.ts";
 import type { StoredJob } from "./job-types.ts";
 import {
+  attemptLimit,
   checkJobId,
   checkJobTime,
   deleteId,
@@ -78,7 +79,7 @@ const withIdKey = (record: JobRecord): JobRecord =>
 
 /** Returns whether the job was changed. If it moves meanwhile, it is found again. */
 async function changeJob(
-  { root }: QueueCalls,
+  calls: QueueCalls,
   keys: QueueKeys,
   {
     call,
@@ -87,7 +88,9 @@ async function changeJob(
   }: { readonly call: string; readonly id: string; readonly options: CallOptions },
   stepsFor: (job: StoredJob) => AnyTxnStep[] | null,
 ): Promise<boolean> {
-  for (let attempt = 1; attempt <= racesMax; attempt++) {
+  const { root } = calls;
+  const mayRepeat = attemptLimit(calls, options);
+  for (let attempt = 1; ; attempt++) {
     const { job } = await findJob(root, keys, id, options);
     const steps = job && stepsFor(job);
     if (job === null || steps === null) return false;
@@ -96,9 +99,10 @@ async function changeJob(
     const isThere = job.place === "running" ? { key, exists: true } : { key, revision };
     const change = { if: [isThere], do: steps, else: [needsLevel3(keys)] };
     if ((await root.txn(change, options)).succeeded) return true;
+    if (mayRepeat(attempt)) continue;
+    const cause = `job ${JSON.stringify(id)} starts or ends a run between each read and the change`;
+    throw racesLostError(call, attempt, { cause, advice: "pause the queue first" });
   }
-  const cause = `job ${JSON.stringify(id)} has started or ended a run`;
-  throw racesLostError(call, cause, "pause the queue first");
 }
 
 /** @internal */

@@ -38,7 +38,7 @@ import {
 } from "../../arguments.ts";
 import type { CallOptions, ReadOptions } from "../../calls.ts";
 import { type Entry, encodeKey, encodeValue } from "../../entry.ts";
-import { BoatError } from "../../errors.ts";
+import { BoatError, racesMax } from "../../errors.ts";
 import { checkNameType } from "../../holdings.ts";
 import { toJson } from "../../json-value.ts";
 import type { KeyCalls } from "../../key-calls.ts";
@@ -190,6 +190,15 @@ export function checkJobId(keys: QueueKeys, id: string, call: string, name = "id
     call,
   );
   checkRoom({ call, name }, id, encodeKey(keys.failed + id).length);
+}
+
+/** @internal Call it at the start of a call. The result says whether another attempt may follow this many lost ones. */
+export function attemptLimit(
+  { unixMs }: QueueCalls,
+  { timeoutMs = Number.POSITIVE_INFINITY }: CallOptions,
+): (attempts: number) => boolean {
+  const deadline = unixMs() + timeoutMs;
+  return (attempts) => attempts < racesMax && unixMs() < deadline;
 }
 
 /** @internal The options of a call that its requests get. */

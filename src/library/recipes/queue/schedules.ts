@@ -7,13 +7,14 @@ import { digits, formatDue } from "../../../store/operations/timed-command.ts";
 import { checkOptions } from "../../arguments.ts";
 import { type CallOptions, callOptions } from "../../calls.ts";
 import type { Entry } from "../../entry.ts";
-import { racesLostError, racesMax } from "../../errors.ts";
+import { racesLostError } from "../../errors.ts";
 import type { KeyCalls } from "../../key-calls.ts";
 import type { AnyTxnStep } from "../../transaction.ts";
 import type { Host } from "../host.ts";
 import { notReserved, type Reservable, reserve } from "../reservations.ts";
 import { signalStep } from "./job-changes.ts";
 import {
+  attemptLimit,
   checkJobData,
   checkJobId,
   checkJobRules,
@@ -121,7 +122,8 @@ export async function setSchedule(
   );
   const reservables = [reservableOf(keys, name)];
   const patience = { options: () => limits, onWait: () => undefined };
-  for (let attempt = 1, runMs = 0; attempt <= racesMax; attempt++) {
+  const mayRepeat = attemptLimit(host, limits);
+  for (let attempt = 1, runMs = 0; ; attempt++) {
     const release =
       attempt > lossesBeforeReservation
         ? await reserve(host, { reservables, runMs }, patience)
@@ -134,9 +136,13 @@ export async function setSchedule(
     } finally {
       await release?.();
     }
+    if (mayRepeat(attempt)) continue;
+    const cause = `the schedule ${JSON.stringify(name)} changes between each read and the write`;
+    throw racesLostError(call, attempt, {
+      cause,
+      advice: "allow more time, or remove the schedule first",
+    });
   }
-  const cause = `the schedule ${JSON.stringify(name)} has changed`;
-  throw racesLostError(call, cause, "remove the schedule first");
 }
 
 /** One attempt. Returns null if the schedule has changed since its read. */

@@ -123,3 +123,25 @@ test("a month of a shop: confirmations, reminders that payments cancel, nightly 
     (await web.get("mails"))?.json(),
   ]).toEqual([{ orders: 30 }, 50, 33]);
 });
+
+test("a change of only the options is written, and a new interval counts from now", async () => {
+  const queue = t.boat.queue("q");
+  await t.cluster.advance(1234);
+  const { nextAt } = await queue.repeat("beat", 0, { everyMs: 60_000 });
+  expect(nextAt - t.cluster.timeOfDay).toBeWithin(59_900, 60_001);
+  expect(await queue.repeat("beat", 0, { everyMs: 60_000, priority: 1 })).toEqual({
+    changed: true,
+    nextAt,
+  });
+});
+
+test("a worker that has lost a moment to another one adds the next one in time", async () => {
+  await t.boat.queue("q").repeat("beat", 0, { everyMs: 200 });
+  const [first] = await t.boat.queue("q").schedules();
+  const boats = [t.other, await t.cluster.connect()];
+  for (const boat of boats) await boat.queue("q").work(() => {});
+  await t.cluster.advance(first.nextAt + 50 - t.cluster.timeOfDay);
+  const requests = await requestsOf(() => t.cluster.advance(200));
+  // Each of the two reads the schedule.
+  expect(requests.filter((name) => name === "get").length).toBe(2);
+});

@@ -8,6 +8,7 @@ import {
 import { listJobs } from "../../../../library/recipes/queue/job-list.ts";
 import { getJob } from "../../../../library/recipes/queue/job-lookup.ts";
 import { type JobState, jobStates } from "../../../../library/recipes/queue/job-types.ts";
+import type { QueueCalls, QueueKeys } from "../../../../library/recipes/queue/jobs.ts";
 import { summarizeQueue } from "../../../../library/recipes/queue/queue-admin.ts";
 import { listSchedules, removeSchedule } from "../../../../library/recipes/queue/schedules.ts";
 import {
@@ -23,7 +24,7 @@ import { type CommandContext, command } from "../../../command.ts";
 import { escapeControl, shellQuote } from "../../../output/format-values.ts";
 import { clientArgs } from "../context.ts";
 import { formatJob, formatJobs, formatSchedules, formatSummary } from "./format-jobs.ts";
-import { name, withQueue } from "./queue-calls.ts";
+import { movingJobError, name, withQueue } from "./queue-calls.ts";
 
 const job = argument("Id of the job");
 
@@ -72,6 +73,18 @@ const noSuchJob = (
     exitCode: exitCodes.negative,
     effect: "nothing was written",
   });
+
+/** `states`: those in which the command changes a job. */
+async function explainUnchanged(
+  calls: QueueCalls,
+  keys: QueueKeys,
+  { id, states }: { readonly id: string; readonly states: readonly JobState[] },
+): Promise<OperatorError> {
+  const found = (await getJob(calls, keys, id, {}))?.state;
+  return found !== undefined && states.includes(found)
+    ? movingJobError(`job ${JSON.stringify(id)} is ${found} now, but was not a moment ago`)
+    : noSuchJob(keys.name, { id, found });
+}
 
 const showCommand = command({
   description: "Show the state of a queue, or one job with its data, progress, result and errors.",
@@ -145,7 +158,10 @@ const cancelCommand = command({
     withQueue(call, async (calls, keys) => {
       const { name: queue, job: id } = call.args;
       if (!(await cancelJob(calls, keys, id, {})))
-        throw noSuchJob(queue, { id, found: (await getJob(calls, keys, id, {}))?.state });
+        throw await explainUnchanged(calls, keys, {
+          id,
+          states: ["waiting", "delayed", "running"],
+        });
       await printDone(call.context, "job cancelled", { name: queue, id });
     }),
 });
@@ -161,7 +177,7 @@ const rescheduleCommand = command({
     withQueue(call, async (calls, keys) => {
       const { name: queue, job: id, delay: delayMs } = call.args;
       if (!(await rescheduleJob(calls, keys, id, { delayMs })))
-        throw noSuchJob(queue, { id, found: (await getJob(calls, keys, id, {}))?.state });
+        throw await explainUnchanged(calls, keys, { id, states: ["waiting", "delayed"] });
       await printDone(call.context, "job rescheduled", { name: queue, id });
     }),
 });

@@ -33,6 +33,7 @@ export function withKeyCalls(call: Call, work: (boat: KeyCalls) => Promise<void>
     } catch (error) {
       if (!(error instanceof BoatError)) throw error;
       const { code, message: reason } = error;
+      if (code === "conflict") throw movingJobError(reason);
       if (code !== "revision-unavailable")
         throw usageError({
           code: "bad-value",
@@ -53,6 +54,17 @@ export function withKeyCalls(call: Call, work: (boat: KeyCalls) => Promise<void>
   });
 }
 
+/** For a job whose runs follow each other faster than the requests of the command. */
+export const movingJobError = (reason: string): OperatorError =>
+  new OperatorError({
+    code: "conflict",
+    message: "the job has changed its state during the command",
+    reason,
+    suggestions: ["run `client queue pause`, repeat the command, and run `client queue resume`"],
+    exitCode: exitCodes.negative,
+    effect: "nothing was written",
+  });
+
 const listSuggestion = { command: "client queue ls", args: [], flags: [] };
 
 export const name = argument("Name of the queue");
@@ -71,7 +83,10 @@ async function explainMissing(boat: KeyCalls, queue: string) {
     others === ""
       ? "a queue exists from its first job on"
       : `the store has ${others}${page?.next === null ? "" : " and others"}`;
-  return { message: `queue ${JSON.stringify(queue)} does not exist`, reason };
+  const suggestions = [
+    page === null ? "run `client queue ls PREFIX` with a prefix of the named key" : listSuggestion,
+  ];
+  return { message: `queue ${JSON.stringify(queue)} does not exist`, reason, suggestions };
 }
 
 /** For the commands that succeed without a queue. Returns the field that their JSON then has. */
@@ -96,7 +111,7 @@ export function withQueue(
     const missing = await explainMissing(root, call.args.name);
     if (missing === null) return await work({ root, unixMs: Date.now }, keys);
     throw new OperatorError({
-      ...{ code: "no-such-queue", ...missing, suggestions: [listSuggestion] },
+      ...{ code: "no-such-queue", ...missing },
       ...{ exitCode: exitCodes.negative, effect: "nothing was written" },
     });
   });
