@@ -48,7 +48,10 @@ function recipeClients(run: Run, claims: Claims, operator: Operator): SimulatedC
     const { open } = model.jobs;
     if (open.length > (hasLowQuota ? failed : 0))
       return `the jobs ${open.join(", ")} are not completed`;
-    const prefixes = ["rate-limit/", `${queuePrefix}running/`, "lock/", "elect/", "semaphore/"];
+    const prefixes = [
+      ...["rate-limit/", "lock/", "elect/", "semaphore/"],
+      ...[`${queuePrefix}running/`, `${timedPrefix}waiting`, `${timedPrefix}running/`],
+    ];
     const [left] = prefixes.flatMap((prefix) => model.keys(prefix));
     if (left !== undefined) return `the key ${left} is left`;
     const isBehind = ({ mirror }: Application) =>
