@@ -422,7 +422,8 @@ export class Application {
     holders.onStart(holder, limit);
     try {
       if (random.below(8) === 0) this.#displace(key);
-      await process.sleep(random.below(pick(random, [10, ttlMs, 3 * ttlMs])));
+      const holdMsMax = this.#run.isFinishing ? 10 : pick(random, [10, ttlMs, 3 * ttlMs]);
+      await process.sleep(random.below(holdMsMax));
       if (limit === 1)
         await this.#attempt(() =>
           this.#boat.txn({ if: [isHeld], do: [{ put: `fenced/${name}`, value: `${token}` }] }),
