@@ -72,6 +72,11 @@ const longUnitTests = [
   "tests/unit/storage/fuzz.test.ts",
   "tests/unit/gateway/fuzz.test.ts",
   "tests/unit/store/fuzz.test.ts",
+  "tests/unit/measure/command-line.test.ts",
+  "tests/unit/replica/catch-up-monitor.test.ts",
+  "tests/unit/library/races.test.ts",
+  "tests/unit/library/jobs/calls.test.ts",
+  "tests/unit/library/jobs/schedules.test.ts",
 ];
 
 /** They start first, so that no lane is left with one of them at the end. */
