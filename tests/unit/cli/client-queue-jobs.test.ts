@@ -110,7 +110,7 @@ test("a job that moves during `cancel` or `reschedule` is a conflict, with the a
     using _ = spyOn(jobChanges, name).mockImplementation(outcome);
     const { exit, stderr } = await run(`${verb} mail poll`);
     expect(exit).toBe(1);
-    for (const text of ["error[conflict]", reason, "client queue pause"])
+    for (const text of ["error[conflict]", reason, "client queue pause", "nothing was written"])
       expect(stderr).toContain(text);
   }
   await t.boat.queue("mail").work(() => gate().opened);

@@ -86,6 +86,10 @@ test("a reservation outlasts the attempt of a very slow client", async () => {
   const operations = await slowDown(distant, 1500);
   expect((await queue.repeat("beat", "new", { everyMs: 100 })).changed).toBe(true);
   expect(operations.filter(({ kind }) => kind === "time").length).toBe(3);
+  const steps = operations.flatMap(({ success = [] }) => success);
+  const { expiry } = steps.find(({ kind, key }) => kind === "put" && key.includes(":reserved/"));
+  // A second and six round trips.
+  expect(expiry.ttlMs).toBeWithin(10_000, 10_100);
 });
 
 test("a call that is aborted releases its reservation", async () => {

@@ -195,9 +195,9 @@ export function checkJobId(keys: QueueKeys, id: string, call: string, name = "id
 /** @internal Call it at the start of a call. The result says whether another attempt may follow this many lost ones. */
 export function attemptLimit(
   { unixMs }: QueueCalls,
-  { timeoutMs = Number.POSITIVE_INFINITY }: CallOptions,
+  { timeoutMs }: CallOptions,
 ): (attempts: number) => boolean {
-  const deadline = unixMs() + timeoutMs;
+  const deadline = unixMs() + (timeoutMs ?? Number.POSITIVE_INFINITY);
   return (attempts) => attempts < racesMax && unixMs() < deadline;
 }
 
