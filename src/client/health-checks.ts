@@ -36,12 +36,12 @@ const isReady: readonly Check[] = [
     name: "journal",
     findProblem: (status) => {
       if (status?.role === "repairing") return "it is being repaired";
-      if (status?.isDiskFull === true) return "its disk is full";
       return (status?.rejectedBy.length ?? 0) > 0
         ? "other nodes know another data folder of this node"
         : null;
     },
   },
+  { name: "disk-space", findProblem: (status) => (status?.isDiskFull ? "its disk is full" : null) },
   {
     name: "leader",
     findProblem: (status) =>

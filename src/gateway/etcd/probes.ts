@@ -20,9 +20,12 @@ type Check = (own: NodeStatus, services: ProbedServices) => Promise<string | nul
 /** A node responds to requests for its status in the same loop as to reads. */
 const serializableRead: Check = async () => null;
 
-/** The server could read through another node, so it first checks its own. */
+/** The server could read through another node, so it first checks its own. During a restore, it can read the revision, but no key. */
 const linearizableRead: Check = async (own, services) =>
-  readinessProblem(own, ["disk", "leader", "applied"]) ??
+  readinessProblem(own, ["disk", "disk-space", "leader", "applied"]) ??
+  (typeof own.identity?.restoreMark === "string"
+    ? "a restore into the store has not finished"
+    : null) ??
   (await services.findKeyProblem()) ??
   services.store.currentRevision().then(() => null);
 

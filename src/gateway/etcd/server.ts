@@ -142,9 +142,11 @@ export class EtcdServer {
     };
     const server = new EtcdServer(services, client, options);
     const history = new HistoryKeeper(store);
+    const stopListening = client.onStoreReplaced(() => history.onStoreReplaced());
     const stopKeyChecks = watchServerKey(services, (problem) => options.warn?.(problem));
     void server.#stopped.promise.then(() => {
       stopKeyChecks();
+      stopListening();
       history.close();
       members.close();
     });

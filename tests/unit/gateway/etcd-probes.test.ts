@@ -44,6 +44,11 @@ test.each([
   ["(leader 2)", "(leader none)", "[-]linearizable_read failed"],
   ["(commit 7)", "(commit 7000)", "[-]linearizable_read failed"],
   ["(term 1)", "(term 1) (disk stalled)", "[-]linearizable_read failed"],
+  [
+    "(term 1)",
+    "(term 1) (disk full)",
+    "[+]data_corruption ok\n[+]serializable_read ok\n[-]linearizable_read failed: its disk is full",
+  ],
   ["(term 1)", "(term 1) (rejected-by 2)", "[-]data_corruption failed"],
 ])("with %s changed to %s, a member is alive, but not ready", async (before, after, problem) => {
   const status = follower.replace(before, after);

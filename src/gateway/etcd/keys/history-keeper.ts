@@ -16,9 +16,15 @@ export class HistoryKeeper {
     this.#ask(retryMs.min);
   }
 
+  /** The new store does not know of the request. */
+  onStoreReplaced(): void {
+    this.#ask(retryMs.min);
+  }
+
   #ask(pauseMs: number): void {
     this.#store.request({ kind: "keep-history", durationMs: keptHistoryMs }).catch(() => {
       if (this.#isClosed) return;
+      clearTimeout(this.#timer);
       this.#timer = setTimeout(() => this.#ask(Math.min(2 * pauseMs, retryMs.max)), pauseMs);
     });
   }

@@ -189,9 +189,10 @@ export class FeedReader implements Disposable {
       if (this.isClosed || update.kind === "closed") return { kind: "closed" };
       if (update.kind === "refused") throw etcdError("tooManyRequests");
       // After any other error, a client of etcd would continue at its revision. After this one, it lists the keys again.
+      // Some continue at the revision in the error instead. One of the old store would skip the changes of the new one up to there.
       if (update.kind === "replaced" && update.by.kind === "other-store") {
         this.close();
-        return { kind: "compacted", first: nextRevision(update.next) };
+        return { kind: "compacted", first: nextRevision(noRevision) };
       }
       if (update.kind === "replaced" || update.kind === "denied") throw etcdError("noLeader");
       if (update.kind === "silence") continue;
