@@ -9,9 +9,12 @@ import type { ClientService } from "../client-service.ts";
 
 type CatchUpMonitorOptions = {
   readonly state: RaftState;
-  readonly reads: Pick<ClientService, "upToDateAt" | "requestReadIndexIfOlder">;
+  readonly reads: Pick<ClientService, "ageMs" | "requestReadIndexIfOlder">;
   readonly checksCatchUp: boolean;
 };
+
+/** A read index that takes longer to reach says nothing about the writes since then. On a slow link, the request alone takes up to one. */
+const electionTimeoutsMax = 2;
 
 export class CatchUpMonitor {
   readonly #options: CatchUpMonitorOptions;
@@ -23,10 +26,9 @@ export class CatchUpMonitor {
     this.#hasCaughtUp = !options.checksCatchUp;
   }
 
-  /** Its own commit index does not tell: heartbeats raise that only as far as its log matches. So it must reach a read index. */
+  /** Its own commit index does not tell: heartbeats raise that only as far as its log matches. So it must reach a recent read index. */
   get isCatchingUp(): boolean {
-    const { state, reads } = this.#options;
-    return !this.#hasCaughtUp && reads.upToDateAt === null && knownLeader(state) !== null;
+    return !this.#hasCaughtUp && knownLeader(this.#options.state) !== null;
   }
 
   /** Called once per turn, before the reads are started. */
@@ -36,7 +38,11 @@ export class CatchUpMonitor {
     if (role.kind === "leader") {
       this.#hasCaughtUp = true;
       this.#warnOfSnapshot(now, role);
-    } else if (this.isCatchingUp) reads.requestReadIndexIfOlder(now, 0);
+    } else if (!this.#hasCaughtUp) {
+      const ageMsMax = electionTimeoutsMax * state.settings.timing.electionMsMax;
+      this.#hasCaughtUp = (reads.ageMs(now) ?? Number.POSITIVE_INFINITY) <= ageMsMax;
+      reads.requestReadIndexIfOlder(now, ageMsMax);
+    }
   }
 
   #warnOfSnapshot(now: Millis, { followers }: Leader): void {

@@ -6,7 +6,7 @@ import { defaultRaftTiming } from "../../../src/raft/state.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
 import { putOperation } from "../../../src/store/operations/command.ts";
 
-const { heartbeatMs, electionMsMin } = defaultRaftTiming;
+const { heartbeatMs, electionMsMin, electionMsMax } = defaultRaftTiming;
 
 /** A follower has missed 30 writes, and starts again. The small chunks make its snapshot slow. */
 function restartFollower({ needsSnapshot = true, servers = 3 } = {}) {
@@ -99,4 +99,21 @@ test("it does not blame a snapshot if the others are a majority, or if that foll
     }
     expect(warnings()).toEqual([]);
   }
+});
+
+test("a node that reaches its read index late is not ready before it has the writes since then", () => {
+  const { cluster, leader, restarted, submit } = restartFollower({ needsSnapshot: false });
+  const { clientService } = restarted.replica;
+  cluster.runUntil(() => restarted.replica.state.role.leader !== null, 5000);
+  cluster.clock.advance(2);
+  restarted.pause();
+  for (let at = 0; at < 100; at++) {
+    submit();
+    cluster.clock.advance(electionMsMax / 25);
+  }
+  restarted.resume();
+  cluster.runUntil(() => clientService.upToDateAt !== null, 5000);
+  expect(restarted.replica.applied).toBeLessThan(leader.replica.applied);
+  for (let ms = 0; problemOf(restarted) !== null && ms < 10_000; ms++) cluster.clock.advance(1);
+  expect([problemOf(restarted), restarted.replica.applied]).toEqual([null, leader.replica.applied]);
 });
