@@ -314,7 +314,7 @@ class Runs<T> {
     if (this.#conflicts !== racesMax || this.#deadline !== Number.POSITIVE_INFINITY) return;
     warnOnce(
       "transact-conflicts",
-      `a call of \`transact\` has had ${racesMax} conflicts, and continues without a limit: ${this.#obstacle}. Pass \`timeoutMs\` to end it. If it cancels a job, pause the queue first`,
+      `a call of \`transact\` has had ${racesMax} conflicts, and continues without a limit: ${this.#obstacle}. Pass \`timeoutMs\` to end it. To cancel a busy job, use \`queue.cancel\``,
     );
   }
 }

@@ -1,8 +1,10 @@
 /** The commands of `client queue` for jobs, pauses and schedules, beside the library on a simulated cluster. */
 import { expect, spyOn, test } from "bun:test";
+import { OperatorError } from "../../../src/base/error.ts";
 import { Client } from "../../../src/connection/client.ts";
 import { BoatError } from "../../../src/index.ts";
 import * as jobChanges from "../../../src/library/recipes/queue/job-changes.ts";
+import * as queueNames from "../../../src/library/recipes/queue-names.ts";
 import { gate, useBench } from "../library/recipe-support.ts";
 import { client } from "./client-support.ts";
 
@@ -100,9 +102,12 @@ test("a queue is paused, its delayed jobs are listed in pages and rescheduled, a
 test("a job that moves during `cancel` or `reschedule` is a conflict, with the advice to pause", async () => {
   await t.boat.queue("mail").add(1, { id: "poll" });
   const run = await commandLine();
-  const lost = new BoatError("cancel: it moves", { code: "conflict", applied: "no" });
+  const lost = new BoatError("cancel: it moves: raise `ttlMs`", {
+    code: "conflict",
+    applied: "no",
+  });
   const outcomes = [
-    ["cancel", "cancelJob", () => Promise.reject(lost), "cancel: it moves"],
+    ["cancel", "cancelJob", () => Promise.reject(lost), "cancel: it moves: raise `ttlMs`"],
     ["cancel", "cancelJob", async () => false, 'job "poll" is waiting now, but was not'],
     ["reschedule", "rescheduleJob", async () => false, 'job "poll" is waiting now, but was not'],
   ] as const;
@@ -110,8 +115,10 @@ test("a job that moves during `cancel` or `reschedule` is a conflict, with the a
     using _ = spyOn(jobChanges, name).mockImplementation(outcome);
     const { exit, stderr } = await run(`${verb} mail poll`);
     expect(exit).toBe(1);
-    for (const text of ["error[conflict]", reason, "client queue pause", "nothing was written"])
+    for (const text of ["error[conflict]", reason, "nothing was written"])
       expect(stderr).toContain(text);
+    // The error of the library has its own advice.
+    expect(stderr.includes("client queue pause")).toBe(reason !== lost.message);
   }
   await t.boat.queue("mail").work(() => gate().opened);
   await t.cluster.advance(100);
@@ -124,7 +131,25 @@ test("a named key, which may not list all queues, is advised to list those of a 
   const secret = await t.boat.createKey("mon", { write: "mon/" });
   await t.boat.queue("mon/poll").add(1);
   const [named, operator] = [await commandLine({ secret }), await commandLine()];
-  expect((await named("show mon/typo")).stderr).toContain("client queue ls PREFIX");
+  const { stderr } = await named("show mon/typo");
+  expect(stderr).toContain('the store has "mon/poll"');
+  expect(stderr).toContain("rusty-boat client queue ls mon/");
+  const narrow = await commandLine({ secret: await t.boat.createKey("p", { write: "mon/p" }) });
+  expect((await narrow("show mon/pol")).stderr).toContain("rusty-boat client queue ls mon/pol");
   expect((await named("ls mon/")).stdout).toContain("mon/poll");
   expect((await operator("show mon/typo")).stderr).toContain("rusty-boat client queue ls");
+});
+
+test("an error of the search for other queues ends the command", async () => {
+  const run = await commandLine();
+  using _ = spyOn(queueNames, "pageOfQueues").mockRejectedValue(
+    new OperatorError({
+      code: "timeout",
+      message: "no answer",
+      reason: "none",
+      suggestions: [],
+      exitCode: 3,
+    }),
+  );
+  expect(await run("retry typo --all")).toMatchObject({ exit: 3, stdout: "" });
 });

@@ -3,7 +3,7 @@ import { afterEach, expect, mock, spyOn, test } from "bun:test";
 import { Client } from "../../../src/connection/client.ts";
 import type { Boat } from "../../../src/index.ts";
 import { useWarnings } from "./jobs/support.ts";
-import { errorOf, requestsOf, times, useBench } from "./recipe-support.ts";
+import { errorOf, gate, requestsOf, times, useBench } from "./recipe-support.ts";
 
 const t = useBench();
 const warnings = useWarnings();
@@ -193,6 +193,38 @@ test("`cancel` says so if a job runs again faster than its round trips, and the 
   expect(operations.filter(({ kind }) => kind === "txn").length).toBe(20);
   await queue.pause();
   expect(await queue.cancel("poll")).toBe(true);
+});
+
+/** Two jobs that hang, and whose leases are renewed three times in a second. Returns their signals. */
+async function hangingJobs() {
+  const signals = {};
+  const handler = ({ id }, { signal }) => {
+    signals[id] = signal;
+    return gate().opened;
+  };
+  await t.other.queue("q").work(handler, { ttlMs: 1000, concurrency: 2 });
+  for (const id of ["other", "long"]) await t.boat.queue("q").add(null, { id });
+  await t.cluster.advance(100);
+  return signals;
+}
+
+test("`cancel` follows a running job whose lease is renewed faster than the search for it", async () => {
+  const signals = await hangingJobs();
+  await slowDown(t.boat, 130);
+  expect(await t.boat.queue("q").cancel("long")).toBe(true);
+  await t.cluster.advance(50);
+  expect([signals.long.aborted, signals.other.aborted]).toEqual([true, false]);
+  expect((await t.other.queue("q").list({ state: "running" })).map(({ id }) => id)).toEqual([
+    "other",
+  ]);
+});
+
+test("`cancel` names the renewals if they are faster than one round trip", async () => {
+  await hangingJobs();
+  await slowDown(t.boat, 400);
+  expect((await errorOf(t.boat.queue("q").cancel("long"))).message).toBe(
+    'cancel: job "long" has its lease renewed between each read and the change (attempts: 20): raise `ttlMs` of its worker, or call from nearer the cluster',
+  );
 });
 
 /** Writes a key with a TTL again and again, until the result is disposed. */

@@ -1,9 +1,10 @@
 /** Cancelling and rescheduling a job, and pausing a queue. All need feature level 3. */
 import { checkArgument, checkOptions } from "../../arguments.ts";
 import { type CallOptions, callOptions } from "../../calls.ts";
+import type { ListedKey } from "../../entry.ts";
 import { racesLostError } from "../../errors.ts";
 import type { AnyTxnStep } from "../../transaction.ts";
-import { findJob } from "./job-lookup.ts";
+import { findJob, findRenewed } from "./job-lookup.ts";
 import type { StoredJob } from "./job-types.ts";
 import {
   attemptLimit,
@@ -26,10 +27,15 @@ export const signalStep = (keys: QueueKeys, signal: Signal): AnyTxnStep => ({
   value: signal,
 });
 
+/** A job without the value of its key. */
+type LocatedJob = Omit<StoredJob, "entry"> & {
+  readonly entry: Pick<ListedKey, "key" | "revision">;
+};
+
 /** @internal Returns null if the job has ended. Every change by its worker requires its key, so that worker commits nothing afterwards. */
 export const cancelSteps = (
   keys: QueueKeys,
-  { place, entry, record }: StoredJob,
+  { place, entry, record }: LocatedJob,
 ): AnyTxnStep[] | null =>
   place === "queued" || place === "running"
     ? [{ delete: entry.key }, ...deleteId(keys, record)]
@@ -86,22 +92,31 @@ async function changeJob(
     id,
     options,
   }: { readonly call: string; readonly id: string; readonly options: CallOptions },
-  stepsFor: (job: StoredJob) => AnyTxnStep[] | null,
+  stepsFor: (job: LocatedJob) => AnyTxnStep[] | null,
 ): Promise<boolean> {
   const { root } = calls;
   const mayRepeat = attemptLimit(calls, options);
+  let renewed: LocatedJob | null = null;
   for (let attempt = 1; ; attempt++) {
-    const { job } = await findJob(root, keys, id, options);
+    const job: LocatedJob | null = renewed ?? (await findJob(root, keys, id, options)).job;
     const steps = job && stepsFor(job);
     if (job === null || steps === null) return false;
     // The progress of a running job changes only its revision.
-    const { key, revision } = job.entry;
+    const { key, revision }: LocatedJob["entry"] = job.entry;
     const isThere = job.place === "running" ? { key, exists: true } : { key, revision };
     const change = { if: [isThere], do: steps, else: [needsLevel3(keys)] };
     if ((await root.txn(change, options)).succeeded) return true;
+    // `findJob` takes several round trips, in which a short lease is renewed again.
+    const entry: ListedKey | null =
+      job.place === "running" ? await findRenewed(root, keys, key, options) : null;
+    renewed = entry && { ...job, entry };
     if (mayRepeat(attempt)) continue;
-    const cause = `job ${JSON.stringify(id)} starts or ends a run between each read and the change`;
-    throw racesLostError(call, attempt, { cause, advice: "pause the queue first" });
+    const [event, advice] =
+      renewed === null
+        ? ["starts or ends a run", "pause the queue first"]
+        : ["has its lease renewed", "raise `ttlMs` of its worker, or call from nearer the cluster"];
+    const cause = `job ${JSON.stringify(id)} ${event} between each read and the change`;
+    throw racesLostError(call, attempt, { cause, advice });
   }
 }
 

@@ -3,10 +3,15 @@
  * while it runs. Only a job that a program of feature level 2 has added or moved must be searched.
  */
 import { realTimeMin } from "../../../store/operations/time.ts";
-import { formatDue, rankedLater, rankedReady } from "../../../store/operations/timed-command.ts";
+import {
+  digits,
+  formatDue,
+  rankedLater,
+  rankedReady,
+} from "../../../store/operations/timed-command.ts";
 import { checkOptions } from "../../arguments.ts";
 import { type CallOptions, callOptions, type ReadOptions } from "../../calls.ts";
-import type { Entry } from "../../entry.ts";
+import type { Entry, ListedKey } from "../../entry.ts";
 import type { KeyCalls } from "../../key-calls.ts";
 import { atOneRevision } from "../../reads.ts";
 import { describeJob, type JobInfo, type StoredJob } from "./job-types.ts";
@@ -57,6 +62,18 @@ export function findJob(
     const job = await new Search(boat, keys, id, { ...options, at: revision }).find(listed[0]);
     return { job, revision };
   });
+}
+
+/** @internal The present key of the same run, with one read; null if that run has ended. A renewal changes only the time in the key. */
+export async function findRenewed(
+  boat: KeyCalls,
+  keys: QueueKeys,
+  runningKey: string,
+  options: CallOptions,
+): Promise<ListedKey | null> {
+  const run = runningKey.slice(keys.running.length + digits);
+  const listed = await boat.list({ prefix: keys.running }, { ...options, keysOnly: true });
+  return listed.find(({ key }) => key.endsWith(run)) ?? null;
 }
 
 /** @internal The value of `id/ID` is a completed job. Returns null if it is a stamp. */

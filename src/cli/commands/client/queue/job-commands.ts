@@ -82,7 +82,10 @@ async function explainUnchanged(
 ): Promise<OperatorError> {
   const found = (await getJob(calls, keys, id, {}))?.state;
   return found !== undefined && states.includes(found)
-    ? movingJobError(`job ${JSON.stringify(id)} is ${found} now, but was not a moment ago`)
+    ? movingJobError(
+        `job ${JSON.stringify(id)} is ${found} now, but was not a moment ago`,
+        "run `client queue pause`, repeat the command, and run `client queue resume`",
+      )
     : noSuchJob(keys.name, { id, found });
 }
 

@@ -33,7 +33,7 @@ export function withKeyCalls(call: Call, work: (boat: KeyCalls) => Promise<void>
     } catch (error) {
       if (!(error instanceof BoatError)) throw error;
       const { code, message: reason } = error;
-      if (code === "conflict") throw movingJobError(reason);
+      if (code === "conflict") throw movingJobError(reason, "then repeat the command");
       if (code !== "revision-unavailable")
         throw usageError({
           code: "bad-value",
@@ -54,13 +54,13 @@ export function withKeyCalls(call: Call, work: (boat: KeyCalls) => Promise<void>
   });
 }
 
-/** For a job whose runs follow each other faster than the requests of the command. */
-export const movingJobError = (reason: string): OperatorError =>
+/** For a job that changes faster than the requests of the command. */
+export const movingJobError = (reason: string, suggestion: string): OperatorError =>
   new OperatorError({
     code: "conflict",
-    message: "the job has changed its state during the command",
+    message: "the job has changed during the command",
     reason,
-    suggestions: ["run `client queue pause`, repeat the command, and run `client queue resume`"],
+    suggestions: [suggestion],
     exitCode: exitCodes.negative,
     effect: "nothing was written",
   });
@@ -71,21 +71,28 @@ export const name = argument("Name of the queue");
 
 const namedQueuesMax = 5;
 
+const pageIfPermitted = (boat: KeyCalls, prefix: string) =>
+  pageOfQueues(boat, { prefix, from: "", limit: namedQueuesMax }, {}).then(
+    (page) => ({ ...page, prefix }),
+    (error: unknown) => {
+      if (error instanceof OperatorError && error.details.code === "not-permitted") return null;
+      throw error;
+    },
+  );
+
 /** Returns null if the queue exists. */
 async function explainMissing(boat: KeyCalls, queue: string) {
   if (await queueExists(boat, queue, {})) return null;
-  // A named key may not list all queues.
-  const page = await pageOfQueues(boat, { prefix: "", from: "", limit: namedQueuesMax }, {}).catch(
-    () => null,
-  );
+  // A named key may not list all queues, and perhaps not the folder of this one.
+  const folder = queue.slice(0, queue.lastIndexOf("/") + 1);
+  const page = (await pageIfPermitted(boat, "")) ?? (await pageIfPermitted(boat, folder));
   const others = page?.names.map((one) => JSON.stringify(one)).join(", ") ?? "";
   const reason =
     others === ""
       ? "a queue exists from its first job on"
       : `the store has ${others}${page?.next === null ? "" : " and others"}`;
-  const suggestions = [
-    page === null ? "run `client queue ls PREFIX` with a prefix of the named key" : listSuggestion,
-  ];
+  const prefix = page?.prefix ?? queue;
+  const suggestions = [{ ...listSuggestion, args: prefix === "" ? [] : [prefix] }];
   return { message: `queue ${JSON.stringify(queue)} does not exist`, reason, suggestions };
 }
 
