@@ -17,4 +17,4 @@ export const identityLevel: FeatureLevel = featureLevel(3);
 export const timeLevel: FeatureLevel = featureLevel(3);
 
 /** The highest level that this release supports. */
-export const latestLevel: FeatureLevel = featureLevel(3);
+export const latestLevel: FeatureLevel = featureLevel(4);

@@ -158,7 +158,7 @@ test.each([2, 3])(
     await site.restore(target);
     expect([site.content(), usedBytes(site.store())]).toEqual([
       old.content(),
-      usedBytes(old.store()) + (level === 3 ? restoredGrowth : 0),
+      usedBytes(old.store()) + (level >= 3 ? restoredGrowth : 0),
     ]);
     const again = await site.restore(target, { overwrites: true });
     expect([again.counts.unchanged, leaseCount(site.store())]).toEqual([40, 12]);

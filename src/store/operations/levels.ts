@@ -67,7 +67,7 @@ export type LevelTable = {
 };
 
 export const levelTable: LevelTable = {
-  limits: [firstLevelLimits, secondLevelLimits, secondLevelLimits],
+  limits: [firstLevelLimits, secondLevelLimits, secondLevelLimits, secondLevelLimits],
   operations: operationLevels,
   commands: {
     register: 1,

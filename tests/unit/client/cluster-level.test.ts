@@ -2,34 +2,36 @@
 import { expect, test } from "bun:test";
 import { clusterLevel, formatLevelNote, heldBackBy } from "../../../src/client/cluster-level.ts";
 import { parseNodeStatus } from "../../../src/client/cluster-status.ts";
+import { latestLevel } from "../../../src/machine/feature-level.ts";
 
+const latest: number = latestLevel;
 const old = "";
-const recent = (level: number, supported = 3) =>
+const recent = (level: number, supported = latest) =>
   `(release "0.2.0") (supported-level ${supported}) (level ${level})`;
 
 test.each([
-  [[recent(3), recent(3), recent(3)], 3, [], null],
-  [[recent(3), recent(3)], 3, [], null],
+  [[recent(latest), recent(latest), recent(latest)], latest, [], null],
+  [[recent(latest), recent(latest)], latest, [], null],
   [
     [recent(1), recent(1), recent(1)],
-    3,
+    latest,
     [],
-    "All members support level 3: `cluster upgrade` raises it.",
+    `All members support level ${latest}: \`cluster upgrade\` raises it.`,
   ],
-  [[recent(1), recent(1), recent(1), old], 3, [], "All members support level 3"],
-  [[recent(1), recent(1), old], 1, [3], "Level 3 is held back: node 3 runs release 0.1.0."],
-  [[recent(1), recent(1)], 1, [3], "Level 3 is held back: node 3 does not respond."],
+  [[recent(1), recent(1), recent(1), old], latest, [], `All members support level ${latest}`],
+  [[recent(1), recent(1), old], 1, [3], `Level ${latest} is held back: node 3 runs release 0.1.0.`],
+  [[recent(1), recent(1)], 1, [3], `Level ${latest} is held back: node 3 does not respond.`],
   [
-    [recent(3), old, recent(3)],
-    3,
+    [recent(latest), old, recent(latest)],
+    latest,
     [2],
-    "is 3, but node 2 runs release 0.1.0, which does not support it.",
+    `is ${latest}, but node 2 runs release 0.1.0, which does not support it.`,
   ],
   [
-    [recent(3, 4), recent(3), recent(3, 4)],
-    3,
+    [recent(latest, latest + 1), recent(latest), recent(latest, latest + 1)],
+    latest,
     [2],
-    "Level 4 is held back: node 2 runs release 0.2.0.",
+    `Level ${latest + 1} is held back: node 2 runs release 0.2.0.`,
   ],
 ])("voters 1 and 2 and learner 3 that report %j", (reports, possible, holding, note) => {
   const statuses = reports.map(
