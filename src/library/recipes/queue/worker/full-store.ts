@@ -2,9 +2,6 @@
 import { type Host, retryMs, sleep } from "../../host.ts";
 import { unlessFull } from "../jobs.ts";
 
-/** Behind this many, a worker takes no more jobs. Until then, those that write nothing can pass, and make room. */
-const waitingJobsMax = 1000;
-
 /** @internal */
 export class FullStore {
   count = 0;
@@ -16,10 +13,6 @@ export class FullStore {
   constructor(host: Host, stopping: AbortSignal) {
     this.#host = host;
     this.#stopping = stopping;
-  }
-
-  get isLineFull(): boolean {
-    return this.count >= waitingJobsMax;
   }
 
   /** Returns null if the worker is stopped first. */

@@ -1,0 +1,243 @@
+/**
+ * The decisions of a worker: how many jobs it takes, and which of them start or go back. `step`
+ * does no I/O and reads no clock. worker.ts reports the events and carries out the effects.
+ */
+import { assert, must, unreachable } from "../../../../base/assert.ts";
+import { prefetchedMsMax } from "./prefetch.ts";
+import {
+  activeCount,
+  busyCount,
+  checkInvariants,
+  type JobFacts,
+  type SeenSignal,
+  setJobState,
+  stateOf,
+  type WorkerState,
+} from "./worker-state.ts";
+
+/**
+ * A job whose lease has expired this often runs alone. With 1, all jobs of a process that was
+ * killed for another reason would run alone.
+ */
+const expiriesBeforeAlone = 2;
+const takenJobsMax = 500;
+/**
+ * If this many jobs wait for space, the worker takes no more. Until then, jobs that write nothing
+ * can pass them, and free space.
+ */
+const waitingForSpaceMax = 1000;
+
+type Taken<Job> = {
+  readonly kind: "taken";
+  readonly jobs: readonly Job[];
+  /** How many of the jobs, from the first, may start. */
+  readonly admittedCount: number;
+  /** Whether the request has left jobs that are due. */
+  readonly hasBacklog: boolean;
+  /** The completions that wait for earlier ones. */
+  readonly unsentCount: number;
+};
+
+/** @internal */
+export type WorkerEvent<Job> =
+  | { readonly kind: "take-sent" }
+  | Taken<Job>
+  | { readonly kind: "take-failed" }
+  /** The handler does not run again. */
+  | { readonly kind: "handled"; readonly job: Job; readonly waitsForSpace: boolean }
+  /** The job has left the worker, with any outcome. */
+  | { readonly kind: "ended"; readonly job: Job }
+  | ({ readonly kind: "signal" } & SeenSignal)
+  /** The time of `prefetchDeadline` may have come. */
+  | { readonly kind: "timer" }
+  | { readonly kind: "store-replaced" }
+  | { readonly kind: "stop" };
+
+/** @internal After "run" and "return", the driver reports the event "ended". */
+export type WorkerEffect<Job> =
+  /** Begin to renew the lease. */
+  | { readonly kind: "hold"; readonly job: Job }
+  /** Renew the lease, and run the handler. */
+  | { readonly kind: "run"; readonly job: Job }
+  | { readonly kind: "return"; readonly job: Job }
+  | { readonly kind: "cancel"; readonly job: Job }
+  /** Abort the job, and send nothing more for it. */
+  | { readonly kind: "abandon"; readonly job: Job }
+  | { readonly kind: "stopped" };
+
+type Step<Job extends JobFacts> = {
+  readonly state: WorkerState<Job>;
+  readonly now: number;
+  readonly effects: WorkerEffect<Job>[];
+};
+
+/** @internal The number of jobs to ask for now. As many again can wait for their completion. */
+export function jobsToTake(state: WorkerState<JobFacts>): number {
+  const { counts, prefetch } = state;
+  if (state.phase !== "working" || state.take !== null || state.alone !== null) return 0;
+  // Later jobs must not pass the jobs that are on their way back.
+  if (counts.returning > 0) return 0;
+  if (counts["waiting-for-space"] >= waitingForSpaceMax) return 0;
+  const wanted = state.concurrency + prefetch.count;
+  const room = Math.min(
+    wanted - busyCount(state) - counts.prefetched,
+    2 * wanted - activeCount(state),
+  );
+  return room > prefetch.count / 2 ? Math.min(room, takenJobsMax) : 0;
+}
+
+/** @internal When the prefetched jobs go back, unless the first one has begun. */
+export function prefetchDeadline(state: WorkerState<JobFacts>): number {
+  const first = state.line[0] && stateOf(state, state.line[0]);
+  return first?.kind === "prefetched"
+    ? first.arrivedAt + prefetchedMsMax
+    : Number.POSITIVE_INFINITY;
+}
+
+/** @internal */
+export function step<Job extends JobFacts>(
+  state: WorkerState<Job>,
+  event: WorkerEvent<Job>,
+  now: number,
+): WorkerEffect<Job>[] {
+  const current: Step<Job> = { state, now, effects: [] };
+  onEvent(current, event);
+  startJobs(current);
+  if (state.phase === "stopping" && state.take === null && state.jobs.size === 0) {
+    state.phase = "stopped";
+    current.effects.push({ kind: "stopped" });
+  }
+  checkInvariants(state);
+  return current.effects;
+}
+
+function onEvent<Job extends JobFacts>(current: Step<Job>, event: WorkerEvent<Job>): void {
+  const { state, now, effects } = current;
+  switch (event.kind) {
+    case "take-sent":
+      assert(jobsToTake(state) > 0, "a worker asks for jobs only if it has room for them");
+      state.take = { sentAt: now, signals: [], isOutdated: false };
+      break;
+    case "taken":
+      onTaken(current, event);
+      break;
+    case "take-failed":
+      state.take = null;
+      break;
+    case "handled":
+      onHandled(current, event.job, event.waitsForSpace);
+      break;
+    case "ended":
+      recordRunTime(current, event.job);
+      if (event.job === state.alone) state.alone = null;
+      setJobState(state, event.job, null);
+      break;
+    case "signal":
+      state.take?.signals.push(event);
+      obey(current, event);
+      break;
+    case "timer":
+      if (prefetchDeadline(state) <= now) returnPrefetched(current);
+      break;
+    case "store-replaced":
+      // If the new store has these jobs too, they return there when their leases expire.
+      for (const job of state.jobs.keys()) effects.push({ kind: "abandon", job });
+      returnPrefetched(current);
+      break;
+    case "stop":
+      if (state.phase === "working") state.phase = "stopping";
+      returnPrefetched(current);
+      break;
+    default:
+      unreachable(event);
+  }
+}
+
+function onTaken<Job extends JobFacts>(current: Step<Job>, taken: Taken<Job>): void {
+  const { state, now } = current;
+  const take = must(state.take, "a reply follows a request");
+  state.take = null;
+  // Without a backlog, jobs that are taken ahead would be missing at idle workers.
+  if (!taken.hasBacklog) state.prefetch.count = 0;
+  else state.prefetch.onTaken({ requestMs: now - take.sentAt, unsent: taken.unsentCount });
+  const earlierCount = state.line.length;
+  for (const job of taken.jobs) setJobState(state, job, { kind: "prefetched", arrivedAt: now });
+  if (take.isOutdated) {
+    returnPrefetched(current);
+    return;
+  }
+  if (taken.admittedCount < taken.jobs.length)
+    returnPrefetched(current, earlierCount + taken.admittedCount);
+  for (const seen of take.signals) obey(current, seen);
+  isolateSuspect(current);
+  startJobs(current);
+  // A job whose lease has expired before may crash this process. Return the prefetched jobs, so
+  // that a crash does not count against them.
+  if (state.line.some((job) => job.expiries > 0)) returnPrefetched(current);
+}
+
+function onHandled<Job extends JobFacts>(
+  current: Step<Job>,
+  job: Job,
+  waitsForSpace: boolean,
+): void {
+  const { state } = current;
+  recordRunTime(current, job);
+  setJobState(state, job, { kind: waitsForSpace ? "waiting-for-space" : "committing" });
+  if (waitsForSpace && job === state.alone) state.alone = null;
+}
+
+function recordRunTime<Job extends JobFacts>({ state, now }: Step<Job>, job: Job): void {
+  const jobState = stateOf(state, job);
+  if (jobState.kind === "running") state.prefetch.onJobEnded(now - jobState.startedAt);
+}
+
+/** A signal concerns only the jobs that were taken before it. */
+function obey<Job extends JobFacts>(current: Step<Job>, { signal, revision }: SeenSignal): void {
+  const { state, effects } = current;
+  const isEarlier = (job: Job): boolean => job.revision < revision;
+  const cancelled = new Set(signal.cancelled);
+  for (const job of state.jobs.keys())
+    if (cancelled.has(job.id) && isEarlier(job)) effects.push({ kind: "cancel", job });
+  if (signal.isPaused && state.line.some(isEarlier)) returnPrefetched(current);
+}
+
+/**
+ * A job that may have crashed its last workers runs alone. Jobs beside it would lose their leases
+ * as often, and fail with it.
+ */
+function isolateSuspect<Job extends JobFacts>(current: Step<Job>): void {
+  const { state, effects } = current;
+  const at = state.line.findIndex((job) => job.expiries >= expiriesBeforeAlone);
+  if (at < 0) return;
+  if (at > 0 || busyCount(state) === state.concurrency) {
+    returnPrefetched(current, at);
+    return;
+  }
+  const job = state.line[0]!;
+  state.alone = job;
+  setJobState(state, job, { kind: "isolating" });
+  effects.push({ kind: "hold", job });
+  returnPrefetched(current);
+}
+
+function startJobs<Job extends JobFacts>({ state, now, effects }: Step<Job>): void {
+  const run = (job: Job): void => {
+    setJobState(state, job, { kind: "running", startedAt: now });
+    effects.push({ kind: "run", job });
+  };
+  if (state.counts.isolating > 0 && activeCount(state) === 1)
+    run(must(state.alone, "the job that isolates is the one that runs alone"));
+  while (state.line.length > 0 && busyCount(state) < state.concurrency) run(state.line[0]!);
+}
+
+function returnPrefetched<Job extends JobFacts>(
+  { state, effects }: Step<Job>,
+  keptCount = 0,
+): void {
+  const returned = state.line.slice(keptCount);
+  for (const job of returned.toReversed()) setJobState(state, job, { kind: "returning" });
+  for (const job of returned) effects.push({ kind: "return", job });
+  if (state.take !== null) state.take.isOutdated = true;
+  state.prefetch.reset();
+}

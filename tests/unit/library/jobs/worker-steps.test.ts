@@ -1,0 +1,255 @@
+/** The decisions of a worker, under random events. The test follows the jobs by the effects alone. */
+import { expect, test } from "bun:test";
+import { createWorkerState } from "../../../../src/library/recipes/queue/worker/worker-state.ts";
+import {
+  jobsToTake,
+  prefetchDeadline,
+  step,
+} from "../../../../src/library/recipes/queue/worker/worker-steps.ts";
+import { fc } from "../../../harness/properties.ts";
+
+type Job = { id: string; revision: number; expiries: number; arrivedAt: number };
+
+class Driver {
+  readonly state;
+  now = 0;
+  revision = 1;
+  jobCount = 0;
+  /** The request in flight. `mustReturn`: its jobs must not start. */
+  request: { count: number; revision: number; mustReturn: boolean; cancelled: string[] } | null =
+    null;
+  readonly undecided: Job[] = [];
+  readonly held = new Set<Job>();
+  readonly running = new Set<Job>();
+  readonly committing = new Set<Job>();
+  readonly waitingForSpace = new Set<Job>();
+  readonly returning = new Set<Job>();
+  readonly cancelled = new Set<Job>();
+  readonly barred = new Set<Job>();
+  isStopping = false;
+  stoppedCount = 0;
+
+  constructor(readonly settings: { concurrency: number; prefetch: number }) {
+    this.state = createWorkerState<Job>(settings);
+  }
+
+  get jobs(): Job[] {
+    const { undecided, running, committing, waitingForSpace, returning } = this;
+    return [...undecided, ...running, ...committing, ...waitingForSpace, ...returning];
+  }
+
+  send(event) {
+    const effects = step(this.state, event, this.now);
+    for (const { kind, job } of effects) {
+      if (kind === "stopped") this.stoppedCount += 1;
+      if (kind === "cancel") this.cancelled.add(job);
+      if (kind === "hold") this.held.add(job);
+      if (kind === "run") this.#onRun(job);
+      if (kind === "return") this.#onReturn(job);
+    }
+    expect(this.running.size).toBeLessThanOrEqual(this.settings.concurrency);
+    const active = [...this.running, ...this.committing];
+    if (active.some((job) => job.expiries >= 2)) expect(active).toHaveLength(1);
+    const prefetched = this.undecided.filter((job) => !this.held.has(job));
+    expect(prefetched.filter((job) => job.expiries > 0 || this.barred.has(job))).toEqual([]);
+    const hasEnded = this.isStopping && this.request === null && this.jobs.length === 0;
+    expect(this.stoppedCount).toBe(hasEnded ? 1 : 0);
+    return effects;
+  }
+
+  #onRun(job: Job): void {
+    expect(this.undecided.shift()).toBe(job);
+    expect(this.barred.has(job)).toBe(false);
+    this.running.add(job);
+  }
+
+  #onReturn(job: Job): void {
+    expect(this.undecided).toContain(job);
+    this.undecided.splice(this.undecided.indexOf(job), 1);
+    this.returning.add(job);
+    if (this.request !== null) this.request.mustReturn = true;
+  }
+
+  #barUndecided(): void {
+    for (const job of this.undecided) if (!this.held.has(job)) this.barred.add(job);
+    if (this.request !== null) this.request.mustReturn = true;
+  }
+
+  ask(): void {
+    const count = jobsToTake(this.state);
+    if (this.jobs.length === 0 && this.request === null && !this.isStopping)
+      expect(count).toBeGreaterThan(0);
+    if (count === 0) return;
+    expect([this.request, this.returning.size, this.isStopping]).toEqual([null, 0, false]);
+    const { concurrency, prefetch } = this.settings;
+    expect(count + this.running.size + this.undecided.length).toBeLessThanOrEqual(
+      concurrency + prefetch,
+    );
+    this.request = { count, revision: ++this.revision, mustReturn: false, cancelled: [] };
+    this.send({ kind: "take-sent" });
+  }
+
+  reply(expiries: number[], hasBacklog = true): Job[] {
+    if (this.request === null) return [];
+    const { count, revision, mustReturn, cancelled } = this.request;
+    this.request = null;
+    const jobs = expiries.slice(0, count).map((one) => ({
+      id: `${this.jobCount++}`,
+      revision,
+      expiries: one,
+      arrivedAt: this.now,
+    }));
+    this.undecided.push(...jobs);
+    if (mustReturn) for (const job of jobs) this.barred.add(job);
+    this.send({ kind: "taken", jobs, admittedCount: jobs.length, hasBacklog, unsentCount: 0 });
+    for (const job of jobs)
+      if (!this.returning.has(job))
+        expect(this.cancelled.has(job)).toBe(cancelled.includes(job.id));
+    return jobs;
+  }
+
+  fail(): void {
+    if (this.request === null) return;
+    this.request = null;
+    this.send({ kind: "take-failed" });
+  }
+
+  handle(pick: number, waitsForSpace: boolean): void {
+    const jobs = [...this.running, ...(waitsForSpace ? this.committing : [])];
+    const job = jobs[pick % jobs.length];
+    if (job === undefined) return;
+    this.running.delete(job);
+    this.committing.delete(job);
+    (waitsForSpace ? this.waitingForSpace : this.committing).add(job);
+    this.send({ kind: "handled", job, waitsForSpace });
+  }
+
+  end(pick: number): void {
+    const sets = [this.returning, this.committing, this.running, this.waitingForSpace];
+    const jobs = sets.flatMap((set) => [...set]);
+    const job = jobs[pick % jobs.length];
+    if (job === undefined) return;
+    for (const set of sets) set.delete(job);
+    this.send({ kind: "ended", job });
+  }
+
+  wait(ms: number): void {
+    this.now += ms;
+    if (prefetchDeadline(this.state) <= this.now) this.send({ kind: "timer" });
+    for (const job of this.undecided)
+      if (!this.held.has(job)) expect(this.now - job.arrivedAt).toBeLessThan(100);
+  }
+
+  /** The job is one of the latest, or one that the request in flight brings. */
+  cancel(offset: number, isOldSignal: boolean): void {
+    const id = `${this.jobCount + offset}`;
+    const revision = isOldSignal ? 1 : ++this.revision;
+    if (!isOldSignal) this.request?.cancelled.push(id);
+    const effects = this.send({ kind: "signal", signal: { cancelled: [id] }, revision });
+    const jobs = this.jobs.filter((job) => job.id === id && !isOldSignal);
+    expect(effects).toEqual(jobs.map((job) => ({ kind: "cancel", job })));
+  }
+
+  pause(): void {
+    this.#barUndecided();
+    this.send({ kind: "signal", signal: { isPaused: true }, revision: ++this.revision });
+  }
+
+  replaceStore(): void {
+    const { jobs } = this;
+    this.#barUndecided();
+    const abandoned = this.send({ kind: "store-replaced" }).filter((one) => one.kind === "abandon");
+    expect(new Set(abandoned.map(({ job }) => job))).toEqual(new Set(jobs));
+  }
+
+  stop(): void {
+    this.isStopping = true;
+    this.#barUndecided();
+    this.send({ kind: "stop" });
+  }
+}
+
+const action = (weight: number, name: string, ...parameters: fc.Arbitrary<unknown>[]) => ({
+  weight,
+  arbitrary: fc.tuple(fc.constant(name), ...parameters),
+});
+const expiries = fc.constantFrom(...Array(20).fill(0), 1, 2);
+const actions = fc.oneof(
+  action(40, "ask"),
+  action(30, "reply", fc.array(expiries, { minLength: 1, maxLength: 8 })),
+  action(3, "reply", fc.array(expiries, { maxLength: 2 }), fc.constant(false)),
+  action(2, "fail"),
+  action(30, "handle", fc.nat(), fc.constant(false)),
+  action(3, "handle", fc.nat(), fc.constant(true)),
+  action(40, "end", fc.nat()),
+  action(15, "wait", fc.constantFrom(1, 5, 5, 99)),
+  action(6, "cancel", fc.integer({ min: -3, max: 1 }), fc.boolean()),
+  action(3, "pause"),
+  action(1, "replaceStore"),
+);
+
+test("each job starts in its turn or goes back, and a worker that stops comes to an end", () => {
+  const settings = fc.record({
+    concurrency: fc.integer({ min: 1, max: 4 }),
+    prefetch: fc.constantFrom(0, 3, 500),
+  });
+  const script = fc.array(actions, { maxLength: 150, size: "max" });
+  fc.assert(
+    fc.property(settings, script, (chosen, steps) => {
+      const driver = new Driver(chosen);
+      for (const [name, ...parameters] of steps) driver[name](...parameters);
+      driver.stop();
+      driver.reply([0]);
+      for (let left = driver.jobs.length; left > 0; left--) driver.end(0);
+      expect(driver.stoppedCount).toBe(1);
+    }),
+    { numRuns: 300 },
+  );
+});
+
+/** A worker with one running job and one prefetched job, which has room for more. */
+function withPrefetchedJob(): Driver {
+  const driver = new Driver({ concurrency: 1, prefetch: 500 });
+  for (let round = 0; round < 3; round++) {
+    driver.ask();
+    driver.wait(5);
+    driver.reply(round < 2 ? [0] : [0, 0]);
+    if (round < 2) driver.end(0);
+  }
+  expect([driver.running.size, driver.undecided.length]).toEqual([1, 1]);
+  return driver;
+}
+
+test("a prefetched job goes back after 100 ms, and the jobs of a request in flight follow it", () => {
+  const driver = withPrefetchedJob();
+  driver.ask();
+  driver.wait(99);
+  expect(driver.returning.size).toBe(0);
+  driver.wait(1);
+  driver.reply([0]);
+  expect(driver.returning.size).toBe(2);
+});
+
+test("a pause returns the prefetched jobs, unless they were taken after it", () => {
+  const driver = withPrefetchedJob();
+  expect(driver.send({ kind: "signal", signal: { isPaused: true }, revision: 1 })).toEqual([]);
+  driver.pause();
+  expect(driver.returning.size).toBe(1);
+});
+
+test("a worker takes no job while 1,000 of its jobs wait for space", () => {
+  const driver = new Driver({ concurrency: 1, prefetch: 0 });
+  const { state } = driver;
+  let count = 0;
+  for (; jobsToTake(state) > 0 && count < 2000; count++) {
+    const job = { id: `${count}`, revision: 1, expiries: 0, arrivedAt: 0 };
+    step(state, { kind: "take-sent" }, 0);
+    step(
+      state,
+      { kind: "taken", jobs: [job], admittedCount: 1, hasBacklog: true, unsentCount: 0 },
+      0,
+    );
+    step(state, { kind: "handled", job, waitsForSpace: true }, 0);
+  }
+  expect(count).toBe(1000);
+});
