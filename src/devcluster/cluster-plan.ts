@@ -163,7 +163,10 @@ function portRangeError(basePort: number, count: number): OperatorError {
   });
 }
 
-/** `cluster up N` starts the nodes 1 to N, so N must be the highest id, not the number of members. */
+/**
+ * `cluster up N` starts the nodes 1 to N, so N must be the highest id, not the number of members.
+ * The folder may be that of an application, so --fresh is no advice.
+ */
 function missingClusterFileError(dataFolder: string, highestId: number): OperatorError {
   return new OperatorError({
     code: "no-cluster-file",
@@ -179,7 +182,7 @@ function missingClusterFileError(dataFolder: string, highestId: number): Operato
         purpose: "then pass it (and `cluster remove` former members again)",
         command: `${upCommand(highestId)} --cluster-id ID`,
       },
-      { purpose: "delete the existing data", command: "cluster up --fresh" },
+      "start a new cluster in another folder: --data FOLDER",
     ],
     exitCode: exitCodes.environment,
   });

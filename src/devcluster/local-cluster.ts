@@ -15,10 +15,10 @@ import { queryCluster, runAdminRequest } from "../connection/node-client.ts";
 import type { Partition } from "../gateway/control-action.ts";
 import { GatewayProcess } from "../gateway/gateway-process.ts";
 import { formatFlags, type GatewayConfig, type JoinOptions } from "../node/config.ts";
+import type { FolderClaim } from "../node/data-folder.ts";
 import { describeExit } from "../platform/child-process.ts";
-import { createDataFolder } from "../platform/disk.ts";
 import type { RoleKeys } from "../protocol/encryption.ts";
-import { type ClusterNode, removeDataFiles, writeClusterFile } from "./cluster-file.ts";
+import { type ClusterNode, writeClusterFile } from "./cluster-file.ts";
 import { addressAt, assertPortFree, type ClusterPlan, initialAddresses } from "./cluster-plan.ts";
 import {
   type ClusterReady,
@@ -54,6 +54,8 @@ export type ClusterEvent =
 
 type LocalClusterOptions = {
   readonly plan: ClusterPlan;
+  /** To delete if the plan is fresh, otherwise to supervise. */
+  readonly claim: FolderClaim;
   /** The arguments that start a node: `node` and its flags. */
   readonly argumentsFor: (node: NodeStartOptions) => readonly string[];
   readonly keys: RoleKeys;
@@ -135,10 +137,10 @@ export class LocalCluster {
   }
 
   async start(): Promise<void> {
-    const { plan } = this.#options;
+    const { plan, claim } = this.#options;
     for (const { id, address } of plan.file.nodes) await assertPortFree(plan, id, address);
-    if (plan.isFresh) removeDataFiles(plan.dataFolder);
-    createDataFolder(plan.dataFolder);
+    if (plan.isFresh) claim.removeDataFiles();
+    claim.beginSupervising();
     this.#control = serveControl(this.#token, (request) => this.execute(request));
     this.#phase = "running";
     this.#writeFile();
@@ -390,9 +392,9 @@ export class LocalCluster {
   }
 
   #writeFile(): void {
-    const { plan } = this.#options;
+    const { plan, claim } = this.#options;
     const control = this.#phase === "running" ? this.#control : null;
-    writeClusterFile(plan.dataFolder, {
+    writeClusterFile(claim.folder, {
       ...plan.file,
       nodes: this.#currentNodes(),
       highestNodeId: this.#highestNodeId,

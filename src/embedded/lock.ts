@@ -4,7 +4,7 @@
  */
 import { exitCodes, OperatorError } from "../base/error.ts";
 import type { NodeId } from "../base/ids.ts";
-import { FileDisk } from "../platform/disk.ts";
+import { FolderClaim, readFolder } from "../node/data-folder.ts";
 import {
   cannotLockError,
   databasePath,
@@ -19,12 +19,21 @@ import {
   isOnSharedFileSystem,
   type LockOptions,
 } from "../platform/locks/socket-lock.ts";
-import { withOpenErrors } from "../storage/errors.ts";
 import { detectFormat, filesOf, hasRaisedLevel, nodesInFolder } from "../upgrade/detect-format.ts";
 import { findHolder, isThisProcess, type Place } from "./sharing/greeting.ts";
 
 /** A process of this machine has the folder. */
 export class FolderHeldError extends OperatorError {}
+
+/** `onConnection` gets the guests. Throws an OperatorError. */
+export function claimEmbeddedFolder(
+  { folder, node }: Place,
+  purpose: "serve" | "accept-copy",
+  onConnection?: LockOptions["onConnection"],
+): Promise<FolderClaim> {
+  const journal = (): Promise<FileLock> => lockEmbeddedJournal(folder, node, onConnection);
+  return FolderClaim.take(folder, { purpose, nodes: [node], locks: { journal } });
+}
 
 /** Throws an OperatorError. */
 export async function lockEmbeddedJournal(
@@ -70,8 +79,8 @@ export async function explainHeld(error: FolderHeldError, place: Place): Promise
 
 function sealOrRefuse(folder: string, node: NodeId): void {
   const wasSealed = isSealed(folder, node);
-  const hasJournal = withOpenErrors({ folder }, () => {
-    const files = filesOf(new FileDisk(folder, () => {}));
+  const hasJournal = readFolder(folder, (disk) => {
+    const files = filesOf(disk);
     if (!nodesInFolder(files.names).includes(node)) return false;
     const isUsable = wasSealed ? detectFormat(files, node) !== 1 : hasRaisedLevel(files, node);
     if (!isUsable) throw levelTooLowError(folder, node);

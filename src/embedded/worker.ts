@@ -9,7 +9,7 @@ import type { NodeConfig } from "../node/config.ts";
 import { folderLostError } from "../node/folder-lost.ts";
 import type { Logger } from "../node/logger.ts";
 import { startNode } from "../node/start-node.ts";
-import { FileDisk, listFolder } from "../platform/disk.ts";
+import { listFolder } from "../platform/disk.ts";
 import { freeStartupMemory } from "../platform/garbage-collector.ts";
 import { hostToReach } from "../platform/local-hosts.ts";
 import { thisMachine } from "../platform/secure-socket.ts";
@@ -18,7 +18,7 @@ import { nodesInFolder } from "../upgrade/detect-format.ts";
 import { toNodeConfig } from "./config.ts";
 import { DirectServer, isBatch } from "./direct-route.ts";
 import { describeFailure } from "./failure.ts";
-import { explainHeld, FolderHeldError, lockEmbeddedJournal } from "./lock.ts";
+import { claimEmbeddedFolder, explainHeld, FolderHeldError } from "./lock.ts";
 import type { FromNode, Held, Task, ToNode } from "./messages.ts";
 import { Guests } from "./sharing/guests.ts";
 import { networkSettings } from "./sharing/network-settings.ts";
@@ -63,7 +63,8 @@ async function runNode(
   const node = startNode(config, log, {
     machine: { ...thisMachine, openSocket, openDirectRoute: direct.open },
     ownsThreadPool: false,
-    lockJournal: ({ dataFolder, id }) => lockEmbeddedJournal(dataFolder, id, guests.accept),
+    claimFolder: ({ dataFolder: folder, id }) =>
+      claimEmbeddedFolder({ folder, node: id }, "serve", guests.accept),
   });
   application.on("message", (message: ToNode) => {
     if (isBatch(message)) direct.receive(message);
@@ -113,14 +114,8 @@ const portNeededError = (id: NodeId, members: readonly NodeId[]): OperatorError 
 
 async function acceptCopiedJournal({ dataFolder, id }: NodeConfig): Promise<void> {
   if (!existsSync(dataFolder)) return post({ kind: "ready", result: false });
-  const lock = await lockEmbeddedJournal(dataFolder, id);
-  const disk = new FileDisk(dataFolder, () => {});
-  try {
-    post({ kind: "ready", result: acceptCopy(disk, id) });
-  } finally {
-    disk.close();
-    lock.release();
-  }
+  using claim = await claimEmbeddedFolder({ folder: dataFolder, node: id }, "accept-copy");
+  post({ kind: "ready", result: acceptCopy(claim.openDisk(), id) });
 }
 
 async function run(task: Task): Promise<void> {

@@ -2,10 +2,7 @@
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import type { NodeId } from "../base/ids.ts";
-import { FileDisk } from "../platform/disk.ts";
-import { flockJournals, withLockedJournals } from "../platform/locks/file-lock.ts";
 import type { Disk } from "../storage/disk.ts";
-import { withOpenErrors } from "../storage/errors.ts";
 import {
   type ConversionOptions,
   type ConversionResult,
@@ -21,7 +18,9 @@ import {
   nodesInFolder,
 } from "../upgrade/detect-format.ts";
 import { withConversionErrors } from "../upgrade/errors.ts";
-import { convertedStateName, originalsFolderName } from "../upgrade/format1-files.ts";
+import { convertedStateName } from "../upgrade/format1-files.ts";
+import { FolderClaim, readFolder } from "./data-folder.ts";
+import { executableLocks } from "./executable-claim.ts";
 
 type Report = ConversionOptions["report"];
 
@@ -38,18 +37,11 @@ export async function convertNodeFiles(
 /** For `cluster up`. A member whose journal cannot be converted reports the reason when it starts. */
 export async function convertClusterFiles(
   folder: string,
-  options: {
-    readonly members: readonly NodeId[];
-    readonly isFresh: boolean;
-    readonly report: Report;
-  },
+  { members, report }: { readonly members: readonly NodeId[]; readonly report: Report },
 ): Promise<void> {
-  const { members, isFresh, report } = options;
-  if (!isFresh && !needsConversion(folder, members)) return;
-  const nodes = readFolder(folder, (disk) => nodesInFolder(disk.list()));
-  // The files are about to be deleted, so no node of the first release may be using them.
-  if (isFresh) flockJournals(folder, nodes).release();
-  else await convertLocked(folder, { nodes, scope: "folder", report });
+  if (!needsConversion(folder, members)) return;
+  const nodes = findNodes(folder, (disk) => nodesInFolder(disk.list()));
+  await convertLocked(folder, { nodes, scope: "folder", report });
 }
 
 /** If a majority is converted and the state for the others is gone, the cluster starts without them. */
@@ -64,29 +56,25 @@ export async function convertAllFiles(
   folder: string,
   report: Report,
 ): Promise<ConversionResult | null> {
-  const nodes = readFolder(folder, (disk) =>
+  const nodes = findNodes(folder, (disk) =>
     nodesInFolder(disk.list()).filter((node) => isFormat1(disk, node)),
   );
   return nodes.length === 0 ? null : convertLocked(folder, { nodes, scope: "copies", report });
 }
 
 export const nodesOfUnknownFormat = (folder: string, nodes: readonly NodeId[]): readonly NodeId[] =>
-  readFolder(folder, (disk) => nodes.filter((node) => isFormatUnknown(filesOf(disk), node)));
+  findNodes(folder, (disk) => nodes.filter((node) => isFormatUnknown(filesOf(disk), node)));
 
 const findFormat = (
   format: DataFormat,
   folder: string,
   nodes: readonly NodeId[],
 ): readonly NodeId[] =>
-  readFolder(folder, (disk) =>
-    nodes.filter((node) => detectFormat(filesOf(disk), node) === format),
-  );
+  findNodes(folder, (disk) => nodes.filter((node) => detectFormat(filesOf(disk), node) === format));
 
-/** Takes no lock. A folder that does not exist has no nodes. */
-function readFolder(folder: string, read: (disk: Disk) => readonly NodeId[]): readonly NodeId[] {
-  if (!existsSync(folder)) return [];
-  return withOpenErrors({ folder }, () => read(new FileDisk(folder, () => {})));
-}
+/** A folder that does not exist has no nodes. */
+const findNodes = (folder: string, find: (disk: Disk) => readonly NodeId[]): readonly NodeId[] =>
+  existsSync(folder) ? readFolder(folder, find) : [];
 
 async function convertLocked(
   folder: string,
@@ -97,28 +85,18 @@ async function convertLocked(
     disk,
     nodes: request.nodes.filter((node) => isFormat1(disk, node)),
   });
-  const oldLock = flockJournals(folder, request.nodes);
-  const opened: FileDisk[] = [];
-  const open = (path: string): Disk => {
-    opened.push(new FileDisk(path, () => {}));
-    return opened.at(-1)!;
-  };
-  try {
-    // A lock creates files. So a node first finds out whether it can convert its journal at all.
-    if (request.scope === "node")
-      withConversionErrors(folder, () =>
-        planConversion({ ...optionsFor(open(folder)), report: () => {} }),
-      );
-    return await withLockedJournals(folder, request.nodes, (disk) =>
-      withConversionErrors(folder, () => {
-        const options = optionsFor(disk);
-        return convert(planConversion(options), options, () =>
-          open(join(folder, originalsFolderName)),
-        );
-      }),
+  // A lock creates files. So a node first finds out whether it can convert its journal at all.
+  const check = (): void => {
+    if (request.scope !== "node") return;
+    readFolder(folder, (disk) =>
+      withConversionErrors(folder, () => planConversion({ ...optionsFor(disk), report: () => {} })),
     );
-  } finally {
-    for (const disk of opened) disk.close();
-    oldLock.release();
-  }
+  };
+  const { nodes } = request;
+  const locks = executableLocks;
+  using claim = await FolderClaim.take(folder, { purpose: "convert", nodes, locks, check });
+  return withConversionErrors(folder, () => {
+    const options = optionsFor(claim.openDisk());
+    return convert(planConversion(options), options, () => claim.openOriginals());
+  });
 }

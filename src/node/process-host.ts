@@ -1,18 +1,19 @@
 /** The host of a node that is the executable's own process. It converts old files, and excludes earlier releases by their locks. */
 import { existsSync } from "node:fs";
 import type { NodeId } from "../base/ids.ts";
-import { flockJournals, lockJournal, withLockedJournals } from "../platform/locks/file-lock.ts";
 import { thisMachine } from "../platform/secure-socket.ts";
 import { acceptCopyOfAnyFormat } from "../upgrade/detect-format.ts";
 import { convertNodeFiles } from "./convert-files.ts";
+import { FolderClaim } from "./data-folder.ts";
+import { executableLocks, withClaimedDisk } from "./executable-claim.ts";
 import type { NodeHost } from "./start-node.ts";
 
 export const processHost: NodeHost = {
   machine: thisMachine,
   ownsThreadPool: true,
-  async lockJournal({ dataFolder, id }, log) {
+  async claimFolder({ dataFolder, id }, log) {
     await convertNodeFiles(dataFolder, id, (text) => log.info(text));
-    return lockJournal(dataFolder, id);
+    return FolderClaim.take(dataFolder, { purpose: "serve", nodes: [id], locks: executableLocks });
   },
 };
 
@@ -22,10 +23,7 @@ export const processHost: NodeHost = {
  */
 export async function acceptCopiedNode(folder: string, node: NodeId): Promise<boolean> {
   if (!existsSync(folder)) return false;
-  const oldLock = flockJournals(folder, [node]);
-  try {
-    return await withLockedJournals(folder, [node], (disk) => acceptCopyOfAnyFormat(disk, node));
-  } finally {
-    oldLock.release();
-  }
+  return withClaimedDisk(folder, { purpose: "accept-copy", nodes: [node] }, (disk) =>
+    acceptCopyOfAnyFormat(disk, node),
+  );
 }

@@ -12,11 +12,10 @@ import { isWarning } from "../base/node-event.ts";
 import { latestLevel } from "../machine/feature-level.ts";
 import type { StateMachine } from "../machine/state-machine.ts";
 import { deferred, sleep } from "../platform/deferred.ts";
-import { createDataFolder, FileDisk, FsyncPolicy, listFolder } from "../platform/disk.ts";
+import { FsyncPolicy, listFolder } from "../platform/disk.ts";
 import { garbageCollector } from "../platform/garbage-collector.ts";
 import { canSendTo } from "../platform/local-hosts.ts";
 import { isSealed } from "../platform/locks/journal-lock.ts";
-import type { FileLock } from "../platform/locks/socket-lock.ts";
 import { ReplicaDriver } from "../platform/replica-driver.ts";
 import { HostResolver } from "../platform/resolve-host.ts";
 import { followSecretFile } from "../platform/secret-file.ts";
@@ -38,6 +37,7 @@ import { chooseStoreId } from "../store/operations/jump.ts";
 import { nodesInFolder } from "../upgrade/detect-format.ts";
 import { type CapacityMonitor, startCapacityMonitor } from "./capacity-monitor.ts";
 import { derivedClusterId, electionMsMaxFor, type NodeConfig } from "./config.ts";
+import type { FolderClaim } from "./data-folder.ts";
 import { findBuildOutput, guardFolder, watchFolder } from "./folder-guard.ts";
 import { discoverClusterId, type StartState, updateMembership } from "./join.ts";
 import type { BlockedLinks } from "./link-filter.ts";
@@ -57,8 +57,8 @@ export type NodeHost = {
   readonly machine: Machine<UdpSocket>;
   /** If false, other work can fill the runtime's thread pool. */
   readonly ownsThreadPool: boolean;
-  /** Locks the journal, whose folder exists. Throws an OperatorError if this host cannot use the journal. */
-  readonly lockJournal: (config: NodeConfig, log: Logger) => Promise<FileLock>;
+  /** Claims the folder to serve. Throws an OperatorError if this host cannot use the journal. */
+  readonly claimFolder: (config: NodeConfig, log: Logger) => Promise<FolderClaim>;
 };
 
 /** The id of the cluster, and the members that the node knows. */
@@ -117,8 +117,7 @@ export function startNode(config: NodeConfig, log: Logger, host: NodeHost): Node
 }
 
 async function serveLocked(config: NodeConfig, log: Logger, control: NodeControl): Promise<void> {
-  createDataFolder(config.dataFolder);
-  const lock = await control.host.lockJournal(config, log);
+  using claim = await control.host.claimFolder(config, log);
   const output = findBuildOutput(config.dataFolder);
   if (output !== null)
     log.warn(
@@ -126,13 +125,9 @@ async function serveLocked(config: NodeConfig, log: Logger, control: NodeControl
     );
   const closers: (() => void)[] = [];
   try {
-    await serve(config, log, { control, defer: (close) => closers.unshift(close) });
+    await serve(config, log, { control, claim, defer: (close) => closers.unshift(close) });
   } finally {
-    try {
-      for (const close of closers) close();
-    } finally {
-      lock.release();
-    }
+    for (const close of closers) close();
   }
 }
 
@@ -142,19 +137,22 @@ async function serve(
   log: Logger,
   {
     control,
+    claim,
     defer,
-  }: { readonly control: NodeControl; readonly defer: (close: () => void) => void },
+  }: {
+    readonly control: NodeControl;
+    readonly claim: FolderClaim;
+    readonly defer: (close: () => void) => void;
+  },
 ): Promise<void> {
   const { links, stopRequested, host } = control;
   const { machine } = host;
   const addresses = addressSettings(config, log);
   const keys = keysOf(config, log);
-  const disk = new FileDisk(
-    config.dataFolder,
+  const disk = claim.openDisk(
     (synced) => driver.push(synced),
     new FsyncPolicy({ isAlwaysInline: !host.ownsThreadPool }),
   );
-  defer(() => disk.close());
   garbageCollector.setMemoryMax(config.memoryBytesMax);
   const monitor = await startCapacityMonitor(config);
   const opened = await openReplica(config, {

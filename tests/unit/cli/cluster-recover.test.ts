@@ -5,7 +5,7 @@ import { must } from "../../../src/base/assert.ts";
 import { formatClusterId, nodeId } from "../../../src/base/ids.ts";
 import { rootCommand } from "../../../src/cli/commands/root.ts";
 import { readClusterFile, writeClusterFile } from "../../../src/devcluster/cluster-file.ts";
-import { withLockedJournals } from "../../../src/platform/locks/file-lock.ts";
+import { withClaimedDisk } from "../../../src/node/executable-claim.ts";
 import type { Configuration } from "../../../src/raft/types.ts";
 import { checkNotCopied } from "../../../src/storage/copy-detection.ts";
 import { openJournal } from "../../../src/storage/open-journal.ts";
@@ -34,7 +34,7 @@ const recover = (old: Folder, ...words: readonly string[]) =>
 
 /** Opens a journal as its node does when it starts. */
 const openAsNode = (folder: Folder, id: number, cluster: number) =>
-  withLockedJournals(folder.path, [nodeId(id)], (disk) => {
+  withClaimedDisk(folder.path, { purpose: "recover", nodes: [nodeId(id)] }, (disk) => {
     const node = nodeId(id);
     checkNotCopied(disk, node);
     const create = { incarnation: 1, configuration: membersOf([9]) };

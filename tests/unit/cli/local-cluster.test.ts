@@ -27,10 +27,8 @@ import { clusterStatus } from "../../../src/client/cluster-status.ts";
 import {
   type ClusterFile,
   clusterFilePath,
-  isDataFile,
   parseClusterFile,
   readClusterFile,
-  removeDataFiles,
   writeClusterFile,
 } from "../../../src/devcluster/cluster-file.ts";
 import {
@@ -209,56 +207,6 @@ describe("the plan", () => {
     expect(error?.suggestions[0]).toContain("--etcd");
     other.stop();
     assertTcpPortFree("--etcd", taken);
-  });
-});
-
-describe("--fresh", () => {
-  test.each([
-    "node1.log",
-    "node12.txt",
-    "node1.000000000000042.snap.part",
-    "node1.000000000000042.log",
-    "node1.000000000000042.log.damaged-2",
-    "node1.log.repairing",
-    "node1.log.truncated-4096-2",
-    "node1.log.new",
-    "node1.log.truncated-4096",
-    "node1.location-7",
-    "node1.location.new",
-    "cluster.json",
-    "cluster.txt",
-  ])("deletes %s", (name) => {
-    expect(isDataFile(name)).toBe(true);
-  });
-
-  test.each([
-    "node.log",
-    "node1.lock",
-    "node1.lock.sqlite",
-    "cluster.lock",
-    "mynode1.log",
-    "node1",
-    "notes.txt",
-    "node1.log.bak",
-    "node1.log.gz",
-    "node1.20261225.log",
-    "cluster.json.bak",
-  ])("keeps %s", (name) => {
-    expect(isDataFile(name)).toBe(false);
-  });
-
-  test("deletes no other files and no folders", () => {
-    const folder = newFolder();
-    for (const name of ["node1.log", "cluster.json", "notes.txt"]) {
-      writeFileSync(join(folder, name), "");
-    }
-    mkdtempSync(join(folder, "node1.log."));
-    removeDataFiles(folder);
-    expect(readdirSync(folder).sort()).toEqual([
-      expect.stringMatching(/^node1\.log\../),
-      "notes.txt",
-    ]);
-    removeDataFiles(join(folder, "missing"));
   });
 });
 

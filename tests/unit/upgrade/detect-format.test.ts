@@ -3,7 +3,8 @@ import { expect, test } from "bun:test";
 import { readdirSync } from "node:fs";
 import { nodeId } from "../../../src/base/ids.ts";
 import { rootCommand } from "../../../src/cli/commands/root.ts";
-import { isDataFile, readClusterFile } from "../../../src/devcluster/cluster-file.ts";
+import { readClusterFile } from "../../../src/devcluster/cluster-file.ts";
+import { isDataFile } from "../../../src/node/data-folder.ts";
 import { acceptCopy, recordLocation } from "../../../src/storage/copy-detection.ts";
 import type { Disk } from "../../../src/storage/disk.ts";
 import {

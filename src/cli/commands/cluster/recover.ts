@@ -9,8 +9,8 @@ import { formatClusterId, type NodeId } from "../../../base/ids.ts";
 import { readClusterFile, writeClusterFile } from "../../../devcluster/cluster-file.ts";
 import { type ClusterPlan, planCluster } from "../../../devcluster/cluster-plan.ts";
 import { nodeLimits } from "../../../node/config.ts";
+import { withClaimedDisk } from "../../../node/executable-claim.ts";
 import { listFolder } from "../../../platform/disk.ts";
-import { flockJournals, withLockedJournals } from "../../../platform/locks/file-lock.ts";
 import { randomId, systemRandom } from "../../../platform/system.ts";
 import { isLessUpToDate } from "../../../raft/log.ts";
 import { checkNotCopied, recordLocation } from "../../../storage/copy-detection.ts";
@@ -23,6 +23,7 @@ import {
   type ReadableCandidate,
   readCandidate,
 } from "../../../storage/disaster-recovery.ts";
+import type { Disk } from "../../../storage/disk.ts";
 import { unrecoverableReasons } from "../../../storage/errors.ts";
 import { installRepairedJournal } from "../../../storage/install-repaired.ts";
 import { salvageJournal } from "../../../storage/salvage.ts";
@@ -57,41 +58,52 @@ export const recoverCommand = command({
       "then: rusty-boat cluster up --data recovered",
   },
   async run({ args, context }) {
-    const candidates = await readCandidates(args.data);
-    const best = mostUpToDate(candidates);
-    if (best === null) throw noReadableLogError(args.data, candidates);
-    const source = args.from === undefined ? best : findSourceNode(candidates, args.from);
-    const loss = estimateLoss(source, candidates);
-    const report = { folder: args.data, candidates, best, source, loss };
-    if (args["dry-run"] === true) {
-      return printReport(context, { ...report, created: null });
-    }
-    if (args.from === undefined) {
-      throw usageError({
-        code: "missing-flag",
-        message: "`cluster recover` needs --from NODE",
-        reason: "acknowledged writes may be lost, depending on the node",
-        suggestions: [{ purpose: "check the nodes first", command: "cluster recover --dry-run" }],
-      });
-    }
-    const plan = planRecoveredCluster(args, source);
-    const hasRevokedKeys = await writeRecoveredCluster(args.data, source.node, plan);
-    return printReport(context, { ...report, created: plan, hasRevokedKeys });
+    const nodes = nodesInFolder(listFolder(args.data));
+    if (nodes.length === 0) throw noReadableLogError(args.data, []);
+    const report = await withClaimedDisk(args.data, { purpose: "recover", nodes }, (disk) =>
+      recover(disk, nodes, args),
+    );
+    return printReport(context, report);
   },
 });
 
-/** Reads all journals in the folder, sorted by node id. Throws if a node uses one of them. */
-async function readCandidates(folder: string): Promise<readonly JournalCandidate[]> {
-  const nodes = nodesInFolder(listFolder(folder));
-  if (nodes.length === 0) return [];
-  flockJournals(folder, nodes).release();
-  return withLockedJournals(folder, nodes, (disk) =>
-    nodes.map((node) =>
-      isFormat1(disk, node)
-        ? readFormat1Journal(disk, node).candidate
-        : readCandidate(disk, node, restoreStore),
-    ),
+type RecoverFlags = {
+  readonly data: string;
+  readonly "dry-run"?: boolean | undefined;
+  readonly from?: NodeId | undefined;
+  readonly out?: string | undefined;
+  readonly size?: number | undefined;
+};
+
+async function recover(
+  disk: Disk,
+  nodes: readonly NodeId[],
+  args: RecoverFlags,
+): Promise<RecoveryReport> {
+  const candidates = nodes.map((node) =>
+    isFormat1(disk, node)
+      ? readFormat1Journal(disk, node).candidate
+      : readCandidate(disk, node, restoreStore),
   );
+  const best = mostUpToDate(candidates);
+  if (best === null) throw noReadableLogError(args.data, candidates);
+  const source = args.from === undefined ? best : findSourceNode(candidates, args.from);
+  const loss = estimateLoss(source, candidates);
+  const report = { folder: args.data, candidates, best, source, loss };
+  if (args["dry-run"] === true) {
+    return { ...report, created: null };
+  }
+  if (args.from === undefined) {
+    throw usageError({
+      code: "missing-flag",
+      message: "`cluster recover` needs --from NODE",
+      reason: "acknowledged writes may be lost, depending on the node",
+      suggestions: [{ purpose: "check the nodes first", command: "cluster recover --dry-run" }],
+    });
+  }
+  const plan = planRecoveredCluster(args, source);
+  const hasRevokedKeys = await writeRecoveredCluster(disk, source.node, plan);
+  return { ...report, created: plan, hasRevokedKeys };
 }
 
 function findSourceNode(candidates: readonly JournalCandidate[], id: NodeId): ReadableCandidate {
@@ -105,14 +117,7 @@ function findSourceNode(candidates: readonly JournalCandidate[], id: NodeId): Re
   });
 }
 
-function planRecoveredCluster(
-  args: {
-    readonly data: string;
-    readonly out?: string | undefined;
-    readonly size?: number | undefined;
-  },
-  source: ReadableCandidate,
-): ClusterPlan {
+function planRecoveredCluster(args: RecoverFlags, source: ReadableCandidate): ClusterPlan {
   const { out } = args;
   if (out === undefined || listFolder(out).length > 0) {
     throw usageError({
@@ -136,16 +141,12 @@ function planRecoveredCluster(
 }
 
 /** Writes the files of the new cluster. Every node gets a copy of the log and the snapshot of `from`. Returns whether named keys were revoked. */
-async function writeRecoveredCluster(
-  folder: string,
-  from: NodeId,
-  plan: ClusterPlan,
-): Promise<boolean> {
+async function writeRecoveredCluster(old: Disk, from: NodeId, plan: ClusterPlan): Promise<boolean> {
   const { dataFolder, file } = plan;
   const { clusterId: cluster } = file;
   const nodes = file.nodes.map(({ id }) => id);
   const configuration = { voters: nodes, outgoing: [], learners: [] };
-  const journal = await withLockedJournals(folder, [from], (disk) => {
+  const planJournal = (disk: Disk): PlannedJournal => {
     if (isFormat1(disk, from)) {
       const converted = planRecoveredFormat1Journal(disk, from, { cluster, configuration });
       // In format 1, a revision is a log index.
@@ -161,16 +162,17 @@ async function writeRecoveredCluster(
       snapshotLeaseOffset: store?.leases.idOffset ?? 0,
       snapshotHasKeys: (store?.access.byKeyId.size ?? 0) > 0,
     });
-  });
-  await withLockedJournals(dataFolder, nodes, (disk) => {
+  };
+  const journal = planJournal(old);
+  await withClaimedDisk(dataFolder, { purpose: "recover", nodes }, (disk, claim) => {
     for (const node of nodes) {
       checkNotCopied(disk, node);
       const identity = { node, cluster, incarnation: randomId() };
       installRepairedJournal(disk, { ...journal, identity });
       recordLocation(disk, node);
     }
+    writeClusterFile(claim.folder, file);
   });
-  writeClusterFile(dataFolder, file);
   return revokesKeys(journal.entries);
 }
 

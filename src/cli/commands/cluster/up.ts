@@ -24,10 +24,10 @@ import {
   nodeLimits,
 } from "../../../node/config.ts";
 import { convertClusterFiles } from "../../../node/convert-files.ts";
+import { FolderClaim } from "../../../node/data-folder.ts";
+import { executableLocks } from "../../../node/executable-claim.ts";
 import { spawnProgram } from "../../../platform/child-process.ts";
-import { createDataFolder } from "../../../platform/disk.ts";
 import { loopbackHost } from "../../../platform/local-hosts.ts";
-import { lockSupervisor } from "../../../platform/locks/file-lock.ts";
 import {
   ensureSecretFile,
   followSecretFile,
@@ -103,7 +103,7 @@ export const upCommand = command({
     "rusty-boat cluster up 3 --data /tmp/b --base-port 7201": "run a second cluster",
   },
   async run({ args, context }) {
-    const plan = planCluster(parseUpFlags(args));
+    const plan = await planUnlessInUse(args);
     if (plan.file.secretFile !== null) readPeerSecrets(plan.file.secretFile);
     checkConfigs(plan, args);
     if (args["accept-copied-data"] === true) {
@@ -113,16 +113,16 @@ export const upCommand = command({
       });
     }
     // Before the supervisor is detached, so that the progress is visible and does not count as its start.
-    await convertClusterFiles(plan.dataFolder, {
-      members: plan.file.nodes.map(({ id }) => id),
-      isFresh: plan.isFresh,
-      report: (text) => void context.messages.printLine(text),
-    });
-    if (args.detach !== true) return superviseLocked(context, args);
+    if (!plan.isFresh)
+      await convertClusterFiles(plan.dataFolder, {
+        members: plan.file.nodes.map(({ id }) => id),
+        report: (text) => void context.messages.printLine(text),
+      });
+    if (args.detach !== true) return claimAndSupervise(context, plan, args);
     const flags = new Map(context.line.flags);
     flags.delete("detach");
     const argv = ["cluster", "up", ...formatArgv(flags, context.line.positionals)];
-    return startDetached(context, plan.dataFolder, argv);
+    return startDetached(context, plan, argv);
   },
 });
 
@@ -174,23 +174,43 @@ function checkConfigs(plan: ClusterPlan, args: UpFlags): void {
   }
 }
 
-/** Plans again after locking the data folder, because another process may have changed it since. */
-async function superviseLocked(context: CommandContext, args: UpFlags): Promise<CommandExit> {
-  const { dataFolder } = parseUpFlags(args);
-  createDataFolder(dataFolder);
-  const lock = lockSupervisor(dataFolder);
+/** The advice for a folder that does not fit the flags is wrong while a process uses the folder. */
+async function planUnlessInUse(args: UpFlags): Promise<ClusterPlan> {
+  const options = parseUpFlags(args);
   try {
-    const plan = planCluster(parseUpFlags(args));
-    if (plan.file.secretFile === null) ensureSecretFile(secretPath(dataFolder));
-    return await supervise(context, plan, args);
-  } finally {
-    lock.release();
+    return planCluster(options);
+  } catch (error) {
+    const code = error instanceof OperatorError ? error.details.code : null;
+    if (code === "no-cluster-file" || code === "node-count-mismatch")
+      (await claimToDelete(options.dataFolder)).release();
+    throw error;
   }
+}
+
+const claimToDelete = (folder: string): Promise<FolderClaim> =>
+  FolderClaim.take(folder, { purpose: "delete", locks: executableLocks });
+
+function claimFor({ dataFolder, isFresh, file }: ClusterPlan): Promise<FolderClaim> {
+  if (isFresh) return claimToDelete(dataFolder);
+  const nodes = file.nodes.map(({ id }) => id);
+  return FolderClaim.take(dataFolder, { purpose: "supervise", nodes, locks: executableLocks });
+}
+
+/** Plans again after the claim, because another process may have changed the folder since. */
+async function claimAndSupervise(
+  context: CommandContext,
+  firstPlan: ClusterPlan,
+  args: UpFlags,
+): Promise<CommandExit> {
+  using claim = await claimFor(firstPlan);
+  const plan = planCluster(parseUpFlags(args));
+  if (plan.file.secretFile === null) ensureSecretFile(secretPath(claim.folder));
+  return await supervise(context, { plan, claim }, args);
 }
 
 async function supervise(
   context: CommandContext,
-  plan: ClusterPlan,
+  { plan, claim }: { readonly plan: ClusterPlan; readonly claim: FolderClaim },
   args: UpFlags,
 ): Promise<CommandExit> {
   const etcd = etcdConfig(args);
@@ -205,6 +225,7 @@ async function supervise(
   let view: EventView | null = null;
   const cluster = new LocalCluster({
     plan,
+    claim,
     http: httpAddress,
     etcd,
     argumentsFor: (node) => nodeArguments(nodeConfig(plan, args, node)),
@@ -277,14 +298,11 @@ const detachTiming = { readyMs: 30_000, pollMs: 25, responseMs: 1000 } as const;
 /** Starts the supervisor as a background process and waits until the cluster has a leader. */
 async function startDetached(
   context: CommandContext,
-  dataFolder: string,
+  plan: ClusterPlan,
   argv: readonly string[],
 ): Promise<CommandExit> {
-  const logPath = join(dataFolder, "cluster.txt");
-  createDataFolder(dataFolder);
-  // If another supervisor is running, this throws before the log of that one is deleted.
-  lockSupervisor(dataFolder).release();
-  writeFileSync(logPath, "", { mode: 0o600 });
+  const { dataFolder } = plan;
+  const logPath = await createSupervisorLog(plan);
   delete process.env[scriptVariable];
   const supervisor = spawnProgram(argv, logPath);
   const signals = new Signals();
@@ -313,6 +331,14 @@ async function startDetached(
     signals.close();
     supervisor.unref();
   }
+}
+
+/** If the folder is in use, this throws before the log of another supervisor is emptied. */
+async function createSupervisorLog(plan: ClusterPlan): Promise<string> {
+  using claim = await claimFor(plan);
+  const path = join(claim.folder, "cluster.txt");
+  writeFileSync(path, "", { mode: 0o600 });
+  return path;
 }
 
 async function waitUntilReady(
