@@ -8,7 +8,7 @@ import { isUint48, type Revision } from "../base/ids.ts";
 import { storeLimits } from "../store/operations/command.ts";
 import { isValidIncrement, isValidTtl } from "../store/operations/validation.ts";
 import { isSignal } from "./abort.ts";
-import { BoatError } from "./errors.ts";
+import { BoatError, shorten } from "./errors.ts";
 
 /** @internal An argument or one of its fields, as errors name it. */
 export type Argument = { readonly call: string; readonly name: string };
@@ -29,12 +29,27 @@ export function checkFields(
   call?: string,
   what = "the argument",
 ): void {
-  const isObject = typeof value === "object" && value !== null && !Array.isArray(value);
-  const unknown = isObject ? Object.keys(value).find((field) => !fields.includes(field)) : null;
+  const given = fieldsOf(value);
+  const unknown = given === null ? null : given.find((field) => !fields.includes(field));
   if (unknown === undefined) return;
   const rule = `${what} must be an object with no other fields than: ${fields.join(", ")}`;
-  throw argumentError(unknown === null ? rule : `\`${unknown}\` is unknown; ${rule}`, call);
+  throw argumentError(
+    unknown === null ? rule : `\`${shorten(unknown)}\` is unknown; ${rule}`,
+    call,
+  );
 }
+
+/** @internal Returns null for what has no fields of its own: a Date, a Buffer, a signal. */
+export function fieldsOf(value: unknown): string[] | null {
+  if (typeof value !== "object" || value === null) return null;
+  if (Array.isArray(value) || ArrayBuffer.isView(value)) return null;
+  const fields = Object.keys(value);
+  if (fields.length > 0 || Object.getPrototypeOf(value) === Object.prototype) return fields;
+  return tagOf(value) === "Object" ? fields : null;
+}
+
+/** @internal */
+export const tagOf = (value: unknown): string => Object.prototype.toString.call(value).slice(8, -1);
 
 /** A negative time has passed, as in `deadline - Date.now()`. */
 const isTime = (ms: number): boolean => typeof ms === "number" && !Number.isNaN(ms);

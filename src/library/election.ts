@@ -11,7 +11,7 @@ import { checkFlag, checkOptions, checkRevision } from "./arguments.ts";
 import { type Calls, type ReadOptions, readOptions } from "./calls.ts";
 import { entryOf } from "./entry.ts";
 import { BoatError, replyError, toRevision } from "./errors.ts";
-import { checkNameType } from "./holdings.ts";
+import { checkLockNameLength, checkNameType } from "./holdings.ts";
 import { endError } from "./watch.ts";
 
 /** Options of `observe`. */
@@ -26,6 +26,7 @@ export async function leader(
   name: string,
   options: ReadOptions,
 ): Promise<string | null> {
+  checkLockNameLength({ kind: "elect", name }, "leader");
   checkNameType(name, "leader");
   checkOptions(options, readOptions, "leader");
   checkFlag(options.linearizable ?? undefined, { call: "leader", name: "linearizable" });
@@ -39,6 +40,7 @@ export function observe(
   name: string,
   options: ObserveOptions,
 ): AsyncGenerator<string | null, void> {
+  checkLockNameLength({ kind: "elect", name }, "observe");
   checkNameType(name, "observe");
   checkOptions(options, ["signal"], "observe");
   const end = new AbortController();

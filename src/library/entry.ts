@@ -2,9 +2,9 @@
 
 import { encodeUtf8, fromBinaryString, toBinaryString } from "../base/bytes.ts";
 import { type KeyTimes, type KeyVersion, storeLimits } from "../store/operations/command.ts";
-import { type Argument, checkArgument, describeValue, fieldError } from "./arguments.ts";
-import { notJsonError } from "./errors.ts";
-import { tagOf, toJson } from "./json-value.ts";
+import { type Argument, checkArgument, describeValue, fieldError, tagOf } from "./arguments.ts";
+import { type BoatError, notJsonError } from "./errors.ts";
+import { type JsonLimit, toJson } from "./json-value.ts";
 
 /** Bytes (also those of an ArrayBuffer) are stored as they are, text as UTF-8, and other objects and arrays as JSON. */
 export type Value = string | Uint8Array | object;
@@ -60,18 +60,25 @@ export function encodeKey(key: string): string {
   return toBinaryString(encodeUtf8(key));
 }
 
+/** @internal Whether a string has more bytes as UTF-8. Reads it only if its length leaves doubt. */
+export function isLongerThan(text: string, bytesMax: number): boolean {
+  if (typeof text !== "string" || 3 * text.length <= bytesMax) return false;
+  return text.length > bytesMax || encodeUtf8(text).length > bytesMax;
+}
+
+const { keyBytesMax, valueBytesMax } = storeLimits;
+const keyRule = `at most ${keyBytesMax} bytes long`;
+const valueLimit: JsonLimit = {
+  lengthMax: valueBytesMax,
+  rule: `at most ${valueBytesMax} bytes long`,
+};
+
 /** @internal A key, or the bound of a range, which can be empty. */
 export function encodeBound(key: string, argument: Argument): string {
   if (typeof key !== "string") throw fieldError(argument, `a string, not ${describeValue(key)}`);
+  if (isLongerThan(key, keyBytesMax)) throw fieldError(argument, keyRule, "key-too-long");
   if (!key.isWellFormed()) throw fieldError(argument, "a string without lone surrogates");
-  const encoded = toBinaryString(encodeUtf8(key));
-  const { keyBytesMax } = storeLimits;
-  if (encoded.length <= keyBytesMax) return encoded;
-  throw fieldError(
-    argument,
-    `at most ${keyBytesMax} bytes long; this one has ${encoded.length}`,
-    "key-too-long",
-  );
+  return toBinaryString(encodeUtf8(key));
 }
 
 /** @internal Like `encodeKey`, and checks the limits of a key. */
@@ -89,29 +96,36 @@ export const decodeKey = (key: string): string => decoder.decode(fromBinaryStrin
 /** @internal */
 export function encodeValue(value: Value, argument: Argument): Uint8Array {
   const bytes = toBytes(value, argument);
-  const { valueBytesMax } = storeLimits;
-  if (bytes.length <= valueBytesMax) return bytes;
-  throw fieldError(
-    argument,
-    `at most ${valueBytesMax} bytes long; this one has ${bytes.length}`,
-    "value-too-long",
-  );
+  if (bytes.length > valueBytesMax) throw valueError(argument, `${bytes.length}`);
+  return bytes;
 }
+
+const valueError = (argument: Argument, size: string): BoatError =>
+  fieldError(argument, `${valueLimit.rule}; this one has ${size}`, "value-too-long");
 
 function toBytes(value: Value, argument: Argument): Uint8Array {
   if (typeof value === "string") {
+    if (value.length > valueBytesMax) throw valueError(argument, `${value.length} characters`);
     if (value.isWellFormed()) return encodeUtf8(value);
     throw fieldError(
       argument,
       "text without lone surrogates, which UTF-8 cannot represent: pass value.toWellFormed()",
     );
   }
-  // A copy, because the caller may change the bytes before the request is sent again. `slice` of a Buffer would not be one.
+  const bytes = viewOf(value);
+  if (bytes === null) return encodeUtf8(toJson(value, argument, valueLimit));
+  if (bytes.length > valueBytesMax) throw valueError(argument, `${bytes.length}`);
+  // A copy, because the caller may change the bytes before the request is sent again.
+  return bytes.slice();
+}
+
+/** Returns null if the value is not binary. The result is no Buffer, whose `slice` is no copy. */
+function viewOf(value: object): Uint8Array | null {
   if (ArrayBuffer.isView(value))
-    return new Uint8Array(value.buffer, value.byteOffset, value.byteLength).slice();
-  if (tagOf(value) === "ArrayBuffer" || tagOf(value) === "SharedArrayBuffer")
-    return new Uint8Array(value as ArrayBuffer).slice();
-  return encodeUtf8(toJson(value, argument));
+    return new Uint8Array(value.buffer, value.byteOffset, value.byteLength);
+  const tag = tagOf(value);
+  const isBuffer = tag === "ArrayBuffer" || tag === "SharedArrayBuffer";
+  return isBuffer ? new Uint8Array(value as ArrayBuffer) : null;
 }
 
 /** @internal Only the fields that are known. */

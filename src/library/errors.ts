@@ -1,6 +1,6 @@
 /** Errors of the library. Each one says whether the request took effect. */
 import { isUint48, type Revision } from "../base/ids.ts";
-import { toSafeMessage } from "../base/safe-message.ts";
+import { hideKeys, toSafeMessage } from "../base/safe-message.ts";
 import {
   classifyReply,
   classifyResult,
@@ -125,10 +125,25 @@ export function closedError(closed?: AbortSignal, applied: Applied = "no"): Boat
   return new BoatError(message, { code, applied, cause });
 }
 
+const quotedLengthMax = 200;
+
+/** @internal The part of a caller's text that a message repeats. */
+export function shorten(text: string): string {
+  if (text.length <= quotedLengthMax) return text;
+  // A secret that is cut would not be recognized any more.
+  const start = hideKeys(text.slice(0, 10 * quotedLengthMax));
+  return `${start.slice(0, quotedLengthMax).toWellFormed()}…`;
+}
+
+/** @internal */
+export const quote = (text: string): string => JSON.stringify(shorten(text));
+
 /** @internal */
 export const conditionFailedError = (key: string, revision: number): ConditionFailedError =>
   new ConditionFailedError(
-    revision === 0 ? `"${key}" does not exist` : `"${key}" has revision ${revision}`,
+    revision === 0
+      ? `"${shorten(key)}" does not exist`
+      : `"${shorten(key)}" has revision ${revision}`,
     revision,
   );
 

@@ -17,7 +17,7 @@ import {
   fieldError,
 } from "./arguments.ts";
 import { type CallOptions, type Calls, callOptions, withStackOfCall } from "./calls.ts";
-import { encodeKey, encodeValue } from "./entry.ts";
+import { encodeValue, isLongerThan } from "./entry.ts";
 import { BoatError, closedError, replyError } from "./errors.ts";
 import { Lease } from "./lease.ts";
 import { type Held, Lock, type LockOptions, lockLostError } from "./lock.ts";
@@ -236,12 +236,16 @@ function parseHoldArguments<T>(
 }
 
 function checkLockName(lock: LockName, call: string): void {
+  checkLockNameLength(lock, call);
   checkNameType(lock.name, call);
   if (lock.name === "") throw argumentError("`name` is empty", call, "name-empty");
-  const excess = waiterKey(queuePrefix(lock), 0).length - storeLimits.keyBytesMax;
-  if (excess <= 0) return;
-  const bytesMax = encodeKey(lock.name).length - excess;
-  throw argumentError(`\`name\` is longer than ${bytesMax} bytes`, call, "key-too-long");
+}
+
+/** @internal */
+export function checkLockNameLength({ kind, name }: LockName, call: string): void {
+  const bytesMax = storeLimits.keyBytesMax - waiterKey(queuePrefix({ kind, name: "" }), 0).length;
+  if (isLongerThan(name, bytesMax))
+    throw argumentError(`\`name\` is longer than ${bytesMax} bytes`, call, "key-too-long");
 }
 
 /** @internal */

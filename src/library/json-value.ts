@@ -1,12 +1,21 @@
-/** The JSON form of a value. `JSON.stringify` writes `{}` or `null` for much that it cannot represent; here that is an error. */
-import { type Argument, argumentError } from "./arguments.ts";
-import { BoatError } from "./errors.ts";
+/**
+ * The JSON form of a value. It has two differences from `JSON.stringify`: what JSON cannot
+ * represent is an error instead of `{}` or `null`, and the work ends at a limit of the length.
+ */
+import { type Argument, argumentError, fieldError, tagOf } from "./arguments.ts";
+import { BoatError, shorten } from "./errors.ts";
+
+/** @internal `rule` completes the error "`value` must be …". */
+export type JsonLimit = { readonly lengthMax: number; readonly rule: string };
 
 /** What would be lost, and what the caller can do. */
 type Loss = readonly [what: string, advice: string];
 
 const convert = "convert it to a plain object, or give it a method toJSON";
 const bytesAdvice = "store bytes as the whole value, or encode them as base64";
+const circularLoss: Loss = ["a circular reference", "leave it out"];
+/** Stands for the null that the method toJSON of such a Date returns. */
+const invalidDate = Symbol("invalid Date");
 const streamLoss: Loss = ["a stream", "read it first, and pass its bytes or text"];
 
 /** By the name in `Object.prototype.toString`, which also holds for subclasses, and for objects of other realms such as Jest's. */
@@ -25,58 +34,163 @@ const lossesByTag = new Map<string, Loss>([
   ["WeakSet", ["a WeakSet", convert]],
 ]);
 
-/** @internal */
-export const tagOf = (value: unknown): string => Object.prototype.toString.call(value).slice(8, -1);
+/** Fields that are left out add no length, so objects that share them need a limit of their own. */
+const omittedFieldsMax = 5_000_000;
+const previewLimit: JsonLimit = { lengthMax: 100_000, rule: "" };
+const { isRawJSON } = JSON as { readonly isRawJSON?: (value: unknown) => boolean };
 
-/** @internal Fields that are undefined, and methods beside data, are left out as in `JSON.stringify`. */
-export function toJson(root: unknown, { call, name }: Argument): string {
-  /** The objects that contain the current value, and their keys. */
-  const [ancestors, keys]: [unknown[], string[]] = [[], []];
-  const refuse = ([what, advice]: Loss): never => {
-    const path = keys
-      .slice(1)
-      .map((key) =>
-        /^[A-Za-z_$][\w$]*$/.test(key)
-          ? `.${key}`
-          : /^\d+$/.test(key)
-            ? `[${key}]`
-            : `[${JSON.stringify(key)}]`,
-      );
-    const rule = `\`${name}${path.join("")}\` is ${what}, which JSON cannot represent: ${advice}`;
-    throw argumentError(rule, call, "value-not-json");
-  };
-  // `value` is the result of toJSON, if there is such a method.
-  function check(this: Record<string, unknown>, key: string, value: unknown): unknown {
-    if (typeof value === "string" || typeof value === "boolean" || Number.isFinite(value))
-      return value;
-    while (ancestors.length > 0 && ancestors.at(-1) !== this) ancestors.pop();
-    keys.length = ancestors.length;
-    keys.push(key);
-    if (value === null) {
-      if (tagOf(this[key]) === "Date") refuse(["an invalid Date", "pass a valid one, or null"]);
-      return value;
-    }
-    const isField = ancestors.length > 0 && !Array.isArray(this);
-    if (
-      value === undefined
-        ? ancestors.length > 0
-        : typeof value === "function" && isField && hasData(this)
-    )
-      return value;
-    if (ancestors.includes(value)) refuse(["a circular reference", "leave it out"]);
-    const loss = lossOf(value);
-    if (loss !== null) refuse(loss);
-    ancestors.push(value);
-    return value;
-  }
+/**
+ * @internal Fields that are undefined, and methods beside data, are left out as in
+ * `JSON.stringify`.
+ */
+export function toJson(root: unknown, argument: Argument, limit: JsonLimit): string {
+  const writer = new JsonWriter(argument, limit, "refuse");
   try {
-    return JSON.stringify(root, check);
+    writer.writeRoot(root);
+    return writer.text;
   } catch (cause) {
     if (cause instanceof BoatError) throw cause;
     // A getter or a toJSON has thrown, or the value is nested too deeply.
-    const text = `${call}: \`${name}\` cannot be converted to JSON: ${cause}`;
+    const { call, name } = argument;
+    const text = `${call}: \`${name}\` cannot be converted to JSON: ${shorten(`${cause}`)}`;
     throw new BoatError(text, { code: "value-not-json", applied: "no", cause });
   }
+}
+
+/** @internal The beginning of any value as JSON, for a message. Does not throw. */
+export function previewJson(root: unknown): string {
+  const writer = new JsonWriter({ call: "", name: "" }, previewLimit, "describe");
+  try {
+    writer.writeRoot(root);
+    return writer.text;
+  } catch {
+    return writer.text && `${writer.text}…`;
+  }
+}
+
+class JsonWriter {
+  text = "";
+  readonly #argument: Argument;
+  readonly #limit: JsonLimit;
+  readonly #onLoss: "refuse" | "describe";
+  /** The objects that contain the current value, and the key that is being written in each. */
+  readonly #ancestors: object[] = [];
+  readonly #path: (string | number)[] = [];
+  #omittedFields = 0;
+
+  constructor(argument: Argument, limit: JsonLimit, onLoss: "refuse" | "describe") {
+    this.#argument = argument;
+    this.#limit = limit;
+    this.#onLoss = onLoss;
+  }
+
+  writeRoot(root: unknown): void {
+    this.#write(this.#convert(root, ""));
+    this.#checkRoom(0);
+  }
+
+  #checkRoom(length: number): void {
+    if (this.text.length + length > this.#limit.lengthMax)
+      throw fieldError(this.#argument, this.#limit.rule, "value-too-long");
+  }
+
+  /** Returns the result of the method toJSON, if the value has one. */
+  #convert(value: unknown, key: string | number): unknown {
+    const type = typeof value;
+    if (value === null || (type !== "object" && type !== "function" && type !== "bigint"))
+      return value;
+    const { toJSON } = value as { readonly toJSON?: unknown };
+    if (typeof toJSON !== "function") return value;
+    // The method of a Buffer, also of a polyfill, makes an array with a number for each byte.
+    if (ArrayBuffer.isView(value) && "readUInt8" in value) this.#checkRoom(value.byteLength);
+    const converted: unknown = toJSON.call(value, `${key}`);
+    return converted === null && tagOf(value) === "Date" ? invalidDate : converted;
+  }
+
+  #write(value: unknown): void {
+    if (typeof value === "string") this.#writeString(value);
+    else if (value === null || typeof value === "boolean" || Number.isFinite(value))
+      this.text += value;
+    else {
+      const loss = this.#ancestors.includes(value as object) ? circularLoss : lossOf(value);
+      if (loss !== null) this.#writeLoss(loss);
+      else if (Array.isArray(value)) this.#writeArray(value);
+      else if (value instanceof String) this.#writeString(`${value}`);
+      else if (isScalarObject(value as object)) this.text += JSON.stringify(value);
+      else this.#writeObject(value as Record<string, unknown>);
+    }
+  }
+
+  #writeString(text: string): void {
+    this.#checkRoom(text.length);
+    this.text += JSON.stringify(text);
+  }
+
+  #writeArray(array: readonly unknown[]): void {
+    const depth = this.#ancestors.push(array) - 1;
+    this.text += "[";
+    for (let at = 0, { length } = array; at < length; at++) {
+      this.#checkRoom(1);
+      this.#path[depth] = at;
+      if (at > 0) this.text += ",";
+      this.#write(this.#convert(array[at], at) ?? null);
+    }
+    this.text += "]";
+    this.#ancestors.pop();
+  }
+
+  #writeObject(object: Record<string, unknown>): void {
+    const depth = this.#ancestors.push(object) - 1;
+    let isFirst = true;
+    let omitsMethods: boolean | undefined;
+    this.text += "{";
+    for (const key of Object.keys(object)) {
+      const value = this.#convert(object[key], key);
+      if (typeof value === "function") omitsMethods ??= hasData(object);
+      if (value === undefined || (typeof value === "function" && omitsMethods === true)) {
+        this.#countOmitted();
+        continue;
+      }
+      this.#path[depth] = key;
+      this.#checkRoom(key.length);
+      this.text += `${isFirst ? "" : ","}${JSON.stringify(key)}:`;
+      isFirst = false;
+      this.#write(value);
+    }
+    this.text += "}";
+    this.#ancestors.pop();
+  }
+
+  #countOmitted(): void {
+    this.#omittedFields += 1;
+    if (this.#omittedFields <= omittedFieldsMax) return;
+    const rule = `a value with at most ${omittedFieldsMax} fields that are undefined or methods`;
+    throw fieldError(this.#argument, rule, "value-too-long");
+  }
+
+  #writeLoss([what, advice]: Loss): void {
+    if (this.#onLoss === "describe") {
+      this.#writeString(`(${what})`);
+      return;
+    }
+    const { call, name } = this.#argument;
+    const path = shorten(this.#path.slice(0, this.#ancestors.length).map(formatKey).join(""));
+    const rule = `\`${name}${path}\` is ${what}, which JSON cannot represent: ${advice}`;
+    throw argumentError(rule, call, "value-not-json");
+  }
+}
+
+function formatKey(key: string | number): string {
+  if (typeof key === "number" || /^\d+$/.test(key)) return `[${key}]`;
+  return /^[A-Za-z_$][\w$]*$/.test(key) ? `.${key}` : `[${JSON.stringify(key)}]`;
+}
+
+/** A primitive in an object, or a result of `JSON.rawJSON`. */
+function isScalarObject(object: object): boolean {
+  const prototype: unknown = Object.getPrototypeOf(object);
+  if (prototype === Object.prototype) return false;
+  if (prototype === null) return isRawJSON?.(object) === true;
+  return ["Number", "String", "Boolean"].includes(tagOf(object));
 }
 
 const hasData = (object: object): boolean =>
@@ -84,6 +198,7 @@ const hasData = (object: object): boolean =>
 
 function lossOf(value: unknown): Loss | null {
   if (value === undefined) return ["undefined", "pass null, or delete the key"];
+  if (value === invalidDate) return ["an invalid Date", "pass a valid one, or null"];
   if (typeof value === "function") return ["a function", "call it, and pass its result"];
   if (Array.isArray(value)) return null;
   const tag = tagOf(value);

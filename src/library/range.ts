@@ -29,10 +29,9 @@ export function encodeRange(range: Range, call: string, path = ""): KeyRange {
 
 /** @internal The range must have a bound, and none that is undefined by mistake. Otherwise it would select too many keys. */
 export function encodeExplicitRange(range: Range, call: string, path = ""): KeyRange {
-  const isComplete = Object.values(range ?? {}).every((bound) => typeof bound === "string");
   const hasBound = range?.prefix !== undefined || range?.to !== undefined || Boolean(range?.from);
   checkArgument(
-    isComplete && hasBound,
+    hasBound && Object.values(range).every((bound) => typeof bound === "string"),
     `\`${path || "keys"}\` must be a key, or a range that has strings as \`prefix\`, \`from\` or \`to\`, and nothing else`,
     call,
   );

@@ -17,7 +17,12 @@ import {
 } from "../store/operations/command.ts";
 import type { TimeScale } from "../store/operations/timed-command.ts";
 import { admitModes } from "../store/operations/timed-command.ts";
-import { invalidOperationReasons, validateOperation } from "../store/operations/validation.ts";
+import {
+  type InvalidOperationReason,
+  invalidOperationReasons,
+  payloadBytes,
+  validateOperation,
+} from "../store/operations/validation.ts";
 import {
   type Argument,
   argumentError,
@@ -44,7 +49,7 @@ import {
   toListed,
   type Value,
 } from "./entry.ts";
-import { replyError } from "./errors.ts";
+import { type BoatError, replyError } from "./errors.ts";
 import type { Lease } from "./lease.ts";
 import { isAbsolute, markAbsolute } from "./namespace.ts";
 import { encodeExplicitRange, encodeRange, type Range, rangeFields } from "./range.ts";
@@ -181,14 +186,15 @@ export async function transact(
   checkOptions(options, callOptions, call);
   checkFields(transaction, ["if", "do", "else"], call, "the transaction");
   const { if: conditions = [], do: steps, else: otherwise = [] } = transaction;
+  const size: TxnSize = { conditions: 0, steps: 0, bytes: 0 };
   const operation: Operation = {
     kind: "txn",
-    compare: { kind: "and", operands: encodeEach(conditions, "if", toCompare) },
-    success: encodeEach(steps, "do", toOperation),
-    failure: encodeEach(otherwise, "else", toOperation),
+    compare: { kind: "and", operands: encodeEach(conditions, "if", toCompare, size) },
+    success: encodeEach(steps, "do", toOperation, size),
+    failure: encodeEach(otherwise, "else", toOperation, size),
   };
   const problem = validateOperation(operation);
-  if (problem !== null) throw argumentError(invalidOperationReasons[problem], call, problem);
+  if (problem !== null) throw invalidError(problem);
   const { reply } = await sendAtBestLevel(calls, operation, options);
   if (reply.kind !== "transacted") throw replyError(reply, operation);
   const succeeded = reply.branch === "then";
@@ -218,12 +224,23 @@ async function sendAtBestLevel(
   return await calls.send({ ...operation, success }, options);
 }
 
-function encodeEach<Part, Encoded extends object>(
+const invalidError = (problem: InvalidOperationReason): BoatError =>
+  argumentError(invalidOperationReasons[problem], call, problem);
+
+/** Of the parts that are encoded so far. The encoding ends at the first part above a limit. */
+type TxnSize = { conditions: number; steps: number; bytes: number };
+
+function encodeEach<Part, Encoded extends Compare | TxnOperation>(
   parts: readonly Part[],
-  name: string,
+  name: "if" | "do" | "else",
   encode: (part: Part, path: string) => Encoded,
+  size: TxnSize,
 ): Encoded[] {
   checkArgument(Array.isArray(parts), `\`${name}\` must be an array`, call);
+  const { compareNodesMax, txnOperationsMax, requestBytesMax } = storeLimits;
+  size[name === "if" ? "conditions" : "steps"] += parts.length;
+  if (size.conditions > compareNodesMax || size.steps > txnOperationsMax)
+    throw invalidError("transaction-too-large");
   return Array.from(parts, (part: Part, at) => {
     checkArgument(
       typeof part === "object" && part !== null,
@@ -231,6 +248,8 @@ function encodeEach<Part, Encoded extends object>(
       call,
     );
     const encoded = encode(part, `${name}[${at}]`);
+    size.bytes += payloadBytes(encoded.kind === "not" ? encoded.operand : encoded, storeLimits);
+    if (size.bytes > requestBytesMax) throw invalidError("transaction-too-large");
     return isAbsolute(part) ? markAbsolute(encoded) : encoded;
   });
 }

@@ -24,7 +24,15 @@ import { watcherLimits } from "../store/operations/watch-messages.ts";
 import { addAbortListener } from "./abort.ts";
 import { checkArgument, checkFields, checkFlag, checkLimits } from "./arguments.ts";
 import type { Calls } from "./calls.ts";
-import { type Change, dated, decodeKey, type Entry, encodeKey, entryOf } from "./entry.ts";
+import {
+  type Change,
+  dated,
+  decodeKey,
+  type Entry,
+  encodeKey,
+  entryOf,
+  isLongerThan,
+} from "./entry.ts";
 import {
   BoatError,
   invalidOperationError,
@@ -135,9 +143,9 @@ function filterOf({ prefix, key }: WatchOptions, namespace: string): KeyFilter {
   const field = key === undefined ? "prefix" : "key";
   checkArgument(typeof text === "string" && key !== null, `\`${field}\` must be a string`, "watch");
   if (key === "") throw invalidOperationError("key-empty");
-  const encoded = namespace + encodeKey(text);
-  if (encoded.length > storeLimits.keyBytesMax) throw invalidOperationError("key-too-long");
-  return { prefix: encoded, isExact: key !== undefined };
+  if (isLongerThan(text, storeLimits.keyBytesMax - namespace.length))
+    throw invalidOperationError("key-too-long");
+  return { prefix: namespace + encodeKey(text), isExact: key !== undefined };
 }
 
 function startAfter(after: number | string): WatchStart {

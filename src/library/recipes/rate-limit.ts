@@ -4,6 +4,7 @@ import type { AdmitMode } from "../../store/operations/timed-command.ts";
 import { argumentError, checkOptions } from "../arguments.ts";
 import { type CallOptions, callOptions } from "../calls.ts";
 import { checkedKey } from "../entry.ts";
+import { quote } from "../errors.ts";
 import { checkNameType } from "../holdings.ts";
 import { type Admission, checkRate, type Rate } from "../transaction.ts";
 import type { Host } from "./host.ts";
@@ -19,11 +20,11 @@ export type RateLimitResult = Admission & {
 };
 
 function keyOf(host: Host, name: string, call: string): string {
+  const start = `rate-limit/${host.prefix}`;
+  if (typeof name === "string") checkedKey(start + name, { call, name: "rate-limit/NAME" });
   checkNameType(name, call);
   if (name === "") throw argumentError("`name` is empty", call, "name-empty");
-  const key = `rate-limit/${host.prefix}${name}`;
-  checkedKey(key, { call, name: "rate-limit/NAME" });
-  return key;
+  return start + name;
 }
 
 /** Checks the arguments. The result sends the step. */
@@ -105,7 +106,7 @@ function keyBelowLevel3(host: Host, key: string, windowMs: number): string {
     known.hasWarned = true;
     warn(
       "rate-windows",
-      `${JSON.stringify(key)} is used with windows of ${earlierMs} and ${windowMs} ms. Below feature level 3, the longer one can ` +
+      `${quote(key)} is used with windows of ${earlierMs} and ${windowMs} ms. Below feature level 3, the longer one can ` +
         "allow too many calls: give each window its own name, or upgrade all nodes",
     );
   }

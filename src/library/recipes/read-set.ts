@@ -34,8 +34,12 @@ export class ReadSet {
   readonly absoluteKeys = new Map<string, number>();
   readonly ranges = new Map<string, ReadRange>();
 
+  get size(): number {
+    return this.keys.size + this.absoluteKeys.size + this.ranges.size;
+  }
+
   get isEmpty(): boolean {
-    return this.keys.size + this.absoluteKeys.size + this.ranges.size === 0;
+    return this.size === 0;
   }
 
   /** Whether one transaction can compare all of it, beside a few other conditions. */

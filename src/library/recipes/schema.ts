@@ -1,7 +1,7 @@
 /** Values that are validated by a Standard Schema (standardschema.dev), the interface that Zod, Valibot and ArkType share. */
 import { errorMessage } from "../../base/error.ts";
 import { dated, type Entry, timesOf } from "../entry.ts";
-import { BoatError } from "../errors.ts";
+import { BoatError, shorten } from "../errors.ts";
 
 /** What a schema has found wrong with a value. */
 export type SchemaIssue = {
@@ -40,7 +40,7 @@ export async function toTypedEntry<T>(
     result ??= { value: readingsOf(entry)[0] as T };
     if (result.issues === undefined) return result.value;
     const reasons = result.issues.map(formatIssue).join("; ");
-    throw new BoatError(`the value of "${key}" is invalid: ${reasons}`, {
+    throw new BoatError(`the value of "${shorten(key)}" is invalid: ${reasons}`, {
       code: "invalid-value",
       applied: "no",
     });

@@ -5,7 +5,7 @@
  */
 import { checkArgument, checkOptions } from "../arguments.ts";
 import { abortError, type CallOptions, callOptions } from "../calls.ts";
-import { BoatError, closedError, racesMax, TimeoutError } from "../errors.ts";
+import { BoatError, closedError, quote, racesMax, TimeoutError } from "../errors.ts";
 import type { AnyTxnStep, TxnCondition } from "../transaction.ts";
 import { callAfter, type Host, sleep } from "./host.ts";
 import { conditionsMax } from "./read-set.ts";
@@ -322,7 +322,7 @@ class Runs<T> {
 const describeConflict = (key: string | null): string =>
   key === null
     ? "what the transaction has read has changed before its commit"
-    : `the key ${JSON.stringify(key)} has changed between its read and the commit`;
+    : `the key ${quote(key)} has changed between its read and the commit`;
 
 /** The turn ends by itself after `turnMsMax`. */
 function takeTurn(host: Host, names: ReadonlySet<string>): Turn {
@@ -345,6 +345,7 @@ function takeTurn(host: Host, names: ReadonlySet<string>): Turn {
 async function run<T>(tx: Tx, work: () => Promise<T>): Promise<{ readonly result: T } | null> {
   try {
     const result = await work();
+    if (tx.refusal !== null) await tx.refusal;
     return tx.isOutdated ? null : { result };
   } catch (error) {
     if (tx.isOutdated) return null;

@@ -25,7 +25,7 @@ import {
   type Listed,
   type Value,
 } from "../entry.ts";
-import { BoatError, replyError } from "../errors.ts";
+import { BoatError, quote, replyError } from "../errors.ts";
 import { encodeRange, type Range } from "../range.ts";
 import type { AnyTxnStep } from "../transaction.ts";
 import { encodeExpiry, type IncrementOptions, type PutOptions } from "../writes.ts";
@@ -53,6 +53,18 @@ export type TxContext = {
 /** @internal Names for turns begin with one of these. */
 export const turnKinds = { key: "key ", range: "range " } as const;
 
+/** Of one run. They apply also if it only reads, and so has no commit. */
+const readLimits = { reads: 100_000, cancels: 10_000, keyLength: 32 << 20 } as const;
+/** Each read is a comparison of the commit. One more is the "and" of all. */
+const comparedReadsMax = storeLimits.compareNodesMax - 1;
+
+const tooLargeError = (limit: string, call: string): BoatError =>
+  argumentError(
+    `a transaction can have at most ${limit}; use several transactions`,
+    call,
+    "transaction-too-large",
+  );
+
 /** The reads and writes of a transaction. Reads show one revision, and the writes before them. Nothing is written before the function returns. */
 export class Tx {
   /** @internal The revision of the reads has been compacted. */
@@ -71,6 +83,9 @@ export class Tx {
   #jobSteps = 0;
   /** Of the keys and values of all writes. */
   #bytes = 0;
+  readonly #started = { reads: 0, cancels: 0, keyLength: 0 };
+  /** Rejected. From the first read above `readLimits` on, every read that is not sent yet ends so. */
+  #refusal: Promise<never> | null = null;
 
   /** @internal */
   constructor(host: Host, context: TxContext) {
@@ -87,7 +102,11 @@ export class Tx {
   }
 
   /** Returns the key and its value, or null. The revision of a key that this transaction has written is 0. */
-  async get(key: string): Promise<Entry | null> {
+  get(key: string): Promise<Entry | null> {
+    return this.#countRead("get", [key]) ?? this.#get(key);
+  }
+
+  async #get(key: string): Promise<Entry | null> {
     this.#checkRuns("get");
     checkedKey(key, { call: "tx.get", name: "key" });
     const write = this.#writes.get(key);
@@ -95,11 +114,17 @@ export class Tx {
     const [first] = await this.#read(rangeOfKey(key), 1);
     const entry = first?.key === key ? first : null;
     this.reads.keys.set(key, entry?.revision ?? 0);
+    if (this.#stepCount > 0) this.#checkComparisons("tx.get");
     return write === undefined ? entry : afterWrite(write, entry);
   }
 
   /** Returns the entries of a range, or its first `limit` ones. A key that is added to them or deleted before the commit is a conflict. */
-  async list(range: Range = {}, options: { readonly limit?: number } = {}): Promise<Entry[]> {
+  list(range: Range = {}, options: { readonly limit?: number } = {}): Promise<Entry[]> {
+    const bounds = [range?.prefix, range?.from, range?.to];
+    return this.#countRead("list", bounds) ?? this.#list(range, options);
+  }
+
+  async #list(range: Range, options: { readonly limit?: number }): Promise<Entry[]> {
     this.#checkRuns("list");
     const encoded = encodeRange(range, "tx.list");
     checkFields(options, ["limit"], "tx.list", "the options");
@@ -111,6 +136,7 @@ export class Tx {
     // A key that is not UTF-8 cannot be the end of a range.
     if (stored.hasMore && isInexact(stored.at(-1)!)) stored = await this.#read(range, Infinity);
     this.reads.addRange(range, stored);
+    if (this.#stepCount > 0) this.#checkComparisons("tx.list");
     if (written.size === 0) return stored.slice(0, limit);
     const entries = new Map<string, Entry | null>(stored.map((entry) => [entry.key, entry]));
     for (const [key, write] of written)
@@ -176,9 +202,50 @@ export class Tx {
    * Cancels a job at the commit, as `queue.cancel` does. Returns whether it is waiting, delayed or running; if that changes before the commit,
    * it is a conflict. Needs feature level 3.
    */
-  async cancel(queue: QueueOf<never>, id: string): Promise<boolean> {
-    this.#checkRuns("cancel");
-    return await this.jobs.cancel(queue, id);
+  cancel(queue: QueueOf<never>, id: string): Promise<boolean> {
+    // Not async: if the caller does not await the result, its error ends the run, not the process.
+    try {
+      this.#checkRuns("cancel");
+      return this.#countRead("cancel", []) ?? this.jobs.cancel(queue, id);
+    } catch (error) {
+      return Promise.reject(error);
+    }
+  }
+
+  /** Returns null if the read may begin. All others share one error, so a million cost nothing. */
+  #countRead(call: "get" | "list" | "cancel", keys: readonly unknown[]): Promise<never> | null {
+    if (this.#refusal !== null) return this.#refusal;
+    const started = this.#started;
+    started[call === "cancel" ? "cancels" : "reads"] += 1;
+    // A key that is too long has an error of its own.
+    for (const key of keys)
+      if (typeof key === "string" && key.length <= storeLimits.keyBytesMax)
+        started.keyLength += key.length;
+    const { reads, cancels, keyLength } = readLimits;
+    let limit: string;
+    if (started.reads > reads) limit = `${reads} reads, and ${comparedReadsMax} if it writes`;
+    else if (started.cancels > cancels)
+      limit = `${cancels} calls of \`cancel\`, of which fewer than half may find a job`;
+    else if (started.keyLength > keyLength)
+      limit = `${keyLength} characters in the keys of its reads`;
+    else return null;
+    this.#refusal = Promise.reject(tooLargeError(limit, `tx.${call}`));
+    this.#refusal.catch(() => undefined);
+    return this.#refusal;
+  }
+
+  /** @internal Rejects if a read was above a limit, also if the function has not awaited it. */
+  get refusal(): Promise<never> | null {
+    return this.#refusal;
+  }
+
+  get #stepCount(): number {
+    return this.#writes.size + this.#jobSteps;
+  }
+
+  #checkComparisons(call: string): void {
+    if (this.reads.size > comparedReadsMax)
+      throw tooLargeError(`${comparedReadsMax} keys and ranges that it reads, if it writes`, call);
   }
 
   async #findJob(keys: QueueKeys, id: string): Promise<StoredJob | null> {
@@ -243,19 +310,16 @@ export class Tx {
   #grow({ steps, bytes }: Readonly<Record<"steps" | "bytes", number>>, call: string): void {
     const { txnOperationsMax, requestBytesMax } = storeLimits;
     const stepsMax = txnOperationsMax - this.#context.reservedSteps;
-    const refuse = (limit: string): never => {
-      const rule = `a transaction can have at most ${limit}; use several transactions`;
-      throw argumentError(rule, call, "transaction-too-large");
-    };
-    if (this.#writes.size + this.#jobSteps + steps > stepsMax) refuse(`${stepsMax} writes`);
+    if (this.#stepCount + steps > stepsMax) throw tooLargeError(`${stepsMax} writes`, call);
     if (this.#bytes + bytes > requestBytesMax)
-      refuse(`${requestBytesMax} bytes of keys and values`);
+      throw tooLargeError(`${requestBytesMax} bytes of keys and values`, call);
+    this.#checkComparisons(call);
     this.#bytes += bytes;
   }
 
   async #read(range: Range, limit: number, calls = this.#host.boat): Promise<Listed> {
     const read = (at: number): Promise<Listed> =>
-      calls.list(range, { ...this.#context.options(), limit, at });
+      this.#refusal ?? calls.list(range, { ...this.#context.options(), limit, at });
     // A read waits for the one before it only until the revision is chosen.
     const before = this.#revision ?? this.#context.beforeReads().then(() => 0);
     const listed = before.then(read);
@@ -307,7 +371,7 @@ function sumOf(key: string, value: Uint8Array | null, by: number): Uint8Array {
     reason: result.reason,
     revision: noRevision,
   });
-  error.message = `tx.increment of ${JSON.stringify(key)}: ${error.message}`;
+  error.message = `tx.increment of ${quote(key)}: ${error.message}`;
   throw error;
 }
 

@@ -256,7 +256,7 @@ function validatePart(part: Part, limits: StoreLimits): InvalidOperationReason |
   }
 }
 
-function payloadBytes(part: Part, limits: StoreLimits): number {
+export function payloadBytes(part: Part, limits: StoreLimits): number {
   if (isTimedStep(part)) {
     const { keys, prefixes } = keysOfTimedStep(part);
     return [...keys, ...prefixes].reduce(

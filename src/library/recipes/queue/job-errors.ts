@@ -1,5 +1,6 @@
 /** What a handler throws, and how its job keeps that. */
 import { describeValue } from "../../arguments.ts";
+import { previewJson } from "../../json-value.ts";
 
 /** Also holds across copies of the library. */
 const permanent = Symbol.for("rusty-boat.PermanentError");
@@ -34,6 +35,7 @@ export type JobError = {
 const messageLengthMax = 1000;
 const stackLengthMax = 4000;
 const causesMax = 8;
+const searchedErrorsMax = 1000;
 const errorsLengthMax = 100_000;
 
 /** A handler can throw any value, also one whose getters throw. */
@@ -52,8 +54,11 @@ function textOf(thrown: unknown, field: string): string | undefined {
 
 function messageOf(thrown: unknown): string {
   try {
-    const text = textOf(thrown, "message") ?? String(thrown);
-    return (text === "[object Object]" ? JSON.stringify(thrown) : text) || describeValue(thrown);
+    // `String` would convert all their items.
+    const isList = Array.isArray(thrown) || ArrayBuffer.isView(thrown);
+    const text = textOf(thrown, "message") ?? (isList ? previewJson(thrown) : String(thrown));
+    const message = text === "[object Object]" ? previewJson(thrown) : text;
+    return message.slice(0, stackLengthMax) || describeValue(thrown);
   } catch {
     return describeValue(thrown);
   }
@@ -63,12 +68,14 @@ function causesOf(thrown: unknown): string[] {
   const found = [thrown];
   for (let at = 0; at < found.length; at++) {
     const errors = read(found[at], "errors");
-    for (const cause of [read(found[at], "cause"), ...(Array.isArray(errors) ? errors : [])])
+    const firstErrors = Array.isArray(errors) ? errors.slice(0, searchedErrorsMax) : [];
+    for (const cause of [read(found[at], "cause"), ...firstErrors])
       if (cause !== undefined && !found.includes(cause) && found.length <= causesMax)
         found.push(cause);
   }
   return found.slice(1).map((cause) => {
-    const [message, stack = ""] = [messageOf(cause), textOf(cause, "stack")];
+    const message = messageOf(cause);
+    const stack = textOf(cause, "stack")?.slice(0, 2 * stackLengthMax) ?? "";
     const text = stack.includes(message) ? stack : `${message}\n${stack}`.trim();
     return text.slice(0, Math.max(messageLengthMax, stackLengthMax / (found.length - 1)));
   });

@@ -19,6 +19,7 @@
  *    signal             tells the workers of a cancellation, a pause, or a new schedule
  *    signal/restored    exists for a moment, after an import or a restore has written schedules or running jobs
  */
+import { encodeUtf8 } from "../../../base/bytes.ts";
 import type { Random } from "../../../base/random.ts";
 import {
   digits,
@@ -27,6 +28,7 @@ import {
   stampBytesMax,
 } from "../../../store/operations/timed-command.ts";
 import {
+  type Argument,
   argumentError,
   checkArgument,
   checkCount,
@@ -37,10 +39,10 @@ import {
   fieldError,
 } from "../../arguments.ts";
 import type { CallOptions, ReadOptions } from "../../calls.ts";
-import { type Entry, encodeKey, encodeValue } from "../../entry.ts";
+import { type Entry, encodeKey, isLongerThan } from "../../entry.ts";
 import { BoatError, racesMax } from "../../errors.ts";
 import { checkNameType } from "../../holdings.ts";
-import { toJson } from "../../json-value.ts";
+import { type JsonLimit, toJson } from "../../json-value.ts";
 import type { KeyCalls } from "../../key-calls.ts";
 import type { AnyTxnStep, TxnTimedStep } from "../../transaction.ts";
 import { warnOnce } from "../warnings.ts";
@@ -153,6 +155,10 @@ export const keepIdMsDefault = 300_000;
 
 /** The rest of a transaction is for the keys, the errors of the job, and the writes of its handler. */
 const jobBytesMax = 1_000_000;
+const jobLimit: JsonLimit = {
+  lengthMax: jobBytesMax,
+  rule: `at most ${jobBytesMax} bytes of JSON, with the id`,
+};
 /** The fields of the record that every job has, besides the id and the counts. */
 const recordBytes = 56;
 /** A job has several keys, and a request can take hundreds of jobs. */
@@ -160,36 +166,33 @@ const keyBytesMax = 1024;
 
 /** @internal Checks the name. */
 export function keysOfQueue(name: string): QueueKeys {
+  const otherBytes = (queuesPrefix + nameEnd + keyNames.waiting).length + stampBytesMax;
+  checkRoom({ call: "queue", name: "name" }, name, otherBytes);
   checkNameType(name, "queue");
   if (name === "") throw argumentError("`name` is empty", "queue", "name-empty");
   checkArgument(!name.includes(nameEnd), `\`name\` must not contain "${nameEnd}"`, "queue");
   const start = queuesPrefix + name + nameEnd;
   const keys: Record<string, string> = { name };
   for (const [field, rest] of Object.entries(keyNames)) keys[field] = start + rest;
-  const keyBytes = encodeKey(start + keyNames.waiting).length + stampBytesMax;
-  checkRoom({ call: "queue", name: "name" }, name, keyBytes);
   return keys as QueueKeys;
 }
 
-function checkRoom(argument: { call: string; name: string }, text: string, keyBytes: number): void {
-  const excess = keyBytes - keyBytesMax;
-  if (excess <= 0) return;
-  throw fieldError(
-    argument,
-    `at most ${encodeKey(text).length - excess} bytes long`,
-    "key-too-long",
-  );
+/** `otherBytes`: the rest of the longest key that contains the text. */
+function checkRoom(argument: Argument, text: string, otherBytes: number): void {
+  const bytesMax = keyBytesMax - otherBytes;
+  if (isLongerThan(text, bytesMax))
+    throw fieldError(argument, `at most ${bytesMax} bytes long`, "key-too-long");
 }
 
 /** @internal */
 export function checkJobId(keys: QueueKeys, id: string, call: string, name = "id"): void {
+  checkRoom({ call, name }, id, encodeKey(keys.failed).length);
   const isValid = typeof id === "string" && id !== "" && id.isWellFormed();
   checkArgument(
     isValid,
     `\`${name}\` must be a string that is not empty, without lone surrogates`,
     call,
   );
-  checkRoom({ call, name }, id, encodeKey(keys.failed + id).length);
 }
 
 /** @internal Call it at the start of a call. The result says whether another attempt may follow this many lost ones. */
@@ -246,7 +249,7 @@ export function checkJobRules(
 
 /** @internal Returns the JSON of the data. */
 export function checkJobData(keys: QueueKeys, data: unknown, call: string): string {
-  const json = toJson(data, { call, name: "data" });
+  const json = toJson(data, { call, name: "data" }, jobLimit);
   if (json.includes('{"type":"Buffer","data":[')) {
     const text = `a job of the queue ${JSON.stringify(keys.name)} contains a Buffer. Jobs are JSON, so the handler gets { type: "Buffer", data: [numbers] }: pass buffer.toString("base64") instead`;
     warnOnce("buffer-in-job", text);
@@ -256,10 +259,9 @@ export function checkJobData(keys: QueueKeys, data: unknown, call: string): stri
 
 /** @internal */
 export function encodeJob(record: Omit<JobRecord, "data">, json: string, call: string): Uint8Array {
-  const argument = { call, name: "data" };
-  const value = encodeValue(`${JSON.stringify(record).slice(0, -1)},"data":${json}}`, argument);
+  const value = encodeUtf8(`${JSON.stringify(record).slice(0, -1)},"data":${json}}`);
   if (value.length <= jobBytesMax + recordBytes) return value;
-  throw fieldError(argument, `at most ${jobBytesMax} bytes of JSON, with the id`, "value-too-long");
+  throw fieldError({ call, name: "data" }, jobLimit.rule, "value-too-long");
 }
 
 /** @internal Checks the arguments, and returns the step that adds the job. */

@@ -1,5 +1,5 @@
 /** A queue of jobs. jobs.ts has its keys, worker.ts runs the jobs, and queue-admin.ts has the calls for operators. */
-import { checkOptions } from "../../arguments.ts";
+import { checkOptions, fieldsOf } from "../../arguments.ts";
 import { type CallOptions, callOptions } from "../../calls.ts";
 import type { Scheduled } from "../../transaction.ts";
 import type { Host } from "../host.ts";
@@ -199,7 +199,7 @@ function mayBeNameAndData(
   if (typeof data !== "string" || typeof options !== "object" || options === null) return false;
   if (surplus.length > 0) return true;
   const known: readonly string[] = [...jobOptions, ...callOptions];
-  const hasOption = Object.keys(options).some((field) => field !== "id" && known.includes(field));
+  const hasOption = fieldsOf(options)?.some((field) => field !== "id" && known.includes(field));
   return !hasOption && options.id !== data && /^[A-Za-z_][\w .:/-]{0,63}$/.test(data);
 }
 

@@ -1,6 +1,7 @@
 /** The moments of a schedule. The library `croner` parses cron expressions and knows the time zones; it runs no timer here. */
 import { Cron } from "croner";
 import { argumentError, checkArgument, checkTtl } from "../../arguments.ts";
+import { quote, shorten } from "../../errors.ts";
 
 /** When a schedule adds its jobs. Give `cron` or `everyMs`. */
 export type ScheduleTiming = {
@@ -11,6 +12,10 @@ export type ScheduleTiming = {
   /** The time between runs, at least 100. The first one is this long after the schedule is created. */
   readonly everyMs?: number;
 };
+
+/** An expression that lists every value of every field has about 600. */
+const cronLengthMax = 10_000;
+const timeZoneLengthMax = 100;
 
 /** @internal Returns only the fields that are given, and the time zone of `cron`. */
 export function checkTiming(
@@ -27,6 +32,11 @@ export function checkTiming(
     checkArgument(timeZone === undefined, "`timeZone` needs `cron`", call);
     return { everyMs: checkTtl(everyMs, { call, name: "everyMs" })! };
   }
+  checkArgument(
+    typeof cron !== "string" || cron.length <= cronLengthMax,
+    `\`cron\` must have at most ${cronLengthMax} characters`,
+    call,
+  );
   // With a colon, the library would take the text for a date.
   checkArgument(
     typeof cron === "string" && !cron.includes(":"),
@@ -36,7 +46,7 @@ export function checkTiming(
   const timing = { cron, timeZone: timeZone === undefined ? "UTC" : timeZone };
   checkArgument(
     isTimeZone(timing.timeZone),
-    '`timeZone` must be a name such as "Europe/Berlin"',
+    `\`timeZone\` must be a name such as "Europe/Berlin", of at most ${timeZoneLengthMax} characters`,
     call,
   );
   let next: number | null;
@@ -44,21 +54,18 @@ export function checkTiming(
     next = nextRun(timing, { last: now, now });
   } catch (error) {
     throw argumentError(
-      `\`cron\` is invalid: ${(error as Error).message.replace(/^\w+: /, "")}`,
+      `\`cron\` is invalid: ${shorten((error as Error).message.replace(/^\w+: /, ""))}`,
       call,
     );
   }
-  checkArgument(
-    next !== null,
-    `\`cron\` ${JSON.stringify(cron)} matches no day in the future`,
-    call,
-  );
+  checkArgument(next !== null, `\`cron\` ${quote(cron)} matches no day in the future`, call);
   return timing;
 }
 
 function isTimeZone(timeZone: string): boolean {
+  if (typeof timeZone !== "string" || timeZone.length > timeZoneLengthMax) return false;
   try {
-    return typeof timeZone === "string" && new Intl.DateTimeFormat("en", { timeZone }) !== null;
+    return new Intl.DateTimeFormat("en", { timeZone }) !== null;
   } catch {
     return false;
   }

@@ -1,5 +1,5 @@
 /** What remains of a completed job: its record under `id/ID`, and a key that says when that is deleted. */
-import { toJson } from "../../../json-value.ts";
+import { type JsonLimit, toJson } from "../../../json-value.ts";
 import { markAbsolute } from "../../../namespace.ts";
 import type { AnyTxnStep } from "../../../transaction.ts";
 import {
@@ -11,7 +11,7 @@ import {
 } from "../jobs.ts";
 
 const dataBytesMax = 16 << 10;
-const resultLengthMax = 256 << 10;
+const resultLimit: JsonLimit = { lengthMax: 262_144, rule: "at most 262144 characters of JSON" };
 const encoder = new TextEncoder();
 
 /** @internal `storedBytes`: the size of the job when it was taken. */
@@ -46,14 +46,12 @@ export function encodeCompleted(
 function resultField(result: unknown): string {
   if (result === undefined) return "";
   if (typeof result === "boolean" || result === null) return `,"result":${result}`;
-  let reason = `it has more than ${resultLengthMax} characters of JSON`;
   try {
-    const json = toJson(result, { call: "handler", name: "result" });
-    if (json.length <= resultLengthMax) return `,"result":${json}`;
+    return `,"result":${toJson(result, { call: "handler", name: "result" }, resultLimit)}`;
   } catch (error) {
-    reason = (error as Error).message.replace("handler: ", "").slice(0, 500);
+    const reason = (error as Error).message.replace("handler: ", "").slice(0, 500);
+    return `,"lostResult":${JSON.stringify(reason)}`;
   }
-  return `,"lostResult":${JSON.stringify(reason)}`;
 }
 
 /** @internal Smaller than the job, for a full store. */

@@ -3,10 +3,9 @@
  * one. Every change requires that the key is still there, so only one worker can complete the job, and only once.
  */
 import { formatDue, formatRank, rankedReady } from "../../../../store/operations/timed-command.ts";
-import { fieldError } from "../../../arguments.ts";
 import type { Entry } from "../../../entry.ts";
 import { BoatError } from "../../../errors.ts";
-import { toJson } from "../../../json-value.ts";
+import { type JsonLimit, toJson } from "../../../json-value.ts";
 import { markAbsolute } from "../../../namespace.ts";
 import type { AnyTxnResult, AnyTxnStep, Scheduled, TxnCondition } from "../../../transaction.ts";
 import { callAfter, type Host } from "../../host.ts";
@@ -25,7 +24,7 @@ import {
 } from "../jobs.ts";
 import { type Change, sendChange } from "./completions.ts";
 
-const progressLengthMax = 10_000;
+const progressLimit: JsonLimit = { lengthMax: 10_000, rule: "at most 10000 characters of JSON" };
 const lateText = "its lease was not renewed in time";
 
 type Send = (change: Change) => Promise<AnyTxnResult>;
@@ -142,14 +141,7 @@ export class TakenJob {
 
   /** Of the values that are given while a request is on its way, the last one is stored. */
   setProgress(value: unknown): Promise<unknown> {
-    const argument = { call: "progress", name: "value" };
-    const json = toJson(value, argument);
-    if (json.length > progressLengthMax)
-      throw fieldError(
-        argument,
-        `at most ${progressLengthMax} characters of JSON`,
-        "value-too-long",
-      );
+    const json = toJson(value, { call: "progress", name: "value" }, progressLimit);
     this.record = { ...this.record, progress: JSON.parse(json) };
     const store = (key: string): AnyTxnStep[] => {
       this.#unsentProgress = null;

@@ -1,0 +1,194 @@
+/** Inputs far above a limit. Each gets a short error that names the limit, after bounded work. */
+import { expect, test } from "bun:test";
+import { previewJson, toJson } from "../../../src/library/json-value.ts";
+import { describeThrown } from "../../../src/library/recipes/queue/job-errors.ts";
+import { errorOf, requestsOf, times, useBench } from "./recipe-support.ts";
+
+const t = useBench();
+const huge = "x".repeat(5_000_000);
+const megabyte = new Uint8Array(1_000_000);
+
+/** Has 2^60 leaves as JSON. */
+function sharing(wrap: (child: unknown) => unknown = (child) => [child, child]): unknown {
+  let value: unknown = 0;
+  for (let depth = 0; depth < 60; depth++) value = wrap(value);
+  return value;
+}
+
+/** Throws if its bytes are converted to an array. */
+const hugeBuffer = Object.assign(Buffer.alloc(5_000_000), { toJSON: () => expect.unreachable() });
+
+/** An array whose items from `readMax` on must not be read. */
+const guarded = (length: number, readMax: number, item: unknown) =>
+  new Proxy(new Array(length), {
+    get(target, key) {
+      if (typeof key !== "string" || !/^\d+$/.test(key)) return target[key];
+      return Number(key) < readMax ? item : expect.unreachable();
+    },
+  });
+
+const queue = () => t.boat.queue("q");
+const job = "at most 1000000 bytes of JSON";
+const keyOrValue = "at most 1572864 bytes";
+const txnLimits = "10000 operations, 10000 comparisons";
+
+test.each([
+  ["a Buffer in a job", () => queue().add({ file: hugeBuffer }), job],
+  ["a text as a job", () => queue().add(huge), job],
+  ["a job of wide characters", () => queue().add("€".repeat(900_000)), job],
+  ["arrays that share their children", () => queue().add(sharing()), job],
+  ["objects that share them", () => queue().add(sharing((a) => ({ a, b: a }))), job],
+  ["a sparse array", () => queue().add(new Array(2 ** 32 - 1)), job],
+  ["a field's name", () => queue().add({ [huge]: 1 }), job],
+  ["the data of a schedule", () => queue().repeat("s", sharing(), { everyMs: 100 }), job],
+  ["a JSON value", () => t.boat.put("k", sharing()), keyOrValue],
+  ["a text value", () => t.boat.put("k", huge), keyOrValue],
+  ["a binary value", () => t.boat.put("k", hugeBuffer), keyOrValue],
+  ["a key", () => t.boat.get(huge), keyOrValue],
+  ["a key of wide characters", () => t.boat.get("€".repeat(600_000)), keyOrValue],
+  ["a watched prefix", () => t.boat.watch({ prefix: huge }), keyOrValue],
+  ["the name of a rate limit", () => t.boat.rateLimit(huge, {}), keyOrValue],
+  ["the name of a lock", () => t.boat.lock(huge), "longer than 1572846 bytes"],
+  ["the name of an election", () => t.boat.leader(huge), "longer than 1572845 bytes"],
+  ["an observed name", () => t.boat.observe(huge), "longer than 1572845 bytes"],
+  ["the name of a queue", () => t.boat.queue(huge), "at most 976 bytes"],
+  ["the id of a job", () => queue().result(huge), "at most 1008 bytes"],
+  ["a cron expression", () => queue().repeat("s", 0, { cron: huge }), "at most 10000 characters"],
+  ["an invalid one", () => queue().repeat("s", 0, { cron: huge.slice(0, 9000) }), "is invalid"],
+  [
+    "a time zone",
+    () => queue().repeat("s", 0, { cron: "0 7 * * *", timeZone: huge }),
+    "at most 100 characters",
+  ],
+  ["an unknown option", () => t.boat.get("k", { [huge]: 1 }), "…` is unknown"],
+  ["a Buffer as options", () => queue().add("file", hugeBuffer), "the options must be an object"],
+  ["a path", () => t.boat.put("k", { [huge.slice(0, 9000)]: new Map() }), "…` is a Map"],
+  [
+    "a key whose condition fails",
+    () => t.boat.put(huge.slice(0, 9000), "", { ifRevision: 5 }),
+    '…" does not exist',
+  ],
+  [
+    "large steps",
+    () => t.boat.txn({ do: guarded(10_000, 4, { put: "k", value: megabyte }) }),
+    txnLimits,
+  ],
+  [
+    "large conditions",
+    () =>
+      t.boat.txn({ if: guarded(9000, 3, { key: huge.slice(0, 1.2e6), exists: false }), do: [] }),
+    txnLimits,
+  ],
+  ["many steps", () => t.boat.txn({ do: [{ get: "k" }], else: guarded(10_000, 0, 0) }), txnLimits],
+  ["many conditions", () => t.boat.txn({ if: guarded(10_001, 0, 0), do: [] }), txnLimits],
+])("%s", async (_, call, limit) => {
+  const { message, applied } = await errorOf(call);
+  expect(message).toContain(limit);
+  expect([message.length < 400, applied]).toEqual([true, "no"]);
+});
+
+const argument = { call: "put", name: "value" };
+
+test("fields that JSON leaves out have a limit of their own", () => {
+  const empty = Object.fromEntries(times(1000, (at) => [`f${at}`, undefined]));
+  const encode = () => toJson(new Array(5001).fill(empty), argument, { lengthMax: 1e6, rule: "" });
+  expect(encode).toThrow("at most 5000000 fields that are undefined or methods");
+});
+
+test.each([
+  [{ a: [1, -0, 1e21, undefined, null, true], 'q"\n': "\ud800\u0000é", none: undefined, b: {} }],
+  [[new Date(0), Object("text"), Object(5), Object(false), Buffer.from("ab"), [[]]]],
+  [{ field: { toJSON: (key) => key }, items: [{ toJSON: (key) => [key] }] }],
+  [{ gone: { toJSON: () => undefined }, method() {}, raw: JSON.rawJSON("1e1000") }],
+  [Object.assign(Object.create(null), { 2: "b", 1: "a" })],
+  ["text"],
+])("value %# is written as by JSON.stringify, and fits a limit of exactly its length", (value) => {
+  const json = JSON.stringify(value);
+  const encode = (lengthMax: number) => toJson(value, argument, { lengthMax, rule: "short" });
+  expect(encode(json.length)).toBe(json);
+  expect(() => encode(json.length - 1)).toThrow("put: `value` must be short");
+});
+
+test("a huge result or progress does not stop the worker", async () => {
+  let progressError = "";
+  await queue().work(async (_, { progress }) => {
+    progressError = (await errorOf(() => progress(sharing()))).message;
+    return { file: hugeBuffer };
+  });
+  const { id } = await queue().add(0);
+  expect([await errorOf(queue().result(id)), progressError]).toMatchObject([
+    { code: "result-not-kept", message: expect.stringContaining("262144 characters of JSON") },
+    "progress: `value` must be at most 10000 characters of JSON",
+  ]);
+});
+
+test.each([
+  [sharing(), "[[[["],
+  [{ detail: sharing() }, '{"detail":[[[['],
+  [hugeBuffer, "an object"],
+  [new AggregateError(new Array(1e6).fill(new Error(huge)), huge), "xxxx"],
+])("of the thrown value %#, a job keeps the beginning", (thrown, start) => {
+  const error = describeThrown(thrown, 1, 0);
+  expect(error.message).toStartWith(start);
+  expect(JSON.stringify(error).length).toBeLessThan(10_000);
+});
+
+test("a preview goes on after what JSON cannot represent", () => {
+  expect(previewJson({ seen: new Set(), status: 500 })).toBe('{"seen":"(a Set)","status":500}');
+});
+
+test("a secret is hidden before a message is shortened", async () => {
+  const key = `${"k".repeat(150)} peer:${"ab".repeat(32)}`;
+  expect((await errorOf(t.boat.put(key, "", { ifRevision: 5 }))).message).not.toContain("abab");
+});
+
+test.each([
+  ["reads", 100_001, (tx, at) => tx.get(`k${at}`), "100000 reads, and 9999 if it writes"],
+  ["lists", 100_001, (tx) => tx.list(), "100000 reads"],
+  ["cancels", 10_001, (tx, at, q) => tx.cancel(q, `${at}`), "10000 calls of `cancel`"],
+  ["long keys", 34, (tx) => tx.get(huge.slice(0, 1e6)), "33554432 characters"],
+])("too many %s end a transaction before one is sent", async (_, count, read, limit) => {
+  const jobs = queue();
+  const requests = await requestsOf(async () => {
+    const error = await errorOf(
+      t.boat.transact((tx) => Promise.all(times(count, (at) => read(tx, at, jobs)))),
+    );
+    expect([error.code, error.message]).toEqual([
+      "transaction-too-large",
+      expect.stringContaining(limit),
+    ]);
+  });
+  expect(requests).toEqual([]);
+});
+
+test("a transaction does not commit if it has ignored a refused read", async () => {
+  const error = await errorOf(
+    t.boat.transact((tx) => {
+      tx.put("done", "");
+      for (let at = 0; at < 34; at++) tx.get(huge.slice(0, 1e6)).catch(() => undefined);
+    }),
+  );
+  expect([error.code, await t.boat.get("done")]).toEqual(["transaction-too-large", null]);
+});
+
+test.each([
+  ["tx.put", async (tx) => tx.put("k", await tx.get("last"))],
+  ["tx.get", async (tx) => [tx.put("k", ""), await tx.get("last")]],
+  ["tx.list", async (tx) => [tx.put("k", ""), await tx.list()]],
+])("%s refuses to exceed the comparisons of a commit", async (call, work) => {
+  const error = await errorOf(
+    t.boat.transact((tx) => {
+      for (let at = 0; at < 9999; at++) tx.reads.keys.set(`k${at}`, 0);
+      return work(tx);
+    }),
+  );
+  expect(error.message).toStartWith(`${call}: a transaction can have at most 9999 keys and ranges`);
+});
+
+test.each([[new Date()], [new Map()], [AbortSignal.abort()], [Promise.resolve({})]])(
+  "object %# without fields in the place of the options is refused",
+  async (options) => {
+    for (const call of [() => queue().add(1, options), () => t.boat.put("k", "v", options)])
+      expect((await errorOf(call)).message).toContain("the options must be an object");
+  },
+);
