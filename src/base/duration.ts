@@ -54,3 +54,16 @@ export function formatDuration(ms: number): string {
 /** Returns `min` doubled `times` times, but at most `max`. */
 export const exponentialBackoff = (range: { min: number; max: number }, times: number): number =>
   Math.min(range.max, range.min * 2 ** Math.min(times, 30));
+
+const roughUnits = [
+  ["days", 86_400_000],
+  ["hours", 3_600_000],
+  ["minutes", 60_000],
+] as const;
+
+/** "3 days", "1.5 s" */
+export function formatRoughly(ms: number): string {
+  const unit = roughUnits.find(([, unitMs]) => ms >= 2 * unitMs);
+  if (unit === undefined) return `${(ms / 1000).toFixed(1)} s`;
+  return `${Math.round(ms / unit[1])} ${unit[0]}`;
+}

@@ -42,7 +42,7 @@ export type NodeEventCode =
   | "disk-has-room"
   | WarningCode;
 
-const warningCodes = ["quota-near", "disk-full", "writes-slowed"] as const;
+const warningCodes = ["quota-near", "disk-full", "writes-slowed", "clock-jumped"] as const;
 type WarningCode = (typeof warningCodes)[number];
 
 export const isWarning = (code: NodeEventCode): boolean => warningCodes.some((one) => one === code);

@@ -1,5 +1,7 @@
 /** Which clocks differ from the time of day of the store, as the leader has measured them (store/facts/time-of-day.ts). */
+import { formatRoughly } from "../base/duration.ts";
 import { getField, type Sexp } from "../base/sexpr.ts";
+import { describeClockJump } from "../store/operations/time.ts";
 
 /** `skewMs`: by how much the clock of the node is ahead; negative if it is behind. */
 export type ClockSkew = { readonly node: number; readonly skewMs: number };
@@ -25,14 +27,26 @@ export function explainSkews(skews: readonly ClockSkew[]): string | null {
   return wrong.length === 0 ? null : `${wrong.join(", and ")}; synchronize the clocks with NTP`;
 }
 
-const units = [
-  ["days", 86_400_000],
-  ["hours", 3_600_000],
-  ["minutes", 60_000],
-] as const;
+/** `stepMs` is negative for a step back. */
+export type ClockJump = { readonly stepMs: number; readonly agoMs: number };
 
-function formatRoughly(ms: number): string {
-  const unit = units.find(([, unitMs]) => ms >= 2 * unitMs);
-  if (unit === undefined) return `${(ms / 1000).toFixed(1)} s`;
-  return `${Math.round(ms / unit[1])} ${unit[0]}`;
+const jumpAgeMsMax = 86_400_000;
+
+/** The last jump of the time of day that the node has seen as the leader. */
+export function clockJumpOf(status: Sexp): ClockJump | null {
+  const [step, ago] = getField(status, "clock-jump") ?? [];
+  if (step?.kind !== "integer" || ago?.kind !== "integer") return null;
+  return { stepMs: step.value, agoMs: ago.value };
 }
+
+/** The latest jump within a day that any of these nodes knows. */
+export function latestClockJump(
+  statuses: readonly { readonly clockJump: ClockJump | null }[],
+): ClockJump | null {
+  const jumps = statuses.flatMap(({ clockJump }) => clockJump ?? []);
+  const [latest] = jumps.sort((a, b) => a.agoMs - b.agoMs);
+  return latest !== undefined && latest.agoMs <= jumpAgeMsMax ? latest : null;
+}
+
+export const explainClockJump = ({ stepMs, agoMs }: ClockJump): string =>
+  `${formatRoughly(agoMs)} ago, ${describeClockJump(stepMs)}`;

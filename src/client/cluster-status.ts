@@ -19,7 +19,7 @@ import type { Room } from "../machine/quota.ts";
 import { type LimitUse, limitUseOfSexp } from "../machine/shared-limits.ts";
 import { type Slowdown, slowdownIn } from "../machine/slowdown.ts";
 import { identityOfSexp, type StoreIdentity } from "../store/operations/identity.ts";
-import { type ClockSkew, clockSkewsOf } from "./cluster-clocks.ts";
+import { type ClockJump, type ClockSkew, clockJumpOf, clockSkewsOf } from "./cluster-clocks.ts";
 import type { NodeAddress } from "./nodes.ts";
 
 export type NodeStatus = {
@@ -51,6 +51,7 @@ export type NodeStatus = {
   readonly matches: ReadonlyMap<number, number>;
   /** Only for a leader: the clocks that it has measured. */
   readonly clocks: readonly ClockSkew[];
+  readonly clockJump: ClockJump | null;
   /** Whether a write to the journal takes longer than an election timeout. */
   readonly isDiskStalled: boolean;
   /** Whether its writes wait for room on the disk. It takes no part in Raft meanwhile. */
@@ -145,6 +146,7 @@ export function parseNodeStatus(text: string): NodeStatus | null {
     secrets: stringsIn(value, "secrets"),
     matches: matchesOf(value),
     clocks: clockSkewsOf(value),
+    clockJump: clockJumpOf(value),
     isDiskStalled: getTextField(value, "disk") === "stalled",
     isDiskFull: getTextField(value, "disk") === "full",
     isLoading: getField(value, "loading-snapshot") !== null,

@@ -219,8 +219,11 @@ export class Boat {
   }
 
   /** @internal */
-  readTime(options: CallOptions = {}): ReturnType<typeof reads.readTime> {
-    return reads.readTime(this.#requests, options);
+  readTime(
+    options: CallOptions = {},
+    fields: { readonly withShifts?: true } = {},
+  ): ReturnType<typeof reads.readTime> {
+    return reads.readTime(this.#requests, options, fields);
   }
 
   /** Returns the time of a key that the steps `schedule` and `take` use as their `clock`, in milliseconds. */

@@ -14,7 +14,10 @@ export type KeyCalls = {
   txn(transaction: Transaction<AnyTxnStep>, options?: CallOptions): Promise<AnyTxnResult>;
   readClock(key: string, options?: CallOptions): Promise<number>;
   /** Needs the feature "time-of-day". */
-  readTime(options?: CallOptions): ReturnType<typeof readTime>;
+  readTime(
+    options?: CallOptions,
+    fields?: { readonly withShifts?: true },
+  ): ReturnType<typeof readTime>;
 };
 
 /** @internal */
@@ -25,5 +28,5 @@ export const keyCallsOf = (requests: Requests): KeyCalls => ({
   count: (range, options = {}) => count(requests, range, options),
   txn: (transaction, options = {}) => transact(requests, transaction, options),
   readClock: (key, options = {}) => readClock(requests, key, options),
-  readTime: (options = {}) => readTime(requests, options),
+  readTime: (options = {}, fields = {}) => readTime(requests, options, fields),
 });

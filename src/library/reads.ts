@@ -12,7 +12,7 @@ import {
   type Reply,
   storeLimits,
 } from "../store/operations/command.ts";
-import type { TimeReply } from "../store/operations/time.ts";
+import type { TimeOperation, TimeReply } from "../store/operations/time.ts";
 import { readClock as clockReading } from "../store/operations/timed-command.ts";
 import { checkCount, checkFlag, checkOptions, checkRevision } from "./arguments.ts";
 import {
@@ -192,9 +192,13 @@ export async function remainingTtl(
 }
 
 /** @internal */
-export async function readTime(calls: Requests, options: CallOptions): Promise<TimeReply> {
+export async function readTime(
+  calls: Requests,
+  options: CallOptions,
+  fields: Omit<TimeOperation, "kind"> = {},
+): Promise<TimeReply> {
   checkOptions(options, callOptions, "now");
-  return reader(calls, options, "time")({ kind: "time" });
+  return reader(calls, options, "time")({ kind: "time", ...fields });
 }
 
 /** @internal */

@@ -16,5 +16,8 @@ export const identityLevel: FeatureLevel = featureLevel(3);
 /** From this level on, a store knows the time of day. */
 export const timeLevel: FeatureLevel = featureLevel(3);
 
+/** From this level on, a deadline that was given as a moment follows a clock that is set. */
+export const momentsLevel: FeatureLevel = featureLevel(4);
+
 /** The highest level that this release supports. */
 export const latestLevel: FeatureLevel = featureLevel(4);

@@ -7,13 +7,14 @@ import { assert, unreachable } from "../base/assert.ts";
 import { bytesEqual } from "../base/bytes.ts";
 import {
   type FeatureLevel,
+  idLimits,
   type Millis,
   millis,
   nextRevision,
   noRevision,
   previousRevision,
 } from "../base/ids.ts";
-import { firstLevel } from "../machine/feature-level.ts";
+import { firstLevel, momentsLevel } from "../machine/feature-level.ts";
 import type { Capacity } from "../machine/quota.ts";
 import {
   cacheReply,
@@ -81,6 +82,7 @@ import { noIdentity, type StoreIdentity } from "./operations/identity.ts";
 import { encodeInteger, incrementValue } from "./operations/increment.ts";
 import { limitsAt } from "./operations/levels.ts";
 import { isPlainPut } from "./operations/plain-put.ts";
+import type { TimeCommand } from "./operations/time.ts";
 import type { UserAnswer } from "./operations/user-commands.ts";
 import { replyBytes } from "./reply-bytes.ts";
 import {
@@ -88,6 +90,7 @@ import {
   realTime,
   type StoreClock,
   setClock,
+  shiftBetween,
   timeOfDay,
   unsetClock,
   useClock,
@@ -195,6 +198,7 @@ export function beginCommand(
     index,
     time,
     clock,
+    level: store.level,
     revision: nextRevision(store.keys.revision),
     owner: actor?.owner,
   };
@@ -215,8 +219,7 @@ export function beginCommand(
       applyStoreId(store, index, command);
       return { kind: "done" };
     case "time":
-      store.clock = setClock(clock, time, command);
-      if (!clock.isSet) convertLeases(store, store.clock);
+      applyTime(store, command);
       return { kind: "done" };
     case "quota":
       setQuota(store, command.quota);
@@ -224,6 +227,18 @@ export function beginCommand(
     default:
       return unreachable(command);
   }
+}
+
+function applyTime(store: Store, command: TimeCommand): void {
+  const before = store.clock;
+  store.clock = setClock(before, store.time, command);
+  if (!before.isSet) return convertLeases(store, store.clock);
+  const shiftMs = shiftBetween(before, store.clock);
+  if (shiftMs === 0 || store.level < momentsLevel) return;
+  store.leases.ttls.shiftMoments(shiftMs);
+  // Clients only compare it with an earlier reading, so it can wrap around.
+  const shiftedMs = ((before.shiftedMs ?? 0) + Math.abs(shiftMs)) % idLimits.uint48Max;
+  store.clock = { ...store.clock, shiftedMs };
 }
 
 function applyRequest(
@@ -423,7 +438,13 @@ export function readStore(
   if (operation.kind === "identity") return { kind: "identity", identity: store.identity };
   if (operation.kind === "time") {
     const { clock } = store;
-    return { kind: "time", unixMs: timeOfDay(clock, now), realTime: realTime(clock, now) };
+    const shifts = operation.withShifts === true ? { shiftedMs: clock.shiftedMs ?? 0 } : {};
+    return {
+      kind: "time",
+      unixMs: timeOfDay(clock, now),
+      realTime: realTime(clock, now),
+      ...shifts,
+    };
   }
   if (operation.kind === "lease-keys")
     return { kind: "lease-keys-listed", ...listLeaseKeys(leases, operation) };

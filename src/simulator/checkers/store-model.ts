@@ -301,6 +301,7 @@ export class StoreModel {
     if (command.kind === "time") {
       const before = this.leases.clockAt(at.index);
       this.leases.setClock(at.index, setClock(before, at.time, command));
+      if (this.level >= 4) this.leases.shiftMoments(at.index, before);
       for (const id of before.isSet ? [] : this.leases.openIds)
         if (!this.#keysOfLease(id, at.index).some(isLockEntry)) this.leases.convert(id, at.index);
       return { kind: "done" };
@@ -658,7 +659,9 @@ export class StoreModel {
       const result = addInteger(held, operation.by);
       if (typeof result === "string") return { kind: "not-incremented", reason: result, revision };
       const created =
-        held === null ? this.leases.describeNew(key, expiryOfIncrement(operation), at) : null;
+        held === null
+          ? this.leases.describeNew(key, expiryOfIncrement(operation), { ...at, level: this.level })
+          : null;
       const value = encodeUtf8(`${result}`);
       const full = refusal(value, held?.lease ?? 0, created);
       if (full !== null) return full;
@@ -699,7 +702,10 @@ export class StoreModel {
     if (expiry?.kind === "lease" && this.leases.findOpen(expiry.lease) === null)
       return { kind: "lease-unknown", lease: expiry.lease };
     const named = expiry?.kind === "lease" ? expiry.lease : 0;
-    const created = expiry?.kind === "lease" ? null : this.leases.describeNew(key, expiry, at);
+    const created =
+      expiry?.kind === "lease"
+        ? null
+        : this.leases.describeNew(key, expiry, { ...at, level: this.level });
     const full = refusal(value, named, created);
     if (full !== null) return full;
     const lease =
@@ -791,7 +797,8 @@ export class StoreModel {
       hasLease: (id) => this.leases.findOpen(id) !== null,
       tagOf: (id) => this.leases.tagOf(id),
       expiryOf: (id) => this.leases.expiryOf(id, index),
-      describeNew: (key, expiry) => this.leases.describeNew(key, expiry, at),
+      describeNew: (key, expiry) =>
+        this.leases.describeNew(key, expiry, { ...at, level: this.level }),
       expiryOfNew: (created) => this.leases.expiryOfNew(created, index),
     });
     const reply = transaction.execute(operation);
@@ -876,7 +883,7 @@ type Refused = Extract<Reply, { kind: "txn-refused" }>;
 type Expiry = { readonly expiresAt?: number | undefined };
 type ModelWrite = { readonly value: Uint8Array; readonly lease: LeaseId } & Expiry;
 /** `deadline`: in real time, if it is the TTL of a key. */
-type NewLease = { readonly ttlMs: number; readonly deadline?: number };
+type NewLease = { readonly ttlMs: number; readonly deadline?: number; readonly isMoment?: boolean };
 
 const isLockEntry = (key: string): boolean =>
   /^(lock|elect|semaphore)\/(.*\/)?[0-9a-f]{12}$/s.test(key);
@@ -1103,6 +1110,8 @@ type LeaseRecord = {
   readonly renewals: CommitPoint[];
   /** Empty unless it is the TTL of a key: its deadlines in real time, from each entry on. */
   readonly deadlines: { readonly index: LogIndex; readonly deadline: number }[];
+  /** Its deadline was given as a time of day, and no renewal has moved it. */
+  isMoment?: boolean;
   endedAt: LogIndex | null;
 };
 
@@ -1132,7 +1141,7 @@ class LeaseModel {
   describeNew(
     key: string,
     expiry: OwnExpiry | null,
-    { index, time }: CommitPoint,
+    { index, time, level }: CommitPoint & { readonly level: number },
   ): NewLease | null {
     if (expiry === null) return null;
     const clock = this.clockAt(index);
@@ -1142,7 +1151,17 @@ class LeaseModel {
       return clock.isSet && !isLockEntry(key) ? { ttlMs, deadline: now + ttlMs } : { ttlMs };
     }
     const deadline = deadlineAt(clock, expiry.expiresAt);
-    return { ttlMs: expiry.ttlMs ?? Math.min(9e12, Math.max(100, deadline - now)), deadline };
+    const ttlMs = expiry.ttlMs ?? Math.min(9e12, Math.max(100, deadline - now));
+    return { ttlMs, deadline, isMoment: level >= 4 };
+  }
+
+  /** After the clock was set at this index, each moment has the same time of day as before. */
+  shiftMoments(index: LogIndex, before: StoreClock): void {
+    for (const { isMoment, endedAt, deadlines } of this.#leases) {
+      if (isMoment !== true || endedAt !== null) continue;
+      const unixMs = deadlines.at(-1)!.deadline - before.realOffset + before.unixOffset;
+      deadlines.push({ index, deadline: deadlineAt(this.clockAt(index), unixMs) });
+    }
   }
 
   expiryOfNew({ deadline }: Pick<NewLease, "deadline">, index: number): Expiry {
@@ -1202,13 +1221,13 @@ class LeaseModel {
   }
 
   renew(id: LeaseId, at: CommitPoint): void {
-    const { renewals, deadlines, ttlMs } = must(
-      this.findOpen(id),
-      "a lease that is renewed is open",
-    );
+    const lease = must(this.findOpen(id), "a lease that is renewed is open");
+    const { renewals, deadlines, ttlMs } = lease;
     const deadline = realTime(this.clockAt(at.index), at.time) + ttlMs;
-    if (deadline > (deadlines.at(-1)?.deadline ?? Infinity))
+    if (deadline > (deadlines.at(-1)?.deadline ?? Infinity)) {
       deadlines.push({ index: at.index, deadline });
+      lease.isMoment = false;
+    }
     this.#coverage.add("leases-renewed");
     if (renewals.at(-1)?.term !== at.term) {
       this.#coverage.add("leases-renewed-across-terms");

@@ -2,7 +2,8 @@
  * The TTLs of keys as clients see them: leases that count real time (time/clock.ts), and are not limited in number. ttl-table.ts
  * stores them. The entry of a lock also has a TTL, but its holder renews it, so it gets an ordinary lease.
  */
-import type { Millis } from "../../base/ids.ts";
+import type { FeatureLevel, Millis } from "../../base/ids.ts";
+import { momentsLevel } from "../../machine/feature-level.ts";
 import type { Keyspace } from "../keys/keyspace.ts";
 import type { LeaseId, ListedLease, OwnExpiry } from "../operations/command.ts";
 import { isLockEntry, storeLimits } from "../operations/limits.ts";
@@ -15,7 +16,11 @@ import type { Ttl } from "./ttl-table.ts";
 export type Instant = { readonly clock: StoreClock; readonly time: Millis };
 
 /** Returns null if the key gets an ordinary lease. */
-export function ttlFor(key: string, expiry: OwnExpiry, { clock, time }: Instant): Ttl | null {
+export function ttlFor(
+  key: string,
+  expiry: OwnExpiry,
+  { clock, time, level }: Instant & { readonly level: FeatureLevel },
+): Ttl | null {
   const now = realTime(clock, time);
   if (expiry.kind === "ttl")
     return clock.isSet && !isLockEntry(key)
@@ -24,7 +29,7 @@ export function ttlFor(key: string, expiry: OwnExpiry, { clock, time }: Instant)
   const deadline = deadlineAt(clock, expiry.expiresAt);
   const { leaseMsMin, leaseMsMax } = storeLimits;
   const { ttlMs = Math.min(Math.max(deadline - now, leaseMsMin), leaseMsMax) } = expiry;
-  return { deadline, ttlMs };
+  return level < momentsLevel ? { deadline, ttlMs } : { deadline, ttlMs, isMoment: true };
 }
 
 /** Returns its length; null if it does not exist or has passed. A renewal never shortens it. */

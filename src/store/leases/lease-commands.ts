@@ -1,7 +1,7 @@
 /** Applies the commands that concern leases. */
 
 import { assert } from "../../base/assert.ts";
-import type { LogIndex, Millis, Revision } from "../../base/ids.ts";
+import type { FeatureLevel, LogIndex, Millis, Revision } from "../../base/ids.ts";
 import { deleteKeys, type Keyspace } from "../keys/keyspace.ts";
 import { refuseLease, refuseWrites } from "../keys/quota.ts";
 import {
@@ -34,6 +34,7 @@ export type EntryContext = {
   readonly time: Millis;
   /** Turns cluster time into real time. */
   readonly clock: StoreClock;
+  readonly level: FeatureLevel;
   /** Revision of the keys that the entry changes. */
   readonly revision: Revision;
   /** `Actor.owner`, unless a role key has sent the command. */

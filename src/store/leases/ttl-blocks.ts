@@ -3,6 +3,7 @@
  *
  * TTLS BLOCK (kind 31): by ascending id. Each has at least one key.
  *    0  u48  id of the lease     6  u48  deadline in real time     12  u48  TTL
+ *    From feature level 4 on, the highest bit of the TTL says that the deadline is a moment.
  *
  * EXPIRIES BLOCK (kind 35): before a keys block in which a version has `expiresAt`. One item for each version with a lease.
  *    0  u48  `expiresAt` as of its write; 0: none
@@ -11,7 +12,7 @@ import { readU48, writeU48 } from "../../base/little-endian.ts";
 import { readItems } from "../../machine/blocks.ts";
 import { isValidTtl } from "../operations/validation.ts";
 import { hasLease, type Leases } from "./leases.ts";
-import type { IdentifiedTtl } from "./ttl-table.ts";
+import { type IdentifiedTtl, packLength, unpackTtl } from "./ttl-table.ts";
 
 const ttlItemBytes = 18;
 
@@ -25,11 +26,11 @@ export function serializeTtls(
 function* blocksOf(ttls: Iterable<IdentifiedTtl>, itemsMax: number): Generator<Uint8Array> {
   let block: Uint8Array | undefined;
   let end = 0;
-  for (const { lease, deadline, ttlMs } of ttls) {
+  for (const ttl of ttls) {
     block ??= new Uint8Array(itemsMax * ttlItemBytes);
-    writeU48(block, end, lease);
-    writeU48(block, end + 6, deadline);
-    writeU48(block, end + 12, ttlMs);
+    writeU48(block, end, ttl.lease);
+    writeU48(block, end + 6, ttl.deadline);
+    writeU48(block, end + 12, packLength(ttl));
     end = (end + ttlItemBytes) % block.length;
     if (end === 0) yield block;
   }
@@ -39,11 +40,9 @@ function* blocksOf(ttls: Iterable<IdentifiedTtl>, itemsMax: number): Generator<U
 export const readTtls = (block: Uint8Array, add: (ttl: IdentifiedTtl) => boolean): boolean =>
   readItems(block, (at) => {
     if (at + ttlItemBytes > block.length) return null;
-    const [lease, deadline] = [readU48(block, at), readU48(block, at + 6)];
-    const ttlMs = readU48(block, at + 12);
-    return lease > 0 && isValidTtl(ttlMs) && add({ lease, deadline, ttlMs })
-      ? at + ttlItemBytes
-      : null;
+    const lease = readU48(block, at);
+    const ttl = unpackTtl(readU48(block, at + 6), readU48(block, at + 12));
+    return lease > 0 && isValidTtl(ttl.ttlMs) && add({ lease, ...ttl }) ? at + ttlItemBytes : null;
   });
 
 /** The TTLs wait for their keys, which come later. */

@@ -2,15 +2,22 @@
  * The TTLs of keys, from feature level 3 on. To clients, a TTL is a lease with an id, which keys can share. Here it is one row for
  * each of its keys, in sorted blocks of numbers, so it takes about 32 bytes and gives the garbage collector no work.
  *
- * ROW: id of the lease, `KeyTable.bucketHash` of the key, deadline in real time (time/clock.ts), TTL. The rows are sorted by the first two.
+ * ROW: id of the lease, `KeyTable.bucketHash` of the key, deadline in real time (time/clock.ts), `packLength`. The rows are sorted by the first two.
  * The hashes and the bounds of the blocks differ between servers; no result depends on them.
  */
 import { assert, must } from "../../base/assert.ts";
+import { idLimits } from "../../base/ids.ts";
 import { addToHash, hashTtl, removeFromHash } from "../keys/content-hash.ts";
 import type { LeaseId } from "../operations/command.ts";
+import { realTimeMin } from "../operations/time.ts";
 
 /** A renewal makes it expire after `ttlMs` again. */
-export type Ttl = { readonly deadline: number; readonly ttlMs: number };
+export type Ttl = {
+  readonly deadline: number;
+  readonly ttlMs: number;
+  /** From feature level 4 on: the deadline stands for a time of day, until a renewal moves it. */
+  readonly isMoment?: true;
+};
 export type IdentifiedTtl = Ttl & { readonly lease: LeaseId };
 
 /** What the table needs of the keys. */
@@ -18,6 +25,18 @@ export type HashedKeys = {
   hashOf(key: string): number;
   keysWith(hash: number, lease: LeaseId): readonly string[];
 };
+
+/** Above every `ttlMs`. */
+const momentFlag = 2 ** 47;
+
+/** `ttlMs` and `isMoment` in 48 bits, for a row and for a snapshot. */
+export const packLength = ({ ttlMs, isMoment }: Ttl): number =>
+  isMoment === true ? ttlMs + momentFlag : ttlMs;
+
+export const unpackTtl = (deadline: number, length: number): Ttl =>
+  length < momentFlag
+    ? { deadline, ttlMs: length }
+    : { deadline, ttlMs: length - momentFlag, isMoment: true };
 
 const [atLease, atHash, atDeadline, atTtl, columns] = [0, 1, 2, 3, 4];
 /** Lower than every hash. It marks the row that holds a TTL until its key is written. */
@@ -82,7 +101,7 @@ export class TtlTable {
 
   get(lease: LeaseId): Ttl | undefined {
     if (!this.has(lease)) return undefined;
-    return { deadline: this.#cell(atDeadline), ttlMs: this.#cell(atTtl) };
+    return unpackTtl(this.#cell(atDeadline), this.#cell(atTtl));
   }
 
   /** Creates the TTL, or keeps it from ending with its last key, until the next `attach`. */
@@ -112,7 +131,7 @@ export class TtlTable {
     const hash = this.#keys.hashOf(key);
     const isFound = this.#seek(lease, hash) && this.#cell(atLease) === lease;
     assert(isFound && this.#cell(atHash) === hash, "the lease of a key exists");
-    const ttl = { deadline: this.#cell(atDeadline), ttlMs: this.#cell(atTtl) };
+    const ttl = unpackTtl(this.#cell(atDeadline), this.#cell(atTtl));
     this.#removeRow();
     this.size -= 1;
     this.hash = removeFromHash(this.hash, hashTtl(lease, ttl));
@@ -129,10 +148,32 @@ export class TtlTable {
     const old = must(this.get(lease), "a renewed TTL exists");
     const change = hashTtl(lease, { ...old, deadline }) - hashTtl(lease, old);
     do {
-      ownRows(this.#block)[this.#rowAt * columns + atDeadline] = deadline;
+      const rows = ownRows(this.#block);
+      rows[this.#rowAt * columns + atDeadline] = deadline;
+      rows[this.#rowAt * columns + atTtl] = old.ttlMs;
       this.#block.firstDeadline = Number.NaN;
       this.hash = addToHash(this.hash, change);
     } while (this.#advance() && this.#cell(atLease) === lease);
+    this.#firstDeadline = Number.NaN;
+  }
+
+  /** Moves the deadlines that are moments. It passes all rows, but clocks are rarely set back. */
+  shiftMoments(shiftMs: number): void {
+    assert(!this.isHolding, "no TTL waits for its key between two commands");
+    for (const block of this.#blocks) {
+      for (let row = 0; row < block.count; row++) {
+        if (block.rows[row * columns + atTtl]! < momentFlag) continue;
+        const old = readRow(block.rows, row);
+        const deadline = Math.min(
+          Math.max(old.deadline + shiftMs, realTimeMin),
+          idLimits.uint48Max,
+        );
+        ownRows(block)[row * columns + atDeadline] = deadline;
+        block.firstDeadline = Number.NaN;
+        const change = hashTtl(old.lease, { deadline, ttlMs: old.ttlMs }) - hashTtl(old.lease, old);
+        this.hash = addToHash(this.hash, change);
+      }
+    }
     this.#firstDeadline = Number.NaN;
   }
 
@@ -233,7 +274,8 @@ export class TtlTable {
     return next !== this.#cell(atLease);
   }
 
-  #insert(lease: LeaseId, hash: number, { deadline, ttlMs }: Ttl): void {
+  #insert(lease: LeaseId, hash: number, ttl: Ttl): void {
+    const { deadline } = ttl;
     const isLast = !this.#seek(lease, hash);
     if (this.isEmpty || (isLast && this.#block.count === blockRowsMax)) {
       this.#blockAt = this.#blocks.push(blockOf(new Float64Array(0))) - 1;
@@ -258,7 +300,7 @@ export class TtlTable {
     rows[at + atLease] = lease;
     rows[at + atHash] = hash;
     rows[at + atDeadline] = deadline;
-    rows[at + atTtl] = ttlMs;
+    rows[at + atTtl] = packLength(ttl);
     block.count += 1;
     block.firstDeadline = Math.min(block.firstDeadline, deadline);
     this.#firstDeadline = Math.min(this.#firstDeadline, deadline);
@@ -329,8 +371,7 @@ function firstDeadlineOf(block: Block): number {
 
 const readRow = (rows: Float64Array, row: number): IdentifiedTtl => ({
   lease: rows[row * columns + atLease]!,
-  deadline: rows[row * columns + atDeadline]!,
-  ttlMs: rows[row * columns + atTtl]!,
+  ...unpackTtl(rows[row * columns + atDeadline]!, rows[row * columns + atTtl]!),
 });
 
 /** Takes the blocks from the end, so that each is released when it has been read. */

@@ -185,7 +185,7 @@ const operationFields = {
     { mark: markSchema, successor: nullable(successorSchema), replaces: optional(markSchema) },
   ],
   "restore-end": [72, { mark: markSchema }],
-  time: [73, {}],
+  time: [73, { withShifts: optional(boolean) }],
 } as const;
 
 export const operationKinds: readonly string[] = Object.keys(operationFields);
@@ -406,7 +406,7 @@ export const replySchema: Schema<Reply> = union({
     71,
     { reason: oneOf({ "not-empty": 0, "other-restore": 1 }), identity: identitySchema },
   ],
-  time: [73, { unixMs: uint, realTime: uint }],
+  time: [73, { unixMs: uint, realTime: uint, shiftedMs: optional(uint) }],
   "lease-keys-listed": [32, { keys: array(key, Number.POSITIVE_INFINITY), hasMore: boolean }],
   "sizes-listed": [
     83,

@@ -119,6 +119,7 @@ function levelOfFields(operation: Operation): number {
   if (ownExpiryOf(operation)?.kind === "at") return 3;
   if (operation.kind === "access-read" && operation.query.kind === "users")
     return operation.query.query.kind === "hash" ? 3 : 2;
+  if (operation.kind === "time") return operation.withShifts === undefined ? 3 : 4;
   if (hasThirdLevelField(operation)) return 3;
   if (operation.kind === "admit") return operation.mode === undefined ? 2 : 3;
   if (operation.kind === "access-read" && operation.query.kind === "principals")

@@ -298,7 +298,12 @@ const syntaxes: Readonly<
     defaults: { cost: 1 },
   },
   identity: { usage: "(identity)", values: {}, options: {}, defaults: {} },
-  time: { usage: "(time)", values: {}, options: {}, defaults: {} },
+  time: {
+    usage: "(time)  (time (shifts))",
+    values: {},
+    options: { shifts: ["withShifts", flagField] },
+    defaults: {},
+  },
   noop: { usage: "(noop)", values: {}, options: {}, defaults: {} },
   abort: { usage: '(if (absent "key") (abort))', values: {}, options: {}, defaults: {} },
   "keep-history": {
@@ -782,7 +787,12 @@ export function replyToSexp(reply: Reply): Sexp {
     case "identity":
       return identityToSexp(reply.identity);
     case "time":
-      return tagged(kind, tagged("unix", reply.unixMs), tagged("real", reply.realTime));
+      return tagged(
+        kind,
+        tagged("unix", reply.unixMs),
+        tagged("real", reply.realTime),
+        ...numberFields(reply, ["shiftedMs"]),
+      );
     case "restore-refused":
       return tagged(kind, symbol(reply.reason), identityToSexp(reply.identity));
     case "denied":

@@ -1,4 +1,5 @@
 /** The command and the read that concern the time of day (feature level 3). store/time/clock.ts has its scales. */
+import { formatRoughly } from "../../base/duration.ts";
 
 /** Real time is never below this (November 2004), and cluster time never reaches it. So a number tells its scale. */
 export const realTimeMin = 2 ** 40;
@@ -10,11 +11,22 @@ export type TimeCommand = {
   readonly doubtMs: number;
 };
 
-export type TimeOperation = { readonly kind: "time" };
+/** `withShifts` needs feature level 4. */
+export type TimeOperation = { readonly kind: "time"; readonly withShifts?: boolean | undefined };
 
 /** `realTime`: the same moment on the scale of deadlines. */
 export type TimeReply = {
   readonly kind: "time";
   readonly unixMs: number;
   readonly realTime: number;
+  /** Only for `withShifts`. It grows when the deadlines of moments change (store/time/clock.ts). */
+  readonly shiftedMs?: number | undefined;
 };
+
+/** For the log of a node and for `cluster doctor`. `stepMs` is negative for a step back. */
+export function describeClockJump(stepMs: number): string {
+  const size = formatRoughly(Math.abs(stepMs));
+  return stepMs > 0
+    ? `the time of day jumped ${size} ahead, because clocks were set or the machine slept; the TTLs and delays within that time have ended`
+    : `the time of day jumped ${size} back, because clocks were set; TTLs and delays keep running`;
+}

@@ -6,6 +6,9 @@
  *    real time      the scale of deadlines. It counts downtime, and never decreases. It equals the time of day until a clock is wrong.
  *
  * The deadline of a duration is `realTime(clock, now) + durationMs`, that of a moment `deadlineAt(clock, unixMs)`.
+ * A clock that is set back or corrected shifts the two scales against each other. From feature
+ * level 4 on, the store then moves the TTLs that are moments, and workers move the jobs that are
+ * (library/recipes/queue/moments.ts).
  */
 import type { Millis } from "../../base/ids.ts";
 import { realTimeMin, type TimeCommand } from "../operations/time.ts";
@@ -22,6 +25,8 @@ export type StoreClock = {
   readonly doubtMs: number;
   /** Whether a duration can have begun during that doubt. */
   readonly isDoubtUsed: boolean;
+  /** The sum of the shifts in both directions, from feature level 4 on. */
+  readonly shiftedMs?: number | undefined;
 };
 
 export const unsetClock: StoreClock = {
@@ -62,14 +67,18 @@ export function setClock(
 ): StoreClock {
   const unixOffset = unixMs - clusterTime;
   const stepMs = unixOffset - clock.unixOffset;
-  const next = { isSet: true, unixOffset, doubtMs, isDoubtUsed: clock.isDoubtUsed && doubtMs > 0 };
-  if (stepMs < 0)
-    return { ...next, realOffset: clock.realOffset, setBackMs: clock.setBackMs - stepMs };
+  const isDoubtUsed = clock.isDoubtUsed && doubtMs > 0;
+  const next = { ...clock, isSet: true, unixOffset, doubtMs, isDoubtUsed };
+  if (stepMs < 0) return { ...next, setBackMs: clock.setBackMs - stepMs };
   const resolvedMs = clock.isDoubtUsed ? correctionIn(stepMs, clock.doubtMs) : 0;
   const undoneMs = correctionIn(stepMs - resolvedMs, clock.setBackMs);
   const realOffset = clock.realOffset + stepMs - resolvedMs - undoneMs;
   return { ...next, realOffset, setBackMs: clock.setBackMs - undoneMs };
 }
+
+/** By how much the deadline of every moment is later with the second clock. */
+export const shiftBetween = (before: StoreClock, after: StoreClock): number =>
+  after.realOffset - after.unixOffset - (before.realOffset - before.unixOffset);
 
 /** The part of a step forward that corrects this error. */
 const correctionIn = (stepMs: number, errorMs: number): number =>

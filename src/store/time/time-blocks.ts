@@ -1,6 +1,6 @@
 /** The blocks of a snapshot that concern the time of day (snapshot-sections.ts). */
 import { idLimits } from "../../base/ids.ts";
-import { array, boolean, integer, struct, uint } from "../../protocol/schema.ts";
+import { array, boolean, integer, optional, struct, uint } from "../../protocol/schema.ts";
 import type { StoreClock } from "./clock.ts";
 import { markLimits, type RevisionTimes, tierUnitsMs } from "./revision-times.ts";
 
@@ -12,6 +12,7 @@ const clockSchema = struct({
   setBackMs: offset,
   doubtMs: uint,
   isDoubtUsed: boolean,
+  shiftedMs: optional(offset),
 });
 
 export const serializeClock = ({ clock }: { clock: StoreClock }): Iterator<Uint8Array> =>

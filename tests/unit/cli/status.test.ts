@@ -65,6 +65,7 @@ describe("a node's description", () => {
       addresses: [],
       secrets: [],
       clocks: [],
+      clockJump: null,
       matches: new Map(),
       isDiskStalled: false,
       isDiskFull: false,

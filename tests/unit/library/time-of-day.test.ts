@@ -2,6 +2,8 @@
 
 import { describe, expect, test } from "bun:test";
 import { featureLevel } from "../../../src/base/ids.ts";
+import { statusOf } from "../../../src/client/cluster-activity.ts";
+import { explainClockJump, latestClockJump } from "../../../src/client/cluster-clocks.ts";
 import { diagnoseCluster } from "../../../src/client/diagnosis.ts";
 import type { Scheduled } from "../../../src/index.ts";
 import type { SimServer } from "../../../src/simulator/server.ts";
@@ -195,6 +197,53 @@ test("doctor names the clocks that are wrong", async () => {
   expect((await diagnose()).text).toContain("but the clock of node 1 is 3.5 s behind;");
   servers[1]!.skewMs = 0;
   expect((await diagnose()).state).toBe("well");
+});
+
+test.each([1, 3])("a jump of %d clocks leaves a line in the log and for doctor", async (nodes) => {
+  await start(nodes);
+  const { cluster, boat } = bench;
+  const lines = () =>
+    servers.slice(1).flatMap(({ events }) => events.filter(({ code }) => code === "clock-jumped"));
+  const jump = () =>
+    latestClockJump(
+      servers.slice(1).map(({ id, replica }) => {
+        const activity = replica!.activity({ id: 1, after: 0, entriesAfter: 0 });
+        return statusOf({ node: id, activity })!;
+      }),
+    );
+  await stopAll(hourMs);
+  cluster.restart();
+  await boat.now();
+  await cluster.skip(500);
+  expect([lines(), jump()]).toEqual([[], null]);
+  for (const stepMs of [yearMs, -yearMs]) {
+    await cluster.setTimeOfDay(cluster.timeOfDay + stepMs);
+    await boat.now();
+    await cluster.advance("3s");
+  }
+  expect(lines().map(({ text }) => text.split(",")[0])).toEqual([
+    "the time of day jumped 365 days ahead",
+    "the time of day jumped 365 days back",
+  ]);
+  expect(explainClockJump(jump()!)).toMatch(/^3.\d s ago, the time of day jumped 365 days back/);
+  expect(latestClockJump([{ clockJump: { stepMs: yearMs, agoMs: dayMs + 1 } }])).toBeNull();
+});
+
+test.each([
+  ["behind", -yearMs, hourMs],
+  ["ahead", yearMs, yearMs + hourMs],
+])("`expiresAt` holds after clocks that were %s are corrected", async (_, errorMs, leftMs) => {
+  const { cluster, boat } = bench;
+  const expiresAt = cluster.timeOfDay + leftMs;
+  await boat.put("before", "", { expiresAt });
+  await cluster.setTimeOfDay(cluster.timeOfDay + errorMs);
+  await boat.put("during", "", { expiresAt });
+  await boat.transact((tx) => tx.put("in-transaction", "", { expiresAt }));
+  await cluster.setTimeOfDay(cluster.timeOfDay - errorMs);
+  await cluster.setTimeOfDay(expiresAt - 5000);
+  expect(await boat.count({ prefix: "" })).toBe(3);
+  await cluster.advance("6s");
+  expect(await boat.count({ prefix: "" })).toBe(0);
 });
 
 test("until the feature level is raised, the store tells no time of day", async () => {

@@ -33,9 +33,9 @@ const batch = (success) => ({
   failure: [],
 });
 
-function start({ knowsTime = true, leasesMax = 3 } = {}) {
+function start({ knowsTime = true, leasesMax = 3, level = 3 } = {}) {
   const store = createStore();
-  setLevel(store, featureLevel(3), { ...storeLimits, leasesMax });
+  setLevel(store, featureLevel(level), { ...storeLimits, leasesMax });
   const machine = new StoreMachine(store);
   const state = { index: 0, time: 0 };
   const apply = (command) =>
@@ -192,5 +192,41 @@ test("a client of an earlier release gets no `expiresAt`, which it could not dec
     }
     const page = readChangePage(store, { kind: "changes", from: 2, to: 2, skip: 0 }, knowsTimes);
     expect("expiresAt" in changePageSchema.decode(page.bytes).items[0]).toBe(knowsTimes);
+  }
+});
+
+function reloaded(store) {
+  const loader = restoreStore(store.level);
+  const blocks = new StoreSerializer(store);
+  for (let block = blocks.next(); block !== null; block = blocks.next())
+    if (block.bytes.length > 0) expect(loader.add(block)).toBe("added");
+  return loader.finish();
+}
+
+test.each([
+  [3, { moment: 0, renewed: 0, duration: 0 }, undefined],
+  [4, { moment: 5000, renewed: 0, duration: 0 }, 5000],
+])("at level %d, a clock that is set back 5 s delays %j", (level, delays, shiftedMs) => {
+  const { store, state, send, setTime } = start({ level });
+  const moment = { kind: "at", expiresAt: epoch + 60_000 };
+  send(put("moment", moment));
+  send(put("duration", ttl(60_000)));
+  const { lease } = send(put("renewed", moment));
+  state.time = 1000;
+  send({ kind: "lease-keep-alive", lease });
+  const deadlines = (one) =>
+    Object.keys(delays).map((key) => one.leases.ttls.get(one.keys.leaseOf(key)).deadline);
+  const before = deadlines(store);
+  const earlier = reloaded(store);
+  setTime(epoch - 4000);
+  const command = { kind: "time", unixMs: epoch - 4000, doubtMs: 0 };
+  applyCommand(earlier, { index: logIndex(state.index), time: millis(1000) }, command);
+  for (const one of [store, earlier, reloaded(store)]) {
+    expect(deadlines(one).map((deadline, at) => deadline - before[at])).toEqual(
+      Object.values(delays),
+    );
+    expect(one.leases.ttls.hash).toBe(reloaded(store).leases.ttls.hash);
+    expect(one.leases.ttls.firstDeadline).toBe(epoch + 60_000);
+    expect(one.clock.shiftedMs).toBe(shiftedMs);
   }
 });

@@ -8,7 +8,7 @@ import { must } from "../../../base/assert.ts";
 import { type ExitCode, exitCodes, type OperatorError } from "../../../base/error.ts";
 import type { NodeId } from "../../../base/ids.ts";
 import { type FeedMessage, statusOf } from "../../../client/cluster-activity.ts";
-import { explainSkews } from "../../../client/cluster-clocks.ts";
+import { explainClockJump, explainSkews, latestClockJump } from "../../../client/cluster-clocks.ts";
 import { clusterLevel } from "../../../client/cluster-level.ts";
 import { clusterSpace } from "../../../client/cluster-space.ts";
 import { mostUpToDate } from "../../../client/cluster-status.ts";
@@ -69,6 +69,7 @@ export const doctorCommand = command({
     const mark = restoreMarkOf(statuses);
     const clocks = mostUpToDate(statuses)?.clocks ?? [];
     const skews = explainSkews(clocks);
+    const clockJump = latestClockJump(statuses);
     const isNew = (line: string): boolean => !diagnosis.text.includes(line.slice(1));
     await context.output.print({
       text: () =>
@@ -82,6 +83,7 @@ export const doctorCommand = command({
           ...restoreLines(mark).slice(diagnosis.state === "degraded" ? 1 : 0),
           ...spaceLines(space).filter(isNew),
           ...(skews === null || !isNew(skews) ? [] : [`  ${skews}`]),
+          ...(clockJump === null ? [] : [`  ${explainClockJump(clockJump)}`]),
           ...limitLines(limits).filter(isNew),
           ...levelLines(level),
         ].join("\n"),
@@ -95,6 +97,7 @@ export const doctorCommand = command({
         ...levelJson(level),
         releases,
         clocks,
+        clockJump,
       }),
     });
     return exitCodeOf(diagnosis, messages);
