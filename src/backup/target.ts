@@ -1,11 +1,12 @@
 /** Where a backup is stored: in a folder, or in a bucket of S3. A file appears under its name only when it is complete. */
 import { randomUUID } from "node:crypto";
-import { mkdir, open, readdir, rename, rm, stat } from "node:fs/promises";
+import { open, readdir, rename, rm, stat } from "node:fs/promises";
 import { join, resolve } from "node:path";
 import { errorCode, errorMessage, exitCodes, OperatorError } from "../base/error.ts";
 import { noStore, type StoreId } from "../base/ids.ts";
 import { joinItems } from "../machine/blocks.ts";
 import { systemDriveFlush } from "../platform/drive-flush.ts";
+import { createFolders, inheritOwner } from "../platform/file-owner.ts";
 import { type BackupBlock, decodeBackupFile, parseBackupFileName } from "./backup-file.ts";
 import { Catalog } from "./catalog.ts";
 import { BucketStorage } from "./s3/bucket-storage.ts";
@@ -188,7 +189,7 @@ const flushDrive = (descriptor: number): Promise<void> =>
 
 export const folderStorage = (folder: string): Storage => ({
   async prepare() {
-    await mkdir(folder, { recursive: true, mode: 0o700 });
+    createFolders(folder);
   },
   async removeUnfinished(isOwn) {
     for (const name of await readdir(folder)) {
@@ -212,6 +213,7 @@ export const folderStorage = (folder: string): Storage => ({
     const temporary = join(folder, `${name}.${randomUUID()}.part`);
     try {
       await using file = await open(temporary, "wx", 0o600);
+      inheritOwner(temporary);
       for (const part of joinItems(blocks, readBytes)) await file.appendFile(part);
       await file.sync();
       await rename(temporary, join(folder, name));

@@ -12,6 +12,7 @@ import { parseJson } from "../base/json-text.ts";
 import { decodeTextFile, EncodingError } from "../base/text-file.ts";
 import { parseClusterId } from "../node/config.ts";
 import { listFolder } from "../platform/disk.ts";
+import { inheritOwner } from "../platform/file-owner.ts";
 import { replaceFile } from "../platform/locks/replace-file.ts";
 import { format1FilePattern, upgradeClusterJson } from "../upgrade/format1-files.ts";
 
@@ -61,6 +62,7 @@ export function writeClusterFile(dataFolder: string, file: ClusterFile): void {
   };
   try {
     writeFileSync(`${path}.new`, `${JSON.stringify(json, null, 2)}\n`, { mode: 0o600 });
+    inheritOwner(`${path}.new`);
     replaceFile({ from: `${path}.new`, to: path });
   } catch (error) {
     throw new OperatorError({

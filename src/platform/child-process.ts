@@ -15,6 +15,7 @@
 import { closeSync, openSync, readdirSync, readFileSync } from "node:fs";
 import { constants } from "node:os";
 import { errorCode, errorMessage, exitCodes, OperatorError } from "../base/error.ts";
+import { inheritOwner } from "./file-owner.ts";
 import { type OrphanReaper, startOrphanReaper } from "./orphan-reaper.ts";
 
 /** These signals ask a process to end. */
@@ -265,6 +266,7 @@ export function spawnProgram(
   options: { readonly serialization?: "json"; readonly ipc?: (message: unknown) => void } = {},
 ): Bun.Subprocess {
   const log = logPath === null ? 2 : openSync(logPath, "a", 0o600);
+  if (logPath !== null) inheritOwner(logPath);
   try {
     return Bun.spawn([...ownCommandLine(), ...args], {
       detached: true,

@@ -17,7 +17,6 @@ import {
   fsync,
   fsyncSync,
   ftruncateSync,
-  mkdirSync,
   openSync,
   readdirSync,
   readSync,
@@ -40,6 +39,7 @@ import {
 } from "../storage/disk.ts";
 import type { ByteSource } from "../storage/record-reader.ts";
 import { type DriveFlush, systemDriveFlush } from "./drive-flush.ts";
+import { createFolders, inheritOwner } from "./file-owner.ts";
 import { garbageCollector } from "./garbage-collector.ts";
 
 const fileMode = 0o600;
@@ -119,7 +119,10 @@ export class FileDisk implements Disk {
   create(name: string, bytes: Uint8Array): void {
     const flags = constants.O_WRONLY | constants.O_CREAT | constants.O_EXCL;
     withDiskErrors("create", name, () =>
-      withFile(this.#path(name), flags, (descriptor) => writeAll(descriptor, bytes)),
+      withFile(this.#path(name), flags, (descriptor) => {
+        inheritOwner(this.#path(name));
+        writeAll(descriptor, bytes);
+      }),
     );
   }
 
@@ -520,16 +523,10 @@ export class FsyncPolicy {
  * too. Throws system errors, not DiskError.
  */
 function createFolder(folder: string): void {
-  const path = resolve(folder);
-  // Not the result of `mkdirSync`, which is another form of the path on Windows.
-  const missing = missingFolders(path);
-  mkdirSync(path, { recursive: true, mode: 0o700 });
-  if (missing.length === 0) syncParentIfPossible(path);
+  const missing = createFolders(folder);
+  if (missing.length === 0) syncParentIfPossible(resolve(folder));
   for (const made of missing) syncFolder(dirname(made));
 }
-
-const missingFolders = (path: string): readonly string[] =>
-  existsSync(path) || dirname(path) === path ? [] : [path, ...missingFolders(dirname(path))];
 
 /** Like createFolder, but throws an OperatorError. */
 export function createDataFolder(folder: string): void {

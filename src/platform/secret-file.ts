@@ -26,6 +26,7 @@ import {
   roles,
   type Secret,
 } from "../protocol/encryption.ts";
+import { inheritOwner } from "./file-owner.ts";
 import { replaceFile } from "./locks/replace-file.ts";
 import { formatSecret, parseSecret, parseSecrets } from "./secret-text.ts";
 
@@ -58,6 +59,7 @@ export function writeSecrets(path: string, secrets: readonly Secret[]): void {
   try {
     rmSync(temporary, { force: true });
     writeFileSync(temporary, text, { mode: 0o600, flag: "wx", flush: true });
+    inheritOwner(temporary, { successorOf: path });
     replaceFile({ from: temporary, to: path });
   } catch (error) {
     throw new OperatorError({

@@ -18,6 +18,7 @@ import { decodeUtf8, encodeUtf8, fromBinaryString, toBinaryString } from "../../
 import { errorMessage, exitCodes } from "../../base/error.ts";
 import type { Connection } from "../../connection/connection.ts";
 import { release } from "../../node/release.ts";
+import { inheritOwner } from "../../platform/file-owner.ts";
 import { listAllKeys } from "../../store/operations/command.ts";
 import type { TargetFlags } from "../args/target.ts";
 import type { CommandContext, CommandExit } from "../command.ts";
@@ -236,6 +237,7 @@ export class InputHistory {
     if (lines.length > 2 * historyLimits.linesMax) {
       const temporaryPath = `${this.#path}.${process.pid}.new`;
       writeFileSync(temporaryPath, `${newest.join("\n")}\n`, { mode: ownerOnly });
+      inheritOwner(temporaryPath);
       renameSync(temporaryPath, this.#path);
     }
     return newest;
@@ -244,7 +246,10 @@ export class InputHistory {
   add(line: string): void {
     const path = this.#path;
     if (path === null || this.problem !== null || !canSave(line)) return;
-    this.#attempt(() => appendFileSync(path, `${line}\n`, { mode: ownerOnly }));
+    this.#attempt(() => {
+      appendFileSync(path, `${line}\n`, { mode: ownerOnly });
+      inheritOwner(path);
+    });
   }
 
   /** An error disables the history, not the prompt. */

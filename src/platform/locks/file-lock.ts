@@ -13,6 +13,7 @@ import { exitCodes, OperatorError } from "../../base/error.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { DiskError } from "../../storage/disk.ts";
 import { FileDisk, folderError } from "../disk.ts";
+import { inheritOwner } from "../file-owner.ts";
 import { libc } from "../libc.ts";
 import {
   cannotLockError,
@@ -152,6 +153,8 @@ function lockDatabase(path: string): Database | null {
   let database: Database | undefined;
   try {
     database = new Database(path, { create: true });
+    // SQLite gives the file of its transaction the same owner.
+    inheritOwner(path);
     database.run("BEGIN EXCLUSIVE");
     return database;
   } catch (error) {
@@ -165,6 +168,7 @@ function lockDatabase(path: string): Database | null {
 function writeHolder(path: string, holder: string): void {
   try {
     writeFileSync(path, holder, { mode: 0o600 });
+    inheritOwner(path);
   } catch {
     // Only error messages need the pid.
   }

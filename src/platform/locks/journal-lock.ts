@@ -9,6 +9,7 @@ import { linkSync, renameSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { errorCode, errorMessage, exitCodes, OperatorError } from "../../base/error.ts";
 import type { NodeId } from "../../base/ids.ts";
+import { inheritOwner } from "../file-owner.ts";
 import type { LockHolder } from "./socket-lock.ts";
 
 /** Hidden, so that `cp node*` does not meet a socket. */
@@ -39,6 +40,7 @@ export function seal(
     rmSync(temporary, { force: true });
     // Complete before it has its name: SQLite accepts an empty file.
     writeFileSync(temporary, sealText, { mode: 0o600, flush: true });
+    inheritOwner(temporary);
     if (replaces) {
       // With this file of a process that was killed, SQLite would empty the database.
       rmSync(`${path}-journal`, { force: true });

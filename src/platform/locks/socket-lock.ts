@@ -39,6 +39,7 @@ import { connect, createServer, type Server, type Socket } from "node:net";
 import { join, resolve } from "node:path";
 import { errorCode } from "../../base/error.ts";
 import { deferred } from "../deferred.ts";
+import { inheritOwner } from "../file-owner.ts";
 import { isUnixSocketBound } from "../libc.ts";
 import { ownIdentity, stateOfProcess } from "../process-identity.ts";
 
@@ -76,11 +77,13 @@ export async function acquireSocketLock(
   let server: Server | null = null;
   mkdirSync(join(folder, own), { mode: 0o700 });
   try {
+    inheritOwner(join(folder, own));
     if (options.hasDatabase === true) writeFileSync(join(folder, own, socket), ownIdentity());
     else {
       server = await withShortPath(folder, join(own, socket), (path) => listen(path, options));
       holdFolder(join(folder, own), server);
     }
+    inheritOwner(join(folder, own, socket));
     while (!tryRename(join(folder, own), join(folder, name))) {
       const holder = await findHolder(folder, name, options);
       if (holder !== null) return holder;
