@@ -16,6 +16,7 @@ RUN useradd --system --uid 10001 --no-create-home rusty-boat \
 USER 10001
 VOLUME /data
 # Every flag can be a variable: RUSTY_BOAT_ and its name. [::] is all addresses, of IPv4 too.
+# Without a certificate, this server answers only /livez and /readyz (README.md, "Metrics").
 ENV RUSTY_BOAT_DATA=/data RUSTY_BOAT_HTTP=[::]:7100
 EXPOSE 7101/udp 7100/tcp
 # On SIGTERM, the gateways finish their calls, and a leader hands over before it stops.

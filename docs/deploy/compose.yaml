@@ -6,6 +6,8 @@ x-node: &node
   # With on-failure, the nodes would stay stopped after a restart of Docker or of the machine.
   restart: unless-stopped
   stop_grace_period: 15s
+  # The quota of the store follows from the limit. Without one, each node would count on the memory of the whole machine.
+  mem_limit: 1g
   secrets: [rusty-boat]
 
 x-environment: &environment

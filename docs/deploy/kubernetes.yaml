@@ -1,4 +1,5 @@
-# Three nodes. Needs Kubernetes 1.31 or later. README.md has the steps for the secret, the image, an upgrade, and a lost volume.
+# Three nodes. Needs Kubernetes 1.32 or later: earlier ones do not apply fsGroup to a volume with ReadWriteOncePod.
+# README.md has the steps for the secret, the image, an upgrade, and a lost volume.
 apiVersion: v1
 kind: Service
 metadata: { name: rusty-boat }
@@ -100,6 +101,6 @@ spec:
   volumeClaimTemplates:
     - metadata: { name: data }
       spec:
-        # For static local volumes, and kind before 0.26, write ReadWriteOnce.
+        # For static local volumes, kind before 0.26, and Kubernetes 1.31, write ReadWriteOnce.
         accessModes: [ReadWriteOncePod]
         resources: { requests: { storage: 10Gi } }
