@@ -203,6 +203,10 @@ export const unpacker = {
   /** Like uint48, with the type of a term or log index. */
   termOrIndex: readUint48,
   revision: (): Revision | null => readUint48(),
+  boolean(): boolean | null {
+    const token = source[offset++];
+    return token === 0xc2 || token === 0xc3 ? token === 0xc3 : null;
+  },
   /** The result is a copy. */
   binary(): Uint8Array | null {
     const from = skipBinary();

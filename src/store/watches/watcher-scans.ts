@@ -14,6 +14,7 @@ import type { KeyTable } from "../keys/key-table.ts";
 import { FilterIndex, filterBytesOf, type KeyFilter } from "../operations/key-filter.ts";
 import { watcherLimits } from "../operations/watch-messages.ts";
 import { ChangeLog, type PartRequest, type RevisionPart } from "./change-log.ts";
+import { FilterList } from "./filter-list.ts";
 import { PackedFilters, packedFiltersMin } from "./packed-filters.ts";
 import type { Watcher } from "./watcher.ts";
 
@@ -83,15 +84,17 @@ export class WatcherScans {
   }
 
   /** A client only narrows the filters of a watcher, so what was scanned stays complete. */
-  setFilters(watcher: Watcher, filters: readonly KeyFilter[]): void {
+  setFilters(watcher: Watcher, filters: readonly KeyFilter[] | FilterList): void {
     if (watcher.filters instanceof PackedFilters) this.#packed.delete(watcher);
     else for (const filter of watcher.filters) this.#index.delete(filter, watcher);
-    const packed = filters.length < packedFiltersMin ? null : new PackedFilters(filters);
-    if (packed === null) for (const filter of filters) this.#index.add(filter, watcher);
-    else this.#packed.set(watcher, packed);
+    const isMany = filters instanceof FilterList && filters.length >= packedFiltersMin;
+    const packed = isMany ? new PackedFilters(filters) : null;
+    const indexed = isMany ? [] : [...filters];
+    for (const filter of indexed) this.#index.add(filter, watcher);
+    if (packed !== null) this.#packed.set(watcher, packed);
     this.#filterCount += filters.length - watcher.filters.length;
     this.#filterBytes += filterBytesOf(filters) - filterBytesOf(watcher.filters);
-    watcher.filters = packed ?? filters;
+    watcher.filters = packed ?? indexed;
   }
 
   /** Groups that together have all watchers of the key. */

@@ -36,7 +36,6 @@ import {
   watchEndSchema,
   watchEventsSchema,
   watcherLimits,
-  watchFiltersSchema,
   watchHeaderBytesMax,
   watchPartSchema,
   watchRequestSchema,
@@ -44,6 +43,7 @@ import {
 import type { Store } from "../store.ts";
 import { withTimeOfChange } from "../time/revision-times.ts";
 import type { PartRequest } from "./change-log.ts";
+import { decodeWatchFilters, type FilterList } from "./filter-list.ts";
 import { Watcher } from "./watcher.ts";
 import { WatcherScans } from "./watcher-scans.ts";
 
@@ -132,7 +132,7 @@ export class WatcherGroup implements MachineService {
       if (request === null) return "malformed";
       this.#onRequest(now, { from, caller }, request, null);
     } else if (kind === "watch-filters") {
-      const message = watchFiltersSchema.decode(body);
+      const message = decodeWatchFilters(body);
       if (message === null) return "malformed";
       this.#onRequest(now, { from, caller }, message.request, message.filters);
     } else if (kind === "watch-cancel") {
@@ -184,7 +184,7 @@ export class WatcherGroup implements MachineService {
     now: Millis,
     { from, caller }: { readonly from: Address; readonly caller: Caller },
     request: WatchRequest,
-    filters: readonly KeyFilter[] | null,
+    filters: FilterList | null,
   ): void {
     const { id, prefix } = request;
     const existing = this.#watchers.get(watcherKey(from, id));
@@ -214,7 +214,7 @@ export class WatcherGroup implements MachineService {
     this.#due.add(watcher);
   }
 
-  #hasRoomFor({ filters }: Watcher, wanted: readonly KeyFilter[]): boolean {
+  #hasRoomFor({ filters }: Watcher, wanted: readonly KeyFilter[] | FilterList): boolean {
     const { filterCount = 0, filterBytes = 0 } = this.#scans ?? {};
     const bytesMax = Math.max(watcherLimits.filterBytesMin, this.#keptBytesMax);
     return (
@@ -224,11 +224,11 @@ export class WatcherGroup implements MachineService {
   }
 
   /** Otherwise the watcher is removed. If the server cannot tell, the client's next request creates it again. */
-  #mayRead(watcher: Watcher, filters: readonly KeyFilter[]): boolean {
+  #mayRead(watcher: Watcher, filters: Iterable<KeyFilter>): boolean {
     const { caller, id, address } = watcher;
     if (!isRestricted(caller)) return true;
     const verdict = this.#host.checkReads(caller, (unixMs) =>
-      this.#host.machine().access.check(caller, unixMs, filters.map(filterInterval)),
+      this.#host.machine().access.check(caller, unixMs, Array.from(filters, filterInterval)),
     );
     if (verdict === "permitted") return true;
     if (verdict !== "wait") {

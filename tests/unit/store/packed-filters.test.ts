@@ -1,7 +1,36 @@
 /** Packed filters select the same keys as the filters themselves. */
 import { expect, test } from "bun:test";
+import { revision } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
+import { storeLimits } from "../../../src/store/operations/command.ts";
+import type { KeyFilter } from "../../../src/store/operations/key-filter.ts";
+import { watchFiltersSchema } from "../../../src/store/operations/watch-messages.ts";
+import { decodeWatchFilters } from "../../../src/store/watches/filter-list.ts";
 import { PackedFilters } from "../../../src/store/watches/packed-filters.ts";
+
+const request = { id: 7, next: revision(300), receiveWindow: 70_000, prefix: "a" };
+const encode = (filters: readonly KeyFilter[]): Uint8Array =>
+  watchFiltersSchema.encode({ request, filters });
+
+function expectLikeSchema(body: Uint8Array): void {
+  const decoded = decodeWatchFilters(body);
+  const asObjects = decoded && { request: decoded.request, filters: [...decoded.filters] };
+  expect<unknown>(asObjects).toEqual(watchFiltersSchema.decode(body));
+}
+
+test("the decoder accepts and refuses what the schema does", () => {
+  const body = encode([
+    { prefix: "", isExact: false },
+    { prefix: "a\xff", isExact: true },
+  ]);
+  expectLikeSchema(Uint8Array.of(...body, 0));
+  for (let at = 0; at < body.length; at++) {
+    expectLikeSchema(body.subarray(0, at));
+    for (let byte = 0; byte < 256; byte++) expectLikeSchema(body.with(at, byte));
+  }
+  for (const length of [storeLimits.keyBytesMax, storeLimits.keyBytesMax + 1])
+    expectLikeSchema(encode([{ prefix: "k".repeat(length), isExact: true }]));
+});
 
 test("random keys and prefixes, also equal and nested ones", () => {
   const random = seededRandom(46);
@@ -12,7 +41,7 @@ test("random keys and prefixes, also equal and nested ones", () => {
       prefix: text(),
       isExact: random.below(5) > 0,
     }));
-    const packed = new PackedFilters(filters);
+    const packed = new PackedFilters(decodeWatchFilters(encode(filters))!.filters);
     const keys = Array.from({ length: 30 }, text);
     const isSelected = (key: string) =>
       filters.some(({ prefix, isExact }) => (isExact ? key === prefix : key.startsWith(prefix)));
