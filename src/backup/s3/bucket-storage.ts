@@ -2,7 +2,7 @@
 import { emptyBytes, encodeUtf8 } from "../../base/bytes.ts";
 import { errorCode } from "../../base/error.ts";
 import type { Attempts, Storage, StoredFile } from "../storage.ts";
-import { findBucket, type Variables } from "./bucket.ts";
+import { findBucket } from "./bucket.ts";
 import { Credentials } from "./credentials.ts";
 import {
   BucketRequests,
@@ -12,6 +12,7 @@ import {
   type S3Response,
   s3Limits,
 } from "./requests.ts";
+import type { Variables } from "./settings.ts";
 
 /** An upload that cannot be aborted within this time is left to the lifecycle rule of the bucket. */
 const abortMs = 2000;

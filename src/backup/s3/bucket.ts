@@ -1,21 +1,16 @@
 /** Where `s3://BUCKET/PREFIX` is, by the variables of the environment. */
 import { RefusedError } from "../storage.ts";
-
-export type Variables = Readonly<Record<string, string | undefined>>;
+import { findEndpoint, firstSetting, type Variables, withoutOtherProvider } from "./settings.ts";
 
 export type Bucket = {
   /** Without a slash at its end. */
   readonly url: string;
+  /** With the bucket in the host name, for a server that refuses `url`. null: there is no choice. */
+  readonly hostedUrl: string | null;
   readonly region: string;
   /** Empty, or with a slash at its end. */
   readonly prefix: string;
 };
-
-const endpointNames = ["S3_ENDPOINT", "AWS_ENDPOINT", "AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"];
-
-/** An empty variable counts as unset. */
-export const settingOf = (variables: Variables, name: string): string | undefined =>
-  variables[`S3_${name}`] || variables[`AWS_${name}`] || undefined;
 
 /** As signatures need it: all but the unreserved characters of RFC 3986. */
 export const encodeComponent = (text: string): string =>
@@ -31,23 +26,42 @@ export function findBucket(location: string, variables: Variables): Bucket {
     throw new RefusedError("a part of the prefix is . or ..");
   const [name = "", ...path] = parts;
   const prefix = path.map((part) => `${part}/`).join("");
-  const endpoint = endpointOf(variables);
+  const endpoint = findEndpoint(variables);
+  const own = withoutOtherProvider(variables);
   const region =
-    settingOf(variables, "REGION") ??
+    firstSetting(own, "S3_REGION", "AWS_REGION")?.value ??
     regionIn(endpoint) ??
-    (variables["AWS_DEFAULT_REGION"] || (endpoint === null ? "us-east-1" : "auto"));
-  if (endpoint === null) return { url: amazonUrl(name, region), region, prefix };
-  const base = `${endpoint.origin}${endpoint.pathname.replace(/\/+$/, "")}`;
-  return { url: `${base}/${encodeComponent(name)}`, region, prefix };
+    (own["AWS_DEFAULT_REGION"] || (endpoint === null ? "us-east-1" : "auto"));
+  if (endpoint === null) return { url: amazonUrl(name, region), hostedUrl: null, region, prefix };
+  return { ...urlsAt(endpoint, name, addressingStyleOf(own)), region, prefix };
 }
 
-function endpointOf(variables: Variables): URL | null {
-  const name = endpointNames.find((one) => variables[one]);
-  if (name === undefined) return null;
-  const text = variables[name]!;
-  const url = text.includes("://") ? text : `https://${text}`;
-  if (/^https?:\/\/[^/]/i.test(url) && URL.canParse(url)) return new URL(url);
-  throw new RefusedError(`${name} is not a URL like https://HOST:PORT`);
+type AddressingStyle = "auto" | "path" | "virtual";
+
+function addressingStyleOf(variables: Variables): AddressingStyle {
+  const setting = firstSetting(variables, "S3_ADDRESSING_STYLE", "AWS_ADDRESSING_STYLE");
+  const style = setting?.value ?? "auto";
+  if (style === "auto" || style === "path" || style === "virtual") return style;
+  throw new RefusedError(`${setting?.name} is not auto, path or virtual`);
+}
+
+/** A host name that begins with the name of the bucket can also be that of a server for all buckets. */
+function urlsAt(
+  { protocol, host, hostname, pathname }: URL,
+  bucket: string,
+  style: AddressingStyle,
+): Pick<Bucket, "url" | "hostedUrl"> {
+  const path = pathname.replace(/\/+$/, "");
+  const url = `${protocol}//${host}${path}/${encodeComponent(bucket)}`;
+  const isNumeric = /^(\[.*\]|[\d.]+)$/.test(hostname);
+  const canBeHosted = !isNumeric && /^[a-z\d]([a-z\d.-]*[a-z\d])?$/.test(bucket);
+  const bucketHost = hostname.startsWith(`${bucket}.`) ? host : `${bucket}.${host}`;
+  const hostedUrl = canBeHosted ? `${protocol}//${bucketHost}${path}` : null;
+  if (style !== "virtual") return { url, hostedUrl: style === "auto" ? hostedUrl : null };
+  if (hostedUrl !== null) return { url: hostedUrl, hostedUrl: null };
+  throw new RefusedError(
+    `S3_ADDRESSING_STYLE is virtual, but "${bucket}.${hostname}" is not a host name`,
+  );
 }
 
 function regionIn(endpoint: URL | null): string | undefined {

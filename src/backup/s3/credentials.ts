@@ -1,7 +1,7 @@
 /** The keys that sign requests to S3: fixed ones from variables, or expiring ones from a command, as with AWS's `credential_process`. */
 import { exec } from "node:child_process";
 import { RefusedError } from "../storage.ts";
-import { settingOf, type Variables } from "./bucket.ts";
+import { credentialSource, type Variables } from "./settings.ts";
 
 export type Keys = {
   readonly accessKeyId: string;
@@ -29,7 +29,7 @@ export class Credentials {
 
   constructor(variables: Variables) {
     this.#variables = variables;
-    this.#command = settingOf(variables, "CREDENTIAL_PROCESS");
+    this.#command = variables[`${credentialSource(variables)}CREDENTIAL_PROCESS`] || undefined;
   }
 
   async get(signal?: AbortSignal): Promise<Keys> {
@@ -62,14 +62,15 @@ export class Credentials {
 }
 
 function fixedKeys(variables: Variables): Keys {
+  const source = credentialSource(variables);
   const [accessKeyId, secretAccessKey, sessionToken] = [
     "ACCESS_KEY_ID",
     "SECRET_ACCESS_KEY",
     "SESSION_TOKEN",
-  ].map((name) => settingOf(variables, name));
+  ].map((name) => variables[`${source}${name}`] || undefined);
   if (accessKeyId === undefined || secretAccessKey === undefined) {
     throw new RefusedError(
-      "there are no credentials: set S3_ACCESS_KEY_ID and S3_SECRET_ACCESS_KEY, or S3_CREDENTIAL_PROCESS",
+      `there are no credentials: set both ${source}ACCESS_KEY_ID and ${source}SECRET_ACCESS_KEY, or ${source}CREDENTIAL_PROCESS`,
     );
   }
   return { accessKeyId, secretAccessKey, ...(sessionToken === undefined ? {} : { sessionToken }) };

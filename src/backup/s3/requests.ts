@@ -44,15 +44,25 @@ const staleKeyCodes = [
   "InvalidAccessKeyId",
 ];
 
+/** The code or the message of a server that wants the bucket in the host name. */
+const pathStyleRefusal = /virtual.?host|path.?style|SecondLevelDomain|InvalidPathAccess/i;
+
+/** At the endpoint of one bucket, the path of a listing names an object. */
+const wantsHostedBucket = ({ name }: S3Request, { code, message }: RefusedError): boolean =>
+  pathStyleRefusal.test(`${code} ${message}`) || (name === undefined && code === "NoSuchKey");
+
 class SilenceError extends Error {}
 
 export class BucketRequests {
   readonly bucket: Bucket;
   readonly #credentials: Credentials;
   readonly #limits: S3Limits;
+  /** That of the bucket. It becomes `hostedUrl` when the server asks for that. */
+  #url: string;
 
   constructor(bucket: Bucket, credentials: Credentials, limits: S3Limits) {
     this.bucket = bucket;
+    this.#url = bucket.url;
     this.#credentials = credentials;
     this.#limits = limits;
   }
@@ -67,6 +77,7 @@ export class BucketRequests {
     let [silences, hasNewKeys] = [0, false];
     for (let attempt = 1; ; attempt++) {
       let keys: Keys | null = null;
+      const url = this.#url;
       try {
         signal?.throwIfAborted();
         keys = await this.#credentials.get(signal);
@@ -76,6 +87,11 @@ export class BucketRequests {
       } catch (error) {
         signal?.throwIfAborted();
         if (error instanceof RefusedError) {
+          const { hostedUrl } = this.bucket;
+          if (hostedUrl !== null && url !== hostedUrl && wantsHostedBucket(request, error)) {
+            this.#url = hostedUrl;
+            continue;
+          }
           const isStale = keys !== null && staleKeyCodes.includes(error.code ?? "");
           if (!isStale || hasNewKeys || !this.#credentials.discard(keys!)) throw error;
           hasNewKeys = true;
@@ -131,10 +147,10 @@ export class BucketRequests {
   }
 
   #urlOf({ name, query = {} }: S3Request): string {
-    const { url, prefix } = this.bucket;
+    const { prefix } = this.bucket;
     const parts = name === undefined ? [] : `${prefix}${name}`.split("/");
     const search = Object.entries(query).map(([key, value]) => `${key}=${encodeComponent(value)}`);
-    const path = `${url}/${parts.map(encodeComponent).join("/")}`;
+    const path = `${this.#url}/${parts.map(encodeComponent).join("/")}`;
     return search.length === 0 ? path : `${path}?${search.join("&")}`;
   }
 

@@ -1,11 +1,12 @@
 /** The client of S3, with a server on loopback. Addresses of Amazon are only computed. */
-import { afterAll, afterEach, expect, setSystemTime, test } from "bun:test";
+import { afterAll, afterEach, expect, setSystemTime, spyOn, test } from "bun:test";
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { findBucket, type Variables } from "../../../src/backup/s3/bucket.ts";
+import { findBucket } from "../../../src/backup/s3/bucket.ts";
 import { BucketStorage } from "../../../src/backup/s3/bucket-storage.ts";
 import { Credentials } from "../../../src/backup/s3/credentials.ts";
+import type { Variables } from "../../../src/backup/s3/settings.ts";
 import { RefusedError } from "../../../src/backup/storage.ts";
 import { type Fault, type Kind, s3Error, silence, startS3 } from "../../harness/s3-mock.ts";
 
@@ -13,7 +14,19 @@ const folder = mkdtempSync(join(tmpdir(), "rusty-boat-s3-"));
 afterAll(() => rmSync(folder, { recursive: true }));
 afterEach(() => setSystemTime());
 
+const s3Keys = { S3_ACCESS_KEY_ID: "s3-id", S3_SECRET_ACCESS_KEY: "s3-key" };
+const awsKeys = { AWS_ACCESS_KEY_ID: "aws-id", AWS_SECRET_ACCESS_KEY: "aws-key" };
+const virtual = { S3_ADDRESSING_STYLE: "virtual" };
+
 test.each([
+  ["b", { ...virtual, S3_ENDPOINT: "a.test:9000" }, "https://b.a.test:9000 auto"],
+  ["b", { ...virtual, S3_ENDPOINT: "b.a.test" }, "https://b.a.test auto"],
+  ["b", { S3_ENDPOINT: "b.a.test" }, "https://b.a.test/b auto"],
+  ["b", { ...awsKeys, S3_ENDPOINT: "a.test", AWS_REGION: "r" }, "https://a.test/b r"],
+  ["b", { ...awsKeys, S3_ENDPOINT: "a.test", AWS_ENDPOINT: "a.test" }, "https://a.test/b auto"],
+  ["b", { ...s3Keys, AWS_ENDPOINT: "a.test", AWS_REGION: "r" }, "https://a.test/b r"],
+  ["b", { ...s3Keys, ...awsKeys, S3_ENDPOINT: "a.test", AWS_REGION: "r" }, "https://a.test/b auto"],
+  ["b", { ...s3Keys, AWS_ACCESS_KEY_ID: "s3-id", AWS_ENDPOINT: "a.test" }, "https://a.test/b auto"],
   ["b-1", {}, "https://b-1.s3.us-east-1.amazonaws.com us-east-1"],
   ["b.c", { AWS_REGION: "eu-west-1" }, "https://s3.eu-west-1.amazonaws.com/b.c eu-west-1"],
   [
@@ -54,6 +67,11 @@ test.each([
   ["s3://b", { AWS_ENDPOINT_URL: "ftp://a.test" }, "AWS_ENDPOINT_URL is not a URL"],
   ["s3://b", { S3_ENDPOINT: "http://" }, "S3_ENDPOINT is not a URL"],
   ["s3://b", { S3_REGION: "a.test/" }, "is not a region"],
+  ["s3://b", { ...s3Keys, ...awsKeys, AWS_ENDPOINT_URL: "a.test" }, "set S3_ENDPOINT"],
+  ["s3://b", { ...awsKeys, AWS_ENDPOINT: "a.test", S3_ENDPOINT: "c.test" }, "names another one"],
+  ["s3://b", { S3_ENDPOINT: "a.test", S3_ADDRESSING_STYLE: "host" }, "not auto, path or virtual"],
+  ["s3://b", { ...virtual, S3_ENDPOINT: "127.0.0.1" }, "is not a host name"],
+  ["s3://c.test#", { ...virtual, S3_ENDPOINT: "a.test" }, "is not a host name"],
   ["s3://b/p/../q", {}, "is . or .."],
 ])("%s with %j is refused", (location, variables, message) => {
   expect(() => findBucket(location, variables)).toThrow(message);
@@ -185,14 +203,63 @@ test("a signal ends a request that waits", async () => {
   await expect(listing).rejects.toThrow("stop");
 });
 
-test("fixed keys come from the variables of S3 or of AWS", async () => {
-  const variables = { S3_ACCESS_KEY_ID: "a", AWS_SECRET_ACCESS_KEY: "b", AWS_SESSION_TOKEN: "c" };
-  expect(await new Credentials(variables).get()).toEqual({
-    accessKeyId: "a",
-    secretAccessKey: "b",
-    sessionToken: "c",
-  });
-  await expect(new Credentials({ S3_ACCESS_KEY_ID: "a" }).get()).rejects.toThrow("no credentials");
+test.each([
+  [
+    { ...awsKeys, AWS_SESSION_TOKEN: "aws-token", S3_ACCESS_KEY_ID: "" },
+    "aws-id aws-key aws-token",
+  ],
+  [{ ...s3Keys, ...awsKeys, AWS_SESSION_TOKEN: "aws-token" }, "s3-id s3-key"],
+  [{ ...s3Keys, S3_SESSION_TOKEN: "s3-token", ...awsKeys }, "s3-id s3-key s3-token"],
+  [{ ...s3Keys, AWS_CREDENTIAL_PROCESS: "exit 127" }, "s3-id s3-key"],
+])("of %j, all parts of the keys have one source: %s", async (variables, expected) => {
+  expect(Object.values(await new Credentials(variables).get()).join(" ")).toBe(expected);
+});
+
+test.each([
+  [{ S3_ACCESS_KEY_ID: "a", ...awsKeys }, "S3_SECRET_ACCESS_KEY"],
+  [{ S3_SESSION_TOKEN: "a", ...awsKeys }, "S3_ACCESS_KEY_ID"],
+  [{ AWS_ACCESS_KEY_ID: "a" }, "AWS_SECRET_ACCESS_KEY"],
+  [{}, "S3_ACCESS_KEY_ID"],
+])("%j lacks %s", async (variables, name) => {
+  await expect(new Credentials(variables).get()).rejects.toThrow(name);
+});
+
+/** Replaces `fetch` by a provider with this answer to a bucket in the path. No name is resolved. */
+function hostedProvider(refusal: () => Response) {
+  const urls: string[] = [];
+  const mock = spyOn(globalThis, "fetch").mockImplementation((async (url: string) => {
+    const { host, pathname } = new URL(url);
+    urls.push(`${host}${pathname}`);
+    const isHosted = host === "bucket.s3.test" && !pathname.startsWith("/bucket/");
+    return isHosted ? new Response("<ListBucketResult></ListBucketResult>") : refusal();
+  }) as typeof fetch);
+  return { urls, [Symbol.dispose]: () => mock.mockRestore() };
+}
+
+test.each([
+  ["s3.test", "SecondLevelDomainForbidden"],
+  ["s3.test", "PathStyleDomainForbidden"],
+  ["s3.test", "VirtualHostDomainRequired"],
+  ["bucket.s3.test", "NoSuchKey"],
+])("after %s has answered %s, the bucket is in the host name", async (host, code) => {
+  using provider = hostedProvider(() => s3Error(403, code));
+  const storage = new BucketStorage("s3://bucket", { ...s3Keys, S3_ENDPOINT: host });
+  await Promise.all([storage.list({}), storage.list({})]);
+  await storage.write("a", [bytesOf(1)], {});
+  expect(provider.urls.filter((url) => url !== `${host}/bucket/`)).toEqual(
+    ["", "", "a"].map((name) => `bucket.s3.test/${name}`),
+  );
+});
+
+test.each([
+  ["AccessDenied", {}, 1],
+  ["PathStyleDomainForbidden", { S3_ADDRESSING_STYLE: "path" }, 1],
+  ["PathStyleDomainForbidden", { S3_ENDPOINT: "other.test" }, 2],
+])("%s with %j is final after %d requests", async (code, more, count) => {
+  using provider = hostedProvider(() => s3Error(403, code));
+  const storage = new BucketStorage("s3://bucket", { ...s3Keys, S3_ENDPOINT: "s3.test", ...more });
+  await expect(storage.list({})).rejects.toMatchObject({ code });
+  expect(provider.urls).toHaveLength(count);
 });
 
 function keyCommand(name: string) {
