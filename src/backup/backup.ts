@@ -7,10 +7,9 @@ import { exitCodes, OperatorError } from "../base/error.ts";
 import { addMs, nextRevision, noRevision, noStore, type Revision } from "../base/ids.ts";
 import { errorTable } from "../client/failure.ts";
 import { systemClock } from "../platform/system.ts";
-import { listAllKeys } from "../store/operations/command.ts";
 import { type BackupTarget, TargetError } from "./target.ts";
 import type { BackupEvent, Work } from "./writing/events.ts";
-import { EmptyStoreError, OtherStoreError } from "./writing/ownership.ts";
+import { NewStoreError, OlderStoreError, OtherStoreError } from "./writing/ownership.ts";
 import {
   type BackupContext,
   type BackupLimits,
@@ -155,31 +154,21 @@ export class Backup {
     }
   }
 
-  /** Waits for the cluster and the target. `hasFollowed`: an empty store has probably replaced a lost one, so it waits for the restore too. */
+  /** Waits for the cluster and the target. `hasFollowed`: the new store has probably replaced a lost one, so it waits for the restore too. */
   async #start(hasFollowed: boolean): Promise<StoreBackup> {
     const { source, limits } = this.#context;
     const open = async (target: BackupTarget): Promise<void> => {
-      // Before the check of the target, because a restore can finish between the two.
-      const awaitsRestore = hasFollowed && (await this.#isEmptyWithId());
+      // Only a store with an id can become a successor.
+      const awaitsRestore = hasFollowed && (await source.identity()).id !== noStore;
       const { id } = await this.#open(target).catch((error) => {
-        throw awaitsRestore && error instanceof OtherStoreError
-          ? new EmptyStoreError(target)
-          : error;
+        const isNew = error instanceof OtherStoreError && !(error instanceof OlderStoreError);
+        throw awaitsRestore && isNew ? new NewStoreError(target) : error;
       });
       await target.removeUnfinished(id);
       if (id === noStore && (await source.servingNodes()).length === 0) throw releaseTooOldError();
     };
     while (!(await this.#attempt("start", open))) await this.#sleep(limits.retryMs);
     return this.#current!;
-  }
-
-  /** Only a store with an id can become a successor. */
-  async #isEmptyWithId(): Promise<boolean> {
-    const { source } = this.#context;
-    const { id, restoreMark } = await source.identity();
-    // During a restore, a list would wait.
-    if (id === noStore || restoreMark !== null) return false;
-    return (await source.read({ ...listAllKeys, limit: 1 }, "listed"))?.items.length === 0;
   }
 
   /** Returns the error that has ended them. */
@@ -322,7 +311,7 @@ export const isClusterAway = ({ details }: OperatorError): boolean =>
 /** At the start, the backup waits only for what is away. Wrong settings or rights end it, while someone still looks. */
 function canPass(error: OperatorError, work: Work): boolean {
   if (error instanceof OtherStoreError || error instanceof StoreChangedError) return false;
-  if (work !== "start" || error instanceof RestoreMarkError || error instanceof EmptyStoreError)
+  if (work !== "start" || error instanceof RestoreMarkError || error instanceof NewStoreError)
     return true;
   if (error instanceof TargetError) return !error.isRefused;
   return isClusterAway(error);

@@ -49,16 +49,63 @@ export function chooseCatalog(catalogs: readonly Catalog[], choice: StoreChoice)
     if (chosen === undefined) throw unknownStoreError(location, store, catalogs);
     return chosen;
   }
-  const hasMoment = (catalog: Catalog): boolean =>
-    moment?.kind === "revision"
-      ? catalog.spans().some(({ from, to }) => from <= moment.revision && moment.revision <= to)
-      : moment?.kind !== "time" || startMs(catalog) <= moment.timeMs;
   const withKeys = catalogs.filter(({ isBlank }) => !isBlank);
-  // Without a candidate, the restore says what the store lacks.
-  const candidates = [withKeys.filter(hasMoment), withKeys].find(({ length }) => length > 0);
-  if (candidates === undefined) return catalogs.at(-1) ?? new Catalog([]);
-  if (candidates.length === 1) return candidates[0]!;
+  const candidates = storesWith(moment ?? { kind: "latest" }, withKeys);
+  if (candidates.length <= 1) return candidates[0] ?? catalogs.at(-1) ?? new Catalog([]);
   throw severalStoresError(location, candidates, "choose one with --store ID");
+}
+
+/** If no store has the moment, returns the nearest one. The restore then says what it lacks. */
+function storesWith(moment: Moment, catalogs: readonly Catalog[]): readonly Catalog[] {
+  if (moment.kind === "latest") return catalogs;
+  const at = moment.kind === "time" ? moment.timeMs : moment.revision;
+  const rangesOf = (catalog: Catalog): readonly { from: number; to: number }[] =>
+    moment.kind === "time" ? [{ from: startMs(catalog), to: endMs(catalog) }] : catalog.spans();
+  const having = catalogs.filter((catalog) =>
+    rangesOf(catalog).some(({ from, to }) => from <= at && at <= to),
+  );
+  if (having.length > 0) return having;
+  const earlier = catalogs.findLast((catalog) => rangesOf(catalog).some(({ from }) => from <= at));
+  return earlier === undefined ? catalogs.slice(0, 1) : [earlier];
+}
+
+/** A parent with later files has gone on beside its successor. */
+const hasReplaced = (child: Catalog, parent: Catalog): boolean =>
+  isParentOf(child.owner, parent) && endMs(parent) <= startMs(child);
+
+/**
+ * The files of earlier stores that no restore to `cutoffMs` or a later time needs. They are in an
+ * order in which they can be removed: until its last file has gone, a store is still linked to `own`.
+ */
+export function obsoleteEarlierFiles(
+  own: Catalog,
+  others: readonly Catalog[],
+  cutoffMs: number,
+): readonly BackupFile[] {
+  // The newest store first.
+  const lineage = [own];
+  for (const child of lineage) {
+    const parent = others.find((other) => hasReplaced(child, other) && !lineage.includes(other));
+    if (parent !== undefined) lineage.push(parent);
+  }
+  // A restore to the cutoff reads this store.
+  const base = lineage.find(({ fulls }) => fulls.some(({ timeMs }) => timeMs <= cutoffMs));
+  if (base === undefined) return [];
+  const ancestors = lineage.slice(lineage.indexOf(base) + 1);
+  const hasEnded = (other: Catalog): boolean => endMs(other) <= startMs(base);
+  // An ancestor that was restored more than once has further successors.
+  const earlier = [...ancestors];
+  for (const parent of earlier) {
+    const isAbandoned = (other: Catalog): boolean =>
+      isParentOf(other.owner, parent) && hasEnded(other) && !lineage.includes(other);
+    earlier.push(...others.filter((other) => isAbandoned(other) && !earlier.includes(other)));
+  }
+  const oldestFirst = ({ access, files }: Catalog): readonly BackupFile[] => [
+    ...access,
+    ...files.toSorted((a, b) => a.timeMs - b.timeMs),
+  ];
+  const removed = [...earlier.slice(ancestors.length).reverse(), ...ancestors.toReversed()];
+  return [...removed.flatMap(oldestFirst), ...(base === own ? [] : base.obsoleteFiles(cutoffMs))];
 }
 
 /**
@@ -72,7 +119,7 @@ export function lastSuccessor(catalogs: readonly Catalog[], location: string): C
     ({ fulls, owner }) => fulls.length > 0 || !withKeys.some((other) => isParentOf(owner, other)),
   );
   const isReplaced = (parent: Catalog): boolean =>
-    candidates.some((child) => isParentOf(child.owner, parent) && endMs(parent) <= startMs(child));
+    candidates.some((child) => hasReplaced(child, parent));
   const last = candidates.filter((catalog) => !isReplaced(catalog));
   if (last.length <= 1) return last[0] ?? null;
   const advice = "move away the files of the stores that are not meant; their names have the id";

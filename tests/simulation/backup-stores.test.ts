@@ -87,24 +87,27 @@ test.each(cases)(
   },
 );
 
-test("a running backup waits while an empty store has replaced its own, and follows the restored one", async () => {
-  const world = await production();
-  const [parent, before] = [await idOf(world), [...world.files.keys()]];
-  const installed = await createWorld(world.files);
-  Object.assign(world.address, installed.address);
-  await until("it says so", () => world.reports.some((line) => /new, empty store/.test(line)));
-  expect([world.running.backup.status().lagMs, [...world.files.keys()]]).toEqual([
-    Infinity,
-    before,
-  ]);
-  await (await beginRestore(installed, parent))();
-  await world.running.stored(await installed.put("b", "1"));
-  await world.running.stop();
-});
+test.each(Object.keys(strangers))(
+  "a running backup waits while %s has replaced its own, and follows the restored one",
+  async (name) => {
+    const world = await production();
+    const [parent, before] = [await idOf(world), [...world.files.keys()]];
+    const installed = await createWorld(world.files);
+    await strangers[name]!(installed);
+    Object.assign(world.address, installed.address);
+    await until("it says so", () => world.reports.some((line) => /has a new store/.test(line)));
+    expect([world.running.backup.status().lagMs, [...world.files.keys()]]).toEqual([
+      Infinity,
+      before,
+    ]);
+    await installed.store.request({ kind: "delete-range", prefix: "", from: "", to: "" });
+    await (await beginRestore(installed, parent))();
+    await world.running.stored(await installed.put("b", "1"));
+    await world.running.stop();
+  },
+);
 
-const awaitsRestore = ({ name, ours }) => name === "an empty store" && ours === "an id";
-
-test.each(cases.filter((one) => one.theirs === one.ours && !awaitsRestore(one)))(
+test.each(cases.filter((one) => one.theirs === "no id" && one.ours === "no id"))(
   "$name, with $ours, ends a backup under which it replaces the store",
   async ({ name, theirs }) => {
     const world = await production({ hasNoId: theirs === "no id" });
@@ -183,10 +186,9 @@ test.each([false, true])(
     await endRestore();
     await world.running.stored(await successor.put("b", "1"));
     await world.running.stop();
-    setSystemTime(Date.now() + 10_000);
-    await successor.create({ keepMs: 0 }).backup.once();
-    expect(successor.events).toEqual(["beside", "full", "removed"]);
-    expect([...files.keys()].slice(0, -2)).toEqual(parentFiles);
+    await successor.create({ keepMs: 60_000 }).backup.once();
+    expect(successor.events).toEqual(["beside", "full"]);
+    expect([...files.keys()].slice(0, parentFiles.length)).toEqual(parentFiles);
 
     const id = await idOf(successor);
     await expect(load()).rejects.toThrow(`store ${formatStoreId(id)}, successor of`);
@@ -194,6 +196,10 @@ test.each([false, true])(
     expect([await latest(parent), await latest(id)]).toEqual(["a=3 customer=Ann", "b=1"]);
     const moment = atRevision(last);
     expect(await load(moment, await chooseStore(target, { moment }))).toBe("a=3 customer=Ann");
+
+    setSystemTime(Date.now() + 61_000);
+    await successor.create({ keepMs: 60_000 }).backup.once();
+    expect([parentFiles.filter((name) => files.has(name)), await load()]).toEqual([[], "b=1"]);
   },
 );
 
@@ -267,3 +273,44 @@ test.each([
     ),
   ).toBe(end);
 });
+
+/** The keys of the full copy are gone, and the last file has only deletes. */
+async function endingWithDelete(kept: readonly string[]) {
+  const world = await production({ hasNoId: true });
+  for (const key of kept) await world.running.save(key, "1");
+  for (const key of ["customer", "a"]) {
+    await world.store.request({ kind: "delete", key });
+    await world.running.stored(world.store.revision);
+  }
+  await world.running.stop();
+  return world;
+}
+
+test.each([
+  { kept: ["color"], isCompacted: false },
+  { kept: ["color"], isCompacted: true },
+  { kept: [], isCompacted: false },
+  { kept: [], isCompacted: true },
+])(
+  "files that end with a delete are continued after an upgrade: %j",
+  async ({ kept, isCompacted }) => {
+    const world = await endingWithDelete(kept);
+    if (isCompacted) await compact(world);
+    Object.assign(world.faults, { hasNoId: false, unnamedUntil: world.store.revision });
+    await world.create().backup.once();
+    expect(world.names("-upgraded.full")).toHaveLength(1);
+  },
+);
+
+test.each([false, true])(
+  "files that end with a delete refuse another store (compacted: %p)",
+  async (isCompacted) => {
+    const { files } = await endingWithDelete(["color"]);
+    const other = await createWorld(files);
+    other.faults.hasNoId = true;
+    for (const value of "stuvwxyz") await other.put("color", value);
+    if (isCompacted) await compact(other);
+    const refusal = { details: { code: "backup-of-other-store" } };
+    await expect(other.create().backup.once()).rejects.toMatchObject(refusal);
+  },
+);

@@ -19,7 +19,7 @@ export type BackupEvent =
   | { readonly kind: "gap"; readonly from: Revision; readonly to: Revision }
   /** Files have gone or are damaged. `restorable` is the last revision that can still be restored; 0: none. */
   | { readonly kind: "lost"; readonly restorable: Revision }
-  /** The target also has the files of these stores, which stay as they are. */
+  /** The target also has the files of these stores. */
   | { readonly kind: "beside"; readonly store: string; readonly others: readonly string[] }
   /** The key of the backup may not read the users and named keys. */
   | { readonly kind: "access-unreadable" }
@@ -55,7 +55,7 @@ export function formatEvent(event: BackupEvent): string {
     case "lost":
       return `files of the backup have gone or are damaged, so nothing ${event.restorable > 0 ? `after revision ${event.restorable} ` : ""}can be restored; taking a new full copy`;
     case "beside":
-      return `this is store ${event.store}; the files of store ${event.others.join(", ")} stay as they are`;
+      return `this is store ${event.store}; the target also has the files of store ${event.others.join(", ")}`;
     case "access-unreadable":
       return "users of etcd and named keys are not saved, because that needs an operator's key; a restore loses them, if the cluster has any";
     case "removed":

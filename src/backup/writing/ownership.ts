@@ -1,23 +1,37 @@
 /** Decides whether a store may be backed up to a target, and which of the files there are its own. */
 import { bytesEqual } from "../../base/bytes.ts";
-import { exitCodes, OperatorError } from "../../base/error.ts";
+import { exitCodes, OperatorError, type Suggestion } from "../../base/error.ts";
 import { formatClusterId, noRevision, noStore, type Revision } from "../../base/ids.ts";
-import { getOperation, type KeyVersion, listAllKeys } from "../../store/operations/command.ts";
+import {
+  getOperation,
+  type KeyVersion,
+  listAllKeys,
+  noLease,
+} from "../../store/operations/command.ts";
 import { formatIdentity, type StoreIdentity } from "../../store/operations/identity.ts";
 import { DamagedBackupError, type FileOwner } from "../backup-file.ts";
 import { type BackupFile, Catalog } from "../catalog.ts";
 import type { BackupSource } from "../source.ts";
 import { formatCatalog, isParentOf } from "../stores.ts";
-import type { BackupTarget } from "../target.ts";
+import { type BackupTarget, TargetError } from "../target.ts";
 
-/** An empty store has replaced the one that the backup has followed. A restore into it helps. */
-export class EmptyStoreError extends OperatorError {
+const useOtherTarget = "use an empty folder or prefix for this cluster";
+
+const restoreSuggestion = (location: string): Suggestion => ({
+  purpose: "if the cluster has lost its keys, replace all that it has now",
+  command: "cluster restore",
+  args: [location],
+  flags: ["--overwrite"],
+});
+
+/** An unrelated store has replaced the one that the backup has followed. A restore into it helps. */
+export class NewStoreError extends OperatorError {
   constructor({ location }: BackupTarget) {
     super({
       code: "backup-of-other-store",
       message: `${location} has the backup of another store`,
-      reason: "the cluster now has a new, empty store, which can be restored from there",
-      suggestions: [{ command: "cluster restore", args: [location] }],
+      reason: "the cluster now has a new store, which can be restored from there",
+      suggestions: [restoreSuggestion(location), useOtherTarget],
       exitCode: exitCodes.negative,
       effect: "nothing of this store was added to the backup",
     });
@@ -31,14 +45,7 @@ export class OtherStoreError extends OperatorError {
       code: "backup-of-other-store",
       message: `${location} has the backup of another store`,
       reason,
-      suggestions: [
-        "use an empty folder or prefix for this cluster",
-        {
-          purpose: "if the cluster has lost its keys",
-          command: "cluster restore",
-          args: [location],
-        },
-      ],
+      suggestions: [useOtherTarget, restoreSuggestion(location)],
       exitCode: exitCodes.negative,
       effect: "nothing of this store was added to the backup",
     });
@@ -94,12 +101,13 @@ export class OlderStoreError extends OtherStoreError {
   }
 }
 
-/** Keys that are compared, of each file. */
+/** Keys that are compared at a time. */
 const samplesMax = 32;
 
 /**
- * Files without an id only have the id of the cluster, which a new installation has too. So some of their keys are compared at
- * their last revision. If that is compacted, one key that the store has created at the same revision must do.
+ * Files without an id only have the id of the cluster, which a new installation has too. So some
+ * of their keys are compared at their last revision. If that is compacted, one key that the store
+ * has created at the same revision must do.
  */
 async function compareKeys(
   candidate: Candidate,
@@ -107,59 +115,83 @@ async function compareKeys(
   newest: BackupFile,
 ): Promise<void> {
   const { source, target, identity } = candidate;
-  const read = (versions: readonly KeyVersion[], revision: Revision) =>
-    Promise.all(versions.map(({ key }) => source.read(getOperation(key, revision), "found")));
-  const latest = await sampleKeys(candidate, newest);
-  if (catalog.isBlank) return;
-  const found = await read(latest, newest.to);
   const operation = { ...listAllKeys, limit: 1, revision: newest.to };
   const page = await source.read(operation, "listed");
-  const otherKeys = `the cluster has other keys at revision ${newest.to}`;
-  if (page !== null) {
-    if (!latest.every((sample, at) => isSame(sample, found[at])))
-      throw new OtherStoreError(target, otherKeys);
-    if (latest.length > 0 || page.items.length === 0) return;
-  }
-  const full = catalog.fulls.at(-1) ?? newest;
-  const samples = [...latest, ...(full === newest ? [] : await sampleKeys(candidate, full))];
-  const now = await read(samples, noRevision);
-  const hasWitness = samples.some((sample, at) => {
-    const key = now[at];
-    return key?.revision === sample.revision
-      ? isSame(sample, key)
-      : key?.created === sample.created;
-  });
   // A store that has always had an id is most likely another one.
   const wasUnnamed = identity.id === noStore || identity.unnamedUntil > 1;
-  if (hasWitness && (wasUnnamed || page !== null)) return;
+  const revision = page === null ? noRevision : newest.to;
+  const saved = { hasKeys: false, isComplete: catalog.spans().at(-1)?.to === newest.to };
+  for await (const samples of sampleKeys(candidate, catalog, newest)) {
+    if (samples === "damaged") {
+      saved.isComplete = false;
+      continue;
+    }
+    saved.hasKeys = true;
+    const found = await Promise.all(
+      samples.map(({ key }) => source.read(getOperation(key, revision), "found")),
+    );
+    const differs = (sample: KeyVersion, at: number): boolean =>
+      !isSame(sample, found[at]) && (found[at] !== null || sample.lease === noLease);
+    if (page !== null && saved.isComplete && samples.some(differs))
+      throw new OtherStoreError(target, `the cluster has other keys at revision ${newest.to}`);
+    const hasWitness = samples.some((sample, at) => isWitness(sample, found[at]));
+    if (hasWitness && (wasUnnamed || page !== null)) return;
+  }
+  if (catalog.isBlank) return;
+  const endsEmpty = saved.isComplete && !saved.hasKeys;
+  if (page === null ? endsEmpty && wasUnnamed : page.items.length === 0 && !saved.hasKeys) return;
   const reason =
     "its files name no store, and the keys of the cluster do not show that it is theirs";
   throw new OtherStoreError(target, reason);
 }
 
-const isSame = (
-  sample: KeyVersion,
-  found: { readonly revision: Revision; readonly value: Uint8Array } | null | undefined,
-): boolean => found?.revision === sample.revision && bytesEqual(found.value, sample.value!);
+type FoundKey = Pick<KeyVersion, "revision" | "created"> & { readonly value: Uint8Array };
 
-/** Keys that exist at the last revision of the file; none if it is damaged. Also compares the id of the cluster. */
-async function sampleKeys({ target, cluster }: Candidate, file: BackupFile): Promise<KeyVersion[]> {
-  const versions = new Map<string, KeyVersion>();
-  try {
-    for await (const block of target.read(file)) {
-      if (block.kind === "page") {
-        for (const item of block.items) versions.set(item.key, item);
-        if (file.kind === "full") break;
-      } else if (block.kind === "header" && block.cluster !== cluster) {
-        const [theirs, ours] = [block.cluster, cluster].map(formatClusterId);
-        throw new OtherStoreError(target, `it is of cluster ${theirs}, and this is ${ours}`);
-      }
-    }
-  } catch (error) {
-    if (error instanceof DamagedBackupError) return [];
-    throw error;
+const isSame = (sample: KeyVersion, found: FoundKey | null | undefined): boolean =>
+  found?.revision === sample.revision && bytesEqual(found.value, sample.value!);
+
+const isWitness = (sample: KeyVersion, found: FoundKey | null | undefined): boolean =>
+  found?.revision === sample.revision ? isSame(sample, found) : found?.created === sample.created;
+
+/**
+ * Yields keys that exist at the last revision of the backup: some of each file of changes, from
+ * the newest one back, and of each page of the full copy. Also compares the id of the cluster.
+ */
+async function* sampleKeys(
+  { target, cluster }: Candidate,
+  { fulls, changes }: Catalog,
+  newest: BackupFile,
+): AsyncGenerator<readonly KeyVersion[] | "damaged"> {
+  const full = fulls.at(-1);
+  const later = changes.filter((file) => file === newest || file.to > (full?.to ?? 0));
+  const changedLater = new Set<string>();
+  function* sample(versions: Iterable<KeyVersion>): Generator<readonly KeyVersion[]> {
+    const existing = [...versions].filter(
+      ({ key, value }) => value !== null && !changedLater.has(key),
+    );
+    const step = Math.ceil(existing.length / samplesMax);
+    if (existing.length > 0) yield existing.reverse().filter((_, at) => at % step === 0);
   }
-  const existing = [...versions.values()].filter(({ value }) => value !== null);
-  const step = Math.ceil(existing.length / samplesMax);
-  return existing.reverse().filter((_, at) => at % step === 0);
+  for (const file of [...later.reverse(), ...fulls.slice(-1)]) {
+    const changed = new Map<string, KeyVersion>();
+    try {
+      for await (const block of target.read(file)) {
+        if (block.kind === "header" && block.cluster !== cluster) {
+          const [theirs, ours] = [block.cluster, cluster].map(formatClusterId);
+          throw new OtherStoreError(target, `it is of cluster ${theirs}, and this is ${ours}`);
+        }
+        if (block.kind !== "page") continue;
+        if (file === full) yield* sample(block.items);
+        else for (const item of block.items) changed.set(item.key, item);
+      }
+    } catch (error) {
+      // A running backup removes the files that it has merged.
+      const hasGone = error instanceof TargetError && error.isMissing;
+      if (!hasGone && !(error instanceof DamagedBackupError)) throw error;
+      yield "damaged";
+      continue;
+    }
+    yield* sample(changed.values());
+    for (const key of changed.keys()) changedLater.add(key);
+  }
 }

@@ -19,7 +19,7 @@ import {
   type FileOwner,
   type PageTimes,
 } from "../backup-file.ts";
-import type { BackupFile, Catalog } from "../catalog.ts";
+import { type BackupFile, Catalog } from "../catalog.ts";
 import {
   AccessReader,
   readAccessFile,
@@ -27,7 +27,7 @@ import {
   savedAccessSchema,
 } from "../saved-access.ts";
 import type { BackupSource } from "../source.ts";
-import { storeWord } from "../stores.ts";
+import { obsoleteEarlierFiles, storeWord } from "../stores.ts";
 import { type BackupTarget, TargetError } from "../target.ts";
 import type { BackupEvent } from "./events.ts";
 import { KnownFiles } from "./known-files.ts";
@@ -122,8 +122,8 @@ export class StoreBackup {
   /** As last listed or written, and the content of one of them. */
   #accessFiles: readonly BackupFile[];
   #savedAccess: { readonly name: string; readonly access: SavedAccess } | null = null;
-  /** The other stores on the target, as reported. */
-  #others: readonly string[] = [];
+  /** The other stores on the target, as last listed. */
+  #others: readonly Catalog[] = [];
   #queue: QueuedPage[] = [];
   /** The small files since the last merge, and the `previous` of the first one. */
   #parts = { pages: [] as readonly QueuedPage[], files: 0, previous: noRevision };
@@ -164,17 +164,18 @@ export class StoreBackup {
     const catalogs = await target.stores();
     const found = await findOwnFiles({ source, target, identity, cluster }, catalogs);
     const backup = new StoreBackup(context, { identity, cluster }, found, start);
-    backup.#reportOthers(catalogs.filter((catalog) => catalog !== found.catalog));
+    backup.#setOthers(catalogs.filter((catalog) => catalog !== found.catalog));
     return backup;
   }
 
-  #reportOthers(catalogs: readonly Catalog[]): void {
-    const others = catalogs
-      .filter(({ isBlank }) => !isBlank)
-      .map(({ owner }) => storeWord(owner.id));
-    if (others.some((other) => !this.#others.includes(other)))
+  #setOthers(catalogs: readonly Catalog[]): void {
+    const namesOf = (all: readonly Catalog[]): readonly string[] =>
+      all.filter(({ isBlank }) => !isBlank).map(({ owner }) => storeWord(owner.id));
+    const reported = namesOf(this.#others);
+    const others = namesOf(catalogs);
+    if (others.some((other) => !reported.includes(other)))
       this.#context.report({ kind: "beside", store: storeWord(this.id), others });
-    this.#others = others;
+    this.#others = catalogs;
   }
 
   get catalog(): Catalog {
@@ -377,7 +378,7 @@ export class StoreBackup {
       });
       const catalogOf = (store: StoreId) => catalogs.find(({ owner }) => owner.id === store);
       const own = catalogOf(this.id) ?? (this.#owner.isUpgraded ? catalogOf(noStore) : undefined);
-      this.#reportOthers(catalogs.filter((catalog) => catalog !== own));
+      this.#setOthers(catalogs.filter((catalog) => catalog !== own));
       // A file that was written meanwhile may not be listed.
       if (accessFiles === this.#accessFiles) this.#accessFiles = own?.access ?? [];
       return own?.files ?? [];
@@ -462,16 +463,22 @@ export class StoreBackup {
   async removeObsolete(target: BackupTarget): Promise<void> {
     const { source, keepMs, report, unixMs } = this.#context;
     const { catalog } = this;
-    const obsolete = catalog.obsoleteFiles(unixMs() - (keepMs ?? Number.POSITIVE_INFINITY));
+    const cutoffMs = unixMs() - (keepMs ?? Number.POSITIVE_INFINITY);
+    const earlier = new Set(obsoleteEarlierFiles(catalog, this.#others, cutoffMs));
+    const obsolete = [...earlier, ...catalog.obsoleteFiles(cutoffMs)];
     for (const { name } of obsolete) {
       source.throwIfAborted();
       await target.remove(name);
       this.#files.onRemoved(name);
     }
+    if (earlier.size > 0) this.#others = this.#others.map((other) => without(other, earlier));
     const files = obsolete.length - catalog.merged.length;
     if (files > 0) report({ kind: "removed", files });
   }
 }
+
+const without = ({ files, access }: Catalog, removed: ReadonlySet<BackupFile>): Catalog =>
+  new Catalog([...files, ...access].filter((file) => !removed.has(file)));
 
 const sizeOf = (pages: readonly QueuedPage[]): number =>
   pages.flatMap(({ parts }) => parts).reduce((sum, { length }) => sum + length, 0);

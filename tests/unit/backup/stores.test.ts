@@ -5,6 +5,7 @@ import {
   catalogsOf,
   chooseCatalog,
   lastSuccessor,
+  obsoleteEarlierFiles,
   parseStoreWord,
 } from "../../../src/backup/stores.ts";
 import { KnownFiles } from "../../../src/backup/writing/known-files.ts";
@@ -63,10 +64,15 @@ test.each([
   ["1@10 2<1@20", { store: 2 }, 2],
   ["1@10 2<1@20", { store: 3 }, "not-in-backup"],
   ["1@10 2<1@20", { moment: { kind: "time", timeMs: 19 } }, 1],
-  ["1@10 2<1@20", { moment: { kind: "time", timeMs: 20 } }, "several-stores"],
+  ["1@10 2<1@20", { moment: { kind: "time", timeMs: 20 } }, 2],
+  ["1@10 2<1@20", { moment: { kind: "time", timeMs: 9 } }, 1],
+  ["1@10 2<1@20", { moment: { kind: "time", timeMs: 21 } }, 2],
+  ["1@10 2<1@20 2<1@22 1@30", { moment: { kind: "time", timeMs: 25 } }, 1],
+  ["1@10 2<1@20 2<1@22 1@30", { moment: { kind: "time", timeMs: 21 } }, "several-stores"],
+  ["1@10 2@10", { moment: { kind: "revision", revision: 10 } }, "several-stores"],
   ["1@10 2<1@20", { moment: { kind: "revision", revision: 10 } }, 1],
   ["1@10 2<1@20", { moment: { kind: "revision", revision: 20 } }, 2],
-  ["1@10 2<1@20", { moment: { kind: "revision", revision: 15 } }, "several-stores"],
+  ["1@10 2<1@20", { moment: { kind: "revision", revision: 15 } }, 1],
 ] as [string, object, unknown][])(
   "of %s, a restore with %j takes %p",
   (files, choice, expected) => {
@@ -89,6 +95,30 @@ test.each([
   ["1@10 2@20", "several-stores"],
 ])("of %s, an application takes %p by itself", (files, expected) => {
   expect(outcome(() => lastSuccessor(catalogs(files), "t"))).toBe(expected);
+});
+
+// The backup is that of store 9.
+test.each([
+  ["1@10 1@11+ 9<1@20", 20, "1@10 1@11"],
+  ["1@10 1@11+ 9<1@20", 19, ""],
+  ["1@10 1@12 9<1@20", 19, "1@10"],
+  ["1@10 9<1@20+", 30, ""],
+  ["1@10 2<1@20 9<2@30", 25, "1@10"],
+  ["1@10 2<1@20 9<2@30", 30, "1@10 2@20"],
+  ["0@10 1^@15 9<1@20", 20, "0@10 1@15"],
+  ["0@10 9<0@20", 20, "0@10"],
+  ["1@10 2<1@12 3<2@14+ 9<1@20", 20, "3@14 2@12 1@10"],
+  // Stores that are unrelated, are later, or have gone on beside it.
+  ["1@10 9@20", 30, ""],
+  ["9@10 1<9@20", 30, ""],
+  ["1@10 1@12 9<1@20 1@21+", 30, ""],
+  ["1@10 9<1@20 2<1@21", 30, "1@10"],
+])("of %s, a restore to time %d or later does not need: %s", (files, cutoffMs, expected) => {
+  const all = catalogs(files);
+  const own = all.find(({ owner }) => owner.id === 9)!;
+  const others = all.filter((catalog) => catalog !== own);
+  const obsolete = obsoleteEarlierFiles(own, others, cutoffMs);
+  expect(obsolete.map(({ owner, to }) => `${owner!.id}@${to}`).join(" ")).toBe(expected);
 });
 
 test("--store takes an id, or unnamed", () => {
