@@ -119,10 +119,18 @@ function parseValues<T extends ArgsDef>(
 }
 
 export type CommandInput<T extends ArgsDef> = {
-  readonly args: ArgValues<T & typeof globalArgs>;
+  readonly args: ArgValues<T & typeof globalArgs> & {
+    /** The flag or variable that has set `data`; null if that has its default. */
+    readonly dataSource: string | null;
+  };
   readonly rest: readonly string[];
   readonly context: CommandContext;
 };
+
+function dataSourceOf({ flags, commandLineFlags }: CommandLine): string | null {
+  if (commandLineFlags.has("data")) return "--data";
+  return flags.has("data") ? "RUSTY_BOAT_DATA" : null;
+}
 
 export function command<const T extends ArgsDef>(
   options: CommandHelp & {
@@ -136,7 +144,8 @@ export function command<const T extends ArgsDef>(
   const start = async (context: CommandContext): Promise<CommandExit> => {
     const { parsed, positionals } = context.line;
     const rest = positionals.slice(positionalNames(options.args).length);
-    const exit = await options.run({ args: parseValues(definitions, parsed), rest, context });
+    const args = { ...parseValues(definitions, parsed), dataSource: dataSourceOf(context.line) };
+    const exit = await options.run({ args, rest, context });
     return exit ?? exitCodes.ok;
   };
   return { rest: null, ...options, commands: null, defaultCommand: null, start };

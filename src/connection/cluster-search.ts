@@ -1,6 +1,7 @@
 /**
  * The one search for the cluster that a client talks to: the nodes that the user has named, or else those of an
  * environment variable, or else `cluster.json` in the data folder, or else the default address of a first node.
+ * If the user has named the data folder, only the cluster of that folder is accepted there.
  * The caller provides files and variables, because a browser has none.
  */
 import { type Address, formatAddress, parseAddress } from "../base/address.ts";
@@ -36,9 +37,12 @@ export type ClusterSearch = {
     readonly list: string | readonly string[] | undefined;
   }[];
   readonly dataFolder: string;
+  /** The flag or variable that has named the folder; null if it is the default one. */
+  readonly dataSource: string | null;
   readonly secretFile: string | undefined;
   readonly clusterId: number | undefined;
   readonly readClusterFile: (dataFolder: string) => LocalCluster | null;
+  readonly readJournalCluster: (dataFolder: string) => number | null;
   readonly findSecretFile: (dataFolder: string) => string | null;
   /** The error for a text that is not what `addressForms` describes. */
   readonly invalidAddress: (text: string, source: string) => Error;
@@ -86,12 +90,36 @@ export function findCluster(search: ClusterSearch): FoundCluster {
     return { ...found, nodes: file.nodes, gateways: [], source: `${dataFolder}/cluster.json` };
   const defaultAddress: Address = { host: loopbackHost(), port: 7101 };
   const source = `the default ${formatAddress(defaultAddress)}, because ${dataFolder} has no cluster.json`;
+  const clusterId = clusterOfNamedFolder(search);
   return {
     ...found,
+    clusterId: search.clusterId ?? clusterId,
     nodes: [{ id: null, address: defaultAddress, pid: null }],
     gateways: [],
     source,
   };
+}
+
+/** A node that `cluster up` has not started leaves only its journal. 0: no folder is named. */
+function clusterOfNamedFolder(search: ClusterSearch): number {
+  const { dataFolder, dataSource } = search;
+  if (dataSource === null) return 0;
+  const cluster = search.readJournalCluster(dataFolder);
+  if (cluster === null) throw new NoClusterInFolderError({ dataFolder, dataSource });
+  return cluster;
+}
+
+export class NoClusterInFolderError extends OperatorError {
+  constructor({ dataFolder, dataSource }: Record<"dataFolder" | "dataSource", string>) {
+    super({
+      code: errorTable.unreachable.commandLine,
+      message: `there is no cluster in ${dataFolder}`,
+      reason: `${dataSource} names this folder, and it has no cluster.json and no readable journal; correct the path, or name the nodes in RUSTY_BOAT_URL`,
+      suggestions: [{ purpose: "to start a new cluster there", command: "cluster up" }],
+      exitCode: exitCodes.unreachable,
+      effect: "nothing was sent",
+    });
+  }
 }
 
 /** Commas, spaces or both separate the items. */

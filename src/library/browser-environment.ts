@@ -14,6 +14,8 @@ export const readVariables = (): Record<string, string> => ({});
 
 export const readClusterFile = (): null => null;
 
+export const readJournalCluster = (): null => null;
+
 export const findSecretFile = (): null => null;
 
 export function followSecretFile(): never {

@@ -8,6 +8,8 @@ import type { LocalCluster } from "../connection/cluster-search.ts";
 import { BoatError } from "./errors.ts";
 
 /** @internal */
+export { readJournalCluster } from "../platform/journal-cluster.ts";
+/** @internal */
 export { findSecretFile, followSecretFile } from "../platform/secret-file.ts";
 
 export const hasUdp: boolean = true;

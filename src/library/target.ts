@@ -7,6 +7,7 @@ import {
   noConnectionHint,
   noSecretHint,
   readClusterFile,
+  readJournalCluster,
   readVariables,
 } from "#environment";
 import { OperatorError } from "../base/error.ts";
@@ -30,6 +31,7 @@ export type ConnectOptions = {
    * Addresses of some nodes: `10.0.0.1:7101,10.0.0.2:7101`. The client learns the others. Or the HTTP servers of some nodes, if
    * there is no way for UDP: `wss://boat.example`. Default: the environment variable
    * RUSTY_BOAT_URL or RUSTY_BOAT_NODES, or else the cluster that `rusty-boat cluster up` has started in RUSTY_BOAT_DATA or ./data, or else 127.0.0.1:7101.
+   * A RUSTY_BOAT_DATA without a cluster is an error.
    */
   readonly nodes?: string | readonly string[];
   /** File with the secret of the clients. Default: RUSTY_BOAT_SECRET_FILE, or the one that `cluster up` has written. */
@@ -58,10 +60,10 @@ export async function findTarget(options: ConnectOptions): Promise<FoundTarget> 
     }
     const keys = findKeys(options, found);
     const target = await resolveCluster({ ...found, keys: keys ?? wellKnownKeys });
-    // An id from cluster.json is not the user's choice. A new cluster in that folder writes its own.
+    // An id from the data folder is not the user's choice. A new cluster in that folder writes its own.
     const isBound = clusterIdOf(options) !== undefined;
     const mayFollow = (cluster: number): boolean =>
-      !isBound && (!found.isLocalCluster || cluster === localClusterId(dataFolder));
+      !isBound && (found.clusterId === 0 || cluster === localClusterId(dataFolder));
     return { target: { ...target, mayFollow }, hint: hintFor(found, keys) };
   } catch (error) {
     throw error instanceof OperatorError ? toBoatError(error) : error;
@@ -69,11 +71,11 @@ export async function findTarget(options: ConnectOptions): Promise<FoundTarget> 
 }
 
 /** The file can be missing or incomplete while a new cluster is created. */
-function localClusterId(dataFolder: string): number | undefined {
+function localClusterId(dataFolder: string): number | null {
   try {
-    return readClusterFile(dataFolder)?.clusterId;
+    return readClusterFile(dataFolder)?.clusterId ?? readJournalCluster(dataFolder);
   } catch {
-    return undefined;
+    return null;
   }
 }
 
@@ -106,9 +108,12 @@ function search(options: ConnectOptions, dataFolder: string): FoundCluster {
       })),
     ],
     dataFolder,
+    dataSource: variable("RUSTY_BOAT_DATA") === undefined ? null : "RUSTY_BOAT_DATA",
     secretFile: secretFile ?? variable("RUSTY_BOAT_SECRET_FILE"),
     clusterId: clusterIdOf(options),
-    ...{ readClusterFile, findSecretFile },
+    readClusterFile,
+    readJournalCluster,
+    findSecretFile,
     invalidAddress: (text, source) =>
       invalidAddress(`"${text}" in ${source} is not an address: use ${addressForms}`),
   });

@@ -13,6 +13,7 @@ import {
 } from "../../connection/cluster-search.ts";
 import { readClusterFile } from "../../devcluster/cluster-file.ts";
 import { findFolderNode } from "../../embedded/sharing/folder-client.ts";
+import { readJournalCluster } from "../../platform/journal-cluster.ts";
 import { findSecretFile, followSecretFile } from "../../platform/secret-file.ts";
 import { type RoleKeys, wellKnownKeys } from "../../protocol/encryption.ts";
 import { activeSegmentName } from "../../storage/file-names.ts";
@@ -43,7 +44,11 @@ export const clusterSecretArg = option(
 
 export const targetFlagNames = ["nodes", "cluster-id", "secret-file"] as const;
 
-export type TargetFlags = { readonly data: string } & {
+export type TargetFlags = {
+  readonly data: string;
+  /** See `CommandInput`. */
+  readonly dataSource?: string | null;
+} & {
   readonly [Name in keyof typeof targetArgs]?: string | undefined;
 };
 
@@ -75,10 +80,12 @@ export async function resolveTarget(
       },
     ],
     dataFolder,
+    dataSource: args.dataSource ?? null,
     secretFile: args["secret-file"] ?? file?.secretFile ?? undefined,
     clusterId:
       id === undefined ? undefined : parseValue(clusterId, { source: "--cluster-id", value: id }),
     readClusterFile: () => file,
+    readJournalCluster,
     findSecretFile,
     invalidAddress: (value, source) =>
       invalidValue({

@@ -1,16 +1,18 @@
 /** The command line and the library find the same cluster. */
 import { afterAll, afterEach, expect, test } from "bun:test";
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { cpSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { formatAddress } from "../../../src/base/address.ts";
 import { nodeId } from "../../../src/base/ids.ts";
 import { resolveTarget } from "../../../src/cli/args/target.ts";
+import { command, named } from "../../../src/cli/command.ts";
 import type { NodeAddress } from "../../../src/client/nodes.ts";
 import { writeClusterFile } from "../../../src/devcluster/cluster-file.ts";
 import { BoatError } from "../../../src/library/errors.ts";
 import { findTarget } from "../../../src/library/target.ts";
 import { ensureSecretFile, secretPath } from "../../../src/platform/secret-file.ts";
+import { runArgv } from "./support.ts";
 
 const data = mkdtempSync(join(tmpdir(), "rusty-boat-"));
 const local = { id: nodeId(1), address: { host: "127.0.0.1", port: 9 }, pid: null, joinedAs: null };
@@ -115,4 +117,44 @@ test("a secret file that cannot be used is a BoatError with the code of the comm
   const error = await findTarget({ nodes: one, secretFile }).catch((thrown: unknown) => thrown);
   expect(error).toBeInstanceOf(BoatError);
   expect(error).toMatchObject({ code: "bad-secret" });
+});
+
+test.each(["mistyped", "empty"])(
+  "a folder that is named and has no cluster is an error, unless nodes are named too: %s",
+  async (name) => {
+    const folder = join(data, name);
+    if (name === "empty") mkdirSync(folder);
+    process.env["RUSTY_BOAT_DATA"] = folder;
+    const flags = { data: folder, dataSource: "--data", nodes: undefined };
+    const message = expect.stringContaining(`no cluster in ${folder}`);
+    await expect(resolveTarget(flags)).rejects.toMatchObject({ message });
+    await expect(findTarget({})).rejects.toMatchObject({ code: "unreachable", message });
+    expect((await resolveTarget({ data: folder })).isDefaultAddress).toBe(true);
+    expect(format((await resolveTarget({ ...flags, nodes: one })).nodes)).toBe(one);
+    expect(format((await findTarget({ nodes: one })).target.nodes)).toBe(one);
+  },
+);
+
+test.each([
+  [["--data", "data"], {}, "--data"],
+  [[], { RUSTY_BOAT_DATA: "data" }, "RUSTY_BOAT_DATA"],
+  [[], { RUSTY_BOAT_DATA: "" }, null],
+])("with %j and %j, the folder is named by %p", async (words, environment, expected) => {
+  const sources: unknown[] = [];
+  const run = async ({ args }) => void sources.push(args.dataSource);
+  const root = named("rusty-boat", command({ description: "", examples: {}, args: {}, run }));
+  await runArgv(root, words, { environment });
+  expect(sources).toEqual([expected]);
+});
+
+test.each([
+  ["format-1-log", 0xd0c95d71c2e6],
+  ["level-2/cluster", 0x28173f3bf3a4],
+])("a named folder with only the journal of %s stands for that cluster", async (name, id) => {
+  const folder = join(data, name);
+  cpSync(join(import.meta.dir, "../../fixtures", name, "node1.log"), join(folder, "node1.log"));
+  process.env["RUSTY_BOAT_DATA"] = folder;
+  const { target } = await findTarget({});
+  const { clusterId } = await resolveTarget({ data: folder, dataSource: "--data" });
+  expect([clusterId, target.cluster, target.mayFollow?.(0xabc)]).toEqual([id, id, false]);
 });

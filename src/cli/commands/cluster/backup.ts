@@ -10,6 +10,7 @@ import { backupLimits } from "../../../backup/writing/store-backup.ts";
 import { type Address, formatAddress } from "../../../base/address.ts";
 import { errorMessage, exitCodes, OperatorError } from "../../../base/error.ts";
 import type { StoreId } from "../../../base/ids.ts";
+import { NoClusterInFolderError } from "../../../connection/cluster-search.ts";
 import { sleep } from "../../../platform/deferred.ts";
 import { hostToBind } from "../../../platform/local-hosts.ts";
 import {
@@ -86,6 +87,7 @@ export const backupCommand = command({
         const isAway =
           error instanceof OperatorError && error.details.exitCode === exitCodes.unreachable;
         if (isConnected || args.follow !== true || !isAway) throw error;
+        if (error instanceof NoClusterInFolderError) throw error;
         if (isFirst) await printEvent(context, { kind: "failed", work: "start", error });
         await sleep(backupLimits.retryMs);
       }

@@ -23,7 +23,7 @@ import {
   nodeOrLeader,
   parseValue,
 } from "../../args/flag-values.ts";
-import { resolveTarget } from "../../args/target.ts";
+import { resolveTarget, type TargetFlags } from "../../args/target.ts";
 import { invalidValue } from "../../args/usage-errors.ts";
 import { type Command, command } from "../../command.ts";
 import type { CommandResult } from "../../output/output.ts";
@@ -51,14 +51,14 @@ const nodeActionCommand = (action: NodeAction, description: string, pastTense: s
       [`rusty-boat cluster ${action} 3`]: `${action} node3`,
     },
     async run({ args, context }) {
-      const node = args.node === "leader" ? await findLeader(args.data) : args.node;
+      const node = args.node === "leader" ? await findLeader(args) : args.node;
       await requestControl(args.data, { kind: action, node });
       return context.output.print(actionResult(`${pastTense} node${node}`, action, node));
     },
   });
 
-async function findLeader(data: string): Promise<NodeId> {
-  const target = await resolveTarget({ data });
+async function findLeader(flags: TargetFlags): Promise<NodeId> {
+  const target = await resolveTarget(flags);
   const status = await queryCluster(target, statusTimeoutMs);
   throwWithoutQuorum(status, target);
   return must(status.leader, "a cluster with a quorum has a leader");

@@ -177,8 +177,9 @@ const keptError = (): OperatorError =>
     effect: "all nodes accept the new secret and the old one",
   });
 
+/** The folder needs no cluster for this. */
 export const secretFileOf = async (args: TargetFlags): Promise<string> =>
-  (await resolveTarget(args)).secretFile ?? secretPath(resolve(args.data));
+  (await resolveTarget({ ...args, dataSource: null })).secretFile ?? secretPath(resolve(args.data));
 
 const idOf = (secret: Secret): string => keysOf(secret).of("peer").map(formatKeyId).join();
 

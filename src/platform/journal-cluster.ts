@@ -1,0 +1,31 @@
+/** Finds out which cluster the journals of a data folder belong to, without opening the folder. */
+import { closeSync, openSync, readdirSync, readSync } from "node:fs";
+import { join } from "node:path";
+import { frameBytes, payloadBytesAt, readSegmentHeader } from "../storage/record.ts";
+
+/** A segment header with the addresses of all members is smaller. */
+const headerBytesMax = 1 << 16;
+
+/** Returns null if the folder has no journal that this user can read. */
+export function readJournalCluster(folder: string): number | null {
+  try {
+    const name = readdirSync(folder).findLast((one) => /^node\d+(\.\d{15})?\.log$/.test(one));
+    if (name === undefined) return null;
+    const bytes = readStart(join(folder, name));
+    const header = readSegmentHeader(bytes, frameBytes, frameBytes + payloadBytesAt(bytes, 0));
+    return typeof header === "string" ? null : header.identity.cluster;
+  } catch {
+    return null;
+  }
+}
+
+function readStart(path: string): Uint8Array {
+  const bytes = new Uint8Array(headerBytesMax);
+  const file = openSync(path, "r");
+  try {
+    readSync(file, bytes);
+    return bytes;
+  } finally {
+    closeSync(file);
+  }
+}
