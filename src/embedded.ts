@@ -50,7 +50,7 @@ export async function open(options: OpenOptions): Promise<Boat> {
   let backup: NodeBackup | null = null;
   const stop = (): Promise<void> => running.stop(backup?.stop());
   try {
-    backup = await startBackup(node, options);
+    backup = await startBackup(node, settings.data, options);
     const backupStatus = backup?.status.bind(backup);
     return await Boat.openEmbedded({ ...node, stop, backupStatus }, options.timeoutMs);
   } catch (error) {
@@ -90,7 +90,11 @@ function reportFailure(
   return error;
 }
 
-async function startBackup(node: EmbeddedNode, options: OpenOptions): Promise<NodeBackup | null> {
+async function startBackup(
+  node: EmbeddedNode,
+  folder: string,
+  options: OpenOptions,
+): Promise<NodeBackup | null> {
   const { backup: location, backupKeepMs = null, restoreIfEmpty = false, signal } = options;
   if (location === undefined) return null;
   const { NodeBackup } = await loadBackupCode();
@@ -100,6 +104,7 @@ async function startBackup(node: EmbeddedNode, options: OpenOptions): Promise<No
       (options.log ?? printProblems)({ ...entry, message: withOptionNames(entry.message) }),
     );
   const settings = {
+    folder,
     location: resolveLocation(location),
     keepMs: backupKeepMs,
     restoresIfEmpty: restoreIfEmpty,

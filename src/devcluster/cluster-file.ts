@@ -3,7 +3,7 @@
  * supervisor writes it, all other commands read it. It is kept when the cluster stops, because the cluster id must stay
  * the same. It contains the token of the control channel, so only its owner can read it.
  */
-import { readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
+import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { type Address, formatAddress, parseAddress } from "../base/address.ts";
 import { type ExitCode, errorCode, errorMessage, exitCodes, OperatorError } from "../base/error.ts";
@@ -14,7 +14,7 @@ import { parseClusterId } from "../node/config.ts";
 import { listFolder } from "../platform/disk.ts";
 import { inheritOwner } from "../platform/file-owner.ts";
 import { replaceFile } from "../platform/locks/replace-file.ts";
-import { format1FilePattern, upgradeClusterJson } from "../upgrade/format1-files.ts";
+import { upgradeClusterJson } from "../upgrade/format1-files.ts";
 
 export type ClusterNode = {
   readonly id: NodeId;
@@ -139,30 +139,6 @@ export function parseClusterFile(text: string): ClusterFile | null {
 /** The token of the control channel must not be sent to another machine. */
 const isLocalUrl = (url: string | undefined): boolean =>
   url === undefined || /^http:\/\/(127\.0\.0\.1|\[::1\]):\d+$/.test(url);
-
-/**
- * `cluster up --fresh` deletes these files and no others. Lock files are kept: if one were deleted while a process holds
- * the lock, a second process could lock a new file with the same name.
- */
-const dataFilePatterns = [
-  /^node\d+\.(log|txt|snap)$/,
-  /** Closed segments, snapshots, truncated tails, damaged files and temporary files (storage/file-names.ts). */
-  /^node\d+\.(\d{15}\.)?(log|snap)(\.(new|part|repaired|repairing|(damaged|truncated)(-\d+)+))?$/,
-  /^node\d+\.location(-\d+|\.new)$/,
-  format1FilePattern,
-  /^cluster\.json(\.new)?$/,
-  /^(cluster|gateway)\.txt$/,
-];
-
-export const isDataFile = (name: string): boolean =>
-  dataFilePatterns.some((pattern) => pattern.test(name));
-
-export function removeDataFiles(dataFolder: string): void {
-  for (const name of listFolder(dataFolder).filter(isDataFile)) {
-    const path = join(dataFolder, name);
-    if (statSync(path).isFile()) rmSync(path);
-  }
-}
 
 /** Ids of the nodes whose active segment is in the folder, sorted. */
 export const nodesWithJournal = (dataFolder: string): readonly NodeId[] =>

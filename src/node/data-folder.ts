@@ -197,6 +197,7 @@ const dataFilePatterns = [
   /^node\d+\.location(-\d+|\.new)$/,
   format1FilePattern,
   /^cluster\.json(\.new)?$/,
+  /^backup\.\w+-\w+\.checked$/,
   /^(cluster|gateway)\.txt$/,
 ];
 

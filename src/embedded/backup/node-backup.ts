@@ -9,6 +9,8 @@ import { BackupTarget } from "../../backup/target.ts";
 import { type BackupEvent, formatEvent, isWarning } from "../../backup/writing/events.ts";
 import { OlderStoreError, OtherStoreError } from "../../backup/writing/ownership.ts";
 import { errorMessage, OperatorError } from "../../base/error.ts";
+import { noStore } from "../../base/ids.ts";
+import type { NodeStatus } from "../../client/cluster-status.ts";
 import type { EmbeddedNode } from "../../library/embedded-node.ts";
 import type { BackupStatus } from "../../library/status.ts";
 import { describeFailure } from "../failure.ts";
@@ -16,6 +18,7 @@ import type { Failure } from "../messages.ts";
 import type { LogEntry } from "../options.ts";
 import { OwnNode } from "./own-node.ts";
 import { restoreIfEmpty } from "./restore-if-empty.ts";
+import { CheckedStores } from "./store-check.ts";
 
 const timing = {
   /** Interval at which the node is asked whether it leads. */
@@ -30,6 +33,7 @@ const timing = {
 } as const;
 
 export type BackupSettings = {
+  readonly folder: string;
   readonly location: string;
   readonly keepMs: number | null;
   readonly restoresIfEmpty: boolean;
@@ -43,7 +47,9 @@ export class NodeBackup {
   readonly #node: OwnNode;
   readonly #settings: BackupSettings;
   readonly #target: BackupTarget;
+  readonly #checked: CheckedStores;
   readonly #stopping = new AbortController();
+  #checkedStore = noStore;
   #hasNodeFailed = false;
   #supervised = Promise.resolve();
   #stopped: Promise<void> | null = null;
@@ -55,6 +61,7 @@ export class NodeBackup {
     this.#node = node;
     this.#settings = settings;
     this.#target = new BackupTarget(settings.location);
+    this.#checked = new CheckedStores(settings);
   }
 
   static async start(node: EmbeddedNode, settings: BackupSettings): Promise<NodeBackup | Failure> {
@@ -69,7 +76,7 @@ export class NodeBackup {
       });
       settings.signal?.throwIfAborted();
       settings.signal?.addEventListener("abort", abort);
-      if (settings.restoresIfEmpty) await started.#restore();
+      if (settings.restoresIfEmpty) await started.#restore(node);
       started.#supervised = started.#supervise();
       return started;
     } catch (error) {
@@ -81,10 +88,30 @@ export class NodeBackup {
     }
   }
 
-  #restore(): Promise<void> {
+  async #restore({ cluster, hasPeers }: EmbeddedNode): Promise<void> {
     const { signal } = this.#stopping;
+    const { folder, log } = this.#settings;
     const target = this.#target.with({ signal });
-    return restoreIfEmpty({ node: this.#node, target, signal, log: this.#settings.log });
+    const checked = this.#checked;
+    await restoreIfEmpty({
+      node: this.#node,
+      cluster,
+      hasPeers,
+      folder,
+      checked,
+      target,
+      signal,
+      log,
+    });
+    this.#noteChecked(await this.#node.status());
+  }
+
+  /** A new cluster gets its id after `open` has returned. */
+  #noteChecked(status: NodeStatus | null): void {
+    const id = status?.identity?.id ?? noStore;
+    if (id === noStore) return;
+    this.#checkedStore = id;
+    this.#checked.add(id);
   }
 
   /** An instance that does not lead knows what the leader's backup has reported to its node. */
@@ -106,6 +133,8 @@ export class NodeBackup {
     let wasLate = false;
     while (!signal.aborted) {
       const status = await this.#node.status();
+      if (this.#settings.restoresIfEmpty && this.#checkedStore === noStore)
+        this.#noteChecked(status);
       if (this.#node.isInCharge(status)) {
         const isPaused =
           this.#ended !== null && performance.now() < this.#ended.at + timing.restartMs;

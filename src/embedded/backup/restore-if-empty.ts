@@ -1,114 +1,242 @@
 /**
- * `restoreIfEmpty`: returns when the store may be used. A store that has never had a key gets the last one of the target, and a
- * restore that has stopped is finished. The instance whose node leads does that, and the others wait for it.
+ * `restoreIfEmpty`: returns when the store has the data of the backup, or throws. The ids of the
+ * stores decide that (store-check.ts). Another store is replaced by a restore if it has no keys, and
+ * a restore that has stopped is finished. The instance whose node leads does that; the others wait.
  */
 import { setTimeout as sleep } from "node:timers/promises";
 import { isClusterAway } from "../../backup/backup.ts";
 import { formatTime } from "../../backup/backup-file.ts";
+import type { Catalog } from "../../backup/catalog.ts";
 import { Destination } from "../../backup/destination.ts";
 import { restoreBackup } from "../../backup/restore/restore.ts";
 import { lastSuccessor, storeWord } from "../../backup/stores.ts";
 import { type BackupTarget, TargetError } from "../../backup/target.ts";
-import { OperatorError } from "../../base/error.ts";
-import type { StoreId } from "../../base/ids.ts";
+import { unreachable } from "../../base/assert.ts";
+import { exitCodes, OperatorError } from "../../base/error.ts";
+import { noStore, type StoreId } from "../../base/ids.ts";
 import { pluralize } from "../../base/plural.ts";
+import type { NodeStatus } from "../../client/cluster-status.ts";
 import { parseRestoreMark } from "../../client/restore-mark.ts";
+import { listAllKeys } from "../../store/operations/command.ts";
+import { noIdentity, type StoreIdentity } from "../../store/operations/identity.ts";
+import { isLockEntry } from "../../store/operations/limits.ts";
 import type { LogEntry } from "../options.ts";
 import type { OwnNode } from "./own-node.ts";
+import { type CheckedStores, findLack, findReplacement } from "./store-check.ts";
 
 const timing = {
   pollMs: 100,
   /** For one read of the store's state. */
   readMs: 1000,
+  /** A store that was checked before starts without a target that is silent for this time. */
+  optionalListMs: 5000,
   /** Interval at which a wait is reported, and the progress of a restore. */
   reportMs: 10_000,
   /** The leader may be an executable. So another instance restores if the store has not changed for this time. */
   takeOverMs: 15_000,
+  /** For the locks of a build step that was killed: twice their default TTL. */
+  locksMs: 20_000,
 } as const;
 
+const strayKeys = { readMax: 100, namedMax: 3 } as const;
+
+/** Another instance has begun or ended a restore meanwhile. */
 const raceCodes = ["cluster-not-empty", "store-replaced", "outcome-unknown", "outcome-expired"];
 
 type Context = {
   readonly node: OwnNode;
+  readonly cluster: number;
+  readonly hasPeers: boolean;
+  readonly folder: string;
+  readonly checked: CheckedStores;
   readonly target: BackupTarget;
   readonly signal: AbortSignal;
   readonly log: (entry: LogEntry) => void;
 };
 
 type StoreState =
-  | { readonly kind: "used" }
-  | { readonly kind: "unknown"; readonly error: OperatorError }
-  | { readonly kind: "empty" }
-  /** `store`: the one that is being restored. */
-  | { readonly kind: "marked"; readonly store: StoreId | undefined };
+  /** It has the data of the backup, or the target has none. */
+  | { readonly kind: "ready" }
+  | { readonly kind: "unknown"; readonly reason: string }
+  /** Another store without keys. `isUsed`: it has had some. */
+  | { readonly kind: "empty"; readonly source: StoreId | undefined; readonly isUsed: boolean }
+  | { readonly kind: "marked"; readonly source: StoreId | undefined }
+  /** Another store with keys, of which these are the first. */
+  | { readonly kind: "stray"; readonly lack: string; readonly keys: readonly string[] };
 
 export async function restoreIfEmpty(context: Context): Promise<void> {
-  const { node, target, signal, log } = context;
+  const { node, signal, log } = context;
+  const examiner = new Examiner(context);
   let progress = { revision: 0, at: performance.now() };
   let reportedAt = performance.now();
-  let saved: StoreId | undefined;
+  let lockedSince: number | null = null;
   for (; ; await sleep(timing.pollMs, null, { signal })) {
     const status = await node.status();
-    const revision = status?.revision ?? 0;
-    // An application that has its data needs neither the target nor a leader to start.
-    if (revision > 1 && (status?.identity?.restoreMark ?? null) === null) return;
-    const state = await readState(context);
-    if (state.kind === "used") return;
-    if (state.kind !== "marked" && saved === undefined) {
-      const found = await findSaved(target).catch((error) => {
-        if (state.kind === "empty") throw error;
-        return undefined;
-      });
-      const message = `${target.location} has no backup of any keys, so nothing is restored`;
-      if (found === null) return log({ level: "warn", message });
-      saved = found;
-    }
+    const state = await examiner.examine(status);
     const now = performance.now();
+    const revision = status?.revision ?? 0;
     if (revision !== progress.revision || state.kind === "unknown")
       progress = { revision, at: now };
-    const isOwnTurn = node.isInCharge(status) || now > progress.at + timing.takeOverMs;
-    if (state.kind !== "unknown" && isOwnTurn) {
-      if (await restore(context, state.kind === "marked" ? state.store : saved)) return;
-      saved = undefined;
+    let reason = "another instance restores the store";
+    switch (state.kind) {
+      case "ready":
+        return;
+      case "unknown":
+        reason = state.reason;
+        break;
+      case "stray":
+        lockedSince ??= now;
+        if (!hasOnlyLocks(state.keys) || now > lockedSince + timing.locksMs)
+          throw strayStoreError(context, state);
+        reason = "the folder has another store, whose locks are still held";
+        break;
+      case "empty":
+      case "marked":
+        if (!node.isInCharge(status) && now <= progress.at + timing.takeOverMs) break;
+        if (await restore(context, state)) return;
+        examiner.forgetTarget();
+        break;
+      default:
+        unreachable(state);
     }
     if (now < reportedAt + timing.reportMs) continue;
     reportedAt = now;
-    const reason =
-      state.kind === "unknown" ? state.error.details.reason : "another instance restores the store";
     log({ level: "warn", message: `open waits because of \`restoreIfEmpty\`: ${reason}` });
   }
 }
 
-async function readState({ node, signal }: Context): Promise<StoreState> {
-  const options = { ...node.access(signal), timeoutMs: timing.readMs };
-  const { source } = new Destination("the read of the store", options);
-  try {
-    const readMark = async () => (await source.identity()).restoreMark;
-    // A restore that begins in between raises the revision.
-    const isUsed = (await readMark()) === null && (await source.currentRevision()) > 1;
-    const mark = await readMark();
-    if (mark !== null) return { kind: "marked", store: parseRestoreMark(mark)?.store };
-    return { kind: isUsed ? "used" : "empty" };
-  } catch (error) {
-    if (error instanceof OperatorError && isClusterAway(error)) return { kind: "unknown", error };
-    throw error;
+const hasOnlyLocks = (keys: readonly string[]): boolean =>
+  keys.length < strayKeys.readMax && keys.every(isLockEntry);
+
+/** Compares the store with the target. It lists the target once for each store that it meets. */
+class Examiner {
+  readonly #context: Context;
+  readonly #store: Destination;
+  #listing: { readonly store: StoreId; readonly saved: readonly Catalog[] } | null = null;
+
+  constructor(context: Context) {
+    const { node, signal } = context;
+    this.#context = context;
+    const options = { ...node.access(signal), timeoutMs: timing.readMs };
+    this.#store = new Destination("the read of the store", options);
+  }
+
+  forgetTarget(): void {
+    this.#listing = null;
+  }
+
+  async examine(status: NodeStatus | null): Promise<StoreState> {
+    try {
+      return await this.#examineWithLeader();
+    } catch (error) {
+      if (!(error instanceof OperatorError)) throw error;
+      const unknown = { kind: "unknown", reason: error.details.reason } as const;
+      if ([...raceCodes, "restore-incomplete"].includes(error.details.code)) return unknown;
+      if (!isClusterAway(error)) throw error;
+      const isReady = this.#context.hasPeers && (await this.#isReadyWithoutLeader(status));
+      return isReady ? { kind: "ready" } : unknown;
+    }
+  }
+
+  async #examineWithLeader(): Promise<StoreState> {
+    const { target } = this.#context;
+    const { source } = this.#store;
+    const identity = await source.identity();
+    if (identity.restoreMark !== null)
+      return { kind: "marked", source: parseRestoreMark(identity.restoreMark)?.store };
+    const isUsed = (await source.currentRevision()) > 1;
+    const saved = await this.#listSaved(identity, isUsed);
+    if (saved.length === 0) return this.#withoutBackup(isUsed);
+    const cluster = this.#context.cluster;
+    const lack = isUsed
+      ? await findLack({ source, target, identity, cluster }, saved)
+      : "it is new";
+    if (lack === null) return { kind: "ready" };
+    const page = await this.#store.expect({ ...listAllKeys, limit: strayKeys.readMax }, "listed");
+    const { id, restoreMark } = await source.identity();
+    if (id !== identity.id || restoreMark !== null)
+      return { kind: "unknown", reason: "another instance restores the store" };
+    if (page.items.length > 0)
+      return { kind: "stray", lack, keys: page.items.map(({ key }) => key) };
+    return { kind: "empty", source: lastSuccessor(saved, target.location)?.owner.id, isUsed };
+  }
+
+  /** An instance that has its data starts before the others. It can be behind the backup then. */
+  async #isReadyWithoutLeader(status: NodeStatus | null): Promise<boolean> {
+    const identity = status?.identity ?? noIdentity;
+    const revision = status?.revision ?? 0;
+    if (identity.restoreMark !== null) return false;
+    const isUsed = revision > 1;
+    const saved = await this.#listSaved(identity, isUsed).catch((error: unknown) => {
+      if (error instanceof TargetError) return null;
+      throw error;
+    });
+    if (saved === null) return false;
+    if (saved.length === 0) return this.#withoutBackup(isUsed).kind === "ready";
+    // Files of a store that has got its id by an upgrade have none.
+    const ids = [identity.id, ...(identity.unnamedUntil > 1 ? [noStore] : [])];
+    const isSaved = saved.some(({ owner }) => ids.includes(owner.id));
+    return isUsed && isSaved && findReplacement(identity, revision, saved) === undefined;
+  }
+
+  #withoutBackup(isUsed: boolean): StoreState {
+    const { target, log } = this.#context;
+    const message = `${target.location} has no backup of any keys, so nothing is restored`;
+    if (!isUsed) log({ level: "warn", message });
+    return { kind: "ready" };
+  }
+
+  /**
+   * The stores that have had keys. An outage of the target does not stop an application that has
+   * had its data before, so the list is empty then. A folder does not exist before its first backup.
+   */
+  async #listSaved({ id }: StoreIdentity, isUsed: boolean): Promise<readonly Catalog[]> {
+    if (this.#listing?.store === id) return this.#listing.saved;
+    const { target, checked, signal } = this.#context;
+    const isOptional = isUsed && checked.has(id);
+    const giveUp = new AbortController();
+    const abort = (): void => giveUp.abort();
+    const timer = setTimeout(abort, timing.optionalListMs);
+    const view = isOptional ? target.with({ signal: giveUp.signal, onRetry: abort }) : target;
+    try {
+      const saved = (await view.stores()).filter(({ isBlank }) => !isBlank);
+      this.#listing = { store: id, saved };
+      return saved;
+    } catch (error) {
+      signal.throwIfAborted();
+      if (isOptional || (error instanceof TargetError && error.isMissing)) return [];
+      throw error;
+    } finally {
+      clearTimeout(timer);
+    }
   }
 }
 
-/** Returns null if the target has no keys. A folder does not exist before its first backup. */
-async function findSaved(target: BackupTarget): Promise<StoreId | null> {
-  const catalogs = await target.stores().catch((error) => {
-    if (error instanceof TargetError && error.isMissing) return [];
-    throw error;
+function strayStoreError(
+  { folder, target }: Context,
+  { lack, keys }: Extract<StoreState, { kind: "stray" }>,
+): OperatorError {
+  const named = keys.slice(0, strayKeys.namedMax).map((key) => JSON.stringify(key));
+  const more = keys.length > named.length ? " and more" : "";
+  return new OperatorError({
+    code: "backup-of-other-store",
+    message: `${folder} lacks the data of the backup in ${target.location}`,
+    reason: `${lack}. A restore would delete its keys (${named.join(", ")}${more}), so nothing was changed`,
+    suggestions: [
+      `to restore the backup, stop the programs that use the folder and move its files node* to another one, or pass an empty folder as \`data\`; \`open\` without \`backup\` still reads the old files`,
+      "give each program that opens the folder, such as a build step or a script, the same `backup` and `restoreIfEmpty`, or a folder of its own",
+      "to keep this store instead, pass an empty folder or prefix as `backup`",
+    ],
+    exitCode: exitCodes.negative,
   });
-  return lastSuccessor(catalogs, target.location)?.owner.id ?? null;
 }
 
 /** Returns false if the cluster was away, or another instance was faster. */
 async function restore(
   { node, target, signal, log }: Context,
-  store: StoreId | undefined,
+  state: Extract<StoreState, { kind: "empty" | "marked" }>,
 ): Promise<boolean> {
+  const store = state.source;
   const source = `${store === undefined ? "the backup" : `store ${storeWord(store)}`} in ${target.location}`;
   log({ level: "info", message: `restoring ${source}` });
   let reportedAt = performance.now();
@@ -127,7 +255,11 @@ async function restore(
       },
     });
     const keys = pluralize(counts.added + counts.unchanged, "key");
-    const message = `the store was empty, and is restored from ${source}: ${keys} of revision ${revision} (${formatTime(timeMs)})`;
+    const before =
+      state.kind === "empty" && state.isUsed
+        ? "the folder had another store, whose keys were all deleted; its history is dropped, and it"
+        : "the store was empty, and";
+    const message = `${before} is restored from ${source}: ${keys} of revision ${revision} (${formatTime(timeMs)})`;
     log({ level: "warn", message });
     return true;
   } catch (error) {

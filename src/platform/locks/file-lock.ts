@@ -11,8 +11,7 @@ import { closeSync, existsSync, openSync, readFileSync, writeFileSync } from "no
 import { join } from "node:path";
 import { exitCodes, OperatorError } from "../../base/error.ts";
 import type { NodeId } from "../../base/ids.ts";
-import { DiskError } from "../../storage/disk.ts";
-import { FileDisk, folderError } from "../disk.ts";
+import { folderError } from "../disk.ts";
 import { inheritOwner } from "../file-owner.ts";
 import { libc } from "../libc.ts";
 import {
@@ -74,26 +73,6 @@ async function lockSocket(
     if (!hasDatabase) throw error;
     // The file system is full. An embedded node cannot get its lock there.
     return (await findHolder(folder, name, options)) ?? { kind: "acquired", release: () => {} };
-  }
-}
-
-/** Locks these journals while `use` runs, so that no node can use them. Throws an OperatorError. */
-export async function withLockedJournals<T>(
-  folder: string,
-  nodes: readonly NodeId[],
-  use: (disk: FileDisk) => T,
-): Promise<T> {
-  const locks: FileLock[] = [];
-  let disk: FileDisk | null = null;
-  try {
-    disk = new FileDisk(folder, () => {});
-    for (const node of nodes) locks.push(await lockJournal(folder, node));
-    return use(disk);
-  } catch (error) {
-    throw error instanceof DiskError ? folderError(error.file || folder, error) : error;
-  } finally {
-    disk?.close();
-    for (const lock of locks) lock.release();
   }
 }
 

@@ -1,11 +1,20 @@
 /** `open` with `backup` and `restoreIfEmpty`. tests/cluster/embedded-backup.test.ts has the package on Node.js, and kills. */
 import { afterAll, afterEach, expect, spyOn, test } from "bun:test";
-import { existsSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from "node:fs";
+import {
+  cpSync,
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  renameSync,
+  rmSync,
+  writeFileSync,
+} from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { BackupTarget } from "../../../src/backup/target.ts";
 import { Client } from "../../../src/connection/client.ts";
-import { type OpenOptions, open } from "../../../src/embedded.ts";
+import { acceptCopiedData, type OpenOptions, open } from "../../../src/embedded.ts";
 import type { Boat } from "../../../src/index.ts";
 import { eventually } from "../../harness/real-cluster.ts";
 
@@ -34,7 +43,10 @@ function application(name: string) {
       log,
       ...options,
     });
-  return { backup, problems, start };
+  /** A build step or a script, which knows nothing of the backup. */
+  const startPlain = (disk: string, options: Partial<OpenOptions> = {}) =>
+    start({ disk, backup: undefined, restoreIfEmpty: false, ...options });
+  return { backup, problems, start, startPlain, pathOf: (disk: string) => join(root, name, disk) };
 }
 
 const contentOf = async (boat: Boat): Promise<string> =>
@@ -76,9 +88,10 @@ test("a store whose keys were deleted is not restored, and starts without its ta
   second.close();
   const third = await start({ disk: "same" });
   expect(await contentOf(third)).toBe("");
-  third.close();
-  writeFileSync(`${backup}.file`, "");
-  const fourth = await start({ disk: "same", backup: `${backup}.file/x` });
+  await third.dispose();
+  rmSync(backup, { recursive: true });
+  writeFileSync(backup, "");
+  const fourth = await start({ disk: "same" });
   const status = await eventually("the failure shows", async () => {
     const { backup: shown } = await fourth.status();
     return shown!.error === null ? null : shown;
@@ -86,7 +99,7 @@ test("a store whose keys were deleted is not restored, and starts without its ta
   expect(status).toEqual({
     lagMs: Infinity,
     revision: 0,
-    error: expect.stringContaining("ENOTDIR"),
+    error: expect.stringMatching(/ENOTDIR|EEXIST/),
   });
   await fourth.dispose();
   expect(problems.slice(1)).toEqual([
@@ -105,6 +118,94 @@ test("an empty store does not open while its target cannot be read", async () =>
   });
   rmSync(backup);
   await (await start({ disk: "same" })).dispose();
+});
+
+/** An application that has one key in its backup, and has lost its disk. */
+async function afterLoss(name: string) {
+  const app = application(name);
+  await using first = await app.start({ disk: "lost" });
+  await first.put("order", "paid");
+  app.problems.length = 0;
+  return app;
+}
+
+const lacksData = { code: "backup-of-other-store" };
+
+test.each([
+  ["reads a key", (boat: Boat) => boat.get("title"), "the store was empty"],
+  ["takes a lock", (boat: Boat) => boat.lock("migrate", () => {}), "its history is dropped"],
+])("the backup is restored after a build step that %s", async (name, step, warning) => {
+  const { start, startPlain, problems } = await afterLoss(name);
+  const build = await startPlain("new");
+  await step(build);
+  await build.dispose();
+  await using boat = await start({ disk: "new" });
+  expect(await contentOf(boat)).toBe("order=paid");
+  expect(problems).toEqual([expect.stringContaining(warning)]);
+});
+
+test("the backup is restored when the lock of a build step that was killed has expired", async () => {
+  const { start, startPlain } = await afterLoss("killed build");
+  const build = await startPlain("new");
+  await build.put("lock/migrate/0123456789ab", "", { ttlMs: 1500 });
+  await build.dispose();
+  await using boat = await start({ disk: "new" });
+  expect(await contentOf(boat)).toBe("order=paid");
+});
+
+test("after a build step that has left a key, `open` fails, and its advice keeps both stores", async () => {
+  const { start, startPlain, pathOf, backup } = await afterLoss("stray");
+  const build = await startPlain("new", { shared: true });
+  await build.increment("visits");
+  const refusal = {
+    ...lacksData,
+    message: expect.stringMatching(/"visits".*move its files node/s),
+  };
+  await expect(start({ disk: "new", shared: true })).rejects.toMatchObject(refusal);
+  await build.dispose();
+  await expect(start({ disk: "new" })).rejects.toMatchObject(refusal);
+  // It has the data of another target, and that of the backup is down.
+  await (await start({ disk: "new", backup: `${backup}-other` })).dispose();
+  renameSync(backup, `${backup}-away`);
+  writeFileSync(backup, "");
+  await expect(start({ disk: "new" })).rejects.toMatchObject({ code: "backup-target-failed" });
+  rmSync(backup);
+  renameSync(`${backup}-away`, backup);
+
+  mkdirSync(pathOf("aside"));
+  for (const name of readdirSync(pathOf("new")).filter((file) => file.startsWith("node")))
+    renameSync(join(pathOf("new"), name), join(pathOf("aside"), name));
+  await using boat = await start({ disk: "new" });
+  await using aside = await startPlain("aside");
+  expect([await contentOf(boat), await contentOf(aside)]).toEqual(["order=paid", "visits=1"]);
+});
+
+test("a disk that returns after a restore, or as an older copy, is refused", async () => {
+  const { start, pathOf } = await afterLoss("returned");
+  await (await start({ disk: "new" })).dispose();
+  await expect(start({ disk: "lost" })).rejects.toMatchObject({
+    ...lacksData,
+    message: expect.stringContaining("the backup has continued with store"),
+  });
+  cpSync(pathOf("new"), pathOf("copy"), { recursive: true });
+  const boat = await start({ disk: "new" });
+  await boat.put("order", "sent");
+  await boat.dispose();
+  await acceptCopiedData({ data: pathOf("copy") });
+  await expect(start({ disk: "copy" })).rejects.toMatchObject(lacksData);
+});
+
+test("a restored store without files of its own is refused after a later restore", async () => {
+  const { start, backup } = await afterLoss("siblings");
+  const files = readdirSync(backup);
+  const restoreWithoutFiles = async (disk: string): Promise<void> => {
+    await (await start({ disk })).dispose();
+    for (const name of readdirSync(backup)) if (!files.includes(name)) rmSync(join(backup, name));
+  };
+  await restoreWithoutFiles("first");
+  await restoreWithoutFiles("first");
+  await (await start({ disk: "second" })).dispose();
+  await expect(start({ disk: "first" })).rejects.toMatchObject(lacksData);
 });
 
 test("a new store without `restoreIfEmpty` leaves the target alone, and says so", async () => {
@@ -162,6 +263,8 @@ test("three instances restore once, and the backup moves with the leadership", a
   for (const boat of first) await untilStored(boat, revision);
   await first[0]!.put("c", "3");
   await Promise.all(first.map((boat) => boat.dispose()));
+  // An instance that has its data does not wait for a leader.
+  await (await start({ disk: "1", id: 1, peers, insecure: true })).dispose();
   const second = await startAll();
   expect(await Promise.all(second.map(contentOf))).toEqual(Array(3).fill("a=1 b=2 c=3"));
   await second[0]!.put("d", "4");
