@@ -1,5 +1,5 @@
 /** TTLs of keys through the library: downtime, moments, reads that must not see an overdue key, and backups. */
-import { afterEach, expect, test } from "bun:test";
+import { afterEach, expect, spyOn, test } from "bun:test";
 import { Backup } from "../../src/backup/backup.ts";
 import { BatchWriter } from "../../src/backup/batch-writer.ts";
 import { Destination } from "../../src/backup/destination.ts";
@@ -10,6 +10,7 @@ import { concat } from "../../src/base/bytes.ts";
 import { machineOf } from "../../src/connection/client.ts";
 import { Connection } from "../../src/connection/connection.ts";
 import { timeToLive } from "../../src/gateway/etcd/leases/leases.ts";
+import { StoreExpiry } from "../../src/store/leases/store-expiry.ts";
 import { getOperation, listAllKeys } from "../../src/store/operations/command.ts";
 import { simulatedEtcd } from "../unit/gateway/simulated-etcd.ts";
 
@@ -89,6 +90,70 @@ test("after a downtime, no request sees an overdue key, while locks and leases g
   expect(await boat.ttl("later")).toBeWithin(weekMs - 10_000, weekMs);
   expect([await boat.count({ prefix: "lock/" }), lock.signal.aborted]).toEqual([1, false]);
   expect(await boat.get("member")).not.toBeNull();
+});
+
+/** As behind a large backlog, the node then deletes only the expired keys that a request waits for. */
+async function afterDowntime(write: (boat) => Promise<unknown>) {
+  const { cluster, boat } = await start();
+  await boat.put("plain", "");
+  await write(boat);
+  await cluster.advance("100ms");
+  cluster.kill(1);
+  await cluster.skip("1d");
+  const { takeExpired } = StoreExpiry.prototype;
+  const spy = spyOn(StoreExpiry.prototype, "takeExpired").mockImplementation(function () {
+    return takeExpired.call(this, Number.NEGATIVE_INFINITY);
+  });
+  cleanups.push(() => spy.mockRestore());
+  cluster.restart();
+  return boat;
+}
+
+test("after a downtime, no later read of a transaction or a queue sees an overdue key", async () => {
+  const boat = await afterDowntime(async (one) => {
+    for (const key of ["get", "list/1", "written", "replaced"])
+      await one.put(key, "old", { ttlMs: hourMs });
+    await one.put("valid", "old", { ttlMs: weekMs });
+    for (const name of ["counts", "list", "get"]) {
+      await one.queue(name).add(null, { id: "a", attempts: 1, keepFailedMs: hourMs });
+      await one.queue(name).work(() => Promise.reject(new Error("no")), { onError() {} });
+    }
+  });
+  const seen = [];
+  const second = (read) =>
+    boat.transact(async (tx) => {
+      await tx.get("plain");
+      const entries = [(await read(tx)) ?? []].flat();
+      seen.push(...entries.map((entry) => `${entry.key} ${entry.text()}`));
+    });
+  const [job] = await Promise.all([
+    boat.queue("get").get("a"),
+    second((tx) => tx.get("get")),
+    second((tx) => tx.get("valid")),
+    second((tx) => tx.list({ prefix: "list/" })),
+    second((tx) => tx.get("written").finally(() => tx.put("out", ""))),
+    second(async (tx) => {
+      await boat.put("replaced", "new");
+      return (await tx.get("replaced"))?.text() === "old" ? tx.get("plain") : null;
+    }),
+  ]);
+  expect([seen, job]).toEqual([["valid old"], null]);
+});
+
+test("keys that are refreshed or deleted all the time let a reading transaction end", async () => {
+  const { boat } = await start();
+  const runsOf = async (change) => {
+    let runs = 0;
+    await boat.transact(async (tx) => {
+      await boat.put(`s/${++runs}`, "", { ttlMs: hourMs });
+      await tx.get("plain");
+      await change(`s/${runs}`);
+      await tx.list({ prefix: "s/" });
+    });
+    return runs;
+  };
+  expect(await runsOf((key) => boat.put(key, "", { ttlMs: hourMs }))).toBe(1);
+  expect(await runsOf((key) => boat.delete(key))).toBe(2);
 });
 
 test("after a downtime, no node serves an overdue key before the leader has set the time", async () => {

@@ -7,6 +7,7 @@ import { checkArgument, checkOptions } from "../arguments.ts";
 import { abortError, type CallOptions, callOptions } from "../calls.ts";
 import { BoatError, closedError, quote, racesMax, TimeoutError } from "../errors.ts";
 import type { AnyTxnStep, TxnCondition } from "../transaction.ts";
+import { ExpiredReads } from "./expired-reads.ts";
 import { callAfter, type Host, sleep } from "./host.ts";
 import { conditionsMax } from "./read-set.ts";
 import {
@@ -117,6 +118,7 @@ class Runs<T> {
   readonly #contended = { keys: [] as string[], listed: [] as string[] };
   #release: (() => Promise<void>) | null = null;
   #firstReadAt = 0;
+  readonly #expiredReads = new ExpiredReads();
 
   constructor(host: Host, parts: Parts<T>, options: CallOptions) {
     this.#host = host;
@@ -132,10 +134,11 @@ class Runs<T> {
         const tx: Tx = new Tx(this.#host, {
           options: this.#patience.options,
           beforeReads: () => this.#beforeReads(tx),
+          expiredReads: this.#expiredReads,
           reservedSteps: this.#parts.reservedSteps ?? 0,
         });
         const outcome = await run(tx, () => this.#work(tx));
-        const conflict = outcome === null ? { key: null } : await this.#commitInTurn(tx);
+        const conflict = outcome === null ? tx.outdated! : await this.#commitInTurn(tx);
         if (conflict === null) return outcome!.result;
         await this.#endReservation();
         await this.#report(conflict.key);
@@ -341,14 +344,14 @@ function takeTurn(host: Host, names: ReadonlySet<string>): Turn {
   return { names, ready, end };
 }
 
-/** Returns null if a read has found its revision compacted, whatever the function has made of that error. */
+/** Returns null if a read has found its revision outdated, whatever the function has made of that error. */
 async function run<T>(tx: Tx, work: () => Promise<T>): Promise<{ readonly result: T } | null> {
   try {
     const result = await work();
     if (tx.refusal !== null) await tx.refusal;
-    return tx.isOutdated ? null : { result };
+    return tx.outdated === null ? { result } : null;
   } catch (error) {
-    if (tx.isOutdated) return null;
+    if (tx.outdated !== null) return null;
     throw error;
   } finally {
     tx.hasEnded = true;

@@ -29,6 +29,7 @@ import { BoatError, quote, replyError } from "../errors.ts";
 import { encodeRange, type Range } from "../range.ts";
 import type { AnyTxnStep } from "../transaction.ts";
 import { encodeExpiry, type IncrementOptions, type PutOptions } from "../writes.ts";
+import type { ExpiredReads } from "./expired-reads.ts";
 import type { Host } from "./host.ts";
 import { findJob } from "./queue/job-lookup.ts";
 import type { StoredJob } from "./queue/job-types.ts";
@@ -46,6 +47,7 @@ export type TxContext = {
   /** The limits of the next read. Throws if the call has ended. */
   readonly options: () => CallOptions;
   readonly beforeReads: () => Promise<void>;
+  readonly expiredReads: ExpiredReads;
   /** Operations that the commit needs besides the writes. */
   readonly reservedSteps: number;
 };
@@ -67,8 +69,8 @@ const tooLargeError = (limit: string, call: string): BoatError =>
 
 /** The reads and writes of a transaction. Reads show one revision, and the writes before them. Nothing is written before the function returns. */
 export class Tx {
-  /** @internal The revision of the reads has been compacted. */
-  isOutdated = false;
+  /** @internal The revision of the reads has been compacted, or shows this key after its TTL. */
+  outdated: { readonly key: string | null } | null = null;
   /** @internal */
   hasEnded = false;
   /** @internal */
@@ -331,7 +333,17 @@ export class Tx {
           () => 0,
         ),
     );
-    return await this.#atRevision(listed);
+    const entries = await this.#atRevision(listed);
+    if ((await before) === 0) return entries;
+    const { expiredReads, options } = this.#context;
+    const expired = await expiredReads.find(this, { calls, range, limit, entries }, options);
+    if (expired === null) return entries;
+    const key = calls === this.#host.boat ? this.#host.prefix + expired : expired;
+    this.outdated ??= { key };
+    throw new BoatError(`the key ${quote(key)} has expired, so the transaction runs again`, {
+      code: "conflict",
+      applied: "no",
+    });
   }
 
   async #atRevision<Result>(read: Promise<Result>): Promise<Result> {
@@ -339,7 +351,7 @@ export class Tx {
       return await read;
     } catch (error) {
       if (error instanceof BoatError && error.code === "revision-unavailable")
-        this.isOutdated = true;
+        this.outdated ??= { key: null };
       throw error;
     }
   }
