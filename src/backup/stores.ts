@@ -70,7 +70,7 @@ function storesWith(moment: Moment, catalogs: readonly Catalog[]): readonly Cata
 }
 
 /** A parent with later files has gone on beside its successor. */
-const hasReplaced = (child: Catalog, parent: Catalog): boolean =>
+export const hasReplaced = (child: Catalog, parent: Catalog): boolean =>
   isParentOf(child.owner, parent) && endMs(parent) <= startMs(child);
 
 /**
