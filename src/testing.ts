@@ -9,7 +9,7 @@ import type { Clock } from "./base/clock.ts";
 import { parseDuration } from "./base/duration.ts";
 import { addMs, type Millis, maxRevision, noRevision, type Revision } from "./base/ids.ts";
 import type { Random } from "./base/random.ts";
-import type { ClientMachine, ClientTarget } from "./connection/client.ts";
+import type { Client, ClientMachine, ClientTarget } from "./connection/client.ts";
 import { Boat } from "./library/boat.ts";
 import { BoatError } from "./library/errors.ts";
 import type { ConnectOptions } from "./library/target.ts";
@@ -19,7 +19,7 @@ import { defaultPacking } from "./raft/log.ts";
 import { defaultRaftTiming, type RaftTiming } from "./raft/state.ts";
 import { SimCluster } from "./simulator/cluster.ts";
 import { randomDelays, type SimNetwork } from "./simulator/network.ts";
-import { storeOf } from "./simulator/server.ts";
+import { type SimServer, storeOf } from "./simulator/server.ts";
 
 /** Options of `testCluster`. */
 export type TestClusterOptions = {
@@ -45,9 +45,12 @@ export async function testCluster(options: TestClusterOptions = {}): Promise<Tes
 
 /** Time in which a cluster elects a leader if a majority of its nodes can communicate. */
 const electionMsMax = 60_000;
-const leaderPollMs = 10;
-/** Enough for a few requests, one after the other. */
-const reactionMs = 100;
+const pollMs = 10;
+/**
+ * Time that passes after a change of the time of day, while there is a leader. `min` is enough for
+ * a few requests, one after the other. `max` ends the wait for clients that are never idle.
+ */
+const reactionMs = { min: 100, max: 5000 };
 const openChannels: ClientMachine["openChannels"] = (options) => new SecureChannels(options);
 /** The elections of production with fewer heartbeats, which take most of the time of `advance`. */
 const timing: RaftTiming = { ...defaultRaftTiming, heartbeatMs: 200 };
@@ -63,6 +66,8 @@ export class TestCluster {
   readonly #cluster: SimCluster;
   readonly #time: SimulatedTime;
   readonly #machines = new Map<Boat, SimulatedMachine>();
+  /** The pairs of nodes that a partition separates, in both orders. */
+  readonly #cuts = new Set<`${number} ${number}`>();
   #clientCount = 0;
 
   /** @internal */
@@ -126,7 +131,8 @@ export class TestCluster {
 
   /**
    * Moves the time of day forward at once, by weeks if need be. TTLs, delays of jobs and windows of rate limits count this time.
-   * Locks, leases and running jobs do not, so their holders keep them. Then 100 ms pass, in which the cluster and its workers react.
+   * Locks, leases and running jobs do not, so their holders keep them. Then it waits until the cluster and
+   * its clients have reacted: 100 ms, or longer if they elect a leader or are still busy.
    */
   skip(duration: Duration): Promise<void> {
     return this.setTimeOfDay(this.#time.unixMs() + msOf(duration));
@@ -141,7 +147,50 @@ export class TestCluster {
     clock.epochMs = unixMs - clock.now();
     for (const server of servers.values()) server.changeClock(() => {});
     for (const machine of this.#machines.values()) machine.reportSkip();
-    await this.#time.sleep(reactionMs);
+    await this.#awaitReaction();
+  }
+
+  async #awaitReaction(): Promise<void> {
+    const electionEnd = this.now + electionMsMax;
+    let since = this.now;
+    // A client can be idle for a moment between two requests, so one look is not enough.
+    let idleLooks = 0;
+    for (;;) {
+      const connected = this.#nodesWithMajority();
+      const [leader] = this.#cluster.leadersByTerm().filter((node) => connected.includes(node));
+      const isElecting = leader === undefined && connected.length > 0 && this.now < electionEnd;
+      if (isElecting) since = this.now;
+      const waitedMs = Math.round(this.now - since);
+      const looks = waitedMs >= reactionMs.min - pollMs;
+      idleLooks = looks && !this.#hasBusyClient(leader) ? idleLooks + 1 : 0;
+      if (idleLooks === 2 || waitedMs >= reactionMs.max) return;
+      await this.#time.sleep(pollMs);
+    }
+  }
+
+  /** The nodes that can be the leader. */
+  #nodesWithMajority(): SimServer[] {
+    const { servers } = this.#cluster;
+    const active = [...servers.values()].filter((node) => node.isRunning && !node.isPaused);
+    return active.filter((node) => {
+      const reached = active.filter(({ id }) => !this.#cuts.has(`${node.id} ${id}`));
+      return 2 * reached.length > servers.size;
+    });
+  }
+
+  /** A client that is paused, or cannot reach a leader, cannot react. */
+  #hasBusyClient(leader: SimServer | undefined): boolean {
+    if (leader === undefined) return false;
+    const address = this.#cluster.addressName(leader.id);
+    const lagging = this.#time.machinesWithUnreportedChanges();
+    let isBusy = false;
+    for (const machine of this.#machines.values()) {
+      if (machine.isPaused || machine.unreachable.has(address)) continue;
+      // A watch whose keys have not changed would learn that only with its next keep-alive.
+      if (lagging.has(machine)) machine.client?.askForProgress();
+      isBusy ||= lagging.has(machine) || machine.client?.hasPendingRequests === true;
+    }
+    return isBusy;
   }
 
   /** Waits until there is a leader, and returns its id. */
@@ -150,7 +199,7 @@ export class TestCluster {
     while (this.#cluster.clock.now() < end) {
       const [newest] = this.#cluster.leadersByTerm();
       if (newest !== undefined) return newest.id;
-      await this.#time.sleep(leaderPollMs);
+      await this.#time.sleep(pollMs);
     }
     throw new BoatError("the cluster elects no leader: a majority of its nodes must run", {
       code: "no-leader",
@@ -197,9 +246,10 @@ export class TestCluster {
       const others = nodes.filter((_, other) => other !== at).flat();
       this.#cluster.partition(nodes[at]!, others);
       for (const one of group) {
-        if (typeof one === "number") continue;
-        for (const id of others)
-          this.#machineOf(one).unreachable.add(this.#cluster.addressName(id));
+        for (const id of others) {
+          if (typeof one === "number") this.#cuts.add(`${one} ${id}`);
+          else this.#machineOf(one).unreachable.add(this.#cluster.addressName(id));
+        }
       }
     });
   }
@@ -207,6 +257,7 @@ export class TestCluster {
   /** Ends all partitions. */
   heal(): void {
     this.#cluster.network.rules.clear();
+    this.#cuts.clear();
     for (const { unreachable } of this.#machines.values()) unreachable.clear();
   }
 
@@ -244,8 +295,8 @@ export class TestCluster {
 type Wait = {
   /** null: the test itself. */
   readonly machine: SimulatedMachine | null;
-  /** See ClientMachine.wait. */
-  readonly nextChange: () => Revision;
+  /** Only for a watch: see `ClientMachine.wait`. */
+  readonly nextChange?: (() => Revision) | undefined;
 };
 
 /** Events between two turns of the runtime's event loop, if no client gets anything. */
@@ -286,7 +337,7 @@ class SimulatedTime implements Clock {
     const promise = new Promise<void>((resolve) => {
       this.scheduleAt(addMs(this.now(), ms), resolve);
     });
-    return this.wait(promise, { machine: null, nextChange: () => noRevision });
+    return this.wait(promise, { machine: null });
   }
 
   wait<T>(promise: Promise<T>, wait: Wait): Promise<T> {
@@ -316,9 +367,18 @@ class SimulatedTime implements Clock {
     nextTurn(this.#run);
   };
 
+  /** Those with a loop over a watch that has not reached the last revision. */
+  machinesWithUnreportedChanges(): Set<SimulatedMachine | null> {
+    const machines = new Set<SimulatedMachine | null>();
+    for (const { machine, nextChange } of this.#waits)
+      if (nextChange !== undefined && nextChange() <= this.#lastChange) machines.add(machine);
+    return machines;
+  }
+
   #isAwaited(): boolean {
     for (const { machine, nextChange } of this.#waits) {
-      if (machine?.isPaused !== true && nextChange() <= this.#lastChange) return true;
+      if (machine?.isPaused === true) continue;
+      if (nextChange === undefined || nextChange() <= this.#lastChange) return true;
     }
     return false;
   }
@@ -329,6 +389,7 @@ class SimulatedMachine implements ClientMachine {
   /** Addresses of nodes. */
   readonly unreachable = new Set<string>();
   isPaused = false;
+  client: Client | null = null;
   readonly clock: Clock;
   readonly holder: string;
   readonly #time: SimulatedTime;
@@ -367,6 +428,11 @@ class SimulatedMachine implements ClientMachine {
     return () => void this.#skipListeners.delete(listener);
   };
 
+  /** The first client is that of the Boat. `status` opens others for a moment. */
+  readonly onOpened = (client: Client): void => {
+    this.client ??= client;
+  };
+
   reportSkip(): void {
     for (const listener of [...this.#skipListeners]) this.#run(listener);
   }
@@ -387,7 +453,7 @@ class SimulatedMachine implements ClientMachine {
     };
   };
 
-  readonly wait = <T>(promise: Promise<T>, nextChange = (): Revision => noRevision): Promise<T> =>
+  readonly wait = <T>(promise: Promise<T>, nextChange?: () => Revision): Promise<T> =>
     this.#time.wait(promise, { machine: this, nextChange });
 
   pause(): void {

@@ -50,6 +50,8 @@ export type ClientMachine = Machine & {
    * deadline in real time then asks the store again. Returns a function that removes the listener.
    */
   readonly onTimeSkipped?: (listener: () => void) => () => void;
+  /** Tells `testCluster` of a new client, so that it can wait until the client has reacted. */
+  readonly onOpened?: (client: Client) => void;
 };
 
 export const holderOf = (machine: ClientMachine): string => machine.holder ?? processName();
@@ -86,6 +88,8 @@ export class Client {
   readonly #loop: EventLoop;
   /** Callbacks by request handle. */
   readonly #waiting = new SequentialMap<OnResult>();
+  /** Those of `#waiting` that ask one node. */
+  #nodeRequestCount = 0;
   readonly #streams = new Map<Watch, WatchStream>();
   /** The value of `now` while results are delivered; otherwise null. */
   #frozenNow: Millis | null = null;
@@ -113,6 +117,7 @@ export class Client {
     const core = new ClientCore({ ...coreOptions(target), streamTo, probePort }, clock.now());
     const socket = await openSocket(target, core, () => client.#loop.schedule());
     const client = new Client(core, socket, clock, target.keys);
+    machineOf(target).onOpened?.(client);
     return client;
   }
 
@@ -175,7 +180,11 @@ export class Client {
 
   submitToNode(request: NodeRequest): Promise<RequestResult> {
     return new Promise((resolve) => {
-      this.#waiting.add(this.#core.submitToNode(request, this.now), resolve);
+      this.#nodeRequestCount += 1;
+      this.#waiting.add(this.#core.submitToNode(request, this.now), (result) => {
+        this.#nodeRequestCount -= 1;
+        resolve(result);
+      });
       this.#loop.schedule();
     });
   }
@@ -206,6 +215,16 @@ export class Client {
     if (this.#isClosed) stream.close();
     this.#loop.schedule();
     return stream;
+  }
+
+  /** Whether a request to the cluster has no result yet. */
+  get hasPendingRequests(): boolean {
+    return !this.#isClosed && this.#waiting.size > this.#nodeRequestCount;
+  }
+
+  /** See `WatchStream.askForProgress`. */
+  askForProgress(): void {
+    for (const stream of this.#streams.values()) stream.askForProgress();
   }
 
   /** Completes all requests at once, as if their deadlines had passed. */
