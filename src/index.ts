@@ -39,8 +39,9 @@ export type {
   QueueCounts,
   QueueSummary,
 } from "./library/recipes/queue/queue-admin.ts";
+export type { BlockedBy, QueueLimits } from "./library/recipes/queue/queue-limits.ts";
 export type { ScheduleTiming } from "./library/recipes/queue/schedule-times.ts";
-export type { RepeatOptions, Schedule } from "./library/recipes/queue/schedules.ts";
+export type { Overlap, RepeatOptions, Schedule } from "./library/recipes/queue/schedules.ts";
 export type { QueueOf, TxJobOptions } from "./library/recipes/queue/tx-jobs.ts";
 export type { JobContext, JobHandler } from "./library/recipes/queue/worker/run-job.ts";
 export type { JobLimit, WorkOptions } from "./library/recipes/queue/worker/work-options.ts";

@@ -6,22 +6,33 @@
  *    any job       It keeps its time of day. The name changes only if real time and time of day differ in one of the two stores.
  *    id of a job   Its value is the stamp by which the job is found, so it changes with the name.
  */
+
 import { emptyBytes, fromBinaryString, toBinaryString } from "../base/bytes.ts";
 import { firstLevelLimits, putOperation, type TxnOperation } from "../store/operations/command.ts";
+import {
+  cutAtTimes,
+  formatPointer,
+  isRunningKind,
+  parsePointer,
+  parseQueueKey,
+  pointerBytesMax,
+  type QueueKey,
+  type QueueKeyKind,
+  queueKeysOf,
+  timeOfStamp,
+  withTime,
+} from "../store/operations/queue-keys.ts";
 import { realTimeMin } from "../store/operations/time.ts";
 import { formatDue } from "../store/operations/timed-command.ts";
 import type { Destination } from "./destination.ts";
 
-const clockPattern = /^(queue\/.+?\/:)clock$/s;
-const stampPattern =
-  /^(queue\/.+?\/:)(running\/|waiting\/|waiting_ranked\/(?:later\/|ready\/[0-9a-f]{8}-)|done\/|recent\/)([0-9a-f]{12})(-.*)$/s;
-/** The rest of a running job's stamp has the time at which the job was due. */
-const labelPattern = /^(-[0-9a-f]{12}-[0-9a-f]{4}~)([0-9a-f]{12})(~.*)$/s;
 /** A worker watches only the jobs that wait. */
-const unwatchedPattern = /^(queue\/.+?\/:)(?:running|tick)\//s;
-const idKeyPattern = /^queue\/.+?\/:id\//s;
-const pointerPattern = /^([0-9a-f]{12})(-[0-9a-f]{12}-[0-9a-f]{4}(?:-[0-9a-f]{8})?)$/;
-const pointerBytesMax = 39;
+const unwatchedKinds: readonly QueueKeyKind[] = [
+  "running",
+  "groupedRunning",
+  "tick",
+  "groupedTick",
+];
 
 type Change = { readonly key: string; readonly value: Uint8Array | null };
 
@@ -44,13 +55,15 @@ export class JobKeys {
     const [changes, names] = [[...given], new Map<string, string>()];
     for (const [at, change] of given.entries()) {
       const { key, value } = change;
-      if (value === null || !key.startsWith("queue/")) continue;
-      const name = await this.#nameOf(key, savedLeadMs);
+      const parsed = parseQueueKey(key);
+      if (value === null || parsed === null) continue;
+      const name = await this.#nameOf(key, parsed, savedLeadMs);
       if (name !== key) names.set(key, name);
-      if (!idKeyPattern.test(key) || value.length > pointerBytesMax) continue;
-      const [, due, rest] = pointerPattern.exec(toBinaryString(value)) ?? [];
-      if (due === undefined) continue;
-      const pointer = (await this.#shift(due, savedLeadMs)) + rest;
+      if (parsed.kind !== "id" || value.length > pointerBytesMax) continue;
+      const position = parsePointer(toBinaryString(value));
+      if (position === null) continue;
+      const due = await this.#shift(timeOfStamp(position.stamp), savedLeadMs);
+      const pointer = formatPointer({ ...position, stamp: withTime(position.stamp, due) });
       changes[at] = { ...change, value: fromBinaryString(pointer) };
     }
     return { changes, names };
@@ -58,8 +71,9 @@ export class JobKeys {
 
   onWritten(changes: readonly Change[]): void {
     for (const { key, value } of changes) {
-      const queue = value === null ? undefined : unwatchedPattern.exec(key)?.[1];
-      if (queue !== undefined) this.#unwatched.add(queue);
+      const parsed = value === null ? null : parseQueueKey(key);
+      if (parsed !== null && unwatchedKinds.includes(parsed.kind))
+        this.#unwatched.add(parsed.queue);
     }
   }
 
@@ -71,7 +85,7 @@ export class JobKeys {
         { kind: "txn", compare: { kind: "and", operands: [] }, success, failure: [] },
         "transacted",
       );
-    const keys = Array.from(this.#unwatched, (queue) => `${queue}signal/restored`);
+    const keys = Array.from(this.#unwatched, (queue) => queueKeysOf(queue).restored);
     while (keys.length > 0) {
       const part = keys.splice(0, firstLevelLimits.txnOperationsMax);
       await send(part.map((key) => putOperation(key, emptyBytes)));
@@ -79,25 +93,24 @@ export class JobKeys {
     }
   }
 
-  async #nameOf(key: string, savedLeadMs: number): Promise<string> {
-    const withClock = clockPattern.exec(key)?.[1];
-    if (withClock !== undefined) this.#withClock.add(withClock);
-    const [, queue, state, due = "", rest = ""] = stampPattern.exec(key) ?? [];
-    if (queue === undefined) return key;
-    const isRunning = state === "running/";
+  async #nameOf(key: string, parsed: QueueKey, savedLeadMs: number): Promise<string> {
+    const { queue, kind } = parsed;
+    if (kind === "clock") this.#withClock.add(queue);
+    const times = cutAtTimes(key, parsed);
+    if (times === null) return key;
+    const { head, due, middle, earlierDue, tail } = times;
+    const shifted = async (time: string): Promise<string> =>
+      time && formatDue(await this.#shift(timeOfStamp(time), savedLeadMs));
     const endsNow =
-      isRunning && Number.parseInt(due, 16) < realTimeMin && !this.#withClock.has(queue);
-    const start = queue + state + (endsNow ? formatDue(0) : await this.#shift(due, savedLeadMs));
-    const [, arrival, earlierDue, label] = (isRunning && labelPattern.exec(rest)) || [];
-    if (earlierDue === undefined) return start + rest;
-    return start + arrival + (await this.#shift(earlierDue, savedLeadMs)) + label;
+      isRunningKind(kind) && timeOfStamp(due) < realTimeMin && !this.#withClock.has(queue);
+    const newDue = endsNow ? formatDue(0) : await shifted(due);
+    return head + newDue + middle + (await shifted(earlierDue)) + tail;
   }
 
   /** Cluster time stays as it is. */
-  async #shift(hex: string, savedLeadMs: number): Promise<string> {
-    const due = Number.parseInt(hex, 16);
-    if (due < realTimeMin) return hex;
+  async #shift(due: number, savedLeadMs: number): Promise<number> {
+    if (due < realTimeMin) return due;
     this.#leadMs ??= this.#destination.source.leadMs();
-    return formatDue(Math.max(realTimeMin, due - savedLeadMs + (await this.#leadMs)));
+    return Math.max(realTimeMin, due - savedLeadMs + (await this.#leadMs));
   }
 }

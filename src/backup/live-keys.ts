@@ -8,6 +8,7 @@
  * The store decides in the transaction that writes the keys. A queue can take several, and its workers begin at once. So until the end,
  * the key `queue/NAME/:import` has the revision of the input and the last key written, and a repetition continues after that key.
  */
+
 import { decodeUtf8, fromBinaryString, toBinaryString } from "../base/bytes.ts";
 import { pluralize } from "../base/plural.ts";
 import { formatLockName, type LockName } from "../client/locks/lock-queue.ts";
@@ -22,6 +23,7 @@ import {
   type TxnOperationReply,
 } from "../store/operations/command.ts";
 import { splitLeaseId } from "../store/operations/lease-tags.ts";
+import { parseQueueKey, queueKeysOf, queuesPrefix } from "../store/operations/queue-keys.ts";
 import type { Destination } from "./destination.ts";
 import type { SavedLease } from "./export-format.ts";
 import { expiryOf } from "./saved-expiry.ts";
@@ -71,16 +73,14 @@ const lockPattern = /^(lock|elect|semaphore)\/(.+)\/[0-9a-f]{12}$/s;
 const etcdLockPattern = /^(.+)\/([0-9a-f]{1,16})$/s;
 /** A shorter id can equal the number of an ordinary key by chance. */
 const distinctDigitsMin = 8;
-const queuePattern =
-  /^queue\/(.+?)\/:(?:(?:clock|signal|import)$|(?:waiting|waiting_ranked|running|failed|failure|id|done|recent|repeat|tick|reserved|limit)\/)/s;
 const ratePrefix = "rate-limit/";
 const shownNamesMax = 3;
 
-const queuePrefix = (name: string): string => `queue/${name}/:`;
-const markKey = (name: string): string => `${queuePrefix(name)}import`;
+const queuePrefix = (name: string): string => queueKeysOf(name).all;
+const markKey = (name: string): string => queueKeysOf(name).import;
 const textOf = (name: string): string => decodeUtf8(fromBinaryString(name)) ?? name;
 
-export const isQueueKey = (key: string): boolean => queuePattern.test(key);
+export const isQueueKey = (key: string): boolean => parseQueueKey(key) !== null;
 
 export class LiveKeys<Item extends Change = Change> {
   readonly #destination: Destination;
@@ -125,13 +125,14 @@ export class LiveKeys<Item extends Change = Change> {
     const sparesAll = this.#options.sparesOnlyLocks !== true;
     for (const change of changes) {
       const { key, value, lease } = change;
-      const queue = sparesAll ? queuePattern.exec(key)?.[1] : undefined;
+      const parsed = sparesAll ? parseQueueKey(key) : null;
       const lock = lockNameOf(key);
-      if (queue !== undefined) {
+      if (parsed !== null) {
+        const { queue, kind } = parsed;
         // The mark of an unfinished import says nothing about another store.
-        if (key === markKey(queue)) continue;
+        if (kind === "import") continue;
         if (value === null) this.#leaveOut({ kind: "queue", name: queue, changes: [change] });
-        else add(queuePrefix(queue), "queue", queue, change);
+        else add(queuesPrefix + queue, "queue", queue, change);
       } else if (lease === undefined) {
         // An input without leases can have the key of an entry too.
         if (lock !== null && value !== null && sparesAll) add(key, "lock", lock, change);
@@ -258,7 +259,7 @@ export class LiveKeys<Item extends Change = Change> {
   }
 }
 
-/** store/rate-window.ts has the format. */
+/** store/operations/rate-window.ts has the format. */
 const isRateLimit = ({ key, value }: Change): boolean =>
   key.startsWith(ratePrefix) &&
   (value === null || /^\d+:\d/.test(toBinaryString(value.subarray(0, 32))));

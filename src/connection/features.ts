@@ -27,6 +27,8 @@ export const featureLevels = {
   "ranked-jobs": 3,
   /** Several windows under the name of one rate limit; a look and a refund. */
   "rate-windows": 3,
+  /** Limits and groups of queues, which the step "take" enforces. */
+  "queue-limits": 4,
 } as const;
 
 export type Feature = keyof typeof featureLevels;

@@ -15,7 +15,7 @@ import {
   type TxnOperation,
   type TxnOperationReply,
 } from "../store/operations/command.ts";
-import type { TimeScale } from "../store/operations/timed-command.ts";
+import type { Blocker, TimeScale } from "../store/operations/timed-command.ts";
 import { admitModes } from "../store/operations/timed-command.ts";
 import {
   type InvalidOperationReason,
@@ -113,6 +113,8 @@ export type TxnTimedStep =
       readonly rank?: number | undefined;
       /** @internal */
       readonly arrival?: string | undefined;
+      /** @internal */
+      readonly group?: string | undefined;
     }
   /** Deletes the first `limit` (default: 1) keys with the prefix `take` that are due, and schedules their values with the prefix `into`. */
   | {
@@ -127,6 +129,10 @@ export type TxnTimedStep =
       readonly ranked?: string | undefined;
       /** @internal */
       readonly label?: string | undefined;
+      /** @internal */
+      readonly withGroups?: true | undefined;
+      /** @internal */
+      readonly rate?: { readonly jobs: number; readonly windowMs: number } | undefined;
     }
   /** Counts a call in the key `admit`, unless it exceeds the rate. With a `mode`, the result has `resetMs`; that needs feature level 3. */
   | ({ readonly admit: string; readonly mode?: "count" | "look" | "refund" } & Rate);
@@ -137,6 +143,10 @@ export type Scheduled = {
   readonly entries: readonly Entry[];
   /** After `take`: the time until the first remaining key is due; null if no key remains. */
   readonly nextMs: number | null;
+  /** @internal */
+  readonly blockedBy?: Blocker;
+  /** @internal */
+  readonly rateRoom?: number;
 };
 
 /** The result of `rateLimit` and `admit`. */
@@ -267,11 +277,13 @@ function toResult(step: TxnOperation, reply: TxnOperationReply) {
     };
   }
   if (reply.kind === "scheduled") {
-    const { items, revision, nextMs } = reply;
+    const { items, revision, nextMs, blockedBy, rateRoom } = reply;
     const given = step.kind === "schedule" ? step.value : emptyBytes;
     return {
       entries: items.map(({ key, value }) => entryOf({ key, revision, value: value ?? given })),
       nextMs,
+      ...(blockedBy === undefined ? {} : { blockedBy }),
+      ...(rateRoom === undefined ? {} : { rateRoom }),
     };
   }
   if (reply.kind === "incremented") return reply.value;
@@ -363,7 +375,18 @@ function toTimedStep(step: TxnTimedStep, path: string): TxnOperation {
   const time = step.time ?? (clock === "" || runAt !== undefined ? "real" : undefined);
   const delayMs = checkDelay(step.delayMs ?? 0, fieldOf(path, "delayMs"));
   if ("take" in step) {
-    allow("take", "clock", "into", "delayMs", "limit", "ranked", "label", "time");
+    allow(
+      "take",
+      "clock",
+      "into",
+      "delayMs",
+      "limit",
+      "ranked",
+      "label",
+      "time",
+      "withGroups",
+      "rate",
+    );
     const { listKeysMax } = storeLimits;
     const limit =
       step.limit === 0 ? 0 : checkCount(step.limit ?? 1, fieldOf(path, "limit"), listKeysMax);
@@ -377,9 +400,23 @@ function toTimedStep(step: TxnTimedStep, path: string): TxnOperation {
       time,
       ranked: step.ranked && key(step.ranked, "ranked"),
       label: step.label && key(step.label, "label"),
+      withGroups: step.withGroups,
+      rateJobs: step.rate?.jobs,
+      rateWindowMs: step.rate?.windowMs,
     };
   }
-  allow("schedule", "clock", "value", "delayMs", "unique", "rank", "arrival", "time", "runAt");
+  allow(
+    "schedule",
+    "clock",
+    "value",
+    "delayMs",
+    "unique",
+    "rank",
+    "arrival",
+    "time",
+    "runAt",
+    "group",
+  );
   const unique = step.unique === undefined ? "" : key(step.unique, "unique");
   const value = encodeValue(step.value, fieldOf(path, "value"));
   return {
@@ -392,6 +429,7 @@ function toTimedStep(step: TxnTimedStep, path: string): TxnOperation {
     time,
     runAt,
     rank: step.rank,
+    group: step.group && key(step.group, "group"),
     arrival: step.arrival && key(step.arrival, "arrival"),
   };
 }

@@ -17,6 +17,7 @@ import { emptyBytes, fromBinaryString } from "../base/bytes.ts";
 import type { Revision } from "../base/ids.ts";
 import type { KeyView } from "./keys/keyspace.ts";
 import { type LeaseId, noLease } from "./operations/command.ts";
+import { formatPointer, formatWaiting, queueLimitsLevel } from "./operations/queue-keys.ts";
 import { realTimeMin } from "./operations/time.ts";
 import type { TimedReply, TimedStep } from "./operations/timed-command.ts";
 import {
@@ -25,6 +26,7 @@ import {
   digits,
   formatDue,
   formatRank,
+  groupedArrivalBytesMax,
   hasThirdLevelField,
   pauseMark,
   plainRank,
@@ -44,13 +46,13 @@ export type WritableView = KeyView & {
 };
 
 type Schedule = Extract<TimedStep, { kind: "schedule" }>;
-type Take = Extract<TimedStep, { kind: "take" }>;
-type Item = { readonly key: string; readonly value: Uint8Array | null };
-type Outcome = { readonly items: readonly Item[]; readonly nextMs: number | null };
+export type Take = Extract<TimedStep, { kind: "take" }>;
+export type Item = { readonly key: string; readonly value: Uint8Array | null };
+export type Outcome = Omit<Extract<TimedReply, { kind: "scheduled" }>, "kind" | "revision">;
 /** The time on both scales. `cluster` is that of the clock key. */
-type Now = { readonly cluster: number; readonly real: number; readonly clock: StoreClock };
+export type Now = { readonly cluster: number; readonly real: number; readonly clock: StoreClock };
 /** `stamp` is the part of the key that begins with its time. */
-type Scheduled = {
+export type Scheduled = {
   readonly key: string;
   readonly stamp: string;
   readonly value: Uint8Array;
@@ -63,18 +65,24 @@ const labelledPattern = /^-[0-9a-f]{12}-[0-9a-f]{4}~/;
 const rankPattern = /-([0-9a-f]{8})$/;
 const rankBytes = 9;
 /** A worker of level 2 does not notice that a key is deleted. So it is told to ask again. */
-const pausedRetryMs = 1000;
+const blockedRetryMs = 1000;
 
+/** `nextMs` for a step that is held back by a pause or by running jobs. */
+export const retryMsOfBlocked = (step: Take): number | null =>
+  hasThirdLevelField(step) ? null : blockedRetryMs;
+
+/** `takeKeys` replaces `take` for the jobs of a queue. */
 export function applyScheduleStep(
   view: WritableView,
   step: Schedule | Take,
   { time: clusterTime, clock }: { readonly time: number; readonly clock: StoreClock },
+  takeKeys: (step: Take, now: Now) => Outcome = (one, now) => take(view, one, now),
 ): TimedReply {
   const stored = step.clock === "" ? undefined : view.peek(step.clock);
   const { now: cluster, ageMs } = readClock(stored, clusterTime);
   const now = { cluster, real: realTime(clock, clusterTime), clock };
-  const { items, nextMs } =
-    step.kind === "take" ? take(view, step, now) : schedule(view, step, now);
+  const outcome = step.kind === "take" ? takeKeys(step, now) : schedule(view, step, now);
+  const { items, nextMs } = outcome;
   const isOld = ageMs >= clockAgeMsMax;
   const writesClock =
     step.time === undefined
@@ -84,11 +92,11 @@ export function applyScheduleStep(
     const text = [cluster, clusterTime, view.writeRevision].map(formatDue).join(" ");
     view.put(step.clock, fromBinaryString(text), noLease);
   }
-  return { kind: "scheduled", revision: view.revision, items, nextMs };
+  return { kind: "scheduled", revision: view.revision, ...outcome };
 }
 
 /** When the keys that the step creates are due. */
-function dueOf(step: Schedule | Take, now: Now): number {
+export function dueOf(step: Schedule | Take, now: Now): number {
   const onCluster = now.cluster + step.delayMs;
   if (step.time !== "real" && (onCluster < realTimeMin || !now.clock.isSet)) return onCluster;
   const runAt = step.kind === "schedule" ? step.runAt : undefined;
@@ -100,58 +108,73 @@ const waitMs = (due: number, now: Now): number =>
   due - (due >= realTimeMin && now.clock.isSet ? now.real : now.cluster);
 
 function schedule(view: WritableView, step: Schedule, now: Now): Outcome {
-  const { prefix, unique, rank, value, arrival } = step;
+  const { prefix, unique, rank, group, value, arrival } = step;
   if (unique !== "" && view.peek(unique) !== undefined) return { items: [], nextMs: null };
   if (unique !== "") view.put(unique, emptyBytes, noLease);
   const due = dueOf(step, now);
-  const keyOf = (stamp: string): string => {
-    if (rank === undefined) return prefix + stamp;
-    return waitMs(due, now) > 0
-      ? `${prefix}${rankedLater}${stamp}-${formatRank(rank)}`
-      : `${prefix}${rankedReady}${formatRank(rank)}-${stamp}`;
-  };
+  const part = waitMs(due, now) > 0 ? "later" : "ready";
+  const keyOf = (stamp: string): string => prefix + formatWaiting({ stamp, rank, group }, part);
   const stamp = putDue(view, keyOf, { due, value, arrival });
-  if (unique !== "" && view.level >= 3) {
-    const pointer = rank === undefined ? stamp : `${stamp}-${formatRank(rank)}`;
-    view.put(unique, fromBinaryString(pointer), noLease);
-  }
+  if (unique !== "" && view.level >= 3)
+    view.put(unique, fromBinaryString(formatPointer({ stamp, rank, group })), noLease);
   return { items: [{ key: keyOf(stamp), value: null }], nextMs: null };
 }
 
-function take(view: WritableView, step: Take, now: Now): Outcome {
+export function take(view: WritableView, step: Take, now: Now): Outcome {
   const { prefix, into, ranked, limit } = step;
   if (view.level >= 3 && view.peek(prefix + pauseMark) !== undefined)
-    return { items: [], nextMs: hasThirdLevelField(step) ? null : pausedRetryMs };
+    return { items: [], nextMs: retryMsOfBlocked(step) };
   // Until all due keys are in the order of their ranks, the first one is not known.
   const isSorted = ranked === undefined || limit === 0 || sortDue(view, ranked, now);
   const candidates =
     ranked === undefined ? dueBelow(view, prefix, now) : byRank(view, { prefix, ranked }, now);
-  const items = firstPage(view, candidates, { limit: isSorted ? limit : 0, into }).map((entry) => {
-    const { value } = entry;
-    view.delete(entry.key);
-    const next = { due: dueOf(step, now), value, arrival: arrivalAfter(step, entry) };
-    return { key: into + putDue(view, (stamp) => into + stamp, next), value };
-  });
+  const page = firstPage(view, candidates, { limit: isSorted ? limit : 0, into });
+  const items = page.map((entry) => moveInto(view, step, entry, now));
+  return { items, nextMs: nextDueMs(view, step, now) };
+}
+
+/** Takes one key. */
+export function moveInto(view: WritableView, step: Take, entry: Scheduled, now: Now): Item {
+  const { into } = step;
+  const { value } = entry;
+  view.delete(entry.key);
+  const next = { due: dueOf(step, now), value, arrival: arrivalAfter(step, entry, view.level) };
+  return { key: into + putDue(view, (stamp) => into + stamp, next), value };
+}
+
+/** The time until the first key of the step, or of the `others` prefixes, is due; null: there is none. */
+export function nextDueMs(
+  view: KeyView,
+  { prefix, ranked }: Take,
+  now: Now,
+  others: readonly string[] = [],
+): number | null {
   const prefixes = ranked === undefined ? [prefix] : [prefix, ranked + rankedLater];
-  const waits = prefixes
+  const waits = [...prefixes, ...others]
     .flatMap((one) => inTimeOrder(view, one, now).next().value ?? [])
     .map(({ due }) => waitMs(due, now));
   if (ranked !== undefined && !entriesBelow(view, ranked + rankedReady).next().done) waits.push(0);
-  return { items, nextMs: waits.length === 0 ? null : Math.max(0, Math.min(...waits)) };
+  return waits.length === 0 ? null : Math.max(0, Math.min(...waits));
 }
 
 /** What follows the new time of a key that is taken; undefined: a new arrival. */
-function arrivalAfter({ label }: Take, { stamp, due }: Scheduled): string | undefined {
+function arrivalAfter(
+  { label, prefix, into }: Take,
+  { stamp, due }: Scheduled,
+  level: number,
+): string | undefined {
   const arrival = stamp.slice(digits);
   if (arrivalPattern.test(arrival))
     return label ? `${arrival}~${formatDue(due)}~${label}` : arrival;
-  const isKept =
-    label !== undefined && labelledPattern.test(arrival) && arrival.length <= arrivalBytesMax;
+  // A job of a group whose lease has ended keeps its group when a worker takes it to return it.
+  const bytesMax =
+    level >= queueLimitsLevel && prefix === into ? groupedArrivalBytesMax : arrivalBytesMax;
+  const isKept = label !== undefined && labelledPattern.test(arrival) && arrival.length <= bytesMax;
   return isKept ? arrival : undefined;
 }
 
 /** Moves a page of the ranked keys that have become due. Returns whether these were all. */
-function sortDue(view: WritableView, ranked: string, now: Now): boolean {
+export function sortDue(view: WritableView, ranked: string, now: Now): boolean {
   const [later, into] = [ranked + rankedLater, ranked + rankedReady];
   const limit = view.limits.listKeysMax;
   const page = firstPage(view, dueBelow(view, later, now), { limit, into });
@@ -194,7 +217,11 @@ function* inTimeOrder(view: KeyView, prefix: string, now: Now): Generator<Schedu
   for (; other !== undefined; other = others.next().value) yield other;
 }
 
-function* dueBelow(view: KeyView, prefix: string, now: Now): Generator<Scheduled, undefined> {
+export function* dueBelow(
+  view: KeyView,
+  prefix: string,
+  now: Now,
+): Generator<Scheduled, undefined> {
   for (const entry of inTimeOrder(view, prefix, now)) {
     if (waitMs(entry.due, now) > 0) return;
     yield entry;
@@ -202,7 +229,7 @@ function* dueBelow(view: KeyView, prefix: string, now: Now): Generator<Scheduled
 }
 
 /** The due keys of both prefixes, by rank and then by stamp. */
-function* byRank(
+export function* byRank(
   view: KeyView,
   { prefix, ranked }: { readonly prefix: string; readonly ranked: string },
   now: Now,
@@ -220,12 +247,12 @@ function* byRank(
 }
 
 /** At most the size of a page, but at least one. The values are copies, because the commit can reuse the stored bytes. */
-function firstPage(
+export function firstPage<Entry extends Pick<Scheduled, "key" | "value">>(
   view: KeyView,
-  candidates: Iterable<Scheduled>,
+  candidates: Iterable<Entry>,
   { limit, into }: { readonly limit: number; readonly into: string },
-): readonly Scheduled[] {
-  const entries: Scheduled[] = [];
+): readonly Entry[] {
+  const entries: Entry[] = [];
   let bytes = 0;
   for (const entry of limit === 0 ? [] : candidates) {
     const { key, value } = entry;

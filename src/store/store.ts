@@ -40,6 +40,7 @@ import {
   createKeyspace,
   deleteKey,
   deleteKeys,
+  firstKey,
   getKey,
   type Keyspace,
   keysToDelete,
@@ -82,6 +83,7 @@ import { noIdentity, type StoreIdentity } from "./operations/identity.ts";
 import { encodeInteger, incrementValue } from "./operations/increment.ts";
 import { limitsAt } from "./operations/levels.ts";
 import { isPlainPut } from "./operations/plain-put.ts";
+import { affectsPlaces, queueLimitsLevel } from "./operations/queue-keys.ts";
 import type { TimeCommand } from "./operations/time.ts";
 import type { UserAnswer } from "./operations/user-commands.ts";
 import { replyBytes } from "./reply-bytes.ts";
@@ -275,10 +277,13 @@ function applyWrite(store: Store, context: EntryContext, operation: WriteOperati
     case "update":
       return applyUpdate(store, context, operation);
     case "delete":
+      if (needsIndexUpdate(store, operation.key)) return applyAsStep(store, context, operation);
       return deleteKey(store, operation.key, revision)
         ? { kind: "deleted", revision }
         : { kind: "absent" };
     case "delete-range": {
+      if (needsIndexUpdate(store, firstKey(operation)))
+        return applyAsStep(store, context, operation);
       const deleted = keysToDelete(keys, operation, operation.isUnbounded === true);
       if (deleted === null) return { kind: "range-too-large" };
       deleteKeys(store, deleted, revision);
@@ -365,6 +370,26 @@ function applyWrite(store: Store, context: EntryContext, operation: WriteOperati
     default:
       return unreachable(operation);
   }
+}
+
+/** An operator who deletes jobs by their keys also frees their places. */
+const needsIndexUpdate = (store: Store, key: string): boolean =>
+  store.level >= queueLimitsLevel && affectsPlaces(key);
+
+/** Only a transaction updates the index of a queue. */
+function applyAsStep(
+  store: Store,
+  context: EntryContext,
+  step: Extract<Operation, { kind: "delete" | "delete-range" }>,
+): Reply {
+  const reply = applyTransaction(store, context, {
+    kind: "txn",
+    compare: { kind: "and", operands: [] },
+    success: [step],
+    failure: [],
+    ...("isUnbounded" in step && step.isUnbounded ? { isUnbounded: true } : {}),
+  });
+  return reply.kind === "transacted" ? reply.replies[0]! : reply;
 }
 
 const usersReply = (answer: UserAnswer): Reply => ({

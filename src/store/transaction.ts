@@ -43,8 +43,17 @@ import {
 } from "./operations/command.ts";
 import { encodeInteger, incrementValue } from "./operations/increment.ts";
 import { joinLeaseId, withLeaseTag } from "./operations/lease-tags.ts";
+import {
+  affectsPlaces,
+  parseQueueKey,
+  queueLimitsLevel,
+  queueOfTake,
+} from "./operations/queue-keys.ts";
+import { admit } from "./operations/rate-window.ts";
+import type { TimedReply, TimedStep } from "./operations/timed-command.ts";
 import { withExpiry } from "./operations/times.ts";
-import { admit } from "./rate-window.ts";
+import { type QueueView, updateQueues } from "./queues/group-index.ts";
+import { type QueueTake, takeJobs } from "./queues/take-jobs.ts";
 import { replyBytes } from "./reply-bytes.ts";
 import { applyScheduleStep } from "./schedule.ts";
 
@@ -70,9 +79,12 @@ export function applyTransaction(
   const selected = selectBranch(view, transaction);
   if (view.isUnbounded) view.rangeKeysMax = Number.POSITIVE_INFINITY;
   const reply = runBranch(leases, view, selected);
-  if (view.isRangeTooLarge || (!view.isUnbounded && changeBytes(view) > view.limits.changeBytesMax))
+  const isBounded = !view.isUnbounded && !view.hasIndexWork;
+  if (view.isRangeTooLarge || (isBounded && changeBytes(view) > view.limits.changeBytesMax))
     return { kind: "range-too-large" };
   if (reply.kind === "txn-refused" || !view.hasWritten) return reply;
+  view.rangeKeysMax = Number.POSITIVE_INFINITY;
+  updateQueues(view);
   const attached = attachedKeys(view.writes);
   for (const [id, keys] of attached) {
     // A new lease has room for the keys of any transaction.
@@ -90,7 +102,7 @@ export function applyTransaction(
 }
 
 /** The store with the writes of the transaction so far. */
-class TransactionView implements KeyView {
+class TransactionView implements QueueView {
   readonly #keys: KeyTable;
   readonly #leases: Leases;
   readonly isUnbounded: boolean;
@@ -100,6 +112,10 @@ class TransactionView implements KeyView {
   readonly admissions = new Map<string, KeyWrite>();
   /** Written keys that do not exist in the store. */
   readonly #newKeys = new OrderedKeys();
+  /** The keys that `writes` deletes, in order. Only `countBelow` needs them, and creates the set. */
+  #deletedKeys: OrderedKeys | null = null;
+  readonly #jobKeys: string[] = [];
+  hasIndexWork = false;
   level = 0;
   hasWritten = false;
   hasPut = false;
@@ -146,7 +162,38 @@ class TransactionView implements KeyView {
     }
   }
 
+  countCommitted(prefix: string): number {
+    return this.#keys.countBetween(prefix, afterPrefix(prefix));
+  }
+
+  countBelow(prefix: string): number {
+    const committed = this.countCommitted(prefix);
+    if (!this.hasWritten) return committed;
+    if (this.#deletedKeys === null) {
+      this.#deletedKeys = new OrderedKeys();
+      for (const [key, write] of this.writes) if (write === null) this.#deletedKeys.add(key);
+    }
+    const end = afterPrefix(prefix);
+    const deleted = this.#deletedKeys.countBetween(prefix, end);
+    return committed + this.#newKeys.countBetween(prefix, end) - deleted;
+  }
+
+  drainJobKeys(): readonly string[] {
+    return this.#jobKeys.splice(0);
+  }
+
+  allowIndexWork(): void {
+    this.hasIndexWork = true;
+    this.rangeKeysMax = Math.max(this.rangeKeysMax, this.limits.comparedKeysMax);
+  }
+
+  #onChanged(key: string): void {
+    this.hasWritten = true;
+    if (this.level >= queueLimitsLevel && affectsPlaces(key)) this.#jobKeys.push(key);
+  }
+
   put(key: string, value: Uint8Array, lease: LeaseId, expiresAt?: number): void {
+    if (this.#deletedKeys !== null && this.writes.get(key) === null) this.#deletedKeys.remove(key);
     const stored = this.#keys.peek(key);
     if (stored === undefined && !this.writes.has(key)) this.#newKeys.add(key);
     const revision = this.writeRevision;
@@ -157,14 +204,18 @@ class TransactionView implements KeyView {
       withExpiry(withLeaseTag(written, this.#leases.byId.get(lease)?.tag), expiresAt),
     );
     this.hasPut = true;
-    this.hasWritten = true;
+    this.#onChanged(key);
   }
 
   delete(key: string): void {
+    this.#deletedKeys?.add(key);
     this.writes.set(key, null);
-    this.hasWritten = true;
+    this.#onChanged(key);
   }
 }
+
+/** No byte of a key is as great as U+0100. */
+const afterPrefix = (prefix: string): string => `${prefix}\u0100`;
 
 function selectBranch(
   view: TransactionView,
@@ -255,22 +306,40 @@ function runOperation(
       return { kind: "incremented", revision, value: result.value };
     }
     case "schedule":
-    case "take":
       return applyScheduleStep(view, operation, leases);
-    case "admit": {
-      const stored = view.peek(operation.key);
-      const window = stored && { value: stored.value, elapsedMs: leases.elapsedMs(stored.lease) };
-      const { reply, value, ttlMs } = admit(operation, window ?? null, view.level);
-      if (value?.length === 0) view.delete(operation.key);
-      else if (value !== null) {
-        put(operation.key, value, leases.newId(operation.key, { kind: "ttl", ttlMs }));
-        view.admissions.set(operation.key, { value, lease: noLease });
-      }
-      return reply;
+    case "take": {
+      const queue = view.level >= queueLimitsLevel ? queueOfTake(operation) : undefined;
+      if (queue === undefined) return applyScheduleStep(view, operation, leases);
+      const context: QueueTake = { view, queue, admit: (step) => runAdmit(leases, view, step) };
+      return applyScheduleStep(view, operation, leases, (step, now) =>
+        takeJobs(context, step, now),
+      );
     }
+    case "admit":
+      return runAdmit(leases, view, operation);
     default:
       return unreachable(operation);
   }
+}
+
+function runAdmit(
+  leases: TransactionLeases,
+  view: TransactionView,
+  step: Extract<TimedStep, { kind: "admit" }>,
+): Extract<TimedReply, { kind: "admitted" }> {
+  const { key } = step;
+  const stored = view.peek(key);
+  const window = stored && { value: stored.value, elapsedMs: leases.elapsedMs(stored.lease) };
+  const isOfQueue = view.level >= queueLimitsLevel && parseQueueKey(key)?.kind === "limit";
+  const { reply, value, ttlMs } = admit(step, window ?? null, view.level, isOfQueue);
+  if (value?.length === 0) view.delete(key);
+  else if (value !== null) {
+    const lease = leases.newId(key, { kind: "ttl", ttlMs });
+    view.put(key, value, lease, leases.expiryOf(lease));
+    // The window of a queue takes nothing from the share that the quota has for rate limits.
+    if (!isOfQueue) view.admissions.set(key, { value, lease: noLease });
+  }
+  return reply;
 }
 
 function listWithinReply(view: TransactionView, operation: ListOperation): TxnOperationReply {

@@ -1,7 +1,12 @@
 /** Which queues exist, at a bounded cost, for the page, the metrics and the command line. */
+import {
+  keyAfterQueue,
+  parseQueueKey,
+  queueKeysOf,
+  queuesPrefix,
+} from "../../store/operations/queue-keys.ts";
 import type { CallOptions } from "../calls.ts";
 import type { KeyCalls } from "../key-calls.ts";
-import { nameEnd, queueKeyPattern, queuesPrefix } from "./queue/jobs.ts";
 
 /** @internal `next` is `from` of the following page; null on the last one. */
 export type QueueNames = { readonly names: readonly string[]; readonly next: string | null };
@@ -22,14 +27,13 @@ export async function pageOfQueues(
     const range = { prefix: queuesPrefix + prefix, from: next };
     const page = await boat.list(range, { ...options, keysOnly: true, limit: 20 });
     for (const { key } of page) {
-      const name = queueKeyPattern.exec(key)?.[1];
-      const isOfQueue = name?.startsWith(prefix) === true && !name.includes(nameEnd);
+      const name = parseQueueKey(key)?.queue;
+      const isOfQueue = name?.startsWith(prefix) === true;
       if (isOfQueue && name !== names.at(-1)) {
-        if (names.length === limit) return { names, next: queuesPrefix + name + nameEnd };
+        if (names.length === limit) return { names, next: queueKeysOf(name).all };
         names.push(name);
       }
-      // ";" follows the ":" of `nameEnd`.
-      next = isOfQueue ? `${queuesPrefix}${name}/;` : `${key}\0`;
+      next = isOfQueue ? keyAfterQueue(name) : `${key}\0`;
     }
     if (!page.hasMore) return { names, next: null };
   }
@@ -42,9 +46,5 @@ export const queueExists = async (
   name: string,
   options: CallOptions,
 ): Promise<boolean> =>
-  (
-    await boat.list(
-      { prefix: queuesPrefix + name + nameEnd },
-      { ...options, keysOnly: true, limit: 1 },
-    )
-  ).length > 0;
+  (await boat.list({ prefix: queueKeysOf(name).all }, { ...options, keysOnly: true, limit: 1 }))
+    .length > 0;

@@ -137,6 +137,7 @@ export function refuseWrites(store: SizedKeys, writes: KeyWrites): StoreFull | n
   const full = refuseByQuota(store, growthBytes);
   if (keyFull === null && full === null) return null;
   const use = reserveUseOf(writes, Math.max(growthBytes, keyGrowthBytes), {
+    level: store.level,
     has: (key) => store.keys.has(key),
     isGranted: (id) => store.leases.byId.get(id)?.origin === "grant",
   });

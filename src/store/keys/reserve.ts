@@ -2,8 +2,10 @@
  * Which writes a full store still accepts, from feature level 3 on. They use a reserve above the quota. Each kind may fill it up to
  * its own share, so the later kinds always find room that the earlier ones cannot take.
  */
+
 import { type LeaseId, noLease } from "../operations/command.ts";
 import { isLockKey, itemBytes } from "../operations/limits.ts";
+import { isControlKey, jobStateOfKey, queuesPrefix } from "../operations/queue-keys.ts";
 
 export const reserveShares = {
   /** The completion of a job, with the writes of its handler. */
@@ -24,12 +26,6 @@ const controlItemBytesMax = 8 << 10;
 /** Room for an error with its stack. */
 const jobGrowthBytesMax = 32 << 10;
 
-/** The keys of library/recipes/queue/jobs.ts that contain a job. */
-const jobKeyPattern = /^queue\/.*?\/:(waiting|waiting_ranked|running|failed)\//s;
-
-/** The keys that control the workers of a queue: its pause, its signals, and the window of its `limit`. */
-const controlPattern = /^queue\/.*?\/:(waiting\/!paused|signal|signal\/restored|limit\/\d+)$/s;
-
 /** The new state of a key; null: it is deleted. A lease that does not exist yet is created by the write. */
 export type KeyWrite = {
   readonly value: Uint8Array;
@@ -43,14 +39,18 @@ export type KeyWrites = Iterable<readonly [key: string, write: KeyWrite]>;
 export function reserveUseOf(
   writes: KeyWrites,
   growthBytes: number,
-  store: { has(key: string): boolean; isGranted(lease: LeaseId): boolean },
+  store: {
+    readonly level: number;
+    has(key: string): boolean;
+    isGranted(lease: LeaseId): boolean;
+  },
 ): ReserveUse | null {
   let [isLock, isSession, isInQueues, isControl, endsRun] = [true, true, true, true, false];
   let [removedJobs, addedJobs] = [0, 0];
   for (const [key, write] of writes) {
-    const jobState = jobKeyPattern.exec(key)?.[1];
+    const jobState = jobStateOfKey(key, store.level);
     if (write === null) {
-      if (jobState === undefined || !store.has(key)) continue;
+      if (jobState === null || !store.has(key)) continue;
       removedJobs += 1;
       endsRun ||= jobState === "running";
       continue;
@@ -58,9 +58,9 @@ export function reserveUseOf(
     const bytes = itemBytes(key.length, write.value.length);
     isLock &&= isLockKey(key) && write.lease !== noLease && bytes <= lockItemBytesMax;
     isSession &&= store.isGranted(write.lease) && bytes <= sessionItemBytesMax;
-    isInQueues &&= key.startsWith("queue/");
-    isControl &&= controlPattern.test(key) && bytes <= controlItemBytesMax;
-    if (jobState !== undefined && !store.has(key)) addedJobs += 1;
+    isInQueues &&= key.startsWith(queuesPrefix);
+    isControl &&= isControlKey(key, store.level) && bytes <= controlItemBytesMax;
+    if (jobState !== null && !store.has(key)) addedJobs += 1;
   }
   if (isLock) return "lock";
   if (isSession) return "session";

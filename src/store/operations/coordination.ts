@@ -1,8 +1,9 @@
 /** The writes that must go on while a leader slows the others: those of locks, elections, leases and running jobs. */
+
 import { canChangeStore, type Operation } from "./command.ts";
+import { isRunningKey } from "./queue-keys.ts";
 
 const lockKey = /^(?:lock|elect|semaphore)\//;
-const runningJobKey = /^queue\/.*\/:running\//s;
 
 /** The locks of etcd's clients have any name, so a key on a granted lease counts too. */
 export function isCoordination(operation: Operation): boolean {
@@ -16,7 +17,7 @@ export function isCoordination(operation: Operation): boolean {
       return operation.expiry?.kind === "lease" || lockKey.test(operation.key);
     case "txn": {
       const writes = [...operation.success, ...operation.failure].filter(canChangeStore);
-      const endsRun = writes.some((one) => one.kind === "delete" && runningJobKey.test(one.key));
+      const endsRun = writes.some((one) => one.kind === "delete" && isRunningKey(one.key));
       return endsRun || (writes.length > 0 && writes.every(isCoordination));
     }
     default:

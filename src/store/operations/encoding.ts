@@ -76,7 +76,8 @@ export const value = bytes(valueBytesMax);
 const lease = uint;
 const leaseTag = optional(integer(1, leaseTagMax));
 const times = { expiresAt: optional(positive), changedAt: optional(uint) };
-const isUnbounded = optional(boolean.where((flag) => flag) as Schema<true>);
+const isSet = boolean.where((flag) => flag) as Schema<true>;
+const isUnbounded = optional(isSet);
 const renewedLeases = array(lease, storeLimits.renewedLeasesMax);
 const ttlMs = uint;
 const time = integer<Millis>(0, idLimits.uint48Max);
@@ -204,11 +205,22 @@ export const operationSchema: Schema<Operation> = union({
       arrival: nullable(key),
       time: timeScale,
       runAt: nullable(uint),
+      // From feature level 4 on.
+      group: optional(key),
     },
   ],
   "take-3": [
     92,
-    { ...operationFields.take[1], ranked: nullable(key), label: nullable(key), time: timeScale },
+    {
+      ...operationFields.take[1],
+      ranked: nullable(key),
+      label: nullable(key),
+      time: timeScale,
+      // From feature level 4 on.
+      withGroups: optional(isSet),
+      rateJobs: optional(uint),
+      rateWindowMs: optional(uint),
+    },
   ],
 }).convert<Operation>(
   (operation) => {
@@ -323,6 +335,8 @@ const operationReplies = {
       revision,
       items: array(struct({ key, value: nullable(value) }), listKeysMax),
       nextMs: nullable(uint),
+      blockedBy: optional(oneOf({ pause: 0, rate: 1, running: 2 })),
+      rateRoom: optional(uint),
     },
   ],
   admitted: [51, { remaining: uint, retryAfterMs: uint, resetMs: optional(uint) }],

@@ -20,7 +20,7 @@ import {
   type StoreCommand,
 } from "./command.ts";
 import { firstLevelLimits, type StoreLimits, secondLevelLimits } from "./limits.ts";
-import { hasThirdLevelField } from "./timed-command.ts";
+import { hasFourthLevelField, hasThirdLevelField } from "./timed-command.ts";
 import { operandsOf, validateOperation } from "./validation.ts";
 
 const operationLevels: Readonly<Record<Operation["kind"], number>> = {
@@ -120,6 +120,7 @@ function levelOfFields(operation: Operation): number {
   if (operation.kind === "access-read" && operation.query.kind === "users")
     return operation.query.query.kind === "hash" ? 3 : 2;
   if (operation.kind === "time") return operation.withShifts === undefined ? 3 : 4;
+  if (hasFourthLevelField(operation)) return 4;
   if (hasThirdLevelField(operation)) return 3;
   if (operation.kind === "admit") return operation.mode === undefined ? 2 : 3;
   if (operation.kind === "access-read" && operation.query.kind === "principals")

@@ -269,6 +269,7 @@ const syntaxes: Readonly<
       delay: ["delayMs", integerField("delay")],
       unique: ["unique", key],
       rank: ["rank", integerField("rank")],
+      group: ["group", keyField("the group")],
       arrival: ["arrival", keyField("the arrival")],
       ...timeScaleOptions,
       "run-at": ["runAt", integerField("time of day in milliseconds")],
@@ -283,6 +284,9 @@ const syntaxes: Readonly<
       limit: ["limit", integerField("limit")],
       ranked: ["ranked", prefix],
       label: ["label", keyField("the label")],
+      "with-groups": ["withGroups", flagField],
+      "rate-jobs": ["rateJobs", integerField("number of jobs", 1)],
+      "rate-window": ["rateWindowMs", ttlMs],
       ...timeScaleOptions,
     },
     defaults: { delayMs: 0, limit: 1 },
@@ -778,7 +782,13 @@ export function replyToSexp(reply: Reply): Sexp {
     }
     case "scheduled": {
       const items = reply.items.map((item) => tagged("key", keyToSexp(item.key)));
-      return tagged(kind, ...numberFields(reply, ["revision", "nextMs"]), ...items);
+      const blocked = reply.blockedBy ? [tagged("blocked-by", symbol(reply.blockedBy))] : [];
+      return tagged(
+        kind,
+        ...numberFields(reply, ["revision", "nextMs", "rateRoom"]),
+        ...blocked,
+        ...items,
+      );
     }
     case "admitted":
       return tagged(kind, ...numberFields(reply, ["remaining", "retryAfterMs", "resetMs"]));

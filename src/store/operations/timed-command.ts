@@ -1,6 +1,7 @@
 /**
  * The steps of a transaction that depend on time, and their replies (feature level 2). Queues and rate limits are built on them.
- * A step names every key and prefix that it reads or writes: `keysOfTimedStep`.
+ * A step names every key and prefix that it reads or writes: `keysOfTimedStep`. Only the limits of a queue and the index of its groups
+ * are used without that, by whichever step changes its jobs.
  */
 
 import { unreachable } from "../../base/assert.ts";
@@ -33,10 +34,13 @@ export type TimedStep =
       readonly time?: TimeScale | undefined;
       /** Level 3, with the time "real": the key is not due before this time of day. */
       readonly runAt?: number | undefined;
+      /** Level 4, with a rank: the key names this group (queue-keys.ts). */
+      readonly group?: string | undefined;
     }
   /**
    * Deletes the first `limit` keys below `prefix` that are due, and schedules their values below `into`. The limit can be 0. From level 3
-   * on, it takes nothing while the key `prefix` + `pauseMark` exists.
+   * on, it takes nothing while the key `prefix` + `pauseMark` exists. From level 4 on, it obeys the limits of a queue
+   * (queues/take-jobs.ts).
    */
   | {
       readonly kind: "take";
@@ -50,6 +54,11 @@ export type TimedStep =
       /** Level 3: a key keeps its label. If it has none, it gets this one, unless that is "". */
       readonly label?: string | undefined;
       readonly time?: TimeScale | undefined;
+      /** Level 4, for the waiting jobs of a queue: also takes those of its groups. Only then can the reply have `blockedBy` and `rateRoom`. */
+      readonly withGroups?: true | undefined;
+      /** With `withGroups`: at most so many jobs start in this window, by all steps that name it. */
+      readonly rateJobs?: number | undefined;
+      readonly rateWindowMs?: number | undefined;
     }
   /** Records `cost` in the key, unless the sum of the last `windowMs` would exceed `limit` (rate-window.ts). */
   | {
@@ -66,6 +75,9 @@ export type TimedStep =
 export const admitModes = ["count", "look", "refund"] as const;
 export type AdmitMode = (typeof admitModes)[number];
 
+/** Why jobs that are due do not start. "running": the limit of the queue, or those of their groups. */
+export type Blocker = "pause" | "rate" | "running";
+
 export type TimedReply =
   /**
    * The keys that a "schedule" or a "take" has created; the former leaves out the value. `nextMs`: after a "take", the time until
@@ -76,6 +88,9 @@ export type TimedReply =
       readonly revision: Revision;
       readonly items: readonly { readonly key: string; readonly value: Uint8Array | null }[];
       readonly nextMs: number | null;
+      readonly blockedBy?: Blocker | undefined;
+      /** Only if a rate applies: the further starts that it admits now. */
+      readonly rateRoom?: number | undefined;
     }
   /** `retryAfterMs` is 0 if the cost was admitted. `resetMs`: the time until the window is empty. */
   | {
@@ -98,9 +113,19 @@ export const hasThirdLevelField = (step: { readonly kind: string }): boolean =>
     ? (step.rank ?? step.arrival ?? step.time ?? step.runAt) !== undefined
     : step.kind === "take" && (step.ranked ?? step.label ?? step.time) !== undefined);
 
+/** Whether the step has a field of level 4. The renewal of a job of a group has the group in its arrival. */
+export const hasFourthLevelField = (step: { readonly kind: string }): boolean =>
+  isTimedStep(step) &&
+  (step.kind === "schedule"
+    ? step.group !== undefined || (step.arrival ?? "").length > arrivalBytesMax
+    : step.kind === "take" &&
+      (step.withGroups ?? step.rateJobs ?? step.rateWindowMs) !== undefined);
+
 export const labelBytesMax = 200;
 /** An arrival with a time and a label. */
 export const arrivalBytesMax = 18 + 14 + labelBytesMax;
+export const groupBytesMax = 256;
+export const groupedArrivalBytesMax = arrivalBytesMax + groupBytesMax + 1;
 export const rankMax = 2 ** 32 - 1;
 export const plainRank = 2 ** 31;
 export const formatRank = (rank: number): string => rank.toString(16).padStart(8, "0");
@@ -122,7 +147,9 @@ export function keysOfTimedStep(step: TimedStep): Record<"keys" | "prefixes", re
     }
     case "take": {
       const ranked = step.ranked === undefined ? [] : [step.ranked];
-      return { keys: clockKeys(step), prefixes: [step.prefix, step.into, ...ranked] };
+      // The keys of a queue have the beginning of its prefixes in common.
+      const queue = step.withGroups ? [step.prefix.slice(0, step.prefix.lastIndexOf(":") + 1)] : [];
+      return { keys: clockKeys(step), prefixes: [step.prefix, step.into, ...ranked, ...queue] };
     }
     case "admit":
       return { keys: [step.key], prefixes: [] };

@@ -22,9 +22,13 @@ import {
 } from "./command.ts";
 import { isValidMark, restoreMarkBytesMax, successorSchema } from "./identity.ts";
 import { expiryRange } from "./limits.ts";
+import { queueKeysOf, queueOfTake } from "./queue-keys.ts";
 import { namePrefixes } from "./rights.ts";
 import {
   arrivalBytesMax,
+  groupBytesMax,
+  groupedArrivalBytesMax,
+  hasFourthLevelField,
   hasThirdLevelField,
   isTimedStep,
   keysOfTimedStep,
@@ -56,6 +60,7 @@ export const invalidOperationReasons = {
   "request-too-large": `the keys and values of a request can have at most ${requestBytesMax} bytes together`,
   "invalid-access": `${keyNameRule}; a named key has at most ${accessLimits.grantsMax} prefixes, with ${accessLimits.grantBytesMax / 2} bytes together, none of which is only the beginning of ${namePrefixes.join(", ")}`,
   "invalid-restore": `the mark of a restore has 1 to ${restoreMarkBytesMax} bytes, and the id of a store is from 2^44 to 2^47 - 1`,
+  "invalid-queue-step": `a group has a rank and 1 to ${groupBytesMax} bytes without "~"; a take with groups names the prefixes of one queue, and both numbers of its rate or none`,
   "too-many-leases": `one request can renew at most ${storeLimits.renewedLeasesMax} leases`,
   "ttl-out-of-range": `the TTL of a lease must be between ${formatDuration(storeLimits.leaseMsMin)} and ${formatDuration(storeLimits.leaseMsMax)}, and a moment of expiry in milliseconds ${expiryRule}`,
 } as const;
@@ -178,7 +183,8 @@ function validateTimedStep(step: TimedStep, limits: StoreLimits): InvalidOperati
   const { keys, prefixes } = keysOfTimedStep(step);
   if (keys.includes("")) return "key-empty";
   if (keys.some((key) => key.length > limits.keyBytesMax)) return "key-too-long";
-  const restBytes = stampBytesMax + (hasThirdLevelField(step) ? arrivalBytesMax : 0);
+  const arrivalMax = hasFourthLevelField(step) ? groupedArrivalBytesMax : arrivalBytesMax;
+  const restBytes = stampBytesMax + (hasThirdLevelField(step) ? arrivalMax : 0);
   if (prefixes.some((prefix) => prefix.length + restBytes > limits.keyBytesMax))
     return "key-too-long";
   if (payloadBytes(step, limits) > limits.requestBytesMax) return "request-too-large";
@@ -192,10 +198,26 @@ function validateTimedStep(step: TimedStep, limits: StoreLimits): InvalidOperati
     if (runAt !== undefined && !(isUint48(runAt) && step.time === "real"))
       return "number-out-of-range";
     if (!isUint48(rank) || rank > rankMax) return "number-out-of-range";
-    return arrival.length > arrivalBytesMax ? "key-too-long" : validateValue(step.value, limits);
+    if (step.group !== undefined && !isValidGroup(step)) return "invalid-queue-step";
+    return arrival.length > arrivalMax ? "key-too-long" : validateValue(step.value, limits);
   }
+  if (hasFourthLevelField(step) && !isValidQueueTake(step, limits)) return "invalid-queue-step";
   if ((step.label ?? "").length > labelBytesMax) return "key-too-long";
   return step.limit === 0 ? null : validateLimit(step.limit, limits);
+}
+
+const isValidGroup = ({ group = "", rank }: Extract<TimedStep, { kind: "schedule" }>): boolean =>
+  rank !== undefined && group !== "" && group.length <= groupBytesMax && !group.includes("~");
+
+function isValidQueueTake(
+  step: Extract<TimedStep, { kind: "take" }>,
+  limits: StoreLimits,
+): boolean {
+  const { withGroups, ranked, rateJobs = 0, rateWindowMs = 0 } = step;
+  const queue = queueOfTake(step);
+  if (!withGroups || queue === undefined || ranked !== queueKeysOf(queue).ranked) return false;
+  if ((step.rateJobs ?? step.rateWindowMs) === undefined) return true;
+  return isUint48(rateJobs) && rateJobs >= 1 && validateTtl(rateWindowMs, limits) === null;
 }
 
 const isEncodable = <Value>(schema: Schema<Value>, value: Value): boolean =>

@@ -4,12 +4,12 @@ import { expect, test } from "bun:test";
 import { encodeUtf8, fromBinaryString } from "../../../src/base/bytes.ts";
 import { seededRandom } from "../../../src/base/random.ts";
 import { queuePrefix } from "../../../src/client/locks/lock-queue.ts";
-import { queuesPrefix } from "../../../src/library/recipes/queue/jobs.ts";
 import { latestLevel } from "../../../src/machine/feature-level.ts";
 import { authorize } from "../../../src/store/access/permissions.ts";
 import { storeDefinition } from "../../../src/store/machine.ts";
 import { putOperation } from "../../../src/store/operations/command.ts";
 import { decodeCommand, encodeCommand } from "../../../src/store/operations/encoding.ts";
+import { queuesPrefix } from "../../../src/store/operations/queue-keys.ts";
 import {
   covers,
   coversKeyBytes,

@@ -5,7 +5,11 @@ import { itemBytes } from "../../../src/store/operations/limits.ts";
 
 const [granted, ttl] = [7, 8];
 const job = (state: string, id = "old") => `queue/a/b/:${state}/${id}`;
-const store = { has: (key: string) => key.endsWith("old"), isGranted: (id) => id === granted };
+const store = {
+  level: 3,
+  has: (key: string) => key.endsWith("old"),
+  isGranted: (id) => id === granted,
+};
 const put = (key: string, lease = 0, bytes = 500) => [
   key,
   { lease, value: new Uint8Array(bytes - itemBytes(key.length, 0)) },

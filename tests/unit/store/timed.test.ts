@@ -3,9 +3,9 @@ import { expect, test } from "bun:test";
 import { formatSexp, parseSexp } from "../../../src/base/sexpr.ts";
 import { operationSchema } from "../../../src/store/operations/encoding.ts";
 import { levelOfOperation } from "../../../src/store/operations/levels.ts";
+import { admissionsMax, admit } from "../../../src/store/operations/rate-window.ts";
 import { operationToSexp, parseOperation } from "../../../src/store/operations/sexpr.ts";
 import { validateOperation } from "../../../src/store/operations/validation.ts";
-import { admissionsMax, admit } from "../../../src/store/rate-window.ts";
 
 const parse = (text: string) => parseOperation(parseSexp(text)).operation;
 

@@ -398,6 +398,7 @@ const suggestions: Readonly<Record<InvalidOperationReason, string>> = {
     "split it into several transactions, if they need not be atomic together",
   "limit-out-of-range": "continue the list after its last key",
   "invalid-access": "use fewer or shorter prefixes, and end each with /",
+  "invalid-queue-step": "use `client queue`, or the queues of the library",
   "invalid-restore": "use a shorter path or URL for the backup",
   "too-many-leases": "renew the leases in several requests",
   "ttl-out-of-range": "use another TTL, like 30s",

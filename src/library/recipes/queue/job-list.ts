@@ -1,10 +1,6 @@
 /** `list`: a page of the jobs in one state. It merges the ranges that have them, and reads at most a page of each. */
-import {
-  digits,
-  formatDue,
-  formatRank,
-  plainRank,
-} from "../../../store/operations/timed-command.ts";
+import { parseTimedName, timedNameKey } from "../../../store/operations/queue-keys.ts";
+import { formatRank, plainRank } from "../../../store/operations/timed-command.ts";
 import { checkArgument, checkCount, checkOptions } from "../../arguments.ts";
 import { type CallOptions, callOptions, type ReadOptions } from "../../calls.ts";
 import { type Entry, encodeKey } from "../../entry.ts";
@@ -59,7 +55,7 @@ const limitMax = 1000;
 
 /** @internal */
 export const failureKey = (keys: QueueKeys, { id, end }: JobRecord): string | null =>
-  end === undefined ? null : `${keys.failure}${formatDue(end.finishedAt)}-${id}`;
+  end === undefined ? null : timedNameKey(keys.failure, end.finishedAt, id);
 
 /** @internal */
 export async function listJobs(
@@ -120,15 +116,22 @@ async function sourcesOf(
       record: parseJob(entry) ?? malformedJob(entry.key.slice(range.prefix.length), entry),
     }),
   });
-  const { plain, ready, unsorted, delayed } = queuedRanges(keys, now);
-  if (state === "running") return [jobsIn({ prefix: keys.running }, "running")];
+  const { plain, ready, unsorted, groupedReady, groupedUnsorted, delayed } = queuedRanges(
+    keys,
+    now,
+  );
+  if (state === "running")
+    return [keys.running, keys.groupedRunning].map((prefix) => jobsIn({ prefix }, "running"));
   if (state === "delayed") return delayed.map((range) => jobsIn(range, "queued"));
   // The next request of a worker sorts the ranked jobs that have become due. Until then they come last.
   if (state === "waiting")
     return [
       ...plain.map((range) => jobsIn(range, "queued", `${formatRank(plainRank)}-`)),
       jobsIn(ready, "queued"),
+      // The order of the groups depends on which of their jobs end. So they are listed by name.
+      jobsIn(groupedReady, "queued", "y"),
       jobsIn(unsorted, "queued", "z"),
+      jobsIn(groupedUnsorted, "queued", "z"),
     ];
   if (state === "failed") return failedSources(reader);
   const read = async (_note: Entry, id: string): Promise<StoredJob | null> => {
@@ -148,7 +151,7 @@ async function failedSources({ boat, keys, at }: Reader): Promise<Source[]> {
   const byTime: Source = {
     ...{ prefix: keys.failure, section: "t" },
     read: async ({ key }) => {
-      const entry = await boat.get(keys.failed + key.slice(keys.failure.length + digits + 1), at);
+      const entry = await boat.get(keys.failed + parseTimedName(keys.failure, key).name, at);
       const job = entry && failedJob(keys, entry);
       return job !== null && failureKey(keys, job.record) === key ? job : null;
     },

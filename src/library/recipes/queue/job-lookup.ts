@@ -2,13 +2,19 @@
  * Finds a job by its id, with a few reads. `id/ID` has the stamp with which the job began to wait, and a job keeps the arrival in that stamp
  * while it runs. Only a job that a program of feature level 2 has added or moved must be searched.
  */
-import { realTimeMin } from "../../../store/operations/time.ts";
 import {
-  digits,
-  formatDue,
-  rankedLater,
-  rankedReady,
-} from "../../../store/operations/timed-command.ts";
+  arrivalOfStamp,
+  type JobPosition,
+  parsePointer,
+  parseRunning,
+  type RunningKey,
+  runOfKey,
+  timeOfStamp,
+  waitingKey,
+  withTime,
+} from "../../../store/operations/queue-keys.ts";
+import { realTimeMin } from "../../../store/operations/time.ts";
+import { formatDue } from "../../../store/operations/timed-command.ts";
 import { checkOptions } from "../../arguments.ts";
 import { type CallOptions, callOptions, type ReadOptions } from "../../calls.ts";
 import type { Entry, ListedKey } from "../../entry.ts";
@@ -19,15 +25,12 @@ import {
   checkJobId,
   malformedJob,
   parseJob,
-  parseRunning,
   type QueueCalls,
   type QueueKeys,
   randomIdPattern,
-  timeOfStamp,
 } from "./jobs.ts";
 import { readQueueTime } from "./queue-time.ts";
 
-const pointerPattern = /^([0-9a-f]{12})(-[0-9a-f]{12}-[0-9a-f]{4})(?:-([0-9a-f]{8}))?$/;
 const searchedPageKeys = 1000;
 
 /** @internal */
@@ -71,8 +74,8 @@ export async function findRenewed(
   runningKey: string,
   options: CallOptions,
 ): Promise<ListedKey | null> {
-  const run = runningKey.slice(keys.running.length + digits);
-  const listed = await boat.list({ prefix: keys.running }, { ...options, keysOnly: true });
+  const run = runOfKey(keys, runningKey);
+  const listed = await boat.list({ prefix: keys.anyRunning }, { ...options, keysOnly: true });
   return listed.find(({ key }) => key.endsWith(run)) ?? null;
 }
 
@@ -118,8 +121,9 @@ class Search {
   async find(idEntry: Entry | undefined): Promise<StoredJob | null> {
     const completed = idEntry === undefined ? null : completedJob(idEntry);
     if (completed !== null) return completed;
-    const [, due, arrival, rank] = pointerPattern.exec(idEntry?.text() ?? "") ?? [];
-    const places = arrival === undefined ? [] : this.#queuedKeys({ due: due!, arrival, rank });
+    const position = parsePointer(idEntry?.text() ?? "");
+    const arrival = position === null ? undefined : arrivalOfStamp(position.stamp);
+    const places = position === null ? [] : this.#queuedKeys(position);
     const [failed, ...queued] = await Promise.all(
       [this.#keys.failed + this.#id, ...places].map((key) => this.#boat.get(key, this.#options)),
     );
@@ -132,20 +136,11 @@ class Search {
   }
 
   /** A job that was given back without a label has the time 0. */
-  #queuedKeys({
-    due,
-    arrival,
-    rank,
-  }: {
-    due: string;
-    arrival: string;
-    rank: string | undefined;
-  }): string[] {
-    const { waiting, ranked } = this.#keys;
-    const stamps = [due + arrival, formatDue(0) + arrival];
-    if (rank === undefined) return stamps.map((stamp) => waiting + stamp);
-    const ready = stamps.map((stamp) => `${ranked}${rankedReady}${rank}-${stamp}`);
-    return [`${ranked}${rankedLater}${stamps[0]}-${rank}`, ...ready];
+  #queuedKeys(position: JobPosition): string[] {
+    const atFront = { ...position, stamp: withTime(position.stamp, 0) };
+    const ready = [position, atFront].map((one) => waitingKey(this.#keys, one, "ready"));
+    if (position.rank === undefined) return ready;
+    return [waitingKey(this.#keys, position, "later"), ...ready];
   }
 
   #among(entries: readonly (Entry | null)[], place: StoredJob["place"]): StoredJob | null {
@@ -159,10 +154,10 @@ class Search {
   /** The workers bound the number of these keys. Another arrival is possible only for a job that has not waited in real time. */
   async #running(arrival: string | undefined): Promise<StoredJob | null> {
     const listed = await this.#boat.list(
-      { prefix: this.#keys.running },
+      { prefix: this.#keys.anyRunning },
       { ...this.#options, keysOnly: true },
     );
-    const among = async (isCandidate: (parts: ReturnType<typeof parseRunning>) => boolean) => {
+    const among = async (isCandidate: (parts: RunningKey) => boolean) => {
       const matches = listed.filter(({ key }) => isCandidate(parseRunning(this.#keys, key)));
       return this.#among(
         await Promise.all(matches.map(({ key }) => this.#boat.get(key, this.#options))),

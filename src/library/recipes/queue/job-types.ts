@@ -1,8 +1,8 @@
 /** A job as its handler gets it, and as `get` and `list` show it. */
-import { rankedLater, rankedReady } from "../../../store/operations/timed-command.ts";
+import { parseRunning, parseWaiting, timeOfStamp } from "../../../store/operations/queue-keys.ts";
 import type { Entry } from "../../entry.ts";
 import type { JobError } from "./job-errors.ts";
-import { type JobRecord, parseRunning, type QueueKeys, timeOfStamp } from "./jobs.ts";
+import type { JobRecord, QueueKeys } from "./jobs.ts";
 import { msUntil, type QueueTime } from "./queue-time.ts";
 
 /** A job as its handler gets it. */
@@ -11,6 +11,8 @@ export type Job<Data = unknown> = {
   readonly data: Data;
   /** 1, and one more for each earlier attempt that has failed. */
   readonly attempt: number;
+  /** Only if the job has one. */
+  readonly group?: string;
 };
 
 /** "waiting": it can start now. "delayed": its delay or backoff has not passed. "running": a worker has taken it. */
@@ -42,6 +44,7 @@ export type JobInfo<Data = unknown, Result = unknown> = {
   /** A completed job keeps at most 16 KiB of data. If it had more, this is undefined. */
   readonly data: Data;
   readonly priority: number;
+  readonly group?: string;
   /** The attempts that have failed. */
   readonly attempts: number;
   readonly times: JobTimes;
@@ -64,12 +67,9 @@ export type StoredJob = {
   readonly record: JobRecord;
 };
 
-/** @internal The stamp in the key of a queued job, followed by its rank if it has one. */
-export function stampOfQueued(keys: QueueKeys, key: string): string {
-  const [ready, later] = [keys.ranked + rankedReady, keys.ranked + rankedLater];
-  if (key.startsWith(ready)) return key.slice(ready.length).replace(/^(\w+)-(.*)/s, "$2-$1");
-  return key.slice(key.startsWith(later) ? later.length : keys.waiting.length);
-}
+/** @internal When a queued job is due; 0 if its key does not say. */
+export const dueOfQueued = (keys: QueueKeys, key: string): number =>
+  timeOfStamp(parseWaiting(keys, key)?.stamp ?? "");
 
 const withoutUndefined = <Fields extends object>(fields: object): Fields =>
   Object.fromEntries(Object.entries(fields).filter(([, value]) => value !== undefined)) as Fields;
@@ -81,7 +81,7 @@ export function describeJob(
   now: QueueTime | null,
 ): JobInfo {
   const { id, data, priority = 0, failures, addedAt, progress, result, schedule, error } = record;
-  const due = place === "queued" ? timeOfStamp(stampOfQueued(keys, entry.key)) : 0;
+  const due = place === "queued" ? dueOfQueued(keys, entry.key) : 0;
   // A job that was given back without a label has the time 0.
   const waitMs = now === null || due === 0 ? null : msUntil(due, now);
   const run =
@@ -97,7 +97,10 @@ export function describeJob(
   } = record;
   return withoutUndefined({
     ...{ id, state: place !== "queued" ? place : (waitMs ?? 0) > 0 ? "delayed" : "waiting" },
-    ...{ data, priority, attempts: failures },
+    data,
+    priority,
+    group: record.group,
+    attempts: failures,
     times: withoutUndefined({
       addedAt,
       runAt: waitMs === null ? undefined : now!.unixMs + waitMs,

@@ -1,29 +1,19 @@
-/**
- * The keys of a queue, and the record of a job. All keys begin with `queue/NAME/:`, and no name contains `/:`, so no queue has keys in the
- * ranges of another one. STAMP orders keys by the time at which they are due, and then by arrival (store/schedule.ts).
- *
- *    clock              the time for the leases of jobs; below feature level 3, also for delays
- *    waiting/STAMP      a job; due when it may start
- *    waiting/!paused    exists while the queue is paused
- *    waiting_ranked/…   a job with options that workers of feature level 2 do not know; they do not take it
- *    running/STAMP      a job that a worker has taken; due when its lease ends. Its label has the start and the worker.
- *    failed/ID          a job that has no attempt left
- *    failure/TIME-ID    empty; orders the failed jobs by time
- *    id/ID              exists while `add` with this id adds nothing: the stamp of the job in `waiting`, or the completed job
- *    done/STAMP         the id of a completed job; due when `id/ID` is to be deleted
- *    recent/STAMP       the same for jobs that are kept only while few are completed after them: an array of the ids of one transaction
- *    repeat/NAME        a schedule
- *    tick/TIME-NAME     empty; orders the schedules by their next run
- *    reserved/NAME      exists for a moment, while the workers must not move a schedule on, because a slow `repeat` changes it
- *    limit/WINDOW       the jobs that have started in the window of a `limit`
- *    signal             tells the workers of a cancellation, a pause, or a new schedule
- *    signal/restored    exists for a moment, after an import or a restore has written schedules or running jobs
- */
+/** The options and the record of a job, and the steps that enqueue it. store/operations/queue-keys.ts has its keys. */
+
 import { encodeUtf8 } from "../../../base/bytes.ts";
 import type { Random } from "../../../base/random.ts";
 import {
-  digits,
-  pauseMark,
+  formatGroup,
+  groupOfSchedule,
+  nameEnd,
+  parseRunning,
+  type QueueKeys,
+  queueKeysOf,
+  timeOfStamp,
+  waitingPrefix,
+} from "../../../store/operations/queue-keys.ts";
+import {
+  groupBytesMax,
   plainRank,
   stampBytesMax,
 } from "../../../store/operations/timed-command.ts";
@@ -44,6 +34,7 @@ import { BoatError, racesMax } from "../../errors.ts";
 import { checkNameType } from "../../holdings.ts";
 import { type JsonLimit, toJson } from "../../json-value.ts";
 import type { KeyCalls } from "../../key-calls.ts";
+import type { Range } from "../../range.ts";
 import type { AnyTxnStep, TxnTimedStep } from "../../transaction.ts";
 import { warnOnce } from "../warnings.ts";
 import type { JobError } from "./job-errors.ts";
@@ -60,6 +51,11 @@ export type JobTime = {
 export type JobRules = {
   /** Of the jobs that are due, one with a lower number starts first. An integer. Default: 0. Needs feature level 3. */
   readonly priority?: number;
+  /**
+   * For whom the job runs, such as a customer. Within a priority, the groups take turns, and `runningPerGroup` of `setLimits` applies to
+   * each. At most 256 bytes. Needs feature level 4.
+   */
+  readonly group?: string;
   /** Replaces `attempts` of the worker. Needs feature level 3. */
   readonly attempts?: number;
   /**
@@ -84,6 +80,7 @@ export const timeOptions: readonly (keyof JobTime)[] = ["delayMs", "runAt"];
 /** @internal */
 export const ruleOptions: readonly (keyof JobRules)[] = [
   "priority",
+  "group",
   "attempts",
   "keepIdMs",
   "keepFailedMs",
@@ -107,7 +104,10 @@ export type JobRecord = {
   readonly priority?: number | undefined;
   readonly attempts?: number | undefined;
   readonly keepFailedMs?: number | undefined;
+  readonly group?: string | undefined;
   readonly schedule?: string | undefined;
+  /** That of its schedule, unless it allows overlaps. The jobs of the schedule are then a group with one place. */
+  readonly overlap?: "skip" | "wait" | undefined;
   readonly errors?: readonly JobError[] | undefined;
   readonly progress?: unknown;
   /** Only in a failed job. */
@@ -127,28 +127,13 @@ export type JobEnd = {
   readonly finishedAt: number;
 };
 
-const keyNames = {
-  ...{ clock: "clock", signal: "signal", paused: `waiting/${pauseMark}` },
-  ...{ waiting: "waiting/", ranked: "waiting_ranked/", anyWaiting: "waiting", running: "running/" },
-  ...{ failed: "failed/", failure: "failure/", id: "id/", done: "done/", recent: "recent/" },
-  ...{ repeat: "repeat/", tick: "tick/", reserved: "reserved/", limit: "limit/" },
-};
-
-/** @internal `name` is that of the queue. */
-export type QueueKeys = Readonly<Record<keyof typeof keyNames | "name", string>>;
+/** @internal */
+export type { QueueKeys };
+/** @internal */
+export { parseRunning, timeOfStamp };
 
 /** @internal What the calls of a queue need. `Host` has it, and the command line has its own. */
 export type QueueCalls = { readonly root: KeyCalls; readonly unixMs: () => number };
-
-/** @internal */
-export const queuesPrefix = "queue/";
-
-/** @internal */
-export const nameEnd = "/:";
-
-/** @internal Its group is the name. */
-export const queueKeyPattern =
-  /^queue\/(.+?)\/:(?:(?:clock|signal)$|(?:waiting|waiting_ranked|running|failed|failure|id|done|recent|repeat|tick|reserved|limit)\/)/s;
 
 /** @internal */
 export const keepIdMsDefault = 300_000;
@@ -166,15 +151,12 @@ const keyBytesMax = 1024;
 
 /** @internal Checks the name. */
 export function keysOfQueue(name: string): QueueKeys {
-  const otherBytes = (queuesPrefix + nameEnd + keyNames.waiting).length + stampBytesMax;
+  const otherBytes = queueKeysOf("").waiting.length + stampBytesMax;
   checkRoom({ call: "queue", name: "name" }, name, otherBytes);
   checkNameType(name, "queue");
   if (name === "") throw argumentError("`name` is empty", "queue", "name-empty");
   checkArgument(!name.includes(nameEnd), `\`name\` must not contain "${nameEnd}"`, "queue");
-  const start = queuesPrefix + name + nameEnd;
-  const keys: Record<string, string> = { name };
-  for (const [field, rest] of Object.entries(keyNames)) keys[field] = start + rest;
-  return keys as QueueKeys;
+  return queueKeysOf(name);
 }
 
 /** `otherBytes`: the rest of the longest key that contains the text. */
@@ -226,7 +208,7 @@ export function checkJobTime({ delayMs, runAt }: JobTime, call: string): DueTime
 
 /** @internal Returns the fields of the record. */
 export function checkJobRules(
-  { priority = 0, attempts, keepIdMs, keepFailedMs }: JobRules,
+  { priority = 0, group, attempts, keepIdMs, keepFailedMs }: JobRules,
   { call, hasId }: { readonly call: string; readonly hasId: boolean },
 ): Partial<JobRecord> {
   if (!Number.isInteger(priority) || Math.abs(priority) >= plainRank) {
@@ -244,7 +226,26 @@ export function checkJobRules(
         ? undefined
         : Math.min(checkCount(attempts, { call, name: "attempts" }), Number.MAX_SAFE_INTEGER),
     keepFailedMs: checkTtl(keepFailedMs, { call, name: "keepFailedMs" }),
+    group:
+      group === undefined ? undefined : checkGroup(group, { call, name: "group" }, formatGroup),
   };
+}
+
+/** @internal `format` turns the name into its part of a key. */
+export function checkGroup(
+  name: string,
+  argument: Argument,
+  format: (name: string) => string,
+): string {
+  const bytesMax = groupBytesMax - format("").length;
+  if (typeof name !== "string" || name === "")
+    throw fieldError(argument, `a string that is not empty, not ${describeValue(name)}`);
+  if (isLongerThan(name, bytesMax) || isLongerThan(format(name), groupBytesMax)) {
+    const rule = `at most ${bytesMax} bytes long, where "%" and "~" count as three`;
+    throw fieldError(argument, rule, "key-too-long");
+  }
+  if (!name.isWellFormed()) throw fieldError(argument, "a string without lone surrogates");
+  return name;
 }
 
 /** @internal Returns the JSON of the data. */
@@ -284,13 +285,18 @@ export function newJob(
   return { id, step: scheduleStep(keys, record, { value, ...checkJobTime(options, call) }) };
 }
 
+/** @internal The group in the keys of the job. */
+export function groupOf({ group, schedule = "", overlap }: Partial<JobRecord>): string | undefined {
+  if (overlap !== undefined) return groupOfSchedule(schedule);
+  return group === undefined ? undefined : formatGroup(group);
+}
+
 /** @internal undefined: the job waits below `waiting/`. */
-export const rankOf = ({
-  priority,
-  attempts,
-  keepFailedMs,
-}: Omit<JobRecord, "data">): number | undefined =>
-  (priority ?? attempts ?? keepFailedMs) === undefined ? undefined : plainRank + (priority ?? 0);
+export function rankOf(record: Omit<JobRecord, "data">): number | undefined {
+  const { priority, attempts, keepFailedMs, group, overlap } = record;
+  const isPlain = (priority ?? attempts ?? keepFailedMs ?? group ?? overlap) === undefined;
+  return isPlain ? undefined : plainRank + (priority ?? 0);
+}
 
 /** @internal With a `clock`, the step counts cluster time below feature level 3. */
 export const inRealTime = { time: "real" } as const;
@@ -302,12 +308,12 @@ export function scheduleStep(
   fields: DueTime & { readonly value: Uint8Array | object },
 ): TxnTimedStep {
   const rank = rankOf(record);
+  const group = groupOf(record);
   return {
-    ...{
-      schedule: rank === undefined ? keys.waiting : keys.ranked,
-      clock: keys.clock,
-      rank,
-    },
+    schedule: waitingPrefix(keys, { rank, group }),
+    clock: keys.clock,
+    rank,
+    group,
     // A job without `id/ID` stays among the keys that job-lookup.ts searches.
     ...(record.keepIdMs === undefined ? {} : { unique: keys.id + record.id, ...inRealTime }),
     ...fields,
@@ -315,10 +321,12 @@ export function scheduleStep(
 }
 
 /** @internal The steps that let a job wait again, after its key was deleted. */
-export const enqueueAgain = (keys: QueueKeys, record: JobRecord, time: DueTime): AnyTxnStep[] => [
-  ...deleteId(keys, record),
-  scheduleStep(keys, record, { value: record, ...time }),
-];
+export function enqueueAgain(keys: QueueKeys, record: JobRecord, time: DueTime): AnyTxnStep[] {
+  // Only a delayed run of a schedule keeps the next run from passing it.
+  const keepsPlace = record.overlap !== undefined && "delayMs" in time && time.delayMs === 0;
+  const fields = { value: record, ...(keepsPlace ? { delayMs: 1 } : time) };
+  return [...deleteId(keys, record), scheduleStep(keys, record, fields)];
+}
 
 /** @internal */
 export const deleteId = (keys: QueueKeys, { id, keepIdMs }: JobRecord): AnyTxnStep[] =>
@@ -331,6 +339,13 @@ export const needsLevel3 = ({ waiting, clock, running }: QueueKeys): AnyTxnStep 
   into: running,
   limit: 0,
   label: "",
+});
+
+/** @internal Takes no job. It fails below feature level 4. */
+export const needsLevel4 = (keys: QueueKeys): AnyTxnStep => ({
+  ...needsLevel3(keys),
+  ranked: keys.ranked,
+  withGroups: true,
 });
 
 /** @internal Returns null if the store is full. */
@@ -360,10 +375,15 @@ export async function countCompleted(
   keys: QueueKeys,
   options: ReadOptions,
 ): Promise<number> {
-  const { id, paused, anyWaiting, running, failed } = keys;
-  const counts = await Promise.all(
-    [id, paused, anyWaiting, running, failed].map((prefix) => root.count({ prefix }, options)),
-  );
+  const { id, paused, anyWaiting, wake, anyRunning, failed } = keys;
+  const ranges: Range[] = [
+    { prefix: id },
+    { prefix: paused },
+    { prefix: anyWaiting, to: wake },
+    { prefix: anyRunning },
+    { prefix: failed },
+  ];
+  const counts = await Promise.all(ranges.map((range) => root.count(range, options)));
   return Math.max(
     0,
     counts.reduce((sum, count, at) => sum + (at < 2 ? count : -count), 0),
@@ -373,21 +393,9 @@ export async function countCompleted(
 /** @internal The value of the key `signal`. */
 export type Signal = { readonly cancelled?: readonly string[]; readonly isPaused?: true };
 
-/** @internal The time with which a stamp begins; 0 if there is none. */
-export const timeOfStamp = (stamp: string): number =>
-  Number.parseInt(stamp.slice(0, digits), 16) || 0;
-
-/** @internal The parts of a key below `running/`. Without a label, it has only an arrival. */
-export function parseRunning(keys: QueueKeys, key: string) {
-  const [arrival = "", due, startedAt, ...worker] = key
-    .slice(keys.running.length + digits)
-    .split("~");
-  const start =
-    startedAt === undefined
-      ? {}
-      : { startedAt: Number.parseInt(startedAt, 36), worker: worker.join("~") };
-  return { arrival, due, start };
-}
+const isValidGroup = (group: string | undefined): boolean =>
+  group === undefined ||
+  (group !== "" && group.isWellFormed() && !isLongerThan(group, groupBytesMax));
 
 /** @internal Returns null if another program has written the value, and it is no job. */
 export function parseJob(entry: Entry): JobRecord | null {
@@ -398,7 +406,10 @@ export function parseJob(entry: Entry): JobRecord | null {
       (n) => Number.isSafeInteger(n) && n >= 0,
     );
     const areOthersValid =
-      Number.isInteger(priority) && Math.abs(priority) < plainRank && Array.isArray(errors);
+      isValidGroup(groupOf(record)) &&
+      Number.isInteger(priority) &&
+      Math.abs(priority) < plainRank &&
+      Array.isArray(errors);
     return typeof id === "string" && id !== "" && areCounts && areOthersValid ? record : null;
   } catch {
     return null;

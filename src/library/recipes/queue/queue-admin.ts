@@ -1,6 +1,17 @@
 /** What an operator does with queues: list them, count their jobs, and retry or discard failed ones. `Queue` and `client queue` both use it. */
+
+import {
+  keyAfterQueue,
+  parseQueueKey,
+  parseTurn,
+  prefixOfRank,
+  queuesPrefix,
+  readyPrefix,
+  turnPrefix,
+} from "../../../store/operations/queue-keys.ts";
+import { decodeLimits } from "../../../store/operations/queue-limits.ts";
 import { checkArgument, checkCount, checkOptions } from "../../arguments.ts";
-import { type CallOptions, callOptions } from "../../calls.ts";
+import { type CallOptions, callOptions, type ReadOptions } from "../../calls.ts";
 import type { Entry } from "../../entry.ts";
 import { BoatError } from "../../errors.ts";
 import type { KeyCalls } from "../../key-calls.ts";
@@ -9,24 +20,21 @@ import { atOneRevision } from "../../reads.ts";
 import type { AnyTxnStep } from "../../transaction.ts";
 import { failureKey } from "./job-list.ts";
 import { failedJob } from "./job-lookup.ts";
-import { stampOfQueued } from "./job-types.ts";
+import { dueOfQueued } from "./job-types.ts";
 import {
   checkJobId,
   countCompleted,
   deleteId,
   enqueueAgain,
-  nameEnd,
   type QueueCalls,
   type QueueKeys,
-  queueKeyPattern,
-  queuesPrefix,
-  timeOfStamp,
 } from "./jobs.ts";
-import { msUntil, queuedRanges, readQueueTime } from "./queue-time.ts";
+import { type BlockedBy, findBlocker, type QueueLimits } from "./queue-limits.ts";
+import { msUntil, type QueueTime, queuedRanges, readQueueTime } from "./queue-time.ts";
 
 /** The jobs of a queue at one moment. */
 export type QueueCounts = {
-  /** Jobs that can start now. */
+  /** Jobs that are due. A limit or a pause can hold them back. */
   readonly waiting: number;
   /** Jobs whose delay or backoff has not passed. */
   readonly delayed: number;
@@ -40,8 +48,12 @@ export type QueueSummary = QueueCounts & {
   /** The completed jobs that are still kept. */
   readonly completed: number;
   readonly isPaused: boolean;
-  /** The time since the oldest waiting job became due; 0 if none waits. Of the jobs with a priority, it sees the first and the last priority. */
+  /** The time since the oldest waiting job became due; 0 if none waits. Of the jobs with a priority, it sees the first and the last priority, and of the groups a sample. */
   readonly oldestWaitingMs: number;
+  /** Only if the queue has limits. */
+  readonly limits?: QueueLimits;
+  /** Only if jobs wait and none of them can start. */
+  readonly blockedBy?: BlockedBy;
 };
 
 /** A job that has no attempt left. */
@@ -80,13 +92,11 @@ export async function queueNames(
   for (let from = ""; ; ) {
     const range = { prefix: queuesPrefix + prefix, from };
     const page = await boat.list(range, { ...options, keysOnly: true, limit: 200 });
-    const found = page.map(({ key }) => queueKeyPattern.exec(key)?.[1]);
-    for (const name of found)
-      if (name?.startsWith(prefix) && !name.includes(nameEnd)) names.add(name);
+    const found = page.map(({ key }) => parseQueueKey(key)?.queue);
+    for (const name of found) if (name?.startsWith(prefix)) names.add(name);
     if (!page.hasMore) return [...names].sort();
-    // ";" follows the ":" of `nameEnd`.
     const next =
-      found.at(-1) === undefined ? `${page.at(-1)!.key}\0` : `${queuesPrefix}${found.at(-1)}/;`;
+      found.at(-1) === undefined ? `${page.at(-1)!.key}\0` : keyAfterQueue(found.at(-1)!);
     // Keys that are not UTF-8 cannot be the start of a range.
     if (next === from) return [...names].sort();
     from = next;
@@ -113,11 +123,18 @@ async function readCounts(calls: QueueCalls, keys: QueueKeys, options: CallOptio
     const counts = await Promise.all(ranges.map((range) => boat.count(range, { ...options, at })));
     return counts.reduce((sum, one) => sum + one);
   };
-  const { plain, ready, unsorted, delayed: later } = queuedRanges(keys, now);
+  const {
+    plain,
+    ready,
+    unsorted,
+    groupedReady,
+    groupedUnsorted,
+    delayed: later,
+  } = queuedRanges(keys, now);
   const [waiting, delayed, running, failed] = await Promise.all([
-    count(...plain, ready, unsorted),
+    count(...plain, ready, unsorted, groupedReady, groupedUnsorted),
     count(...later),
-    count({ prefix: keys.running }),
+    count({ prefix: keys.anyRunning }),
     count({ prefix: keys.failed }),
   ]);
   return { counts: { waiting, delayed, running, failed }, count, at, now };
@@ -132,23 +149,58 @@ export async function summarizeQueue(
   checkOptions(options, callOptions, "summary");
   return await atOneRevision({}, async () => {
     const { counts, count, at, now } = await readCounts(calls, keys, options);
-    const edge = async (range: Range, reverse = false): Promise<string | undefined> =>
-      (await calls.root.list(range, { ...options, at, limit: 1, keysOnly: true, reverse }))[0]?.key;
-    const { plain, ready, unsorted } = queuedRanges(keys, now);
-    const firstOfLastRank = edge(ready, true).then(
-      (key) => key && edge({ prefix: key.slice(0, key.indexOf("-", ready.prefix.length)) }),
-    );
-    const [completed, pauses, ...firsts] = await Promise.all([
-      countCompleted(calls.root, keys, { ...options, at }),
+    const { root } = calls;
+    const read = { ...options, at };
+    const [completed, pauses, stored, oldestWaitingMs] = await Promise.all([
+      countCompleted(root, keys, read),
       count({ prefix: keys.paused }),
-      ...[...plain, ready, unsorted].map((range) => edge(range)),
-      firstOfLastRank,
+      root.get(keys.limits, read),
+      counts.waiting === 0 ? 0 : oldestWaiting(root, { keys, now }, read),
     ]);
-    // A job that a worker of feature level 2 has given back has the time 0.
-    const dues = firsts.flatMap((key) => (key && timeOfStamp(stampOfQueued(keys, key))) || []);
-    const oldestWaitingMs = Math.max(0, ...dues.map((due) => -msUntil(due, now)));
-    return { ...counts, completed, isPaused: pauses > 0, oldestWaitingMs };
+    const isPaused = pauses > 0;
+    const limits = decodeLimits(stored?.bytes);
+    let blockedBy: BlockedBy | undefined;
+    if (counts.waiting > 0) {
+      const queue = { keys, limits, running: counts.running, now };
+      blockedBy = isPaused ? "pause" : await findBlocker(root, queue, read);
+    }
+    return {
+      ...counts,
+      completed,
+      isPaused,
+      oldestWaitingMs,
+      ...(stored === null ? {} : { limits }),
+      ...(blockedBy === undefined ? {} : { blockedBy }),
+    };
   });
+}
+
+/** Of the open groups and of the full ones, `oldestWaitingMs` sees so many. */
+const sampledGroupsMax = 8;
+
+/** See `QueueSummary.oldestWaitingMs`. */
+async function oldestWaiting(
+  root: KeyCalls,
+  { keys, now }: { readonly keys: QueueKeys; readonly now: QueueTime },
+  at: ReadOptions,
+): Promise<number> {
+  const edge = async (range: Range, reverse = false): Promise<string | undefined> =>
+    (await root.list(range, { ...at, limit: 1, keysOnly: true, reverse }))[0]?.key;
+  const firstsOfGroups = async (prefix: string): Promise<(string | undefined)[]> => {
+    const turns = await root.list({ prefix }, { ...at, limit: sampledGroupsMax, keysOnly: true });
+    const groups = turns.flatMap(({ key }) => parseTurn(key.slice(keys.turns.length))?.group ?? []);
+    return await Promise.all(groups.map((group) => edge({ prefix: readyPrefix(keys, group) })));
+  };
+  const { plain, ready, unsorted, groupedUnsorted } = queuedRanges(keys, now);
+  const firsts = await Promise.all([
+    ...[...plain, ready, unsorted, groupedUnsorted].map((range) => edge(range)),
+    edge(ready, true).then((key) => key && edge({ prefix: prefixOfRank(keys, key) })),
+    firstsOfGroups(turnPrefix(keys, "open")),
+    firstsOfGroups(turnPrefix(keys, "full")),
+  ]);
+  // A job that a worker of feature level 2 has given back has the time 0.
+  const dues = firsts.flat().flatMap((key) => (key && dueOfQueued(keys, key)) || []);
+  return Math.max(0, ...dues.map((due) => -msUntil(due, now)));
 }
 
 /** @internal In the order of their ids. */

@@ -29,6 +29,7 @@ export const msUntil = (due: number, now: QueueTime): number =>
 export function queuedRanges(keys: QueueKeys, now: QueueTime) {
   const { waiting: prefix, paused } = keys;
   const later = keys.ranked + rankedLater;
+  const groupedLater = keys.grouped + rankedLater;
   const [cluster, border, real] = [now.cluster + 1, realTimeMin, now.realTime + 1].map(formatDue);
   return {
     plain: [
@@ -37,10 +38,13 @@ export function queuedRanges(keys: QueueKeys, now: QueueTime) {
     ],
     ready: { prefix: keys.ranked + rankedReady },
     unsorted: { prefix: later, to: later + real },
+    groupedReady: { prefix: keys.grouped + rankedReady },
+    groupedUnsorted: { prefix: groupedLater, to: groupedLater + real },
     delayed: [
       { prefix, from: prefix + cluster, to: prefix + border },
       { prefix, from: prefix + real },
       { prefix: later, from: later + real },
+      { prefix: groupedLater, from: groupedLater + real },
     ],
   };
 }

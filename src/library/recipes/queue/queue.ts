@@ -1,4 +1,5 @@
-/** A queue of jobs. jobs.ts has its keys, worker.ts runs the jobs, and queue-admin.ts has the calls for operators. */
+/** A queue of jobs. jobs.ts has the record of a job, worker.ts runs the jobs, and queue-admin.ts has the calls for operators. */
+
 import { checkOptions, fieldsOf } from "../../arguments.ts";
 import { type CallOptions, callOptions } from "../../calls.ts";
 import type { Scheduled } from "../../transaction.ts";
@@ -29,6 +30,7 @@ import {
   resolveFailed,
   summarizeQueue,
 } from "./queue-admin.ts";
+import { type QueueLimits, readLimits, setLimits } from "./queue-limits.ts";
 import {
   listSchedules,
   type RepeatOptions,
@@ -138,6 +140,19 @@ export class Queue<Data = unknown, Result = unknown> {
   }
 
   /**
+   * Replaces the limits of the queue, for all its workers; `{}` removes them. A job that may not start stays waiting. Running jobs go on,
+   * also above a lowered limit. Needs feature level 4.
+   */
+  setLimits(limits: QueueLimits, options: CallOptions = {}): Promise<void> {
+    return setLimits(this.#host, this.#keys, limits, options);
+  }
+
+  /** Returns the limits of the queue; `{}` if it has none. */
+  limits(options: CallOptions = {}): Promise<QueueLimits> {
+    return readLimits(this.#host, this.#keys, options);
+  }
+
+  /**
    * Creates or changes the schedule with this name. The workers add one job for each of its moments; if several have passed without a worker,
    * one for all. Every process can call it at every start. Needs feature level 3.
    */
@@ -159,7 +174,7 @@ export class Queue<Data = unknown, Result = unknown> {
     return removeSchedule(this.#host, this.#keys, name, options);
   }
 
-  /** Returns `counts`, the number of completed jobs, whether the queue is paused, and how long its oldest job has waited. */
+  /** Returns `counts`, the number of completed jobs, the pause and the limits, how long the oldest job has waited, and why none starts. */
   summary(options: CallOptions = {}): Promise<QueueSummary> {
     return summarizeQueue(this.#host, this.#keys, options);
   }

@@ -3,36 +3,58 @@
  * moment that has come (ticker.ts), in a transaction that also moves the schedule on. So each moment has one job.
  * That changes `repeat/NAME`, perhaps faster than a distant client can read and write it. So `repeat` reserves it (reservations.ts).
  */
-import { digits, formatDue } from "../../../store/operations/timed-command.ts";
-import { checkOptions } from "../../arguments.ts";
+
+import {
+  groupOfSchedule,
+  parseTick,
+  placePrefix,
+  readyPrefix,
+  timedNameKey,
+} from "../../../store/operations/queue-keys.ts";
+import { checkArgument, checkOptions, describeValue, fieldError } from "../../arguments.ts";
 import { type CallOptions, callOptions } from "../../calls.ts";
 import type { Entry } from "../../entry.ts";
 import { racesLostError } from "../../errors.ts";
 import type { KeyCalls } from "../../key-calls.ts";
-import type { AnyTxnStep } from "../../transaction.ts";
+import type { AnyTxnResult, AnyTxnStep, TxnCondition } from "../../transaction.ts";
 import type { Host } from "../host.ts";
 import { notReserved, type Reservable, reserve } from "../reservations.ts";
+import { warn } from "../warnings.ts";
 import { signalStep } from "./job-changes.ts";
+import { completedJob, findJob } from "./job-lookup.ts";
 import {
   attemptLimit,
+  checkGroup,
   checkJobData,
   checkJobId,
   checkJobRules,
   encodeJob,
+  groupOf,
   type JobRecord,
   type JobRules,
   limitsIn,
   needsLevel3,
+  needsLevel4,
   type QueueCalls,
   type QueueKeys,
   ruleOptions,
   scheduleStep,
-  timeOfStamp,
 } from "./jobs.ts";
 import { checkTiming, nextRun, type ScheduleTiming } from "./schedule-times.ts";
 
+/**
+ * What a moment does while an earlier run of its schedule is open: waiting, delayed or running. "allow" adds a job all the same. "skip"
+ * adds none. "wait" adds one that starts after that run, unless one waits already.
+ */
+export type Overlap = "allow" | "skip" | "wait";
+
 /** Options of `repeat`. */
-export type RepeatOptions = ScheduleTiming & JobRules & CallOptions;
+export type RepeatOptions = ScheduleTiming &
+  JobRules &
+  CallOptions & {
+    /** Default: "allow". The others need feature level 4, and exclude `group`. */
+    readonly overlap?: Overlap;
+  };
 
 /** A schedule of a queue. Times are milliseconds since 1970. */
 export type Schedule<Data = unknown> = ScheduleTiming & {
@@ -42,6 +64,11 @@ export type Schedule<Data = unknown> = ScheduleTiming & {
   readonly nextAt: number | null;
   /** The last moment that has got its job. */
   readonly lastAt?: number;
+  readonly group?: string;
+  /** Missing for "allow". */
+  readonly overlap?: Exclude<Overlap, "allow">;
+  /** With `overlap`: the moments that got no job because of it. */
+  readonly skipped?: number;
 };
 
 /** The value of `repeat/NAME`. */
@@ -50,6 +77,7 @@ type ScheduleRecord = {
   readonly rules: Partial<JobRecord>;
   readonly nextAt: number | null;
   readonly lastAt?: number | undefined;
+  readonly skipped?: number | undefined;
   readonly data: unknown;
 };
 
@@ -64,8 +92,9 @@ const lossesBeforeReservation = 2;
 
 /** The id of the job of a moment. */
 const jobIdOf = (name: string, at: number): string => `${name}@${new Date(at).toISOString()}`;
-const tickKey = (keys: QueueKeys, name: string, at: number): string =>
-  `${keys.tick}${formatDue(at)}-${name}`;
+/** Workers of earlier releases would add the job without its group, so they do not get its tick. */
+const tickPrefix = (keys: QueueKeys, { rules }: ScheduleRecord): string =>
+  groupOf(rules) === undefined ? keys.tick : keys.groupedTick;
 /** Its key is in the queue, so the rights for the queue cover it. */
 const reservableOf = (keys: QueueKeys, name: string): Reservable => ({
   key: keys.reserved + name,
@@ -89,12 +118,31 @@ function replaceSteps(
   { before, after }: Readonly<Record<"before" | "after", ScheduleRecord | null>>,
 ): AnyTxnStep[] {
   const tickOf = (record: ScheduleRecord | null): string[] =>
-    typeof record?.nextAt === "number" ? [tickKey(keys, name, record.nextAt)] : [];
+    typeof record?.nextAt === "number"
+      ? [timedNameKey(tickPrefix(keys, record), record.nextAt, name)]
+      : [];
   return [
     ...tickOf(before).map((key) => ({ delete: key })),
     ...tickOf(after).map((key) => ({ put: key, value: "" })),
     after === null ? { delete: keys.repeat + name } : { put: keys.repeat + name, value: after },
   ];
+}
+
+function checkOverlap(
+  name: string,
+  { overlap = "allow", group }: RepeatOptions,
+): JobRecord["overlap"] {
+  const call = "repeat";
+  if (overlap === "allow") return undefined;
+  if (overlap !== "skip" && overlap !== "wait")
+    throw fieldError(
+      { call, name: "overlap" },
+      `"allow", "skip" or "wait", not ${describeValue(overlap)}`,
+    );
+  const reason = "the runs of such a schedule are a group of their own";
+  checkArgument(group === undefined, `give \`group\` or \`overlap\`, not both: ${reason}`, call);
+  checkGroup(name, { call, name: "name" }, groupOfSchedule);
+  return overlap;
 }
 
 /** @internal Writes nothing if the queue has this schedule. */
@@ -108,12 +156,17 @@ export async function setSchedule(
   const { unixMs } = host;
   checkJobId(keys, name, call, "name");
   checkJobId(keys, jobIdOf(name, 0), call, "name");
-  checkOptions(options, ["cron", "timeZone", "everyMs", ...ruleOptions, ...callOptions], call);
+  checkOptions(
+    options,
+    ["cron", "timeZone", "everyMs", "overlap", ...ruleOptions, ...callOptions],
+    call,
+  );
   const limits = limitsIn(options);
-  const [timing, rules] = [
-    checkTiming(options, unixMs()),
-    checkJobRules(options, { call, hasId: false }),
-  ];
+  const timing = checkTiming(options, unixMs());
+  const rules = {
+    ...checkJobRules(options, { call, hasId: false }),
+    overlap: checkOverlap(name, options),
+  };
   const json = checkJobData(keys, data, call);
   encodeJob(
     { id: jobIdOf(name, 0), failures: 0, expiries: 0, ...rules, schedule: name, addedAt: unixMs() },
@@ -162,7 +215,8 @@ async function writeSchedule(
   const nextAt = keepsTiming
     ? before.nextAt
     : nextRun(timing, { last: Math.max(now, before?.lastAt ?? 0), now });
-  const after = { timing, rules, nextAt, lastAt: before?.lastAt, data: JSON.parse(json) };
+  const { lastAt, skipped } = before ?? {};
+  const after = { timing, rules, nextAt, lastAt, skipped, data: JSON.parse(json) };
   const change = {
     if: [{ key, revision: entry?.revision ?? 0 }],
     do: [
@@ -171,7 +225,7 @@ async function writeSchedule(
       { delete: reservableOf(keys, name).key },
       signalStep(keys, {}),
     ],
-    else: [needsLevel3(keys)],
+    else: [groupOf(rules) === undefined ? needsLevel3(keys) : needsLevel4(keys)],
   };
   return (await root.txn(change, limits)).succeeded ? { changed: true, nextAt } : null;
 }
@@ -189,9 +243,18 @@ export async function listSchedules(
   ).flatMap((entry) => {
     const record = parseSchedule(entry);
     if (record === null) return [];
-    const { timing, data, nextAt, lastAt } = record;
+    const { timing, rules, data, nextAt, lastAt, skipped = 0 } = record;
+    const { group, overlap } = rules ?? {};
     const name = entry.key.slice(keys.repeat.length);
-    return { name, data, ...timing, nextAt, ...(lastAt === undefined ? {} : { lastAt }) };
+    return {
+      name,
+      data,
+      ...timing,
+      nextAt,
+      ...(lastAt === undefined ? {} : { lastAt }),
+      ...(group === undefined ? {} : { group }),
+      ...(overlap === undefined ? {} : { overlap, skipped }),
+    };
   });
 }
 
@@ -220,33 +283,86 @@ export async function runTick(
   keys: QueueKeys,
   { key, now }: { readonly key: string; readonly now: number },
 ): Promise<boolean> {
-  const stamp = key.slice(keys.tick.length);
-  const [at, name] = [timeOfStamp(stamp), stamp.slice(digits + 1)];
+  const { at, name } = parseTick(keys, key);
   const entry = await root.get(keys.repeat + name);
   const before = parseSchedule(entry);
   const isUnchanged = { key: keys.repeat + name, revision: entry?.revision ?? 0 };
-  let steps: AnyTxnStep[] = [{ delete: key }];
-  if (before?.nextAt === at) {
-    const after = { ...before, nextAt: nextRun(before.timing, { last: at, now }), lastAt: at };
-    const job = {
-      id: jobIdOf(name, at),
-      failures: 0,
-      expiries: 0,
-      ...before.rules,
-      schedule: name,
-      addedAt: now,
-      data: before.data,
-    };
-    steps = [
-      ...replaceSteps(keys, name, { before, after }),
-      scheduleStep(keys, job, { value: job, delayMs: 0 }),
-    ];
-  }
   const reservable = reservableOf(keys, name);
-  const { succeeded, results } = await root.txn({
-    if: [isUnchanged, notReserved(reservable)],
-    do: steps,
-    else: [{ get: reservable.key }],
-  });
-  return succeeded || results[0] === null;
+  const commit = (steps: AnyTxnStep[], conditions: TxnCondition[] = []) =>
+    root.txn({
+      if: [isUnchanged, notReserved(reservable), ...conditions],
+      do: [{ delete: key }, ...steps],
+      else: [{ get: reservable.key }],
+    });
+  const isSettled = ({ succeeded, results }: AnyTxnResult): boolean =>
+    succeeded || results[0] === null;
+  if (before?.nextAt !== at) return isSettled(await commit([]));
+  const nextAt = nextRun(before.timing, { last: at, now });
+  const job = {
+    id: jobIdOf(name, at),
+    failures: 0,
+    expiries: 0,
+    ...before.rules,
+    schedule: name,
+    addedAt: now,
+    data: before.data,
+  };
+  const previousId = jobIdOf(name, before.lastAt ?? 0);
+  const added = await commit(
+    [
+      ...replaceSteps(keys, name, { before, after: { ...before, nextAt, lastAt: at } }),
+      scheduleStep(keys, job, { value: job, delayMs: 0 }),
+      { get: keys.id + previousId },
+    ],
+    overlapConditions(keys, job),
+  );
+  if (job.overlap === undefined) {
+    const previous = added.succeeded ? (added.results.at(-1) as Entry | null) : null;
+    if (previous !== null && completedJob(previous) === null)
+      await warnOfPileUp(root, keys, { name, previousId, now, periodMs: (nextAt ?? at) - at });
+    return isSettled(added);
+  }
+  if (added.succeeded || !isSettled(added)) return added.succeeded;
+  // If another worker has moved the schedule on, this fails too. Otherwise a run was open.
+  const after = { ...before, nextAt, skipped: (before.skipped ?? 0) + 1 };
+  return isSettled(await commit(replaceSteps(keys, name, { before, after })));
+}
+
+/** What must hold for a moment to get its job. A run that is delayed or running holds the place of its group. */
+function overlapConditions(keys: QueueKeys, job: JobRecord): TxnCondition[] {
+  if (job.overlap === undefined) return [];
+  const group = groupOf(job)!;
+  const noneWaits = { prefix: readyPrefix(keys, group), exists: false };
+  const noneRuns = { prefix: placePrefix(keys, group), exists: false };
+  return job.overlap === "wait" ? [noneWaits] : [noneWaits, noneRuns];
+}
+
+/** By the keys of a `Queue`: the schedules that have had their warning. */
+const warnedSchedules = new WeakMap<QueueKeys, Set<string>>();
+
+type AddedMoment = Readonly<Record<"now" | "periodMs", number>> & {
+  readonly name: string;
+  readonly previousId: string;
+};
+
+/** Warns once if the job of the previous moment is still open. */
+async function warnOfPileUp(
+  root: KeyCalls,
+  keys: QueueKeys,
+  { name, previousId, now, periodMs }: AddedMoment,
+): Promise<void> {
+  const warned = warnedSchedules.get(keys) ?? new Set<string>();
+  if (warned.has(name)) return;
+  const { job } = await findJob(root, keys, previousId, {});
+  if (job?.place !== "queued" && job?.place !== "running") return;
+  // After downtime, the job of a missed moment can be added just before the next moment.
+  const ageMs = now - (job.record.addedAt ?? 0);
+  if (ageMs < periodMs / 2 || warned.has(name)) return;
+  warnedSchedules.set(keys, warned.add(name));
+  warn(
+    "schedule-overlap",
+    `the schedule ${JSON.stringify(name)} of the queue ${JSON.stringify(keys.name)} has added a job while its previous one ` +
+      `${job.place === "running" ? "is still running" : "still waits"}, so its jobs can pile up or run beside each other. ` +
+      'To prevent that, pass `overlap: "skip"` or `"wait"` to `repeat`',
+  );
 }

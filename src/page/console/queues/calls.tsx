@@ -1,16 +1,13 @@
 /** What the parts of the view "Queues" share: the calls of the library (library/recipes/queue/), which `client queue` uses too, and texts. */
+
 import { encodeUtf8 } from "../../../base/bytes.ts";
 import type { Committed } from "../../../connection/connection.ts";
 import type { Requests } from "../../../library/calls.ts";
 import { keyCallsOf } from "../../../library/key-calls.ts";
-import {
-  keysOfQueue,
-  nameEnd,
-  type QueueCalls,
-  queuesPrefix,
-} from "../../../library/recipes/queue/jobs.ts";
+import { keysOfQueue, type QueueCalls } from "../../../library/recipes/queue/jobs.ts";
 import { type QueueSummary, summarizeQueue } from "../../../library/recipes/queue/queue-admin.ts";
 import type { ReadOperation } from "../../../store/operations/command.ts";
+import { queueKeysOf } from "../../../store/operations/queue-keys.ts";
 import { formatSpan, toKey } from "../../format.ts";
 import { CountHistory } from "../../model/count-history.ts";
 import type { Read } from "../../model/reader.ts";
@@ -27,8 +24,7 @@ export const writingCalls = (): QueueCalls => ({
   unixMs: Date.now,
 });
 
-export const canChange = (queue: string): boolean =>
-  canWrite(toKey(queuesPrefix + queue + nameEnd));
+export const canChange = (queue: string): boolean => canWrite(toKey(queueKeysOf(queue).all));
 
 const histories = new WeakMap<object, CountHistory>();
 

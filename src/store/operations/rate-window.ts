@@ -5,10 +5,12 @@
  *
  * From feature level 3 on, each length of window has its own admissions: `900:1 0:2/1000|900:1/60000`. Below it, the key has one list
  * without a length, and a short window forgets the admissions of a long one.
+ *
+ * From level 4 on, the window of a queue begins with its limit, so that a reader can tell whether it is full: `limit=10 900:1/1000`.
  */
-import { fromBinaryString, toBinaryString } from "../base/bytes.ts";
-import { secondLevelLimits } from "./operations/limits.ts";
-import type { TimedReply, TimedStep } from "./operations/timed-command.ts";
+import { fromBinaryString, toBinaryString } from "../../base/bytes.ts";
+import { secondLevelLimits } from "./limits.ts";
+import type { TimedReply, TimedStep } from "./timed-command.ts";
 
 /** Beyond this number, an admission is counted with the next one. It then leaves the window later, by at most 1/63 of its length. */
 export const admissionsMax = 128;
@@ -26,12 +28,17 @@ type Stored = { readonly value: Uint8Array; readonly elapsedMs: number };
 
 /** `value` is null if the key stays as it is, and empty if the key is to be deleted. */
 type Outcome = {
-  readonly reply: TimedReply;
+  readonly reply: Extract<TimedReply, { kind: "admitted" }>;
   readonly value: Uint8Array | null;
   readonly ttlMs: number;
 };
 
-export function admit(step: Step, stored: Stored | null, level: number): Outcome {
+export function admit(
+  step: Omit<Step, "kind" | "key">,
+  stored: Stored | null,
+  level: number,
+  statesLimit = false,
+): Outcome {
   const { limit, windowMs, cost, mode } = step;
   const hasLengths = level >= 3;
   const windows = stored === null ? [] : parseWindows(stored, { windowMs, hasLengths });
@@ -52,9 +59,26 @@ export function admit(step: Step, stored: Stored | null, level: number): Outcome
   if (!isChanged) return { reply, value: null, ttlMs: windowMs };
   const used = windows.filter(({ admissions }) => admissions.length > 0);
   const text = used.map((one) => formatAdmissions(one) + (hasLengths ? `/${one.lengthMs}` : ""));
-  const endsMs = used.map(({ lengthMs, admissions }) => lengthMs - admissions.at(-1)!.ageMs);
-  const ttlMs = Math.max(secondLevelLimits.leaseMsMin, ...endsMs);
-  return { reply, value: fromBinaryString(text.join("|")), ttlMs };
+  const start = statesLimit && used.length > 0 ? `limit=${limit} ` : "";
+  return { reply, value: fromBinaryString(start + text.join("|")), ttlMs: ttlMsOf(used) };
+}
+
+function ttlMsOf(windows: readonly Window[]): number {
+  const endsMs = windows.map(({ lengthMs, admissions }) => lengthMs - admissions.at(-1)!.ageMs);
+  return Math.max(secondLevelLimits.leaseMsMin, ...endsMs);
+}
+
+/** For a reader of a queue's window, whose key expires after `remainingMs`. `limit` replaces the stated one. */
+export function isWindowFull(
+  { value, remainingMs }: { readonly value: Uint8Array; readonly remainingMs: number },
+  { windowMs, limit }: { readonly windowMs: number; readonly limit?: number },
+): boolean {
+  const stated = /^limit=(\d+) /.exec(toBinaryString(value.subarray(0, 32)))?.[1];
+  if (stated === undefined) return false;
+  const written = parseWindows({ value, elapsedMs: 0 }, { windowMs, hasLengths: true });
+  const elapsedMs = Math.max(0, ttlMsOf(written) - remainingMs);
+  const look = { limit: limit ?? Number(stated), windowMs, cost: 1, mode: "look" } as const;
+  return admit(look, { value, elapsedMs }, 3).reply.retryAfterMs > 0;
 }
 
 /** Adds the window if it is new. */

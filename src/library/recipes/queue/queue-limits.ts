@@ -1,0 +1,121 @@
+/** The limits of a queue, and why it starts no job. The store enforces them (store/queues/take-jobs.ts). */
+import { rateKey, turnPrefix, windowOfKey } from "../../../store/operations/queue-keys.ts";
+import {
+  decodeLimits,
+  type QueueLimits,
+  queueLimitMax,
+} from "../../../store/operations/queue-limits.ts";
+import { isWindowFull } from "../../../store/operations/rate-window.ts";
+import { formatDue } from "../../../store/operations/timed-command.ts";
+import { checkCount, checkFields, checkOptions, checkTtl } from "../../arguments.ts";
+import { type CallOptions, callOptions, type ReadOptions } from "../../calls.ts";
+import type { KeyCalls } from "../../key-calls.ts";
+import type { Range } from "../../range.ts";
+import { needsLevel4, type QueueCalls, type QueueKeys, timeOfStamp } from "./jobs.ts";
+import { type QueueTime, queuedRanges } from "./queue-time.ts";
+
+export type { QueueLimits };
+
+/**
+ * Why a queue starts none of its waiting jobs. "rate": its `rate`, or `limit` of its workers. "running": `running`, or the limits of
+ * all groups that wait. "no-worker": no job holds a lease, and none has started for a second.
+ */
+export type BlockedBy = "pause" | "rate" | "running" | "no-worker";
+
+/** A worker starts a job that may start within a round trip. */
+const idleMsMin = 1000;
+const windowsMax = 20;
+
+function checkLimits(limits: QueueLimits): QueueLimits {
+  const call = "setLimits";
+  checkFields(limits, ["running", "runningPerGroup", "rate"], call, "the limits");
+  const checked: { -readonly [Name in keyof QueueLimits]: QueueLimits[Name] } = {};
+  for (const name of ["running", "runningPerGroup"] as const)
+    if (limits[name] !== undefined && limits[name] !== Number.POSITIVE_INFINITY)
+      checked[name] = checkCount(limits[name] ?? 0, { call, name }, queueLimitMax);
+  const { rate } = limits;
+  if (rate === undefined) return checked;
+  checkFields(rate, ["jobs", "windowMs"], call, "`rate`");
+  const jobs = checkCount(rate.jobs ?? 0, { call, name: "rate.jobs" }, queueLimitMax);
+  const windowMs = checkTtl(rate.windowMs ?? 0, { call, name: "rate.windowMs" })!;
+  return { ...checked, rate: { jobs, windowMs } };
+}
+
+/** @internal Replaces all limits. */
+export async function setLimits(
+  { root }: QueueCalls,
+  keys: QueueKeys,
+  limits: QueueLimits,
+  options: CallOptions,
+): Promise<void> {
+  const value = checkLimits(limits);
+  checkOptions(options, callOptions, "setLimits");
+  const change =
+    Object.keys(value).length === 0 ? { delete: keys.limits } : { put: keys.limits, value };
+  await root.txn(
+    { do: [change, { put: keys.wake, value: "" }], else: [needsLevel4(keys)] },
+    options,
+  );
+}
+
+/** @internal */
+export async function readLimits(
+  { root }: QueueCalls,
+  keys: QueueKeys,
+  options: CallOptions,
+): Promise<QueueLimits> {
+  checkOptions(options, callOptions, "limits");
+  return decodeLimits((await root.get(keys.limits, options))?.bytes);
+}
+
+/** What `summary` has read of a queue that has waiting jobs and is not paused. */
+type WaitingQueue = {
+  readonly keys: QueueKeys;
+  readonly limits: QueueLimits;
+  readonly running: number;
+  readonly now: QueueTime;
+};
+
+/** @internal Returns undefined if the next job can start. It only reads, so it needs no right to write. */
+export async function findBlocker(
+  root: KeyCalls,
+  queue: WaitingQueue,
+  at: ReadOptions,
+): Promise<BlockedBy | undefined> {
+  const { keys, limits, running, now } = queue;
+  const hasKey = async (...ranges: Range[]): Promise<boolean> => {
+    const first = { ...at, limit: 1, keysOnly: true };
+    const pages = await Promise.all(ranges.map((range) => root.list(range, first)));
+    return pages.some((page) => page.length > 0);
+  };
+  const leased = (prefix: string): Range => ({ prefix, from: prefix + formatDue(now.cluster + 1) });
+  const { plain, ready, unsorted, groupedUnsorted } = queuedRanges(keys, now);
+  const [isRateReached, hasLease, hasFreeJob, clock] = await Promise.all([
+    hasFullWindow(root, queue, at),
+    hasKey(leased(keys.running), leased(keys.groupedRunning)),
+    hasKey(...plain, ready, unsorted, groupedUnsorted, { prefix: turnPrefix(keys, "open") }),
+    root.get(keys.clock, at),
+  ]);
+  if (isRateReached) return "rate";
+  // Each start writes the clock.
+  const isIdle = clock === null || now.cluster - timeOfStamp(clock.text()) >= idleMsMin;
+  // Without a running job, only the backoff of a schedule's run holds a place.
+  if (!hasLease && isIdle && (hasFreeJob || running > 0)) return "no-worker";
+  const isFull = running >= (limits.running ?? Number.POSITIVE_INFINITY);
+  return isFull || !hasFreeJob ? "running" : undefined;
+}
+
+async function hasFullWindow(
+  root: KeyCalls,
+  { keys, limits: { rate }, now }: WaitingQueue,
+  at: ReadOptions,
+): Promise<boolean> {
+  const entries = await root.list({ prefix: keys.limit }, { ...at, limit: windowsMax });
+  return entries.some(({ key, bytes, expiresAt = 0 }) => {
+    const stored = { value: bytes, remainingMs: expiresAt - now.unixMs };
+    if (key !== rateKey(keys)) return isWindowFull(stored, { windowMs: windowOfKey(keys, key) });
+    return (
+      rate !== undefined && isWindowFull(stored, { windowMs: rate.windowMs, limit: rate.jobs })
+    );
+  });
+}

@@ -1,0 +1,196 @@
+/**
+ * The index of a queue's groups (feature level 4). Each group that has a due job has one key below
+ * `turn/`. The open ones are sorted by the rank of their first job and then by their turn, so "take"
+ * finds the next job without passing a full group.
+ *
+ * The store updates the index in each transaction that writes or deletes the key of a job. So a worker
+ * ends a job with a plain delete, and no client can forget a step. The index consists of ordinary keys,
+ * which snapshots and backups carry. "take" checks each key before it relies on it.
+ */
+import { emptyBytes, fromBinaryString, toBinaryString } from "../../base/bytes.ts";
+import { noLease } from "../operations/command.ts";
+import {
+  formatTurn,
+  type GroupTurn,
+  isGroupOfSchedule,
+  type JobPosition,
+  parseTurn,
+  parseWaiting,
+  placePrefix,
+  positionOfRunning,
+  type QueueKeys,
+  queueKeysOf,
+  queueNameOf,
+  readyPrefix,
+} from "../operations/queue-keys.ts";
+import { decodeLimits, type QueueLimits } from "../operations/queue-limits.ts";
+import { formatDue, rankedLater, rankMax } from "../operations/timed-command.ts";
+import type { WritableView } from "../schedule.ts";
+
+/** The store inside a transaction, with what queues need. */
+export type QueueView = WritableView & {
+  /** The number of keys with the prefix. It passes none of them. */
+  countBelow(prefix: string): number;
+  /** The same before the transaction. */
+  countCommitted(prefix: string): number;
+  /** The keys for which `affectsPlaces` holds that were written or deleted since the last call. */
+  drainJobKeys(): readonly string[];
+  /** A take with groups is bounded by its pages, which together can exceed the limits of a request. */
+  allowIndexWork(): void;
+};
+
+export type ReadyJob = JobPosition & {
+  readonly key: string;
+  readonly value: Uint8Array;
+  readonly rank: number;
+};
+
+/** The last turn that was given, and the turn of the jobs without a group. */
+export type LastTurns = { last: number; plain: number };
+
+const turnsPattern = /^([0-9a-f]{12}) ([0-9a-f]{12})$/;
+const turnBytesMax = 1024;
+
+export class GroupIndex {
+  readonly keys: QueueKeys;
+  readonly limits: QueueLimits;
+  readonly #view: QueueView;
+
+  constructor(view: QueueView, queue: string) {
+    this.#view = view;
+    this.keys = queueKeysOf(queue);
+    this.limits = decodeLimits(view.peek(this.keys.limits)?.value);
+  }
+
+  /** A full group whose `order` is lower was full under an earlier limit. */
+  get fullOrder(): number {
+    return this.limits.runningPerGroup ?? rankMax;
+  }
+
+  /** The number of free places; negative after the limit was lowered. */
+  roomOf(group: string): number {
+    const limit = isGroupOfSchedule(group) ? 1 : this.limits.runningPerGroup;
+    if (limit === undefined) return Number.POSITIVE_INFINITY;
+    return limit - this.#view.countBelow(placePrefix(this.keys, group));
+  }
+
+  /** The due jobs of a group, in the order of their start. */
+  *jobsOf(group: string): Generator<ReadyJob, undefined> {
+    const prefix = readyPrefix(this.keys, group);
+    for (const key of this.#view.keysFrom(prefix)) {
+      if (!key.startsWith(prefix)) return;
+      const value = this.#view.peek(key)?.value;
+      const position = value && parseWaiting(this.keys, key);
+      if (position) yield { stamp: position.stamp, rank: position.rank!, group, key, value };
+    }
+  }
+
+  /** Returns null if the group has no key below `turn/`. */
+  turnOf(group: string): GroupTurn | null {
+    const rest = this.#textOf(this.keys.group + group);
+    const turn = parseTurn(rest);
+    return turn?.group === group && this.#view.peek(this.keys.turns + rest) ? turn : null;
+  }
+
+  readTurns(): LastTurns {
+    const [, last = "0", plain = "0"] = turnsPattern.exec(this.#textOf(this.keys.lastTurns)) ?? [];
+    return { last: Number.parseInt(last, 16), plain: Number.parseInt(plain, 16) };
+  }
+
+  writeTurns({ last, plain }: LastTurns): void {
+    this.#put(this.keys.lastTurns, `${formatDue(last)} ${formatDue(plain)}`);
+  }
+
+  /** Brings the index of one group up to date. It keeps its turn, unless it gets `newTurn`. */
+  update(group: string, newTurn?: number): void {
+    const { keys } = this;
+    const before = this.turnOf(group);
+    const first = this.jobsOf(group).next().value;
+    const turn = first && (newTurn ?? before?.turn ?? this.#nextTurn());
+    const after = first && this.#entryOf(group, { rank: first.rank, turn: turn! });
+    const rest = after && formatTurn(after);
+    if (before !== null && formatTurn(before) === rest) return;
+    if (before !== null) this.#view.delete(keys.turns + formatTurn(before));
+    if (rest === undefined) {
+      this.#deleteIfPresent(keys.group + group);
+      return;
+    }
+    this.#put(keys.turns + rest, "");
+    this.#put(keys.group + group, rest);
+    if (before?.state === "full" && after?.state === "open") this.#put(keys.wake, "");
+  }
+
+  /** For a key below `turn/` that no longer describes its group, or never did. */
+  repair(key: string): void {
+    const rest = key.slice(this.keys.turns.length);
+    const group = parseTurn(rest)?.group;
+    if (group !== undefined) this.update(group);
+    if (group === undefined || this.#textOf(this.keys.group + group) !== rest)
+      this.#deleteIfPresent(key);
+  }
+
+  /** `changed`: keys of this queue. `newTurns`: those of the groups that have started a job. */
+  onJobsChanged(changed: readonly string[], newTurns?: ReadonlyMap<string, number>): void {
+    const view = this.#view;
+    const { keys } = this;
+    const groups = new Set<string>();
+    // A renewal deletes one key of a job and writes another, so the job keeps its place.
+    const places = new Map<string, boolean>();
+    for (const key of changed) {
+      const isRunning = key.startsWith(keys.groupedRunning);
+      if (!isRunning && !key.startsWith(keys.grouped)) continue;
+      const position = isRunning ? positionOfRunning(keys, key) : parseWaiting(keys, key);
+      if (position?.group === undefined) continue;
+      const { group, stamp } = position;
+      // The run of a schedule stays open during its backoff.
+      if (!isRunning && !key.startsWith(keys.grouped + rankedLater)) groups.add(group);
+      else if (isRunning || isGroupOfSchedule(group)) {
+        const place = placePrefix(keys, group) + stamp;
+        places.set(place, places.get(place) === true || view.peek(key) !== undefined);
+        groups.add(group);
+      }
+    }
+    for (const [place, isHeld] of places) {
+      if (!isHeld) this.#deleteIfPresent(place);
+      else if (view.peek(place) === undefined) this.#put(place, "");
+    }
+    for (const group of groups) this.update(group, newTurns?.get(group));
+    const { running } = this.limits;
+    const wasFull = running !== undefined && view.countCommitted(keys.anyRunning) >= running;
+    if (wasFull && view.countBelow(keys.anyRunning) < running) this.#put(keys.wake, "");
+  }
+
+  #entryOf(group: string, { rank, turn }: Readonly<Record<"rank" | "turn", number>>): GroupTurn {
+    if (this.roomOf(group) > 0) return { state: "open", order: rank, turn, group };
+    const order = isGroupOfSchedule(group) ? rankMax : this.fullOrder;
+    return { state: "full", order, turn, group };
+  }
+
+  #nextTurn(): number {
+    const turns = this.readTurns();
+    turns.last += 1;
+    this.writeTurns(turns);
+    return turns.last;
+  }
+
+  #textOf(key: string): string {
+    const value = this.#view.peek(key)?.value;
+    return value === undefined || value.length > turnBytesMax ? "" : toBinaryString(value);
+  }
+
+  #put(key: string, text: string): void {
+    this.#view.put(key, text === "" ? emptyBytes : fromBinaryString(text), noLease);
+  }
+
+  #deleteIfPresent(key: string): void {
+    if (this.#view.peek(key) !== undefined) this.#view.delete(key);
+  }
+}
+
+/** Updates the indexes of the queues whose jobs the transaction has changed so far. */
+export function updateQueues(view: QueueView): void {
+  const changed = view.drainJobKeys();
+  if (changed.length === 0) return;
+  for (const [queue, keys] of Map.groupBy(changed, queueNameOf))
+    if (queue !== undefined) new GroupIndex(view, queue).onJobsChanged(keys);
+}
