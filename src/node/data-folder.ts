@@ -10,7 +10,9 @@ import { join } from "node:path";
 import { assert, must } from "../base/assert.ts";
 import { isNodeId, type NodeId } from "../base/ids.ts";
 import { createDataFolder, FileDisk, type FsyncPolicy, listFolder } from "../platform/disk.ts";
+import { nodeLockedError } from "../platform/locks/journal-lock.ts";
 import type { FileLock } from "../platform/locks/socket-lock.ts";
+import { findTakeOver } from "../platform/locks/take-over-lock.ts";
 import type { Disk } from "../storage/disk.ts";
 import { withOpenErrors } from "../storage/errors.ts";
 import { format1FilePattern, originalsFolderName } from "../upgrade/format1-files.ts";
@@ -89,6 +91,7 @@ export class FolderClaim {
     // A node converts the files of the first release before it serves. NFS can refuse this lock.
     if (purpose !== "serve" && purpose !== "supervise" && locks.firstRelease !== undefined)
       this.#journalLocks.push(locks.firstRelease(folder, this.#nodes));
+    if (purpose !== "serve") await refuseDuringTakeOver(folder, this.#nodes);
     request.check?.();
     for (const node of this.#nodes) this.#journalLocks.push(await locks.journal(folder, node));
     lockSupervisor();
@@ -160,6 +163,14 @@ export class FolderClaim {
 }
 
 const isSupervisor = (purpose: Purpose): boolean => purpose === "supervise" || purpose === "delete";
+
+/** Between two holders of a shared folder, its journal is not locked, but it is in use. */
+async function refuseDuringTakeOver(folder: string, nodes: readonly NodeId[]): Promise<void> {
+  for (const node of nodes) {
+    const guest = await findTakeOver(folder, node);
+    if (guest !== null) throw nodeLockedError(folder, node, guest);
+  }
+}
 
 function nodesToLock(folder: string, request: ClaimRequest): readonly NodeId[] {
   const present = new Set(listFolder(folder).flatMap((name) => nodeOfFile(name) ?? []));

@@ -3,7 +3,7 @@ import { createHash } from "node:crypto";
 import { existsSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import type { Catalog } from "../../backup/catalog.ts";
-import { formatCatalog, isParentOf, storeWord } from "../../backup/stores.ts";
+import { formatCatalog, hasReplaced, isParentOf, storeWord } from "../../backup/stores.ts";
 import { type Candidate, findOwnFiles, OtherStoreError } from "../../backup/writing/ownership.ts";
 import type { StoreId } from "../../base/ids.ts";
 import { inheritOwner } from "../../platform/file-owner.ts";
@@ -35,10 +35,7 @@ export function findReplacement(
 ): Catalog | undefined {
   const own = saved.find(({ owner }) => owner.id === identity.id);
   const complete = saved.filter(({ fulls }) => fulls.length > 0);
-  if (own !== undefined)
-    return complete.find(
-      ({ owner, fulls }) => isParentOf(owner, own) && own.newest!.timeMs <= fulls[0]!.timeMs,
-    );
+  if (own !== undefined) return complete.find((child) => hasReplaced(child, own));
   // A successor without files of its own. A later restore jumps to a higher revision.
   const parent = saved.find((other) => isParentOf(identity, other));
   return complete.find(

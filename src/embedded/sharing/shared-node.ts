@@ -1,7 +1,7 @@
 /**
- * `open({ shared: true })`: runs the node if the folder is free, and otherwise is a guest of its holder. When the holder ends, each
- * guest tries to start the node, and the folder's lock lets one succeed. For the clients, that is a restart of the node: their sessions
- * and leases are in its journal.
+ * `open({ shared: true })`: runs the node if the folder is free, and otherwise is a guest of its
+ * holder. When the holder ends, the guest that gets the lock for the take-over starts the node. For
+ * the clients, that is a restart of the node: their sessions and leases are in its journal.
  */
 import { formatAddress } from "../../base/address.ts";
 import { exitCodes, OperatorError } from "../../base/error.ts";
@@ -9,6 +9,7 @@ import { addMs } from "../../base/ids.ts";
 import { BoatError } from "../../index.ts";
 import { folderLostError } from "../../node/folder-lost.ts";
 import { deferred } from "../../platform/deferred.ts";
+import { lockTakeOver } from "../../platform/locks/take-over-lock.ts";
 import { systemClock } from "../../platform/system.ts";
 import type { DirectClients } from "../direct-route.ts";
 import { toBoatError } from "../errors.ts";
@@ -31,6 +32,9 @@ const timing = {
   /** Pause after the folder was held, but its holder accepted no connection. Doubles up to the maximum. */
   retryMsMin: 10,
   retryMsMax: 1000,
+  /** While another guest takes over: the interval of the checks, and the limit in case it is suspended. */
+  takeOverPollMs: 15,
+  takeOverMsMax: 3000,
   /** A longer wait for the holder is logged. */
   warningMs: 5000,
 } as const;
@@ -126,7 +130,8 @@ export class SharedNode implements RunningNode {
     try {
       for (let pauseMs = 0; ; ) {
         throwIfAborted(signal);
-        this.#role = (await this.#visit(false)) ?? (await this.#hold());
+        this.#role =
+          this.#own === null ? await this.#hold() : await this.#visitOrTakeOver(this.#own);
         if (this.#role !== null) break;
         await pause(pauseMs);
         pauseMs = Math.min(timing.retryMsMax, Math.max(timing.retryMsMin, 2 * pauseMs));
@@ -139,6 +144,23 @@ export class SharedNode implements RunningNode {
       throw error instanceof BoatError
         ? error
         : toBoatError(describeFailure(error), this.#settings.data);
+    }
+  }
+
+  async #visitOrTakeOver({ node }: Held): Promise<Role | null> {
+    const patientUntil = addMs(systemClock.now(), timing.takeOverMsMax);
+    for (; ; await pause(timing.takeOverPollMs)) {
+      const guest = await this.#visit(false);
+      if (guest !== null) return guest;
+      throwIfAborted(this.#stopping.signal);
+      const lock = await lockTakeOver(this.#settings.data, node);
+      if (lock === null && systemClock.now() < patientUntil) continue;
+      try {
+        // Another guest may have finished its take-over since the first visit.
+        return (await this.#visit(false)) ?? (await this.#hold());
+      } finally {
+        lock?.release();
+      }
     }
   }
 

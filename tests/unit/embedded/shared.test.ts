@@ -1,5 +1,5 @@
 /** `open({ shared: true })` and the folder's socket, in one process. `bun run verify frameworks` adds processes and crashes. */
-import { afterAll, expect, test } from "bun:test";
+import { afterAll, expect, spyOn, test } from "bun:test";
 import { mkdirSync, mkdtempSync, readdirSync, rmSync, statSync } from "node:fs";
 import type { Socket } from "node:net";
 import { tmpdir } from "node:os";
@@ -7,6 +7,7 @@ import { join } from "node:path";
 import { nodeId } from "../../../src/base/ids.ts";
 import { embeddedAdvice, endpointOf, resolveTarget } from "../../../src/cli/args/target.ts";
 import { DirectClients } from "../../../src/embedded/direct-route.ts";
+import { NodeThread } from "../../../src/embedded/node-thread.ts";
 import { Frames } from "../../../src/embedded/sharing/frames.ts";
 import { enter, findHolder, receiveGuest } from "../../../src/embedded/sharing/greeting.ts";
 import { SharedNode } from "../../../src/embedded/sharing/shared-node.ts";
@@ -15,6 +16,7 @@ import { type LogEntry, open } from "../../../src/embedded.ts";
 import { Gateway } from "../../../src/gateway/server.ts";
 import { Boat, connect } from "../../../src/index.ts";
 import { acquireSocketLock } from "../../../src/platform/locks/socket-lock.ts";
+import { lockTakeOver } from "../../../src/platform/locks/take-over-lock.ts";
 
 const folder = mkdtempSync(join(tmpdir(), "rusty-boat-shared-"));
 afterAll(() => rmSync(folder, { recursive: true }));
@@ -51,6 +53,29 @@ test("through two take-overs, each write counts once, a lock holds, and a watch 
   expect(lines).toContain("this process has taken over the node");
   await last.dispose();
   expect(readdirSync(options.data).filter((name) => name.startsWith("."))).toEqual([]);
+});
+
+test("one of four guests starts a thread for the take-over", async () => {
+  const options = { ...common, data: at("turn") };
+  const holder = await open(options);
+  const guests = await Promise.all([1, 2, 3, 4].map(() => open(options)));
+  const start = spyOn(NodeThread, "start");
+  await holder.dispose();
+  const sums = await Promise.all(guests.map((guest) => guest.increment("calls")));
+  const threads = start.mock.calls.length;
+  start.mockRestore();
+  await Promise.all(guests.map((guest) => guest.dispose()));
+  expect([threads, sums.toSorted()]).toEqual([1, [1, 2, 3, 4]]);
+});
+
+test("a guest that is suspended during its take-over does not keep the others from it", async () => {
+  const options = { ...common, data: at("suspended") };
+  const holder = await open(options);
+  await using guest = await open(options);
+  const lock = await lockTakeOver(options.data, nodeId(1));
+  await holder.dispose();
+  expect(await guest.increment("calls")).toBe(1);
+  lock!.release();
 });
 
 test("a holder without the option serves guests and the command line, and names the option", async () => {

@@ -11,6 +11,7 @@ import { planCluster } from "../../../src/devcluster/cluster-plan.ts";
 import { claimEmbeddedFolder } from "../../../src/embedded/lock.ts";
 import { FolderClaim, isDataFile } from "../../../src/node/data-folder.ts";
 import { executableLocks as locks } from "../../../src/node/executable-claim.ts";
+import { lockTakeOver } from "../../../src/platform/locks/take-over-lock.ts";
 import { runArgv } from "../cli/support.ts";
 
 const root = mkdtempSync(join(tmpdir(), "rusty-boat-claim-"));
@@ -74,6 +75,13 @@ describe("a claim to delete", () => {
     using _ = await claimToServe(folder, 2);
     await expect(claimToDelete(folder)).rejects.toMatchObject(locked);
     (await claimToServe(folder, 1)).release();
+  });
+
+  test("fails while a guest takes over", async () => {
+    const folder = newFolder();
+    const lock = await lockTakeOver(folder, nodeId(1));
+    await expect(claimToDelete(folder)).rejects.toMatchObject(locked);
+    lock!.release();
   });
 
   test("excludes nodes until it supervises, and other supervisors until it ends", async () => {
