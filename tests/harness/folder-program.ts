@@ -1,0 +1,35 @@
+/** An application for tests/cluster/data-folder.test.ts. It answers each message of its parent. */
+import { type OpenOptions, open } from "../../src/embedded.ts";
+import type { Boat } from "../../src/index.ts";
+
+export type Call =
+  | { readonly kind: "open"; readonly options: OpenOptions; readonly uid: number | null }
+  /** `isSaved`: also waits until the backup has the write. */
+  | { readonly kind: "put"; readonly key: string; readonly isSaved: boolean }
+  | { readonly kind: "lock" | "list" | "dispose" };
+
+export type Answer = { readonly keys?: readonly string[]; readonly error?: string };
+
+let boat: Boat;
+
+async function execute(call: Call): Promise<Answer> {
+  if (call.kind === "open") {
+    if (call.uid !== null) {
+      process.setgid!(call.uid);
+      process.setuid!(call.uid);
+    }
+    boat = await open({ ...call.options, timeoutMs: 30_000, log: () => {} });
+  } else if (call.kind === "put") {
+    const { revision } = await boat.put(call.key, "");
+    while (call.isSaved && (await boat.status()).backup!.revision < revision) await Bun.sleep(20);
+  } else if (call.kind === "lock") await boat.lock("migrate", () => {});
+  else if (call.kind === "dispose") return boat.dispose().then(() => ({}));
+  return { keys: (await boat.list({ prefix: "" })).map(({ key }) => key) };
+}
+
+process.on("disconnect", () => process.exit());
+process.on("message", (call: Call) => {
+  void execute(call)
+    .catch((error) => ({ error: `${error.code}: ${error.message}` }))
+    .then((answer) => process.send!(answer));
+});
