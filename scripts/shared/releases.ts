@@ -13,13 +13,14 @@ import { dirname, join } from "node:path";
 const root = dirname(dirname(import.meta.dir));
 
 /** The released commits, oldest first. */
-export const releaseNames = ["c388a25", "f6f3598a", "10694993"] as const;
+export const releaseNames = ["c388a25", "f6f3598a", "10694993", "8616dc7d"] as const;
 export type ReleaseName = (typeof releaseNames)[number];
 
 const releasedCommits: Readonly<Record<ReleaseName, string>> = {
   c388a25: "c388a2582f688f96af4d092330c532bec61a268d",
   f6f3598a: "f6f3598a1e70e51123b8c9d5e0d5e37ecdc46ec5",
   "10694993": "106949933f623cdad70ea53967a91e80f1bb0d9f",
+  "8616dc7d": "8616dc7daa8e64a918fd2c63e83decfca7c2d9ff",
 };
 
 export type Release = {

@@ -76,6 +76,7 @@ const lostFields: Readonly<Record<ReleaseName, readonly string[]>> = {
   c388a25: ["condition"],
   f6f3598a: [],
   "10694993": [],
+  "8616dc7d": [],
 };
 
 /** The old fields that are missing or have another type. */

@@ -1,18 +1,30 @@
 /**
- * The data of an application that uses all features of level 2: how it is written, how a release reports it, and what must still
- * work after it was opened, restored or imported. tests/fixtures/level-2 has it as 10694993 wrote it.
+ * The data of an application that uses all features of a level: how it is written, how a release
+ * reports it, and what must still work after it was opened, restored or imported.
+ * tests/fixtures/level-N has it as the release of that level wrote it.
  */
 import { expect } from "bun:test";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
+import type { ReleaseName } from "../../scripts/shared/releases.ts";
 import type { Boat } from "../../src/index.ts";
+import { expectLevel3DataToContinue, writeLevel3Data } from "./level-3-data.ts";
 import { eventually } from "./real-cluster.ts";
 import { fixturesFolder } from "./released-data.ts";
 
-export const level2Folder = join(fixturesFolder, "level-2");
+export type Recording = {
+  readonly level: number;
+  readonly release: ReleaseName;
+  readonly folder: string;
+};
+
+export const recordings: readonly Recording[] = [
+  { level: 2, release: "10694993", folder: join(fixturesFolder, "level-2") },
+  { level: 3, release: "8616dc7d", folder: join(fixturesFolder, "level-3") },
+];
 
 /** The secret of the recorded cluster. Its named keys are derived from it. */
-export const level2Secret = `peer:${"5e".repeat(32)}\n`;
+export const recordedSecret = `peer:${"5e".repeat(32)}\n`;
 
 /** The data is written twice. The first part is in the snapshot and in the full copy of the backup, the second one follows them. */
 export const parts = ["first", "second"] as const;
@@ -32,7 +44,11 @@ async function leaveRunning(boat: Boat, part: string, id: string, ttlMs: number)
 }
 
 /** `open` returns a new client. Only one is open at a time. */
-export async function writeApplicationData(open: () => Promise<Boat>, part: string): Promise<void> {
+export async function writeApplicationData(
+  open: () => Promise<Boat>,
+  part: string,
+  level: number,
+): Promise<void> {
   let boat = await open();
   await boat.put(`${part}/color`, "blue");
   await boat.put(`${part}/color`, "green");
@@ -58,7 +74,7 @@ export async function writeApplicationData(open: () => Promise<Boat>, part: stri
         if (id !== "done") throw new Error("no such mailbox");
         tx.put(`${part}/sent/${id}`, id);
       },
-      { attempts, backoffMs: 3_600_000, onError: () => {} },
+      { attempts, backoffMs: level < 3 ? 3_600_000 : () => 26 * yearMs, onError: () => {} },
     );
     await began.promise;
     await worker.stop();
@@ -69,6 +85,7 @@ export async function writeApplicationData(open: () => Promise<Boat>, part: stri
   boat = await open();
   await boat.queue(`${part}-mail`).add({ to: "waiting" }, { id: "waiting" });
   await boat.queue(`${part}-mail`).add({ to: "delayed" }, { id: "delayed", delayMs: 25 * yearMs });
+  if (level >= 3) await writeLevel3Data(boat, part);
   // It outlasts the lease of the abandoned job.
   await boat.put(`${part}/expired`, "1", { ttlMs: 1500 });
   await eventually("a key expires", async () =>
@@ -84,11 +101,11 @@ const textOf = (bytes: Uint8Array): string => Buffer.from(bytes).toString("latin
 /** Every key with its last versions, and the queues. */
 export async function readApplicationData(boat: Boat) {
   const entries = await boat.list();
-  const keys = entries.map(async ({ key, bytes, revision }) => {
+  const keys = entries.map(async ({ key, bytes, revision, expiresAt }) => {
     const versions = (await boat.history(key, { limit: 3 })).map((version) =>
       "bytes" in version ? { ...version, bytes: textOf(version.bytes) } : version,
     );
-    return { key, value: textOf(bytes), revision, ttlMs: await boat.ttl(key), versions };
+    return { key, value: textOf(bytes), revision, expiresAt, ttlMs: await boat.ttl(key), versions };
   });
   const queues = (await boat.queues()).map(async (name) => {
     const queue = boat.queue(name);
@@ -102,9 +119,11 @@ export async function readApplicationData(boat: Boat) {
   return JSON.parse(JSON.stringify(data)) as typeof data;
 }
 
-/** What 10694993 has reported about a fixture. */
-export const describeLevel2 = (name: "cluster" | "full-copy" | "embedded") =>
-  JSON.parse(readFileSync(join(level2Folder, `${name}.json`), "utf8"));
+/** What the release has reported about a fixture. */
+export const describeRecorded = (
+  { folder }: Recording,
+  name: "cluster" | "full-copy" | "embedded" | "successor",
+) => JSON.parse(readFileSync(join(folder, `${name}.json`), "utf8"));
 
 /** A restore and an import give the keys new revisions, and no history. */
 export async function expectApplicationData(
@@ -112,10 +131,17 @@ export async function expectApplicationData(
   expected: ApplicationData,
   { hasRevisions }: { readonly hasRevisions: boolean },
 ): Promise<void> {
+  const withMoment = new Set(expected.keys.flatMap(({ key, expiresAt }) => (expiresAt ? key : [])));
+  // A restore and an import write and delete these marks themselves.
+  const isCompared = ({ key }: { key: string }) =>
+    hasRevisions || !/:(import|signal\/restored)$/.test(key);
+  // Time has passed, so a remaining time is rounded up to ten minutes.
+  const rounded = (ttlMs: number | null) => (ttlMs === null ? null : Math.ceil(ttlMs / 600_000));
   const comparable = ({ revision, keys, queues }: ApplicationData) => ({
-    keys: keys.map(({ key, value, ttlMs, ...history }) => ({
-      // Time has passed, so it is rounded up to ten minutes.
-      ...{ key, value, ttl: ttlMs === null ? null : Math.ceil(ttlMs / 600_000) },
+    keys: keys.filter(isCompared).map(({ key, value, ttlMs, expiresAt, ...history }) => ({
+      key,
+      value,
+      expiry: withMoment.has(key) ? expiresAt : rounded(ttlMs),
       ...(hasRevisions ? history : {}),
     })),
     queues,
@@ -128,7 +154,12 @@ export async function expectApplicationData(
 }
 
 /** Goes on with the work of the application. */
-export async function expectApplicationToContinue(boat: Boat, part: string): Promise<void> {
+export async function expectApplicationToContinue(
+  boat: Boat,
+  part: string,
+  level: number,
+): Promise<void> {
+  if (level >= 3) await expectLevel3DataToContinue(boat, part);
   const admission = await boat.rateLimit(`${part}-api`, { ...rateLimit, cost: 2 });
   expect(admission).toMatchObject({ allowed: true, remaining: 0 });
   expect((await boat.rateLimit(`${part}-api`, rateLimit)).allowed).toBe(false);

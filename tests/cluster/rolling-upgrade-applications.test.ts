@@ -1,6 +1,6 @@
 /**
- * The nodes, embedded nodes, library, workers and etcd server of the released commit 10694993 beside those of this tree
- * (docs/compatibility.md). Nodes 1 and 2 are executables, and node 3 is embedded.
+ * The nodes, embedded nodes, library, workers and etcd server of a released commit beside
+ * those of this tree (docs/compatibility.md). Nodes 1 and 2 are executables, and node 3 is embedded.
  */
 import { afterAll, beforeAll, describe, expect, test } from "bun:test";
 import { readdirSync } from "node:fs";
@@ -25,9 +25,13 @@ type Release = {
   readonly etcdAddress: string;
 };
 
-describe.skipIf(!hasRelease("10694993"))(
-  `a cluster of 10694993${skippedWithout("10694993")}`,
-  () => {
+const releases = [
+  { commit: "10694993", version: "0.2.0", level: 2 },
+  { commit: "8616dc7d", version: "0.3.0", level: 3 },
+] as const;
+
+for (const { commit, version, level } of releases)
+  describe.skipIf(!hasRelease(commit))(`a cluster of ${commit}${skippedWithout(commit)}`, () => {
     const cluster = mixedCluster(basePort, ["--snapshot-every", "100"]);
     const { url, secretFile, run, status } = cluster;
     const current: Release = {
@@ -55,7 +59,7 @@ describe.skipIf(!hasRelease("10694993"))(
 
     beforeAll(async () => {
       await buildExecutable();
-      const released = await buildRelease("10694993");
+      const released = await buildRelease(commit);
       old = {
         ...{
           name: "old",
@@ -105,7 +109,8 @@ describe.skipIf(!hasRelease("10694993"))(
           seen.counts.push(count);
         });
         await boat.rateLimit("app/rate", rateLimit);
-        await queue.add(`${release.name}-${seen.rounds}`);
+        const options = level < 3 ? {} : { priority: seen.rounds % 2 };
+        await queue.add(`${release.name}-${seen.rounds}`, options);
         expect((await etcd.put(`app/etcd/${release.name}-${seen.rounds}`, "")).status).toBe(200);
         seen.rounds += 1;
       }
@@ -155,7 +160,7 @@ describe.skipIf(!hasRelease("10694993"))(
         const heldBack = await cluster.upgrade();
         expect([heldBack.exit, heldBack.stderr]).toEqual([
           1,
-          expect.stringContaining("node 3 runs release 0.2.0"),
+          expect.stringContaining(`node 3 runs release ${version}`),
         ]);
         await replace(3, current);
         // The old release starts from a snapshot and a log that the new one has written.
@@ -163,10 +168,10 @@ describe.skipIf(!hasRelease("10694993"))(
         do await goOn();
         while (lastSnapshot(2) === before);
         for (const id of [2, 3]) await replace(id, old).then(goOn);
-        expect(await status()).toMatchObject({ level: 2, possibleLevel: 2, heldBackBy: [2, 3] });
+        expect(await status()).toMatchObject({ level, possibleLevel: level, heldBackBy: [2, 3] });
         for (const id of [2, 3]) await replace(id, current);
         expect((await cluster.upgrade()).stdout).toBe(
-          `raised the feature level from 2 to ${latestLevel}\n`,
+          `raised the feature level from ${level} to ${latestLevel}\n`,
         );
         await goOn();
       } finally {
@@ -241,5 +246,4 @@ describe.skipIf(!hasRelease("10694993"))(
       embedded = await openEmbedded(current);
       expect(await embedded.increment("after")).toBe(1);
     });
-  },
-);
+  });
