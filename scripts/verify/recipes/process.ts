@@ -26,7 +26,7 @@ export class Process {
   readonly random: Random;
   readonly clockRate: number;
   readonly target: ClientTarget;
-  readonly machine: Omit<Required<ClientMachine>, "onTimeSkipped" | "openDirectRoute">;
+  readonly machine: Omit<Required<ClientMachine>, "onTimeSkipped" | "onOpened" | "openDirectRoute">;
   isDead = false;
   readonly #run: Run;
   /** The last request of these kinds has stalled. Some faults need two stalls in a row. */
