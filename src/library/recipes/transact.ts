@@ -5,7 +5,14 @@
  */
 import { checkArgument, checkOptions } from "../arguments.ts";
 import { abortError, type CallOptions, callOptions } from "../calls.ts";
-import { BoatError, closedError, quote, racesMax, TimeoutError } from "../errors.ts";
+import {
+  BoatError,
+  closedError,
+  quote,
+  racesLostError,
+  racesMax,
+  TimeoutError,
+} from "../errors.ts";
 import type { AnyTxnStep, TxnCondition } from "../transaction.ts";
 import { ExpiredReads } from "./expired-reads.ts";
 import { callAfter, type Host, sleep } from "./host.ts";
@@ -20,7 +27,7 @@ import {
 } from "./reservations.ts";
 import type { Turn } from "./turns.ts";
 import { Tx, turnKinds } from "./tx.ts";
-import { warnOnce } from "./warnings.ts";
+import { warn } from "./warnings.ts";
 
 /** @internal Executes the steps if the conditions hold, and returns whether they did. */
 export type Commit = (
@@ -55,6 +62,14 @@ type Parts<T> = {
 const requestMsMin = 500;
 /** A call reserves what it reads after it has lost this many commits to other processes, in runs that took this long together. */
 const reservesAfter = { losses: 2, ms: 100 };
+/**
+ * A writer that does not wait for reservations, such as `put` or a worker, can win every time. A
+ * call without `timeoutMs` fails after it has lost this many runs, and has lasted this long.
+ */
+const failsAfter = { losses: 100, ms: 10_000 };
+const conflictWarningMs = 60_000;
+/** By the `closed` of a client: when it has last warned of conflicts. */
+const conflictWarnings = new WeakMap<AbortSignal, number>();
 /** A function that hangs keeps the others waiting for this time, or for two timeouts of the client if that is longer. */
 const turnMsMax = 10_000;
 /** A read that fails at the deadline tells why the cluster does not answer. So a function is abandoned only this much later. */
@@ -105,8 +120,11 @@ class Runs<T> {
   readonly #host: Host;
   readonly #parts: Parts<T>;
   readonly #options: CallOptions;
+  readonly #startedAt: number;
   readonly #deadline: number;
   #conflicts = 0;
+  /** Runs that have ended because their revision could not be read any more. */
+  #outdatedRuns = 0;
   /** What the last conflict was about, as an error says it. */
   #obstacle: string | null = null;
   /** What a run after a conflict waits for, at its first read. What the function does before that cannot conflict. */
@@ -124,7 +142,8 @@ class Runs<T> {
     this.#host = host;
     this.#parts = parts;
     this.#options = options;
-    this.#deadline = host.clock.now() + (options.timeoutMs ?? Number.POSITIVE_INFINITY);
+    this.#startedAt = host.clock.now();
+    this.#deadline = this.#startedAt + (options.timeoutMs ?? Number.POSITIVE_INFINITY);
   }
 
   async untilCommitted(): Promise<T> {
@@ -138,6 +157,7 @@ class Runs<T> {
           reservedSteps: this.#parts.reservedSteps ?? 0,
         });
         const outcome = await run(tx, () => this.#work(tx));
+        if (outcome === null) this.#outdatedRuns += 1;
         const conflict = outcome === null ? tx.outdated! : await this.#commitInTurn(tx);
         if (conflict === null) return outcome!.result;
         await this.#endReservation();
@@ -305,20 +325,32 @@ class Runs<T> {
     this.#conflicts += 1;
     this.#obstacle = describeConflict(key);
     const { onConflict } = this.#parts;
-    if (onConflict === undefined) return this.#warnOfEndlessRuns();
+    if (onConflict === undefined) return this.#limitConflicts(this.#obstacle);
     // Its pause must not keep the others waiting.
     this.#endTurn();
     const error = new BoatError(this.#obstacle, { code: "conflict", applied: "no" });
     await onConflict({ key, count: this.#conflicts, error });
   }
 
-  /** A writer that does not wait for reservations, such as `put` or a worker, can win every time. */
-  #warnOfEndlessRuns(): void {
-    if (this.#conflicts !== racesMax || this.#deadline !== Number.POSITIVE_INFINITY) return;
-    warnOnce(
-      "transact-conflicts",
-      `a call of \`transact\` has had ${racesMax} conflicts, and continues without a limit: ${this.#obstacle}. Pass \`timeoutMs\` to end it. To cancel a busy job, use \`queue.cancel\``,
-    );
+  /** Ends a call that keeps losing, and warns before that. A call with a deadline ends at it. */
+  #limitConflicts(cause: string): void {
+    if (this.#conflicts < racesMax || Number.isFinite(this.#deadline)) return;
+    const { clock, closed } = this.#host;
+    const advice =
+      "let its writer use `transact` too, read it later in the function, or pause the queue of a busy job";
+    const hasLost =
+      this.#lost.count + this.#outdatedRuns >= failsAfter.losses &&
+      clock.now() - this.#startedAt >= failsAfter.ms;
+    if (hasLost && this.#options.timeoutMs === undefined)
+      throw racesLostError("transact", this.#conflicts, {
+        cause,
+        advice: `${advice}; to try longer, pass \`timeoutMs\``,
+      });
+    const warnedAt = conflictWarnings.get(closed) ?? Number.NEGATIVE_INFINITY;
+    if (clock.now() < warnedAt + conflictWarningMs) return;
+    conflictWarnings.set(closed, clock.now());
+    const text = `a call of \`transact\` has had ${this.#conflicts} conflicts, and continues`;
+    warn("transact-conflicts", `${text}: ${cause}: ${advice}`);
   }
 }
 

@@ -175,13 +175,54 @@ test.each([
     expect(warnings).toMatchObject(
       times(count, () => ({
         code: "transact-conflicts",
-        text: expect.stringContaining(
-          '20 conflicts, and continues without a limit: the key "hot/without"',
-        ),
+        text: expect.stringContaining('20 conflicts, and continues: the key "hot/without"'),
       })),
     );
   },
 );
+
+/** Loses each run to a `put`, until `runsMax`. A run takes `runMs`. */
+function losing({ runMs = 0, runsMax = Number.POSITIVE_INFINITY }, options = {}) {
+  let runs = 0;
+  return t.boat.transact(async (tx) => {
+    await tx.get("hot");
+    await t.cluster.advance(runMs);
+    if (++runs <= runsMax) await t.other.put("hot", runs);
+    tx.put("copy", runs);
+    return runs;
+  }, options);
+}
+
+test("`transact` ends after 100 runs that it has lost to `put`, and leaves nothing", async () => {
+  expect(await errorOf(losing({ runMs: 200 }))).toMatchObject({
+    code: "conflict",
+    applied: "no",
+    message: expect.stringMatching(/^transact: the key "hot" has changed .* \(attempts: 100\)/),
+  });
+  expect((await t.boat.list()).map(({ key }) => key)).toEqual(["hot"]);
+});
+
+test("quick runs of `transact` go on beyond 100, for ten seconds", async () => {
+  expect(await losing({ runsMax: 110 })).toBe(111);
+});
+
+test("`transact` ends if the revision of each run is compacted", async () => {
+  const call = t.boat.transact(async (tx) => {
+    await tx.get("a");
+    await t.other.compact((await t.other.put("other", "")).revision);
+    await t.cluster.advance(100);
+    await tx.get("b");
+  });
+  expect((await errorOf(call)).message).toContain("(attempts: 100)");
+});
+
+test("`transact` with an endless `timeoutMs` goes on, and says why once a minute", async () => {
+  expect(await losing({ runMs: 1000, runsMax: 110 }, { timeoutMs: Infinity })).toBe(111);
+  expect(warnings.map(({ text }) => /\d+ conflicts/.exec(text)?.[0])).toEqual([
+    "20 conflicts",
+    expect.stringMatching(/^7\d conflicts/),
+  ]);
+});
 
 test("`cancel` says so if a job runs again faster than its round trips, and the advice works", async () => {
   const { queue, operations } = await busyJob();

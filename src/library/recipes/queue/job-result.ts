@@ -1,17 +1,35 @@
-/** `result`: waits for the end of a job, by watches on the keys that can tell it. */
-import { realTimeMin } from "../../../store/operations/time.ts";
-import { formatDue } from "../../../store/operations/timed-command.ts";
+/**
+ * `result`: waits for the end of a job. Watches report nearly every end at once, with its result,
+ * so the job may be deleted right afterwards:
+ *
+ *    id/ID        gets the completed job, or is deleted with the job
+ *    result/ID    gets a completed job that leaves no `id/ID`
+ *    failed/ID    gets the failed job
+ *
+ * A worker of an earlier release, or one in a full store, can end a job without a change of these
+ * keys. So `result` also looks the job up again, some time after the job's own key is deleted.
+ */
+import { storeLimits } from "../../../store/operations/command.ts";
 import { checkOptions } from "../../arguments.ts";
 import { abortError, type CallOptions, callOptions } from "../../calls.ts";
+import type { Change } from "../../entry.ts";
 import { BoatError, closedError, TimeoutError } from "../../errors.ts";
-import { callAfter, callOnAbort, type Host } from "../host.ts";
+import { markAbsolute } from "../../namespace.ts";
+import type { AnyTxnStep } from "../../transaction.ts";
+import { callAfter, callOnAbort, type Host, sleep } from "../host.ts";
 import { completedJob, failedJob, findJob } from "./job-lookup.ts";
 import { describeJob, type StoredJob } from "./job-types.ts";
 import { checkJobId, type QueueKeys } from "./jobs.ts";
 
 const call = "result";
-/** The stamps below `realTimeMin` begin with it. */
-const earlierScale = /^0*/.exec(formatDue(realTimeMin - 1))![0];
+/** The pause before a lookup doubles, because each renewal of a running job deletes its key. */
+const lookupPause = { firstMs: 500, maxMs: 16_000 };
+
+/** @internal Part of a completion that leaves no `id/ID`. `value`: the completed job. */
+export const resultStep = (keys: QueueKeys, id: string, value: Uint8Array): AnyTxnStep =>
+  markAbsolute({ put: keys.result + id, value, ttlMs: storeLimits.leaseMsMin });
+
+const hasEnded = ({ place }: StoredJob): boolean => place === "completed" || place === "failed";
 
 /** @internal Without `timeoutMs`, it waits as long as the job takes. */
 export async function awaitResult(
@@ -31,18 +49,18 @@ export async function awaitResult(
     callAfter(host, timeoutMs, () => ended.abort()),
   ];
   try {
-    while (!ended.signal.aborted) {
-      const { job, revision } = await findJob(host.root, keys, id, options);
-      if (job === null) {
-        const text = `${call}: there is no ${name}; it was never added, was cancelled, or is completed and no longer kept, which \`keepIdMs\` of \`add\` prevents`;
-        throw new BoatError(text, { code: "job-unknown", applied: "no" });
-      }
-      const hasEnded = job.place === "completed" || job.place === "failed";
-      const last = hasEnded
-        ? job
-        : await host.wait(watchEnd(host, keys, { id, name, revision, signal: ended.signal }));
-      if (last !== null) return outcomeOf(keys, last, name);
+    const { job, revision } = await findJob(host.root, keys, id, options);
+    if (job === null) {
+      const text = `${call}: there is no ${name}; it was never added, was cancelled, or is completed and no longer kept, which \`keepIdMs\` of \`add\` prevents`;
+      throw new BoatError(text, { code: "job-unknown", applied: "no" });
     }
+    const wait = new JobWait(host, keys, { id, signal: ended.signal });
+    const last = hasEnded(job) ? job : await host.wait(wait.untilEnd({ job, revision }));
+    if (last === "gone") {
+      const text = `${call}: ${name} is gone: it was cancelled or deleted, or completed without being kept`;
+      throw new BoatError(text, { code: "job-cancelled", applied: "no" });
+    }
+    if (last !== null) return outcomeOf(keys, last, name);
   } finally {
     ended.abort();
     for (const cancel of cancels) cancel();
@@ -53,53 +71,133 @@ export async function awaitResult(
   throw new TimeoutError(text, { code: "job-pending", applied: "no" });
 }
 
-type Watched = {
-  readonly id: string;
-  readonly name: string;
-  readonly revision: number;
-  readonly signal: AbortSignal;
-};
+/** A job at a revision. */
+type Found = { readonly job: StoredJob; readonly revision: number };
 
-/** Returns null if the signal is aborted, or the job must be looked up again. */
-async function watchEnd(
-  host: Host,
-  keys: QueueKeys,
-  { id, name, revision, signal }: Watched,
-): Promise<StoredJob | null> {
-  const ended = new AbortController();
-  const forget = callOnAbort([signal], () => ended.abort());
-  const watch = (watched: { readonly key: string } | { readonly prefix: string }) =>
-    host.root.watch({ ...watched, after: revision, signal: ended.signal, atLeader: true });
-  const completion = async (): Promise<StoredJob | null> => {
-    for await (const change of watch({ key: keys.id + id })) {
-      if (change.type === "delete") {
-        const text = `${call}: ${name} is gone: it was cancelled, or completed without being kept`;
-        throw new BoatError(text, { code: "job-cancelled", applied: "no" });
+/** null: the wait was aborted. */
+type End = StoredJob | "gone" | null;
+
+const hasCode = (error: unknown, code: string): boolean =>
+  error instanceof BoatError && error.code === code;
+
+/** The wait for one job. It lasts while the cluster does not answer. */
+class JobWait {
+  readonly #host: Host;
+  readonly #keys: QueueKeys;
+  readonly #id: string;
+  readonly #signal: AbortSignal;
+
+  constructor(
+    host: Host,
+    keys: QueueKeys,
+    { id, signal }: { readonly id: string; readonly signal: AbortSignal },
+  ) {
+    this.#host = host;
+    this.#keys = keys;
+    this.#id = id;
+    this.#signal = signal;
+  }
+
+  async untilEnd(first: Found): Promise<End> {
+    try {
+      for (let found = first; ; ) {
+        const end = await this.#watchFrom(found);
+        if (end !== "compacted") return end;
+        const { job, revision } = await this.#lookUp(this.#signal);
+        if (job === null || hasEnded(job)) return job ?? "gone";
+        found = { job, revision };
       }
-      const job = completedJob(change);
-      if (job !== null) return job;
+    } catch (error) {
+      if (this.#signal.aborted) return null;
+      throw error;
     }
+  }
+
+  async #watchFrom(found: Found): Promise<End | "compacted"> {
+    const keys = this.#keys;
+    const id = this.#id;
+    const ended = new AbortController();
+    const { signal } = ended;
+    const forget = callOnAbort([this.#signal], () => ended.abort());
+    const watch = async (key: string, endOf: (change: Change) => End | Promise<End>) => {
+      for await (const change of this.#changes(key, found.revision, signal)) {
+        const end = await endOf(change);
+        if (end !== null) return end;
+      }
+      return null;
+    };
+    try {
+      return await Promise.race([
+        watch(keys.id + id, (change) =>
+          change.type === "put" ? completedJob(change) : this.#endAt(change.revision, signal),
+        ),
+        watch(keys.result + id, (change) => (change.type === "put" ? completedJob(change) : null)),
+        watch(keys.failed + id, (change) =>
+          change.type === "put" ? failedJob(keys, change) : null,
+        ),
+        this.#follow(found, signal),
+      ]);
+    } catch (error) {
+      if (hasCode(error, "compacted")) return "compacted";
+      throw error;
+    } finally {
+      forget();
+      ended.abort();
+    }
+  }
+
+  #changes(key: string, after: number, signal: AbortSignal): AsyncIterable<Change> {
+    return this.#host.root.watch({ key, after, signal, atLeader: true });
+  }
+
+  /** `id/ID` was deleted at this revision. The watch that has the end of the job can be behind. */
+  async #endAt(revision: number, signal: AbortSignal): Promise<End> {
+    const keys = this.#keys;
+    const read = (key: string, at: number) =>
+      patiently(() => this.#host.root.get(key, { at, signal })).catch((error: unknown) => {
+        if (hasCode(error, "revision-unavailable")) return null;
+        throw error;
+      });
+    const [result, failed] = await Promise.all([
+      read(keys.result + this.#id, revision),
+      read(keys.failed + this.#id, revision - 1),
+    ]);
+    if (result?.revision === revision) return completedJob(result) ?? "gone";
+    return failed === null ? "gone" : failedJob(keys, failed);
+  }
+
+  /** Sends no request while the job stays in its place. */
+  async #follow(first: Found, signal: AbortSignal): Promise<End> {
+    let found = first;
+    for (let ms = lookupPause.firstMs; ; ms = Math.min(2 * ms, lookupPause.maxMs)) {
+      for await (const change of this.#changes(found.job.entry.key, found.revision, signal))
+        if (change.type === "delete") break;
+      await sleep(this.#host, ms, { signal });
+      if (signal.aborted) return null;
+      const { job, revision } = await this.#lookUp(signal);
+      if (job === null) break;
+      if (hasEnded(job)) return job;
+      found = { job, revision };
+    }
+    // If the job has had a key `id/ID`, the watch of that key tells how the job has ended.
+    if (found.job.record.keepIdMs === undefined) return "gone";
+    await sleep(this.#host, Number.POSITIVE_INFINITY, { signal });
     return null;
-  };
-  const failure = async (): Promise<StoredJob | null> => {
-    for await (const change of watch({ key: keys.failed + id }))
-      if (change.type === "put") return failedJob(keys, change);
-    return null;
-  };
-  // A worker of feature level 2 leaves `id/ID` as it is, and only says when that is to be deleted.
-  const earlierCompletion = async (): Promise<null> => {
-    for await (const change of watch({ prefix: keys.done + earlierScale }))
-      if (change.type === "put" && change.text() === id) break;
-    return null;
-  };
-  try {
-    return await Promise.race([failure(), completion(), earlierCompletion()]);
-  } catch (error) {
-    if (signal.aborted || (error instanceof BoatError && error.code === "compacted")) return null;
-    throw error;
-  } finally {
-    forget();
-    ended.abort();
+  }
+
+  #lookUp(signal: AbortSignal): ReturnType<typeof findJob> {
+    return patiently(() => findJob(this.#host.root, this.#keys, this.#id, { signal }));
+  }
+}
+
+/** Repeats a read after each timeout. Its signal ends that. */
+async function patiently<Result>(read: () => Promise<Result>): Promise<Result> {
+  for (;;) {
+    try {
+      return await read();
+    } catch (error) {
+      if (!(error instanceof TimeoutError) || error.code === "refused") throw error;
+    }
   }
 }
 

@@ -1,0 +1,123 @@
+/** A caller of `result` that already waits learns of every end of its job. */
+import { afterEach, expect, mock, spyOn, test } from "bun:test";
+import { PermanentError } from "../../../../src/index.ts";
+import { Watches } from "../../../../src/library/watch.ts";
+import { gate, requestsOf, useBench } from "../recipe-support.ts";
+import { earlierRelease, useWarnings } from "./support.ts";
+
+const t = useBench();
+useWarnings();
+afterEach(() => mock.restore());
+
+const randomId = "0123456789abcdef01234567";
+const queue = () => t.other.queue("q");
+
+/** Begins to wait. `ended` is the result, or the code of the error. */
+async function waitFor(id: string, timeoutMs = 5000): Promise<{ ended: Promise<unknown> }> {
+  const result = t.boat.queue("q").result(id, { timeoutMs });
+  const ended = result.catch(({ code }) => code);
+  await t.cluster.advance(50);
+  return { ended };
+}
+
+/** Lets the watches of these keys report nothing. */
+function silenceWatches(part: string): void {
+  const { watch } = Watches.prototype;
+  spyOn(Watches.prototype, "watch").mockImplementation(function (this: Watches, options, ...rest) {
+    const isSilent = options.key?.includes(part);
+    return watch.call(this, isSilent ? { ...options, key: "silent" } : options, ...rest);
+  });
+}
+
+const fail = () => Promise.reject(new PermanentError("no"));
+const takeAsEarlierRelease = async () => (await earlierRelease(t.other).take()).entries[0];
+
+const ends: [string, () => Promise<unknown>, string][] = [
+  ["is cancelled", async () => queue().cancel(await idOfJob()), "job-cancelled"],
+  ["is deleted with its queue", () => t.other.delete({ prefix: "queue/q/:" }), "job-cancelled"],
+  ["fails", () => queue().work(fail), "job-failed"],
+  ["is lost with its store", async () => t.cluster.reinstall(), "replaced"],
+];
+const idOfJob = async () => (await queue().list({ state: "waiting" }))[0]!.id;
+
+test.each(ends)("a job that %s", async (_, end, expected) => {
+  const { ended } = await waitFor((await queue().add(0)).id, 30_000);
+  await end();
+  expect(await ended).toBe(expected);
+});
+
+test.each(ends)("a job without a key for its id that %s", async (_, end, expected) => {
+  await earlierRelease(t.other).add(randomId, 0);
+  const { ended } = await waitFor(randomId, 30_000);
+  await end();
+  expect(await ended).toBe(expected);
+});
+
+test("a job without a key for its id that an earlier release completes", async () => {
+  await earlierRelease(t.other).add(randomId, 0);
+  const { ended } = await waitFor(randomId);
+  const { key } = await takeAsEarlierRelease();
+  await t.cluster.advance("1s");
+  await t.other.delete(key);
+  expect(await ended).toBe("job-cancelled");
+});
+
+test("a job that is completed in a full store, which keeps only a note", async () => {
+  await queue().add(0, { id: "a" });
+  const { ended } = await waitFor("a");
+  const { key } = await takeAsEarlierRelease();
+  const note = { schedule: "queue/q/:done/", value: "a", delayMs: 300_000 };
+  await t.other.txn({ do: [{ delete: key }, note] });
+  expect(await ended).toBe("result-not-kept");
+});
+
+test("a job whose result is deleted while its caller is paused", async () => {
+  await queue().add(0, { id: "a", keepIdMs: 1 });
+  const { ended } = await waitFor("a");
+  t.cluster.pause(t.boat);
+  await queue().work(() => "sent");
+  await t.cluster.advance("2s");
+  await t.cluster.skip("1h");
+  expect(await queue().get("a")).toBeNull();
+  t.cluster.resume(t.boat);
+  expect(await ended).toBe("sent");
+});
+
+test("a failed job that is discarded before the watch of failures reports it", async () => {
+  silenceWatches(":failed/");
+  await queue().add(0, { id: "a" });
+  const { ended } = await waitFor("a");
+  await queue().work(fail);
+  await t.cluster.advance(50);
+  expect(await queue().discard("a")).toBe(1);
+  expect(await ended).toBe("job-failed");
+});
+
+test("a job whose changes are compacted while the cluster cannot be reached", async () => {
+  await queue().add(0, { id: "a" });
+  const { ended } = await waitFor("a", 60_000);
+  t.cluster.partition([t.boat], [1]);
+  await queue().work(() => "sent");
+  await t.cluster.advance(100);
+  await t.other.compact((await t.other.put("k", "")).revision);
+  t.cluster.restart(1);
+  t.cluster.heal();
+  expect(await ended).toBe("sent");
+});
+
+test("a long job is looked up ever more rarely, and an outage does not end the wait", async () => {
+  const done = gate();
+  await queue().add(0, { id: "a" });
+  const { ended } = await waitFor("a", 200_000);
+  await queue().work(() => done.opened.then(() => "sent"), { ttlMs: 3000 });
+  await t.cluster.advance(100);
+  t.cluster.partition([t.boat], [1]);
+  await t.cluster.advance("12s");
+  t.cluster.heal();
+  await t.cluster.advance("20s");
+  const requests = await requestsOf(() => t.cluster.advance("30s"));
+  // A lookup has two lists.
+  expect(requests.filter((name) => name === "list").length).toBeWithin(2, 7);
+  done.open();
+  expect(await ended).toBe("sent");
+});
