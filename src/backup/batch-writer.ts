@@ -124,6 +124,7 @@ export class BatchWriter {
           ]
         : []),
       ...(this.#live?.warnings ?? []),
+      ...this.#jobKeys.warnings,
       ...this.expiry.warnings,
       ...(this.#expiredKeys > 0 ? [`the leases of ${expired} expired during ${name}`] : []),
       ...(this.keptKeys > 0

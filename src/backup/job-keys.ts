@@ -34,6 +34,13 @@ const unwatchedKinds: readonly QueueKeyKind[] = [
   "groupedTick",
 ];
 
+const fourthLevelKinds: readonly QueueKeyKind[] = [
+  "limits",
+  "grouped",
+  "groupedRunning",
+  "groupedTick",
+];
+
 type Change = { readonly key: string; readonly value: Uint8Array | null };
 
 export class JobKeys {
@@ -41,6 +48,7 @@ export class JobKeys {
   /** Queues of feature level 2. Their clock key carries their cluster time into another store. */
   readonly #withClock = new Set<string>();
   readonly #unwatched = new Set<string>();
+  #hasLimitsOrGroups = false;
   #leadMs: Promise<number> | null = null;
 
   constructor(destination: Destination) {
@@ -69,11 +77,20 @@ export class JobKeys {
     return { changes, names };
   }
 
+  get warnings(): readonly string[] {
+    if (!this.#hasLimitsOrGroups || this.#destination.connection.supports("queue-limits"))
+      return [];
+    return [
+      "below feature level 4, the limits of queues do not apply, and no job of a group starts; run `cluster upgrade`",
+    ];
+  }
+
   onWritten(changes: readonly Change[]): void {
     for (const { key, value } of changes) {
       const parsed = value === null ? null : parseQueueKey(key);
       if (parsed !== null && unwatchedKinds.includes(parsed.kind))
         this.#unwatched.add(parsed.queue);
+      this.#hasLimitsOrGroups ||= parsed !== null && fourthLevelKinds.includes(parsed.kind);
     }
   }
 

@@ -7,6 +7,7 @@
 import { unreachable } from "../base/assert.ts";
 import { bytesEqual } from "../base/bytes.ts";
 import { nextRevision, noRevision, type Revision } from "../base/ids.ts";
+import { quotaBytesOf } from "../machine/quota.ts";
 import { type KeyTable, nextVersion } from "./keys/key-table.ts";
 import {
   deleteKey,
@@ -19,7 +20,7 @@ import {
   putValue,
 } from "./keys/keyspace.ts";
 import { mergeKeys, OrderedKeys } from "./keys/ordered-keys.ts";
-import { refuseAdmissions, refuseWrites } from "./keys/quota.ts";
+import { refuseAdmissions, refuseWrites, usedBytes } from "./keys/quota.ts";
 import type { KeyWrite } from "./keys/reserve.ts";
 import type { EntryContext } from "./leases/lease-commands.ts";
 import { hasRoomForKeys, type Leases } from "./leases/leases.ts";
@@ -75,6 +76,7 @@ export function applyTransaction(
 ): Reply {
   const view = new TransactionView(store.keys, store.leases, transaction.isUnbounded === true);
   view.level = store.level;
+  if (store.quota !== null) view.roomBytes = quotaBytesOf(store.quota) - usedBytes(store);
   const leases = new TransactionLeases(store.leases, entry);
   const selected = selectBranch(view, transaction);
   if (view.isUnbounded) view.rangeKeysMax = Number.POSITIVE_INFINITY;
@@ -116,6 +118,7 @@ class TransactionView implements QueueView {
   #deletedKeys: OrderedKeys | null = null;
   readonly #jobKeys: string[] = [];
   hasIndexWork = false;
+  roomBytes = Number.POSITIVE_INFINITY;
   level = 0;
   hasWritten = false;
   hasPut = false;

@@ -29,6 +29,8 @@ import type { WritableView } from "../schedule.ts";
 
 /** The store inside a transaction, with what queues need. */
 export type QueueView = WritableView & {
+  /** What the quota had left before the transaction; negative if the reserve is in use. */
+  readonly roomBytes: number;
   /** The number of keys with the prefix. It passes none of them. */
   countBelow(prefix: string): number;
   /** The same before the transaction. */

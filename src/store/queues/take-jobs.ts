@@ -5,7 +5,9 @@
  *
  * A lower rank starts first. Within a rank, the groups take turns; the jobs without a group count as one.
  */
+
 import { noLease } from "../operations/command.ts";
+import { itemBytes } from "../operations/limits.ts";
 import {
   formatTurn,
   groupedRunningKey,
@@ -20,6 +22,7 @@ import {
   withTime,
 } from "../operations/queue-keys.ts";
 import {
+  groupedArrivalBytesMax,
   plainRank,
   rankedLater,
   type TimedReply,
@@ -61,6 +64,9 @@ export type QueueTake = {
 
 /** The keys of the index that one step repairs. If there are more, the reply says to ask again at once. */
 const repairedKeysMax = 1000;
+
+/** The jobs of groups that one step moves in a full store. Their index then uses its reserve. */
+const fullStorePageJobs = 16;
 
 export function takeJobs(context: QueueTake, step: Take, now: Now): Outcome {
   const outcome = takeWithinLimits(context, step, now);
@@ -116,24 +122,34 @@ function windowsOf({ keys, limits }: GroupIndex, { rateJobs, rateWindowMs }: Tak
 function takeWithGroups(view: QueueView, index: GroupIndex, step: Take, now: Now): Outcome {
   const { keys } = index;
   view.allowIndexWork();
+  const hasOpenGroup = (): boolean => !keysBelow(view, turnPrefix(keys, "open")).next().done;
+  const fittingJobs = Math.floor(view.roomBytes / indexBytesMax(keys));
+  const pageJobs = Math.min(view.limits.listKeysMax, Math.max(fullStorePageJobs, fittingJobs));
+  const sortGroups = (): boolean => {
+    if (fittingJobs >= fullStorePageJobs) return sortDueOfGroups(view, index, pageJobs, now);
+    // The index of all due jobs may not fit. So that the queue can still be emptied, some start first.
+    if (!hasOpenGroup()) sortDueOfGroups(view, index, pageJobs, now);
+    return true;
+  };
   // Until every job that may start is in its order, the first one is not known.
   const isReady =
-    step.limit > 0 &&
-    sortDue(view, keys.ranked, now) &&
-    sortDueOfGroups(view, index, now) &&
-    reopenGroups(view, index);
-  const items = isReady ? startJobs(view, index, step, now) : [];
-  const hasOpenGroup = !keysBelow(view, turnPrefix(keys, "open")).next().done;
-  if (hasOpenGroup || firstReopened(view, index).length > 0) return { items, nextMs: 0 };
+    step.limit > 0 && sortDue(view, keys.ranked, now) && sortGroups() && reopenGroups(view, index);
+  const limit = step.limit > pageJobs && hasOpenGroup() ? pageJobs : step.limit;
+  const items = isReady ? startJobs(view, index, { ...step, limit }, now) : [];
+  if (hasOpenGroup() || firstReopened(view, index).length > 0) return { items, nextMs: 0 };
   return { items, nextMs: nextDueMs(view, step, now, [keys.grouped + rankedLater]) };
 }
 
+/** By how much one job of a group can grow the store when it becomes due and starts. */
+const indexBytesMax = ({ all }: QueueKeys): number =>
+  3 * itemBytes(all.length + groupedArrivalBytesMax, 0);
+
 /** Moves a page of the delayed jobs of groups that have become due. Returns whether these were all. */
-function sortDueOfGroups(view: QueueView, index: GroupIndex, now: Now): boolean {
+function sortDueOfGroups(view: QueueView, index: GroupIndex, limit: number, now: Now): boolean {
   const { keys } = index;
   const due = (): Iterator<Scheduled> & Iterable<Scheduled> =>
     dueBelow(view, keys.grouped + rankedLater, now);
-  const page = firstPage(view, due(), { limit: view.limits.listKeysMax, into: keys.grouped });
+  const page = firstPage(view, due(), { limit, into: keys.grouped });
   if (page.length === 0) return true;
   for (const { key, value } of page) {
     view.delete(key);

@@ -1,0 +1,350 @@
+/** The step "take" on a queue with limits and groups: its order against a plain model, and its cost. */
+
+import { expect, spyOn, test } from "bun:test";
+import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
+import { seededRandom } from "../../../src/base/random.ts";
+import { formatSexp, parseSexp } from "../../../src/base/sexpr.ts";
+import { KeyTable } from "../../../src/store/keys/key-table.ts";
+import { usedBytes } from "../../../src/store/keys/quota.ts";
+import { putOperation } from "../../../src/store/operations/command.ts";
+import { operationSchema } from "../../../src/store/operations/encoding.ts";
+import { levelOfOperation } from "../../../src/store/operations/levels.ts";
+import { queueKeysOf, renewalOf, returnedKey } from "../../../src/store/operations/queue-keys.ts";
+import { operationToSexp, parseOperation } from "../../../src/store/operations/sexpr.ts";
+import { validateOperation } from "../../../src/store/operations/validation.ts";
+import { SessionStore } from "./session-store.ts";
+
+const keys = queueKeysOf("q");
+const plainRank = 2 ** 31;
+const times = <T>(count: number, make: (at: number) => T): T[] =>
+  Array.from({ length: count }, (_, at) => make(at));
+
+type Job = { id: number; group?: string; priority?: number; delayMs?: number };
+
+class Queue extends SessionStore {
+  run(...success) {
+    const compare = { kind: "and", operands: [] };
+    const reply = this.write({ kind: "txn", compare, success, failure: [] });
+    while (this.store.slices.hasWork) this.store.slices.advance();
+    expect(reply.kind).toBe("transacted");
+    return reply.replies;
+  }
+
+  /** Returns the keys of the jobs. */
+  add(jobs: Job[]): string[] {
+    const steps = jobs.map(({ id, group, priority = 0, delayMs = 0 }) => {
+      const isPlain = group === undefined && priority === 0;
+      const prefix = group === undefined ? (isPlain ? keys.waiting : keys.ranked) : keys.grouped;
+      const rank = isPlain ? undefined : plainRank + priority;
+      const value = encodeUtf8(String(id));
+      return {
+        kind: "schedule",
+        prefix,
+        clock: keys.clock,
+        unique: "",
+        delayMs,
+        value,
+        rank,
+        group,
+      };
+    });
+    const added: string[] = [];
+    while (steps.length > 0)
+      for (const { items } of this.run(...steps.splice(0, 2000))) added.push(items[0].key);
+    return added;
+  }
+
+  setLimits(limits: object): void {
+    this.write(putOperation(keys.limits, encodeUtf8(JSON.stringify(limits))));
+  }
+
+  take(limit: number, fields: object = { ranked: keys.ranked, label: "0~w", withGroups: true }) {
+    const step = { kind: "take", prefix: keys.waiting, into: keys.running, clock: keys.clock };
+    const [reply] = this.run({ ...step, delayMs: 9e6, limit, ...fields });
+    return { ...reply, ids: reply.items.map(({ value }) => Number(toBinaryString(value))) };
+  }
+
+  keysBelow(prefix: string): string[] {
+    return [...this.store.keys.keysFrom(prefix)].filter((key) => key.startsWith(prefix));
+  }
+}
+
+/** The rules, by a search of all jobs. A group gets a turn when it begins to wait, and with each start. */
+class Model {
+  waiting: (Job & { key: string })[] = [];
+  running: (Job & { key: string })[] = [];
+  limits: { running?: number; runningPerGroup?: number } = {};
+  #turns = new Map<string | undefined, number>([[undefined, 0]]);
+  #last = 0;
+
+  onChanged(): void {
+    for (const group of this.#turns.keys())
+      if (group && !this.waiting.some((job) => job.group === group)) this.#turns.delete(group);
+    for (const { group } of this.waiting)
+      if (!this.#turns.has(group)) this.#turns.set(group, ++this.#last);
+  }
+
+  candidates() {
+    const { running = Infinity, runningPerGroup = Infinity } = this.limits;
+    const hasRoom = ({ group }: Job) =>
+      !group || this.running.filter((job) => job.group === group).length < runningPerGroup;
+    const turnOf = ({ group }: Job) => this.#turns.get(group)!;
+    return (this.running.length < running ? this.waiting.filter(hasRoom) : []).sort(
+      (a, b) => a.priority! - b.priority! || turnOf(a) - turnOf(b) || a.id - b.id,
+    );
+  }
+
+  start(): Job | undefined {
+    const [job, ...others] = this.candidates();
+    if (job === undefined) return undefined;
+    if (job.group || others.some(({ group, priority }) => group && priority === job.priority))
+      this.#turns.set(job.group, ++this.#last);
+    this.waiting.splice(this.waiting.indexOf(job), 1);
+    this.running.push(job);
+    return job;
+  }
+}
+
+test.each(times(6, (seed) => seed))("jobs start in the order of the model, seed %d", (seed) => {
+  const random = seededRandom(seed);
+  const pick = <T>(...choices: T[]): T => choices[random.below(choices.length || 1)];
+  const remove = <T>(list: T[]): T | undefined => list.splice(random.below(list.length || 1), 1)[0];
+  const queue = new Queue();
+  const model = new Model();
+  const wakeRevision = () => queue.store.keys.revisionOf(keys.wake);
+  let id = 0;
+  const actions = {
+    add() {
+      const jobs = times(pick(1, 4), () => ({
+        id: ++id,
+        group: pick(undefined, "a", "a/b", "b", "c".repeat(256)),
+        priority: pick(0, 0, 0, -1, 1),
+      }));
+      for (const [at, key] of queue.add(jobs).entries()) model.waiting.push({ ...jobs[at], key });
+    },
+    take() {
+      const limit = pick(1, 2, 9);
+      const { ids, items, nextMs, blockedBy } = queue.take(limit);
+      const started = times(limit, () => model.start()).filter(Boolean);
+      expect(ids).toEqual(started.map((job) => job.id));
+      for (const [at, job] of started.entries()) job.key = items[at].key;
+      if (model.candidates().length > 0) expect(nextMs).toBe(0);
+      else if (ids.length < limit)
+        expect([nextMs, blockedBy]).toEqual([null, model.waiting[0] && "running"]);
+    },
+    end() {
+      actions.take();
+      const wasBlocked = model.candidates().length === 0 && queue.take(1).nextMs === null;
+      const before = wakeRevision();
+      const job = remove(model.running);
+      if (job === undefined) return;
+      const step = pick(
+        { kind: "delete", key: job.key },
+        { kind: "delete-range", prefix: job.key, from: "", to: "" },
+      );
+      if (pick(true, false)) queue.run(step);
+      else expect(queue.write(step).kind).toEndWith("deleted");
+      if (wasBlocked && model.candidates().length > 0)
+        expect(wakeRevision()).toBeGreaterThan(before);
+    },
+    renew() {
+      const job = pick(...model.running);
+      if (job === undefined) return;
+      const { schedule: prefix, arrival } = renewalOf(keys, job.key);
+      const value = encodeUtf8(String(job.id));
+      const step = { kind: "schedule", prefix, arrival, clock: keys.clock, unique: "", value };
+      const replies = queue.run({ kind: "delete", key: job.key }, { ...step, delayMs: 9e6 });
+      job.key = replies[1].items[0].key;
+    },
+    giveBack() {
+      const job = remove(model.running);
+      if (job === undefined) return;
+      const key = returnedKey(keys, job.key, job.priority ? plainRank + job.priority : undefined);
+      queue.run({ kind: "delete", key: job.key }, putOperation(key, encodeUtf8(String(job.id))));
+      model.waiting.push({ ...job, key });
+    },
+    cancel() {
+      const job = remove(model.waiting);
+      if (job !== undefined) queue.run({ kind: "delete", key: job.key });
+    },
+    setLimits() {
+      model.limits = { running: pick(undefined, 2, 7), runningPerGroup: pick(undefined, 1, 1, 3) };
+      queue.setLimits(model.limits);
+    },
+  };
+  for (let step = 0; step < 400; step++) {
+    pick(...Object.values(actions), actions.add, actions.end, actions.end)();
+    model.onChanged();
+    if (step % 150 === 149) queue.restart();
+  }
+  for (const { key } of [...model.waiting, ...model.running]) queue.run({ kind: "delete", key });
+  const constant = [keys.clock, keys.limits, keys.lastTurns, keys.wake];
+  expect(queue.keysBelow("queue/").filter((key) => !constant.includes(key))).toEqual([]);
+});
+
+/** The keys that the store passes or looks up for a take of one job. */
+function costOfTake(queue: Queue): number {
+  const [free] = queue.add([{ id: -1, group: "free", priority: 2 ** 30 }]);
+  const original = KeyTable.prototype.keysFrom;
+  let passed = 0;
+  const scans = spyOn(KeyTable.prototype, "keysFrom").mockImplementation(function* (from) {
+    for (const key of original.call(this, from)) yield ++passed && key;
+  });
+  const lookups = spyOn(KeyTable.prototype, "peek");
+  try {
+    expect([queue.take(1).ids, queue.store.keys.has(free)]).toEqual([[-1], false]);
+    return passed + lookups.mock.calls.length;
+  } finally {
+    scans.mockRestore();
+    lookups.mockRestore();
+  }
+}
+
+// `JOBS=1000000 bun test --timeout 600000` takes a minute.
+const many = Number(process.env.JOBS ?? 3000);
+
+test.each([
+  ["one group, each with its own priority", (id: number) => ({ id, group: "a", priority: id })],
+  ["groups of ten", (id: number) => ({ id, group: `g${Math.floor(id / 10)}` })],
+])(`a take costs the same with 20 and with ${many} blocked jobs in %s`, (_, jobOf) => {
+  const [few, more] = [20, many].map((jobs) => {
+    const queue = new Queue();
+    queue.setLimits({ runningPerGroup: 1 });
+    queue.add(times(jobs, jobOf));
+    while (queue.take(500).nextMs === 0);
+    return costOfTake(queue);
+  });
+  expect([more, few > 10]).toEqual([few, true]);
+});
+
+test("after a change of the limit, the most urgent job starts first among more groups than a step sorts", () => {
+  const queue = new Queue();
+  const groups = times(1200, (at) => `g${at}`);
+  const drain = (limit: number): number[] => {
+    for (let steps = 0; steps < 5; steps++) {
+      const { ids } = queue.take(limit);
+      if (ids.length > 0) return ids;
+    }
+    return [];
+  };
+  queue.add(groups.map((group) => ({ id: 0, group })));
+  while (queue.take(500).nextMs === 0);
+  queue.add(groups.map((group, id) => ({ id, group, priority: -id })));
+  queue.add([
+    { id: -1, priority: 5 },
+    { id: -2, group: "new", priority: 4 },
+  ]);
+  queue.setLimits({ runningPerGroup: 1 });
+  expect(drain(9)).toEqual([-2, -1]);
+  queue.setLimits({ runningPerGroup: 2 });
+  expect(drain(2)).toEqual([1199, 1198]);
+});
+
+test("the most urgent of more delayed jobs than a step sorts starts first", () => {
+  const queue = new Queue();
+  queue.add(times(1200, (id) => ({ id, group: `g${id % 7}`, priority: -id, delayMs: 2 })));
+  expect(queue.take(1)).toMatchObject({ ids: [], nextMs: 1 });
+  expect([queue.take(1).ids, queue.take(1).ids]).toEqual([[], [1199]]);
+});
+
+test("a full store starts the delayed jobs of more groups than its reserve can index", () => {
+  const queue = new Queue();
+  queue.add(times(1500, (id) => ({ id, group: `g${id}`, delayMs: 1 })));
+  const quota = { memoryBytes: usedBytes(queue.store), diskBytes: 1e12, historyBytes: 1 << 20 };
+  queue.apply({ kind: "quota", quota });
+  const started: number[] = [];
+  for (let steps = 0; steps < 200 && started.length < 1500; steps++) {
+    const { ids, items } = queue.take(500);
+    started.push(...ids);
+    queue.run(...items.map(({ key }) => ({ kind: "delete", key })));
+  }
+  expect(started).toEqual(times(1500, (id) => id));
+});
+
+test.each([
+  ["level 3", { ranked: keys.ranked, label: "0~w" }, null],
+  ["level 2", {}, 1000],
+])(
+  "a worker of %s obeys the limits, takes no job of a group, and gets its own reply",
+  (_, fields, nextMs) => {
+    const queue = new Queue();
+    queue.add([
+      { id: 1, group: "a" },
+      { id: 2, group: "a" },
+      ...times(5, (at) => ({ id: 3 + at })),
+    ]);
+    queue.setLimits({ running: 3 });
+    expect(queue.take(2).ids).toEqual([3, 1]);
+    const { items: _items, revision: _revision, ...reply } = queue.take(9, fields);
+    expect(reply).toStrictEqual({ kind: "scheduled", ids: [4], nextMs });
+    queue.setLimits({ rate: { jobs: 2, windowMs: 5000 } });
+    expect(queue.take(9, fields)).toMatchObject({ ids: [5, 6], nextMs: 5000 });
+  },
+);
+
+test("the tighter of two rates decides, and both count each start", () => {
+  const queue = new Queue();
+  const own = { ranked: keys.ranked, withGroups: true, rateJobs: 2, rateWindowMs: 1000 };
+  queue.add(times(9, (id) => ({ id })));
+  queue.setLimits({ rate: { jobs: 3, windowMs: 5000 } });
+  expect(queue.take(1, own)).toMatchObject({ ids: [0], nextMs: 0, rateRoom: 1 });
+  expect(queue.take(9, own)).toMatchObject({ ids: [1], nextMs: 999, blockedBy: "rate" });
+  expect(queue.take(9)).toMatchObject({ ids: [2], nextMs: 4998, blockedBy: "rate", rateRoom: 0 });
+});
+
+test("below level 4, the key `limits` is an ordinary one", () => {
+  const queue = new Queue();
+  queue.store.level = 3;
+  queue.setLimits({ running: 1 });
+  queue.add([{ id: 1 }, { id: 2 }]);
+  const { ids, items } = queue.take(9, { label: "" });
+  queue.run(...items.map(({ key }) => ({ kind: "delete", key })));
+  expect([ids, queue.keysBelow("queue/")]).toEqual([
+    [1, 2],
+    [keys.clock, keys.limits],
+  ]);
+});
+
+test("keys that another program has written into the index stop no job", () => {
+  const queue = new Queue();
+  queue.add([
+    { id: 1, group: "a" },
+    { id: 2, group: "b" },
+  ]);
+  const turn = "00000000-000000000000";
+  const junk = ["open/x", "full/!", `open/${turn}-a`, `open/${turn}-gone`, `full/${turn}-b`];
+  const paths = [...junk.map((rest) => `turn/${rest}`), "turn", "limits", "group/b"];
+  for (const path of [...paths, "waiting_grouped/ready/a~!"])
+    queue.write(putOperation(keys.all + path, encodeUtf8("{")));
+  const ids = times(3, () => queue.take(9).ids).flat();
+  expect([ids.sort(), queue.take(9).nextMs, queue.keysBelow(keys.turns)]).toEqual([
+    [1, 2],
+    null,
+    [],
+  ]);
+});
+
+const parse = (text: string) => parseOperation(parseSexp(text)).operation;
+const take =
+  '(take "queue/q/:waiting/" "c" "queue/q/:running/" (ranked "queue/q/:waiting_ranked/")';
+
+test.each([
+  '(schedule "w/" "c" "v" (rank 1) (group "g"))',
+  `(schedule "w/" "c" "v" (arrival "${"a".repeat(233)}"))`,
+  `${take} (with-groups))`,
+  `${take} (with-groups) (rate-jobs 5) (rate-window 1000))`,
+])("step %# keeps its form as bytes, and needs level 4", (text) => {
+  const operation = operationSchema.decode(operationSchema.encode(parse(text)))!;
+  expect([formatSexp(operationToSexp(operation)), levelOfOperation(operation)]).toEqual([text, 4]);
+});
+
+test.each([
+  '(schedule "w/" "c" "v" (group "g"))',
+  '(schedule "w/" "c" "v" (rank 1) (group "a~b"))',
+  `(schedule "w/" "c" "v" (rank 1) (group "${"g".repeat(257)}"))`,
+  '(take "w/" "c" "r/" (ranked "p/") (with-groups))',
+  `${take} (with-groups) (rate-jobs 5))`,
+  `${take} (rate-jobs 5) (rate-window 1000))`,
+])("the invalid step %# is refused", (text) => {
+  expect(validateOperation(parse(text))).toBe("invalid-queue-step");
+});
