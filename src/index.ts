@@ -17,6 +17,7 @@ export {
 } from "./library/errors.ts";
 export type { Lease } from "./library/lease.ts";
 export type { Held, Lock, LockOptions } from "./library/lock.ts";
+export type { Health, HealthOptions } from "./library/monitoring/monitor.ts";
 export type {
   Identity,
   KeyOptions,

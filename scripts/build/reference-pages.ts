@@ -3,10 +3,9 @@ import type { ArgDef, ArgsDef } from "citty";
 import { noRevision } from "../../src/base/ids.ts";
 import { placeholder, usageLine } from "../../src/cli/args/syntax-errors.ts";
 import { globalArgs, type NamedCommand, named } from "../../src/cli/command.ts";
-import { formatBackupMetrics } from "../../src/cli/commands/cluster/backup.ts";
 import { rootCommand } from "../../src/cli/commands/root.ts";
-import { metrics } from "../../src/gateway/metrics.ts";
-import { queueGauges } from "../../src/gateway/queue-metrics.ts";
+import { formatBackupMetrics, metrics } from "../../src/client/metrics.ts";
+import { queueGauges } from "../../src/library/monitoring/queue-metrics.ts";
 
 type Row = readonly string[];
 
@@ -77,14 +76,12 @@ export function metricsPage(): readonly string[] {
     gaps: 0,
     failures: 0,
   };
-  const backup = formatBackupMetrics({ ...status, error: null }).matchAll(
-    /# HELP (\S+) (.*)\n# TYPE \S+ (\w+)/g,
-  );
+  const backup = formatBackupMetrics(status).matchAll(/# HELP (\S+) (.*)\n# TYPE \S+ (\w+)/g);
   return [
     "# Metrics",
     "All metrics for Prometheus, from their definitions (`bun run build reference`).",
     "## Nodes",
-    "The [HTTP server](http.md#scraping-metrics) has them at `/metrics`. Where etcd has a metric with the same meaning, it exists under that name too, so that [most of etcd's alerts](etcd-api.md#alerts) work.",
+    "The [HTTP server](http.md#scraping-metrics) has them at `/metrics`, and an [embedded node](embedded.md#metrics-and-health) in `boat.metrics()`. Where etcd has a metric with the same meaning, it exists under that name too, so that [most of etcd's alerts](etcd-api.md#alerts) work.",
     table(
       ["metric", "type", "meaning", "also as"],
       metrics.map(({ names: [name = "", ...others], type, help }) => [
@@ -99,7 +96,7 @@ export function metricsPage(): readonly string[] {
       queueGauges.map(({ name, help }) => [code(name), "gauge", help]),
     ),
     "## Backup",
-    "[`cluster backup --follow --metrics HOST:PORT`](backups.md#watching-a-backup) serves these.",
+    "[`cluster backup --follow --metrics HOST:PORT`](backups.md#watching-a-backup) serves these. An embedded node with `backup` has the first two.",
     table(
       ["metric", "type", "meaning"],
       [...backup].map(([, name = "", help = "", type = ""]) => [code(name), type, help]),

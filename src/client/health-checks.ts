@@ -72,6 +72,26 @@ export function checkNode(message: FeedMessage, goal: "alive" | "ready"): readon
   }));
 }
 
+/** Checks the nodes, and lists the results in the form that Kubernetes and etcd use. */
+export function reportHealth(
+  messages: readonly FeedMessage[],
+  goal: "alive" | "ready",
+): { readonly isOk: boolean; readonly text: string } {
+  const results = messages.flatMap((message) => {
+    const prefix = messages.length === 1 ? "" : `node${message.node ?? ` at ${message.address}`}/`;
+    return checkNode(message, goal).map(({ name, problem }) => ({
+      name: `${prefix}${name}`,
+      problem,
+    }));
+  });
+  const isOk = results.every(({ problem }) => problem === null);
+  const lines = results.map(({ name, problem }) =>
+    problem === null ? `[+]${name} ok` : `[-]${name} failed: ${problem}`,
+  );
+  const summary = `${goal === "alive" ? "livez" : "readyz"} check ${isOk ? "passed" : "failed"}`;
+  return { isOk, text: `${[...lines, summary].join("\n")}\n` };
+}
+
 /** The first problem that these checks of `/readyz` find; null if they pass. */
 export function readinessProblem(status: NodeStatus, names: readonly string[]): string | null {
   const problems = isReady

@@ -26,6 +26,7 @@ import { errorMessage, OperatorError } from "../base/error.ts";
 import { toSafeMessage } from "../base/safe-message.ts";
 import { type FeedMessage, statusOf } from "../client/cluster-activity.ts";
 import { diagnoseCluster } from "../client/diagnosis.ts";
+import { formatMetrics, metricsContentType } from "../client/metrics.ts";
 import type { NodeAddress } from "../client/nodes.ts";
 import { Client, type ClientMachine, realMachine } from "../connection/client.ts";
 import { ClusterObserver } from "../connection/cluster-observer.ts";
@@ -33,6 +34,7 @@ import { type Committed, Connection } from "../connection/connection.ts";
 import { Members } from "../connection/members.ts";
 import { requestError } from "../library/errors.ts";
 import { keyCallsOf } from "../library/key-calls.ts";
+import { QueueMetrics } from "../library/monitoring/queue-metrics.ts";
 import { hostToBind } from "../platform/local-hosts.ts";
 import { activityLimits } from "../protocol/activity.ts";
 import type { RoleKeys } from "../protocol/encryption.ts";
@@ -54,8 +56,6 @@ import {
 import type { Certificates } from "./certificates.ts";
 import { type ControlAction, parseControlAction } from "./control-action.ts";
 import { healthResponse } from "./health.ts";
-import { formatMetrics, metricsContentType } from "./metrics.ts";
-import { QueueMetrics } from "./queue-metrics.ts";
 import { Relay, type RelayedClient } from "./relay.ts";
 import { stopTiming } from "./stop-timing.ts";
 

@@ -28,6 +28,7 @@ import { replyError } from "./errors.ts";
 import { type HoldArguments, Holdings } from "./holdings.ts";
 import type { Lease } from "./lease.ts";
 import type { Held, Lock, LockOptions } from "./lock.ts";
+import { type Health, type HealthOptions, Monitor } from "./monitoring/monitor.ts";
 import type { Identity, KeyOptions, NamedKey, NewKeyOptions } from "./named-keys.ts";
 import * as namedKeys from "./named-keys.ts";
 import { requestsBelow } from "./namespace.ts";
@@ -76,6 +77,7 @@ export class Boat {
   readonly #calls: Calls;
   readonly #holdings: Holdings;
   readonly #watches: Watches;
+  readonly #monitor: Monitor;
   /** The client of which this is a namespace, or this one. */
   readonly #root: Boat;
   /** Those of `#calls`, below the prefix. */
@@ -92,6 +94,7 @@ export class Boat {
       this.#requests = calls;
       this.#holdings = new Holdings(calls);
       this.#watches = new Watches(calls);
+      this.#monitor = new Monitor(calls, this);
       const { machine, timeoutMs, closed } = calls;
       this.#host = {
         ...{ boat: this, root: this, prefix: "", timeoutMs, closed, inOneStore },
@@ -115,6 +118,7 @@ export class Boat {
     this.#requests = isWhole ? requests : requestsBelow(requests, encodeKey(prefix));
     this.#holdings = root.#holdings;
     this.#watches = root.#watches;
+    this.#monitor = root.#monitor;
     this.#host = { ...root.#host, boat: this, prefix, inOneStore };
   }
 
@@ -423,6 +427,19 @@ export class Boat {
     return this.#calls.machine.wait(
       signal === undefined ? status : untilAborted(status, signal, () => abortError(signal)),
     );
+  }
+
+  /**
+   * Returns the text of `/metrics` for Prometheus: of the embedded node, the queues and the backup. After `connect`, it covers all
+   * nodes. A node that does not answer is left out.
+   */
+  metrics(options: CallOptions = {}): Promise<string> {
+    return this.#monitor.metrics(options);
+  }
+
+  /** Runs the checks of `/readyz` or `/livez` on the embedded node; after `connect`, on all nodes. A failed node is a result, not an error. */
+  health(options: HealthOptions = {}): Promise<Health> {
+    return this.#monitor.health(options);
   }
 
   /** Ends all watches and pending calls. An embedded node stops in the background. */

@@ -2,6 +2,7 @@
 
 import { addMs, type Millis } from "../base/ids.ts";
 import type { StorePin } from "../client/known-store.ts";
+import type { NodeAddress } from "../client/nodes.ts";
 import { isAppliedReply, type ReadConsistency, type RequestId } from "../client/request.ts";
 import {
   type Client,
@@ -115,6 +116,12 @@ export class Calls {
   /** The timeout of the first request of a lock, a mirror or a worker. They wait for the other instances of an embedded node. */
   readonly startTimeoutMs = (): number =>
     this.#start?.join() === true ? Number.POSITIVE_INFINITY : this.timeoutMs;
+
+  /** The embedded node, as this client reaches it; null after `connect`. */
+  get ownNode(): NodeAddress | null {
+    const id = this.#node?.nodes[0]?.id;
+    return id === undefined ? null : (this.#target.nodes.find((node) => node.id === id) ?? null);
+  }
 
   get backupStatus(): EmbeddedNode["backupStatus"] {
     return this.#node?.backupStatus;

@@ -6,7 +6,7 @@ import type { IncomingMessage, ServerResponse } from "node:http";
 import { errorMessage } from "../../base/error.ts";
 import type { NodeStatus } from "../../client/cluster-status.ts";
 import { readinessProblem } from "../../client/health-checks.ts";
-import { formatMetrics, metricsContentType } from "../metrics.ts";
+import { formatMetrics, metricsContentType } from "../../client/metrics.ts";
 import type { CallCounters } from "./call-counters.ts";
 import { etcdClusterVersion, etcdVersion, readAlarms } from "./maintenance.ts";
 import type { EtcdServices } from "./services.ts";

@@ -2,8 +2,8 @@
 import { expect, test } from "bun:test";
 import { millis } from "../../../src/base/ids.ts";
 import type { FeedMessage } from "../../../src/client/cluster-activity.ts";
+import { formatMetrics } from "../../../src/client/metrics.ts";
 import { healthResponse } from "../../../src/gateway/health.ts";
-import { formatMetrics } from "../../../src/gateway/metrics.ts";
 import { activity } from "../protocol/samples.ts";
 
 const status = `(node 1 (role leader) (term 3) (leader 1) (commit 7) (log (first 1) (last 9)) (applied 7)

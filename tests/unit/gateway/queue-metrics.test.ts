@@ -1,7 +1,7 @@
 /** The metrics of queues, on a simulated cluster. */
 import { expect, test } from "bun:test";
 import { millis } from "../../../src/base/ids.ts";
-import { QueueMetrics, queueMetricLimits } from "../../../src/gateway/queue-metrics.ts";
+import { QueueMetrics, queueMetricLimits } from "../../../src/library/monitoring/queue-metrics.ts";
 import { pageOfQueues } from "../../../src/library/recipes/queue-names.ts";
 import { requestsOf, times, useBench } from "../library/recipe-support.ts";
 

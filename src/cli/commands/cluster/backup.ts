@@ -1,6 +1,6 @@
 /** `cluster backup`: writes a full copy of the keys to a folder or to S3, and with `--follow` every change. */
 
-import { Backup, type BackupStatus } from "../../../backup/backup.ts";
+import { Backup } from "../../../backup/backup.ts";
 import { formatTime } from "../../../backup/backup-file.ts";
 import { isTargetLocation } from "../../../backup/location.ts";
 import { parseStoreWord } from "../../../backup/stores.ts";
@@ -11,6 +11,7 @@ import { type Address, formatAddress } from "../../../base/address.ts";
 import { errorMessage, exitCodes, OperatorError } from "../../../base/error.ts";
 import type { StoreId } from "../../../base/ids.ts";
 import { NoClusterInFolderError } from "../../../connection/cluster-search.ts";
+import { formatBackupMetrics, metricsContentType } from "../../../client/metrics.ts";
 import { sleep } from "../../../platform/deferred.ts";
 import { hostToBind } from "../../../platform/local-hosts.ts";
 import {
@@ -154,26 +155,8 @@ async function printEvent({ output }: CommandContext, event: BackupEvent): Promi
   await output.flush();
 }
 
-const metricsOf = (status: BackupStatus): readonly (readonly [string, string, number])[] => [
-  ["lag_seconds", "Age of the latest moment that the backup can restore.", status.lagMs / 1000],
-  ["revision", "Last revision in the target.", status.revision],
-  ["last_full_timestamp_seconds", "Time of the last full copy.", status.lastFullMs / 1000],
-  ["full_copies_total", "Full copies that this process has written.", status.fullCopies],
-  ["gaps_total", "Times that changes were compacted before they were read.", status.gaps],
-  ["failures_total", "Failed attempts to reach the cluster or the target.", status.failures],
-];
-
-export const formatBackupMetrics = (status: BackupStatus): string =>
-  metricsOf(status)
-    .map(([suffix, help, value]) => {
-      const name = `rusty_boat_backup_${suffix}`;
-      const type = suffix.endsWith("_total") ? "counter" : "gauge";
-      return `# HELP ${name} ${help}\n# TYPE ${name} ${type}\n${name} ${Number.isFinite(value) ? value : "+Inf"}\n`;
-    })
-    .join("");
-
 function serveMetrics(listen: Address, backup: Backup): Bun.Server<undefined> {
-  const headers = { "content-type": "text/plain; version=0.0.4; charset=utf-8" };
+  const headers = { "content-type": metricsContentType };
   try {
     return Bun.serve({
       hostname: hostToBind(listen.host),

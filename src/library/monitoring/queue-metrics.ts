@@ -1,12 +1,13 @@
 /** The metrics of the library's queues. All scrapes share one reading, whose cost does not depend on the number of jobs. */
-import type { Clock } from "../base/clock.ts";
-import { addMs } from "../base/ids.ts";
-import type { KeyCalls } from "../library/key-calls.ts";
-import { jobStates } from "../library/recipes/queue/job-types.ts";
-import { keysOfQueue } from "../library/recipes/queue/jobs.ts";
-import { type QueueSummary, summarizeQueue } from "../library/recipes/queue/queue-admin.ts";
-import { pageOfQueues } from "../library/recipes/queue-names.ts";
-import { sampleLine } from "./metrics.ts";
+import type { Clock } from "../../base/clock.ts";
+import { addMs } from "../../base/ids.ts";
+import { sampleLine } from "../../client/metrics.ts";
+import { deferred } from "../../platform/deferred.ts";
+import type { KeyCalls } from "../key-calls.ts";
+import { jobStates } from "../recipes/queue/job-types.ts";
+import { keysOfQueue } from "../recipes/queue/jobs.ts";
+import { type QueueSummary, summarizeQueue } from "../recipes/queue/queue-admin.ts";
+import { pageOfQueues } from "../recipes/queue-names.ts";
 
 export const queueMetricLimits = {
   queuesMax: 200,
@@ -83,7 +84,7 @@ export class QueueMetrics {
           this.#last = { reading, at: this.#clock.now() };
           this.#pending = null;
         });
-      const late = Promise.withResolvers<void>();
+      const late = deferred<void>();
       const cancel = this.#clock.scheduleAt(addMs(this.#clock.now(), waitMs), late.resolve);
       await Promise.race([this.#pending, late.promise]);
       cancel();

@@ -12,9 +12,6 @@ import {
   parseSexp,
   type Sexp,
 } from "../base/sexpr.ts";
-import type { FeedMessage } from "../client/cluster-activity.ts";
-import { clusterSpace } from "../client/cluster-space.ts";
-import { type NodeStatus, parseNodeStatus } from "../client/cluster-status.ts";
 import { quotaBytesOf } from "../machine/quota.ts";
 import { isNearLimit, type LimitUse } from "../machine/shared-limits.ts";
 import {
@@ -23,6 +20,9 @@ import {
   type LinkReport,
   type NodeActivity,
 } from "../protocol/activity.ts";
+import type { FeedMessage } from "./cluster-activity.ts";
+import { clusterSpace } from "./cluster-space.ts";
+import { type NodeStatus, parseNodeStatus } from "./cluster-status.ts";
 
 type Labels = Readonly<Record<string, string | number>>;
 type Sample = { readonly labels?: Labels; readonly value: number };
@@ -360,6 +360,33 @@ export const sampleLine = (name: string, labels: Labels, value: number): string 
   );
   return texts.length === 0 ? `${name} ${value}` : `${name}{${texts.join(",")}} ${value}`;
 };
+
+/** An instance that does not make the backup itself knows only the first two. */
+type BackupValues = Readonly<
+  Record<"lagMs" | "revision", number> &
+    Partial<Record<"lastFullMs" | "fullCopies" | "gaps" | "failures", number>>
+>;
+
+const backupMetrics: readonly (readonly [keyof BackupValues, suffix: string, help: string])[] = [
+  ["lagMs", "lag_seconds", "Age of the latest moment that the backup can restore."],
+  ["revision", "revision", "Last revision in the target."],
+  ["lastFullMs", "last_full_timestamp_seconds", "Time of the last full copy."],
+  ["fullCopies", "full_copies_total", "Full copies that this process has written."],
+  ["gaps", "gaps_total", "Times that changes were compacted before they were read."],
+  ["failures", "failures_total", "Failed attempts to reach the cluster or the target."],
+];
+
+export const formatBackupMetrics = (values: BackupValues): string =>
+  backupMetrics
+    .map(([field, suffix, help]) => {
+      const measured = values[field];
+      if (measured === undefined) return "";
+      const name = `rusty_boat_backup_${suffix}`;
+      const type = suffix.endsWith("_total") ? "counter" : "gauge";
+      const value = suffix.endsWith("_seconds") ? measured / 1000 : measured;
+      return `# HELP ${name} ${help}\n# TYPE ${name} ${type}\n${name} ${Number.isFinite(value) ? value : "+Inf"}\n`;
+    })
+    .join("");
 
 function valuesOf(activity: NodeActivity): NodeValues | null {
   const status = parseNodeStatus(activity.status);

@@ -1,0 +1,96 @@
+/** The metrics and the health of an embedded node, as text for the application's HTTP server. */
+import { formatAddress } from "../../base/address.ts";
+import type { FeedMessage } from "../../client/cluster-activity.ts";
+import { reportHealth } from "../../client/health-checks.ts";
+import { formatBackupMetrics, formatMetrics } from "../../client/metrics.ts";
+import { ClusterObserver } from "../../connection/cluster-observer.ts";
+import { untilAborted } from "../abort.ts";
+import { checkOptions, describeValue, fieldError } from "../arguments.ts";
+import { abortError, type CallOptions, type Calls, callOptions } from "../calls.ts";
+import { closedError } from "../errors.ts";
+import type { KeyCalls } from "../key-calls.ts";
+import { QueueMetrics } from "./queue-metrics.ts";
+
+/** Options of `health`. */
+export type HealthOptions = CallOptions & {
+  /** "ready": the node can serve calls, like `/readyz`. "alive": it needs no restart, like `/livez`. Default: "ready". */
+  readonly check?: "ready" | "alive";
+};
+
+/** What `health` returns. */
+export type Health = {
+  /** Whether all checks have passed. */
+  readonly isOk: boolean;
+  /** One line for each check, and a summary. */
+  readonly text: string;
+};
+
+/** @internal */
+export class Monitor {
+  readonly #calls: Calls;
+  readonly #queues: QueueMetrics;
+
+  constructor(calls: Calls, root: KeyCalls) {
+    this.#calls = calls;
+    this.#queues = new QueueMetrics(root, calls.machine.clock);
+  }
+
+  async metrics(options: CallOptions): Promise<string> {
+    checkOptions(options, callOptions, "metrics");
+    this.#calls.checkCall(options);
+    const parts = Promise.all([
+      this.#observe(options),
+      this.#queues.format(),
+      this.#calls.backupStatus?.(),
+    ]);
+    const [nodes, queues, backup] = await this.#wait(parts, options);
+    return formatMetrics(nodes) + queues + (backup ? formatBackupMetrics(backup) : "");
+  }
+
+  async health(options: HealthOptions): Promise<Health> {
+    checkOptions(options, [...callOptions, "check"], "health");
+    const { check = "ready" } = options;
+    if (check !== "ready" && check !== "alive") {
+      const rule = `"ready" or "alive", not ${describeValue(check)}`;
+      throw fieldError({ call: "health", name: "check" }, rule);
+    }
+    // A node that has failed closes its client. A probe must report that, and not throw.
+    if (this.#calls.closed.aborted) return reportHealth(this.#closedNodes(), check);
+    this.#calls.checkCall(options);
+    return reportHealth(await this.#wait(this.#observe(options), options), check);
+  }
+
+  /** Each instance of an application reports only its own node: it is ready while a minority of the others is down. */
+  async #observe({
+    timeoutMs = this.#calls.timeoutMs,
+  }: CallOptions): Promise<readonly FeedMessage[]> {
+    const { ownNode } = this.#calls;
+    const { nodes, cluster, keys, machine } = this.#calls.currentTarget();
+    const observer = new ClusterObserver({
+      nodes: ownNode === null ? nodes : [ownNode],
+      followsMembers: ownNode === null,
+      clusterId: cluster,
+      keys,
+      machine: machine ?? this.#calls.machine,
+      timeoutMs,
+    });
+    try {
+      return await observer.observe();
+    } finally {
+      observer.close();
+    }
+  }
+
+  #closedNodes(): readonly FeedMessage[] {
+    const { client, closed, ownNode } = this.#calls;
+    const address = ownNode === null ? "" : formatAddress(ownNode.address);
+    const error = closedError(closed).message;
+    return [{ at: client.now, node: null, address, activity: null, error }];
+  }
+
+  #wait<Result>(work: Promise<Result>, { signal }: CallOptions): Promise<Result> {
+    return this.#calls.machine.wait(
+      signal === undefined ? work : untilAborted(work, signal, () => abortError(signal)),
+    );
+  }
+}

@@ -1,0 +1,67 @@
+/** `metrics` and `health` of an embedded node, with real threads. */
+import { afterAll, expect, test } from "bun:test";
+import { mkdtempSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { open } from "../../../src/embedded.ts";
+import { eventually } from "../../harness/real-cluster.ts";
+
+const folder = mkdtempSync(join(tmpdir(), "rusty-boat-monitor-"));
+afterAll(() => rmSync(folder, { recursive: true }));
+const common = { timeoutMs: 60_000, log: () => {} };
+
+test("the holder and a guest report the node, the queues and the backup", async () => {
+  const options = { ...common, data: join(folder, "shared"), shared: true };
+  await using holder = await open({ ...options, backup: join(folder, "backup") });
+  await using guest = await open({ ...options, backup: join(folder, "backup") });
+  await guest.queue("mail").add(1);
+  const keys = await guest.count();
+  for (const boat of [holder, guest, guest.namespace("shop/")]) {
+    const lines = await eventually("the queues are read", async () => {
+      const text = await boat.metrics();
+      return text.includes("rusty_boat_queue_metrics_complete 1") ? text.split("\n") : null;
+    });
+    expect(lines).toContain('rusty_boat_is_leader{node="1"} 1');
+    expect(lines).toContain(`rusty_boat_keys{node="1"} ${keys}`);
+    expect(lines).toContain('rusty_boat_queue_jobs{queue="mail",state="waiting"} 1');
+    expect(lines.filter((line) => line.startsWith("rusty_boat_backup_"))).toEqual([
+      expect.stringMatching(/^rusty_boat_backup_lag_seconds (\+Inf|[\d.]+)$/),
+      expect.stringMatching(/^rusty_boat_backup_revision \d+$/),
+    ]);
+    const health = await boat.health();
+    expect(health).toEqual({ isOk: true, text: expect.stringContaining("[+]leader ok\n") });
+  }
+  await holder.dispose();
+  await guest.put("after", "the take-over");
+  expect(await guest.metrics()).toContain(`rusty_boat_keys{node="1"} ${keys + 1}\n`);
+});
+
+test("a member without a majority is alive but not ready, and reports only itself", async () => {
+  const peers = "1=127.0.0.1:26941,2=127.0.0.1:26942,3=127.0.0.1:26943";
+  const data = join(folder, "member");
+  await using boat = await open({ ...common, data, id: 2, peers, insecure: true });
+  expect(await boat.health({ check: "alive" })).toEqual({
+    isOk: true,
+    text: "[+]event-loop ok\n[+]disk ok\nlivez check passed\n",
+  });
+  expect(await boat.health()).toEqual({
+    isOk: false,
+    text: expect.stringContaining("[-]leader failed: no leader is known\n"),
+  });
+  expect((await boat.metrics()).match(/^rusty_boat_has_leader.*/gm)).toEqual([
+    'rusty_boat_has_leader{node="2"} 0',
+  ]);
+});
+
+test("a node that has failed is not alive, and a wrong check is refused", async () => {
+  const data = join(folder, "lost");
+  await using boat = await open({ ...common, data });
+  await expect(boat.health({ check: "live" as "alive" })).rejects.toThrow('"ready" or "alive"');
+  await boat.put("key", "value");
+  rmSync(data, { recursive: true });
+  await expect(boat.put("key", "value")).rejects.toMatchObject({ code: "node-failed" });
+  expect(await boat.health({ check: "alive" })).toEqual({
+    isOk: false,
+    text: expect.stringContaining("the embedded node has failed"),
+  });
+});
