@@ -2,6 +2,7 @@
 import type { Suggestion } from "../base/error.ts";
 import { BoatError } from "../index.ts";
 import type { Failure } from "./messages.ts";
+import { dataFlag, withDataFlag } from "../base/data-flag.ts";
 
 const optionsByFlag: Readonly<Record<string, string>> = {
   ...{ data: "data", id: "id", peers: "peers", join: "join", replaces: "replaces" },
@@ -43,7 +44,10 @@ function formatSuggestion(suggestion: Suggestion, folder: string): readonly stri
   if (command === "cluster down") return [];
   if (command.startsWith("cluster replace "))
     return ["open an empty folder with a new `id`, `join`, and this node's id as `replaces`"];
+  if (command.startsWith("cluster restart ")) return [`${purpose}: call \`open\` again`];
   const words = [command, ...dataFiles.map((file) => `${folder}/${file}`), ...args, ...flags];
+  if (command.startsWith("cluster ") && !words.some((word) => word.startsWith("--data")))
+    words.push(dataFlag(folder));
   return [
     `${purpose === undefined ? "" : `${withOptionNames(purpose)}: `}rusty-boat ${words.join(" ")}`,
   ];
@@ -58,5 +62,5 @@ export function toBoatError(failure: Failure, folder: string): BoatError {
   const { code, message, reason, suggestions } = failure.details;
   const advice = suggestions.flatMap((suggestion) => formatSuggestion(suggestion, folder));
   const lines = [withOptionNames(`${message}: ${reason}`), ...advice.map((line) => `  - ${line}`)];
-  return new BoatError(lines.join("\n"), { code, applied: "no" });
+  return new BoatError(withDataFlag(lines.join("\n"), folder), { code, applied: "no" });
 }

@@ -21,6 +21,7 @@ import {
 } from "../platform/locks/socket-lock.ts";
 import { detectFormat, filesOf, hasRaisedLevel, nodesInFolder } from "../upgrade/detect-format.ts";
 import { findHolder, isThisProcess, type Place } from "./sharing/greeting.ts";
+import { dataFlag } from "../base/data-flag.ts";
 
 /** A process of this machine has the folder. */
 export class FolderHeldError extends OperatorError {}
@@ -102,10 +103,8 @@ const levelTooLowError = (folder: string, node: NodeId): OperatorError =>
     message: `an embedded node cannot open the files of node ${node} in ${folder}`,
     reason: "they are not of feature level 2 or higher, so an earlier release may be using them",
     suggestions: [
-      {
-        purpose: "run the node with this release of `rusty-boat node`, and raise the level",
-        command: "cluster upgrade",
-      },
+      `if the folder is from \`cluster up\`, run \`rusty-boat cluster up ${dataFlag(folder)}\` of this release once: it raises the level`,
+      "otherwise start `rusty-boat node` of this release with the flags that the node had, run `rusty-boat cluster upgrade --nodes HOST:PORT`, and stop the node",
     ],
     exitCode: exitCodes.environment,
   });

@@ -10,6 +10,7 @@ import { toBoatError, withOptionNames } from "./errors.ts";
 import { describeFailure } from "./failure.ts";
 import type { Failure, FromNode, Results, Task, ToNode } from "./messages.ts";
 import type { LogEntry, OpenOptions } from "./options.ts";
+import { withDataFlag } from "../base/data-flag.ts";
 
 export type Listeners = Pick<OpenOptions, "log" | "signal">;
 
@@ -106,7 +107,10 @@ export class NodeThread implements RunningNode {
     if (isBatch(message)) return this.#clients?.receive(message);
     switch (message?.kind) {
       case "log":
-        return this.#log({ level: message.level, message: withOptionNames(message.message) });
+        return this.#log({
+          level: message.level,
+          message: withDataFlag(withOptionNames(message.message), this.#folder),
+        });
       case "ready":
         this.#isReady = true;
         this.#connect(message.result);

@@ -23,6 +23,8 @@ import type { FromNode, Held, Task, ToNode } from "./messages.ts";
 import { Guests } from "./sharing/guests.ts";
 import { networkSettings } from "./sharing/network-settings.ts";
 import { NodeNetwork } from "./thread-network.ts";
+import { latestLevel } from "../machine/feature-level.ts";
+import { raiseLevel } from "./raise-level.ts";
 
 const application = must(parentPort, "this is a worker thread");
 
@@ -72,13 +74,19 @@ async function runNode(
   });
   const admission = await Promise.race([node.admitted, node.stopped]);
   if (admission === undefined) return;
-  const { cluster, members } = admission;
+  const { cluster, members, level } = admission;
   const isAlone = members.join() === `${config.id}`;
   if (isAlone && config.join !== null)
     log.warn(`n${config.id} is a cluster of its own and does not join; only an empty folder can`);
   if (!hasPort && !isAlone) {
     await node.stop({ transfersLeadership: false });
     throw portNeededError(config.id, members);
+  }
+  if (isAlone && level !== null && level < latestLevel) {
+    const raised = raiseLevel({ node: admission, guests, log, folder: config.dataFolder, level });
+    // At a take-over, calls are waiting.
+    if (expected === null && (await Promise.race([raised.then(() => true), node.stopped])) !== true)
+      return;
   }
   const access = { ...accessTo(config), cluster, hasPeers: !isAlone };
   post({ kind: "ready", result: { kind: "serving", access, direct: direct.access } });

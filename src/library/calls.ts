@@ -20,6 +20,7 @@ import { checkLimits } from "./arguments.ts";
 import type { EmbeddedNode } from "./embedded-node.ts";
 import { AbortError, BoatError, closedError, requestError, type SettledOutcome } from "./errors.ts";
 import { describeOperation, isTraced, traced } from "./tracing.ts";
+import { withDataFlag } from "../base/data-flag.ts";
 
 /** Options of every call. */
 export type CallOptions = {
@@ -221,8 +222,15 @@ export class Calls {
     cancel();
   }
 
-  #toError({ failure, requestId }: Failed, isApplied: IsApplied): BoatError {
+  /** The commands in the advice reach an embedded node only by its folder. */
+  #withFolder(failure: Failed["failure"]): Failed["failure"] {
+    if (this.#node === null || failure.advice === undefined) return failure;
+    return { ...failure, advice: withDataFlag(failure.advice, this.#node.folder) };
+  }
+
+  #toError({ failure: reported, requestId }: Failed, isApplied: IsApplied): BoatError {
     const { hint } = this;
+    const failure = this.#withFolder(reported);
     if (this.#start?.isPending === true && failure.library === "no-leader") {
       const advice =
         "to wait until the other instances have started, pass a longer `timeoutMs` to this call or to `open`";

@@ -7,7 +7,7 @@
 import type { Address } from "../base/address.ts";
 import { formatAddress } from "../base/address.ts";
 import { exitCodes, OperatorError } from "../base/error.ts";
-import type { NodeId } from "../base/ids.ts";
+import type { FeatureLevel, NodeId } from "../base/ids.ts";
 import { isWarning } from "../base/node-event.ts";
 import { latestLevel } from "../machine/feature-level.ts";
 import type { StateMachine } from "../machine/state-machine.ts";
@@ -51,6 +51,8 @@ import { openOrRepair, type RepairOptions } from "./repair.ts";
 const transferTiming = { waitMs: 1500, pollMs: 2 } as const;
 /** A node that stops waits up to `waitMs` for its last fsync. */
 const lastSyncTiming = { waitMs: 1000, pollMs: 5 } as const;
+/** The only member waits up to `waitMs` until it has applied a higher feature level. */
+const levelTiming = { waitMs: 10_000, pollMs: 10 } as const;
 
 /** What runs the node: the executable (process-host.ts), or a thread of an application (embedded/). */
 export type NodeHost = {
@@ -62,7 +64,14 @@ export type NodeHost = {
 };
 
 /** The id of the cluster, and the members that the node knows. */
-export type Admission = { readonly cluster: number; readonly members: readonly NodeId[] };
+export type Admission = {
+  readonly cluster: number;
+  readonly members: readonly NodeId[];
+  /** The feature level in the journal at the start. null: the log was empty. */
+  readonly level: FeatureLevel | null;
+  /** If the node is the only member, raises the level to the latest one. Resolves with false if that has not succeeded in time. */
+  readonly raiseLevel: () => Promise<boolean>;
+};
 
 export type NodeHandle = {
   /** Resolves when the node listens: with its address, or with null if it has ended before. */
@@ -245,6 +254,8 @@ async function serve(
     control.onAdmitted({
       cluster: replica.cluster,
       members: memberIds(replica.state.membership.current),
+      level: start.isLogEmpty ? null : replica.levelInLog(),
+      raiseLevel: () => raiseLevel(driver, replica, signal),
     });
   updateMembership({ config, identity, start, replica, log, keys, signal, onMember }).catch(
     failed.reject,
@@ -368,6 +379,19 @@ async function handOver(driver: ReplicaDriver, replica: Replica): Promise<void> 
   driver.push({ kind: "hand-over" });
   const deadline = systemClock.now() + transferTiming.waitMs;
   while (!replica.hasHandedOver && systemClock.now() < deadline) await sleep(transferTiming.pollMs);
+}
+
+async function raiseLevel(
+  driver: ReplicaDriver,
+  replica: Replica,
+  signal: AbortSignal,
+): Promise<boolean> {
+  const deadline = systemClock.now() + levelTiming.waitMs;
+  while (replica.applier.level < latestLevel && systemClock.now() < deadline && !signal.aborted) {
+    driver.push({ kind: "raise-level" });
+    await sleep(levelTiming.pollMs);
+  }
+  return replica.applier.level === latestLevel;
 }
 
 /**

@@ -107,16 +107,17 @@ export class LevelKeeper {
     const levels = others.map((id) => this.#peer(id).level ?? firstLevel);
     const level = featureLevel(Math.min(supportedLevel, ...levels));
     // An earlier leader of the new cluster may have decided already.
-    if (level > firstLevel && !this.#hasLevelEntry()) this.#propose(now, level);
+    if (level > firstLevel && this.levelInLog() === firstLevel) this.#propose(now, level);
   }
 
-  /** Searches the log, which is short while the cluster starts. */
-  #hasLevelEntry(): boolean {
+  /** The level after the last entry, committed or not. Searches the entries that are not applied, so call it only at a start. */
+  levelInLog(): FeatureLevel {
     const { state, applier } = this.#options;
-    if (applier.level > firstLevel) return true;
-    for (let at = state.log.lastIndex; at > applier.applied; at = indexBefore(at))
-      if (state.log.entryAt(at).kind === "level") return true;
-    return false;
+    for (let at = state.log.lastIndex; at > applier.applied; at = indexBefore(at)) {
+      const entry = state.log.entryAt(at);
+      if (entry.kind === "level") return entry.body;
+    }
+    return applier.level;
   }
 
   /** On the leader: whether it may propose a command of this level. "undecided": it will know in a moment. */

@@ -116,6 +116,8 @@ export type ReplicaInput =
   | { readonly kind: "port-refused"; readonly address: Address }
   /** The process will stop. A leader looks for a successor until `hasHandedOver`. */
   | { readonly kind: "hand-over" }
+  /** If the server is the only member and can do so now, it raises the feature level to the highest one that it supports. */
+  | { readonly kind: "raise-level" }
   /**
    * The process is about to stop. The replica tells its clients, ignores further datagrams, completes its disk writes, and
    * writes the journal's trailer.
@@ -461,6 +463,10 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     return this.#otherMembers().length > 0;
   }
 
+  levelInLog(): FeatureLevel {
+    return this.#levels.levelInLog();
+  }
+
   /** Whether it can stop without causing an election timeout. See the input "hand-over". */
   get hasHandedOver(): boolean {
     return this.#plannedStop.hasHandedOver;
@@ -628,6 +634,10 @@ export class Replica<Machine extends StateMachine = StateMachine> {
         return this.#leaderMonitor.onRefused(this.#now, input.address);
       case "hand-over":
         return this.#plannedStop.startHandOver(this.#now);
+      case "raise-level":
+        if (this.#otherMembers().length === 0)
+          this.adminHandler.handle(this.#now, { kind: "upgrade", level: this.#supportedLevel });
+        return;
       case "prepare-stop":
         // The clients of the only member have no other node to turn to.
         if (this.#otherMembers().length > 0) this.#plannedStop.notifyClients();

@@ -3,7 +3,7 @@
  * socket that is the folder's lock (platform/locks/socket-lock.ts):
  *
  *    holder ──▶ hello     version, its process, a random number
- *    holder ◀── enter
+ *    holder ◀── enter     the highest feature level that the guest supports
  *    holder ──▶ welcome   when its node serves: how a client reaches it
  *
  * Then both send datagrams, unless the node has a port. The connection lasts as long as the node, so its end calls for a take-over.
@@ -23,6 +23,7 @@ import { ownIdentity } from "../../platform/process-identity.ts";
 import { systemClock } from "../../platform/system.ts";
 import type { Welcome } from "../messages.ts";
 import { Frames } from "./frames.ts";
+import { latestLevel } from "../../machine/feature-level.ts";
 
 /** A release that changes the frames or the meaning of a field raises it. Fields can be added. */
 const version = 1;
@@ -47,18 +48,22 @@ const proofFile = ({ folder, node, needsProof }: Place, { challenge }: Hello): s
     ? join(folder, `${socketLockName(node)}.${challenge}`)
     : null;
 
-/** The holder's side. Resolves when the guest has entered; with false if it has left, or has no right to enter. */
-export async function receiveGuest(frames: Frames, place: Place): Promise<boolean> {
+/** Releases up to feature level 3 send no level. */
+type Enter = { readonly supportedLevel?: number };
+
+/** The holder's side. Resolves when the guest has entered; with null if it has left, or has no right to enter. */
+export async function receiveGuest(frames: Frames, place: Place): Promise<Enter | null> {
   const challenge = randomBytes(16).toString("hex");
   const hello: Hello = { version, pid: process.pid, identity: ownIdentity(), challenge };
   frames.sendMessage(hello);
-  if ((await frames.nextMessage()) === null) return false;
+  const entered = (await frames.nextMessage()) as Enter | null;
+  if (entered === null) return null;
   const proof = proofFile(place, hello);
   try {
     if (proof !== null) unlinkSync(proof);
-    return true;
+    return entered;
   } catch {
-    return false;
+    return null;
   }
 }
 
@@ -130,7 +135,7 @@ export async function enter(
   try {
     if (hello.version !== version) throw refusal("its release shares a folder in another way");
     if (proof !== null) writeFileSync(proof, "", { flag: "wx" });
-    frames.sendMessage({});
+    frames.sendMessage({ supportedLevel: latestLevel } satisfies Enter);
     const welcome = (await nextMessage(frames, signal)) as Welcome | null;
     if (welcome !== null && proof !== null && existsSync(proof))
       throw refusal("it has not proven that it may write the folder");

@@ -1,0 +1,19 @@
+/** Without `--data`, a command looks for a cluster at the default address. So advice for an embedded node must name its folder. */
+
+/** A command in backticks that asks a running node. */
+const commandPattern =
+  /`(?:rusty-boat )?((?:cluster (?:status|doctor|upgrade|key|restore|client-secret)|client \w+)\b[^`]*)`/g;
+
+/** The flag, as it is typed in a shell. */
+export const dataFlag = (folder: string): string =>
+  `--data ${/^[\w@%+=:,./-]+$/.test(folder) ? folder : quoted(folder)}`;
+
+/** The command prompt of Windows knows only double quotes. */
+const quoted = (path: string): string =>
+  /^([a-z]:|\\)\\/i.test(path) ? `"${path}"` : `'${path.replaceAll("'", "'\\''")}'`;
+
+/** Adds the flag to the commands in a text. */
+export const withDataFlag = (text: string, folder: string): string =>
+  text.replaceAll(commandPattern, (match, command: string) =>
+    /--(data|nodes)\b/.test(command) ? match : `\`rusty-boat ${command} ${dataFlag(folder)}\``,
+  );

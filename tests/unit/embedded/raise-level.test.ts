@@ -1,0 +1,81 @@
+/** `open` on the folder that an embedded node of feature level 2 has written, and the commands in the advice of errors. */
+import { afterAll, expect, test } from "bun:test";
+import { cpSync, mkdtempSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { withDataFlag } from "../../../src/base/data-flag.ts";
+import { exitCodes } from "../../../src/base/error.ts";
+import { nodeId } from "../../../src/base/ids.ts";
+import { toBoatError } from "../../../src/embedded/errors.ts";
+import { findHolder } from "../../../src/embedded/sharing/greeting.ts";
+import { acceptCopiedData, type LogEntry, open } from "../../../src/embedded.ts";
+import { latestLevel } from "../../../src/machine/feature-level.ts";
+import { level2Folder } from "../../harness/application-data.ts";
+import { eventually } from "../../harness/real-cluster.ts";
+
+const base = mkdtempSync(join(tmpdir(), "rusty-boat-level-"));
+afterAll(() => rmSync(base, { recursive: true }));
+
+async function oldFolder(name: string) {
+  const data = join(base, name);
+  cpSync(join(level2Folder, "embedded"), data, { recursive: true });
+  await acceptCopiedData({ data });
+  const warnings: string[] = [];
+  const log = ({ level, message }: LogEntry): void => {
+    if (level === "warn" && message.includes("feature level")) warnings.push(message);
+  };
+  const raised = `raised the feature level of ${data} from 2 to ${latestLevel}: earlier releases can no longer open it`;
+  return { options: { data, log, shared: true, timeoutMs: 60_000 }, warnings, raised };
+}
+
+test.concurrent("the level is raised once, before `open` returns to any caller", async () => {
+  const { options, warnings, raised } = await oldFolder("alone");
+  const start = async (): Promise<void> => {
+    await using boat = await open(options);
+    expect(await boat.now()).toBeGreaterThan(0);
+  };
+  await Promise.all([start(), start()]);
+  await start();
+  expect(warnings).toEqual([raised]);
+});
+
+test.concurrent("a guest of an earlier release holds the level back until it leaves", async () => {
+  const { options, warnings, raised } = await oldFolder("beside");
+  const opening = open(options);
+  const guest = await eventually("the folder has a holder", async () => {
+    const place = { folder: options.data, node: nodeId(1) };
+    const holder = await findHolder(place, AbortSignal.timeout(60_000));
+    return holder.kind === "holder" ? holder.frames : null;
+  });
+  guest.sendMessage({});
+  await using boat = await opening;
+  expect(warnings).toEqual([expect.stringContaining("a process of an earlier release uses it")]);
+  await expect(boat.now()).rejects.toMatchObject({
+    code: "level-too-low",
+    message: expect.stringContaining(`\`rusty-boat cluster upgrade --data ${options.data}\``),
+  });
+  guest.close();
+  await eventually("the level is raised", () => warnings.includes(raised) || null);
+  expect(await boat.now()).toBeGreaterThan(0);
+});
+
+test.each([
+  ["`cluster doctor` says", "/a", "`rusty-boat cluster doctor --data /a` says"],
+  ["`rusty-boat client du`", "/a b/c'd", "`rusty-boat client du --data '/a b/c'\\''d'`"],
+  ["`cluster status`", "C:\\a b", '`rusty-boat cluster status --data "C:\\a b"`'],
+  ["`cluster upgrade --nodes a:1`", "/a", "`cluster upgrade --nodes a:1`"],
+  ["`rusty-boat node` and `open`", "/a", "`rusty-boat node` and `open`"],
+])("the advice %s for the folder %s is %s", (text, folder, expected) => {
+  expect(withDataFlag(text, folder)).toBe(expected);
+});
+
+test("the suggestions of a node name its folder, and need no supervisor", () => {
+  const suggestions = [
+    { command: "cluster status" },
+    { purpose: "rebuild the store", command: "cluster restart 1" },
+  ];
+  const details = { code: "a", message: "b", reason: "c", exitCode: exitCodes.usage, suggestions };
+  expect(toBoatError({ kind: "operator", details }, "/a").message).toBe(
+    "b: c\n  - rusty-boat cluster status --data /a\n  - rebuild the store: call `open` again",
+  );
+});
