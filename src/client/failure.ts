@@ -328,7 +328,7 @@ export function classifyReply(reply: Reply, operation?: Operation): Failure {
 /** By the limit that a write has reached. */
 const quotaAdvice: Readonly<Record<string, string>> = {
   memory:
-    "delete keys, or give that node more; `rusty-boat cluster doctor` names it (if it is embedded: raise `memoryBytes`, and give the command `--data FOLDER`)",
+    "delete keys, or give that node more (`memoryBytes`, if it is embedded); `rusty-boat cluster doctor` names it",
   "named-key":
     "delete keys (`rusty-boat client du` shows the sizes), or have an operator raise it with `rusty-boat cluster key quota NAME SIZE`",
   "rate-limits":

@@ -1,8 +1,9 @@
 /** The errors of a node, as the application gets them: they name the options of `open` instead of flags. */
+
+import { dataFlag, withDataFlag } from "../base/data-flag.ts";
 import type { Suggestion } from "../base/error.ts";
 import { BoatError } from "../index.ts";
 import type { Failure } from "./messages.ts";
-import { dataFlag, withDataFlag } from "../base/data-flag.ts";
 
 const optionsByFlag: Readonly<Record<string, string>> = {
   ...{ data: "data", id: "id", peers: "peers", join: "join", replaces: "replaces" },

@@ -2,6 +2,8 @@
  * Locks the journal of an embedded node (platform/locks/journal-lock.ts). An earlier release does not see that lock, and may be running. So
  * the node takes only a journal that such a release refuses: one that is sealed, or has a raised feature level. It seals a new one.
  */
+
+import { dataFlag } from "../base/data-flag.ts";
 import { exitCodes, OperatorError } from "../base/error.ts";
 import type { NodeId } from "../base/ids.ts";
 import { FolderClaim, readFolder } from "../node/data-folder.ts";
@@ -21,7 +23,6 @@ import {
 } from "../platform/locks/socket-lock.ts";
 import { detectFormat, filesOf, hasRaisedLevel, nodesInFolder } from "../upgrade/detect-format.ts";
 import { findHolder, isThisProcess, type Place } from "./sharing/greeting.ts";
-import { dataFlag } from "../base/data-flag.ts";
 
 /** A process of this machine has the folder. */
 export class FolderHeldError extends OperatorError {}

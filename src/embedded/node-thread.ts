@@ -2,6 +2,7 @@
 
 import type { Worker } from "node:worker_threads";
 import { startWorker } from "#start-worker";
+import { withDataFlag } from "../base/data-flag.ts";
 import { toSafeMessage } from "../base/safe-message.ts";
 import { AbortError, type BoatError } from "../index.ts";
 import { deferred } from "../platform/deferred.ts";
@@ -10,7 +11,6 @@ import { toBoatError, withOptionNames } from "./errors.ts";
 import { describeFailure } from "./failure.ts";
 import type { Failure, FromNode, Results, Task, ToNode } from "./messages.ts";
 import type { LogEntry, OpenOptions } from "./options.ts";
-import { withDataFlag } from "../base/data-flag.ts";
 
 export type Listeners = Pick<OpenOptions, "log" | "signal">;
 

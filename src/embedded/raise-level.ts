@@ -43,7 +43,9 @@ export function raiseLevel({ node, guests, log, folder, level }: Parts): Promise
       if (guests.releases === "current" && elapsedMs >= timing.reconnectMs) return;
       if (elapsedMs >= timing.silentMs) break;
     }
-    log.warn(`${stays}: a process of an earlier release uses it. The level rises when that process has ended`);
+    log.warn(
+      `${stays}: a process of an earlier release uses it. The level rises when that process has ended`,
+    );
     decided.resolve();
     do await pause(timing.heldBackPollMs);
     while (!isCurrent());

@@ -5,6 +5,7 @@ import { parentPort, workerData } from "node:worker_threads";
 import { must } from "../base/assert.ts";
 import { exitCodes, OperatorError } from "../base/error.ts";
 import type { NodeId } from "../base/ids.ts";
+import { latestLevel } from "../machine/feature-level.ts";
 import type { NodeConfig } from "../node/config.ts";
 import { folderLostError } from "../node/folder-lost.ts";
 import type { Logger } from "../node/logger.ts";
@@ -20,11 +21,10 @@ import { DirectServer, isBatch } from "./direct-route.ts";
 import { describeFailure } from "./failure.ts";
 import { claimEmbeddedFolder, explainHeld, FolderHeldError } from "./lock.ts";
 import type { FromNode, Held, Task, ToNode } from "./messages.ts";
+import { raiseLevel } from "./raise-level.ts";
 import { Guests } from "./sharing/guests.ts";
 import { networkSettings } from "./sharing/network-settings.ts";
 import { NodeNetwork } from "./thread-network.ts";
-import { latestLevel } from "../machine/feature-level.ts";
-import { raiseLevel } from "./raise-level.ts";
 
 const application = must(parentPort, "this is a worker thread");
 

@@ -1,5 +1,6 @@
 /** What all calls of a client have in common: time limits, signals, tracing, and an error for each failure. */
 
+import { withDataFlag } from "../base/data-flag.ts";
 import { addMs, type Millis } from "../base/ids.ts";
 import type { StorePin } from "../client/known-store.ts";
 import type { NodeAddress } from "../client/nodes.ts";
@@ -20,7 +21,6 @@ import { checkLimits } from "./arguments.ts";
 import type { EmbeddedNode } from "./embedded-node.ts";
 import { AbortError, BoatError, closedError, requestError, type SettledOutcome } from "./errors.ts";
 import { describeOperation, isTraced, traced } from "./tracing.ts";
-import { withDataFlag } from "../base/data-flag.ts";
 
 /** Options of every call. */
 export type CallOptions = {

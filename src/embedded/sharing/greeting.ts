@@ -17,13 +17,13 @@ import { existsSync, rmSync, unlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { errorMessage, exitCodes, OperatorError } from "../../base/error.ts";
 import { addMs, type NodeId } from "../../base/ids.ts";
+import { latestLevel } from "../../machine/feature-level.ts";
 import { socketLockName } from "../../platform/locks/journal-lock.ts";
 import { connectToHolder } from "../../platform/locks/socket-lock.ts";
 import { ownIdentity } from "../../platform/process-identity.ts";
 import { systemClock } from "../../platform/system.ts";
 import type { Welcome } from "../messages.ts";
 import { Frames } from "./frames.ts";
-import { latestLevel } from "../../machine/feature-level.ts";
 
 /** A release that changes the frames or the meaning of a field raises it. Fields can be added. */
 const version = 1;

@@ -1,11 +1,11 @@
 /** The connections to the folder's socket. They end in the node's thread, so a holder whose event loop is blocked still serves them. */
 import type { Socket } from "node:net";
+import { latestLevel } from "../../machine/feature-level.ts";
 import { deferred } from "../../platform/deferred.ts";
 import type { Welcome } from "../messages.ts";
 import type { NodeNetwork } from "../thread-network.ts";
 import { Frames } from "./frames.ts";
 import { type Place, receiveGuest } from "./greeting.ts";
-import { latestLevel } from "../../machine/feature-level.ts";
 
 /** Of a guest, beside that of the node. "unknown": the guest has not entered yet. */
 type Release = "current" | "earlier" | "unknown";
@@ -45,7 +45,10 @@ export class Guests {
     void frames.closed.then(() => this.#connections.delete(frames));
     const entered = await receiveGuest(frames, this.#place);
     if (entered === null || !this.#connections.has(frames)) return frames.close();
-    this.#connections.set(frames, (entered.supportedLevel ?? 0) < latestLevel ? "earlier" : "current");
+    this.#connections.set(
+      frames,
+      (entered.supportedLevel ?? 0) < latestLevel ? "earlier" : "current",
+    );
     const welcome = await this.#welcome.promise;
     const link = this.#network.addLink(frames.sendDatagrams);
     frames.onDatagrams = link.receive;

@@ -195,6 +195,7 @@ export class RepairingReplica {
       case "transfer-leadership":
       case "port-refused":
       case "hand-over":
+      case "raise-level":
       case "prepare-stop":
         return;
       default:
