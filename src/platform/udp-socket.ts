@@ -15,8 +15,8 @@ import {
 import { libc, winsock } from "./libc.ts";
 import { listenError } from "./listen-error.ts";
 import { hostToBind } from "./local-hosts.ts";
-import { type ReceiveBuffer, setLargestBuffer } from "./socket-buffers.ts";
 import { PortProbes } from "./sockets/port-probe.ts";
+import { type ReceiveBuffer, setLargestBuffer } from "./sockets/socket-buffers.ts";
 import { UdpOffload } from "./udp-offload.ts";
 
 export type UdpSocket = Network & {

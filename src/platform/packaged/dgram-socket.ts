@@ -11,8 +11,8 @@ import { errorCode } from "../../base/error.ts";
 import { listenError } from "../listen-error.ts";
 import { hostToBind } from "../local-hosts.ts";
 import { resolveAddress } from "../resolve-host.ts";
-import { bufferBytes, type ReceiveBuffer, setLargestBuffer } from "../socket-buffers.ts";
 import { PortProbes } from "../sockets/port-probe.ts";
+import { bufferBytes, type ReceiveBuffer, setLargestBuffer } from "../sockets/socket-buffers.ts";
 import type { SocketEvents, UdpSocket } from "../udp-socket.ts";
 
 /** Port 0 selects any free port. */

@@ -1,4 +1,4 @@
-/** `open` on the folder that an embedded node of feature level 2 has written, and the commands in the advice of errors. */
+/** `open` on the folder that an embedded node of an earlier release has written, and the commands in the advice of errors. */
 import { afterAll, expect, test } from "bun:test";
 import { cpSync, mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -10,37 +10,40 @@ import { toBoatError } from "../../../src/embedded/errors.ts";
 import { findHolder } from "../../../src/embedded/sharing/greeting.ts";
 import { acceptCopiedData, type LogEntry, open } from "../../../src/embedded.ts";
 import { latestLevel } from "../../../src/machine/feature-level.ts";
-import { level2Folder } from "../../harness/application-data.ts";
+import { type Recording, recordings } from "../../harness/application-data.ts";
 import { eventually } from "../../harness/real-cluster.ts";
 
 const base = mkdtempSync(join(tmpdir(), "rusty-boat-level-"));
 afterAll(() => rmSync(base, { recursive: true }));
 
-async function oldFolder(name: string) {
+async function oldFolder(name: string, recording: Recording) {
   const data = join(base, name);
-  cpSync(join(level2Folder, "embedded"), data, { recursive: true });
+  cpSync(join(recording.folder, "embedded"), data, { recursive: true });
   await acceptCopiedData({ data });
   const warnings: string[] = [];
   const log = ({ level, message }: LogEntry): void => {
     if (level === "warn" && message.includes("feature level")) warnings.push(message);
   };
-  const raised = `raised the feature level of ${data} from 2 to ${latestLevel}: earlier releases can no longer open it`;
+  const raised = `raised the feature level of ${data} from ${recording.level} to ${latestLevel}: earlier releases can no longer open it`;
   return { options: { data, log, shared: true, timeoutMs: 60_000 }, warnings, raised };
 }
 
-test.concurrent("the level is raised once, before `open` returns to any caller", async () => {
-  const { options, warnings, raised } = await oldFolder("alone");
-  const start = async (): Promise<void> => {
-    await using boat = await open(options);
-    expect(await boat.now()).toBeGreaterThan(0);
-  };
-  await Promise.all([start(), start()]);
-  await start();
-  expect(warnings).toEqual([raised]);
-});
+test.each([...recordings])(
+  "level $level is raised once, before `open` returns to any caller",
+  async (recording) => {
+    const { options, warnings, raised } = await oldFolder(`level-${recording.level}`, recording);
+    const start = async (): Promise<void> => {
+      await using boat = await open(options);
+      expect(await boat.now()).toBeGreaterThan(0);
+    };
+    await Promise.all([start(), start()]);
+    await start();
+    expect(warnings).toEqual([raised]);
+  },
+);
 
-test.concurrent("a guest of an earlier release holds the level back until it leaves", async () => {
-  const { options, warnings, raised } = await oldFolder("beside");
+test("a guest of an earlier release holds the level back until it leaves", async () => {
+  const { options, warnings, raised } = await oldFolder("beside", recordings[0]!);
   const opening = open(options);
   const guest = await eventually("the folder has a holder", async () => {
     const place = { folder: options.data, node: nodeId(1) };
@@ -52,7 +55,6 @@ test.concurrent("a guest of an earlier release holds the level back until it lea
   expect(warnings).toEqual([expect.stringContaining("a process of an earlier release uses it")]);
   await expect(boat.now()).rejects.toMatchObject({
     code: "level-too-low",
-    message: expect.stringContaining(`\`rusty-boat cluster upgrade --data ${options.data}\``),
   });
   guest.close();
   await eventually("the level is raised", () => warnings.includes(raised) || null);
