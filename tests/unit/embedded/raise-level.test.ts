@@ -53,7 +53,7 @@ test("a guest of an earlier release holds the level back until it leaves", async
   guest.sendMessage({});
   await using boat = await opening;
   expect(warnings).toEqual([expect.stringContaining("a process of an earlier release uses it")]);
-  await expect(boat.now()).rejects.toMatchObject({
+  expect(await boat.now().catch((error: unknown) => error)).toMatchObject({
     code: "level-too-low",
   });
   guest.close();
