@@ -51,6 +51,7 @@ export async function open(options: OpenOptions): Promise<Boat> {
   const stop = (): Promise<void> => running.stop(backup?.stop());
   try {
     backup = await startBackup(node, settings.data, options);
+    running.admitOpeners();
     const backupStatus = backup?.status.bind(backup);
     return await Boat.openEmbedded({ ...node, stop, backupStatus }, options.timeoutMs);
   } catch (error) {
@@ -65,11 +66,12 @@ async function startNode(
   clients: ClientWays,
 ): Promise<{ running: RunningNode; access: Access; makesBackup: () => boolean }> {
   const backup = options.backup === undefined ? null : resolveLocation(options.backup);
+  const awaitsRestore = options.restoreIfEmpty === true;
   if (options.shared === true) {
-    const running = new SharedNode({ settings, backup }, options, clients);
+    const running = new SharedNode({ settings, backup, awaitsRestore }, options, clients);
     return { running, access: await running.start(), makesBackup: running.makesBackup };
   }
-  const task = { call: "open", settings, backup } as const;
+  const task = { call: "open", settings, backup, awaitsRestore } as const;
   const { thread, result } = await NodeThread.start(task, options, clients.direct);
   assert(result.kind === "serving", "without `shared`, a folder that is held is an error");
   return { running: thread, access: result.access, makesBackup: () => true };

@@ -4,7 +4,7 @@ import type { NodeId } from "../base/ids.ts";
 import type { NodeAddress } from "../client/nodes.ts";
 import type { Batch, DirectAccess } from "./direct-route.ts";
 import type { Settings } from "./options.ts";
-import type { NetworkSettings } from "./sharing/network-settings.ts";
+import type { NetworkSettings, Tuning } from "./sharing/folder-settings.ts";
 
 /** The work of a thread: the function that the application has called, and its options. */
 export type Task = {
@@ -16,6 +16,10 @@ export type Task = {
   readonly backup?: string | null;
   /** At a take-over: the cluster whose journal the folder must still have. */
   readonly cluster?: number | null;
+  /** At a take-over: what the node had under the last holder. */
+  readonly lastTuning?: Tuning;
+  /** The holder checks or restores the store first. Other openers wait for "admit-openers". */
+  readonly awaitsRestore?: boolean;
 };
 
 /** How a client reaches the node. */
@@ -28,11 +32,21 @@ export type Access = {
   readonly datagramBytesMax: number;
 };
 
+/** The options that a caller of `open` has given, for the holder of the folder. */
+export type Opener = {
+  readonly tuning: Tuning;
+  readonly network: NetworkSettings;
+  readonly backup: string | null;
+};
+
 /** What the holder of a folder tells a guest (sharing/greeting.ts). It is JSON, and the two can be of different releases. */
 export type Welcome = {
   readonly access: Access;
   /** Its options for addresses and the secret. */
   readonly settings: NetworkSettings;
+  /** Missing up to release 0.3.0. */
+  readonly tuning?: Tuning;
+  /** The target whose backup another opener makes. */
   readonly backup: string | null;
 };
 
@@ -56,7 +70,7 @@ export type Failure =
   | { readonly kind: "operator"; readonly details: OperatorErrorDetails }
   | { readonly kind: "bug"; readonly message: string; readonly stack: string };
 
-export type ToNode = Batch | { readonly kind: "stop" };
+export type ToNode = Batch | { readonly kind: "stop" | "admit-openers" };
 
 export type FromNode =
   | Batch

@@ -18,6 +18,8 @@ export type Listeners = Pick<OpenOptions, "log" | "signal">;
 export type RunningNode = {
   /** Resolves with the cause if the node fails after it was ready. The folder is free by then. */
   readonly failed: Promise<BoatError>;
+  /** The store is checked or restored, so other callers of `open` may use it. */
+  readonly admitOpeners: () => void;
   /** After `lastWork`, a leader hands over its leadership. Resolves when both have ended, and never rejects. */
   readonly stop: (lastWork?: Promise<void>) => Promise<void>;
 };
@@ -88,6 +90,10 @@ export class NodeThread implements RunningNode {
 
   get failed(): Promise<BoatError> {
     return this.#failed.promise;
+  }
+
+  admitOpeners(): void {
+    this.#post({ kind: "admit-openers" });
   }
 
   async stop(lastWork?: Promise<void>): Promise<void> {

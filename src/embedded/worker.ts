@@ -9,7 +9,7 @@ import { latestLevel } from "../machine/feature-level.ts";
 import type { NodeConfig } from "../node/config.ts";
 import { folderLostError } from "../node/folder-lost.ts";
 import type { Logger } from "../node/logger.ts";
-import { startNode } from "../node/start-node.ts";
+import { type NodeHandle, startNode } from "../node/start-node.ts";
 import { listFolder } from "../platform/disk.ts";
 import { freeStartupMemory } from "../platform/garbage-collector.ts";
 import { hostToReach } from "../platform/local-hosts.ts";
@@ -19,11 +19,12 @@ import { nodesInFolder } from "../upgrade/detect-format.ts";
 import { toNodeConfig } from "./config.ts";
 import { DirectServer, isBatch } from "./direct-route.ts";
 import { describeFailure } from "./failure.ts";
+import { HeldNode } from "./held-node.ts";
 import { claimEmbeddedFolder, explainHeld, FolderHeldError } from "./lock.ts";
-import type { FromNode, Held, Task, ToNode } from "./messages.ts";
+import type { Access, FromNode, Held, Task, ToNode } from "./messages.ts";
 import { raiseLevel } from "./raise-level.ts";
+import { networkSettings, tuningOf } from "./sharing/folder-settings.ts";
 import { Guests } from "./sharing/guests.ts";
-import { networkSettings } from "./sharing/network-settings.ts";
 import { NodeNetwork } from "./thread-network.ts";
 
 const application = must(parentPort, "this is a worker thread");
@@ -53,28 +54,33 @@ async function serve(config: NodeConfig, task: Task): Promise<void> {
 
 async function runNode(
   config: NodeConfig,
-  { settings, backup = null, cluster: expected = null }: Task,
+  task: Task,
   { network, guests }: { readonly network: NodeNetwork; readonly guests: Guests },
 ): Promise<void> {
+  const { backup = null, cluster: expected = null } = task;
   const hasPort = config.listen.port !== 0;
   // A take-over must not begin an empty store in the place of the one that its clients know.
   if (expected !== null && !nodesInFolder(listFolder(config.dataFolder)).includes(config.id))
     throw folderLostError(config.dataFolder);
+  const place = { folder: config.dataFolder, node: config.id };
+  using claim = await claimEmbeddedFolder(place, "serve", guests.accept);
   const direct = new DirectServer(application);
-  const { openSocket } = hasPort ? thisMachine : network;
-  const node = startNode(config, log, {
-    machine: { ...thisMachine, openSocket, openDirectRoute: direct.open },
-    ownsThreadPool: false,
-    claimFolder: ({ dataFolder: folder, id }) =>
-      claimEmbeddedFolder({ folder, node: id }, "serve", guests.accept),
-  });
+  const start = (next: NodeConfig): NodeHandle => {
+    const { openSocket } = next.listen.port === 0 ? network : thisMachine;
+    return startNode(next, log, {
+      machine: { ...thisMachine, openSocket, openDirectRoute: direct.open },
+      ownsThreadPool: false,
+      claimFolder: async () => claim.lend(),
+    });
+  };
+  const node = new HeldNode(task, start, log);
   application.on("message", (message: ToNode) => {
     if (isBatch(message)) direct.receive(message);
+    else if (message.kind === "admit-openers") guests.admitOpeners();
     else node.stop().catch(() => undefined);
   });
-  const admission = await Promise.race([node.admitted, node.stopped]);
-  if (admission === undefined) return;
-  const { cluster, members, level } = admission;
+  if (!(await node.start())) return;
+  const { cluster, members, level } = node.run.admission;
   const isAlone = members.join() === `${config.id}`;
   if (isAlone && config.join !== null)
     log.warn(`n${config.id} is a cluster of its own and does not join; only an empty folder can`);
@@ -83,16 +89,29 @@ async function runNode(
     throw portNeededError(config.id, members);
   }
   if (isAlone && level !== null && level < latestLevel) {
-    const raised = raiseLevel({ node: admission, guests, log, folder: config.dataFolder, level });
+    const current = { raiseLevel: () => node.run.admission.raiseLevel() };
+    const raised = raiseLevel({ node: current, guests, log, folder: config.dataFolder, level });
     // At a take-over, calls are waiting.
-    if (expected === null && (await Promise.race([raised.then(() => true), node.stopped])) !== true)
+    if (expected === null && (await Promise.race([raised.then(() => true), node.ended])) !== true)
       return;
   }
-  const access = { ...accessTo(config), cluster, hasPeers: !isAlone };
-  post({ kind: "ready", result: { kind: "serving", access, direct: direct.access } });
-  guests.admit({ access, settings: networkSettings(settings), backup });
+  const access = (): Access => ({ ...accessTo(node.run.config), cluster, hasPeers: !isAlone });
+  post({ kind: "ready", result: { kind: "serving", access: access(), direct: direct.access } });
+  guests.admit({
+    welcome() {
+      const { settings } = node.run;
+      return {
+        access: access(),
+        settings: networkSettings(settings),
+        tuning: tuningOf(settings),
+        backup,
+      };
+    },
+    adopt: (opener) => node.adopt(tuningOf(opener.tuning), networkSettings(opener.network)),
+  });
+  if (task.awaitsRestore !== true) guests.admitOpeners();
   freeStartupMemory();
-  await node.stopped;
+  await node.ended;
 }
 
 function accessTo({

@@ -48,6 +48,9 @@ export type ClaimRequest = {
 
 type ClaimState = "locking" | "held" | "supervising" | "released";
 
+/** What a node needs of a claim. It disposes of that when it has stopped. */
+export type NodeClaim = Pick<FolderClaim, "openDisk"> & Disposable;
+
 type OnSynced = ConstructorParameters<typeof FileDisk>[1];
 
 export class FolderClaim {
@@ -108,6 +111,11 @@ export class FolderClaim {
     return this.#open(this.#folder, onSynced, policy);
   }
 
+  /** For a node after which another one starts: its end closes the disk, and keeps the locks. */
+  lend(): NodeClaim {
+    return { openDisk: this.openDisk.bind(this), [Symbol.dispose]: () => this.#closeDisks() };
+  }
+
   /** The disk on which a conversion keeps the original files. */
   openOriginals(): FileDisk {
     assert(this.#purpose === "convert", "only a conversion has originals");
@@ -153,9 +161,13 @@ export class FolderClaim {
     this.release();
   }
 
+  #closeDisks(): void {
+    for (const disk of this.#disks.splice(0)) disk.close();
+  }
+
   #releaseJournals(): void {
     try {
-      for (const disk of this.#disks.splice(0)) disk.close();
+      this.#closeDisks();
     } finally {
       for (const lock of this.#journalLocks.splice(0).reverse()) lock.release();
     }

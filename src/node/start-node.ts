@@ -37,7 +37,7 @@ import { chooseStoreId } from "../store/operations/jump.ts";
 import { nodesInFolder } from "../upgrade/detect-format.ts";
 import { type CapacityMonitor, startCapacityMonitor } from "./capacity-monitor.ts";
 import { derivedClusterId, electionMsMaxFor, type NodeConfig } from "./config.ts";
-import type { FolderClaim } from "./data-folder.ts";
+import type { NodeClaim } from "./data-folder.ts";
 import { findBuildOutput, guardFolder, watchFolder } from "./folder-guard.ts";
 import { discoverClusterId, type StartState, updateMembership } from "./join.ts";
 import type { BlockedLinks } from "./link-filter.ts";
@@ -60,7 +60,7 @@ export type NodeHost = {
   /** If false, other work can fill the runtime's thread pool. */
   readonly ownsThreadPool: boolean;
   /** Claims the folder to serve. Throws an OperatorError if this host cannot use the journal. */
-  readonly claimFolder: (config: NodeConfig, log: Logger) => Promise<FolderClaim>;
+  readonly claimFolder: (config: NodeConfig, log: Logger) => Promise<NodeClaim>;
 };
 
 /** The id of the cluster, and the members that the node knows. */
@@ -150,7 +150,7 @@ async function serve(
     defer,
   }: {
     readonly control: NodeControl;
-    readonly claim: FolderClaim;
+    readonly claim: NodeClaim;
     readonly defer: (close: () => void) => void;
   },
 ): Promise<void> {

@@ -3,7 +3,7 @@
  * socket that is the folder's lock (platform/locks/socket-lock.ts):
  *
  *    holder ──▶ hello     version, its process, a random number
- *    holder ◀── enter     the highest feature level that the guest supports
+ *    holder ◀── enter     the highest feature level that the guest supports, and its options
  *    holder ──▶ welcome   when its node serves: how a client reaches it
  *
  * Then both send datagrams, unless the node has a port. The connection lasts as long as the node, so its end calls for a take-over.
@@ -22,7 +22,7 @@ import { socketLockName } from "../../platform/locks/journal-lock.ts";
 import { connectToHolder } from "../../platform/locks/socket-lock.ts";
 import { ownIdentity } from "../../platform/process-identity.ts";
 import { systemClock } from "../../platform/system.ts";
-import type { Welcome } from "../messages.ts";
+import type { Opener, Welcome } from "../messages.ts";
 import { Frames } from "./frames.ts";
 
 /** A release that changes the frames or the meaning of a field raises it. Fields can be added. */
@@ -48,8 +48,8 @@ const proofFile = ({ folder, node, needsProof }: Place, { challenge }: Hello): s
     ? join(folder, `${socketLockName(node)}.${challenge}`)
     : null;
 
-/** Releases up to feature level 3 send no level. */
-type Enter = { readonly supportedLevel?: number };
+/** Releases up to feature level 3 send neither field. The command line is no opener. */
+type Enter = { readonly supportedLevel?: number; readonly opener?: Opener | undefined };
 
 /** The holder's side. Resolves when the guest has entered; with null if it has left, or has no right to enter. */
 export async function receiveGuest(frames: Frames, place: Place): Promise<Enter | null> {
@@ -122,6 +122,7 @@ export async function enter(
   { frames, hello }: Holder,
   place: Place,
   signal: AbortSignal,
+  opener?: Opener,
 ): Promise<Welcome | null> {
   const proof = proofFile(place, hello);
   const refusal = (reason: string): OperatorError =>
@@ -135,7 +136,7 @@ export async function enter(
   try {
     if (hello.version !== version) throw refusal("its release shares a folder in another way");
     if (proof !== null) writeFileSync(proof, "", { flag: "wx" });
-    frames.sendMessage({ supportedLevel: latestLevel } satisfies Enter);
+    frames.sendMessage({ supportedLevel: latestLevel, opener } satisfies Enter);
     const welcome = (await nextMessage(frames, signal)) as Welcome | null;
     if (welcome !== null && proof !== null && existsSync(proof))
       throw refusal("it has not proven that it may write the folder");

@@ -2,7 +2,7 @@
 import type { Socket } from "node:net";
 import { latestLevel } from "../../machine/feature-level.ts";
 import { deferred } from "../../platform/deferred.ts";
-import type { Welcome } from "../messages.ts";
+import type { Opener, Welcome } from "../messages.ts";
 import type { NodeNetwork } from "../thread-network.ts";
 import { Frames } from "./frames.ts";
 import { type Place, receiveGuest } from "./greeting.ts";
@@ -10,11 +10,25 @@ import { type Place, receiveGuest } from "./greeting.ts";
 /** Of a guest, beside that of the node. "unknown": the guest has not entered yet. */
 type Release = "current" | "earlier" | "unknown";
 
+/** The node, once it serves. */
+type Host = {
+  readonly welcome: () => Welcome;
+  /** Returns whether the options of the node have changed. */
+  readonly adopt: (opener: Opener) => Promise<boolean>;
+};
+
 export class Guests {
   readonly #place: Place;
   readonly #network: NodeNetwork;
   readonly #connections = new Map<Frames, Release>();
-  readonly #welcome = deferred<Welcome>();
+  readonly #host = deferred<Host>();
+  readonly #restored = deferred<void>();
+  /** The guests that have got a welcome. null: the command line, or an earlier release. */
+  readonly #welcomed = new Map<Frames, Opener | null>();
+  /** For each target that the holder does not have, the guest that makes its backup. */
+  readonly #backupMakers = new Map<string, Frames>();
+  /** A guest can restart the node, so one is welcomed at a time. */
+  #lastWelcome = Promise.resolve();
 
   constructor(place: Place, network: NodeNetwork) {
     this.#place = place;
@@ -31,8 +45,13 @@ export class Guests {
   }
 
   /** The node serves. Guests that came earlier have waited for this. */
-  admit(welcome: Welcome): void {
-    this.#welcome.resolve(welcome);
+  admit(host: Host): void {
+    this.#host.resolve(host);
+  }
+
+  /** Callers of `open` also wait for this, so that none writes to a store that is to be restored. */
+  admitOpeners(): void {
+    this.#restored.resolve();
   }
 
   /** Call it after the lock is released, because the guests then try to take it. */
@@ -49,11 +68,41 @@ export class Guests {
       frames,
       (entered.supportedLevel ?? 0) < latestLevel ? "earlier" : "current",
     );
-    const welcome = await this.#welcome.promise;
+    const { opener = null } = entered;
+    const host = await this.#host.promise;
+    if (opener !== null) await this.#restored.promise;
+    this.#lastWelcome = this.#lastWelcome
+      .then(() => this.#welcome(frames, opener, host))
+      .catch(() => frames.close());
+  }
+
+  async #welcome(frames: Frames, opener: Opener | null, host: Host): Promise<void> {
+    if (!this.#connections.has(frames)) return;
+    // A guest that uses the node without a port or a secret cannot follow it to one.
+    const network = this.#welcomed.size === 0 ? opener?.network : undefined;
+    if (opener !== null && (await host.adopt({ ...opener, network: network ?? {} })))
+      this.#greetAgain(() => true);
+    const welcome = host.welcome();
+    const target = opener?.backup ?? null;
+    const isLeftToGuests = target !== null && target !== welcome.backup;
+    if (isLeftToGuests && !this.#backupMakers.has(target)) this.#backupMakers.set(target, frames);
+    const makesBackup = isLeftToGuests && this.#backupMakers.get(target) === frames;
     const link = this.#network.addLink(frames.sendDatagrams);
     frames.onDatagrams = link.receive;
-    frames.sendMessage(welcome);
-    await frames.closed;
-    link.close();
+    frames.sendMessage(isLeftToGuests && !makesBackup ? { ...welcome, backup: target } : welcome);
+    this.#welcomed.set(frames, opener);
+    void frames.closed.then(() => {
+      link.close();
+      this.#welcomed.delete(frames);
+      if (!makesBackup) return;
+      this.#backupMakers.delete(target);
+      this.#greetAgain(({ backup }) => backup === target);
+    });
+  }
+
+  /** An opener whose connection ends connects again, and gets a new welcome. */
+  #greetAgain(isOutdated: (opener: Opener) => boolean): void {
+    for (const [frames, opener] of this.#welcomed)
+      if (opener !== null && isOutdated(opener)) frames.close();
   }
 }

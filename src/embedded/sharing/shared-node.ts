@@ -14,7 +14,7 @@ import { systemClock } from "../../platform/system.ts";
 import type { DirectClients } from "../direct-route.ts";
 import { toBoatError } from "../errors.ts";
 import { describeFailure } from "../failure.ts";
-import type { Access, Held, Task, Welcome } from "../messages.ts";
+import type { Access, Held, Opener, Task, Welcome } from "../messages.ts";
 import {
   type Listeners,
   NodeThread,
@@ -24,9 +24,9 @@ import {
 } from "../node-thread.ts";
 import type { Settings } from "../options.ts";
 import type { ClientNetwork } from "../thread-network.ts";
+import { hasNetworkSettings, networkSettings, type Tuning, tuningOf } from "./folder-settings.ts";
 import type { Frames } from "./frames.ts";
 import { enter, findHolder, type Place, pause } from "./greeting.ts";
-import { networkSettings } from "./network-settings.ts";
 
 const timing = {
   /** Pause after the folder was held, but its holder accepted no connection. Doubles up to the maximum. */
@@ -51,7 +51,10 @@ export class SharedNode implements RunningNode {
   readonly #direct: DirectClients;
   readonly #listeners: Listeners;
   readonly #backup: string | null;
+  readonly #opener: Opener;
   #settings: Settings;
+  #lastTuning: Tuning = {};
+  #awaitsRestore: boolean;
   readonly #stopping = new AbortController();
   readonly #failed = deferred<BoatError>();
   /** null: the folder changes hands. */
@@ -63,12 +66,18 @@ export class SharedNode implements RunningNode {
   #ended = Promise.resolve();
 
   constructor(
-    { settings, backup = null }: Pick<Task, "settings" | "backup">,
+    {
+      settings,
+      backup = null,
+      awaitsRestore = false,
+    }: Pick<Task, "settings" | "backup" | "awaitsRestore">,
     listeners: Listeners,
     { network, direct }: ClientWays,
   ) {
     this.#settings = settings;
     this.#backup = backup;
+    this.#awaitsRestore = awaitsRestore;
+    this.#opener = { tuning: tuningOf(settings), network: networkSettings(settings), backup };
     this.#network = network;
     this.#direct = direct;
     this.#listeners = listeners;
@@ -89,9 +98,14 @@ export class SharedNode implements RunningNode {
     return this.#failed.promise;
   }
 
-  /** A holder without the same `backup` leaves it to its guests. */
+  /** A holder without the same `backup` leaves it to one of its guests. */
   readonly makesBackup = (): boolean =>
     this.#role?.kind === "holder" || (this.#role !== null && this.#role.backup !== this.#backup);
+
+  admitOpeners(): void {
+    this.#awaitsRestore = false;
+    if (this.#role?.kind === "holder") this.#role.thread.admitOpeners();
+  }
 
   async stop(lastWork?: Promise<void>): Promise<void> {
     // Before the first `await`, so that the next `open` waits for the thread.
@@ -138,6 +152,7 @@ export class SharedNode implements RunningNode {
       }
       throwIfAborted(signal);
       this.#adopt(this.#role);
+      if (!this.#awaitsRestore) this.admitOpeners();
       return this.#role;
     } catch (error) {
       await this.#leave();
@@ -166,9 +181,15 @@ export class SharedNode implements RunningNode {
 
   /** Returns null if the folder was held, and its holder has ended since. */
   async #hold(): Promise<Role | null> {
-    const cluster = this.#access?.cluster ?? null;
-    const [settings, backup] = [this.#settings, this.#backup];
-    const task = { call: "open", isShared: true, settings, backup, cluster } as const;
+    const task = {
+      call: "open",
+      isShared: true,
+      settings: this.#settings,
+      backup: this.#backup,
+      cluster: this.#access?.cluster ?? null,
+      lastTuning: this.#lastTuning,
+      awaitsRestore: this.#awaitsRestore,
+    } as const;
     const listeners = { ...this.#listeners, signal: this.#stopping.signal };
     const { thread, result } = await NodeThread.start(task, listeners, this.#direct);
     if (result.kind === "serving") return { kind: "holder", thread, access: result.access };
@@ -192,7 +213,7 @@ export class SharedNode implements RunningNode {
       const holder = await findHolder(place, signal);
       if (holder.kind === "unshared" && isHeld) throw unsharedError(place);
       if (holder.kind !== "holder") return null;
-      const welcome = await enter(holder, place, signal);
+      const welcome = await enter(holder, place, signal, this.#opener);
       return welcome && { ...welcome, kind: "guest", frames: holder.frames };
     } finally {
       cancelWarning();
@@ -205,8 +226,8 @@ export class SharedNode implements RunningNode {
     if (this.#access !== null && this.#access.cluster !== role.access.cluster)
       throw folderLostError(data);
     if (role.kind === "guest") {
-      const inherits =
-        this.#access === null && Object.keys(networkSettings(this.#settings)).length === 0;
+      this.#lastTuning = role.tuning ?? this.#lastTuning;
+      const inherits = this.#access === null && !hasNetworkSettings(this.#settings);
       // A script beside a member of a cluster must run that member when it takes over.
       if (inherits)
         this.#settings = { ...this.#settings, ...role.settings, id: this.#own?.node ?? 1 };
@@ -237,6 +258,7 @@ const otherOptionsError = (folder: string, ways: Record<"own" | "holder", Way>):
     message: `${folder} is open with other options`,
     reason: `its node has ${describeWay(ways.holder)}, but this caller expects ${describeWay(ways.own)}`,
     suggestions: [
+      "give the address and the secret in each program that opens the folder",
       "to change the address or the secret, first stop all processes that use the folder",
     ],
     exitCode: exitCodes.environment,

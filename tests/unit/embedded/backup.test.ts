@@ -14,6 +14,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { BackupTarget } from "../../../src/backup/target.ts";
 import { Client } from "../../../src/connection/client.ts";
+import { Frames } from "../../../src/embedded/sharing/frames.ts";
 import { acceptCopiedData, type OpenOptions, open } from "../../../src/embedded.ts";
 import type { Boat } from "../../../src/index.ts";
 import { eventually } from "../../harness/real-cluster.ts";
@@ -151,6 +152,32 @@ test("the backup is restored when the lock of a build step that was killed has e
   await build.dispose();
   await using boat = await start({ disk: "new" });
   expect(await contentOf(boat)).toBe("order=paid");
+});
+
+test("a script that opens the folder during the restore waits for it", async () => {
+  const { start, startPlain } = await afterLoss("script");
+  let script: Promise<string> | undefined;
+  const { stores } = BackupTarget.prototype;
+  const hasEntered = Promise.withResolvers<void>();
+  const { nextMessage } = Frames.prototype;
+  spies.push(
+    spyOn(Frames.prototype, "nextMessage").mockImplementation(function () {
+      return nextMessage.call(this).finally(hasEntered.resolve);
+    }),
+    // The script comes before the holder knows the backup, and gets the time for a write.
+    spyOn(BackupTarget.prototype, "stores").mockImplementationOnce(async function () {
+      script = startPlain("new", { shared: true }).then(async (boat) => {
+        await using _ = boat;
+        await boat.put("report", "sent");
+        return await contentOf(boat);
+      });
+      await hasEntered.promise;
+      await Promise.race([script, Bun.sleep(500)]);
+      return stores.call(this);
+    }),
+  );
+  await using _ = await start({ disk: "new", shared: true });
+  expect(await script).toBe("order=paid report=sent");
 });
 
 test("after a build step that has left a key, `open` fails, and its advice keeps both stores", async () => {

@@ -1,6 +1,6 @@
 /** `open({ shared: true })` and the folder's socket, in one process. `bun run verify frameworks` adds processes and crashes. */
 import { afterAll, expect, spyOn, test } from "bun:test";
-import { mkdirSync, mkdtempSync, readdirSync, rmSync, statSync } from "node:fs";
+import { mkdirSync, mkdtempSync, readdirSync, rmSync, statSync, writeFileSync } from "node:fs";
 import type { Socket } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -8,6 +8,7 @@ import { nodeId } from "../../../src/base/ids.ts";
 import { embeddedAdvice, endpointOf, resolveTarget } from "../../../src/cli/args/target.ts";
 import { DirectClients } from "../../../src/embedded/direct-route.ts";
 import { NodeThread } from "../../../src/embedded/node-thread.ts";
+import { inheritTuning, mergeTuning } from "../../../src/embedded/sharing/folder-settings.ts";
 import { Frames } from "../../../src/embedded/sharing/frames.ts";
 import { enter, findHolder, receiveGuest } from "../../../src/embedded/sharing/greeting.ts";
 import { SharedNode } from "../../../src/embedded/sharing/shared-node.ts";
@@ -17,6 +18,7 @@ import { Gateway } from "../../../src/gateway/server.ts";
 import { Boat, connect } from "../../../src/index.ts";
 import { acquireSocketLock } from "../../../src/platform/locks/socket-lock.ts";
 import { lockTakeOver } from "../../../src/platform/locks/take-over-lock.ts";
+import { eventually } from "../../harness/real-cluster.ts";
 
 const folder = mkdtempSync(join(tmpdir(), "rusty-boat-shared-"));
 afterAll(() => rmSync(folder, { recursive: true }));
@@ -131,6 +133,67 @@ test("a guest without options takes over a node that has a port, with that port"
   });
 });
 
+const mib = 2 ** 20;
+
+/** The size of the store for which the node has room. */
+const capacityOf = async (boat: Boat): Promise<number> =>
+  Number(/^rusty_boat_capacity_bytes\S* (\d+)$/m.exec(await boat.metrics())![1]);
+
+test("the memory that one opener gives applies whoever came first, and after it has ended", async () => {
+  const options = { ...common, data: at("memory") };
+  await using first = await open(options);
+  await using second = await open(options);
+  const lock = await first.lock("job", { ttlMs: 600_000 });
+  const watch = first.watch({ key: "count" });
+  expect(await first.increment("count")).toBe(1);
+  const small = { ...options, memoryBytes: 128 * mib };
+  await using alone = await open({ ...small, data: at("memory alone") });
+  expect(await capacityOf(first)).toBeGreaterThan(await capacityOf(alone));
+  const application = await open(small);
+  expect(await capacityOf(application)).toBe(await capacityOf(alone));
+  expect(await second.increment("count")).toBe(2);
+  for (const sum of ["1", "2"]) expect((await watch.next()).value.text()).toBe(sum);
+  expect(lock.signal.aborted).toBe(false);
+  await application.dispose();
+  await first.dispose();
+  expect(await second.increment("count")).toBe(3);
+  expect(await capacityOf(second)).toBe(await capacityOf(alone));
+});
+
+test("of two values, the larger memory and the slower timing apply, and a timing stays a pair", () => {
+  const one = { memoryBytes: 200, heartbeatMs: 20, electionMs: 300 };
+  const other = { memoryBytes: 300, heartbeatMs: 50 };
+  const merged = { ...one, memoryBytes: 300 };
+  expect([mergeTuning(one, other), mergeTuning(other, one)]).toEqual([merged, merged]);
+  expect([mergeTuning(other, {}), mergeTuning({}, other)]).toEqual([other, other]);
+  expect(inheritTuning({ heartbeatMs: 50 }, { last: one })).toEqual({
+    memoryBytes: 200,
+    heartbeatMs: 50,
+  });
+  expect(inheritTuning({ memoryBytes: 100 }, { last: one })).toEqual({ ...one, memoryBytes: 100 });
+});
+
+test("the node of a script gets the port and the secret of the application that comes later", async () => {
+  const data = at("later port");
+  const secretFile = at("secret");
+  writeFileSync(secretFile, `peer:${"5a".repeat(32)}\n`, { mode: 0o600 });
+  const withPort = { ...common, data, listen: "127.0.0.1:26603", secretFile };
+  await using script = await open({ ...common, data });
+  const otherOptions = { code: "folder-locked", message: expect.stringContaining("other options") };
+  // Another guest without a port could not follow.
+  const guest = await open({ ...common, data });
+  await expect(open(withPort)).rejects.toMatchObject(otherOptions);
+  await guest.dispose();
+  const taken = await Bun.udpSocket({ hostname: "127.0.0.1", port: 26603 });
+  await expect(open(withPort)).rejects.toMatchObject(otherOptions);
+  taken.close();
+  expect(await script.increment("calls")).toBe(1);
+  await using application = await open(withPort);
+  await using remote = await connect({ nodes: withPort.listen, secretFile, timeoutMs: 60_000 });
+  for (const [index, boat] of [script, application, remote].entries())
+    expect(await boat.increment("calls")).toBe(index + 2);
+});
+
 /** A lock whose holder is `serve`, and the place for a guest that needs the proofs of Windows. */
 async function withHolder(name: string, serve?: (frames: Frames) => unknown) {
   mkdirSync(at(name));
@@ -187,7 +250,7 @@ test("a folder in a build's output is warned of; when it is deleted, no write is
   expect(readdirSync(at(".next"))).toEqual([]);
 });
 
-test("one opener makes the backup: the holder, or a guest whose target the holder does not have", async () => {
+test("one opener makes the backup: the holder, or one guest whose target the holder does not have", async () => {
   const settings = { data: at("backup") };
   const start = async (backup: string | null) => {
     const node = new SharedNode({ settings, backup }, common, {
@@ -198,8 +261,13 @@ test("one opener makes the backup: the holder, or a guest whose target the holde
     return node;
   };
   const holder = await start("target");
+  const maker = await start("other target");
   const guests = await Promise.all([start("target"), start("other target")]);
-  expect([holder, ...guests].map((node) => node.makesBackup())).toEqual([true, false, true]);
+  const makers = (): boolean[] => [holder, ...guests].map((node) => node.makesBackup());
+  expect([maker.makesBackup(), ...makers()]).toEqual([true, true, false, false]);
+  await maker.stop();
+  await eventually("another guest makes it", () => guests[1].makesBackup() || null);
+  expect(makers()).toEqual([true, false, true]);
   await Promise.all(guests.map((node) => node.stop()));
   await holder.stop();
 });

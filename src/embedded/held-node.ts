@@ -1,0 +1,130 @@
+/**
+ * The node of a folder that this thread has claimed. It restarts if a guest gives options that the
+ * node lacks (sharing/folder-settings.ts). The claim lasts, so no other process gets in between.
+ *
+ *   starting ──▶ serving ◀──▶ restarting      each of them ──▶ stopping
+ */
+import { isDeepStrictEqual } from "node:util";
+import { assert, must } from "../base/assert.ts";
+import { errorMessage } from "../base/error.ts";
+import type { NodeConfig } from "../node/config.ts";
+import type { Logger } from "../node/logger.ts";
+import type { Admission, NodeHandle } from "../node/start-node.ts";
+import { deferred } from "../platform/deferred.ts";
+import { toNodeConfig } from "./config.ts";
+import type { Task } from "./messages.ts";
+import type { Settings } from "./options.ts";
+import {
+  hasNetworkSettings,
+  inheritTuning,
+  mergeTuning,
+  type NetworkSettings,
+  type Tuning,
+  tuningOf,
+} from "./sharing/folder-settings.ts";
+
+/** A node that has been admitted, and its options. */
+type Run = {
+  readonly settings: Settings;
+  readonly config: NodeConfig;
+  readonly admission: Admission;
+};
+
+export class HeldNode {
+  readonly #task: Task;
+  readonly #startNode: (config: NodeConfig) => NodeHandle;
+  readonly #log: Logger;
+  readonly #ended = deferred<void>();
+  #state: "starting" | "serving" | "restarting" | "stopping" = "starting";
+  /** What the holder and its guests have given. */
+  #tuning: Tuning;
+  #node: NodeHandle | null = null;
+  #run: Run | null = null;
+
+  constructor(task: Task, startNode: (config: NodeConfig) => NodeHandle, log: Logger) {
+    this.#task = task;
+    this.#startNode = startNode;
+    this.#log = log;
+    this.#tuning = tuningOf(task.settings);
+    // A failure before `start` has returned is thrown there.
+    this.#ended.promise.catch(() => undefined);
+  }
+
+  /** Resolves when the node has stopped for good. Rejects if it has failed. */
+  get ended(): Promise<void> {
+    return this.#ended.promise;
+  }
+
+  get run(): Run {
+    return must(this.#run, "the node has started");
+  }
+
+  /** Returns false if the node was stopped first. */
+  start(): Promise<boolean> {
+    assert(this.#run === null, "the node starts once");
+    return this.#start(this.#withTuning(this.#task.settings));
+  }
+
+  stop(options?: Parameters<NodeHandle["stop"]>[0]): Promise<void> {
+    this.#state = "stopping";
+    return this.#node?.stop(options) ?? Promise.resolve();
+  }
+
+  /**
+   * Restarts the node if these options change it. If it does not start with them, it gets its
+   * former ones. Call it for one guest at a time. Returns whether its options have changed.
+   */
+  async adopt(tuning: Tuning, network: NetworkSettings): Promise<boolean> {
+    if (this.#state !== "serving") return false;
+    const former = this.run.settings;
+    const formerTuning = this.#tuning;
+    this.#tuning = mergeTuning(formerTuning, tuning);
+    // Without `shared`, the application does not expect another program to open a port for it.
+    const mayAddNetwork = this.#task.isShared === true && !hasNetworkSettings(former);
+    const settings = this.#withTuning({ ...former, ...(mayAddNetwork && network) });
+    if (isDeepStrictEqual(settings, former)) return false;
+    this.#log.info("the node restarts with the options of another opener of its folder");
+    this.#state = "restarting";
+    try {
+      await this.#node?.stop();
+      await this.#start(settings).catch((error: unknown) => {
+        this.#log.warn(`the options of another opener do not work here: ${errorMessage(error)}`);
+        this.#tuning = formerTuning;
+        return this.#start(former);
+      });
+    } catch (error) {
+      this.#ended.reject(error);
+    }
+    return this.run.settings !== former;
+  }
+
+  #withTuning(settings: Settings): Settings {
+    const { memoryBytes: _, heartbeatMs: __, electionMs: ___, ...others } = settings;
+    return { ...others, ...inheritTuning(this.#tuning, { last: this.#task.lastTuning ?? {} }) };
+  }
+
+  async #start(settings: Settings): Promise<boolean> {
+    const admitted = this.#isStopping() ? null : await this.#admit(settings);
+    if (admitted === null) {
+      this.#ended.resolve();
+      return false;
+    }
+    this.#run = admitted;
+    if (!this.#isStopping()) this.#state = "serving";
+    this.#node!.stopped.then(() => {
+      if (this.#isStopping()) this.#ended.resolve();
+    }, this.#ended.reject);
+    return true;
+  }
+
+  async #admit(settings: Settings): Promise<Run | null> {
+    const config = toNodeConfig(settings, this.#task.call);
+    this.#node = this.#startNode(config);
+    const admission = await Promise.race([this.#node.admitted, this.#node.stopped]);
+    return admission === undefined ? null : { settings, config, admission };
+  }
+
+  #isStopping(): boolean {
+    return this.#state === "stopping";
+  }
+}
