@@ -20,6 +20,7 @@ import {
   type Signal,
   timeOptions,
 } from "./jobs.ts";
+import { prefetchedMsMax } from "./worker/prefetch.ts";
 
 /** @internal */
 export const signalStep = (keys: QueueKeys, signal: Signal): AnyTxnStep => ({
@@ -52,16 +53,25 @@ export async function cancelJob(
   checkOptions(options, callOptions, "cancel");
   return await changeJob(calls, keys, { call: "cancel", id, options }, (job) => {
     const steps = cancelSteps(keys, job);
-    // With this key, the queue still exists after its only job. So an import does not bring that back.
+    // Always write `signal`. An import skips a queue that has keys, so it cannot restore the
+    // cancelled job.
     return (
       steps && [...steps, signalStep(keys, { cancelled: job.place === "running" ? [id] : [] })]
     );
   });
 }
 
-/** @internal */
+/** A prefetched job begins or goes back within one pause. The others are for the requests. */
+const pausesForPrefetched = 3;
+
+type ReschedulingCalls = QueueCalls & { readonly sleep?: (ms: number) => Promise<unknown> };
+
+/**
+ * @internal The store cannot tell a job that a worker has taken ahead from one that has begun. With
+ * `calls.sleep`, the call waits until a prefetched job would be back in the queue.
+ */
 export async function rescheduleJob(
-  calls: QueueCalls,
+  calls: ReschedulingCalls,
   keys: QueueKeys,
   id: string,
   options: JobTime & CallOptions,
@@ -72,11 +82,16 @@ export async function rescheduleJob(
   const { delayMs, runAt, ...limits } = options;
   checkArgument((delayMs ?? runAt) !== undefined, "give `delayMs` or `runAt`", call);
   const time = checkJobTime(options, call);
-  return await changeJob(calls, keys, { call, id, options: limits }, ({ place, entry, record }) =>
-    place === "queued"
-      ? [{ delete: entry.key }, ...enqueueAgain(keys, withIdKey(record), time)]
-      : null,
-  );
+  for (let pauses = 0; ; pauses++) {
+    let isRunning = false;
+    const isChanged = await changeJob(calls, keys, { call, id, options: limits }, (job) => {
+      isRunning = job.place === "running";
+      if (job.place !== "queued") return null;
+      return [{ delete: job.entry.key }, ...enqueueAgain(keys, withIdKey(job.record), time)];
+    });
+    if (!isRunning || calls.sleep === undefined || pauses === pausesForPrefetched) return isChanged;
+    await calls.sleep(prefetchedMsMax);
+  }
 }
 
 /** A producer of feature level 2 creates no key `id/ID` for a random id. */

@@ -3,7 +3,7 @@
 import { checkOptions, fieldsOf } from "../../arguments.ts";
 import { type CallOptions, callOptions } from "../../calls.ts";
 import type { Scheduled } from "../../transaction.ts";
-import type { Host } from "../host.ts";
+import { type Host, sleep } from "../host.ts";
 import { warnOnce } from "../warnings.ts";
 import { cancelJob, rescheduleJob, setPaused } from "./job-changes.ts";
 import { type JobList, type JobListOptions, listJobs } from "./job-list.ts";
@@ -124,9 +124,14 @@ export class Queue<Data = unknown, Result = unknown> {
     return cancelJob(this.#host, this.#keys, id, options);
   }
 
-  /** Gives a waiting or delayed job another time, and returns whether there was one. Needs feature level 3. */
+  /**
+   * Gives a job whose handler has not begun another time, and returns whether there was one. Needs
+   * feature level 3.
+   */
   reschedule(id: string, options: JobTime & CallOptions): Promise<boolean> {
-    return rescheduleJob(this.#host, this.#keys, id, options);
+    const host = this.#host;
+    const pause = (ms: number) => host.wait(sleep(host, ms, { signal: options.signal }));
+    return rescheduleJob({ ...host, sleep: pause }, this.#keys, id, options);
   }
 
   /** No worker takes a job until `resume`. Running jobs go on, and jobs can be added. Needs feature level 3. */

@@ -59,11 +59,7 @@ export class Reports {
     const onError = this.#onError;
     if (this.#host.closed.aborted) return;
     if (onError === undefined) return warn();
-    const job = taken && {
-      id: taken.record.id,
-      data: taken.copyOfData(),
-      attempt: taken.record.failures + 1,
-    };
+    const job = taken?.toJob();
     notify(() => onError(error, job));
   }
 }

@@ -23,7 +23,7 @@ export function encodeCompleted(
     storedBytes,
   }: { readonly result: unknown; readonly end: JobEnd; readonly storedBytes: number },
 ): Uint8Array {
-  const { id, failures, addedAt, priority, schedule, errors, progress } = record;
+  const { id, failures, addedAt, priority, group, schedule, errors, progress } = record;
   const hasData =
     storedBytes <= dataBytesMax ||
     encoder.encode(JSON.stringify(record.data)).length <= dataBytesMax;
@@ -33,6 +33,7 @@ export function encodeCompleted(
     expiries: 0,
     addedAt,
     priority,
+    group,
     schedule,
     errors,
     progress,

@@ -7,12 +7,14 @@ import { callAfter, type Host, sleep } from "../../host.ts";
 import { type Conflict, runUntilCommitted } from "../../transact.ts";
 import type { Tx } from "../../tx.ts";
 import { describeThrown, isPermanent } from "../job-errors.ts";
+import { resultStep } from "../job-result.ts";
 import type { Job } from "../job-types.ts";
 import { deleteId, isFullError, type QueueKeys, unlessFull } from "../jobs.ts";
 import { type Change, type Completions, sendChange } from "./completions.ts";
 import type { FullStore } from "./full-store.ts";
 import type { Reports } from "./job-reports.ts";
 import { encodeBare, encodeCompleted, keepSteps } from "./kept-jobs.ts";
+import { announcesResults } from "./older-levels.ts";
 import type { TakenJob } from "./taken-job.ts";
 import { backoffMsDefault, type Settings } from "./work-options.ts";
 
@@ -85,13 +87,11 @@ export class JobRun {
 
   async #work(tx: Tx): Promise<void> {
     const [{ host, handler, settings, reports }, taken] = [this.#runner, this.#taken];
-    const { record, signal } = taken;
+    const { signal } = taken;
     const progress = (value: unknown): Promise<void> =>
       taken.setProgress(value).then(() => undefined, reports.onError);
-    // Each run gets its own data, because the handler can change it.
-    const job = { id: record.id, data: taken.copyOfData(), attempt: record.failures + 1 };
     this.#tx = tx;
-    const running = handler(job, { signal, tx, progress });
+    const running = handler(taken.toJob(), { signal, tx, progress });
     const { runTimeoutMs } = settings;
     if (runTimeoutMs === Number.POSITIVE_INFINITY) {
       this.#result = await running;
@@ -118,9 +118,13 @@ export class JobRun {
       (step) => "unique" in step && step.unique === keys.id + record.id,
     );
     const before = isAddedAgain ? deleteId(keys, record).map(markAbsolute) : [];
+    const isKept =
+      !isAddedAgain && record.keepIdMs !== undefined && (record.keepIdMs > 0 || record.isRecent);
     const alone = (change: Change) => sendChange(host.boat, change);
     const complete = async (value: Uint8Array | null, send = alone) => {
       const after = isAddedAgain ? [] : keepSteps(keys, record, value);
+      if (!isKept && value !== null && announcesResults(host))
+        after.push(resultStep(keys, record.id, value));
       const outcome = await taken.complete(conditions, [...before, ...steps, ...after], send);
       if (typeof outcome === "string") return outcome;
       if (record.isRecent && after.length > 1) this.#runner.onKeptRecent(value!.length);
@@ -138,7 +142,7 @@ export class JobRun {
       end: taken.end(),
       storedBytes: taken.original.bytes.length,
     };
-    const value = record.keepIdMs === 0 && !record.isRecent ? null : encodeCompleted(record, kept);
+    const value = encodeCompleted(record, kept);
     let outcome = await complete(value, conditions.length === 0 ? shared : alone).catch(
       async (error: unknown) => {
         if (!isFullError(error)) throw error;

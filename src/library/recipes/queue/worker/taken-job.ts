@@ -2,7 +2,12 @@
  * A job that a worker has taken: its key below `running/`, which is due when its lease ends. A renewal replaces the key by a later
  * one. Every change requires that the key is still there, so only one worker can complete the job, and only once.
  */
-import { formatDue, formatRank, rankedReady } from "../../../../store/operations/timed-command.ts";
+import {
+  parseRunning,
+  renewalOf,
+  returnedKey,
+  stampOfRunning,
+} from "../../../../store/operations/queue-keys.ts";
 import type { Entry } from "../../../entry.ts";
 import { BoatError } from "../../../errors.ts";
 import { type JsonLimit, toJson } from "../../../json-value.ts";
@@ -11,13 +16,13 @@ import type { AnyTxnResult, AnyTxnStep, Scheduled, TxnCondition } from "../../..
 import { callAfter, type Host } from "../../host.ts";
 import { type JobError, withError } from "../job-errors.ts";
 import { failureKey } from "../job-list.ts";
+import type { Job } from "../job-types.ts";
 import {
   enqueueAgain,
   type JobEnd,
   type JobRecord,
   malformedJob,
   parseJob,
-  parseRunning,
   type QueueKeys,
   rankOf,
   unlessFull,
@@ -66,8 +71,7 @@ export class TakenJob {
     this.original = entry;
     this.#entry = entry;
     this.#stored = entry.bytes;
-    this.record =
-      parseJob(entry) ?? malformedJob(entry.key.slice(keys.running.length).split("~")[0]!, entry);
+    this.record = parseJob(entry) ?? malformedJob(stampOfRunning(keys, entry.key), entry);
   }
 
   get signal(): AbortSignal {
@@ -78,7 +82,14 @@ export class TakenJob {
     return `job ${JSON.stringify(this.record.id)} of the queue ${JSON.stringify(this.#keys.name)}`;
   }
 
-  copyOfData(): unknown {
+  /** What a handler gets. Each call copies the data, because a handler can change it. */
+  toJob(): Job {
+    const { id, failures, group } = this.record;
+    const job = { id, data: this.#copyOfData(), attempt: failures + 1 };
+    return group === undefined ? job : { ...job, group };
+  }
+
+  #copyOfData(): unknown {
     return this.record.error === undefined
       ? this.original.json<JobRecord>().data
       : this.record.data;
@@ -168,15 +179,11 @@ export class TakenJob {
     return this.#replace(() => steps, { conditions, send });
   }
 
-  /** Puts the job back at its place in the queue. Without a label, that is unknown, and it goes to the front: no key has an earlier time than 0. */
+  /** Puts the job back at its place in the queue. */
   async giveBack(changes: Partial<JobRecord> = {}): Promise<void> {
-    const keys = this.#keys;
-    const { arrival, due = formatDue(0) } = parseRunning(keys, this.original.key);
-    const rank = rankOf(this.record);
-    const start =
-      rank === undefined ? keys.waiting : `${keys.ranked}${rankedReady}${formatRank(rank)}-`;
+    const put = returnedKey(this.#keys, this.original.key, rankOf(this.record));
     const value = { ...this.record, progress: undefined, ...changes };
-    await this.#replace(() => [{ put: start + due + arrival, value }]);
+    await this.#replace(() => [{ put, value }]);
   }
 
   /** `error`: that of an attempt which has failed. */
@@ -220,15 +227,10 @@ export class TakenJob {
   }
 
   async #renew(delayMs: number): Promise<void> {
-    const { running, clock } = this.#keys;
-    const tail = this.original.key.slice(running.length + formatDue(0).length);
-    const arrival = tail.includes("~") ? tail : undefined;
+    const step = { ...renewalOf(this.#keys, this.original.key), clock: this.#keys.clock, delayMs };
     const keeps = (results: AnyTxnResult["results"]): string =>
       (results[0] as Scheduled).entries[0]!.key;
-    await this.#replace(
-      () => [{ schedule: running, clock, value: this.#stored, delayMs, arrival }],
-      { keeps },
-    ).catch(() => {
+    await this.#replace(() => [{ ...step, value: this.#stored }], { keeps }).catch(() => {
       this.abort("its lease could not be renewed");
       this.drop();
     });

@@ -1,7 +1,8 @@
-/** Waits for the next moment of a queue's schedules, and adds its job (schedules.ts). A queue without schedules costs one read. */
+/** Waits for the next moment of a queue's schedules, and adds its job (schedules.ts). A queue without schedules costs two reads. */
+import { parseTick } from "../../../../store/operations/queue-keys.ts";
 import { Alarm } from "../../alarm.ts";
 import { type Host, retryMs } from "../../host.ts";
-import { type QueueKeys, timeOfStamp } from "../jobs.ts";
+import type { QueueKeys } from "../jobs.ts";
 import { runTick } from "../schedules.ts";
 import { waitMsMax } from "./due-jobs.ts";
 
@@ -50,12 +51,13 @@ export class Ticker {
 
   /** Returns the time until the next look. */
   async #runDueTicks(): Promise<number> {
-    const [{ root }, keys] = [this.#host.inOneStore({}), this.#keys];
-    const ticks = await root.list({ prefix: keys.tick }, { limit: ticksMax, keysOnly: true });
+    const { root } = this.#host.inOneStore({});
+    const keys = this.#keys;
+    const list = (prefix: string) => root.list({ prefix }, { limit: ticksMax, keysOnly: true });
+    const ticks = (await Promise.all([list(keys.tick), list(keys.groupedTick)])).flat();
     if (ticks.length === 0) return Number.POSITIVE_INFINITY;
     const { unixMs: now } = await root.readTime();
-    const waitMsOf = ({ key }: { key: string }): number =>
-      timeOfStamp(key.slice(keys.tick.length)) - now;
+    const waitMsOf = ({ key }: { key: string }): number => parseTick(keys, key).at - now;
     const outcomes = await Promise.allSettled(
       ticks.map(async (tick) => {
         if (waitMsOf(tick) > 0) return waitMsOf(tick);

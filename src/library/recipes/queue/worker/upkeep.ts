@@ -2,7 +2,6 @@
  * What every worker does besides its jobs: it returns jobs whose lease has ended, and deletes completed jobs after their
  * time. It looks at the queue when the first of these is due, so an empty queue costs nothing.
  */
-import { ifSupported } from "../../../../connection/features.ts";
 import { itemBytes } from "../../../../store/operations/limits.ts";
 import type { Entry } from "../../../entry.ts";
 import { BoatError } from "../../../errors.ts";
@@ -14,6 +13,7 @@ import { describeThrown } from "../job-errors.ts";
 import { countCompleted, idsOfNote, type QueueKeys } from "../jobs.ts";
 import { untilAnswered } from "./completions.ts";
 import type { Reports } from "./job-reports.ts";
+import { keepingLabels } from "./older-levels.ts";
 import { TakenJob } from "./taken-job.ts";
 
 /** A job whose lease has ended this often is failed: it may be what ends its workers. */
@@ -95,12 +95,14 @@ export class Upkeep {
   }
 
   async #handleDueKeys(): Promise<void> {
-    const [jobs, ...notes] = await this.#takeDue();
-    if (jobs!.nextMs !== null) this.#lookAfter(jobs!.nextMs);
+    const taken = await this.#takeDue();
+    const jobs = taken.slice(0, 2);
+    const notes = taken.slice(2);
+    for (const { nextMs } of jobs) if (nextMs !== null) this.#lookAfter(nextMs);
     for (const { nextMs } of notes)
       if (nextMs !== null) this.#lookAfter(nextMs === 0 ? 0 : nextMs + idBatchMs);
     const outcomes = await Promise.allSettled([
-      ...jobs!.entries.map((entry) => this.#returnJob(entry)),
+      ...jobs.flatMap(({ entries }) => entries).map((entry) => this.#returnJob(entry)),
       this.#deleteCompleted(notes.flatMap(({ entries }) => entries)),
     ]);
     for (const outcome of outcomes) if (outcome.status === "rejected") throw outcome.reason;
@@ -108,10 +110,11 @@ export class Upkeep {
 
   /** The keys get a new lease, so that other workers leave them alone. */
   async #takeDue(): Promise<Scheduled[]> {
-    const [host, { running, done, recent, clock }] = [this.#host, this.#keys];
+    const host = this.#host;
+    const { running, groupedRunning, done, recent, clock } = this.#keys;
     const { ttlMs: delayMs } = this.#options;
     const take = (label?: string) => {
-      const steps = [running, done, recent].map((into) => ({
+      const steps = [running, groupedRunning, done, recent].map((into) => ({
         take: into,
         clock,
         into,
@@ -121,9 +124,7 @@ export class Upkeep {
       }));
       return host.root.txn({ do: steps }, untilAnswered);
     };
-    const reply =
-      (host.supports("ranked-jobs") ? await ifSupported(take("")) : null) ?? (await take());
-    return reply.results as Scheduled[];
+    return (await keepingLabels(host, take)).results as Scheduled[];
   }
 
   async #returnJob(entry: Entry): Promise<void> {

@@ -27,13 +27,21 @@ const takenJobsMax = 500;
  */
 const waitingForSpaceMax = 1000;
 
+/**
+ * A rate counts a job when it is taken. Jobs that are taken ahead start later, and so closer to
+ * those of the next window. So a worker takes none ahead unless the rate has this much room.
+ */
+const rateRoomMin = 2 * takenJobsMax;
+
 type Taken<Job> = {
   readonly kind: "taken";
   readonly jobs: readonly Job[];
   /** How many of the jobs, from the first, may start. */
   readonly admittedCount: number;
-  /** Whether the request has left jobs that are due. */
+  /** Whether the request has left jobs that may start. */
   readonly hasBacklog: boolean;
+  /** The starts that the rate of the queue still admits, if it has one. */
+  readonly rateRoom?: number | undefined;
   /** The completions that wait for earlier ones. */
   readonly unsentCount: number;
 };
@@ -158,7 +166,7 @@ function onTaken<Job extends JobFacts>(current: Step<Job>, taken: Taken<Job>): v
   const take = must(state.take, "a reply follows a request");
   state.take = null;
   // Without a backlog, jobs that are taken ahead would be missing at idle workers.
-  if (!taken.hasBacklog) state.prefetch.count = 0;
+  if (!taken.hasBacklog || (taken.rateRoom ?? rateRoomMin) < rateRoomMin) state.prefetch.count = 0;
   else state.prefetch.onTaken({ requestMs: now - take.sentAt, unsent: taken.unsentCount });
   const earlierCount = state.line.length;
   for (const job of taken.jobs) setJobState(state, job, { kind: "prefetched", arrivedAt: now });

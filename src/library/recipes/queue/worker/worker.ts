@@ -13,21 +13,16 @@ import { Alarm } from "../../alarm.ts";
 import { callAfter, callOnAbort, type Host, retryMs, sleep } from "../../host.ts";
 import type { QueueKeys, Signal } from "../jobs.ts";
 import { Completions } from "./completions.ts";
-import { DueJobs, waitMsMax } from "./due-jobs.ts";
+import { DueJobs } from "./due-jobs.ts";
 import { FullStore } from "./full-store.ts";
 import { Reports } from "./job-reports.ts";
-import { admitJobs, takeJobs } from "./job-source.ts";
+import { takeAtAnyLevel } from "./older-levels.ts";
 import { type JobHandler, JobRun, type Runner } from "./run-job.ts";
 import { followSignals } from "./signals.ts";
 import { TakenJob } from "./taken-job.ts";
 import { Ticker } from "./ticker.ts";
 import { Upkeep } from "./upkeep.ts";
-import {
-  checkWorkOptions,
-  type JobLimit,
-  type Settings,
-  type WorkOptions,
-} from "./work-options.ts";
+import { checkWorkOptions, type Settings, type WorkOptions } from "./work-options.ts";
 import { createWorkerState, type JobFacts, type WorkerState } from "./worker-state.ts";
 import {
   jobsToTake,
@@ -64,8 +59,6 @@ export class Worker {
   readonly #due: DueJobs;
   readonly #upkeep: Upkeep;
   readonly #ticker: Ticker;
-  /** By the local clock: the `limit` admits no job before. */
-  #limitedUntil = 0;
   #hasBacklog = false;
   #cancelPrefetchTimer = (): void => undefined;
   #taking: Promise<void> = Promise.resolve();
@@ -191,7 +184,6 @@ export class Worker {
   }
 
   #onTimeSkipped(): void {
-    this.#limitedUntil = 0;
     for (const part of [this.#due, this.#upkeep, this.#ticker]) part.wake();
   }
 
@@ -252,7 +244,7 @@ export class Worker {
     const host = this.#host;
     while (this.#state.phase === "working") {
       const count = jobsToTake(this.#state);
-      const dueAt = Math.max(this.#due.dueAt, this.#limitedUntil);
+      const { dueAt } = this.#due;
       if (count > 0 && dueAt <= host.clock.now()) {
         this.#dispatch({ kind: "take-sent" });
         this.#dispatch(await this.#take(count).catch((error) => this.#onTakeFailed(error)));
@@ -262,51 +254,37 @@ export class Worker {
     }
   }
 
-  async #take(limit: number): Promise<WorkerEvent<HeldJob>> {
+  async #take(count: number): Promise<WorkerEvent<HeldJob>> {
     if (this.#pin.store?.isReplaced === true) {
       this.#pin = {};
       this.#runner = this.#createRunner(this.#runner);
     }
     const runner = this.#runner;
     const { host } = runner;
-    const { ttlMs, limit: jobLimit } = this.#settings;
+    const { ttlMs, limit: rate } = this.#settings;
     const requestedAt = host.clock.now();
-    const { entries, nextMs, revision } = await takeJobs(host, this.#keys, {
-      limit: Math.min(limit, jobLimit?.jobs ?? limit),
-      ttlMs,
-      hasBacklog: this.#hasBacklog,
-    });
-    this.#hasBacklog = nextMs === 0;
-    this.#due.onTaken(revision, nextMs);
+    const reply = await takeAtAnyLevel(
+      { host, keys: this.#keys, count, ttlMs, rate },
+      { hasBacklog: this.#hasBacklog, onError: runner.reports.onError },
+    );
+    const { entries, admittedCount, rateRoom } = reply;
+    this.#hasBacklog = reply.nextMs === 0;
+    this.#due.onTaken(reply);
     this.#upkeep.onTake();
-    const admittedCount =
-      jobLimit === undefined ? entries.length : await this.#admit(entries.length, jobLimit);
     const jobs = entries.map((entry): HeldJob => {
       const taken = new TakenJob(host, this.#keys, entry);
       const { id, expiries } = taken.record;
       return { id, expiries, revision: entry.revision, taken, runner, requestedAt };
     });
     const unsentCount = runner.completions.waitingCount;
-    return { kind: "taken", jobs, admittedCount, hasBacklog: this.#hasBacklog, unsentCount };
+    const hasBacklog = this.#hasBacklog;
+    return { kind: "taken", jobs, admittedCount, hasBacklog, rateRoom, unsentCount };
   }
 
   #onTakeFailed(error: unknown): WorkerEvent<HeldJob> {
     this.#runner.reports.onError(error);
     this.#due.dueAt = this.#host.clock.now() + retryMs;
     return { kind: "take-failed" };
-  }
-
-  /** Returns how many of the jobs may start. */
-  async #admit(jobs: number, limit: JobLimit): Promise<number> {
-    const { host, reports } = this.#runner;
-    const { admitted, retryAfterMs } = await admitJobs(host, this.#keys, { jobs, limit }).catch(
-      (error: unknown) => {
-        reports.onError(error);
-        return { admitted: 0, retryAfterMs: retryMs };
-      },
-    );
-    if (admitted < jobs) this.#limitedUntil = host.clock.now() + Math.min(retryAfterMs, waitMsMax);
-    return admitted;
   }
 
   #setPrefetchTimer(): void {
