@@ -7,10 +7,14 @@ import type { KeyCalls } from "../key-calls.ts";
 import { jobStates } from "../recipes/queue/job-types.ts";
 import { keysOfQueue } from "../recipes/queue/jobs.ts";
 import { type QueueSummary, summarizeQueue } from "../recipes/queue/queue-admin.ts";
+import { blockTexts } from "../recipes/queue/queue-texts.ts";
+import { listSchedules, type Schedule } from "../recipes/queue/schedules.ts";
 import { pageOfQueues } from "../recipes/queue-names.ts";
 
 export const queueMetricLimits = {
   queuesMax: 200,
+  /** Of one queue. */
+  schedulesMax: 100,
   /** Queues that are read at the same time. */
   partQueuesMax: 20,
   /** A reading serves all scrapes of this time. */
@@ -20,7 +24,7 @@ export const queueMetricLimits = {
   staleMs: 60_000,
 } as const;
 
-type Queue = QueueSummary & { readonly name: string };
+type Queue = QueueSummary & { readonly name: string; readonly schedules: readonly Schedule[] };
 type Reading = { readonly queues: readonly Queue[]; readonly isComplete: boolean };
 
 const noReading: Reading = { queues: [], isComplete: false };
@@ -31,10 +35,14 @@ type Gauge = {
   readonly samples: (reading: Reading) => readonly (readonly [Record<string, string>, number])[];
 };
 
+/** A queue without a value has no sample. */
 const ofEach =
-  (value: (queue: Queue) => number): Gauge["samples"] =>
+  (value: (queue: Queue) => number | undefined): Gauge["samples"] =>
   ({ queues }) =>
-    queues.map((queue) => [{ queue: queue.name }, value(queue)]);
+    queues.flatMap((queue) => {
+      const sample = value(queue);
+      return sample === undefined ? [] : [[{ queue: queue.name }, sample] as const];
+    });
 
 export const queueGauges: readonly Gauge[] = [
   {
@@ -54,6 +62,46 @@ export const queueGauges: readonly Gauge[] = [
     name: "rusty_boat_queue_paused",
     help: "1 if the queue is paused.",
     samples: ofEach(({ isPaused }) => Number(isPaused)),
+  },
+  {
+    name: "rusty_boat_queue_blocked",
+    help: "1 for the reason why waiting jobs do not start: pause, rate, running or no-worker.",
+    samples: ({ queues }) =>
+      queues.flatMap(({ name, blockedBy }) =>
+        Object.keys(blockTexts).map(
+          (reason) => [{ queue: name, reason }, Number(reason === blockedBy)] as const,
+        ),
+      ),
+  },
+  {
+    name: "rusty_boat_queue_limit_running",
+    help: "The most jobs that run at the same time, if the queue has this limit.",
+    samples: ofEach(({ limits }) => limits?.running),
+  },
+  {
+    name: "rusty_boat_queue_limit_running_per_group",
+    help: "The same limit for each group.",
+    samples: ofEach(({ limits }) => limits?.runningPerGroup),
+  },
+  {
+    name: "rusty_boat_queue_limit_rate_jobs",
+    help: "The most jobs that start in one window, if the queue has a rate.",
+    samples: ofEach(({ limits }) => limits?.rate?.jobs),
+  },
+  {
+    name: "rusty_boat_queue_limit_rate_window_seconds",
+    help: "The length of that window.",
+    samples: ofEach(({ limits }) => limits?.rate && limits.rate.windowMs / 1000),
+  },
+  {
+    name: "rusty_boat_queue_skipped_moments",
+    help: `Moments that a schedule with \`overlap\` has skipped. Covers the first ${queueMetricLimits.schedulesMax} schedules of a queue.`,
+    samples: ({ queues }) =>
+      queues.flatMap(({ name: queue, schedules }) =>
+        schedules.flatMap(({ name: schedule, skipped }) =>
+          skipped === undefined ? [] : [[{ queue, schedule }, skipped] as const],
+        ),
+      ),
   },
   {
     name: "rusty_boat_queue_metrics_complete",
@@ -102,10 +150,17 @@ export class QueueMetrics {
     const { queuesMax: limit, partQueuesMax } = queueMetricLimits;
     const { names, next } = await pageOfQueues(this.#boat, { prefix: "", from: "", limit }, {});
     const calls = { root: this.#boat, unixMs: Date.now };
-    const summarize = async (name: string): Promise<Queue> => ({
-      name,
-      ...(await summarizeQueue(calls, keysOfQueue(name), {})),
-    });
+    const summarize = async (name: string): Promise<Queue> => {
+      const keys = keysOfQueue(name);
+      const [summary, tickCount] = await Promise.all([
+        summarizeQueue(calls, keys, {}),
+        this.#boat.count({ prefix: keys.groupedTick }),
+      ]);
+      // The records of schedules contain their data, so they are read only if one can skip.
+      const page = { from: "", limit: queueMetricLimits.schedulesMax };
+      const schedules = tickCount === 0 ? [] : await listSchedules(calls, keys, {}, page);
+      return { name, schedules, ...summary };
+    };
     const queues: Queue[] = [];
     for (let at = 0; at < names.length; at += partQueuesMax) {
       const part = await Promise.allSettled(names.slice(at, at + partQueuesMax).map(summarize));

@@ -153,3 +153,33 @@ test("an error of the search for other queues ends the command", async () => {
   );
   expect(await run("retry typo --all")).toMatchObject({ exit: 3, stdout: "" });
 });
+
+test("the limits, the reason why jobs wait, and skipped moments are shown", async () => {
+  const queue = t.boat.queue("mail");
+  const rate = { jobs: 1, windowMs: 60_000 };
+  for (const id of ["a", "b"]) await queue.add(0, { id, group: "customer/7" });
+  await t.cluster.advance("3s");
+  const run = await commandLine();
+  const label = async () => /mail {2}\((.*)\)/.exec((await run("ls")).stdout)?.[1];
+  expect(await label()).toBe("no worker");
+  await queue.setLimits({ running: 20, runningPerGroup: 1, rate });
+  await queue.work(() => gate().opened, { concurrency: 5 });
+  await t.cluster.advance(100);
+  expect((await run("show mail")).stdout).toMatch(
+    /\nwaits because +.* is reached\nlimits +20 running, 1 running per group, 1 start in 1m\n$/,
+  );
+  await queue.setLimits({ rate });
+  expect(await label()).toBe("rate limit");
+  await queue.setLimits({ running: 1 });
+  expect(await label()).toBe("running limit");
+  expect(JSON.parse((await run("ls --json")).stdout).queues).toMatchObject([
+    { limits: { running: 1 }, blockedBy: "running" },
+  ]);
+  expect((await run("jobs mail waiting")).stdout).toBe("b  TIME  0  group customer/7\n");
+  expect((await run("show mail b")).stdout).toMatch(/\ngroup +customer\/7\n/);
+  await queue.repeat("digest", {}, { everyMs: 1000, overlap: "skip" });
+  await t.cluster.advance(3500);
+  expect((await run("schedules mail")).stdout).toMatch(
+    /\n\ndigest skips a moment while a run is open; 2 skipped\n$/,
+  );
+});

@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { millis } from "../../../src/base/ids.ts";
 import { QueueMetrics, queueMetricLimits } from "../../../src/library/monitoring/queue-metrics.ts";
 import { pageOfQueues } from "../../../src/library/recipes/queue-names.ts";
-import { requestsOf, times, useBench } from "../library/recipe-support.ts";
+import { gate, requestsOf, times, useBench } from "../library/recipe-support.ts";
 
 const t = useBench();
 
@@ -40,7 +40,30 @@ test("a queue has its depth, its failures and the age of its oldest due job, und
     ),
     `rusty_boat_queue_oldest_due_seconds{${label}} 3`,
     `rusty_boat_queue_paused{${label}} 0`,
+    ...Object.entries({ pause: 0, rate: 0, running: 0, "no-worker": 1 }).map(
+      ([reason, value]) => `rusty_boat_queue_blocked{${label},reason="${reason}"} ${value}`,
+    ),
     "rusty_boat_queue_metrics_complete 1",
+  ]);
+});
+
+test("a queue has its limits, the one that is reached, and its skipped moments", async () => {
+  const queue = t.boat.queue("q");
+  await queue.setLimits({ running: 1, runningPerGroup: 2, rate: { jobs: 9, windowMs: 500 } });
+  await queue.repeat("plain", 0, { everyMs: 1000 });
+  await queue.repeat("single", 0, { everyMs: 1000, overlap: "skip" });
+  await queue.work(() => gate().opened);
+  await t.cluster.advance(3500);
+  const { skipped } = (await queue.schedules())[1]!;
+  expect(skipped).toBeGreaterThan(1);
+  const lines = (await metrics().scrape()).filter((line) => /limit|skip|blocked.* 1/.test(line));
+  expect(lines).toEqual([
+    'rusty_boat_queue_blocked{queue="q",reason="running"} 1',
+    'rusty_boat_queue_limit_running{queue="q"} 1',
+    'rusty_boat_queue_limit_running_per_group{queue="q"} 2',
+    'rusty_boat_queue_limit_rate_jobs{queue="q"} 9',
+    'rusty_boat_queue_limit_rate_window_seconds{queue="q"} 0.5',
+    `rusty_boat_queue_skipped_moments{queue="q",schedule="single"} ${skipped}`,
   ]);
 });
 

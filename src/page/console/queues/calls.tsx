@@ -6,6 +6,7 @@ import type { Requests } from "../../../library/calls.ts";
 import { keyCallsOf } from "../../../library/key-calls.ts";
 import { keysOfQueue, type QueueCalls } from "../../../library/recipes/queue/jobs.ts";
 import { type QueueSummary, summarizeQueue } from "../../../library/recipes/queue/queue-admin.ts";
+import { labelOfQueue } from "../../../library/recipes/queue/queue-texts.ts";
 import type { ReadOperation } from "../../../store/operations/command.ts";
 import { queueKeysOf } from "../../../store/operations/queue-keys.ts";
 import { formatSpan, toKey } from "../../format.ts";
@@ -55,4 +56,8 @@ export function Moment({ at }: { readonly at: number }) {
   );
 }
 
-export const Paused = () => <span class="paused">paused</span>;
+/** Why the queue starts no job. */
+export function QueueLabel({ summary }: { readonly summary: QueueSummary }) {
+  const label = labelOfQueue(summary);
+  return label === undefined ? null : <span class="queue-label">{label}</span>;
+}

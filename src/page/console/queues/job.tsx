@@ -23,7 +23,7 @@ const errorsOf = ({ errors }: JobInfo): JobInfo["errors"] =>
 const messageLengthMax = 300;
 
 export function JobSummary({ job }: { readonly job: JobInfo }) {
-  const { state, times, attempts, priority, worker, schedule, data, result } = job;
+  const { state, times, attempts, priority, group, worker, schedule, data, result } = job;
   const at = times.finishedAt ?? times.startedAt ?? times.runAt;
   const verb = {
     waiting: "due",
@@ -43,6 +43,11 @@ export function JobSummary({ job }: { readonly job: JobInfo }) {
       `took ${formatMs(times.finishedAt - times.startedAt)}`,
     attempts > 0 && formatCount(attempts, "failed attempt"),
     priority !== 0 && `priority ${priority}`,
+    group !== undefined && (
+      <>
+        group <Name name={toKey(group)} />
+      </>
+    ),
     worker !== undefined && (
       <>
         on <Name name={toKey(worker)} />
@@ -95,7 +100,7 @@ function Progress({ value }: { readonly value: unknown }) {
 }
 
 export function JobFacts({ job }: { readonly job: JobInfo }) {
-  const { times, worker, schedule, priority, attempts } = job;
+  const { times, worker, schedule, priority, group, attempts } = job;
   const moment = (at: number | undefined) =>
     at === undefined ? undefined : (
       <>
@@ -113,6 +118,7 @@ export function JobFacts({ job }: { readonly job: JobInfo }) {
     Worker: worker && <Name name={toKey(worker)} />,
     Schedule: schedule && <Name name={toKey(schedule)} />,
     Priority: `${priority}`,
+    Group: group && <Name name={toKey(group)} />,
     "Failed attempts": `${attempts}`,
   };
   return (

@@ -4,12 +4,22 @@ import { formatDuration } from "../../../base/duration.ts";
 import { setPaused } from "../../../library/recipes/queue/job-changes.ts";
 import { jobStates } from "../../../library/recipes/queue/job-types.ts";
 import { keysOfQueue } from "../../../library/recipes/queue/jobs.ts";
-import { listSchedules, removeSchedule } from "../../../library/recipes/queue/schedules.ts";
+import type { QueueSummary } from "../../../library/recipes/queue/queue-admin.ts";
+import {
+  blockTexts,
+  describeLimits,
+  describeOverlap,
+} from "../../../library/recipes/queue/queue-texts.ts";
+import {
+  listSchedules,
+  removeSchedule,
+  type Schedule,
+} from "../../../library/recipes/queue/schedules.ts";
 import { queueExists } from "../../../library/recipes/queue-names.ts";
 import { Chart } from "../../components/charts.tsx";
 import { askFirst } from "../../components/confirmation.tsx";
 import { Name, ValuePreview } from "../../components/stored-text.tsx";
-import { formatSpan, toKey } from "../../format.ts";
+import { formatSpan, toKey, upperFirst } from "../../format.ts";
 import { useLoaded } from "../../loading.ts";
 import { chartedStates } from "../../model/count-history.ts";
 import { previewOf } from "../../model/folders.ts";
@@ -20,7 +30,7 @@ import {
   countHistory,
   jsonBytes,
   Moment,
-  Paused,
+  QueueLabel,
   readingCalls,
   readSummary,
   writingCalls,
@@ -57,7 +67,7 @@ export function QueueDetail({ name }: { readonly name: string }) {
       <header class="queue-title">
         <h2>
           <Link to={routeTo({ view: "queues", find: route.value.find })}>Queues</Link> ›{" "}
-          <Name name={toKey(name)} /> {summary?.isPaused ? <Paused /> : null}
+          <Name name={toKey(name)} /> {summary === null ? null : <QueueLabel summary={summary} />}
         </h2>
         {summary?.exists && canChange(name) ? (
           <button type="button" disabled={isBusy} onClick={() => pause(!summary.isPaused)}>
@@ -72,6 +82,7 @@ export function QueueDetail({ name }: { readonly name: string }) {
         <div class="queue-parts">
           <Jobs queue={name} summary={summary} />
           <div class="stack">
+            <Limits summary={summary} />
             <section class="panel charts" aria-label="Jobs over time">
               <header>
                 <h2>Jobs over time</h2>
@@ -96,6 +107,35 @@ export function QueueDetail({ name }: { readonly name: string }) {
       )}
     </>
   );
+}
+
+function Limits({ summary }: { readonly summary: QueueSummary }) {
+  const { blockedBy } = summary;
+  const limits = describeLimits(summary);
+  return (
+    <section class="panel jobs" aria-label="Limits">
+      <header>
+        <h2>Limits</h2>
+      </header>
+      {limits === undefined ? (
+        <p class="note">
+          None. A program sets them with <code>queue.setLimits({"{ running }"})</code>.
+        </p>
+      ) : (
+        <p>At most {limits}.</p>
+      )}
+      {blockedBy === undefined ? null : (
+        <p>
+          <strong>Jobs wait because {blockTexts[blockedBy].reason}.</strong>
+        </p>
+      )}
+    </section>
+  );
+}
+
+function Overlap({ schedule }: { readonly schedule: Schedule }) {
+  const text = describeOverlap(schedule);
+  return text === undefined ? null : <p class="note">{upperFirst(text)}</p>;
 }
 
 const schedulesMax = 10;
@@ -141,9 +181,9 @@ function Schedules({ queue }: { readonly queue: string }) {
         </p>
       ) : null}
       <ul>
-        {loaded.value
-          ?.slice(0, schedulesMax)
-          .map(({ name, data, cron, timeZone, everyMs, nextAt, lastAt }) => (
+        {loaded.value?.slice(0, schedulesMax).map((schedule) => {
+          const { name, data, cron, timeZone, everyMs, nextAt, lastAt } = schedule;
+          return (
             <li key={name}>
               <header>
                 <Name name={toKey(name)} />
@@ -174,9 +214,11 @@ function Schedules({ queue }: { readonly queue: string }) {
                   </>
                 )}
               </p>
+              <Overlap schedule={schedule} />
               <ValuePreview preview={previewOf(jsonBytes(data))} />
             </li>
-          ))}
+          );
+        })}
       </ul>
     </section>
   );

@@ -9,7 +9,7 @@ import type { Read } from "../../model/reader.ts";
 import { Link, Pager, ReadingState, usePaging, useShortcuts } from "../controls.tsx";
 import { Scope } from "../named-keys.tsx";
 import { navigate, route, routeTo } from "../route.ts";
-import { countHistory, Paused, readingCalls, readSummary } from "./calls.tsx";
+import { countHistory, QueueLabel, readingCalls, readSummary } from "./calls.tsx";
 import { QueueDetail } from "./queue-detail.tsx";
 
 const queuesMax = 20;
@@ -104,7 +104,7 @@ function Row({ queue }: { readonly queue: Queue }) {
         <Link to={place}>
           <Name name={toKey(queue.name)} />
         </Link>{" "}
-        {queue.isPaused ? <Paused /> : null}
+        <QueueLabel summary={queue} />
       </th>
       {jobStates.map((state) => (
         <td key={state} data-title={upperFirst(state)}>

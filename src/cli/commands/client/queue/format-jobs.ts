@@ -2,6 +2,11 @@
 import { formatDuration } from "../../../../base/duration.ts";
 import { type JobInfo, jobStates } from "../../../../library/recipes/queue/job-types.ts";
 import type { QueueSummary } from "../../../../library/recipes/queue/queue-admin.ts";
+import {
+  blockTexts,
+  describeLimits,
+  describeOverlap,
+} from "../../../../library/recipes/queue/queue-texts.ts";
 import type { Schedule } from "../../../../library/recipes/queue/schedules.ts";
 import { escapeControl, formatColumns, pluralize, shorten } from "../../../output/format-values.ts";
 
@@ -30,15 +35,19 @@ export const formatSummary = (summary: QueueSummary): string =>
       summary.waiting === 0
         ? undefined
         : formatDuration(1000 * Math.floor(summary.oldestWaitingMs / 1000)),
+    "waits because": summary.blockedBy && blockTexts[summary.blockedBy].reason,
+    limits: describeLimits(summary),
   });
 
 /** The time is that by which the list is ordered, or the start of a running job. */
 export const formatJobs = (jobs: readonly JobInfo[]): string =>
   table(
-    jobs.map(({ id, state, times, attempts, priority, worker, progress, errors, result, data }) => {
+    jobs.map((job) => {
+      const { id, state, times, attempts, priority, worker, progress, errors, result, data } = job;
       const error = state === "completed" ? undefined : errors.at(-1);
       const notes = [
         priority !== 0 && `priority ${priority}`,
+        job.group !== undefined && `group ${shorten(job.group, 40)}`,
         attempts > 0 && pluralize(attempts, "failed attempt"),
         error !== undefined && shorten(error.message || error.name, 100),
         state === "running" && worker !== undefined && `on ${worker}`,
@@ -60,14 +69,20 @@ export const formatJobs = (jobs: readonly JobInfo[]): string =>
 export function formatJob(job: JobInfo): string {
   const { id, state, times, priority, attempts, worker, schedule } = job;
   const facts = factsOf({
-    ...{ id, state, priority, "failed attempts": attempts, worker, schedule },
-    ...{ added: formatMoment(times.addedAt), due: formatMoment(times.runAt) },
-    ...{ started: formatMoment(times.startedAt), finished: formatMoment(times.finishedAt) },
-    ...{
-      data: formatJson(job.data),
-      progress: formatJson(job.progress),
-      result: formatJson(job.result),
-    },
+    id,
+    state,
+    priority,
+    group: job.group,
+    "failed attempts": attempts,
+    worker,
+    schedule,
+    added: formatMoment(times.addedAt),
+    due: formatMoment(times.runAt),
+    started: formatMoment(times.startedAt),
+    finished: formatMoment(times.finishedAt),
+    data: formatJson(job.data),
+    progress: formatJson(job.progress),
+    result: formatJson(job.result),
   });
   const errors = job.errors.map(({ attempt, at, name, message, code, stack, cause }) => {
     const title = [`attempt ${attempt}`, formatMoment(at), code].filter(Boolean).join("  ");
@@ -80,8 +95,13 @@ export function formatJob(job: JobInfo): string {
   return [facts, ...errors].join("\n\n");
 }
 
-export const formatSchedules = (schedules: readonly Schedule[]): string =>
-  table([
+/** The rules for overlaps follow the table, which has no room for them in 80 columns. */
+export function formatSchedules(schedules: readonly Schedule[]): string {
+  const overlaps = schedules.flatMap((schedule) => {
+    const text = describeOverlap(schedule);
+    return text === undefined ? [] : escapeControl(`${schedule.name} ${text}`);
+  });
+  const rows = table([
     ["schedule", "runs", "next", "last", "data"],
     ...schedules.map(({ name, cron, timeZone = "UTC", everyMs, nextAt, lastAt, data }) => [
       name,
@@ -91,3 +111,5 @@ export const formatSchedules = (schedules: readonly Schedule[]): string =>
       shorten(formatJson(data) ?? "-", 60),
     ]),
   ]);
+  return overlaps.length === 0 ? rows : [rows, "", ...overlaps].join("\n");
+}

@@ -90,7 +90,8 @@ async function explainUnchanged(
 }
 
 const showCommand = command({
-  description: "Show the state of a queue, or one job with its data, progress, result and errors.",
+  description:
+    "Show the state and the limits of a queue, or one job with its data, progress, result and errors.",
   args: { name, job: optionalArgument("Id of a job"), ...clientArgs },
   examples: {
     "rusty-boat client queue show mail": "",
@@ -199,7 +200,7 @@ const pauseCommand = (verb: "pause" | "resume", description: string) =>
   });
 
 const schedulesCommand = command({
-  description: "List the schedules of a queue, with their next and last run.",
+  description: "List the schedules of a queue, with their next and last run, and skipped moments.",
   args: { name, ...clientArgs },
   examples: { "rusty-boat client queue schedules mail": "" },
   run: (call) =>

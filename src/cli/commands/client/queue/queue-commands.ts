@@ -2,12 +2,13 @@
 import { exitCodes, OperatorError } from "../../../../base/error.ts";
 import { keysOfQueue } from "../../../../library/recipes/queue/jobs.ts";
 import {
-  countJobs,
   type FailedJob,
   failedJobs,
   queueNames,
   resolveFailed,
+  summarizeQueue,
 } from "../../../../library/recipes/queue/queue-admin.ts";
+import { labelOfQueue } from "../../../../library/recipes/queue/queue-texts.ts";
 import { countIn, flag, option, optionalArgument, text } from "../../../args/flag-values.ts";
 import { usageError } from "../../../args/usage-errors.ts";
 import { command, group } from "../../../command.ts";
@@ -22,18 +23,21 @@ const countNames = ["waiting", "delayed", "running", "failed"] as const;
 const partQueuesMax = 50;
 
 const listCommand = command({
-  description: "List the queues with their numbers of jobs.",
+  description: "List the queues with their numbers of jobs, and why waiting jobs do not start.",
   args: { prefix: optionalArgument("Only queues whose names begin with it"), ...clientArgs },
   examples: { "rusty-boat client queue ls": "", "rusty-boat client queue ls billing/ --json": "" },
   run: (call) =>
     withKeyCalls(call, async (boat) => {
       const { output, messages } = call.context;
       const names = await queueNames(boat, call.args.prefix ?? "", {});
-      const count = async (name: string) => ({
-        name,
-        ...(await countJobs(boat, keysOfQueue(name), {})),
-        ...((await boat.get(keysOfQueue(name).paused)) === null ? {} : { isPaused: true }),
-      });
+      const count = async (name: string) => {
+        const calls = { root: boat, unixMs: Date.now };
+        const summary = await summarizeQueue(calls, keysOfQueue(name), {});
+        const { waiting, delayed, running, failed, limits, blockedBy } = summary;
+        const isPaused = summary.isPaused || undefined;
+        const fields = { name, waiting, delayed, running, failed, isPaused, limits, blockedBy };
+        return { fields, label: labelOfQueue(summary) };
+      };
       const queues: Awaited<ReturnType<typeof count>>[] = [];
       for (let at = 0; at < names.length; at += partQueuesMax)
         queues.push(...(await Promise.all(names.slice(at, at + partQueuesMax).map(count))));
@@ -41,15 +45,15 @@ const listCommand = command({
         return await messages.printLine("no queues");
       const line = (counts: readonly (string | number)[], name: string): string =>
         `${counts.map((cell) => `${cell}`.padStart(8)).join(" ")}  ${escapeControl(name)}`;
-      const rows = queues.map((queue) =>
+      const rows = queues.map(({ fields, label }) =>
         line(
-          countNames.map((state) => queue[state]),
-          queue.isPaused === true ? `${queue.name}  (paused)` : queue.name,
+          countNames.map((state) => fields[state]),
+          label === undefined ? fields.name : `${fields.name}  (${label})`,
         ),
       );
       await output.print({
         text: () => [output.colors.dim(line(countNames, "queue")), ...rows].join("\n"),
-        json: () => ({ ok: true, queues }),
+        json: () => ({ ok: true, queues: queues.map(({ fields }) => fields) }),
       });
     }),
 });

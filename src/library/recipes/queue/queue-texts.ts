@@ -1,0 +1,40 @@
+/** The words in which the page and `client queue` describe limits, and a queue that starts no job. */
+import { formatDuration } from "../../../base/duration.ts";
+import type { QueueSummary } from "./queue-admin.ts";
+import type { Schedule } from "./schedules.ts";
+
+/** @internal */
+export type BlockReason = NonNullable<QueueSummary["blockedBy"]>;
+
+/** @internal `label` stands beside the name of a queue. */
+export const blockTexts: Readonly<Record<BlockReason, Record<"label" | "reason", string>>> = {
+  pause: { label: "paused", reason: "the queue is paused" },
+  rate: { label: "rate limit", reason: "the rate limit is reached" },
+  running: { label: "running limit", reason: "a limit on running jobs is reached" },
+  "no-worker": { label: "no worker", reason: "no worker takes jobs" },
+};
+
+/** @internal A pause is shown also while no job waits. */
+export const labelOfQueue = ({ isPaused, blockedBy }: QueueSummary): string | undefined =>
+  isPaused ? blockTexts.pause.label : blockedBy && blockTexts[blockedBy].label;
+
+/** @internal `20 running, 2 running per group, 10 starts in 1s` */
+export function describeLimits({ limits = {} }: QueueSummary): string | undefined {
+  const { running, runningPerGroup, rate } = limits;
+  const parts: string[] = [];
+  if (running !== undefined) parts.push(`${running} running`);
+  if (runningPerGroup !== undefined) parts.push(`${runningPerGroup} running per group`);
+  if (rate !== undefined) {
+    const starts = rate.jobs === 1 ? "1 start" : `${rate.jobs} starts`;
+    parts.push(`${starts} in ${formatDuration(rate.windowMs)}`);
+  }
+  return parts.join(", ") || undefined;
+}
+
+/** @internal */
+export function describeOverlap({ overlap, skipped = 0 }: Schedule): string | undefined {
+  if (overlap === undefined) return undefined;
+  const rule = overlap === "skip" ? "skips a moment" : "delays its next job";
+  const count = skipped === 0 && overlap === "wait" ? "" : `; ${skipped} skipped`;
+  return `${rule} while a run is open${count}`;
+}
