@@ -20,8 +20,8 @@ afterEach(() => {
 
 const rate = { limit: 1, windowMs: 5000 };
 
-async function start() {
-  const { cluster, boat, target, client, store } = await simulatedEtcd();
+async function start(level?: number) {
+  const { cluster, boat, target, client, store } = await simulatedEtcd(1, level);
   cleanups.push(() => cluster.close());
   const machine = machineOf(target);
   const optionsOf = (own: Client) => {
@@ -279,4 +279,40 @@ test("a worker follows a schedule that a restore has set back", async () => {
   await restoreBackup({ ...options, target, overwrites: true });
   await cluster.advance("2s");
   expect(seen).toEqual(Array(2).fill("hourly@2030-01-01T01:00:00.000Z"));
+});
+
+test.each(["an import", "a restore", "a restore over later changes"])(
+  "%s keeps the limits of a queue, the turns of its groups, and the place of a running job",
+  async (how) => {
+    const old = await start();
+    const queue = old.boat.queue("q");
+    await queue.setLimits({ runningPerGroup: 1 });
+    for (const id of ["c1", "c2", "b1", "b2", "a1"]) await queue.add(id, { id, group: id[0] });
+    await queue.add("a2", { id: "a2", group: "a", delayMs: 9e6 });
+    const stuck = await queue.work(() => new Promise(() => undefined), { ttlMs: 3000 });
+    await old.cluster.advance(50);
+    const saved = await old.save();
+    const target = await old.backUp();
+    await stuck.stop({ timeoutMs: 0 });
+    await old.work();
+    const { boat, cluster, options, load, save, work } = how.endsWith("changes")
+      ? old
+      : await start();
+    if (how === "an import") await load(saved, { isOwn: false });
+    else await restoreBackup({ ...options, target, overwrites: true });
+    expect((await save()).map(({ key }) => key)).toEqual(saved.map(({ key }) => key));
+    expect(await boat.queue("q").get("a2")).toMatchObject({ state: "delayed", group: "a" });
+    expect(await work()).toEqual(["b1", "a1", "b2"]);
+    await cluster.advance("3s");
+    expect(await work()).toEqual(["c1", "c2"]);
+  },
+);
+
+test("an import says that limits and groups need feature level 4", async () => {
+  const old = await start();
+  await old.boat.queue("q").add(1, { group: "a" });
+  const { load } = await start(3);
+  expect(await load(await old.save(), { isOwn: false })).toEqual([
+    expect.stringContaining("no job of a group starts"),
+  ]);
 });
