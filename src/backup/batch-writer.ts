@@ -219,6 +219,7 @@ export class BatchWriter {
     await this.finish();
     await this.#live?.finish();
     await this.#jobKeys.wakeWorkers();
+    await this.#jobKeys.checkLevel();
   }
 
   /** Writes the keys that create a lease one by one, and then the others together. */

@@ -48,7 +48,9 @@ export class JobKeys {
   /** Queues of feature level 2. Their clock key carries their cluster time into another store. */
   readonly #withClock = new Set<string>();
   readonly #unwatched = new Set<string>();
-  #hasLimitsOrGroups = false;
+  /** One of the written queues that have limits or groups. */
+  #withLimits: string | undefined;
+  #isLevelTooLow = false;
   #leadMs: Promise<number> | null = null;
 
   constructor(destination: Destination) {
@@ -78,8 +80,7 @@ export class JobKeys {
   }
 
   get warnings(): readonly string[] {
-    if (!this.#hasLimitsOrGroups || this.#destination.connection.supports("queue-limits"))
-      return [];
+    if (!this.#isLevelTooLow) return [];
     return [
       "below feature level 4, the limits of queues do not apply, and no job of a group starts; run `cluster upgrade`",
     ];
@@ -90,8 +91,32 @@ export class JobKeys {
       const parsed = value === null ? null : parseQueueKey(key);
       if (parsed !== null && unwatchedKinds.includes(parsed.kind))
         this.#unwatched.add(parsed.queue);
-      this.#hasLimitsOrGroups ||= parsed !== null && fourthLevelKinds.includes(parsed.kind);
+      if (parsed !== null && fourthLevelKinds.includes(parsed.kind))
+        this.#withLimits = parsed.queue;
     }
+  }
+
+  /** Finds out whether the cluster can run the queues that were written. It writes nothing. */
+  async checkLevel(): Promise<void> {
+    if (this.#withLimits === undefined) return;
+    const { waiting: prefix, clock, running: into, ranked } = queueKeysOf(this.#withLimits);
+    const take: TxnOperation = {
+      kind: "take",
+      prefix,
+      clock,
+      into,
+      ranked,
+      delayMs: 0,
+      limit: 0,
+      withGroups: true,
+    };
+    const reply = await this.#destination.connection.using("queue-limits", () =>
+      this.#destination.expect(
+        { kind: "txn", compare: { kind: "and", operands: [] }, success: [], failure: [take] },
+        "transacted",
+      ),
+    );
+    this.#isLevelTooLow = reply === null;
   }
 
   /** Tells idle workers that their queue has got schedules or running jobs. The key does not stay, so the store equals its input. */

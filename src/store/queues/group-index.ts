@@ -137,7 +137,7 @@ export class GroupIndex {
     const { keys } = this;
     const groups = new Set<string>();
     // A renewal deletes one key of a job and writes another, so the job keeps its place.
-    const places = new Map<string, boolean>();
+    const places = new Map<string, { readonly group: string; readonly isHeld: boolean }>();
     for (const key of changed) {
       const isRunning = key.startsWith(keys.groupedRunning);
       if (!isRunning && !key.startsWith(keys.grouped)) continue;
@@ -148,13 +148,16 @@ export class GroupIndex {
       if (!isRunning && !key.startsWith(keys.grouped + rankedLater)) groups.add(group);
       else if (isRunning || isGroupOfSchedule(group)) {
         const place = placePrefix(keys, group) + stamp;
-        places.set(place, places.get(place) === true || view.peek(key) !== undefined);
-        groups.add(group);
+        const isHeld = places.get(place)?.isHeld === true || view.peek(key) !== undefined;
+        places.set(place, { group, isHeld });
       }
     }
-    for (const [place, isHeld] of places) {
-      if (!isHeld) this.#deleteIfPresent(place);
-      else if (view.peek(place) === undefined) this.#put(place, "");
+    for (const [place, { group, isHeld }] of places) {
+      // Neither a renewal nor an import, which has written the place before, changes the group.
+      if (isHeld && view.peek(place) !== undefined) continue;
+      if (isHeld) this.#put(place, "");
+      else this.#deleteIfPresent(place);
+      groups.add(group);
     }
     for (const group of groups) this.update(group, newTurns?.get(group));
     const { running } = this.limits;
@@ -193,6 +196,11 @@ export class GroupIndex {
 export function updateQueues(view: QueueView): void {
   const changed = view.drainJobKeys();
   if (changed.length === 0) return;
-  for (const [queue, keys] of Map.groupBy(changed, queueNameOf))
-    if (queue !== undefined) new GroupIndex(view, queue).onJobsChanged(keys);
+  const byQueue = new Map<string, string[]>();
+  for (const key of changed) {
+    const queue = queueNameOf(key)!;
+    if (!byQueue.has(queue)) byQueue.set(queue, []);
+    byQueue.get(queue)!.push(key);
+  }
+  for (const [queue, keys] of byQueue) new GroupIndex(view, queue).onJobsChanged(keys);
 }

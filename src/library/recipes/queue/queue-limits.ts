@@ -1,5 +1,10 @@
 /** The limits of a queue, and why it starts no job. The store enforces them (store/queues/take-jobs.ts). */
-import { rateKey, turnPrefix, windowOfKey } from "../../../store/operations/queue-keys.ts";
+import {
+  rateKey,
+  timeOfStamp,
+  turnPrefix,
+  windowOfKey,
+} from "../../../store/operations/queue-keys.ts";
 import {
   decodeLimits,
   type QueueLimits,
@@ -11,7 +16,7 @@ import { checkCount, checkFields, checkOptions, checkTtl } from "../../arguments
 import { type CallOptions, callOptions, type ReadOptions } from "../../calls.ts";
 import type { KeyCalls } from "../../key-calls.ts";
 import type { Range } from "../../range.ts";
-import { needsLevel4, type QueueCalls, type QueueKeys, timeOfStamp } from "./jobs.ts";
+import { needsLevel4, type QueueCalls, type QueueKeys } from "./jobs.ts";
 import { type QueueTime, queuedRanges } from "./queue-time.ts";
 
 export type { QueueLimits };
