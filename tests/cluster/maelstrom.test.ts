@@ -20,6 +20,22 @@ const up = (nodes: number, seed: number): Promise<MaelstromNetwork> => {
   return MaelstromNetwork.up({ nodes, folder, adapter, random: seededRandom(seed) });
 };
 
+async function askOnce(
+  network: MaelstromNetwork,
+  node: string,
+  body: JsonObject,
+): Promise<JsonObject> {
+  const answer = await network.request({ client: "c1", node, body, withinMs: 5000 });
+  return answer.kind === "answer" ? answer.body : { type: "silence" };
+}
+
+/** Repeats the request after error 11, which says that it had no effect. Any other answer counts. */
+const askUntilAvailable = (network: MaelstromNetwork, node: string, body: JsonObject) =>
+  eventually(`${node} is available`, async () => {
+    const answer = await askOnce(network, node, body);
+    return answer["code"] === 11 ? null : answer;
+  });
+
 afterAll(() => {
   for (const folder of folders) rmSync(folder, { recursive: true, force: true });
 });
@@ -34,10 +50,7 @@ describe("a single node", () => {
   });
   afterAll(() => network.end());
 
-  const ask = async (body: JsonObject): Promise<JsonObject> => {
-    const answer = await network.request({ client: "c1", node: "n0", body, withinMs: 5000 });
-    return answer.kind === "answer" ? answer.body : { type: "silence" };
-  };
+  const ask = (body: JsonObject) => askUntilAvailable(network, "n0", body);
 
   test("responds to reads and compare-and-set of a missing key with error 20", async () => {
     expect(await ask({ type: "read", key: "none" })).toMatchObject({ type: "error", code: 20 });
@@ -74,10 +87,7 @@ describe("a single node", () => {
 
 test("a node without a quorum reports that a write failed or that its outcome is unknown", async () => {
   const network = await up(3, 2);
-  const ask = async (node: string, body: JsonObject): Promise<JsonObject> => {
-    const answer = await network.request({ client: "c1", node, body, withinMs: 5000 });
-    return answer.kind === "answer" ? answer.body : { type: "silence" };
-  };
+  const ask = (node: string, body: JsonObject) => askOnce(network, node, body);
   const written = (value: number) => async () =>
     (await ask("n0", { type: "write", key: "k", value }))["type"] === "write_ok" ? "yes" : null;
   await eventually("there is a leader", written(1));
@@ -87,7 +97,9 @@ test("a node without a quorum reports that a write failed or that its outcome is
   expect((await ask("n0", { type: "read", key: "k" }))["code"]).toBe(11);
   network.heal();
   await eventually("the cluster accepts writes again", written(3));
-  expect(await ask("n2", { type: "read", key: "k" })).toMatchObject({ value: 3 });
+  expect(await askUntilAvailable(network, "n2", { type: "read", key: "k" })).toMatchObject({
+    value: 3,
+  });
   expect(network.protocolErrors).toEqual([]);
   await network.end();
 });

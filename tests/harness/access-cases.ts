@@ -113,8 +113,8 @@ const permitted = {
   ],
   schedule: [{ prefix: "a/due/", clock: "a/clock", unique: "a/id", delayMs: 0, value }],
   take: [{ prefix: "a/due/", clock: "a/clock", into: "a/run/", delayMs: 0, limit: 1 }],
-  admit: [{ key: "a/rate", limit: 5, windowMs: 60_000, cost: 1 }],
-  "lease-grant": [{ ttlMs: 60_000, lease: 0 }],
+  admit: [{ key: "a/rate", limit: 5, windowMs: 3_600_000, cost: 1 }],
+  "lease-grant": [{ ttlMs: 3_600_000, lease: 0 }],
   "lease-keep-alive": [{ lease }],
   "leases-keep-alive": [{ leases: [lease] }],
   "lease-keys": [{ lease, after: "" }],
@@ -170,9 +170,15 @@ function placesOf(operation: Operation): Operation[] {
   return [...(isAlone ? [operation] : []), inThen, inElse, { ...inThen, success: [inElse] }];
 }
 
-/** `target` has the secret of the cluster. All named keys are revoked afterwards. */
+/** `target` has the secret of the cluster. All named keys are revoked afterwards, also after a failure. */
 export async function checkAllKinds(target: ClientTarget): Promise<void> {
   const operator = await Client.open(target);
+  await using _cleanup = {
+    async [Symbol.asyncDispose]() {
+      await replyOf(operator, { kind: "access", change: { kind: "revoke-all-keys" } });
+      operator.close();
+    },
+  };
   const otherKeys = await createKey(operator, "other", { write: ["b/"] });
   const other = await Client.open({ ...target, keys: otherKeys });
   const grant = async (client: Client, more = {}): Promise<number> =>
@@ -187,7 +193,11 @@ export async function checkAllKinds(target: ClientTarget): Promise<void> {
     await replyOf(operator, { ...listAllKeys, includeValues: true }),
     await replyOf(operator, { kind: "history", key: "b/key", before: 0, limit: 10 }),
     await replyOf(operator, { kind: "access-read", query: { kind: "principals", after: "" } }),
-    (await replyOf(operator, { kind: "leases", after: 0, limit: 100 })).items,
+    // The list has the moment at which a key with a TTL expires. Here that moment is converted to
+    // cluster time, which falls behind the time of day whenever the leader is stalled.
+    (await replyOf(operator, { kind: "leases", after: 0, limit: 100 })).items.map((item) =>
+      item.origin === "put" ? { ...item, deadline: null } : item,
+    ),
   ];
   const foreign = (field: unknown, name: string) => {
     if (field === lease) return [fullLease, emptyLease];
@@ -241,8 +251,7 @@ export async function checkAllKinds(target: ClientTarget): Promise<void> {
   await replyOf(other, putOperation(`b/${hidden}`, encodeUtf8(hidden)));
   const leader = operator.report().find((node) => node.reachability.role?.kind === "leads")!;
   await checkMessages(target, leader.address, { own, child });
-  await replyOf(operator, { kind: "access", change: { kind: "revoke-all-keys" } });
-  for (const client of [operator, other]) client.close();
+  other.close();
 }
 
 const watch = { id: 1, next: 1, receiveWindow: 1 << 20, prefix: "b/" };
