@@ -167,6 +167,35 @@ type AdminRequestOptions = {
 
 const adminTiming = { responseMs: 300, retryMs: 50 } as const;
 
+const transferPacing = { attemptsMax: 3, intervalMs: 3000, silentMs: 2000 } as const;
+
+/**
+ * Paces the attempts of a leadership transfer, because each one pauses the writes. After an
+ * attempt, the requests carry no term for a while, so they only ask for its outcome.
+ */
+class TransferAttempts {
+  #count = 0;
+  #nextAt = 0;
+  #silentSince: number | null = null;
+
+  onStarted(now: number): void {
+    this.#count += 1;
+    this.#nextAt = now + transferPacing.intervalMs;
+    this.#silentSince = null;
+  }
+
+  next(now: number): "start" | "wait" | "give-up" {
+    if (now < this.#nextAt) return "wait";
+    return this.#count < transferPacing.attemptsMax ? "start" : "give-up";
+  }
+
+  /** A target that has just been started needs a moment until the leader hears from it. */
+  waitsForTarget(now: number): boolean {
+    this.#silentSince ??= now;
+    return now < this.#silentSince + transferPacing.silentMs;
+  }
+}
+
 /**
  * Sends a membership change, a leadership transfer or an upgrade, and retries it until it is done, is refused, or times out. Follows
  * redirects to the leader, and updates the expected version after a conflict (see protocol/admin-messages.ts).
@@ -175,7 +204,8 @@ export async function runAdminRequest(options: AdminRequestOptions): Promise<Adm
   const deadline = performance.now() + options.timeoutMs;
   let leader: Address | null = null;
   let attempt = 0;
-  let expected: ExpectedVersion = { configurationIndex: null, term: null };
+  let expected: ExpectedVersion = noVersion;
+  const transfer = options.action.kind === "transfer" ? new TransferAttempts() : null;
   let reason: AdminPendingReason | null = null;
   while (performance.now() < deadline) {
     const nodes = options.nodes();
@@ -185,13 +215,22 @@ export async function runAdminRequest(options: AdminRequestOptions): Promise<Adm
       case "done":
         return { kind: "done" };
       case "refused":
+        if (outcome.reason === "no-successor" && transfer?.waitsForTarget(performance.now())) break;
         return { kind: "refused", reason: outcome.reason };
-      case "version-conflict":
+      case "version-conflict": {
+        const next = transfer?.next(performance.now()) ?? "start";
+        if (next === "give-up") return { kind: "refused", reason: "no-successor" };
+        if (next === "wait") break;
         expected = outcome;
         continue;
+      }
       case "pending":
         leader = target ?? null;
         reason = outcome.reason;
+        if (transfer !== null && reason === "started") {
+          transfer.onStarted(performance.now());
+          expected = noVersion;
+        }
         options.onWaiting?.(reason);
         break;
       case "not-leader":
@@ -208,6 +247,8 @@ export async function runAdminRequest(options: AdminRequestOptions): Promise<Adm
 }
 
 type ExpectedVersion = { readonly configurationIndex: LogIndex | null; readonly term: Term | null };
+
+const noVersion: ExpectedVersion = { configurationIndex: null, term: null };
 
 /** A node that names itself or no node as the leader gives no useful redirect. */
 function redirectTarget(target: Address | undefined, redirect: string | null): Address | null {

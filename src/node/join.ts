@@ -168,7 +168,7 @@ export const refusalMessages: Readonly<Record<AdminRefusalReason, string>> = {
   "last-voter": "the cluster would have no voter left",
   "too-many-members": "the cluster has reached the maximum number of members",
   "not-a-voter": "the node is not a voter",
-  "no-successor": "no other voter responds",
+  "no-successor": "the node does not respond, or does not win its election; the leader stays",
   "not-permitted": "only the secret of the nodes or an operator's key permits it",
   "release-too-old": "the release of a node does not support the feature level",
   "unknown-request": "the release of the leader does not know this request",

@@ -2,9 +2,10 @@
  * Leadership transfer (dissertation 3.10): the leader accepts no new commands, waits until the target has the whole
  * log, and then sends it TimeoutNow.
  */
+import { assert, must } from "../base/assert.ts";
 import type { NodeId } from "../base/ids.ts";
-import { addMs } from "../base/ids.ts";
-import type { Leader, RaftState } from "./state.ts";
+import { addMs, indexAfter } from "../base/ids.ts";
+import type { Leader, Progress, RaftState } from "./state.ts";
 import { reportEvent, send } from "./state.ts";
 
 /** A voter that has not responded for this many heartbeat intervals is no transfer target. */
@@ -42,16 +43,34 @@ export function startTransfer(state: RaftState, target: NodeId): TransferResult 
   return "started";
 }
 
+function isSilent({ now, settings }: RaftState, role: Leader, progress: Progress): boolean {
+  const silentMsMax = responsiveHeartbeats * settings.timing.heartbeatMs + role.pace.slackMs;
+  return now > addMs(progress.lastContactAt, silentMsMax);
+}
+
+/**
+ * Returns why a transfer to the follower `target` would pause the writes in vain, or null. A
+ * follower that has lacked an entry for an election timeout would not get it before the deadline.
+ */
+export function transferObstacle(state: RaftState, target: NodeId): "silent" | "behind" | null {
+  const { role, log, settings } = state;
+  assert(role.kind === "leader", "only a leader transfers its leadership");
+  const progress = must(role.followers.get(target), "the target is a follower");
+  if (isSilent(state, role, progress)) return "silent";
+  if (progress.matchIndex === log.lastIndex) return null;
+  if (progress.matchIndex < log.base.index) return "behind";
+  const missingMs = role.clusterTime - log.entryAt(indexAfter(progress.matchIndex)).time;
+  return missingMs >= settings.timing.electionMsMin ? "behind" : null;
+}
+
 /** Returns the responsive voter with the most up-to-date log, or null. */
 export function bestTransferTarget(state: RaftState): NodeId | null {
   if (state.role.kind !== "leader") return null;
-  const { now, settings } = state;
-  const silentMsMax = responsiveHeartbeats * settings.timing.heartbeatMs + state.role.pace.slackMs;
   let best: NodeId | null = null;
   let bestMatch = -1;
   for (const [id, progress] of state.role.followers) {
     if (!state.membership.current.voters.includes(id) || progress.matchIndex <= bestMatch) continue;
-    if (now > addMs(progress.lastContactAt, silentMsMax)) continue;
+    if (isSilent(state, state.role, progress)) continue;
     best = id;
     bestMatch = progress.matchIndex;
   }

@@ -11,9 +11,13 @@ import { unreachable } from "../base/assert.ts";
 import type { Millis, NodeId } from "../base/ids.ts";
 import type { AdminCommand, AdminOutcome } from "../protocol/admin-messages.ts";
 import { applyConfigurationChanges, withMemberInfo } from "../raft/configuration-change.ts";
-import { bestTransferTarget, transferRefusal } from "../raft/leadership-transfer.ts";
+import {
+  bestTransferTarget,
+  transferObstacle,
+  transferRefusal,
+} from "../raft/leadership-transfer.ts";
 import { membershipChangeRefusal } from "../raft/membership-change.ts";
-import type { step } from "../raft/raft.ts";
+import { proposalRefusal, type step } from "../raft/raft.ts";
 import { knownLeader, type RaftState } from "../raft/state.ts";
 import type { LevelKeeper } from "./level-keeper.ts";
 import type { ReplicaTransport } from "./transport.ts";
@@ -106,14 +110,19 @@ export class AdminHandler {
   #transfer(now: Millis, command: CommandOfKind<"transfer">): AdminOutcome {
     const state = this.#state;
     if (command.target === state.settings.me) return { kind: "done" };
+    if (proposalRefusal(state) !== null) return pending("transferring-leadership");
     if (command.expectedVersion !== state.term) return versionConflict(state);
     const target = command.target ?? bestTransferTarget(state);
     if (target === null) return { kind: "refused", reason: "no-successor" };
     const refusal = transferRefusal(state, target);
     switch (refusal) {
-      case null:
+      case null: {
+        const obstacle = transferObstacle(state, target);
+        if (obstacle === "silent") return { kind: "refused", reason: "no-successor" };
+        if (obstacle === "behind") return pending("not-caught-up");
         this.#step(state, now, { kind: "transfer-leadership", target });
         return started;
+      }
       case "already-leader":
         return { kind: "done" };
       case "transferring-leadership":

@@ -106,6 +106,33 @@ describe("an admin request", () => {
     expect(replica.administer(transfer)).toEqual({ kind: "refused", reason: "no-successor" });
   });
 
+  const toThree = { kind: "transfer", target: three, expectedVersion: term(1) } as const;
+
+  test("to transfer the leadership to a silent voter is refused, and pauses nothing", () => {
+    const replica = leading();
+    replica.wait(300);
+    replica.receive(accepted(two, 1));
+    expect(replica.administer(toThree)).toEqual({ kind: "refused", reason: "no-successor" });
+    expect(replica.administer(change(addFour))).toEqual({ kind: "pending", reason: "started" });
+  });
+
+  test.each([
+    [5, "started"],
+    [7, "not-caught-up"],
+  ])(
+    "to transfer the leadership to a voter that has lacked an entry for %i00 ms: %s",
+    (steps, reason) => {
+      const replica = leading();
+      replica.administer(change(addFour));
+      for (let step = 0; step < steps; step++) {
+        replica.wait(100);
+        replica.receive(accepted(two, 2));
+        replica.receive(accepted(three, 1));
+      }
+      expect(replica.administer(toThree)).toEqual({ kind: "pending", reason });
+    },
+  );
+
   test("can transfer the leadership, and is done if the target already leads", () => {
     const replica = leading();
     expect(replica.administer({ kind: "transfer", target: one, expectedVersion: null })).toEqual({
@@ -123,6 +150,7 @@ describe("an admin request", () => {
         reason: "transferring-leadership",
       },
     );
+    expect(replica.administer({ ...toThree, expectedVersion: null }).kind).toBe("pending");
   });
 });
 

@@ -294,7 +294,7 @@ const pendingReasons: Readonly<Record<AdminPendingReason, string>> = {
   "transferring-leadership": "the leader transfers its leadership",
   "change-in-progress": "waiting for another membership change",
   "no-commit-in-term": "waiting for the new leader to commit its first entry",
-  "not-caught-up": "waiting for the learner to catch up",
+  "not-caught-up": "waiting for the node to catch up",
   "would-lose-quorum": "too few of the future voters respond",
   "address-not-confirmed": "the node does not respond at its new address yet",
   "level-not-confirmed": "waiting for all members to confirm that they support the level",

@@ -1,0 +1,37 @@
+/** Each attempt of a leadership transfer pauses the writes, so a client makes few. */
+import { expect, spyOn, test } from "bun:test";
+import { NodeClient, runAdminRequest } from "../../../src/connection/node-client.ts";
+
+const started = { kind: "pending", reason: "started" };
+const refused = { kind: "refused", reason: "no-successor" };
+
+/** Each request takes 1.5 s. `outcomeAt` answers those that carry the term; their times are returned. */
+async function transfer(outcomeAt: (now: number) => object) {
+  let now = 0;
+  const times: number[] = [];
+  async function ask({ command }) {
+    now += 1500;
+    if (command.expectedVersion === null)
+      return { kind: "admin", outcome: { kind: "version-conflict", term: 1 } };
+    times.push(now);
+    return { kind: "admin", outcome: outcomeAt(now) };
+  }
+  using _clock = spyOn(performance, "now").mockImplementation(() => now);
+  using _open = spyOn(NodeClient, "open").mockResolvedValue({ ask, close() {} });
+  const result = await runAdminRequest({
+    action: { kind: "transfer", target: 2 },
+    nodes: () => [{ host: "127.0.0.1", port: 1 }],
+    timeoutMs: 60_000,
+  });
+  return { result, times };
+}
+
+test("a target that does not win gets three attempts, with pauses between them", async () => {
+  expect(await transfer(() => started)).toEqual({ result: refused, times: [3000, 7500, 12_000] });
+});
+
+test("a silent target has two seconds to respond", async () => {
+  expect(await transfer(() => refused)).toEqual({ result: refused, times: [3000, 4500, 6000] });
+  const { result } = await transfer((now) => (now < 4000 ? refused : { kind: "done" }));
+  expect(result).toEqual({ kind: "done" });
+});
