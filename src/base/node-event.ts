@@ -42,7 +42,13 @@ export type NodeEventCode =
   | "disk-has-room"
   | WarningCode;
 
-const warningCodes = ["quota-near", "disk-full", "writes-slowed", "clock-jumped"] as const;
+const warningCodes = [
+  "quota-near",
+  "disk-full",
+  "writes-slowed",
+  "clock-jumped",
+  "node-removed",
+] as const;
 type WarningCode = (typeof warningCodes)[number];
 
 export const isWarning = (code: NodeEventCode): boolean => warningCodes.some((one) => one === code);

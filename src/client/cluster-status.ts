@@ -24,6 +24,7 @@ import type { NodeAddress } from "./nodes.ts";
 
 export type NodeStatus = {
   readonly id: NodeId;
+  /** Its role in Raft, or "repairing" or "removed". */
   readonly role: string;
   readonly term: number;
   readonly commit: number;
@@ -124,7 +125,7 @@ export function parseNodeStatus(text: string): NodeStatus | null {
   return {
     ...(slowdown === null ? {} : { slowdown }),
     id: id.value,
-    role,
+    role: getField(value, "removed") === null ? role : "removed",
     term,
     commit,
     contentHash: getTextField(store, "hash"),

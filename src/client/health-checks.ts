@@ -44,8 +44,10 @@ const isReady: readonly Check[] = [
   { name: "disk-space", findProblem: (status) => (status?.isDiskFull ? "its disk is full" : null) },
   {
     name: "leader",
-    findProblem: (status) =>
-      status === null || status.leader === null ? "no leader is known" : null,
+    findProblem: (status) => {
+      if (status?.role === "removed") return "it was removed from the cluster";
+      return status === null || status.leader === null ? "no leader is known" : null;
+    },
   },
   {
     name: "applied",

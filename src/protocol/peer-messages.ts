@@ -320,10 +320,15 @@ export const levelMessageSchema = union({
   clock: [6, { unixMs: uint, askedAt: uint, wantsAnswer: boolean }],
   // From feature level 3 on, to the leader (replica/snapshots/backlog.ts).
   "slow-writes": [9, { step: uint }],
+  // At every level, in answer to a link probe (replica/failover/removal-monitor.ts).
+  "not-a-member": [12, { index: integer<LogIndex>(0, idLimits.uint48Max) }],
 });
 export type LevelMessage = ValueOf<typeof levelMessageSchema>;
 /** See replica/fact-keeper.ts. */
-export type Announcement = Exclude<LevelMessage, { kind: "request" | "response" | "slow-writes" }>;
+export type Announcement = Exclude<
+  LevelMessage,
+  { kind: "request" | "response" | "slow-writes" | "not-a-member" }
+>;
 
 /** The leader sends the hash of its store after it applied the entry at `index`, so that followers detect divergence. */
 export const storeHashSchema = struct({

@@ -6,7 +6,7 @@
 
 import type { Address } from "../base/address.ts";
 import { assert } from "../base/assert.ts";
-import type { LogIndex, Millis } from "../base/ids.ts";
+import type { LogIndex, Millis, NodeId } from "../base/ids.ts";
 import { addToIndex } from "../base/ids.ts";
 import { type Caller, isRestricted } from "../machine/access.ts";
 import { entryLimits } from "../protocol/entry.ts";
@@ -137,6 +137,11 @@ export class ClientService implements ApplyListener {
   holdRequests(): void {
     for (const { from, requests } of this.#received.splice(heldDatagramsMax))
       for (const { id } of requests) this.answer({ from, id }, busy);
+  }
+
+  /** Instead of `receive`, on a removed server. Its clients continue at `member`. */
+  redirect(from: Address, requests: readonly ClientRequest[], member: NodeId | null): void {
+    for (const { id } of requests) this.answer({ from, id }, this.#notLeader(member));
   }
 
   /** Handles the requests of all datagrams of a turn. Their writes are proposed in one Raft step. */
@@ -298,8 +303,7 @@ export class ClientService implements ApplyListener {
     this.#transport.respond(from, { id, outcome });
   }
 
-  #notLeader(): RequestOutcome {
-    const leader = knownLeader(this.#state);
+  #notLeader(leader: NodeId | null = knownLeader(this.#state)): RequestOutcome {
     return { kind: "not-leader", leader, address: this.#transport.addressText(leader) };
   }
 

@@ -27,6 +27,7 @@ export function describeReplica(options: {
   service: readonly Sexp[];
   counters: Counters;
   isCatchingUp: boolean;
+  isRemoved: boolean;
   /** Peers that have not confirmed this server's incarnation yet. */
   unconfirmed: readonly NodeId[];
   /** Whether a write to the journal takes longer than an election timeout. */
@@ -64,6 +65,7 @@ export function describeReplica(options: {
       ...service,
       tagged("counters", ...counts),
       ...(options.disk === null ? [] : [tagged("disk", symbol(options.disk))]),
+      ...(options.isRemoved ? [tagged("removed")] : []),
       ...(options.isCatchingUp ? [tagged("catching-up")] : []),
       ...(slowdown === null ? [] : [slowdownToSexp(slowdown)]),
       ...(unconfirmed.length === 0 ? [] : [tagged("unconfirmed-by", ...unconfirmed)]),

@@ -77,6 +77,7 @@ import { FactKeeper } from "./fact-keeper.ts";
 import { CatchUpMonitor } from "./failover/catch-up-monitor.ts";
 import { LeaderMonitor } from "./failover/leader-monitor.ts";
 import { PlannedStop } from "./failover/planned-stop.ts";
+import { RemovalMonitor } from "./failover/removal-monitor.ts";
 import { IdentityHandshake } from "./identity-handshake.ts";
 import { IdlePolicy } from "./idle/idle-policy.ts";
 import { LevelKeeper } from "./level-keeper.ts";
@@ -171,6 +172,9 @@ const needsMachine = (message: IncomingMessage): boolean =>
   message.kind === "store-hash" ||
   (message.kind === "backup-request" && isChangesQuery(message.request.query));
 
+const asksForData = ({ kind }: ClientMessage): boolean =>
+  kind === "requests" || kind === "service" || kind === "backup-request";
+
 export type ReplicaSettings = ReplicaTransportSettings &
   AccessSettings & {
     readonly timing: RaftTiming;
@@ -224,6 +228,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   readonly #leaderMonitor: LeaderMonitor;
   readonly #plannedStop: PlannedStop;
   readonly #catchUp: CatchUpMonitor;
+  readonly #removal: RemovalMonitor;
   readonly #idle: IdlePolicy;
   /** The membership configuration that was last passed to the transport. */
   #transportConfiguration: Configuration;
@@ -328,6 +333,15 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       state,
       reads: this.clientService,
       checksCatchUp: settings.checksCatchUp === true,
+    });
+    this.#removal = new RemovalMonitor({
+      state,
+      transport,
+      onRemoved: () => {
+        // A new service has no watchers.
+        this.#service = this.#createService();
+        this.#plannedStop.notifyClients(this.#removal.informant);
+      },
     });
     this.adminHandler = new AdminHandler({ state, transport, levels, step: this.#step });
     this.snapshots = this.#createSnapshotManager(recovered, definition);
@@ -521,6 +535,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       ],
       disk: this.#isDiskFull ? "full" : this.persister.isStalled(this.#now) ? "stalled" : null,
       isCatchingUp: this.#catchUp.isCatchingUp,
+      isRemoved: this.#removal.isRemoved,
       unconfirmed: this.#identityHandshake.unconfirmed,
       rejecting: this.#identityHandshake.rejectingPeers,
       addresses: this.#transport.peers.memberAddresses(),
@@ -680,6 +695,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   }
 
   #onClientMessage(from: Address, caller: Caller, message: ClientMessage): void {
+    if (this.#removal.isRemoved && asksForData(message)) return this.#redirect(from, message);
     switch (message.kind) {
       case "requests":
         return this.clientService.receive(from, caller, message.requests);
@@ -709,6 +725,13 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       default:
         return unreachable(message);
     }
+  }
+
+  /** On a removed server. After a stop notice, a client avoids the sender and turns to the named member. */
+  #redirect(from: Address, message: ClientMessage): void {
+    const { informant } = this.#removal;
+    if (message.kind === "requests") this.clientService.redirect(from, message.requests, informant);
+    this.#transport.sendStopNotice(new Set([from]), informant);
   }
 
   #onPeerMessage(message: PeerMessage): void {
@@ -744,6 +767,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     if (message.kind === "request" || message.kind === "response")
       return this.#levels.onMessage(from, message);
     if (message.kind === "slow-writes") return this.snapshots.backlog.onRequest(from, message.step);
+    if (message.kind === "not-a-member") return this.#removal.onNotice(from, message.index);
     for (const fact of this.#facts) fact.onMessage(this.#now, from, message);
   }
 
@@ -780,6 +804,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   #onLinkProbe(from: NodeId, { kind, sequence }: LinkProbe): void {
     if (kind === "request") {
       this.#linkMonitor.onProbe(from, sequence);
+      this.#removal.onProbe(from);
       return this.#transport.sendLinkProbe(from, { kind: "response", sequence });
     }
     this.#linkMonitor.onAnswer(this.#now, from, sequence);
@@ -833,6 +858,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     const { mayIdle } = this.#idle;
     this.#step(this.state, now, { kind: "flush", routeTo: this.#transport.routeTo, mayIdle });
     this.#applyConfiguration();
+    this.#removal.advance();
   }
 
   /**

@@ -109,9 +109,10 @@ export class PlannedStop {
     this.#sendNotice(votedFor);
   }
 
-  notifyClients(): void {
+  /** `member`: where the clients should continue. Default: the leader. */
+  notifyClients(member: NodeId | null = null): void {
     const { role } = this.#options.state;
-    this.#sendNotice(role.kind === "follower" ? role.leader : null);
+    this.#sendNotice(member ?? (role.kind === "follower" ? role.leader : null));
   }
 
   #sendNotice(leader: NodeId | null): void {
