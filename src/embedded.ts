@@ -46,7 +46,15 @@ export async function open(options: OpenOptions): Promise<Boat> {
   const failed = running.failed.then((cause) => reportFailure(cause, options));
   const warn = (message: string): void =>
     queueMicrotask(() => (options.log ?? printProblems)({ level: "warn", message }));
-  const node = { ...access, ways, failed, warn, makesBackup, stop: () => running.stop() };
+  const node = {
+    ...access,
+    folder: settings.data,
+    ways,
+    failed,
+    warn,
+    makesBackup,
+    stop: () => running.stop(),
+  };
   let backup: NodeBackup | null = null;
   const stop = (): Promise<void> => running.stop(backup?.stop());
   try {

@@ -1,7 +1,7 @@
 /**
  * Random sequences of `open`, writes, commands, kills and lost disks on one folder, by real processes
  * of two users. No acknowledged write disappears unless the disk is lost, and then only those that
- * the backup did not have yet. FOLDER_RUNS sets the number of sequences.
+ * the backup did not have yet. FOLDER_RUNS sets the number of sequences, of which the first is fixed.
  */
 import { expect, test } from "bun:test";
 import { chownSync, mkdirSync, mkdtempSync, readdirSync, renameSync, rmSync } from "node:fs";
@@ -215,6 +215,16 @@ const application: Opening = {
   work: "saved put",
 };
 
+/** A script writes to the new disk first. Then the holder is killed, and --fresh meets its guest. */
+const example: ValueOf<typeof steps>[] = [
+  { kind: "lose disk" },
+  { ...application, backup: "none", isRoot: true, work: "put" },
+  application,
+  { ...application, backup: "none", memoryBytes: 160 << 20, work: "put" },
+  { kind: "kill", program: 0 },
+  { kind: "command", line: "cluster up 1 --fresh" },
+];
+
 test(`no acknowledged write disappears from a folder${hasTwoUsers ? "" : " (with one user: a second one needs root)"}`, async () => {
   const sequences = fc.array(steps, { minLength: 10, maxLength: 14 });
   const property = fc.asyncProperty(fc.boolean(), sequences, async (isInstalled, sequence) => {
@@ -226,5 +236,6 @@ test(`no acknowledged write disappears from a folder${hasTwoUsers ? "" : " (with
     await machine.loseDisk();
     await machine.open({ ...application, work: "nothing" });
   });
-  await fc.assert(property, { numRuns: Number(process.env.FOLDER_RUNS ?? 2), endOnFailure: true });
+  const numRuns = Number(process.env.FOLDER_RUNS ?? 2);
+  await fc.assert(property, { numRuns, examples: [[true, example]], endOnFailure: true });
 });

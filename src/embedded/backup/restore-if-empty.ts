@@ -146,7 +146,7 @@ class Examiner {
       return { kind: "marked", source: parseRestoreMark(identity.restoreMark)?.store };
     const isUsed = (await source.currentRevision()) > 1;
     const saved = await this.#listSaved(identity, isUsed);
-    if (saved.length === 0) return this.#withoutBackup(isUsed);
+    if (saved.length === 0) return this.#withoutBackup(identity, isUsed);
     const cluster = this.#context.cluster;
     const lack = isUsed
       ? await findLack({ source, target, identity, cluster }, saved)
@@ -172,17 +172,17 @@ class Examiner {
       throw error;
     });
     if (saved === null) return false;
-    if (saved.length === 0) return this.#withoutBackup(isUsed).kind === "ready";
+    if (saved.length === 0) return this.#withoutBackup(identity, isUsed).kind === "ready";
     // Files of a store that has got its id by an upgrade have none.
     const ids = [identity.id, ...(identity.unnamedUntil > 1 ? [noStore] : [])];
     const isSaved = saved.some(({ owner }) => ids.includes(owner.id));
     return isUsed && isSaved && findReplacement(identity, revision, saved) === undefined;
   }
 
-  #withoutBackup(isUsed: boolean): StoreState {
-    const { target, log } = this.#context;
+  #withoutBackup({ id }: StoreIdentity, isUsed: boolean): StoreState {
+    const { target, checked, log } = this.#context;
     const message = `${target.location} has no backup of any keys, so nothing is restored`;
-    if (!isUsed) log({ level: "warn", message });
+    if (!isUsed || !checked.has(id)) log({ level: "warn", message });
     return { kind: "ready" };
   }
 

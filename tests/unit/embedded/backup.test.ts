@@ -207,6 +207,15 @@ test("after a build step that has left a key, `open` fails, and its advice keeps
   expect([await contentOf(boat), await contentOf(aside)]).toEqual(["order=paid", "visits=1"]);
 });
 
+test("a target without a backup is reported also if a build step has written first", async () => {
+  const { start, startPlain, problems, backup } = application("unmounted");
+  const build = await startPlain("new");
+  await build.increment("visits");
+  await build.dispose();
+  await (await start({ disk: "new" })).dispose();
+  expect(problems).toEqual([`warn: ${backup} has no backup of any keys, so nothing is restored`]);
+});
+
 test("a disk that returns after a restore, or as an older copy, is refused", async () => {
   const { start, pathOf } = await afterLoss("returned");
   await (await start({ disk: "new" })).dispose();
