@@ -17,10 +17,12 @@ import {
   reserveLevel,
   ttlBytes,
 } from "../operations/limits.ts";
+import { queueLimitsLevel } from "../operations/queue-keys.ts";
 import { type Intervals, intersect } from "../operations/rights.ts";
 import type { KeyTable } from "./key-table.ts";
 import { lockIntervals, rateLimitIntervals } from "./range-sizes.ts";
 import {
+  effectOnJobs,
   type KeyWrite,
   type KeyWrites,
   type ReserveUse,
@@ -97,15 +99,28 @@ function useReserve(store: SizedKeys, use: ReserveUse | null, growthBytes: numbe
   return used + growthBytes <= base + reserveShares[use] * reserveBytesOf(quota.memoryBytes);
 }
 
-/** Its locks have a reserve of their own. A job grows only by its error. */
-function mayExceedKeyQuota(
-  { keys, keyQuota }: SizedKeys,
-  use: ReserveUse | null,
-  growthBytes: number,
-): boolean {
-  if (use !== "lock" || keyQuota === null) return use === "job";
+type Excess = {
+  readonly use: ReserveUse | null;
+  readonly writes: KeyWrites;
+  readonly growthBytes: number;
+};
+
+/**
+ * The locks of a named key have a reserve, and from level 4 on its jobs have another one. Their
+ * results and errors get half of that, so that a queue can still be paused. Jobs move at any size:
+ * another key can have filled the queue.
+ */
+function mayExceedKeyQuota(store: SizedKeys, { use, writes, growthBytes }: Excess): boolean {
+  const { keys, keyQuota, level } = store;
+  if (keyQuota === null || (use !== "lock" && use !== "job")) return false;
+  const reserveBytes = reserveBytesOf(keyQuota.bytes);
   const lockBytes = keys.sizes.bytesIn(intersect(keyQuota.intervals, lockIntervals));
-  return lockBytes + growthBytes <= reserveBytesOf(keyQuota.bytes);
+  if (use === "lock") return lockBytes + growthBytes <= reserveBytes;
+  if (level < queueLimitsLevel) return true;
+  const effect = effectOnJobs(writes, keys);
+  if (effect === "move") return true;
+  const excessBytes = keys.sizes.bytesIn(keyQuota.intervals) + growthBytes - keyQuota.bytes;
+  return excessBytes <= (effect === "control" ? reserveBytes : reserveBytes / 2);
 }
 
 /** Checks the writes of one entry together. Each key occurs once. */
@@ -141,7 +156,8 @@ export function refuseWrites(store: SizedKeys, writes: KeyWrites): StoreFull | n
     has: (key) => store.keys.has(key),
     isGranted: (id) => store.leases.byId.get(id)?.origin === "grant",
   });
-  if (keyFull !== null && !mayExceedKeyQuota(store, use, keyGrowthBytes)) return keyFull;
+  if (keyFull !== null && !mayExceedKeyQuota(store, { use, writes, growthBytes: keyGrowthBytes }))
+    return keyFull;
   return full === null || useReserve(store, use, growthBytes) ? null : full;
 }
 

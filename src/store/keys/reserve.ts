@@ -5,7 +5,14 @@
 
 import { type LeaseId, noLease } from "../operations/command.ts";
 import { isLockKey, itemBytes } from "../operations/limits.ts";
-import { isControlKey, jobStateOfKey, queuesPrefix } from "../operations/queue-keys.ts";
+import {
+  isControlKey,
+  jobStateOfKey,
+  parseQueueKey,
+  type QueueKeyKind,
+  queueLimitsLevel,
+  queuesPrefix,
+} from "../operations/queue-keys.ts";
 
 export const reserveShares = {
   /** The completion of a job, with the writes of its handler. */
@@ -68,4 +75,49 @@ export function reserveUseOf(
   if (isInQueues && addedJobs <= removedJobs && growthBytes <= removedJobs * jobGrowthBytesMax)
     return "job";
   return endsRun ? "job-result" : null;
+}
+
+/** What a queue writes when a job moves. Their number does not grow with the jobs that have ended. */
+const bookkeepingKinds: ReadonlySet<QueueKeyKind | undefined> = new Set([
+  "clock",
+  "signal",
+  "limit",
+  "wake",
+  "place",
+  "turns",
+  "group",
+  "lastTurns",
+] as const);
+
+/** Above the longest key that the library gives a job. */
+const jobKeyBytesMax = 2 << 10;
+
+/**
+ * For writes of the use "job", from feature level 4 on. "move": jobs are taken, renewed or put back,
+ * and their values do not grow. "control": only keys that control workers are written.
+ */
+export function effectOnJobs(
+  writes: KeyWrites,
+  keys: { peek(key: string): { readonly value: Uint8Array } | undefined },
+): "move" | "control" | "growth" {
+  let isControl = true;
+  let isBookkeeping = true;
+  let hasRemovedJob = false;
+  let valueGrowthBytes = 0;
+  for (const [key, write] of writes) {
+    const stored = keys.peek(key)?.value;
+    const isJob = jobStateOfKey(key, queueLimitsLevel) !== null;
+    if (isJob) valueGrowthBytes += (write?.value.length ?? 0) - (stored?.length ?? 0);
+    if (write === null) {
+      hasRemovedJob ||= isJob && stored !== undefined;
+      continue;
+    }
+    isControl &&= isControlKey(key, queueLimitsLevel);
+    if (isJob) isBookkeeping &&= key.length <= jobKeyBytesMax;
+    else if (stored === undefined || write.value.length > stored.length)
+      isBookkeeping &&=
+        bookkeepingKinds.has(parseQueueKey(key)?.kind) && write.value.length <= controlItemBytesMax;
+  }
+  if (hasRemovedJob && isBookkeeping && valueGrowthBytes <= 0) return "move";
+  return isControl ? "control" : "growth";
 }
