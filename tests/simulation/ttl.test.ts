@@ -126,7 +126,9 @@ test("after a downtime, no later read of a transaction or a queue sees an overdu
       const entries = [(await read(tx)) ?? []].flat();
       seen.push(...entries.map((entry) => `${entry.key} ${entry.text()}`));
     });
-  const [job] = await Promise.all([
+  const [counts, list, job] = await Promise.all([
+    boat.queue("counts").counts(),
+    boat.queue("list").list({ state: "failed" }),
     boat.queue("get").get("a"),
     second((tx) => tx.get("get")),
     second((tx) => tx.get("valid")),
@@ -137,7 +139,7 @@ test("after a downtime, no later read of a transaction or a queue sees an overdu
       return (await tx.get("replaced"))?.text() === "old" ? tx.get("plain") : null;
     }),
   ]);
-  expect([seen, job]).toEqual([["valid old"], null]);
+  expect([seen, counts.failed, list, job]).toEqual([["valid old"], 0, [], null]);
 });
 
 test("keys that are refreshed or deleted all the time let a reading transaction end", async () => {

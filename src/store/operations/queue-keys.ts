@@ -33,6 +33,7 @@
  *
  *    limits                                  the limits of the queue (queue-limits.ts)
  *    limit/0                                 the starts in the window of its `rate`
+ *    moments                                 `shiftedMs` of the store when many delayed jobs were last checked
  *    waiting_wake                            empty; is written to wake the workers
  *    waiting_grouped/later/STAMP-RANK~GROUP  a job of a group
  *    waiting_grouped/ready/GROUP~RANK-STAMP  the same once it is due
@@ -83,6 +84,7 @@ const paths = {
   reserved: "reserved/",
   limit: "limit/",
   limits: "limits",
+  moments: "moments",
   wake: "waiting_wake",
   grouped: "waiting_grouped/",
   groupedRunning: "running_grouped/",

@@ -20,6 +20,7 @@ import {
   type JobRecord,
   malformedJob,
   parseJob,
+  presentRevision,
   type QueueCalls,
   type QueueKeys,
 } from "./jobs.ts";
@@ -74,7 +75,7 @@ export async function listJobs(
   checkArgument(typeof after === "string", "`after` must be `next` of the previous page", call);
   checkCount(limit, { call, name: "limit" }, limitMax);
   return await atOneRevision({}, async () => {
-    const { revision } = await boat.list({ prefix: keys.clock }, { ...limits, limit: 1 });
+    const revision = await presentRevision(boat, keys, limits);
     const now = await readQueueTime(calls, keys, limits);
     const reader = { boat, keys, at: { ...limits, at: revision } };
     const sources = await sourcesOf(reader, { state, now });

@@ -63,6 +63,10 @@ export function findJob(
     const listed = await boat.list({ from: idKey, to: `${idKey}\0` }, options);
     const { revision } = listed;
     const job = await new Search(boat, keys, id, { ...options, at: revision }).find(listed[0]);
+    // Without a key `id/ID`, the first read has not waited for the end of the job's TTL.
+    const mayBeExpired = listed.length === 0 && job?.entry.expiresAt !== undefined;
+    if (mayBeExpired && (await boat.get(job.entry.key, { ...options, at: 0 })) === null)
+      return { job: null, revision };
     return { job, revision };
   });
 }

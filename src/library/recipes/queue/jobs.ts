@@ -101,6 +101,8 @@ export type JobRecord = {
   /** After its completion, the job is kept below `recent/`. `keepIdMs` is then 0, for workers of feature level 2. */
   readonly isRecent?: true | undefined;
   readonly addedAt?: number | undefined;
+  /** The moment for which the job waits, if it was given one (moments.ts). */
+  readonly runAt?: number | undefined;
   readonly priority?: number | undefined;
   readonly attempts?: number | undefined;
   readonly keepFailedMs?: number | undefined;
@@ -280,10 +282,13 @@ export function newJob(
   const { id = hex() + hex() } = options;
   checkJobId(keys, id, call);
   const rules = checkJobRules(options, { call, hasId: options.id !== undefined });
-  const record = { id, failures: 0, expiries: 0, ...rules, addedAt: now };
+  const time = checkJobTime(options, call);
+  const record = { id, failures: 0, expiries: 0, ...rules, addedAt: now, runAt: momentIn(time) };
   const value = encodeJob(record, checkJobData(keys, data, call), call);
-  return { id, step: scheduleStep(keys, record, { value, ...checkJobTime(options, call) }) };
+  return { id, step: scheduleStep(keys, record, { value, ...time }) };
 }
+
+const momentIn = (time: DueTime): number | undefined => ("runAt" in time ? time.runAt : undefined);
 
 /** @internal The group in the keys of the job. */
 export function groupOf({ group, schedule = "", overlap }: Partial<JobRecord>): string | undefined {
@@ -320,11 +325,22 @@ export function scheduleStep(
   };
 }
 
+/** @internal A revision for several reads. The store first deletes the failed jobs that have expired. */
+export const presentRevision = async (
+  root: KeyCalls,
+  keys: QueueKeys,
+  options: CallOptions,
+): Promise<number> =>
+  (await root.list({ prefix: keys.failed }, { ...options, limit: 1, keysOnly: true })).revision;
+
 /** @internal The steps that let a job wait again, after its key was deleted. */
 export function enqueueAgain(keys: QueueKeys, record: JobRecord, time: DueTime): AnyTxnStep[] {
   // Only a delayed run of a schedule keeps the next run from passing it.
   const keepsPlace = record.overlap !== undefined && "delayMs" in time && time.delayMs === 0;
-  const fields = { value: record, ...(keepsPlace ? { delayMs: 1 } : time) };
+  const fields = {
+    value: { ...record, runAt: momentIn(time) },
+    ...(keepsPlace ? { delayMs: 1 } : time),
+  };
   return [...deleteId(keys, record), scheduleStep(keys, record, fields)];
 }
 

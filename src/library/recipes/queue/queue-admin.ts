@@ -26,6 +26,7 @@ import {
   countCompleted,
   deleteId,
   enqueueAgain,
+  presentRevision,
   type QueueCalls,
   type QueueKeys,
 } from "./jobs.ts";
@@ -117,7 +118,7 @@ export async function countJobs(
 
 async function readCounts(calls: QueueCalls, keys: QueueKeys, options: CallOptions) {
   const boat = calls.root;
-  const { revision: at } = await boat.list({ prefix: keys.clock }, { ...options, limit: 1 });
+  const at = await presentRevision(boat, keys, options);
   const now = await readQueueTime(calls, keys, options);
   const count = async (...ranges: Range[]): Promise<number> => {
     const counts = await Promise.all(ranges.map((range) => boat.count(range, { ...options, at })));

@@ -81,3 +81,23 @@ export function nextRun(
   const next = new Cron(cron, { timezone: timeZone }).nextRun(new Date(after));
   return next?.getTime() ?? null;
 }
+
+/** @internal After a smaller step back, a schedule waits, so that no moment gets a second job. */
+export const setBackMsMax = 60_000;
+
+type ScheduleTimes = {
+  readonly timing: ScheduleTiming;
+  readonly nextAt: number | null;
+  readonly lastAt?: number | undefined;
+};
+
+/** @internal The next moment if clocks were set back since `nextAt` was chosen; otherwise null. */
+export function rewoundRun({ timing, nextAt, lastAt }: ScheduleTimes, now: number): number | null {
+  const firstAfter = (time: number): number | null => {
+    const at = nextRun(timing, { last: time, now: time });
+    return at === lastAt ? nextRun(timing, { last: at, now: at }) : at;
+  };
+  const passedOver = firstAfter(now + setBackMsMax);
+  const isSetBack = passedOver !== null && passedOver < (nextAt ?? lastAt ?? 0);
+  return isSetBack ? firstAfter(now) : null;
+}

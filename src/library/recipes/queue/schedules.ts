@@ -40,7 +40,13 @@ import {
   ruleOptions,
   scheduleStep,
 } from "./jobs.ts";
-import { checkTiming, nextRun, type ScheduleTiming } from "./schedule-times.ts";
+import {
+  checkTiming,
+  nextRun,
+  rewoundRun,
+  type ScheduleTiming,
+  setBackMsMax,
+} from "./schedule-times.ts";
 
 /**
  * What a moment does while an earlier run of its schedule is open: waiting, delayed or running. "allow" adds a job all the same. "skip"
@@ -78,6 +84,8 @@ type ScheduleRecord = {
   readonly nextAt: number | null;
   readonly lastAt?: number | undefined;
   readonly skipped?: number | undefined;
+  /** What `nextAt` was before clocks were set back. The next tick clears it. */
+  readonly rewoundFrom?: number | undefined;
   readonly data: unknown;
 };
 
@@ -212,10 +220,11 @@ async function writeSchedule(
   if (keepsTiming && isSame(before.rules, rules) && JSON.stringify(before.data) === json)
     return { changed: false, nextAt: before.nextAt };
   const { unixMs: now } = await root.readTime(limits);
-  const nextAt = keepsTiming
-    ? before.nextAt
-    : nextRun(timing, { last: Math.max(now, before?.lastAt ?? 0), now });
   const { lastAt, skipped } = before ?? {};
+  const chosen = keepsTiming
+    ? before.nextAt
+    : nextRun(timing, { last: Math.max(now, lastAt ?? 0), now });
+  const nextAt = rewoundRun({ timing, nextAt: chosen, lastAt }, now) ?? chosen;
   const after = { timing, rules, nextAt, lastAt, skipped, data: JSON.parse(json) };
   const change = {
     if: [{ key, revision: entry?.revision ?? 0 }],
@@ -274,6 +283,26 @@ export async function removeSchedule(
   return (await root.txn({ if: [{ key: entry.key, exists: true }], do: steps }, options)).succeeded;
 }
 
+/** @internal Moves the schedules back that clocks which were ahead have moved on. Returns whether one was. */
+export async function rewindSchedules(root: KeyCalls, keys: QueueKeys): Promise<boolean> {
+  const entries = await root.list({ prefix: keys.repeat });
+  const { unixMs: now } = await root.readTime();
+  const changes = entries.flatMap((entry) => {
+    const before = parseSchedule(entry);
+    const nextAt = before && rewoundRun(before, now);
+    if (before === null || nextAt === null) return [];
+    const rewoundFrom = before.rewoundFrom ?? before.nextAt ?? undefined;
+    const after = { ...before, nextAt, rewoundFrom };
+    const name = entry.key.slice(keys.repeat.length);
+    return {
+      if: [{ key: entry.key, revision: entry.revision }],
+      do: [...replaceSteps(keys, name, { before, after }), signalStep(keys, {})],
+    };
+  });
+  await Promise.all(changes.map((change) => root.txn(change)));
+  return changes.length > 0;
+}
+
 /**
  * @internal Adds the job of a moment that has come, unless another worker does. Moments between it and `now` get no job.
  * Returns false if the schedule is reserved.
@@ -297,6 +326,13 @@ export async function runTick(
   const isSettled = ({ succeeded, results }: AnyTxnResult): boolean =>
     succeeded || results[0] === null;
   if (before?.nextAt !== at) return isSettled(await commit([]));
+  const { rewoundFrom, ...record } = before;
+  // Clocks that were behind have been corrected. The moments in between have had their jobs.
+  if (rewoundFrom !== undefined && now > at + setBackMsMax) {
+    const after = { ...record, nextAt: rewoundFrom };
+    if (rewoundRun(after, now) === null)
+      return isSettled(await commit(replaceSteps(keys, name, { before, after })));
+  }
   const nextAt = nextRun(before.timing, { last: at, now });
   const job = {
     id: jobIdOf(name, at),
@@ -310,7 +346,7 @@ export async function runTick(
   const previousId = jobIdOf(name, before.lastAt ?? 0);
   const added = await commit(
     [
-      ...replaceSteps(keys, name, { before, after: { ...before, nextAt, lastAt: at } }),
+      ...replaceSteps(keys, name, { before, after: { ...record, nextAt, lastAt: at } }),
       scheduleStep(keys, job, { value: job, delayMs: 0 }),
       { get: keys.id + previousId },
     ],
@@ -324,7 +360,7 @@ export async function runTick(
   }
   if (added.succeeded || !isSettled(added)) return added.succeeded;
   // If another worker has moved the schedule on, this fails too. Otherwise a run was open.
-  const after = { ...before, nextAt, skipped: (before.skipped ?? 0) + 1 };
+  const after = { ...record, nextAt, skipped: (before.skipped ?? 0) + 1 };
   return isSettled(await commit(replaceSteps(keys, name, { before, after })));
 }
 

@@ -3,7 +3,8 @@ import { parseTick } from "../../../../store/operations/queue-keys.ts";
 import { Alarm } from "../../alarm.ts";
 import { type Host, retryMs } from "../../host.ts";
 import type { QueueKeys } from "../jobs.ts";
-import { runTick } from "../schedules.ts";
+import { setBackMsMax } from "../schedule-times.ts";
+import { rewindSchedules, runTick } from "../schedules.ts";
 import { waitMsMax } from "./due-jobs.ts";
 
 const ticksMax = 100;
@@ -18,6 +19,8 @@ export class Ticker {
   readonly #alarm: Alarm;
   /** By the local clock. */
   #dueAt = 0;
+  /** Real time minus the time of day, when no schedule was ahead. Setting clocks back raises it. */
+  #checkedOffsetMs: number | null = null;
 
   constructor(host: Host, keys: QueueKeys, options: TickerOptions) {
     this.#host = host;
@@ -56,7 +59,12 @@ export class Ticker {
     const list = (prefix: string) => root.list({ prefix }, { limit: ticksMax, keysOnly: true });
     const ticks = (await Promise.all([list(keys.tick), list(keys.groupedTick)])).flat();
     if (ticks.length === 0) return Number.POSITIVE_INFINITY;
-    const { unixMs: now } = await root.readTime();
+    const { unixMs: now, realTime } = await root.readTime();
+    const offsetMs = realTime - now;
+    if (Math.abs(offsetMs - (this.#checkedOffsetMs ?? Infinity)) > setBackMsMax) {
+      if (await rewindSchedules(root, keys)) return 0;
+      this.#checkedOffsetMs = offsetMs;
+    }
     const waitMsOf = ({ key }: { key: string }): number => parseTick(keys, key).at - now;
     const outcomes = await Promise.allSettled(
       ticks.map(async (tick) => {

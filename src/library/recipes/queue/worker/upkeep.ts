@@ -1,6 +1,6 @@
 /**
- * What every worker does besides its jobs: it returns jobs whose lease has ended, and deletes completed jobs after their
- * time. It looks at the queue when the first of these is due, so an empty queue costs nothing.
+ * What every worker does besides its jobs: it returns jobs whose lease has ended, deletes completed jobs after their
+ * time, and keeps delayed jobs at their moments. It looks at the queue when the first of these is due, so an empty queue costs nothing.
  */
 import { itemBytes } from "../../../../store/operations/limits.ts";
 import type { Entry } from "../../../entry.ts";
@@ -11,6 +11,7 @@ import { Alarm } from "../../alarm.ts";
 import { type Host, retryMs } from "../../host.ts";
 import { describeThrown } from "../job-errors.ts";
 import { countCompleted, idsOfNote, type QueueKeys } from "../jobs.ts";
+import { moveMoments } from "../moments.ts";
 import { untilAnswered } from "./completions.ts";
 import type { Reports } from "./job-reports.ts";
 import { keepingLabels } from "./older-levels.ts";
@@ -21,6 +22,7 @@ const expiriesMax = 10;
 const takenKeysMax = 250;
 /** Ids wait this much longer, so that one transaction deletes many. */
 const idBatchMs = 1000;
+const momentsIntervalMs = 30_000;
 const waitMsMax = 3_600_000;
 /** The jobs below `recent/` take about this much of the store. A worker looks when it has added an eighth of that. */
 const recentBytesMax = 4 << 20;
@@ -44,6 +46,9 @@ export class Upkeep {
   #dueAt = 0;
   /** What this worker has added below `recent/` since it last looked at their number. */
   #recent = { jobs: 0, bytes: 0 };
+  /** The result of `moveMoments`, and when to call it again, by the local clock. */
+  #shiftedMs = 0;
+  #momentsDueAt = 0;
 
   constructor(host: Host, keys: QueueKeys, options: UpkeepOptions) {
     this.#host = host;
@@ -59,6 +64,7 @@ export class Upkeep {
 
   /** The time of day has jumped, or an import or a restore may have brought jobs. */
   wake(): void {
+    this.#momentsDueAt = 0;
     this.#lookAfter(0);
   }
 
@@ -81,7 +87,10 @@ export class Upkeep {
     while (!signal.aborted) {
       if (this.#dueAt <= this.#host.clock.now()) {
         this.#dueAt = Number.POSITIVE_INFINITY;
-        await this.#handleDueKeys().catch(onError);
+        await Promise.all([
+          this.#handleDueKeys().catch(onError),
+          this.#followClock().catch(onError),
+        ]);
       } else if (this.#mustTrim) await this.#trimRecent().catch(onError);
       else await this.#alarm.wait(this.#dueAt);
     }
@@ -92,6 +101,14 @@ export class Upkeep {
     if (time >= this.#dueAt) return;
     this.#dueAt = time;
     this.#alarm.ring();
+  }
+
+  /** While jobs are delayed, a worker asks for one every minute, and so looks as often. */
+  async #followClock(): Promise<void> {
+    const host = this.#host;
+    if (host.clock.now() < this.#momentsDueAt) return;
+    this.#momentsDueAt = host.clock.now() + momentsIntervalMs;
+    this.#shiftedMs = await moveMoments(host.inOneStore({}).root, this.#keys, this.#shiftedMs);
   }
 
   async #handleDueKeys(): Promise<void> {
