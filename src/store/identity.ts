@@ -56,7 +56,15 @@ export function applyRestoreStep(
     return { kind: "restore-refused", reason, identity };
   }
   const restoreMark = operation.kind === "restore-begin" ? operation.mark : null;
-  if (successor === null) setIdentity(store, { ...identity, restoreMark });
+  const restored = operation.kind === "restore-end" && isSame ? operation.parent : undefined;
+  if (restored !== undefined)
+    setIdentity(store, {
+      id: identity.id,
+      parent: restored,
+      unnamedUntil: noRevision,
+      restoreMark,
+    });
+  else if (successor === null) setIdentity(store, { ...identity, restoreMark });
   else {
     const { id, parent, revision } = successor;
     setIdentity(store, { id, parent, unnamedUntil: noRevision, restoreMark });

@@ -11,6 +11,7 @@ import {
   restoreBackup,
 } from "../../src/backup/restore/restore.ts";
 import { AccessReader } from "../../src/backup/saved-access.ts";
+import { lastSuccessor } from "../../src/backup/stores.ts";
 import { BackupTarget } from "../../src/backup/target.ts";
 import { concat, decodeUtf8, encodeUtf8 } from "../../src/base/bytes.ts";
 import type { OperatorError } from "../../src/base/error.ts";
@@ -426,6 +427,53 @@ test("a restore into its own store keeps the id, the live leases, and the newer 
   await old.restore(target);
   expect([old.content(), old.store().identity.id, await old.access()]).toEqual([saved, id, access]);
   expect(old.store().keys.peek("k110")?.lease).toBe(7);
+});
+
+test.each([
+  ["before the command", undefined],
+  ["before the command, and the backup has no store id", 2],
+  ["just before the mark", undefined],
+  ["before an attempt that stops", undefined],
+])("the backup continues after a restore over a key that is written %s", async (when, level) => {
+  const { old, target } = await savedSite(level);
+  const site = await createSite();
+  const more: Partial<RestoreOptions> = { overwrites: true };
+  if (when === "just before the mark") {
+    const { connection } = site.options;
+    const send = connection.send.bind(connection);
+    connection.send = async (request, timeoutMs) => {
+      if (request.operation.kind === "restore-begin")
+        await send({ operation: putOperation("heartbeat", encodeUtf8("1")) }, timeoutMs);
+      return send(request, timeoutMs);
+    };
+  } else await site.put("heartbeat", "1");
+  if (when === "before an attempt that stops")
+    await site.interrupt(target, () => site.store().keys.has("k110"), more);
+  await site.restore(target, more);
+  const keysOf = ({ store }: Site) => [...store().keys].map(([key]) => key).sort();
+  expect(keysOf(site)).toEqual(keysOf(old));
+  await site.backUp(target);
+  expect(lastSuccessor(await target.stores(), "t")?.owner).toMatchObject({
+    id: site.store().identity.id,
+    parent: old.store().identity.id,
+  });
+});
+
+test("a store that is overwritten from another backup continues its own", async () => {
+  const [{ target }, staging] = [await savedSite(), await savedSite()];
+  await staging.old.restore(target, { overwrites: true });
+  await staging.old.backUp(staging.target);
+  expect(await staging.target.stores()).toHaveLength(1);
+});
+
+test("at level 3, a restore over keys says that the backup cannot continue", async () => {
+  const { target } = await savedSite(3);
+  const [used, empty] = [await createSite(3), await createSite(3)];
+  await used.put("heartbeat", "1");
+  const { warnings } = await used.restore(target, { overwrites: true });
+  expect(warnings).toEqual([expect.stringContaining("cluster upgrade")]);
+  expect(used.store().identity.restoreMark).toBeNull();
+  expect((await empty.restore(target, { overwrites: true })).warnings).toEqual([]);
 });
 
 test("an abandoned restore lets clients use the keys that are there", async () => {

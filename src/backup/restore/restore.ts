@@ -111,12 +111,24 @@ class Restore {
   }
 
   async run(): Promise<Restored> {
-    const { target, overwrites = false, dryRun } = this.#options;
     // Finds an unreachable or a used cluster before the backup is read.
     const before = await this.#readStore();
     const loaded = await this.#load(before.identity);
-    using copy = loaded.copy;
+    using _ = loaded.copy;
     const store = await this.#readStore();
+    try {
+      return await this.#restore(loaded, store);
+    } catch (error) {
+      const isNotEmpty = error instanceof OperatorError && error.details.code === notEmptyCode;
+      if (!isNotEmpty || this.#options.overwrites !== true) throw error;
+      // A running program has written the first key meanwhile.
+      return await this.#restore(loaded, { ...(await this.#readStore()), hasKeys: true });
+    }
+  }
+
+  async #restore(loaded: Loaded, store: StoreState): Promise<Restored> {
+    const { target, overwrites = false, dryRun } = this.#options;
+    const { copy } = loaded;
     const { restoreMark } = store.identity;
     const resumed = this.#markOf(store.identity, loaded.store);
     const isResumed = resumed?.revision === copy.revision;
@@ -180,6 +192,7 @@ class Restore {
 
   async #warn(...warnings: readonly string[]): Promise<void> {
     for (const warning of warnings) {
+      if (this.#warnings.includes(warning)) continue;
       this.#warnings.push(warning);
       await this.#options.onWarning?.(warning);
     }
@@ -258,9 +271,8 @@ class Restore {
     { identity, revision, hasKeys }: StoreState,
     loaded: Loaded,
   ): Promise<Relation> {
-    const { id, parent, unnamedUntil } = identity;
-    const isSuccessor = id !== noStore && unnamedUntil === noRevision;
-    if ((isSuccessor && parent === loaded.store) || (id !== noStore && id === loaded.store))
+    const { id, unnamedUntil } = identity;
+    if (isSuccessorOf(identity, loaded.store) || (id !== noStore && id === loaded.store))
       return "own";
     // Files without a store id have only that of the cluster, which a new installation has too, at a lower revision.
     const wasUnnamed = loaded.store === noStore && (id === noStore || unnamedUntil > 1);
@@ -353,7 +365,7 @@ class Restore {
       if (access !== null) await writeAccess(this.#destination, access);
       await writer.jumpOver(loaded.lastRevision);
       await this.#writeKeys(work);
-      if (isMarked) await this.#step({ kind: "restore-end", mark });
+      if (isMarked) await this.#end(mark, access.relation === "own" ? null : loaded.store);
     } catch (error) {
       await writer.settle();
       const written = `${pluralize(writer.done.keys, "key")} written, possibly some more`;
@@ -397,6 +409,20 @@ class Restore {
     return destination.isRestoring;
   }
 
+  /** Removes the mark. The store becomes the successor of `parent`, so that its backup continues on the target. */
+  async #end(mark: string, parent: StoreId | null): Promise<void> {
+    const { source, connection } = this.#destination;
+    const identity = await source.identity();
+    if (parent !== null && !isSuccessorOf(identity, parent)) {
+      const end = () => this.#step({ kind: "restore-end", mark, parent });
+      if ((await connection.using("restored-parent", end)) !== null) return;
+      await this.#warn(
+        "the cluster had keys, so its backup cannot continue on this target below feature level 4; use an empty target, or run `cluster upgrade` and restore again",
+      );
+    }
+    await this.#step({ kind: "restore-end", mark });
+  }
+
   async #step(operation: Parameters<Destination["send"]>[0]): Promise<void> {
     const reply = await this.#destination.send(operation);
     if (reply.kind === "identity") return;
@@ -435,6 +461,9 @@ class Restore {
     [counts.changed, counts.deleted] = [0, 0];
   }
 }
+
+const isSuccessorOf = ({ id, parent, unnamedUntil }: StoreIdentity, saved: StoreId): boolean =>
+  id !== noStore && unnamedUntil === noRevision && parent === saved;
 
 type RestoredChange = KeyChange & { readonly kind: Difference["kind"]; isLeftOut: boolean };
 
@@ -503,9 +532,11 @@ class Size {
   }
 }
 
+const notEmptyCode = "cluster-not-empty";
+
 const notEmptyError = ({ location }: BackupTarget): OperatorError =>
   new OperatorError({
-    code: "cluster-not-empty",
+    code: notEmptyCode,
     message: "cannot restore all keys into a cluster that has keys",
     reason: "the restore would delete every key that the backup lacks",
     suggestions: [

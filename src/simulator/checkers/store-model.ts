@@ -344,6 +344,8 @@ export class StoreModel {
       return { kind: "identity", identity: this.identity };
     };
     const restoreMark = step.kind === "restore-end" ? null : step.mark;
+    if (identity.restoreMark === step.mark && "parent" in step && step.parent !== undefined)
+      return change({ restoreMark, parent: step.parent, unnamedUntil: toRevision(0) });
     if (identity.restoreMark === step.mark) return change({ restoreMark });
     const isFree =
       identity.restoreMark === null ||

@@ -185,7 +185,7 @@ const operationFields = {
     71,
     { mark: markSchema, successor: nullable(successorSchema), replaces: optional(markSchema) },
   ],
-  "restore-end": [72, { mark: markSchema }],
+  "restore-end": [72, { mark: markSchema, parent: optional(uint) }],
   time: [73, { withShifts: optional(boolean) }],
 } as const;
 

@@ -51,8 +51,11 @@ export type IdentityOperation =
       readonly successor: Successor | null;
       readonly replaces?: string | undefined;
     }
-  /** Removes the mark, unless the store has another one. */
-  | { readonly kind: "restore-end"; readonly mark: string };
+  /**
+   * Removes the mark, unless the store has another one. With `parent` (feature level 4), a store
+   * that has this mark becomes the successor of that store, and keeps its id.
+   */
+  | { readonly kind: "restore-end"; readonly mark: string; readonly parent?: StoreId | undefined };
 
 export type IdentityReply =
   | { readonly kind: "identity"; readonly identity: StoreIdentity }

@@ -116,6 +116,7 @@ function levelOfParts(table: LevelTable, operation: Operation): number {
 
 /** The level of the fields that an operation has got later than its kind. */
 function levelOfFields(operation: Operation): number {
+  if (operation.kind === "restore-end") return operation.parent === undefined ? 3 : 4;
   if (ownExpiryOf(operation)?.kind === "at") return 3;
   if (operation.kind === "access-read" && operation.query.kind === "users")
     return operation.query.query.kind === "hash" ? 3 : 2;

@@ -594,6 +594,8 @@ export function operationToSexp(operation: Operation): Sexp {
 
 /** It cannot be parsed: only a restore chooses a mark and a store id. */
 function restoreStepToSexp(step: RestoreStep): Sexp {
+  if (step.kind === "restore-end" && step.parent !== undefined)
+    return tagged(step.kind, step.mark, tagged("parent", formatStoreId(step.parent)));
   if (step.kind === "restore-end" || step.successor === null) return tagged(step.kind, step.mark);
   const { id, parent, revision: target } = step.successor;
   const ids = [tagged("id", formatStoreId(id)), tagged("parent", formatStoreId(parent))];

@@ -156,6 +156,7 @@ export function validateOperation(
       const successor = operation.kind === "restore-begin" ? operation.successor : null;
       if (successor !== null && !isEncodable(successorSchema, successor)) return "invalid-restore";
       if ((successor?.revision ?? 0) > limits.jumpRevisionMax) return "number-out-of-range";
+      if ("parent" in operation && !isUint48(operation.parent ?? 0)) return "invalid-restore";
       const replaced = "replaces" in operation ? operation.replaces : undefined;
       return isValidMark(operation.mark) && isValidMark(replaced ?? operation.mark)
         ? null

@@ -145,6 +145,19 @@ describe("a restore", () => {
     expect(store.write(begin("a", successor(3))).reason).toBe("not-empty");
   });
 
+  test("in place names its parent at the end, from level 4 on, and only under its own mark", () => {
+    const store = TestStore.named(1);
+    const { id } = store.identity;
+    const end = (mark) => ({ kind: "restore-end", mark, parent: 77 });
+    store.write(begin("a"));
+    expect(store.write(end("a"))).toBeNull();
+    store.machine.setLevel(featureLevel(4));
+    expect(store.write(end("b")).reason).toBe("other-restore");
+    const successor = { id, parent: 77, unnamedUntil: 0, restoreMark: null };
+    expect(store.write(end("a")).identity).toEqual(successor);
+    expect(store.write({ ...end("a"), parent: 78 }).identity).toEqual(successor);
+  });
+
   test("in place only sets the mark, and can take over another one", () => {
     const store = TestStore.named(1);
     const { identity } = store;
