@@ -33,8 +33,7 @@ import type {
 import { isEtcdCaller } from "../store/operations/rights.ts";
 import { validateOperation } from "../store/operations/validation.ts";
 import { BusyLeader } from "./busy-leader.ts";
-import { revisionIn } from "./cluster-status.ts";
-import { type KnownStore, type NodeStore, refersToStore, StoreTracker } from "./known-store.ts";
+import { type KnownStore, type NodeStore, StoreTracker } from "./known-store.ts";
 import {
   isSuspect,
   LeaderFinder,
@@ -67,6 +66,7 @@ import type {
 } from "./request.ts";
 import { ClientSession, type ClientSessionLimits } from "./session.ts";
 import { Stalls } from "./stalls.ts";
+import { isOutdated, StoreChanges } from "./store-changes.ts";
 import { timeoutReason } from "./timeout-reason.ts";
 import { clientLimits, clientTiming, responseTimeoutBounds } from "./timing.ts";
 import {
@@ -107,9 +107,6 @@ type SendBatch = {
 
 type Replied = Extract<RequestOutcome, { kind: "replied" | "stale-read" }>;
 
-/** As many as a node has in flight for a subscription. It repeats the others. */
-const heldMessagesMax = 64;
-
 export class ClientCore {
   /** After a call of it, call drainOutput(). Its updates are ready after that. */
   readonly watches: Watches;
@@ -145,11 +142,7 @@ export class ClientCore {
   /** Reads whose last attempt was a request for the node's status. */
   readonly #waitingForLevel = new Set<PendingRequest>();
   readonly #stores = new StoreTracker(() => this.#nodes.all.length);
-  readonly #mayFollow: ClientCoreOptions["mayFollow"];
-  /** Messages of watches that wait until their node has said which store it has. */
-  readonly #held = new WeakMap<NodeStore, ServerMessage[]>();
-  /** Since when only nodes of other clusters have responded. */
-  #otherClusterSince: Millis | null = null;
+  readonly #storeChanges: StoreChanges;
 
   constructor(options: ClientCoreOptions, now: Millis) {
     this.#nodes = new Nodes(options.nodes);
@@ -158,13 +151,22 @@ export class ClientCore {
     this.#requests = new PendingRequests(options.random);
     this.#transport = new ClientTransport(options, this.#nodes);
     this.#random = options.random;
-    this.#mayFollow = options.mayFollow;
     this.watches = new Watches({
       nodes: this.#nodes,
       leaderFinder: this.#leaderFinder,
       transport: this.#transport,
       stores: this.#stores,
       random: options.random,
+    });
+    this.#storeChanges = new StoreChanges({
+      stores: this.#stores,
+      nodes: this.#nodes,
+      transport: this.#transport,
+      watches: this.watches,
+      mayFollow: options.mayFollow,
+      probe: () =>
+        this.#waitForInternal("probe", { deadline: addMs(this.#now, clientTiming.replacedMs) }),
+      onReplaced: (change) => this.#endSessions(change),
     });
     this.#sessionLimits = {
       window: options.sessionWindow ?? storeLimits.sessionWindow,
@@ -179,9 +181,10 @@ export class ClientCore {
    */
   submit(request: Request, now: Millis): RequestHandle {
     this.#advanceTo(now);
-    const { operation, deadline, retryOf, onBehalfOf, pin } = request;
+    const { operation, deadline, retryOf, onBehalfOf, pin, takesToken } = request;
+    const store = this.#stores.current;
     const pending = this.#requests.add(
-      { spec: specOf(request), deadline, retryOf, onBehalfOf, pin, store: this.#stores.current },
+      { spec: specOf(request), deadline, retryOf, onBehalfOf, pin, takesToken, store },
       this.#now,
     );
     const problem = validateOperation(operation);
@@ -201,8 +204,9 @@ export class ClientCore {
     const received = this.#transport.receive(datagram, this.#now);
     if (received === null) return;
     const { node, message } = received;
-    if (message.kind === "other-cluster") return this.#onOtherCluster(message);
-    this.#otherClusterSince = null;
+    if (message.kind === "other-cluster")
+      return this.#storeChanges.onOtherCluster(message, this.#now);
+    this.#storeChanges.onOwnCluster();
     const store = this.#stores.onDatagram(datagram.sender, storeTagIn(message), this.#now);
     this.#onMessage(node, store, message);
   }
@@ -212,42 +216,12 @@ export class ClientCore {
     return this.#stores.current;
   }
 
-  /** One stray node must not take the client away from its cluster, so the others get time to respond. */
-  #onOtherCluster({ cluster, parent }: Extract<ServerMessage, { kind: "other-cluster" }>): void {
-    if (this.#otherClusterSince === null) this.#askAllNodes();
-    this.#otherClusterSince ??= this.#now;
-    const isSuccessor = parent !== noStore && parent === this.#stores.current?.id;
-    const waitMs = isSuccessor ? clientTiming.succeededMs : clientTiming.replacedMs;
-    if (this.#now < addMs(this.#otherClusterSince, waitMs)) return;
-    this.watches.endAll({ kind: "other-cluster", cluster });
-    const kinds = this.#nodes.reports(this.#now).map(({ reachability }) => reachability.kind);
-    const gone = kinds.filter((kind) => kind === "other-cluster" || kind === "refused");
-    const hasTakenOver = isSuccessor || 2 * gone.length > kinds.length;
-    if (!hasTakenOver || this.#mayFollow?.(cluster) !== true) return;
-    this.#otherClusterSince = null;
-    this.#transport.changeCluster(cluster);
-    this.#replaceStore(null);
-    this.#askAllNodes();
-  }
-
-  #askAllNodes(): void {
-    for (const node of this.#nodes.all) this.#transport.requestMembers(node);
-  }
-
-  /** A node lags, or has another store. The reply to a linearizable read tells which. */
-  #checkStore(): void {
-    this.#waitForInternal("probe", { deadline: addMs(this.#now, clientTiming.replacedMs) });
-  }
-
-  #replaceStore(by: NodeStore | null): void {
-    const wasUnnamed = this.#stores.current?.id === noStore;
-    this.#stores.replace(by);
+  /** Another store has replaced the one of the sessions. */
+  #endSessions({ sharesSessionIds }: { readonly sharesSessionIds: boolean }): void {
     this.#session = null;
     this.#spareSession = null;
-    this.#nodes.levelMax = Number.POSITIVE_INFINITY;
-    this.watches.onStoreReplaced();
     // Otherwise the new store knows none of the sessions, and says so.
-    if (!wasUnnamed || (this.#stores.current?.id ?? noStore) !== noStore) return;
+    if (!sharesSessionIds) return;
     for (const pending of this.#requests.active) {
       if (pending.requestId === null) continue;
       if (!isWrite(pending.spec) || !hasUnknownOutcome(pending)) this.#restart(pending);
@@ -261,11 +235,7 @@ export class ClientCore {
 
   /** Rejects a request that has had no effect, and that belongs to an earlier store. Returns whether it did. */
   #rejectIfOutdated(pending: PendingRequest): boolean {
-    const { pin, store, spec, requestId } = pending;
-    const isOutdated =
-      pin?.store?.isReplaced === true ||
-      (store?.isReplaced === true && "operation" in spec && refersToStore(spec.operation));
-    if (!isOutdated || requestId !== null) return false;
+    if (!isOutdated(pending)) return false;
     this.#reject(pending, { kind: "store-replaced" });
     return true;
   }
@@ -453,6 +423,8 @@ export class ClientCore {
    * unsent, and can be reported as rejected instead of unknown.
    */
   #prepareCommand(pending: PendingRequest, batch: SendBatch): boolean {
+    if (pending.takesToken && pending.requestId === null && !this.#canTakeToken(pending))
+      return false;
     const own = pending.requestId === null ? this.#sessionFor(pending) : null;
     if (pending.requestId === null) {
       const state = own?.state(this.#now) ?? "exhausted";
@@ -479,6 +451,13 @@ export class ClientCore {
     if (!this.#hasPassed(this.#busyLeader.takeTurn(pending, isSlowed, this.#now))) return false;
     batch.largeBytes += bytes;
     return true;
+  }
+
+  #canTakeToken(pending: PendingRequest): boolean {
+    const token = this.#storeChanges.checkToken(pending, this.#now);
+    if (token === "checking") return this.#hasPassed(addMs(this.#now, clientTiming.timeoutMsMin));
+    if (token === "falls") this.#reject(pending, { kind: "store-replaced", wouldTokenFall: true });
+    return token === "grows";
   }
 
   #sessionFor({ spec }: PendingRequest): ClientSession | null {
@@ -578,7 +557,7 @@ export class ClientCore {
       case "watch-events":
       case "watch-part":
       case "watch-end":
-        return this.#onWatchMessage(node, store, message);
+        return this.#storeChanges.onWatchMessage(node, store, message, this.#now);
       case "stop-notice":
         return this.#onStopNotice(node, message);
       case "other-cluster":
@@ -590,25 +569,11 @@ export class ClientCore {
   }
 
   #onStoreReported(node: Node, store: NodeStore, status: string): void {
-    const held = this.#held.get(store) ?? [];
-    this.#held.delete(store);
-    if (!this.#stores.isCurrent(store)) return this.#checkStore();
-    if (store.tag?.id === noStore) this.#stores.onRevision(revisionIn(status));
+    if (!this.#storeChanges.onStatus(node, store, status, this.#now)) return;
     // The status may have named further nodes.
     if (this.#session !== null && this.#stores.needsSecondNode)
       for (const other of this.#nodes.all)
         if (other !== node) this.#transport.requestMembers(other);
-    for (const message of held) this.#onWatchMessage(node, store, message);
-  }
-
-  /**
-   * These messages have no tag. A node's store changes only with its data folder, or by a restore, which ends its watchers. It can
-   * have got an id since the last tag, so their revisions are not for `onRevision`.
-   */
-  #onWatchMessage(node: Node, store: NodeStore, message: ServerMessage): void {
-    if (this.#stores.isCurrent(store)) return this.watches.onMessage(node, message, this.#now);
-    this.#held.set(store, [...(this.#held.get(store) ?? []), message].slice(0, heldMessagesMax));
-    this.#transport.requestMembers(node);
   }
 
   #onNodeResponse(attemptId: number, response: NodeResponse): void {
@@ -627,11 +592,11 @@ export class ClientCore {
     if (attempt === null) return;
     if (outcome.kind === "replied" || outcome.kind === "stale-read") {
       this.#rtt.addSample(this.#now - attempt.sentAt);
-      if (!this.#stores.isCurrent(store) && !this.#onOtherStore(attempt, store, outcome)) return;
-      const { reply } = outcome;
-      if ("revision" in reply && reply.kind !== "revision-unavailable" && store.tag?.id === noStore)
-        this.#stores.onRevision(reply.revision);
-      return this.#onReply(attempt, outcome);
+      const verdict = this.#storeChanges.onReply(attempt, store, outcome.reply, this.#now);
+      if (verdict === "counts") return this.#onReply(attempt, outcome);
+      if (verdict === "ask-another-node" && attempt.pending.state === "waiting")
+        this.#tryAnotherNode(node, attempt.pending);
+      return;
     }
     const { pending, epoch } = attempt;
     // The remaining outcomes say that the copy which the node received had no effect. If there can be a second copy,
@@ -668,30 +633,6 @@ export class ClientCore {
       default:
         return unreachable(outcome);
     }
-  }
-
-  /** The node that replies does not have the current store. Returns whether the reply counts. */
-  #onOtherStore(attempt: Attempt, store: NodeStore, { reply }: Replied): boolean {
-    const { pending, node } = attempt;
-    const { spec } = pending;
-    const isStale = spec.kind === "read" && spec.consistency === "stale";
-    const { current } = this.#stores;
-    // The reply can be older than the store, or than its id.
-    const isLate = attempt.store !== current || attempt.storeId !== (current?.id ?? noStore);
-    // Two stores without an id give out the same session ids.
-    const mayBeForeign = pending.store?.id === noStore && store.tag?.id === noStore;
-    const isOwnReply = spec.kind === "command" && !mayBeForeign;
-    if (isWrite(spec) && (mayBeForeign || reply.kind !== "session-unknown"))
-      pending.mayHaveApplied = true;
-    if (!isStale && !isLate && this.#stores.isOtherStore(store, this.#now)) {
-      this.#replaceStore(store);
-      return spec.kind !== "command" || isOwnReply;
-    }
-    if (isLate && isOwnReply) return true;
-    if (store.isInDoubt) this.#askAllNodes();
-    if (isStale) this.#checkStore();
-    if (pending.state === "waiting") this.#tryAnotherNode(node, pending);
-    return false;
   }
 
   /** The node cannot serve the read now, because it knows no leader or is overloaded. */
@@ -813,7 +754,7 @@ export class ClientCore {
         if (outcome.reply.kind === "denied") return this.#onRefused(pending, outcome.reply, true);
         if (outcome.reply.kind !== "registered") return;
         this.#addSession(new ClientSession(outcome.reply.session, this.#now, this.#sessionLimits));
-        if (this.#stores.needsSecondNode) this.#askAllNodes();
+        if (this.#stores.needsSecondNode) this.#storeChanges.askAllNodes();
         return this.#completeInternal(pending, "register");
       case "command":
         return this.#onCommandReply(attempt, outcome);

@@ -20,6 +20,7 @@ import {
   invalidOperationReasons,
 } from "../store/operations/validation.ts";
 import { explainDenial } from "./denial.ts";
+import { unrelatedStoreAdvice } from "./known-store.ts";
 import { findRejectedKey } from "./own-key.ts";
 import {
   formatNodeReports,
@@ -156,6 +157,10 @@ export function classifyResult(result: FailedResult, operation?: Operation): Req
         `the request needs feature level ${reason.level}, and the cluster has a lower one`,
       );
     case "store-replaced":
+      if (reason.wouldTokenFall === true) {
+        const text = "the nodes have another store now, in which fencing tokens would fall";
+        return { ...refusal(reason.kind, text), advice: unrelatedStoreAdvice };
+      }
       return refusal(reason.kind, `${storeReplaced}; the request belongs to the earlier one`);
     case "denied":
       return refusal(reason.kind, explainDenial(reason.denial));

@@ -4,15 +4,27 @@
  * Each batch of responses, and each status, says which store the node has. A node can lag, so only a reply that needs a quorum makes
  * the client change to another store. Below feature level 3, stores have no id. Then the data folders of the nodes stand for it.
  */
-import { addMs, type Millis, noStore, type StoreId } from "../base/ids.ts";
+import { addMs, type Millis, noRevision, noStore, type StoreId } from "../base/ids.ts";
 import type { Endpoint } from "../protocol/datagram.ts";
 import type { Compare, Operation } from "../store/operations/command.ts";
 import type { StoreTag } from "../store/operations/identity.ts";
+import { jumpedRevisionMin } from "../store/operations/jump.ts";
 import { operandsOf } from "../store/operations/validation.ts";
 import { clientTiming } from "./timing.ts";
 
 /** One object for as long as the client talks to the same store. `id` changes once, if an upgrade gives the store one. */
-export type KnownStore = { id: StoreId; isReplaced: boolean };
+export type KnownStore = {
+  id: StoreId;
+  isReplaced: boolean;
+  /** A restore or a recovery had made it when the client first saw it. */
+  readonly isRestored: boolean;
+};
+
+const knownStoreOf = ({ id, unnamedUntil }: StoreTag): KnownStore => ({
+  id,
+  isReplaced: false,
+  isRestored: id !== noStore && unnamedUntil === noRevision,
+});
 
 /** Keeps requests and watches in one store: that of the first reply. Start with `{}`. */
 export type StorePin = { store?: KnownStore | undefined };
@@ -29,8 +41,10 @@ export type NodeStore = {
 export class StoreTracker {
   current: KnownStore | null = null;
   readonly #byNode = new Map<number, NodeStore>();
-  /** The highest revision that the current store has shown while it had no id. */
-  #unnamedRevision = 0;
+  /** The highest revision that the current store has shown. */
+  #revision = 0;
+  /** From this revision on, its fencing tokens are above those of the earlier stores. */
+  #revisionMin = 0;
   #doubtSince: Millis | null = null;
 
   readonly #nodeCount: () => number;
@@ -64,22 +78,25 @@ export class StoreTracker {
   /** Whether the node has the current store. The first one that says which it has, decides. */
   isCurrent({ tag, isInDoubt }: NodeStore): boolean {
     if (tag === null || isInDoubt) return false;
-    this.current ??= { id: tag.id, isReplaced: false };
-    if (this.current.id === noStore && this.#unnamedRevision <= tag.unnamedUntil)
-      this.current.id = tag.id;
+    this.current ??= knownStoreOf(tag);
+    if (this.current.id === noStore && this.#revision <= tag.unnamedUntil) this.current.id = tag.id;
     return this.current.id === tag.id;
   }
 
   /** The current store has this revision. */
   onRevision(revision: number): void {
-    if (this.current?.id === noStore && revision > this.#unnamedRevision)
-      this.#unnamedRevision = revision;
+    if (revision > this.#revision) this.#revision = revision;
+  }
+
+  /** Whether a fencing token of the current store can be lower than one of an earlier store. */
+  get isBehindEarlierStores(): boolean {
+    return this.#revision < this.#revisionMin;
   }
 
   /** For a node that has a quorum, and for which `isCurrent` is false. Until this is true, it may be a member that was replaced. */
   isOtherStore({ tag, isInDoubt }: NodeStore, now: Millis): boolean {
     if (!isInDoubt || this.#doubtSince === null) return true;
-    if (tag !== null && tag.id !== noStore && tag.unnamedUntil < this.#unnamedRevision) return true;
+    if (tag !== null && tag.id !== noStore && tag.unnamedUntil < this.#revision) return true;
     const areAllNew = [...this.#byNode.values()].every((node) => node.isInDoubt);
     return areAllNew || now >= addMs(this.#doubtSince, clientTiming.replacedMs);
   }
@@ -87,8 +104,13 @@ export class StoreTracker {
   /** `by`: a node that has the new store. null: it belongs to another cluster. */
   replace(by: NodeStore | null): void {
     if (this.current !== null) this.current.isReplaced = true;
-    this.current = by?.tag == null ? null : { id: by.tag.id, isReplaced: false };
-    this.#unnamedRevision = 0;
+    // Other clients can have seen higher revisions, and only a jump is above these too. But a
+    // store without an id may merely have had all its members replaced.
+    const needsJump = this.#revision > 1 && this.current?.id !== noStore;
+    const jumped = needsJump ? jumpedRevisionMin : 0;
+    this.#revisionMin = Math.max(this.#revisionMin, this.#revision, jumped);
+    this.current = by?.tag == null ? null : knownStoreOf(by.tag);
+    this.#revision = 0;
     this.#endDoubt();
     for (const [id, node] of this.#byNode) if (node !== by) this.#byNode.delete(id);
   }
@@ -121,3 +143,13 @@ const comparesNumbers = (compare: Compare): boolean =>
   compare.kind === "number"
     ? compare.operand !== 0 && compare.field !== "count"
     : operandsOf(compare).some(comparesNumbers);
+
+export const unrelatedStoreAdvice =
+  "if the cluster was lost, restore it with `rusty-boat cluster restore TARGET --overwrite`; if the new store is intended, as after `cluster up --fresh`, restart this program";
+
+/** The warning for a program whose store was replaced. `by` is null until a node has named it. */
+export function explainNewStore(by: KnownStore | null): string {
+  if (by?.isRestored === true)
+    return "the nodes have another store now, after a restore or a recovery; this program continues with it, and recent writes can be missing";
+  return `the nodes have another store now, as after a new installation. Until it is restored, locks and elections are refused, reads do not find the earlier keys, and what is written is deleted by the restore; ${unrelatedStoreAdvice}`;
+}

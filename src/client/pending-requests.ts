@@ -72,6 +72,7 @@ export type PendingRequest = {
   spec: RequestSpec;
   readonly onBehalfOf: string | undefined;
   readonly pin: StorePin | undefined;
+  readonly takesToken: boolean;
   /** The store that the client knew when the request was submitted; later, that of its session. */
   store: KnownStore | null;
   readonly submittedAt: Millis;
@@ -110,6 +111,7 @@ type NewRequest = Pick<PendingRequest, "spec" | "deadline"> & {
   readonly retryOf: RequestId | null;
   readonly onBehalfOf?: string | undefined;
   readonly pin?: StorePin | undefined;
+  readonly takesToken?: boolean | undefined;
   readonly store?: KnownStore | null;
 };
 
@@ -142,7 +144,7 @@ export class PendingRequests {
   }
 
   add(
-    { spec, deadline, retryOf, onBehalfOf, pin, store = null }: NewRequest,
+    { spec, deadline, retryOf, onBehalfOf, pin, takesToken = false, store = null }: NewRequest,
     now: Millis,
   ): PendingRequest {
     const pending: PendingRequest = {
@@ -150,6 +152,7 @@ export class PendingRequests {
       spec,
       onBehalfOf,
       pin,
+      takesToken,
       store,
       submittedAt: now,
       deadline,

@@ -85,6 +85,8 @@ export type Request = {
    * Any other request goes to the store that is there.
    */
   readonly pin?: StorePin | undefined;
+  /** The revision of this write is a fencing token. It is not sent to a store in which that would fall. */
+  readonly takesToken?: boolean | undefined;
 };
 
 /** Why a request had no effect. */
@@ -97,8 +99,8 @@ export type Rejection =
   | { readonly kind: "denied"; readonly denial: Denial }
   /** The operation needs this feature level, and the cluster has a lower one. */
   | { readonly kind: "level-too-low"; readonly level: FeatureLevel }
-  /** The request belongs to a store that another one has replaced. */
-  | { readonly kind: "store-replaced" }
+  /** The request belongs to a store that another one has replaced, or `takesToken` in one that is not restored. */
+  | { readonly kind: "store-replaced"; readonly wouldTokenFall?: true }
   /** No node has responded since the request was submitted. */
   | { readonly kind: "unreachable" }
   /** The nodes that respond deny that they lead, or a majority does not respond. */
@@ -327,3 +329,8 @@ export function denialIn(result: RequestResult): Denial | null {
     ? result.reason.denial
     : null;
 }
+
+export const wouldTokenFall = (result: RequestResult): boolean =>
+  result.kind === "rejected" &&
+  result.reason.kind === "store-replaced" &&
+  result.reason.wouldTokenFall === true;

@@ -1,7 +1,7 @@
 /** The client of the library: the operations of the command line as typed calls. */
 
 import { addMs } from "../base/ids.ts";
-import type { StorePin } from "../client/known-store.ts";
+import { explainNewStore, type StorePin } from "../client/known-store.ts";
 import { Client, type ClientTarget, holderOf } from "../connection/client.ts";
 import { untilAborted } from "./abort.ts";
 import { checkFields, checkLimits, checkOptions, checkRevision } from "./arguments.ts";
@@ -49,6 +49,7 @@ import {
 import { transact as runTransaction } from "./recipes/transact.ts";
 import { Turns } from "./recipes/turns.ts";
 import type { Tx } from "./recipes/tx.ts";
+import { warn } from "./recipes/warnings.ts";
 import { type ClusterStatus, queryStatus } from "./status.ts";
 import { keysOfSecret } from "./target.ts";
 import {
@@ -131,6 +132,7 @@ export class Boat {
   static async open(target: ClientTarget, timeoutMs = defaultTimeoutMs, hint = ""): Promise<Boat> {
     checkLimits({ timeoutMs }, "connect");
     const client = await Client.open(target);
+    client.onStoreReplaced(() => warn("store-replaced", explainNewStore(client.store)));
     const deadline = addMs(client.now, timeoutMs);
     // A node names all members. So the client can continue if the nodes that it was given fail.
     for (const { address } of target.nodes)

@@ -8,7 +8,7 @@ import { resolve } from "node:path";
 import { type TargetFlags, targetFlagNames } from "../args/target.ts";
 import { usageError } from "../args/usage-errors.ts";
 import { command } from "../command.ts";
-import type { ClientContext } from "../commands/client/connection.ts";
+import { type ClientContext, warnOfNewStores } from "../commands/client/connection.ts";
 import {
   clientArgs,
   clientOf,
@@ -31,6 +31,7 @@ export const promptCommand = command({
   run: (call) =>
     withConnection(call, async ({ connection, context }) => {
       const { stdin, ...client } = clientOf(call);
+      warnOfNewStores(connection, context.messages);
       const shared: ClientContext = {
         ...client,
         // The lines share the connection, so a line must not close it.

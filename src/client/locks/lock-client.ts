@@ -8,7 +8,13 @@
 import { assert, unreachable } from "../../base/assert.ts";
 import { addMs, type Millis, noDeadline } from "../../base/ids.ts";
 import type { KeyVersion, Operation } from "../../store/operations/command.ts";
-import { denialIn, type Request, type RequestId, type RequestResult } from "../request.ts";
+import {
+  denialIn,
+  type Request,
+  type RequestId,
+  type RequestResult,
+  wouldTokenFall,
+} from "../request.ts";
 import { watchEntry } from "./entry-watch.ts";
 import { LeaseRenewer } from "./lease-renewer.ts";
 import { LeaseScheduler } from "./lease-scheduler.ts";
@@ -50,6 +56,8 @@ export type LockClientOptions = {
   readonly value: Uint8Array;
   readonly ttlMs: number;
   readonly shouldWait: boolean;
+  /** In a store that is not restored yet, it tries again instead of ending. */
+  readonly awaitsRestore?: boolean;
   /** Number of holders at the same time. Default: 1. */
   readonly limit?: number;
   readonly services: LockServices;
@@ -139,7 +147,9 @@ export class LockClient {
     if (operation === null) return [];
     this.#isInflight = true;
     const deadline = addMs(now, lockTiming.requestTimeoutMs);
-    return [{ operation, consistency: "linearizable", retryOf: this.#retryOf, deadline }];
+    const retryOf = this.#retryOf;
+    const takesToken = this.#state.kind === "enqueuing";
+    return [{ operation, consistency: "linearizable", retryOf, deadline, takesToken }];
   }
 
   get wakeAt(): Millis {
@@ -224,9 +234,12 @@ export class LockClient {
   /** The enqueue request had no effect and never will. The next attempt is a new request. */
   #onRejected(result: Extract<RequestResult, { kind: "rejected" }>): void {
     this.#enqueuedAt = null;
+    const isFinal = wouldTokenFall(result)
+      ? this.#options.awaitsRestore !== true
+      : ["invalid", "refused", "denied"].includes(result.reason.kind);
     if (this.#state.kind === "releasing") {
       this.#state = { kind: "ended", reason: "released", result: null };
-    } else if (["invalid", "refused", "denied"].includes(result.reason.kind)) {
+    } else if (isFinal) {
       this.#state = { kind: "ended", reason: "refused", result };
     }
   }

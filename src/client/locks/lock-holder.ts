@@ -84,6 +84,8 @@ export class LockHolder {
   #reportedWaiting: LockClient | null = null;
   /** Whether a response has shown another client before this one in the queue. */
   #hasSeenPredecessor = false;
+  /** It has lost an entry that was waiting. Like that entry, it waits for the cluster, and for a restore. */
+  #isRequeued = false;
   /** The last request, if it failed. */
   #lastFailure: RequestResult | null = null;
 
@@ -158,7 +160,18 @@ export class LockHolder {
     const nonce = random.below(nonceMax);
     const { services, onInput: onChange } = this.#effects;
     const shouldWait = waitMs > 0;
-    return new LockClient({ prefix, nonce, value, ttlMs, limit, shouldWait, services, onChange });
+    const awaitsRestore = this.#isRequeued;
+    return new LockClient({
+      prefix,
+      nonce,
+      value,
+      ttlMs,
+      limit,
+      shouldWait,
+      awaitsRestore,
+      services,
+      onChange,
+    });
   }
 
   #submitRequests(now: Millis): void {
@@ -209,7 +222,8 @@ export class LockHolder {
   /** Whether the next response must arrive in time. A client that may wait for the lock also waits for the cluster. */
   #needsResponse(): boolean {
     const { kind } = this.#lockClient.state;
-    return kind === "enqueuing" || (kind === "waiting" && this.#options.waitMs === 0);
+    if (kind === "enqueuing") return !this.#isRequeued;
+    return kind === "waiting" && this.#options.waitMs === 0;
   }
 
   #acquire(now: Millis, responseDeadline: Millis): void {
@@ -241,6 +255,7 @@ export class LockHolder {
   #onLockEnded(state: Extract<LockState, { kind: "ended" }>, now: Millis): void {
     switch (state.reason) {
       case "lost":
+        this.#isRequeued ||= this.#hasSeenPredecessor && this.#options.waitMs > 0;
         this.#hasSeenPredecessor = false;
         this.#lockClient = this.#createLockClient();
         this.#phase = {

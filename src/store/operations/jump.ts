@@ -17,6 +17,8 @@ const originMs = 1_735_689_600_000;
 const revisionsPerMs = 200;
 /** Distance from a known revision that the clock has not reached: the clock is wrong, or the source is etcd. */
 const fallbackDistance = 2 ** 32;
+/** A new store reaches this revision by a jump, and by writes only after hours at the highest rate. */
+export const jumpedRevisionMin = fallbackDistance;
 
 /** A revision that is further ahead of the clock than this is more likely damaged than the clock is wrong. */
 const plausibleAheadMs = 30 * 24 * 60 * 60 * 1000;

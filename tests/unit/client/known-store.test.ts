@@ -32,7 +32,7 @@ test.each([
   (until, known) => {
     const { client, status } = connect();
     status(identity(until));
-    expect(client.store).toEqual({ id: known, isReplaced: false });
+    expect(client.store).toEqual({ id: known, isReplaced: false, isRestored: false });
   },
 );
 
@@ -41,7 +41,7 @@ test("events from after the id can arrive before it", () => {
   const batch = { id: 1, from: 6, to: 9, current: 9, ageMs: 0, events: [] };
   receive("watch-events", watchEventsSchema.encode(batch));
   status(identity(5));
-  expect(client.store).toEqual({ id, isReplaced: false });
+  expect(client.store).toEqual({ id, isReplaced: false, isRestored: false });
 });
 
 test("a reply from before the id can arrive after it", () => {
@@ -53,7 +53,7 @@ test("a reply from before the id can arrive after it", () => {
   status(identity(5));
   const outcome = { kind: "replied", reply: { kind: "absent" }, index: 7, term: 1 };
   receive("response-batch", encodeResponseBatch([{ id: request.id, outcome }]));
-  expect(store).toEqual({ id, isReplaced: false });
+  expect(store).toEqual({ id, isReplaced: false, isRestored: false });
 });
 
 test.each([
@@ -98,7 +98,10 @@ test("the store is another one if all nodes have new folders, or no earlier one 
   expect(tracker.isOtherStore(first, 200)).toBe(true);
   const old = tracker.current;
   tracker.replace(first);
-  expect([old.isReplaced, tracker.current]).toEqual([true, { id: 0, isReplaced: false }]);
+  expect([old.isReplaced, tracker.current]).toEqual([
+    true,
+    { id: 0, isReplaced: false, isRestored: false },
+  ]);
   expect(tracker.isCurrent(first)).toBe(true);
   tracker.replace(null);
   expect(tracker.current).toBeNull();
@@ -143,4 +146,22 @@ test.each([
   [txn({ compare: { kind: "or", operands: [{ kind: "exists" }, number("revision", 2)] } }), true],
 ])("%j means something else in another store: %p", (operation, refers) => {
   expect(refersToStore(operation)).toBe(refers);
+});
+
+test.each([
+  [id, [9, 10, 2 ** 32], [true, true, false]],
+  [0, [8, 9], [true, false]],
+])("after store %d at revision 9, revisions %j are behind: %j", (earlier, revisions, expected) => {
+  const tracker = new StoreTracker(() => 1);
+  const hear = (store: number) =>
+    tracker.onDatagram({ node: 1, incarnation: store }, { id: store, unnamedUntil: 1 }, 0);
+  tracker.isCurrent(hear(earlier));
+  tracker.onRevision(9);
+  // A further new store does not make the client forget the first one.
+  for (const store of [id + 1, id + 2]) tracker.replace(hear(store));
+  const isBehindAt = (revision: number): boolean => {
+    tracker.onRevision(revision);
+    return tracker.isBehindEarlierStores;
+  };
+  expect(revisions.map(isBehindAt)).toEqual(expected);
 });

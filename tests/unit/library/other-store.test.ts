@@ -1,13 +1,22 @@
 /** Clients that run on while another store takes over the addresses. */
-import { describe, expect, test } from "bun:test";
+import { afterEach, beforeEach, describe, expect, spyOn, test } from "bun:test";
 import { featureLevel } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
+import { Client, machineOf } from "../../../src/connection/client.ts";
+import { Connection } from "../../../src/connection/connection.ts";
 import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
 import { SimClient } from "../../../src/simulator/client.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
 import { putOperation, storeLimits } from "../../../src/store/operations/command.ts";
-import { chooseSuccessor } from "../../../src/store/operations/jump.ts";
+import { chooseJump, chooseSuccessor } from "../../../src/store/operations/jump.ts";
 import { testCluster } from "../../../src/testing.ts";
+import { simulatedEtcd } from "../gateway/simulated-etcd.ts";
+
+let warnings: ReturnType<typeof spyOn>;
+beforeEach(() => {
+  warnings = spyOn(process, "emitWarning").mockImplementation(() => undefined);
+});
+afterEach(() => warnings.mockRestore());
 
 /** A new installation with more revisions than the old one had. */
 async function reinstall(cluster) {
@@ -112,6 +121,93 @@ test("a mirror lists again; locks, leases and jobs are lost; the worker goes on"
   const keys = (await young.list({})).map(({ key }) => key);
   expect(keys.filter((key) => key.startsWith("done/"))).toEqual(["done/young"]);
   expect(mirror.list().map(({ key }) => key)).toEqual(keys);
+});
+
+test("a program is warned once of a new store, and told what to do", async () => {
+  await using cluster = await testCluster();
+  const boat = await cluster.connect();
+  await boat.put("k", "1");
+  await reinstall(cluster);
+  for (const _ of [1, 2]) expect(await boat.get("k")).toBeNull();
+  expect(warnings.mock.calls).toEqual([
+    [
+      expect.stringMatching(/cluster restore.*--fresh`, restart this program/),
+      { type: "RustyBoatWarning", code: "store-replaced" },
+    ],
+  ]);
+});
+
+describe("fencing tokens do not fall", () => {
+  /** The steps of each way to fill a new store. All of them jump by the time of day. */
+  const restores = {
+    "a restore into an empty store": (source) => [
+      { kind: "delete-range", prefix: "", from: "", to: "" },
+      {
+        kind: "restore-begin",
+        mark: "m",
+        successor: chooseSuccessor({ ...source, random: seededRandom(1), parent: 0 }),
+      },
+      { kind: "restore-end", mark: "m" },
+    ],
+    "an import, or a restore over keys": (source) => [chooseJump(source)],
+  };
+
+  async function start() {
+    const { cluster, boat, target } = await simulatedEtcd(3);
+    async function restore(name = "a restore into an empty store") {
+      const client = await Client.open(target);
+      for (const operation of restores[name]({ unixMs: cluster.timeOfDay, knownRevision: 9 }))
+        await machineOf(target).wait(new Connection(client).send({ operation }, 5000));
+      client.close();
+    }
+    return { cluster, boat, restore, [Symbol.asyncDispose]: () => cluster.close() };
+  }
+
+  test.each(Object.keys(restores))("locks are refused until %s", async (name) => {
+    await using world = await start();
+    const { cluster, boat } = world;
+    const tokenOf = ({ token }) => token;
+    const before = await boat.lock("l", tokenOf);
+    // The new store has more revisions than this client has seen, but other clients saw more.
+    const young = await reinstall(cluster);
+    const { revision } = await young.put("k", "1");
+    const refusal = {
+      code: "replaced",
+      applied: "no",
+      message: expect.stringContaining("restart"),
+    };
+    await expect(boat.lock("l", tokenOf)).rejects.toMatchObject(refusal);
+    await expect(boat.elect("e", "me", tokenOf)).rejects.toMatchObject(refusal);
+    expect((await young.put("k", "2")).revision).toBe(revision + 1);
+    expect(await young.lock("l", tokenOf)).toBeLessThan(100);
+    await cluster.advance("3s");
+    await world.restore(name);
+    expect(await boat.lock("l", tokenOf)).toBeGreaterThan(before + 2 ** 32);
+  });
+
+  test("a candidate that was waiting goes on waiting, and leads after the restore", async () => {
+    await using world = await start();
+    const { cluster, boat } = world;
+    const leader = await (await cluster.connect()).lock("l");
+    const outcomes = [];
+    const note = (outcome) => void outcomes.push(outcome.token ?? outcome);
+    const waiting = boat.lock("l", note).catch(note);
+    await cluster.advance("1s");
+    await reinstall(cluster);
+    await cluster.advance("30s");
+    expect(outcomes).toEqual([]);
+    await world.restore();
+    await waiting;
+    expect(outcomes[0]).toBeGreaterThan(leader.token + 2 ** 32);
+  });
+
+  test("a store that never had a key has given out none", async () => {
+    await using cluster = await testCluster();
+    const boat = await cluster.connect();
+    await boat.list({});
+    await reinstall(cluster);
+    expect(await boat.lock("l", () => "held")).toBe("held");
+  });
 });
 
 describe("a client", () => {

@@ -2,6 +2,7 @@
 
 import type { NodeAccess } from "../../../backup/source.ts";
 import type { Suggestion } from "../../../base/error.ts";
+import { explainNewStore } from "../../../client/known-store.ts";
 import type { NodeAddress } from "../../../client/nodes.ts";
 import type { WatchOptions } from "../../../client/watches/watch.ts";
 import type { Client } from "../../../connection/client.ts";
@@ -9,10 +10,12 @@ import type { Connection } from "../../../connection/connection.ts";
 import type { QueryStatus } from "../../../connection/node-client.ts";
 import type { WatchStream } from "../../../connection/watch-stream.ts";
 import type { TargetFlags } from "../../args/target.ts";
+import type { Messages } from "../../output/output.ts";
 import type { SignalName } from "../../signals.ts";
 
 /** The part of `Client` that the commands use. */
-export type ClusterClient = Pick<Client, "now" | "submit" | "levelMax" | "timeOutAll" | "close">;
+export type ClusterClient = Pick<Client, "now" | "submit" | "levelMax" | "timeOutAll" | "close"> &
+  Partial<Pick<Client, "store">>;
 
 export type CommandConnection = {
   readonly cluster: Connection<ClusterClient>;
@@ -46,3 +49,10 @@ export type ClientContext = {
   /** Whether `get` prints a newline after the value even if stdout is not a terminal. */
   readonly alwaysEndsWithNewline: boolean;
 };
+
+/** For a command that goes on when another store takes over. */
+export function warnOfNewStores({ cluster }: CommandConnection, messages: Messages): void {
+  cluster.onStoreReplaced(() => {
+    void messages.printLine(`warning: ${explainNewStore(cluster.client.store ?? null)}`);
+  });
+}

@@ -24,6 +24,7 @@ import { systemRandom } from "../../../platform/system.ts";
 import { isValidUtf8 } from "../../args/flag-values.ts";
 import { usageError } from "../../args/usage-errors.ts";
 import { type CommandContext, type CommandExit, childExitCode } from "../../command.ts";
+import { warnOfNewStores } from "./connection.ts";
 import { clientOf, type OperationScope } from "./context.ts";
 import { type LockRunOptions, type LockRunResult, runWithLock } from "./lock-process.ts";
 import { formatHolder, suggestLockCommand } from "./lock-show.ts";
@@ -55,6 +56,8 @@ export async function runUnderLock(
   const client = clientOf(scope);
   const { lock, limit, commandLine, ttlMs, waitMs } = options;
   checkCommand(commandLine);
+  // The prompt warns for all its lines.
+  if (context.client === undefined) warnOfNewStores(connection, context.messages);
   const group = context.isStdinTerminal ? "shared-group" : "own-group";
   const prefix = queuePrefix(lock);
   // If the prompt reads its commands from a pipe, the child must not consume them.
