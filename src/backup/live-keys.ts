@@ -259,7 +259,7 @@ export class LiveKeys<Item extends Change = Change> {
   }
 }
 
-/** store/operations/rate-window.ts has the format. */
+/** store/operations/throttling/rate-window.ts has the format. */
 const isRateLimit = ({ key, value }: Change): boolean =>
   key.startsWith(ratePrefix) &&
   (value === null || /^\d+:\d/.test(toBinaryString(value.subarray(0, 32))));

@@ -50,7 +50,7 @@ import {
   queueLimitsLevel,
   queueOfTake,
 } from "./operations/queue-keys.ts";
-import { admit } from "./operations/rate-window.ts";
+import { admit } from "./operations/throttling/rate-window.ts";
 import type { TimedReply, TimedStep } from "./operations/timed-command.ts";
 import { withExpiry } from "./operations/times.ts";
 import { type QueueView, updateQueues } from "./queues/group-index.ts";

@@ -31,7 +31,7 @@
  * Feature level 4 adds these. Workers of earlier releases read none of them, so they neither take
  * nor return a job of a group. The store writes the last five (store/queues/group-index.ts).
  *
- *    limits                                  the limits of the queue (queue-limits.ts)
+ *    limits                                  the limits of the queue (throttling/queue-limits.ts)
  *    limit/0                                 the starts in the window of its `rate`
  *    moments                                 `shiftedMs` of the store when many delayed jobs were last checked
  *    waiting_wake                            empty; is written to wake the workers
@@ -184,7 +184,7 @@ export const isRunningKey = (key: string): boolean => runningPattern.test(key);
 
 // Groups
 
-const placesPattern = /^queue\/.+?\/:(?:running|waiting_grouped)/s;
+const placesPattern = /^queue\/.+?\/:(?:running|waiting_grouped|waiting$)/s;
 
 /** Whether a change of this key, or of keys with this prefix, can take or free a place of a queue or a group. */
 export const affectsPlaces = (key: string): boolean => placesPattern.test(key);

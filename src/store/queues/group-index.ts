@@ -23,7 +23,7 @@ import {
   queueNameOf,
   readyPrefix,
 } from "../operations/queue-keys.ts";
-import { decodeLimits, type QueueLimits } from "../operations/queue-limits.ts";
+import { decodeLimits, type QueueLimits } from "../operations/throttling/queue-limits.ts";
 import { formatDue, rankedLater, rankMax } from "../operations/timed-command.ts";
 import type { WritableView } from "../schedule.ts";
 

@@ -1,7 +1,7 @@
 /** Rate limits with several windows, looks, refunds and resets, on a simulated cluster. */
 import { expect, spyOn, test } from "bun:test";
 import { featureLevel } from "../../../src/base/ids.ts";
-import { admit, windowsMax } from "../../../src/store/operations/rate-window.ts";
+import { admit, windowsMax } from "../../../src/store/operations/throttling/rate-window.ts";
 import { errorOf, useBench } from "./recipe-support.ts";
 
 const t = useBench();

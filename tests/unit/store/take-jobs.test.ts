@@ -9,7 +9,12 @@ import { usedBytes } from "../../../src/store/keys/quota.ts";
 import { putOperation } from "../../../src/store/operations/command.ts";
 import { operationSchema } from "../../../src/store/operations/encoding.ts";
 import { levelOfOperation } from "../../../src/store/operations/levels.ts";
-import { queueKeysOf, renewalOf, returnedKey } from "../../../src/store/operations/queue-keys.ts";
+import {
+  groupOfSchedule,
+  queueKeysOf,
+  renewalOf,
+  returnedKey,
+} from "../../../src/store/operations/queue-keys.ts";
 import { operationToSexp, parseOperation } from "../../../src/store/operations/sexpr.ts";
 import { validateOperation } from "../../../src/store/operations/validation.ts";
 import { SessionStore } from "./session-store.ts";
@@ -290,6 +295,17 @@ test("the tighter of two rates decides, and both count each start", () => {
   expect(queue.take(1, own)).toMatchObject({ ids: [0], nextMs: 0, rateRoom: 1 });
   expect(queue.take(9, own)).toMatchObject({ ids: [1], nextMs: 999, blockedBy: "rate" });
   expect(queue.take(9)).toMatchObject({ ids: [2], nextMs: 4998, blockedBy: "rate", rateRoom: 0 });
+});
+
+test("a delete of all waiting jobs by their prefix leaves no index", () => {
+  const queue = new Queue();
+  queue.add([
+    { id: 1, group: "a" },
+    { id: 2, group: groupOfSchedule("s"), delayMs: 9000 },
+  ]);
+  expect(queue.keysBelow(keys.place).length).toBe(1);
+  queue.write({ kind: "delete-range", prefix: keys.anyWaiting, from: "", to: "" });
+  expect(queue.keysBelow("queue/")).toEqual([keys.clock, keys.lastTurns]);
 });
 
 test("below level 4, the key `limits` is an ordinary one", () => {

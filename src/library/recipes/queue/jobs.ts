@@ -6,10 +6,8 @@ import {
   formatGroup,
   groupOfSchedule,
   nameEnd,
-  parseRunning,
   type QueueKeys,
   queueKeysOf,
-  timeOfStamp,
   waitingPrefix,
 } from "../../../store/operations/queue-keys.ts";
 import {
@@ -131,8 +129,6 @@ export type JobEnd = {
 
 /** @internal */
 export type { QueueKeys };
-/** @internal */
-export { parseRunning, timeOfStamp };
 
 /** @internal What the calls of a queue need. `Host` has it, and the command line has its own. */
 export type QueueCalls = { readonly root: KeyCalls; readonly unixMs: () => number };

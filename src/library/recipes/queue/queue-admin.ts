@@ -9,7 +9,7 @@ import {
   readyPrefix,
   turnPrefix,
 } from "../../../store/operations/queue-keys.ts";
-import { decodeLimits } from "../../../store/operations/queue-limits.ts";
+import { decodeLimits } from "../../../store/operations/throttling/queue-limits.ts";
 import { checkArgument, checkCount, checkOptions } from "../../arguments.ts";
 import { type CallOptions, callOptions, type ReadOptions } from "../../calls.ts";
 import type { Entry } from "../../entry.ts";

@@ -9,8 +9,8 @@ import {
   decodeLimits,
   type QueueLimits,
   queueLimitMax,
-} from "../../../store/operations/queue-limits.ts";
-import { isWindowFull } from "../../../store/operations/rate-window.ts";
+} from "../../../store/operations/throttling/queue-limits.ts";
+import { isWindowFull } from "../../../store/operations/throttling/rate-window.ts";
 import { formatDue } from "../../../store/operations/timed-command.ts";
 import { checkCount, checkFields, checkOptions, checkTtl } from "../../arguments.ts";
 import { type CallOptions, callOptions, type ReadOptions } from "../../calls.ts";

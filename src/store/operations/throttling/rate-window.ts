@@ -8,9 +8,9 @@
  *
  * From level 4 on, the window of a queue begins with its limit, so that a reader can tell whether it is full: `limit=10 900:1/1000`.
  */
-import { fromBinaryString, toBinaryString } from "../../base/bytes.ts";
-import { secondLevelLimits } from "./limits.ts";
-import type { TimedReply, TimedStep } from "./timed-command.ts";
+import { fromBinaryString, toBinaryString } from "../../../base/bytes.ts";
+import { secondLevelLimits } from "../limits.ts";
+import type { TimedReply, TimedStep } from "../timed-command.ts";
 
 /** Beyond this number, an admission is counted with the next one. It then leaves the window later, by at most 1/63 of its length. */
 export const admissionsMax = 128;

@@ -1,6 +1,6 @@
 /** The value of a queue's key `limits`: JSON. From feature level 4 on, the step "take" obeys it. */
-import { toBinaryString } from "../../base/bytes.ts";
-import { secondLevelLimits } from "./limits.ts";
+import { toBinaryString } from "../../../base/bytes.ts";
+import { secondLevelLimits } from "../limits.ts";
 
 /** The limits of a queue, for all its workers together. A limit that is left out does not apply. */
 export type QueueLimits = {
