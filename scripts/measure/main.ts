@@ -15,7 +15,7 @@ await runSubcommand({
     "named-keys": "puts with 1,000 named keys, in turns with role keys alone",
     locks: "how fast a contended lock changes hands",
     transact: "transactions on one key, with one caller and with many",
-    queue: "completed jobs per second, in turns with BullMQ on Valkey",
+    queue: "completed jobs per second, in turns with BullMQ on Valkey or with a release",
     backlog: "the time per job with 1,000 and with 1,000,000 jobs waiting",
     watches: "what idle watches cost a node, and how fast many watches resume",
     embedded: "calls of an embedded node beside SQLite, the time of `open`, and its memory",

@@ -5,13 +5,16 @@
  */
 import { createRequire } from "node:module";
 import { createInterface } from "node:readline";
-import type { Boat, Worker } from "../../src/index.ts";
+import type { Boat, QueueLimits, Worker } from "../../src/index.ts";
 
 type Load = {
   readonly jobs: number;
   readonly workers: number;
   readonly concurrency: number;
   readonly prefetch?: number;
+  readonly limits?: QueueLimits;
+  /** The jobs are spread over this many groups. */
+  readonly groups?: number;
 };
 
 /** `onJob` returns the number of jobs that have started. `left`: the counts of the queue at the end. */
@@ -21,15 +24,18 @@ const { system, module, connection } = JSON.parse(process.argv[2]!);
 const library = createRequire(module)(system === "bullmq" ? "bullmq" : module);
 const data = { to: "a@example.org" };
 const partJobs = 500;
-const times = <T>(count: number, make: () => T): T[] => Array.from({ length: count }, make);
+const times = <T>(count: number, make: (at: number) => T): T[] =>
+  Array.from({ length: count }, (_, at) => make(at));
 
 const systems: Record<string, System> = {
-  async "rusty-boat"({ jobs, workers, ...options }, onJob) {
+  async "rusty-boat"({ jobs, workers, limits, groups, ...options }, onJob) {
     const boats: Boat[] = await Promise.all(times(workers, () => library.connect(connection)));
     const queue = boats[0]!.queue("jobs");
+    const optionsOf = (at: number) => (groups === undefined ? {} : { group: `${at % groups}` });
+    if (limits !== undefined) await queue.setLimits(limits);
     for (let added = 0; added < jobs; added += partJobs)
       await boats[0]!.transact((tx) =>
-        times(Math.min(partJobs, jobs - added), () => tx.add(queue, data)),
+        times(Math.min(partJobs, jobs - added), (at) => tx.add(queue, data, optionsOf(at))),
       );
     let started!: Promise<Worker[]>;
     await new Promise<void>((resolve, onError) => {
@@ -42,6 +48,7 @@ const systems: Record<string, System> = {
     await Promise.all((await started).map((worker) => worker.stop()));
     const endedAt = performance.now();
     const left = Object.values(await queue.counts());
+    if (limits !== undefined) await queue.setLimits({});
     for (const boat of boats) boat.close();
     return { endedAt, left };
   },

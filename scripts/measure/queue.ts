@@ -1,14 +1,19 @@
-/** `bun run measure queue`: completed jobs per second, in turns with BullMQ on Valkey. */
+/** `bun run measure queue`: completed jobs per second, in turns with BullMQ or with a release. */
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { temporaryFolder, usualBasePort } from "../shared/cluster.ts";
-import { integer, parseCommandLine, toggle } from "../shared/command-line.ts";
+import { choice, integer, parseCommandLine, toggle } from "../shared/command-line.ts";
 import { cache } from "../shared/go-programs.ts";
-import { ethernetMtu, type Host, namespaceProblem, sharedNetwork } from "../shared/hosts.ts";
+import {
+  ethernetMtu,
+  type Host,
+  type Network,
+  namespaceProblem,
+  sharedNetwork,
+} from "../shared/hosts.ts";
 import {
   buildExecutable,
   buildLibrary,
-  executable,
   fail,
   machine,
   output,
@@ -17,43 +22,62 @@ import {
   stopAtExit,
   watchLoad,
 } from "../shared/programs.ts";
+import { buildRelease, releaseNames } from "../shared/releases.ts";
 import { median } from "./statistics.ts";
 import { clientHostId, startBoat } from "./systems.ts";
 import { markdownTable, number } from "./table.ts";
 
 const packages = ["bullmq@6.9.0", "ioredis@6.2.0"];
+/** Equal builds differ by a few percent from turn to turn. */
+const releaseRatiosMin = { plain: 0.95, limited: 0.8 };
+const farLimits = {
+  running: 100_000,
+  runningPerGroup: 100_000,
+  rate: { jobs: 1_000_000, windowMs: 1000 },
+};
 
 const { flags } = parseCommandLine({
   name: "measure queue",
   description: `Workers with an empty handler empty a queue: on three nodes, and with ${packages[0]} on one Valkey server with
 appendfsync always. The two take turns, in a network namespace with an MTU of ${ethernetMtu}. One producer also adds a fifth
 of the jobs, one after the other. Needs npm, and valkey-server on the PATH (Debian, conda-forge).
-Exit code 1: BullMQ's workers are faster.`,
+With --release, that release takes the place of BullMQ, and the queue is also measured with limits that it does not reach.
+Exit code 1: the other workers are faster. Against a release, a ratio of ${releaseRatiosMin.plain} passes, and one of ${releaseRatiosMin.limited} with limits.`,
   flags: {
     workers: integer("jobs at the same time", { default: 8 }),
     jobs: integer("jobs in each measurement", { default: 10_000 }),
     turns: integer("turns, after one to warm up", { default: 3 }),
+    release: choice(releaseNames.slice(2), "compare with this release instead of BullMQ"),
     "no-prefetch": toggle("the workers of rusty-boat take no jobs ahead"),
     node: toggle("run the workers of both systems on Node.js instead of Bun"),
   },
 });
 
-const missing = ["valkey-server", "npm", "node"].find((program) => Bun.which(program) === null);
-if (missing !== undefined) fail(`${missing} is not on the PATH`);
 const problem = await namespaceProblem();
 if (problem !== null) fail(problem);
-const folder = join(cache, packages.join("-"));
-if (!existsSync(join(folder, "node_modules", "bullmq"))) {
-  say(`installing ${packages.join(" ")} in ${folder}`);
-  await output(["npm", "install", "--prefix", folder, "--ignore-scripts", ...packages]);
-}
 await buildExecutable();
 await buildLibrary();
 
-const shapes = [
+const workerShapes = [
   { name: `${flags.workers} workers`, workers: flags.workers, concurrency: 1 },
   { name: `1 worker, concurrency ${flags.workers}`, workers: 1, concurrency: flags.workers },
-  { name: "adding one by one", workers: 0, concurrency: 0 },
+];
+
+/** `own`: what only the queue of this build has. */
+const variants =
+  flags.release === undefined
+    ? [{ suffix: "", own: {}, ratioMin: 1 }]
+    : [
+        { suffix: "", own: {}, ratioMin: releaseRatiosMin.plain },
+        { suffix: ", limits", own: { limits: farLimits }, ratioMin: releaseRatiosMin.limited },
+        { suffix: ", limits, 50 groups", own: { limits: farLimits, groups: 50 }, ratioMin: 0 },
+      ];
+
+const shapes = [
+  ...variants.flatMap(({ suffix, ...variant }) =>
+    workerShapes.map((shape) => ({ ...shape, ...variant, name: shape.name + suffix })),
+  ),
+  { name: "adding one by one", workers: 0, concurrency: 0, own: {}, ratioMin: 0 },
 ].map((shape) => ({ ...shape, rates: [[], []] as [number[], number[]] }));
 
 // Node.js 20 reads no TypeScript.
@@ -80,36 +104,51 @@ function startLoad(host: Host, settings: object): (load: object) => Promise<numb
   };
 }
 
-const loadAverage = watchLoad();
-{
-  await using network = await sharedNetwork(ethernetMtu);
-  const host = network.host(clientHostId);
+/** Returns the settings of queue-load.ts, as does `startBuild`. */
+async function startValkey(host: Host): Promise<object> {
+  const missing = ["valkey-server", "npm", "node"].find((name) => Bun.which(name) === null);
+  if (missing !== undefined) fail(`${missing} is not on the PATH`);
+  const folder = join(cache, packages.join("-"));
+  if (!existsSync(join(folder, "node_modules", "bullmq"))) {
+    say(`installing ${packages.join(" ")} in ${folder}`);
+    await output(["npm", "install", "--prefix", folder, "--ignore-scripts", ...packages]);
+  }
   const port = usualBasePort + 50;
   host.start([
     ...["valkey-server", "--bind", "127.0.0.1", "--port", `${port}`, "--dir", temporaryFolder()],
     ...["--save", "", "--appendonly", "yes", "--appendfsync", "always", "--loglevel", "warning"],
   ]);
-  const { nodes, secretFile } = await startBoat(network, { program: executable });
-  const loads = [
-    {
-      system: "rusty-boat",
-      module: join(root, "dist", "library", "index.cjs"),
-      connection: { nodes, secretFile },
-    },
-    {
-      system: "bullmq",
-      module: join(folder, "package.json"),
-      connection: { host: "127.0.0.1", port },
-    },
-  ].map((settings) => startLoad(host, settings));
+  const connection = { host: "127.0.0.1", port };
+  return { system: "bullmq", module: join(folder, "package.json"), connection };
+}
+
+async function startBuild(network: Network, tree: string): Promise<object> {
+  const { nodes, secretFile } = await startBoat(network, {
+    program: join(tree, "dist", "rusty-boat"),
+    isOtherBuild: tree !== root,
+  });
+  const module = join(tree, "dist", "library", "index.cjs");
+  return { system: "rusty-boat", module, connection: { nodes, secretFile } };
+}
+
+const loadAverage = watchLoad();
+{
+  await using network = await sharedNetwork(ethernetMtu);
+  const host = network.host(clientHostId);
+  const other =
+    flags.release === undefined
+      ? await startValkey(host)
+      : await startBuild(network, (await buildRelease(flags.release)).tree);
+  const loads = [await startBuild(network, root), other].map((one) => startLoad(host, one));
   for (let turn = 0; turn <= flags.turns; turn++) {
     say(turn === 0 ? "warming up" : `turn ${turn} of ${flags.turns}`);
-    for (const { workers, concurrency, rates } of shapes) {
+    for (const { workers, concurrency, own, rates } of shapes) {
       for (const [at, measure] of loads.entries()) {
         const rate = await measure({
           jobs: flags.jobs,
           workers,
           concurrency,
+          ...(at === 0 ? own : {}),
           ...(flags["no-prefetch"] ? { prefetch: 0 } : {}),
         });
         if (turn > 0) rates[at]!.push(rate);
@@ -118,15 +157,15 @@ const loadAverage = watchLoad();
   }
 }
 
-const rows = shapes.map(({ name, workers, rates }) => ({
+const rows = shapes.map(({ name, ratioMin, rates }) => ({
   name,
-  workers,
+  ratioMin,
   own: median(rates[0]),
   other: median(rates[1]),
   ratios: rates[0].map((rate, turn) => rate / rates[1][turn]!),
 }));
 const table = markdownTable(
-  ["jobs/s:", "rusty-boat", "BullMQ", "ratio", "in each turn"],
+  ["jobs/s:", "rusty-boat", flags.release ?? "BullMQ", "ratio", "in each turn"],
   rows.map(({ name, own, other, ratios }) => [
     name,
     number(own),
@@ -138,4 +177,4 @@ const table = markdownTable(
 process.stdout.write(
   `${table}\n\nMTU ${ethernetMtu}; ${machine()}, workers on ${flags.node ? "Node.js" : "Bun"}, ${loadAverage()}\n`,
 );
-process.exit(rows.every(({ workers, ratios }) => workers === 0 || median(ratios) >= 1) ? 0 : 1);
+process.exit(rows.every(({ ratios, ratioMin }) => median(ratios) >= ratioMin) ? 0 : 1);

@@ -8,6 +8,7 @@ await runSubcommand({
     tests: "all tests, or some suites (also `bun run test`)",
     simulate: "simulated clusters with faults (also `bun run simulate`)",
     recipes: "transactions, queues, mirrors and rate limits on simulated clusters with faults",
+    "queue-limits": "the limits and the turns of a queue, while workers and leaders are killed",
     spec: "the TLA+ specification, with TLC (also `bun run spec`)",
     mutants: "whether the tests detect seeded bugs, or a random sample of mutants",
     fuzz: "the parsers, with generated and damaged inputs",
