@@ -290,6 +290,18 @@ describe.skipIf(!hasChromium)(`the console${skipped}`, () => {
     ]).toEqual([null, [], true]);
   });
 
+  test("a queue shows its limits, and why its jobs wait", async () => {
+    const queue = boat.queue("limited");
+    await queue.setLimits({ running: 1, runningPerGroup: 2 });
+    for (const id of ["a", "b"]) await queue.add({}, { id, group: "customer/7" });
+    const worker = await queue.work(() => new Promise(() => undefined));
+    await show("#view=queues&queue=limited");
+    for (const text of ["At most 2 running per group", "running jobs is reached", "customer/7"])
+      await page.getByText(text).waitFor();
+    expect(await page.locator(".queue-label").textContent()).toBe("running limit");
+    await worker.stop({ timeoutMs: 0 });
+  });
+
   test("Operation has the members, and the last backup once it has reported", async () => {
     await show("#view=operation");
     await page

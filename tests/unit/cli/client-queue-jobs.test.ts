@@ -177,6 +177,11 @@ test("the limits, the reason why jobs wait, and skipped moments are shown", asyn
   ]);
   expect((await run("jobs mail waiting")).stdout).toBe("b  TIME  0  group customer/7\n");
   expect((await run("show mail b")).stdout).toMatch(/\ngroup +customer\/7\n/);
+  const calls = t.boat.queue("calls");
+  for (const data of [1, 2]) await calls.add(data);
+  await calls.work(() => undefined, { limit: rate });
+  await t.cluster.advance(100);
+  expect((await run("show calls")).stdout).toEndWith("the rate limit of a worker is reached\n");
   await queue.repeat("digest", {}, { everyMs: 1000, overlap: "skip" });
   await t.cluster.advance(3500);
   expect((await run("schedules mail")).stdout).toMatch(

@@ -50,8 +50,9 @@ test("a queue has its depth, its failures and the age of its oldest due job, und
 test("a queue has its limits, the one that is reached, and its skipped moments", async () => {
   const queue = t.boat.queue("q");
   await queue.setLimits({ running: 1, runningPerGroup: 2, rate: { jobs: 9, windowMs: 500 } });
-  await queue.repeat("plain", 0, { everyMs: 1000 });
+  await queue.repeat("plain", 0, { everyMs: 60_000 });
   await queue.repeat("single", 0, { everyMs: 1000, overlap: "skip" });
+  await queue.add(0);
   await queue.work(() => gate().opened);
   await t.cluster.advance(3500);
   const { skipped } = (await queue.schedules())[1]!;

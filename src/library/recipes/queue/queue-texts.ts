@@ -18,8 +18,15 @@ export const blockTexts: Readonly<Record<BlockReason, Record<"label" | "reason",
 export const labelOfQueue = ({ isPaused, blockedBy }: QueueSummary): string | undefined =>
   isPaused ? blockTexts.pause.label : blockedBy && blockTexts[blockedBy].label;
 
-/** @internal `20 running, 2 running per group, 10 starts in 1s` */
-export function describeLimits({ limits = {} }: QueueSummary): string | undefined {
+/** @internal Continues "jobs wait because". */
+export function describeBlock({ blockedBy, limits }: QueueSummary): string | undefined {
+  if (blockedBy === "rate" && limits?.rate === undefined)
+    return "the rate limit of a worker is reached";
+  return blockedBy && blockTexts[blockedBy].reason;
+}
+
+/** @internal `20 running`, `2 running per group`, `10 starts in 1s` */
+export function describeLimits({ limits = {} }: QueueSummary): string[] {
   const { running, runningPerGroup, rate } = limits;
   const parts: string[] = [];
   if (running !== undefined) parts.push(`${running} running`);
@@ -28,7 +35,7 @@ export function describeLimits({ limits = {} }: QueueSummary): string | undefine
     const starts = rate.jobs === 1 ? "1 start" : `${rate.jobs} starts`;
     parts.push(`${starts} in ${formatDuration(rate.windowMs)}`);
   }
-  return parts.join(", ") || undefined;
+  return parts;
 }
 
 /** @internal */

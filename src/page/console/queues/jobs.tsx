@@ -22,7 +22,7 @@ import { JobFacts, JobSummary } from "./job.tsx";
 const jobsMax = 20;
 
 const orders: Readonly<Record<JobState, string>> = {
-  waiting: "In the order in which they start.",
+  waiting: "In the order in which they start, except that groups take turns.",
   delayed: "The next one first.",
   running: "Workers take some jobs ahead of their start.",
   failed: "The newest first.",

@@ -6,7 +6,7 @@ import { jobStates } from "../../../library/recipes/queue/job-types.ts";
 import { keysOfQueue } from "../../../library/recipes/queue/jobs.ts";
 import type { QueueSummary } from "../../../library/recipes/queue/queue-admin.ts";
 import {
-  blockTexts,
+  describeBlock,
   describeLimits,
   describeOverlap,
 } from "../../../library/recipes/queue/queue-texts.ts";
@@ -110,23 +110,23 @@ export function QueueDetail({ name }: { readonly name: string }) {
 }
 
 function Limits({ summary }: { readonly summary: QueueSummary }) {
-  const { blockedBy } = summary;
+  const reason = describeBlock(summary);
   const limits = describeLimits(summary);
   return (
     <section class="panel jobs" aria-label="Limits">
       <header>
         <h2>Limits</h2>
       </header>
-      {limits === undefined ? (
+      {limits.length === 0 ? (
         <p class="note">
           None. A program sets them with <code>queue.setLimits({"{ running }"})</code>.
         </p>
       ) : (
-        <p>At most {limits}.</p>
+        limits.map((limit) => <p key={limit}>At most {limit}</p>)
       )}
-      {blockedBy === undefined ? null : (
+      {reason === undefined ? null : (
         <p>
-          <strong>Jobs wait because {blockTexts[blockedBy].reason}.</strong>
+          <strong>Jobs wait because {reason}.</strong>
         </p>
       )}
     </section>

@@ -3,7 +3,7 @@ import { formatDuration } from "../../../../base/duration.ts";
 import { type JobInfo, jobStates } from "../../../../library/recipes/queue/job-types.ts";
 import type { QueueSummary } from "../../../../library/recipes/queue/queue-admin.ts";
 import {
-  blockTexts,
+  describeBlock,
   describeLimits,
   describeOverlap,
 } from "../../../../library/recipes/queue/queue-texts.ts";
@@ -35,8 +35,8 @@ export const formatSummary = (summary: QueueSummary): string =>
       summary.waiting === 0
         ? undefined
         : formatDuration(1000 * Math.floor(summary.oldestWaitingMs / 1000)),
-    "waits because": summary.blockedBy && blockTexts[summary.blockedBy].reason,
-    limits: describeLimits(summary),
+    "waits because": describeBlock(summary),
+    limits: describeLimits(summary).join(", ") || undefined,
   });
 
 /** The time is that by which the list is ordered, or the start of a running job. */
