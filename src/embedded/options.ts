@@ -46,7 +46,10 @@ export type OpenOptions = {
   readonly backup?: string;
   /** Removes the files of the backup that no restore to a time within this period needs. Default: all stay. */
   readonly backupKeepMs?: number;
-  /** The store has the data of `backup` when `open` returns, or `open` fails. Another store in the folder is replaced only if it has no keys. */
+  /**
+   * The store has the data of `backup` when `open` returns, or `open` fails. Another store in the
+   * folder is replaced only if it has no keys.
+   */
   readonly restoreIfEmpty?: boolean;
   /** Interval between the heartbeats of a leader. Default: 60. */
   readonly heartbeatMs?: number;

@@ -3,7 +3,7 @@
  * folder for a purpose. The claim has every lock that the purpose needs, and opens the disk.
  *
  *   locking ──▶ held ──▶ released
- *                 └──▶ supervising ──▶ released     `cluster up`, once its nodes lock their journals
+ *                 └──▶ supervising ──▶ released     `cluster up`, whose nodes lock the journals
  */
 import { rmSync, statSync } from "node:fs";
 import { join } from "node:path";

@@ -1,7 +1,7 @@
 /**
- * Random sequences of `open`, writes, commands, kills and lost disks on one folder, by real processes
+ * Random sequences of `open`, writes, commands, kills and lost disks on one folder, by processes
  * of two users. No acknowledged write disappears unless the disk is lost, and then only those that
- * the backup did not have yet. FOLDER_RUNS sets the number of sequences, of which the first is fixed.
+ * the backup did not have yet. FOLDER_RUNS sets the number of sequences. The first one is fixed.
  */
 import { expect, test } from "bun:test";
 import { chownSync, mkdirSync, mkdtempSync, readdirSync, renameSync, rmSync } from "node:fs";
@@ -215,7 +215,7 @@ const application: Opening = {
   work: "saved put",
 };
 
-/** A script writes to the new disk first. Then the holder is killed, and --fresh meets its guest. */
+/** A script writes to the new disk first. The holder is killed, and --fresh meets its guest. */
 const example: ValueOf<typeof steps>[] = [
   { kind: "lose disk" },
   { ...application, backup: "none", isRoot: true, work: "put" },

@@ -1,6 +1,6 @@
 /**
  * `restoreIfEmpty`: returns when the store has the data of the backup, or throws. The ids of the
- * stores decide that (store-check.ts). Another store is replaced by a restore if it has no keys, and
+ * stores decide that (store-check.ts). A restore replaces another store if it has no keys, and
  * a restore that has stopped is finished. The instance whose node leads does that; the others wait.
  */
 import { setTimeout as sleep } from "node:timers/promises";
@@ -188,7 +188,7 @@ class Examiner {
 
   /**
    * The stores that have had keys. An outage of the target does not stop an application that has
-   * had its data before, so the list is empty then. A folder does not exist before its first backup.
+   * had its data before, so the list is empty then. Before its first backup, a folder is missing.
    */
   async #listSaved({ id }: StoreIdentity, isUsed: boolean): Promise<readonly Catalog[]> {
     if (this.#listing?.store === id) return this.#listing.saved;

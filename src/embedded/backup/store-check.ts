@@ -27,7 +27,7 @@ export async function findLack(
   return `this is store ${store}, and the backup has continued with ${formatCatalog(later)}`;
 }
 
-/** The store that a later restore has made in the place of this one, as when an old disk returns. */
+/** The store that a later restore has made in place of this one, as when an old disk returns. */
 export function findReplacement(
   identity: StoreIdentity,
   revision: number,

@@ -49,7 +49,7 @@ export class Guests {
     this.#host.resolve(host);
   }
 
-  /** Callers of `open` also wait for this, so that none writes to a store that is to be restored. */
+  /** Callers of `open` also wait for this, so that no write precedes the restore. */
   admitOpeners(): void {
     this.#restored.resolve();
   }

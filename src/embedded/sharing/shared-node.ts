@@ -32,7 +32,7 @@ const timing = {
   /** Pause after the folder was held, but its holder accepted no connection. Doubles up to the maximum. */
   retryMsMin: 10,
   retryMsMax: 1000,
-  /** While another guest takes over: the interval of the checks, and the limit in case it is suspended. */
+  /** While another guest takes over: the interval of checks, and a limit if it is suspended. */
   takeOverPollMs: 15,
   takeOverMsMax: 3000,
   /** A longer wait for the holder is logged. */

@@ -1,5 +1,5 @@
 /**
- * The guest of a shared folder that has this lock starts the next node, so the other guests need not
+ * The guest of a shared folder that has this lock starts the next node, so the others need not
  * load one. It protects no file: only the lock of the journal decides who runs the node.
  */
 import type { NodeId } from "../../base/ids.ts";
