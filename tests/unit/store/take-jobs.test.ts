@@ -297,6 +297,15 @@ test("the tighter of two rates decides, and both count each start", () => {
   expect(queue.take(9)).toMatchObject({ ids: [2], nextMs: 4998, blockedBy: "rate", rateRoom: 0 });
 });
 
+test("the group of a schedule has one place under any limit, and no worker is told to ask again", () => {
+  const queue = new Queue();
+  queue.setLimits({ runningPerGroup: 2 });
+  queue.add([1, 2].map((id) => ({ id, group: groupOfSchedule("s") })));
+  queue.take(9);
+  queue.setLimits({ runningPerGroup: 3 });
+  expect(queue.take(9)).toMatchObject({ ids: [], nextMs: null, blockedBy: "running" });
+});
+
 test("a delete of all waiting jobs by their prefix leaves no index", () => {
   const queue = new Queue();
   queue.add([
