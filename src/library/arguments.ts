@@ -116,11 +116,12 @@ export function checkRevision(revision: number, argument: Argument): Revision {
   throw fieldError(argument, rule, "number-out-of-range");
 }
 
-/** @internal */
+/** @internal Rounded up, as for a time with jitter. */
 export function checkTtl(ttlMs: number | undefined, argument: Argument): number | undefined {
-  if (ttlMs === undefined || isValidTtl(ttlMs)) return ttlMs;
+  if (ttlMs === undefined) return ttlMs;
+  if (typeof ttlMs === "number" && isValidTtl(Math.ceil(ttlMs))) return Math.ceil(ttlMs);
   const { leaseMsMin, leaseMsMax } = storeLimits;
-  const rule = `whole milliseconds from ${formatDuration(leaseMsMin)} to ${formatDuration(leaseMsMax)}, not ${describeValue(ttlMs)}`;
+  const rule = `milliseconds from ${formatDuration(leaseMsMin)} to ${formatDuration(leaseMsMax)}, not ${describeValue(ttlMs)}`;
   throw fieldError(argument, rule, "ttl-out-of-range");
 }
 

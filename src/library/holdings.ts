@@ -72,10 +72,10 @@ export class Holdings {
   async lease(options: CallOptions & { readonly ttlMs: number }): Promise<Lease> {
     checkOptions(options, ["ttlMs", ...callOptions], "lease");
     const ttl = { call: "lease", name: "ttlMs" };
-    if (checkTtl(options.ttlMs, ttl) === undefined)
-      throw fieldError(ttl, "given", "ttl-out-of-range");
+    const ttlMs = checkTtl(options.ttlMs, ttl);
+    if (ttlMs === undefined) throw fieldError(ttl, "given", "ttl-out-of-range");
     if (this.#isDisposing) throw closedError();
-    const grant = this.#grant(options);
+    const grant = this.#grant({ ...options, ttlMs });
     this.#grants.add(grant);
     try {
       const lease = await grant;
@@ -231,8 +231,8 @@ function parseHoldArguments<T>(
   const isPromise = typeof (options as Partial<Promise<T>> | null)?.then === "function";
   checkArgument(!isPromise, "`work` must be a function, not the promise that it returns", call);
   checkOptions(options, lockOptions, call);
-  checkTtl(options.ttlMs, { call, name: "ttlMs" });
-  return { options, work };
+  const ttlMs = checkTtl(options.ttlMs, { call, name: "ttlMs" });
+  return { options: ttlMs === undefined ? options : { ...options, ttlMs }, work };
 }
 
 function checkLockName(lock: LockName, call: string): void {

@@ -84,10 +84,14 @@ function toRights(grants: readonly Grant[], expiresAt: number | null): KeyRights
 function checkKeyOptions({ calls, prefix }: Scope, options: KeyOptions, call: string) {
   const more = call === "createKey" ? (["quotaBytes"] as const) : [];
   checkOptions(options, ["read", "write", "ttlMs", ...more, ...callOptions], call);
-  const prefixesOf = (name: "read" | "write"): readonly string[] =>
-    [options[name] ?? []]
+  const prefixesOf = (name: "read" | "write"): readonly string[] => {
+    const given = options[name] ?? [];
+    if (Array.isArray(given) && given.length > accessLimits.grantsMax)
+      throw invalidOperationError("invalid-access");
+    return [given]
       .flat()
       .map((one) => encodeBound(prefix, { call, name }) + encodeBound(one, { call, name }));
+  };
   const grants = prefixGrants({ read: prefixesOf("read"), write: prefixesOf("write") });
   checkArgument(grants.length > 0, '`read` or `write` must name a prefix; "" is all keys', call);
   if (!areKeyGrants(grants)) throw invalidOperationError("invalid-access");

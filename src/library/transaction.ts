@@ -348,10 +348,10 @@ export function checkRate(
 ): Required<Rate> {
   const field = (name: string): Argument => ({ call, name: path + name });
   if (limit === undefined) throw fieldError(field("limit"), "given");
-  if (checkTtl(windowMs, field("windowMs")) === undefined)
-    throw fieldError(field("windowMs"), "given");
+  const wholeMs = checkTtl(windowMs, field("windowMs"));
+  if (wholeMs === undefined) throw fieldError(field("windowMs"), "given");
   checkCount(limit, field("limit"), idLimits.uint48Max);
-  return { limit, windowMs, cost: checkCount(cost, field("cost"), limit) };
+  return { limit, windowMs: wholeMs, cost: checkCount(cost, field("cost"), limit) };
 }
 
 function toTimedStep(step: TxnTimedStep, path: string): TxnOperation {

@@ -57,6 +57,8 @@ export const turnKinds = { key: "key ", range: "range " } as const;
 
 /** Of one run. They apply also if it only reads, and so has no commit. */
 const readLimits = { reads: 100_000, cancels: 10_000, keyLength: 32 << 20 } as const;
+/** Further calls of `get` let the caller's loop end first, which may exceed the limit. */
+const eagerReadsMax = 1000;
 /** Each read is a comparison of the commit. One more is the "and" of all. */
 const comparedReadsMax = storeLimits.compareNodesMax - 1;
 
@@ -113,6 +115,10 @@ export class Tx {
     checkedKey(key, { call: "tx.get", name: "key" });
     const write = this.#writes.get(key);
     if (write !== undefined && !("increment" in write)) return afterWrite(write, null);
+    if (this.#started.reads > eagerReadsMax) {
+      await null;
+      if (this.#refusal !== null) return this.#refusal;
+    }
     const [first] = await this.#read(rangeOfKey(key), 1);
     const entry = first?.key === key ? first : null;
     this.reads.keys.set(key, entry?.revision ?? 0);

@@ -67,7 +67,7 @@ test.each([
   ["queue.add", "priority", [-(2 ** 31) + 1, 2 ** 31 - 1], [-(2 ** 31), 2 ** 31, 0.5]],
   ["queue.add", "delayMs", [-1, 100 * 365 * 86_400_000], [100 * 365 * 86_400_000 + 1]],
   ["queue.add", "runAt", [1e11, new Date(4e12)], [1e11 - 1, Date.UTC(4000, 0), new Date("")]],
-  ["put", "ttlMs", [100], [99, 100.5]],
+  ["put", "ttlMs", [100, 99.5], [99, Number.NaN]],
   ["rateLimit", "cost", [0, 1], [-1, 2]],
 ])("%s accepts as %s %p, and refuses %p", async (name, option, valid, invalid) => {
   for (const value of valid) await calls[name]({ [option]: value });
@@ -75,4 +75,25 @@ test.each([
     expect((await errorOf(() => calls[name]({ [option]: value }))).message).toContain(
       `\`${option}`,
     );
+});
+
+test("a time with a fraction is rounded up", async () => {
+  const ms = 4999.25;
+  const queue = t.boat.queue("fractions");
+  const lease = await t.boat.lease({ ttlMs: ms });
+  await t.boat.put("leased", "", { lease });
+  await t.boat.transact((tx) => tx.put("own", "", { ttlMs: ms }));
+  await t.boat.increment("count", 1, { ttlMs: ms });
+  const lock = await t.boat.lock("a", { ttlMs: ms });
+  for (const key of ["leased", "own", "count"])
+    expect(await t.boat.ttl(key)).toBeWithin(4800, 5001);
+  expect((await t.boat.rateLimit("r", { limit: 1, windowMs: ms })).allowed).toBe(true);
+  await queue.repeat("s", 0, { everyMs: ms });
+  expect(await queue.schedules()).toMatchObject([{ everyMs: 5000 }]);
+  const limit = { jobs: 5, windowMs: ms };
+  const options = { ttlMs: ms, keepFailedMs: ms, limit, attempts: 1, onError() {} };
+  await queue.work(() => Promise.reject(new Error("no")), options);
+  const { id } = await queue.add(0);
+  expect((await errorOf(queue.result(id, { timeoutMs: 1000 }))).code).toBe("job-failed");
+  await lock.release();
 });

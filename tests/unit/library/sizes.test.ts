@@ -60,6 +60,8 @@ test.each([
     () => queue().repeat("s", 0, { cron: "0 7 * * *", timeZone: huge }),
     "at most 100 characters",
   ],
+  ["a position", () => queue().list({ state: "failed", after: huge }), "must be `next`"],
+  ["prefixes", () => t.boat.createKey("a", { read: guarded(65, 0, "") }), "at most 64 prefixes"],
   ["an unknown option", () => t.boat.get("k", { [huge]: 1 }), "…` is unknown"],
   ["a Buffer as options", () => queue().add("file", hugeBuffer), "the options must be an object"],
   ["a path", () => t.boat.put("k", { [huge.slice(0, 9000)]: new Map() }), "…` is a Map"],

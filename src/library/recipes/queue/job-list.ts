@@ -53,6 +53,8 @@ type Source = Range & {
 type Reader = { readonly boat: KeyCalls; readonly keys: QueueKeys; readonly at: ReadOptions };
 
 const limitMax = 1000;
+/** Far above the length of a key of a queue with an id. */
+const positionLengthMax = 10_000;
 
 /** @internal */
 export const failureKey = (keys: QueueKeys, { id, end }: JobRecord): string | null =>
@@ -72,7 +74,8 @@ export async function listJobs(
     `\`state\` must be one of: ${jobStates.join(", ")}`,
     call,
   );
-  checkArgument(typeof after === "string", "`after` must be `next` of the previous page", call);
+  const isPosition = typeof after === "string" && after.length <= positionLengthMax;
+  checkArgument(isPosition, "`after` must be `next` of the previous page", call);
   checkCount(limit, { call, name: "limit" }, limitMax);
   return await atOneRevision({}, async () => {
     const revision = await presentRevision(boat, keys, limits);

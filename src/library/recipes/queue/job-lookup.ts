@@ -98,7 +98,7 @@ export const bareCompletedJob = (id: string, entry: Entry): StoredJob => ({
     failures: 0,
     expiries: 0,
     data: undefined,
-    lostResult: "its worker has an earlier release",
+    lostResult: "its worker has an earlier release, or the store was full",
   },
 });
 

@@ -2,6 +2,7 @@
 import { Cron } from "croner";
 import { argumentError, checkArgument, checkTtl } from "../../arguments.ts";
 import { quote, shorten } from "../../errors.ts";
+import { warnOnce } from "../warnings.ts";
 
 /** When a schedule adds its jobs. Give `cron` or `everyMs`. */
 export type ScheduleTiming = {
@@ -43,7 +44,10 @@ export function checkTiming(
     '`cron` must be an expression such as "0 7 * * *"',
     call,
   );
-  const timing = { cron, timeZone: timeZone === undefined ? "UTC" : timeZone };
+  const timing = {
+    cron: withStandardSteps(cron),
+    timeZone: timeZone === undefined ? "UTC" : timeZone,
+  };
   checkArgument(
     isTimeZone(timing.timeZone),
     `\`timeZone\` must be a name such as "Europe/Berlin", of at most ${timeZoneLengthMax} characters`,
@@ -59,7 +63,69 @@ export function checkTiming(
     );
   }
   checkArgument(next !== null, `\`cron\` ${quote(cron)} matches no day in the future`, call);
+  warnOfAbbreviation(timing.timeZone);
   return timing;
+}
+
+/** From the second to the day of the week, which has Sunday as 0 and as 7. */
+const cronFields = [
+  { first: 0, last: 59, stepMax: 60 },
+  { first: 0, last: 59, stepMax: 60 },
+  { first: 0, last: 23, stepMax: 24 },
+  { first: 1, last: 31, stepMax: 31 },
+  { first: 1, last: 12, stepMax: 12 },
+  { first: 0, last: 7, stepMax: 7 },
+] as const;
+
+/**
+ * Rewrites the steps that BullMQ reads and `croner` refuses: "5/10" is "5-59/10", and a step beyond
+ * its field leaves the first value. Workers of earlier releases can read the result too.
+ */
+function withStandardSteps(cron: string): string {
+  const texts = cron.trim().split(/\s+/);
+  if (texts.length !== 5 && texts.length !== 6) return cron;
+  const rewritten = texts.map((text, at) => {
+    const { first, last, stepMax } = cronFields[at + cronFields.length - texts.length]!;
+    const rewrite = (item: string): string => {
+      const [, start, end, step] = /^(\*|\w+)(-\w+)?\/(\d+)$/.exec(item) ?? [];
+      if (start === undefined) return item;
+      if (Number(step) <= stepMax)
+        return start === "*" || end !== undefined ? item : `${start}-${last}/${step}`;
+      const value = start === "*" ? `${first}` : start;
+      const warning = `repeat: in \`cron\`, ${quote(item)} means ${quote(value)}, because a step ends with its field. For such an interval, pass \`everyMs\``;
+      warnOnce("cron-step", warning);
+      return value;
+    };
+    return text.split(",").map(rewrite).join(",");
+  });
+  return rewritten.join(" ") === texts.join(" ") ? cron : rewritten.join(" ");
+}
+
+/** What people mean by an abbreviation that `Intl` takes for another zone, or that has several. */
+const meantZones: Readonly<Record<string, readonly string[]>> = {
+  ACT: ["Australia/Sydney", "America/Rio_Branco"],
+  ART: ["America/Argentina/Buenos_Aires"],
+  AST: ["America/Halifax", "Asia/Riyadh"],
+  BST: ["Europe/London"],
+  CST: ["America/Chicago", "Asia/Shanghai"],
+  ECT: ["America/Guayaquil"],
+  EST: ["America/New_York"],
+  IST: ["Asia/Kolkata", "Europe/Dublin", "Asia/Jerusalem"],
+  MST: ["America/Denver", "America/Phoenix"],
+  NST: ["America/St_Johns"],
+  PST: ["America/Los_Angeles", "Asia/Manila"],
+  SST: ["Asia/Singapore", "Pacific/Pago_Pago"],
+};
+
+function warnOfAbbreviation(timeZone: string): void {
+  const abbreviation = timeZone.toUpperCase();
+  if (!Object.hasOwn(meantZones, abbreviation)) return;
+  const resolved = new Intl.DateTimeFormat("en", { timeZone }).resolvedOptions().timeZone;
+  // Only EST and MST are zones of their own in some runtimes.
+  const taken = resolved.includes("/") ? resolved : `${resolved} without daylight saving time`;
+  const names = meantZones[abbreviation]!.map(quote).join(" or ");
+  const text = `repeat: \`timeZone\` ${quote(timeZone)} is ambiguous, and is taken for ${taken}. Write the name of the zone, such as ${names}`;
+  warnOnce("ambiguous-time-zone", text);
 }
 
 function isTimeZone(timeZone: string): boolean {
@@ -78,7 +144,9 @@ export function nextRun(
 ): number | null {
   const after = Math.max(last, now);
   if (cron === undefined) return last + everyMs * (Math.floor((after - last) / everyMs) + 1);
-  const next = new Cron(cron, { timezone: timeZone }).nextRun(new Date(after));
+  // By default, a list of hours would be an interval, which a change of the clocks skips or repeats.
+  const options = { timezone: timeZone, fixedTimeRule: "no-wildcard" } as const;
+  const next = new Cron(cron, options).nextRun(new Date(after));
   return next?.getTime() ?? null;
 }
 

@@ -83,6 +83,34 @@ test("a job whose result is deleted while its caller is paused", async () => {
   expect(await ended).toBe("sent");
 });
 
+test.each(["no watch", ":result/"])("a job that is not kept (silent: %s)", async (part) => {
+  silenceWatches(part);
+  await queue().add(0, { id: "a", keepIdMs: 0 });
+  const { ended } = await waitFor("a");
+  await queue().work(() => "sent");
+  expect(await ended).toBe("sent");
+  await t.cluster.advance(200);
+  const keys = (await t.boat.list()).map(({ key }) => key);
+  expect(keys.filter((key) => key.endsWith("/a"))).toEqual([]);
+});
+
+test("a job whose handler adds its own id again", async () => {
+  await queue().add(1, { id: "a" });
+  const { ended } = await waitFor("a");
+  await queue().work(({ data }, { tx }) => {
+    tx.add(queue(), data + 1, { id: "a", delayMs: 20 });
+    return data;
+  });
+  expect(await ended).toBe(1);
+});
+
+test("a job without a key for its id that this release completes", async () => {
+  await earlierRelease(t.other).add(randomId, 0);
+  const { ended } = await waitFor(randomId);
+  await queue().work(() => "sent");
+  expect(await ended).toBe("sent");
+});
+
 test("a failed job that is discarded before the watch of failures reports it", async () => {
   silenceWatches(":failed/");
   await queue().add(0, { id: "a" });

@@ -5,17 +5,42 @@ import { requestsOf, times, useBench } from "../recipe-support.ts";
 import { useWarnings } from "./support.ts";
 
 const t = useBench();
-useWarnings();
+const warnings = useWarnings();
 
 test.each([
   ["30 2 * * *", "2030-03-30T12:00Z", ["03-31T01:00", "04-01T00:30"]],
   ["30 2 * * *", "2030-10-26T12:00Z", ["10-27T00:30", "10-28T01:30"]],
+  ["30 2,14 * * *", "2030-03-30T20:00Z", ["03-31T01:00", "03-31T12:30"]],
+  ["30 2,14 * * *", "2030-10-26T20:00Z", ["10-27T00:30", "10-27T13:30"]],
+  ["30 1-3 * * *", "2030-10-26T20:00Z", ["10-26T23:30", "10-27T00:30", "10-27T02:30"]],
   ["30 * * * *", "2030-10-27T00:00Z", ["10-27T00:30", "10-27T01:30", "10-27T02:30"]],
   ["0 7 * * *", "2030-03-30T00:00Z", ["03-30T06:00", "03-31T05:00"]],
 ])("%s in Berlin has each moment once when the clocks change after %s", (cron, start, expected) => {
   let last = Date.parse(start);
   const next = () => (last = nextRun({ cron, timeZone: "Europe/Berlin" }, { last, now: last })!);
   expect(expected.map(() => new Date(next()).toISOString().slice(5, 16))).toEqual(expected);
+});
+
+test.each([
+  ["5/10 * * * *", "5-59/10 * * * *", 0],
+  ["0 0/5 3,4/6 2/9 FEB/3 ?", "0 0-59/5 3,4-23/6 2-31/9 FEB-12/3 ?", 0],
+  ["0 0 * * 1/2", "0 0 * * 1-7/2", 0],
+  ["*/90 2-5/25 */32 * *", "0 2 1 * *", 3],
+  ["*/60  */24 1-9/31 */12 */7", "*/60  */24 1-9/31 */12 */7", 0],
+])("the steps of %p are stored as %p", async (cron, stored, warningCount) => {
+  await t.boat.queue("q").repeat("s", 0, { cron });
+  expect(await t.boat.queue("q").schedules()).toMatchObject([{ cron: stored }]);
+  expect(warnings.map(({ code }) => code)).toEqual(times(warningCount, () => "cron-step"));
+});
+
+test("an ambiguous abbreviation of a time zone gets a warning", async () => {
+  for (const timeZone of ["UTC", "CET", "Europe/London", "est"])
+    await t.boat.queue("q").repeat("s", 0, { cron: "0 9 * * *", timeZone });
+  expect(warnings.map(({ text }) => text)).toEqual([
+    expect.stringMatching(
+      /"est" is ambiguous, .* (America\/Panama|EST without).*"America\/New_York"$/,
+    ),
+  ]);
 });
 
 test("each moment adds one job, with several workers, failed runs and a failover", async () => {

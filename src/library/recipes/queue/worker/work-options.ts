@@ -89,10 +89,7 @@ export function checkWorkOptions(options: WorkOptions): {
   if (limit !== undefined) {
     checkFields(limit, ["jobs", "windowMs"], call, "`limit`");
     checkCount(limit.jobs ?? 0, { call, name: "limit.jobs" }, 2 ** 32);
-    checkTtl(limit.windowMs ?? 0, { call, name: "limit.windowMs" });
   }
-  checkTtl(keepFailedMs, { call, name: "keepFailedMs" });
-  checkTtl(ttlMs, { call, name: "ttlMs" });
   if (prefetch !== 0) checkCount(prefetch, { call, name: "prefetch" }, 10_000);
   checkArgument(
     onError === undefined || typeof onError === "function",
@@ -107,9 +104,12 @@ export function checkWorkOptions(options: WorkOptions): {
       attempts,
       backoffMs,
       runTimeoutMs,
-      limit,
-      keepFailedMs,
-      ttlMs,
+      limit: limit && {
+        jobs: limit.jobs,
+        windowMs: checkTtl(limit.windowMs ?? 0, { call, name: "limit.windowMs" })!,
+      },
+      keepFailedMs: checkTtl(keepFailedMs, { call, name: "keepFailedMs" }),
+      ttlMs: checkTtl(ttlMs, { call, name: "ttlMs" })!,
       prefetch: ahead,
       onError,
     },
