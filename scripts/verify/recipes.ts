@@ -1,40 +1,117 @@
-/** `bun run verify recipes`: the recipes of the library in the simulator (recipes/world.ts), on many seeds. */
-
-import { integer, parseCommandLine, toggle } from "../shared/command-line.ts";
+/**
+ * `bun run verify recipes`: the library in the simulator, on many seeds. Most seeds are short programs
+ * that a model checks (recipes/programs/). A few are concurrent runs (recipes/world.ts).
+ */
+import { readFileSync } from "node:fs";
+import { choice, integer, parseCommandLine, text, toggle } from "../shared/command-line.ts";
 import { say } from "../shared/programs.ts";
+import { drawProgram, supported } from "./recipes/programs/draw.ts";
+import { Pairs } from "./recipes/programs/features.ts";
+import { type Failure, play } from "./recipes/programs/play.ts";
+import { formatProgram, type Program } from "./recipes/programs/program.ts";
+import { kindOf, shrink } from "./recipes/programs/shrink.ts";
 import { runRecipes } from "./recipes/world.ts";
 
 const { flags } = parseCommandLine({
   name: "verify recipes",
-  description: `Runs transactions, queues, mirrors and rate limits on simulated clusters with faults, and checks them against the
-committed log. Exit code 1: a seed fails.`,
+  description: `Runs random programs that use the library on simulated clusters with faults, and checks them against a model of the
+manual. Exit code 1: a seed fails, or two features never met.`,
   flags: {
     first: integer("first seed (default: a random one)"),
-    seeds: integer("number of seeds", { default: 200 }),
+    seeds: integer("number of seeds", { default: 1000 }),
+    only: choice(["programs", "concurrent"], "give every seed this shape"),
     bail: toggle("stop at the first seed that fails"),
+    pairs: toggle("print how often each pair of features met, not only the rarest"),
+    replay: text("FILE", "run the program in this file, and print its steps and replies"),
   },
 });
 
+/** A concurrent run takes as long as about 50 programs. */
+const seedsPerConcurrentRun = 250;
+/** From so many runs on, each pair must have met, and each counted situation must have happened. */
+const coveringRuns = { programs: 1000, concurrent: 100 };
+/** The share of the programs that may end without a verdict. */
+const undecidedShareMax = 0.02;
+
+const print = (lines: string): void => void process.stdout.write(`${lines}\n`);
+const describe = ({ check, problem }: Failure): string => `${check}: ${problem}`;
+
+if (flags.replay !== undefined) {
+  const { failure, log } = play(JSON.parse(readFileSync(flags.replay, "utf8")) as Program);
+  for (const entry of log) print(`${JSON.stringify(entry)}`.slice(0, 500));
+  print(failure === null ? "the program passes" : describe(failure));
+  process.exit(failure === null ? 0 : 1);
+}
+
+const pairs = new Pairs(supported);
+const ends = { complete: 0, stuck: 0, undecided: 0 };
+const situations: Record<string, number> = {};
+const runs = { programs: 0, concurrent: 0 };
+const shrunkKinds = new Set<string>();
+
+/** Returns whether the seed passes. The first failure of each kind is shrunk. */
+function runProgram(seed: number): boolean {
+  runs.programs += 1;
+  const program = drawProgram(seed);
+  const { failure, met, end } = play(program);
+  pairs.add(met);
+  if (failure === null) {
+    ends[end] += 1;
+    return true;
+  }
+  print(`seed ${seed}: ${describe(failure)}`);
+  if (shrunkKinds.has(kindOf(failure))) return false;
+  shrunkKinds.add(kindOf(failure));
+  const shrunk = shrink({ program, failure });
+  print(`${formatProgram(shrunk.program)}\nfails with ${describe(shrunk.failure)}\n`);
+  return false;
+}
+
+function runConcurrently(seed: number): boolean {
+  runs.concurrent += 1;
+  const { failure, counts } = runRecipes(seed);
+  for (const [name, count] of Object.entries(counts))
+    situations[name] = (situations[name] ?? 0) + count;
+  if (failure === null) return true;
+  print(`seed ${seed} of --only concurrent: ${failure.invariant}: ${failure.description}`);
+  print(`${failure.stack}`);
+  return false;
+}
+
+function runSeed(seed: number): boolean {
+  if (flags.only === "concurrent") return runConcurrently(seed);
+  const isConcurrent = flags.only === undefined && seed % seedsPerConcurrentRun === 0;
+  return isConcurrent ? runConcurrently(seed / seedsPerConcurrentRun) : runProgram(seed);
+}
+
 const first = flags.first ?? 1 + Math.floor(Math.random() * 2 ** 30);
 say(`${flags.seeds} seeds from ${first} on`);
-const totals: Record<string, number> = {};
 let failures = 0;
 for (let seed = first; seed < first + flags.seeds; seed++) {
-  const { failure, counts } = runRecipes(seed);
-  for (const [name, count] of Object.entries(counts)) totals[name] = (totals[name] ?? 0) + count;
-  if ((seed - first) % 50 === 49) say(`${seed - first + 1} of ${flags.seeds} seeds`);
-  if (failure === null) continue;
-  failures += 1;
-  process.stdout.write(
-    `seed ${seed}: ${failure.invariant}: ${failure.description}\n${failure.stack}`,
-  );
-  if (flags.bail) process.exit(1);
+  if (!runSeed(seed)) failures += 1;
+  if (failures > 0 && flags.bail) process.exit(1);
+  if ((seed - first) % 250 === 249) say(`${seed - first + 1} of ${flags.seeds} seeds`);
 }
-const counted = Object.entries(totals).map(([name, count]) => `${name} ${count}`);
-process.stdout.write(
-  `${counted.join(", ")}\n${failures} of ${flags.seeds} seeds from ${first} on failed\n`,
-);
-const untested = Object.keys(totals).filter((name) => totals[name] === 0);
-const isCovered = flags.seeds < 100 || untested.length === 0;
-if (!isCovered) process.stdout.write(`never happened: ${untested.join(", ")}\n`);
-process.exit(failures === 0 && isCovered ? 0 : 1);
+
+const gaps: string[] = [];
+if (runs.concurrent > 0) {
+  const counted = Object.entries(situations).map(([name, count]) => `${name} ${count}`);
+  print(`${runs.concurrent} concurrent runs: ${counted.join(", ")}`);
+  const untested = Object.keys(situations).filter((name) => situations[name] === 0);
+  if (runs.concurrent >= coveringRuns.concurrent && untested.length > 0)
+    gaps.push(`never happened: ${untested.join(", ")}`);
+}
+if (runs.programs > 0) {
+  print(
+    `${runs.programs} programs: ${ends.complete} complete, ${ends.stuck} cut short for lack of room, ${ends.undecided} undecided`,
+  );
+  print(`programs in which a pair of features met, the rarest of ${pairs.counts.size} first:`);
+  print(pairs.format(flags.pairs ? Number.POSITIVE_INFINITY : 5));
+}
+if (runs.programs + runs.concurrent >= coveringRuns.programs && runs.programs > 0) {
+  if (pairs.neverMet.length > 0) gaps.push(`never met: ${pairs.neverMet.join(", ")}`);
+  if (ends.undecided > undecidedShareMax * runs.programs) gaps.push("too many are undecided");
+}
+for (const gap of gaps) print(gap);
+print(`${failures} of ${flags.seeds} seeds from ${first} on failed`);
+process.exit(failures === 0 && gaps.length === 0 ? 0 : 1);

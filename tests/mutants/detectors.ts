@@ -86,7 +86,16 @@ export function findDetectors(root: string): readonly Detector[] {
       kind: "recipes",
       area: "",
       name: "recipes",
-      words: ["scripts/verify/recipes.ts", "--first", "1", "--seeds", `${recipeSeeds}`, "--bail"],
+      words: [
+        "scripts/verify/recipes.ts",
+        "--only",
+        "concurrent",
+        "--first",
+        "1",
+        "--seeds",
+        `${recipeSeeds}`,
+        "--bail",
+      ],
     },
     {
       kind: "specification",

@@ -1,9 +1,47 @@
-/** The recipes of the library under all faults. `bun run verify recipes` runs more seeds. */
+/** The library against its model, and under all faults. `bun run verify recipes` runs more seeds. */
 import { expect, test } from "bun:test";
 import { Application, Claims } from "../../scripts/verify/recipes/application.ts";
+import { drawProgram, supported } from "../../scripts/verify/recipes/programs/draw.ts";
+import { Pairs } from "../../scripts/verify/recipes/programs/features.ts";
+import { type Failure, play } from "../../scripts/verify/recipes/programs/play.ts";
+import type { Program } from "../../scripts/verify/recipes/programs/program.ts";
+import { shrink } from "../../scripts/verify/recipes/programs/shrink.ts";
 import { Run } from "../../scripts/verify/recipes/run.ts";
 import { Site } from "../../scripts/verify/recipes/site.ts";
 import { install, planOf, runRecipes } from "../../scripts/verify/recipes/world.ts";
+
+const programSeeds = Array.from({ length: 300 }, (_, at) => at + 1);
+const pairs = new Pairs(supported);
+
+// One test for each seed, so that `verify mutants` runs only those that reach a mutant.
+test.each(programSeeds)("the program of seed %d keeps the promises of the model", (seed) => {
+  const { failure, end, met } = play(drawProgram(seed));
+  expect(failure).toBeNull();
+  if (end !== "undecided") pairs.add(met);
+});
+
+test("each pair of features has met in one of these programs", () => {
+  expect(pairs.neverMet).toEqual([]);
+});
+
+test("a program gives the same run each time", () => {
+  const program = drawProgram(2);
+  expect(play(program).log).toEqual(play(program).log);
+});
+
+test("a failing program is shrunk to the steps and options that it needs", () => {
+  const failure: Failure = { check: "results", problem: "a delayed job is cancelled" };
+  const run = ({ steps }: Program): Failure | null =>
+    /"delay".*"cancel"/.test(JSON.stringify(steps)) ? failure : null;
+  const add = { kind: "add", data: { mark: 1 }, id: "a", delay: { ms: 2000 } } as const;
+  const cancel = { kind: "cancel", id: "a" } as const;
+  const setup = { seed: 1, nodes: 1, syncMs: 0 } as const;
+  const program: Program = {
+    setup: { ...setup, quotaBytes: 150_000 },
+    steps: [{ kind: "pause" }, { ...add, priority: 1 }, { kind: "backup" }, cancel, cancel],
+  };
+  expect(shrink({ program, failure }, run).program).toEqual({ setup, steps: [add, cancel] });
+});
 
 const seeds = [1, 2, 3, 18];
 const floors = [

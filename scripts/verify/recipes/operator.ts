@@ -11,14 +11,14 @@ import { LiveKeys } from "../../../src/backup/live-keys.ts";
 import { loadBackup } from "../../../src/backup/load.ts";
 import type { Moment } from "../../../src/backup/moment.ts";
 import { restoreBackup } from "../../../src/backup/restore/restore.ts";
-import { BackupTarget } from "../../../src/backup/target.ts";
-import { concat } from "../../../src/base/bytes.ts";
+import type { BackupTarget } from "../../../src/backup/target.ts";
 import { OperatorError } from "../../../src/base/error.ts";
 import { revision } from "../../../src/base/ids.ts";
 import { Client } from "../../../src/connection/client.ts";
 import { Connection } from "../../../src/connection/connection.ts";
 import { pick } from "../../../src/simulator/distributions.ts";
 import { listAllKeys, noLease } from "../../../src/store/operations/command.ts";
+import { memoryTarget } from "./memory-target.ts";
 import { check } from "./model.ts";
 import { Process } from "./process.ts";
 import type { Run } from "./run.ts";
@@ -41,23 +41,11 @@ export class Operator {
     this.#run = run;
     this.#process = new Process(run);
     const { random } = this.#process;
-    const files = this.#files;
     const reach = async (): Promise<void> => {
       await this.#process.sleep(random.below(10));
       if (random.below(50) === 0) throw new Error("the target is down");
     };
-    this.#target = new BackupTarget("memory", {
-      prepare: async () => undefined,
-      list: () =>
-        reach().then(() => [...files].map(([name, { length: bytes }]) => ({ name, bytes }))),
-      async *read({ name }) {
-        await reach();
-        if (!files.has(name)) throw Object.assign(new Error("missing"), { code: "ENOENT" });
-        yield files.get(name)!;
-      },
-      write: (name, blocks) => reach().then(() => void files.set(name, concat([...blocks]))),
-      remove: (name) => reach().then(() => void files.delete(name)),
-    });
+    this.#target = memoryTarget(this.#files, reach);
     this.#process.spawn(() => this.#start());
   }
 

@@ -8,9 +8,12 @@ import type { TreeCopy } from "../tree-copy.ts";
 import { hashOf, readCached, writeCached } from "./cache.ts";
 import { addProbes } from "./probes.ts";
 
-/** Tests that have not ended by then stay unknown, and detect nothing. Most simulations are too long for the budget of a mutant. */
+/**
+ * Tests that have not ended by then stay unknown, and detect nothing. Most simulations are too long
+ * for the budget of a mutant. The programs of recipes.test.ts are short, and each is a test.
+ */
 const learningLimits = (path: string) => ({
-  cpuMs: path.startsWith("tests/simulation/") ? 6000 : 25_000,
+  cpuMs: /^tests\/simulation\/(?!recipes\.)/.test(path) ? 6000 : 25_000,
   ms: 300_000,
 });
 

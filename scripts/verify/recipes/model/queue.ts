@@ -1,0 +1,203 @@
+/** The jobs of one queue and the calls that change them, as docs/guides/jobs.md promises them. */
+import type {
+  Add,
+  JobData,
+  JobRules,
+  Limits,
+  QueueCall,
+  ScheduleCall,
+  ShownState,
+} from "./calls.ts";
+import { Any, between, matches, oneOf } from "./replies.ts";
+import { after, type Clock, type Deadline, deadlineOf, hasPassed } from "./time.ts";
+
+/**
+ * queued      waiting or delayed
+ * running     its handler runs, and has the lease
+ * ending      its handler has returned or thrown, and the store may not know that yet
+ * abandoned   its worker has lost it; it counts as running until a worker returns it
+ */
+export type JobState = "queued" | "running" | "ending" | "abandoned" | "failed" | "completed";
+
+export type Job = {
+  readonly id: string;
+  readonly data: JobData;
+  readonly rules: JobRules;
+  readonly schedule?: { readonly name: string; readonly overlap: "skip" | "wait" | undefined };
+  state: JobState;
+  due: Deadline;
+  /** Orders the jobs that one call makes due together. null: a worker has queued the job. */
+  arrival: number | null;
+  /** From this real time on, each worker that asks finds the job in the queue. */
+  queuedAt: number;
+  failures: number;
+  lostLeases: number;
+  wasRetried: boolean;
+  /** Of a failed or completed job. null: for ever. */
+  keptUntil: Deadline | null;
+  /** A store without room completes a job without its data and its result. */
+  mayBeBare: boolean;
+};
+
+export type Queue = {
+  readonly jobs: Map<string, Job>;
+  isPaused: boolean;
+  limits: Limits;
+  arrivals: number;
+};
+
+export const priorityOf = ({ rules }: Job): number => rules.priority ?? 0;
+
+export const isOpen = ({ state }: Job): boolean => state !== "failed" && state !== "completed";
+
+export const jobsIn = ({ jobs }: Queue, ...states: JobState[]): Job[] =>
+  [...jobs.values()].filter(({ state }) => states.includes(state));
+
+export function shownState(job: Job, clock: Clock): ShownState {
+  if (job.state === "queued") return hasPassed(clock, job.due) ? "waiting" : "delayed";
+  return job.state === "ending" || job.state === "abandoned" ? "running" : job.state;
+}
+
+/** False if their times are too close to tell. */
+export function isDueBefore(a: Job, b: Job): boolean {
+  if (a.due.to < b.due.from) return true;
+  const isTogether = a.due.from === b.due.from && a.due.to === b.due.to;
+  return isTogether && a.arrival !== null && b.arrival !== null && a.arrival < b.arrival;
+}
+
+/** The jobs without a group take turns as one group. So do the runs of a schedule that may not overlap. */
+export const laneOf = ({ rules, schedule }: Job): string =>
+  schedule?.overlap === undefined ? (rules.group ?? "") : `schedule ${schedule.name}`;
+
+/** The lowest priority starts first. Within a group, the order is then that in which the jobs became due. */
+export function isAheadOf(a: Job, b: Job): boolean {
+  if (priorityOf(a) !== priorityOf(b)) return priorityOf(a) < priorityOf(b);
+  return laneOf(a) === laneOf(b) && isDueBefore(a, b);
+}
+
+export function expireFailed(queue: Queue, clock: Clock): void {
+  for (const { id, keptUntil } of jobsIn(queue, "failed"))
+    if (hasPassed(clock, keptUntil)) queue.jobs.delete(id);
+}
+
+/** While the queue knows an id, another job with it is not added. */
+export function addJob(
+  { jobs }: Queue,
+  job: Pick<Job, "id" | "data" | "rules" | "schedule" | "due" | "arrival" | "queuedAt">,
+): boolean {
+  if (jobs.has(job.id)) return false;
+  jobs.set(job.id, {
+    ...job,
+    state: "queued",
+    failures: 0,
+    lostLeases: 0,
+    wasRetried: false,
+    keptUntil: null,
+    mayBeBare: false,
+  });
+  return true;
+}
+
+/** `chosenId` is the one that the library has reported. */
+export function add(queue: Queue, clock: Clock, call: Add, chosenId: string): unknown {
+  const { id = chosenId, data, delay = { ms: 0 } } = call;
+  const due = deadlineOf(clock, delay);
+  const arrival = queue.arrivals++;
+  const added = addJob(queue, { id, data, rules: call, due, arrival, queuedAt: clock.calledAt });
+  return { id, added };
+}
+
+type JobCall = Exclude<QueueCall, Add | ScheduleCall>;
+
+/** Returns the reply. */
+export function callQueue(queue: Queue, clock: Clock, call: JobCall): unknown {
+  const { jobs } = queue;
+  const shown = (state: ShownState) =>
+    [...jobs.values()].filter((job) => shownState(job, clock) === state);
+  switch (call.kind) {
+    case "cancel": {
+      const job = jobs.get(call.id);
+      return job !== undefined && isOpen(job) && jobs.delete(call.id);
+    }
+    case "reschedule": {
+      const job = jobs.get(call.id);
+      if (job?.state !== "queued") return false;
+      job.due = deadlineOf(clock, call.delay);
+      job.arrival = queue.arrivals++;
+      return true;
+    }
+    case "retry":
+    case "discard": {
+      const failed = shown("failed").filter(({ id }) => id === (call.id ?? id));
+      for (const job of failed) {
+        if (call.kind === "discard") jobs.delete(job.id);
+        // It goes to the end of the queue, with all its attempts.
+        const again = { state: "queued", due: after(clock, 0), arrival: null, keptUntil: null };
+        Object.assign(job, again, { failures: 0, wasRetried: true });
+      }
+      return failed.length;
+    }
+    case "pause":
+    case "resume":
+      queue.isPaused = call.kind === "pause";
+      return undefined;
+    case "setLimits":
+      queue.limits = call.limits;
+      return undefined;
+    case "limits": {
+      const { running, runningPerGroup, rate } = queue.limits;
+      return { running, runningPerGroup, rate };
+    }
+    case "getJob": {
+      const job = jobs.get(call.id);
+      return job === undefined ? null : describe(job, clock);
+    }
+    case "listJobs":
+      return listOf(shown(call.state), clock, call.state);
+    case "summary":
+      return {
+        waiting: shown("waiting").length,
+        delayed: shown("delayed").length,
+        running: shown("running").length,
+        failed: shown("failed").length,
+        completed: shown("completed").length,
+        isPaused: queue.isPaused,
+        oldestWaitingMs: between(0, longestWaitMs(shown("waiting"), clock)),
+      };
+  }
+}
+
+const longestWaitMs = (waiting: readonly Job[], clock: Clock): number =>
+  Math.max(0, ...waiting.map(({ due }) => clock.real - due.from + 1000));
+
+/** A handler returns text of this length. */
+export const resultOf = ({ data }: Job): number => data.resultBytes ?? 1;
+
+function describe(job: Job, clock: Clock): unknown {
+  const { id, data, failures, schedule } = job;
+  const state = shownState(job, clock);
+  const whole = {
+    id,
+    state,
+    mark: data.mark,
+    priority: priorityOf(job),
+    group: job.rules.group,
+    attempts: failures,
+    schedule: schedule?.name,
+    result: state === "completed" ? resultOf(job) : undefined,
+  };
+  return job.mayBeBare ? oneOf(whole, { id, state }) : whole;
+}
+
+function listOf(jobs: readonly Job[], clock: Clock, state: ShownState): Any {
+  const isBefore = (a: Job, b: Job): boolean =>
+    state === "waiting" ? laneOf(a) === laneOf(b) && isAheadOf(a, b) : isDueBefore(a, b);
+  const isOrdered = state === "waiting" || state === "delayed";
+  return new Any(`${jobs.map(({ id }) => id)} in their order`, (actual: { id: string }[]) => {
+    const listed = jobs.map((job) => ({ job, at: actual.findIndex(({ id }) => id === job.id) }));
+    const isPlaced = ({ job, at }: (typeof listed)[number]): boolean =>
+      matches(describe(job, clock), actual[at]) &&
+      !(isOrdered && listed.some((other) => other.at > at && isBefore(other.job, job)));
+    return actual.length === jobs.length && listed.every(isPlaced);
+  });
+}

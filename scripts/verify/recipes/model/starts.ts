@@ -1,0 +1,113 @@
+/**
+ * Which job may start next. The model sees a start a little after the store has decided it, so each
+ * rule has two forms: what is surely forbidden, and what is surely allowed.
+ */
+import type { JobLimit } from "./calls.ts";
+import { isAheadOf, type Job, jobsIn, laneOf, priorityOf, type Queue } from "./queue.ts";
+import { runsOf } from "./schedules.ts";
+import { slackMs } from "./time.ts";
+
+/** The longest time from a decision of the store to the start of the handler. */
+export const replyMs = 50;
+
+export type Starts = {
+  /** Real times, with the windows that were in force. */
+  times: { readonly at: number; windows: readonly number[] }[];
+  /** The real time at which each lane last got a free place. */
+  readonly freedAt: Map<string, number>;
+  /** For each lane that waits for its turn, the lanes that have started a job meanwhile. */
+  readonly passedBy: Map<string, string[]>;
+};
+
+/** `limit` is that of the worker. */
+export type Situation = {
+  readonly queue: Queue;
+  readonly starts: Starts;
+  readonly limit: JobLimit | undefined;
+  readonly at: number;
+  readonly hasRoom: boolean;
+};
+
+export const ratesOf = ({ queue, limit }: Situation): JobLimit[] =>
+  [queue.limits.rate, limit].filter((rate) => rate !== undefined);
+
+/** Whether the limit of the job's group is reached by these jobs. */
+function isLaneFull(job: Job, { limits }: Queue, holders: readonly Job[]): boolean {
+  const { length } = holders.filter((other) => laneOf(other) === laneOf(job));
+  if (job.schedule?.overlap === "wait") return length > 0;
+  return job.rules.group !== undefined && length >= (limits.runningPerGroup ?? Infinity);
+}
+
+const holdersOf = (queue: Queue): Job[] => jobsIn(queue, "running", "ending", "abandoned");
+
+/** Whether the job is due, and nothing holds back its group. */
+function isSurelyReady(job: Job, { queue, at }: Situation, holders: readonly Job[]): boolean {
+  if (job.due.to > at || isLaneFull(job, queue, holders)) return false;
+  // A run that waits for an earlier one also waits for the backoff of that one.
+  if (job.schedule?.overlap === undefined) return true;
+  return runsOf(queue, job.schedule.name).every((run) => run === job || isAheadOf(job, run));
+}
+
+/** Why no job need start: the first limit of the whole queue that may be reached. */
+export function limitReached(situation: Situation): "pause" | "rate" | "running" | null {
+  const { queue, starts, at } = situation;
+  if (queue.isPaused) return "pause";
+  if (holdersOf(queue).length >= (queue.limits.running ?? Infinity)) return "running";
+  const isUsedUp = ({ jobs, windowMs }: JobLimit): boolean =>
+    starts.times.filter((start) => start.at + windowMs + slackMs > at).length >= jobs;
+  return ratesOf(situation).some(isUsedUp) ? "rate" : null;
+}
+
+export function readyJobs(situation: Situation): Job[] {
+  const holders = holdersOf(situation.queue);
+  return jobsIn(situation.queue, "queued").filter((job) => isSurelyReady(job, situation, holders));
+}
+
+/** The jobs that the store had to consider when it chose the one that starts now. */
+function rivalsOf(job: Job, situation: Situation): Job[] {
+  const decidedAt = situation.at - replyMs;
+  const wasThere = (rival: Job): boolean =>
+    // A full store need not bring the delayed jobs of groups into their order.
+    (situation.hasRoom || laneOf(rival) + laneOf(job) === "") &&
+    (rival.arrival === null ? rival.queuedAt : 0) <= decidedAt &&
+    (situation.starts.freedAt.get(laneOf(rival)) ?? 0) <= decidedAt;
+  return readyJobs(situation).filter((rival) => rival !== job && wasThere(rival));
+}
+
+/** Returns why the job must not start now, or null. */
+export function objectionTo(job: Job, situation: Situation): string | null {
+  const { queue, starts, at } = situation;
+  if (queue.isPaused) return "in a paused queue";
+  if (at < job.due.from) return `${Math.round(job.due.from - at)} ms early`;
+  const running = jobsIn(queue, "running");
+  if (running.length >= (queue.limits.running ?? Infinity)) return "above the limit `running`";
+  if (isLaneFull(job, queue, running)) return "above the limit of its group";
+  for (const { jobs, windowMs } of ratesOf(situation)) {
+    const counted = starts.times.filter(
+      (start) => start.windows.includes(windowMs) && start.at + windowMs - slackMs > at,
+    );
+    if (counted.length >= jobs) return `above the rate of ${jobs} in ${windowMs} ms`;
+  }
+  for (const rival of rivalsOf(job, situation)) {
+    const isSameLane = laneOf(rival) === laneOf(job);
+    if (isAheadOf(rival, job)) return `before ${rival.id}`;
+    const turns = starts.passedBy.get(turnOf(rival))?.filter((one) => one === turnOf(job)) ?? [];
+    if (!isSameLane && turns.length > 0)
+      return `again before the group of ${rival.id} had its turn`;
+  }
+  return null;
+}
+
+/** Groups take turns within one priority. */
+const turnOf = (job: Job): string => `${priorityOf(job)} ${laneOf(job)}`;
+
+export function noteStart(job: Job, situation: Situation): void {
+  const { starts, at } = situation;
+  starts.times.push({ at, windows: ratesOf(situation).map(({ windowMs }) => windowMs) });
+  const passed = rivalsOf(job, situation).filter((rival) => priorityOf(rival) === priorityOf(job));
+  const waiting = new Set(passed.map(turnOf));
+  waiting.delete(turnOf(job));
+  for (const turn of starts.passedBy.keys()) if (!waiting.has(turn)) starts.passedBy.delete(turn);
+  for (const turn of waiting)
+    starts.passedBy.set(turn, [...(starts.passedBy.get(turn) ?? []), turnOf(job)]);
+}

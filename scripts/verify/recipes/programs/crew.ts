@@ -1,0 +1,107 @@
+/** The worker processes of a program. Their handlers report what they do, and wait until the program ends them. */
+import type { Boat, Job, JobContext, Worker } from "../../../../src/index.ts";
+import {
+  doneKey,
+  type HandlerEvent,
+  type JobData,
+  successorOf,
+  throwsIn,
+  type WorkerOptions,
+} from "../model/calls.ts";
+import { namespace } from "../model/state.ts";
+import { library, queueOf } from "./library.ts";
+import { type Machine, type Testbed, upkeepMs } from "./testbed.ts";
+
+/** A lease outlasts a failover. */
+export const leaseMs = 7000;
+
+export type WorkerProcess = {
+  readonly machine: Machine;
+  readonly boat: Boat;
+  worker: Worker | null;
+};
+
+export class Crew {
+  readonly processes = new Map<number, WorkerProcess>();
+  /** Their times are those of the simulation. */
+  readonly events: HandlerEvent[] = [];
+  /** What `onError` has got, and the warnings of the process. */
+  readonly warnings: string[] = [];
+  readonly #testbed: Testbed;
+  readonly #secret: string | null;
+  readonly #finishers = new Map<number, () => void>();
+  #lastRun = 0;
+
+  constructor(testbed: Testbed, secret: string | null) {
+    this.#testbed = testbed;
+    this.#secret = secret;
+  }
+
+  /** A process whose worker has stopped starts the next one. */
+  start(worker: number, { isQuick, ...options }: WorkerOptions): void {
+    const process = this.processes.get(worker) ?? this.#newProcess();
+    this.processes.set(worker, process);
+    const queue = queueOf(process.boat.namespace(namespace));
+    const handler = async (job: Job<JobData>, context: JobContext): Promise<string> => {
+      const { id, data, attempt } = job;
+      const run = ++this.#lastRun;
+      const report = (fields: object): void => {
+        // A process that was killed reports nothing.
+        if (this.processes.get(worker) === process)
+          this.events.push({ at: this.#testbed.now, worker, run, ...fields } as HandlerEvent);
+      };
+      report({ kind: "start", id, mark: data.mark, attempt });
+      if (data.writes) context.tx.increment(doneKey);
+      if (data.next !== undefined) {
+        const next = successorOf(id, data);
+        context.tx.add(queue, next.data, { id: next.id!, onDuplicate() {} });
+      }
+      if (!isQuick) await this.#untilFinished(run, context.signal);
+      report({ kind: context.signal.aborted ? "abort" : "end" });
+      context.signal.throwIfAborted();
+      if (throwsIn(attempt, data)) throw errorOf(data);
+      return "r".repeat(data.resultBytes ?? 1);
+    };
+    const onError = (error: unknown): void => void this.warnings.push(`${error}`);
+    // Jobs that are taken ahead count as running, which only a handler that waits would show.
+    const prefetch = isQuick ? {} : { prefetch: 0 };
+    const working = queue.work(handler, { ...options, ...prefetch, ttlMs: leaseMs, onError });
+    process.worker = this.#testbed.await(working);
+    this.#testbed.advance(upkeepMs);
+  }
+
+  #newProcess(): WorkerProcess {
+    const machine = this.#testbed.addMachine();
+    return { machine, boat: this.#testbed.connect(machine, this.#secret), worker: null };
+  }
+
+  #untilFinished(run: number, signal: AbortSignal): Promise<void> {
+    return new Promise((resolve) => {
+      this.#finishers.set(run, resolve);
+      signal.addEventListener("abort", () => resolve());
+    });
+  }
+
+  finish(run: number): void {
+    this.#finishers.get(run)!();
+  }
+
+  stop(worker: number): void {
+    const process = this.processes.get(worker)!;
+    this.#testbed.await(process.worker!.stop({ timeoutMs: 1 }));
+    process.worker = null;
+  }
+
+  kill(worker: number): void {
+    const { boat, machine } = this.processes.get(worker)!;
+    this.processes.delete(worker);
+    boat.close();
+    machine.resume();
+  }
+}
+
+/** A real stack has the path of the checkout, whose length would change the run. */
+function errorOf({ throws }: JobData): Error {
+  const type = throws === "permanent" ? library.PermanentError : Error;
+  return Object.assign(new type("the job fails"), { stack: "    at handler (/app/worker.ts:1:1)" });
+}

@@ -1,0 +1,92 @@
+/** The features that a seed can draw, how to recognize each in a step, and how often two have met. */
+
+/** Each pattern is for the JSON of a step that has taken place, or of the setup. */
+const patterns = {
+  put: /"put"/,
+  TTL: /"expiry"|"ttlMs"/,
+  moment: /"isMoment"/,
+  conditions: /"only"/,
+  "large values": /"bytes"|"resultBytes"/,
+  increment: /"increment"/,
+  delete: /"delete"/,
+  ranges: /"count"|"deleteRange"|"list"/,
+  mirror: /"readMirror"/,
+  txn: /"txn"/,
+  transact: /"transact"/,
+  conflicts: /"race"|"meanwhile"/,
+  rateLimit: /"rateLimit"/,
+  refund: /"refund"|"resetRate"/,
+  "many jobs": /"times"/,
+  "reused ids": /"added":false|"same id"/,
+  delay: /"delay"/,
+  priority: /"priority"/,
+  failures: /"throws":[\d"]/,
+  "kept jobs": /"keep(Id|Failed)Ms"/,
+  "writes of jobs": /"writes"/,
+  successors: /"next"/,
+  "quick handlers": /"isQuick"/,
+  cancel: /"cancel"/,
+  reschedule: /"reschedule"/,
+  retry: /"retry"|"discard"/,
+  pause: /"pause"/,
+  "looks at jobs": /"getJob"|"listJobs"|"summary"/,
+  result: /"kind":"result"/,
+  schedule: /"repeat"/,
+  cron: /"isCron"/,
+  overlap: /"overlap"/,
+  "limit of work": /"limit":\{/,
+  groups: /"group"/,
+  running: /"running":/,
+  runningPerGroup: /"runningPerGroup"/,
+  "rate of a queue": /"rate":/,
+  quota: /"quotaBytes"/,
+  stop: /"stop"/,
+  "killed worker": /"killWorker"/,
+  "paused worker": /"pauseWorker"/,
+  skip: /"kind":"skip"/,
+  failover: /"failover"/,
+  downtime: /"downtime"/,
+  "late reply": /"lateReply"/,
+  "reply after restart": /"replyAfterRestart"/,
+  "wrong clocks": /"wrongClocks"/,
+  "one wrong clock": /"oneWrongClock"/,
+  restore: /"restore"/,
+  "full store": /"fillStore"/,
+  "many rate names": /"manyRateNames"/,
+} as const;
+
+export type Feature = keyof typeof patterns;
+
+export const features = Object.keys(patterns) as Feature[];
+
+/** `parts` are the setup, and the steps that have taken place, with their replies. */
+export function featuresIn(parts: readonly unknown[]): Feature[] {
+  const text = JSON.stringify(parts);
+  return features.filter((feature) => patterns[feature].test(text));
+}
+
+/** Counts the programs in which both features of a pair took place. */
+export class Pairs {
+  readonly counts = new Map<string, number>();
+
+  constructor(known: readonly Feature[]) {
+    for (const pair of pairsOf(known)) this.counts.set(pair, 0);
+  }
+
+  add(met: readonly Feature[]): void {
+    for (const pair of pairsOf(met)) this.counts.set(pair, (this.counts.get(pair) ?? 0) + 1);
+  }
+
+  get neverMet(): string[] {
+    return [...this.counts.keys()].filter((pair) => this.counts.get(pair) === 0);
+  }
+
+  /** The rarest first. */
+  format(linesMax: number): string {
+    const sorted = [...this.counts].sort(([, a], [, b]) => a - b).slice(0, linesMax);
+    return sorted.map(([pair, count]) => `${`${count}`.padStart(6)}  ${pair}\n`).join("");
+  }
+}
+
+const pairsOf = (some: readonly Feature[]): string[] =>
+  some.flatMap((one, at) => some.slice(at + 1).map((other) => `${one} + ${other}`));

@@ -1,0 +1,206 @@
+/**
+ * Keeps the model in step with a run. While time passes, it gives the model what the handlers report
+ * and what public calls show of the workers' upkeep, and checks that each duty is done in time.
+ */
+import type { Boat } from "../../../../src/index.ts";
+import { type Duty, deadlinesOf, dutiesOf, expire, outcomeOf } from "../model/model.ts";
+import { type Job, jobsIn } from "../model/queue.ts";
+import { demand, demandReply } from "../model/replies.ts";
+import { checkOverlap, isAdrift, isDue, onSeen } from "../model/schedules.ts";
+import { replyMs } from "../model/starts.ts";
+import { type Bytes, namespace, newState, type State, unlimited } from "../model/state.ts";
+import { type Deadline, mayHavePassed, pass } from "../model/time.ts";
+import { onEvents, onForgotten, onReleased } from "../model/workers.ts";
+import { type Crew, leaseMs } from "./crew.ts";
+import { queueOf } from "./library.ts";
+import type { Testbed } from "./testbed.ts";
+
+/** A call of `result`. `job` null: the store was restored, so any answer is right. */
+export type Waiter = { readonly id: string; job: Job | undefined | null; reply?: unknown };
+
+/** After a fault, a client can need this long to find the leader again. */
+const recoveryMs = 4000;
+/** A duty that needs room may be stuck if it is open for so long. */
+const stuckMs = 1200;
+/** The results and errors of jobs may exceed the quota of a named key by its reserve. */
+const keyReserveBytes = 256 << 10;
+
+/** The program cannot know when a write that waits for room takes place. */
+export class Stuck extends Error {}
+
+export class Follower {
+  readonly state: State;
+  readonly waiters = new Set<Waiter>();
+  /** What the nodes leave free. */
+  storeRoom: Bytes = unlimited;
+  readonly #testbed: Testbed;
+  readonly #crew: Crew;
+  readonly #operator: Boat;
+  #hasQuota: boolean;
+  /** The time of the simulation that the clock of the model has. */
+  #syncedAt: number;
+  #recoveredAt = 0;
+  #dutiesSince = new Map<string, number>();
+  #lookedAt = 0;
+  /** The real time of the last look that found no schedule due. */
+  #tickedAfter = 0;
+
+  constructor(parts: { testbed: Testbed; crew: Crew; operator: Boat; hasQuota: boolean }) {
+    this.#testbed = parts.testbed;
+    this.#crew = parts.crew;
+    this.#operator = parts.operator;
+    this.#hasQuota = parts.hasQuota;
+    this.#syncedAt = parts.testbed.now;
+    this.state = newState(parts.testbed.cluster.clock.unixMs());
+  }
+
+  sync(): void {
+    pass(this.state.clock, this.#testbed.now - this.#syncedAt);
+    this.#syncedAt = this.#testbed.now;
+  }
+
+  onFaultEnded(): void {
+    this.#recoveredAt = this.#testbed.now + recoveryMs;
+  }
+
+  onRestored(): void {
+    this.#tickedAfter = this.state.clock.real - 2 * recoveryMs;
+    for (const waiter of this.waiters) waiter.job = null;
+  }
+
+  onQuotaRemoved(): void {
+    this.#hasQuota = false;
+  }
+
+  /** Returns what the store and the quota of the named key leave free now. */
+  measureRoom(): Bytes {
+    if (!this.#hasQuota) return this.storeRoom;
+    const [key] = this.#testbed.await(this.#operator.namedKeys());
+    const free = key!.quotaBytes! - key!.usedBytes!;
+    const problem = `a named key with a quota of ${key!.quotaBytes} stores ${key!.usedBytes} bytes`;
+    demand(free >= -keyReserveBytes, "results", problem);
+    const { least, most } = this.storeRoom;
+    return { least: Math.min(free, least), most: Math.min(free, most) };
+  }
+
+  /** Whether one of the deadlines can pass within this time. */
+  isNear(deadlines: readonly Deadline[], ms: number): boolean {
+    const { real } = this.state.clock;
+    return deadlines.some(({ from, to }) => from <= real + ms && to > real);
+  }
+
+  wait(ms: number): void {
+    for (const end = this.#testbed.now + ms; this.#testbed.now < end; ) this.#follow(250);
+  }
+
+  /** Returns when nothing is due, and no deadline is near. So the model knows the reply of the next call. */
+  settle(isCalm = (): boolean => !this.isNear(deadlinesOf(this.state), 200)): void {
+    const end = this.#testbed.now + 300_000;
+    for (let ms = 25; this.#follow(ms).length > 0 || !isCalm(); ms = Math.min(2 * ms, 200))
+      if (this.#testbed.now > end) throw new Stuck();
+    const { queue, schedules } = this.state.store;
+    const isWarned = this.#crew.warnings.some((text) => /schedule/.test(text));
+    for (const schedule of schedules.values()) checkOverlap(schedule, queue, isWarned);
+  }
+
+  /** Returns the duties that are open after this time. */
+  #follow(ms: number): Duty[] {
+    const { state } = this;
+    const { events } = this.#crew;
+    this.#testbed.advance(ms);
+    // The model needs all starts that the store has decided before the last one.
+    while ((events.at(-1)?.at ?? -Infinity) > this.#testbed.now - replyMs / 2)
+      this.#testbed.advance(replyMs / 2);
+    const reported = events.splice(0);
+    if (reported.length > 0 || this.#dutiesSince.size > 0) state.room = this.measureRoom();
+    this.sync();
+    this.#lookAtSchedules(reported.length > 0);
+    const leadMs = state.clock.real - this.#syncedAt;
+    onEvents(
+      state,
+      reported.map((event) => ({ ...event, at: event.at + leadMs })),
+    );
+    this.#lookAtJobs(reported.length > 0);
+    expire(state);
+    const duties = [...dutiesOf(state, leaseMs), ...this.#checkWaiters()];
+    this.#checkProgress(duties);
+    return events.length > 0 ? [...duties, { text: "events are left", withinMs: null }] : duties;
+  }
+
+  #ask<T>(call: (queue: ReturnType<typeof queueOf>) => Promise<T>): T {
+    const reply = this.#testbed.await(call(queueOf(this.#operator.namespace(namespace))));
+    this.sync();
+    return reply;
+  }
+
+  #lookAtSchedules(hasEvents: boolean): void {
+    const { clock, store, workers } = this.state;
+    const mayTick = [...store.schedules.values()].some(
+      (schedule) => isDue(schedule, clock) || isAdrift(schedule, clock),
+    );
+    const since = this.#tickedAfter;
+    const hasWorker = hasEvents || [...workers.values()].some(({ isPaused }) => !isPaused);
+    this.#tickedAfter = clock.real;
+    if (!mayTick || !hasWorker) return;
+    for (const seen of this.#ask((queue) => queue.schedules())) {
+      const schedule = store.schedules.get(seen.name);
+      demand(schedule !== undefined, "results", `the schedule ${seen.name} has returned`);
+      onSeen(schedule, { ...seen, nextAt: seen.nextAt! }, { queue: store.queue, clock, since });
+    }
+  }
+
+  #lookAtJobs(hasEvents: boolean): void {
+    const { state } = this;
+    const { queue } = state.store;
+    const isSoon = !hasEvents && this.#testbed.now < this.#lookedAt + 500;
+    if (isSoon && state.endings.size === 0) return;
+    this.#lookedAt = this.#testbed.now;
+    const missing = (jobs: Job[], shown: "running" | "completed"): Job[] => {
+      if (jobs.length === 0) return [];
+      const listed = this.#ask((queue) => queue.list({ state: shown, limit: 1000 }));
+      return jobs.filter((job) => !listed.some(({ id }) => id === job.id));
+    };
+    const released = missing(jobsIn(queue, "ending", "abandoned"), "running");
+    if (released.length > 0) state.room = spanning(state.room, this.measureRoom());
+    for (const job of released) onReleased(state, job);
+    const doubtful = jobsIn(queue, "completed").filter(
+      (job) =>
+        (job.mayBeBare && released.includes(job)) ||
+        (state.workers.size > 0 && mayHavePassed(state.clock, job.keptUntil!)),
+    );
+    for (const job of missing(doubtful, "completed")) onForgotten(state, job);
+  }
+
+  #checkWaiters(): Duty[] {
+    const duties: Duty[] = [];
+    for (const waiter of this.waiters) {
+      const { id, job } = waiter;
+      const expected = job === null ? undefined : outcomeOf(this.state, job);
+      if (!("reply" in waiter)) {
+        const text = `result(${id}) does not return`;
+        if (expected !== undefined) duties.push({ text, withinMs: 1000 });
+      } else if (job?.state !== "ending" && this.#crew.events.length === 0) {
+        this.waiters.delete(waiter);
+        if (job !== null) demandReply(expected, waiter.reply);
+      }
+    }
+    return duties;
+  }
+
+  #checkProgress(duties: readonly Duty[]): void {
+    const { now } = this.#testbed;
+    const before = this.#dutiesSince;
+    this.#dutiesSince = new Map(duties.map(({ text }) => [text, before.get(text) ?? now]));
+    for (const { text, withinMs } of duties) {
+      const openMs = now - Math.max(this.#dutiesSince.get(text)!, this.#recoveredAt);
+      if (withinMs === null && openMs > stuckMs) throw new Stuck();
+      const last = this.#crew.warnings.at(-1) ?? "none";
+      demand(openMs <= (withinMs ?? Infinity), "progress", `${text}; the last warning: ${last}`);
+    }
+  }
+}
+
+export const spanning = (a: Bytes, b: Bytes): Bytes => ({
+  least: Math.min(a.least, b.least),
+  most: Math.max(a.most, b.most),
+});

@@ -1,0 +1,541 @@
+/** Runs a program on a simulated cluster, one step after the other, and checks each against the model. */
+import type { BackupTarget } from "../../../../src/backup/target.ts";
+import type { Boat, Mirror } from "../../../../src/index.ts";
+import type { Call } from "../model/calls.ts";
+import { entriesOf } from "../model/keys.ts";
+import {
+  type Backup,
+  backUp,
+  deadlinesOf,
+  expire,
+  keyDeadlines,
+  onReply,
+  restore,
+  unseen,
+} from "../model/model.ts";
+import { jobsIn } from "../model/queue.ts";
+import { Broken, type Check, demand, matches, show, Undecided } from "../model/replies.ts";
+import { hasAmpleRoom, namespace, type State, unlimited } from "../model/state.ts";
+import { type Deadline, setClocks } from "../model/time.ts";
+import { isLost, revoke } from "../model/workers.ts";
+import { Crew, leaseMs } from "./crew.ts";
+import { type Feature, featuresIn } from "./features.ts";
+import { Follower, Stuck, spanning, type Waiter } from "./follower.ts";
+import { checkClients, checkClosed, checkNodes } from "./leftovers.ts";
+import { pairsOf, perform, queueOf, replyOf } from "./library.ts";
+import type { Program, Setup, Step } from "./program.ts";
+import { type Machine, Testbed, upkeepMs } from "./testbed.ts";
+
+export type Failure = { readonly check: Check | "crash"; readonly problem: string };
+
+export type Outcome = {
+  readonly failure: Failure | null;
+  /** stuck: the last steps were left out. undecided: so were the checks at the end. */
+  readonly end: "complete" | "stuck" | "undecided";
+  readonly met: readonly Feature[];
+  /** The steps that have taken place, with their times and replies. */
+  readonly log: readonly unknown[];
+};
+
+export function play({ setup, steps }: Program): Outcome {
+  const { emitWarning } = process;
+  const log: unknown[] = [setup];
+  let failure: Failure | null = null;
+  let end: Outcome["end"] = "undecided";
+  let player: Player | null = null;
+  try {
+    process.emitWarning = (warning) => void player?.onWarning(`${warning}`);
+    player = new Player(setup, log);
+    end = player.play(steps);
+  } catch (error) {
+    if (error instanceof Broken) failure = { check: error.check, problem: error.message };
+    else if (!(error instanceof Undecided))
+      failure = { check: "crash", problem: `${(error as Error).stack ?? error}` };
+  } finally {
+    process.emitWarning = emitWarning;
+  }
+  return { failure, end, met: featuresIn(log), log };
+}
+
+const roomyBytes = 1e9;
+const fullBytes = 1;
+/** Small enough that a few long names use up the share of rate limits. */
+const modestBytes = 8e5;
+/** The quota follows the room of the nodes within this time. */
+const quotaDelayMs = 3500;
+/** A call that meets a fault can take this long. */
+const faultMs = 2500;
+const harmlessCall: Call = { kind: "delete", key: "absent" };
+const dayMs = 86_400_000;
+const lastWorker: Step = {
+  kind: "work",
+  worker: 3,
+  concurrency: 4,
+  attempts: 2,
+  backoffMs: 1500,
+  isQuick: true,
+};
+
+/** The deadlines on which the reply of a call can depend. Calls that meet a fault ask nothing about other jobs. */
+function deadlinesFor(state: State, call: Call, meetsFault: boolean): Deadline[] {
+  if (matches(harmlessCall, call)) return [];
+  return meetsFault ? keyDeadlines(state) : deadlinesOf(state);
+}
+
+class Player {
+  readonly #setup: Setup;
+  readonly #log: unknown[];
+  readonly #testbed: Testbed;
+  readonly #operator: Boat;
+  readonly #secret: string | null = null;
+  readonly #machine: Machine;
+  readonly #crew: Crew;
+  readonly #follower: Follower;
+  readonly #state: State;
+  #boat: Boat;
+  #mirror: Mirror | null = null;
+  #backup: { readonly target: BackupTarget; readonly model: Backup } | null = null;
+  #clockErrorMs = 0;
+  #capacityBytes = roomyBytes;
+
+  constructor(setup: Setup, log: unknown[]) {
+    const { quotaBytes } = setup;
+    const testbed = new Testbed(setup);
+    this.#setup = setup;
+    this.#log = log;
+    this.#testbed = testbed;
+    const operator = testbed.connect(testbed.addMachine(), null);
+    this.#operator = operator;
+    if (quotaBytes !== undefined)
+      this.#secret = testbed.await(operator.createKey("app", { write: namespace, quotaBytes }));
+    this.#machine = testbed.addMachine();
+    this.#boat = this.#connect();
+    this.#crew = new Crew(testbed, this.#secret);
+    const hasQuota = quotaBytes !== undefined;
+    this.#follower = new Follower({ testbed, crew: this.#crew, operator, hasQuota });
+    this.#state = this.#follower.state;
+  }
+
+  onWarning(text: string): void {
+    this.#crew.warnings.push(text);
+  }
+
+  /** The first write of a client registers its session. */
+  #connect(): Boat {
+    const boat = this.#testbed.connect(this.#machine, this.#secret);
+    this.#testbed.await(boat.delete(`${namespace}absent`));
+    return boat;
+  }
+
+  play(steps: readonly Step[]): Outcome["end"] {
+    let end: Outcome["end"] = "complete";
+    try {
+      for (const step of steps) this.#step(step);
+      // The jobs that are left first meet the faults and limits that are left.
+      if (jobsIn(this.#state.store.queue, "queued").length > 0) this.#step(lastWorker);
+      this.#follower.settle();
+    } catch (error) {
+      if (!(error instanceof Stuck)) throw error;
+      end = "stuck";
+    }
+    try {
+      this.#windUp();
+    } catch (error) {
+      demand(!(error instanceof Stuck), "progress", "the queue never becomes idle");
+      throw error;
+    }
+    return end;
+  }
+
+  #step(step: Step): void {
+    if (step.kind !== "wait") this.#follower.settle();
+    this.#state.room = this.#follower.measureRoom();
+    if (!this.#isPossible(step)) return;
+    this.#log.push({ at: Math.round(this.#testbed.now), ...step });
+    this.#take(step);
+  }
+
+  /** Other steps are left out. */
+  #isPossible(step: Step): boolean {
+    const state = this.#state;
+    const isFull = this.#capacityBytes === fullBytes;
+    switch (step.kind) {
+      case "wrongClocks":
+        return step.ms !== this.#clockErrorMs;
+      case "oneWrongClock":
+        return this.#setup.nodes > 1;
+      case "work":
+        return !state.workers.has(step.worker);
+      case "finish":
+        return this.#liveRuns().length > 0;
+      case "stop":
+      case "killWorker":
+      case "pauseWorker":
+        return this.#awakeWorkers().length > 0;
+      case "resumeWorkers":
+        return this.#awakeWorkers().length < state.workers.size;
+      case "restore":
+        return this.#backup !== null && !isFull;
+      case "fillStore":
+        return !isFull;
+      case "freeStore":
+        return isFull;
+      case "manyRateNames":
+        return !isFull && !state.store.isShareUsed;
+      case "replyAfterRestart":
+        // The model would not learn of a refusal.
+        return hasAmpleRoom(state) && !state.store.isShareUsed;
+      default:
+        // Of two writers, only one could be refused.
+        return hasAmpleRoom(state) || (step.kind !== "race" && !("meanwhile" in step));
+    }
+  }
+
+  #take(step: Step): void {
+    const testbed = this.#testbed;
+    const nthOf = (items: readonly number[], nth: number): number => items[nth % items.length]!;
+    switch (step.kind) {
+      case "wait":
+        return this.#follower.wait(step.ms);
+      case "skip":
+        return this.#stepClocks(step.ms);
+      case "wrongClocks":
+        this.#stepClocks(step.ms - this.#clockErrorMs);
+        this.#clockErrorMs = step.ms;
+        return;
+      case "oneWrongClock":
+        return testbed.skewFirstNode(step.ms);
+      case "work": {
+        const { kind: _kind, worker, ...own } = step;
+        const options = { ...own, ...(this.#setup.limit && { limit: this.#setup.limit }) };
+        this.#state.workers.set(worker, { options, isPaused: false });
+        expire(this.#state);
+        return this.#crew.start(worker, options);
+      }
+      case "finish":
+        return this.#crew.finish(nthOf(this.#liveRuns(), step.nth));
+      case "stop":
+        return this.#stop(nthOf(this.#awakeWorkers(), step.nth));
+      case "killWorker":
+        this.#finishSuspects();
+        return this.#kill(nthOf(this.#awakeWorkers(), step.nth));
+      case "pauseWorker":
+        return this.#pause(nthOf(this.#awakeWorkers(), step.nth));
+      case "resumeWorkers":
+        return this.#resumeWorkers();
+      case "result":
+        return this.#awaitResult(step.id);
+      case "failover":
+        return this.#callDuring(step.call, () => testbed.failOver(step.afterMs));
+      case "lateReply":
+        return this.#callDuring(step.call, () => testbed.cutOff(this.#machine, 1200));
+      case "replyAfterRestart":
+        return this.#restartDuring(step.call);
+      case "downtime":
+        return this.#goDown(step);
+      case "backup":
+        return this.#backUp();
+      case "restore":
+        return this.#restore(step.isNew);
+      case "fillStore":
+        return this.#setCapacity(fullBytes);
+      case "freeStore":
+        return this.#setCapacity(roomyBytes);
+      case "manyRateNames":
+        return this.#useUpRateNames();
+      default:
+        return this.#call(step);
+    }
+  }
+
+  // Calls
+
+  /** `fault` runs while the call is on its way. */
+  #call(call: Call, fault?: () => void): void {
+    const state = this.#state;
+    const follower = this.#follower;
+    const calling = this.#begin(call);
+    const deadlines = deadlinesFor(state, call, fault !== undefined);
+    fault?.();
+    const reply = this.#testbed.await(calling);
+    this.#log.push(reply);
+    follower.sync();
+    const { calledAt, real } = state.clock;
+    if (deadlines.some(({ from, to }) => from <= real && to > calledAt)) throw new Undecided();
+    // The other client has written, although the transaction has not.
+    if ("meanwhile" in call && matches({ error: "store-full" }, reply)) throw new Undecided();
+    if (fault !== undefined) {
+      state.room = spanning(state.room, follower.measureRoom());
+      follower.onFaultEnded();
+    }
+    this.#check(call, reply);
+    state.room = follower.measureRoom();
+  }
+
+  #begin(call: Call): Promise<unknown> {
+    const { clock } = this.#state;
+    this.#follower.sync();
+    expire(this.#state);
+    clock.calledAt = clock.real;
+    const boat = this.#boat.namespace(namespace);
+    const caller = {
+      boat,
+      other: this.#operator.namespace(namespace),
+      mirror: async () => (this.#mirror ??= await boat.mirror({ prefix: "k/" })),
+      timeOfDay: Math.round(clock.timeOfDay),
+    };
+    return replyOf(perform(caller, call));
+  }
+
+  #check(call: Call, reply: unknown): void {
+    try {
+      onReply(this.#state, call, reply);
+    } catch (error) {
+      if (error instanceof Broken) error.message = `${call.kind}: ${error.message}`;
+      throw error;
+    }
+  }
+
+  #keysAreCalm(): boolean {
+    return !this.#follower.isNear(keyDeadlines(this.#state), faultMs);
+  }
+
+  #callDuring(call: Call, fault: () => void): void {
+    const follower = this.#follower;
+    follower.settle(() => this.#keysAreCalm() && !follower.isNear(deadlinesOf(this.#state), 300));
+    this.#state.room = follower.measureRoom();
+    this.#call(call, fault);
+  }
+
+  /** The store applies the call, and the next process of the caller gets the reply. */
+  #restartDuring(call: Call): void {
+    const testbed = this.#testbed;
+    // After a failover, the client must first find the leader.
+    testbed.await(this.#boat.delete(`${namespace}absent`));
+    this.#follower.settle();
+    this.#machine.state = "unreachable";
+    void this.#begin(call);
+    testbed.advance(60);
+    this.#follower.sync();
+    this.#check(call, unseen);
+    this.#boat.close();
+    this.#mirror = null;
+    this.#follower.waiters.clear();
+    testbed.cluster.clock.after(1 + testbed.cluster.random.below(12), () => this.#machine.resume());
+    this.#boat = this.#connect();
+  }
+
+  #awaitResult(id: string): void {
+    const waiter: Waiter = { id, job: this.#state.store.queue.jobs.get(id) };
+    const result = queueOf(this.#boat.namespace(namespace)).result(id);
+    void replyOf(result.then((text) => text?.length)).then((reply) => (waiter.reply = reply));
+    this.#follower.waiters.add(waiter);
+    // It looks for the job before the next step changes that.
+    this.#testbed.advance(100);
+  }
+
+  // Workers
+
+  #awakeWorkers(): number[] {
+    return [...this.#state.workers].filter(([, { isPaused }]) => !isPaused).map(([id]) => id);
+  }
+
+  #liveRuns(): number[] {
+    return [...this.#state.runs.keys()].filter((run) => !isLost(this.#state, run));
+  }
+
+  /** A job that loses its second lease runs alone, which the model leaves out. So it ends before. */
+  #finishSuspects(): void {
+    const { runs } = this.#state;
+    for (;;) {
+      const suspect = this.#liveRuns().find((run) => runs.get(run)!.job.lostLeases > 0);
+      if (suspect === undefined) return;
+      this.#crew.finish(suspect);
+      this.#follower.settle();
+    }
+  }
+
+  #stop(worker: number): void {
+    const state = this.#state;
+    const own = [...state.runs.values()].filter((run) => run.worker === worker);
+    revoke(state, worker);
+    this.#crew.stop(worker);
+    state.workers.delete(worker);
+    this.#follower.wait(600);
+    const isBack = own.every(({ job }) => job.state !== "abandoned");
+    demand(isBack || !hasAmpleRoom(state), "results", "stop does not put its jobs back");
+  }
+
+  #kill(worker: number): void {
+    const state = this.#state;
+    revoke(state, worker);
+    this.#crew.kill(worker);
+    state.workers.delete(worker);
+    for (const [id, run] of state.runs) if (run.worker === worker) state.runs.delete(id);
+  }
+
+  /** It stays paused at least until its leases have ended. */
+  #pause(worker: number): void {
+    this.#finishSuspects();
+    revoke(this.#state, worker);
+    this.#state.workers.get(worker)!.isPaused = true;
+    this.#crew.processes.get(worker)!.machine.state = "paused";
+    this.#follower.wait(leaseMs);
+  }
+
+  #resumeWorkers(): void {
+    for (const [id, worker] of this.#state.workers) {
+      if (!worker.isPaused) continue;
+      worker.isPaused = false;
+      expire(this.#state);
+      this.#crew.processes.get(id)!.machine.resume();
+      this.#testbed.advance(upkeepMs);
+      this.#follower.onFaultEnded();
+    }
+  }
+
+  // Faults
+
+  #stepClocks(ms: number): void {
+    const state = this.#state;
+    this.#follower.sync();
+    setClocks(state.clock, ms);
+    expire(state);
+    this.#testbed.stepClocks(ms);
+    this.#follower.onFaultEnded();
+  }
+
+  #goDown({ call, isLong }: Step & { kind: "downtime" }): void {
+    const state = this.#state;
+    const testbed = this.#testbed;
+    if (isLong) this.#finishSuspects();
+    for (const server of testbed.servers) server.crash(testbed.cluster.random);
+    if (isLong) for (const worker of state.workers.keys()) revoke(state, worker);
+    testbed.advance(isLong ? leaseMs + 500 : 300);
+    this.#follower.sync();
+    expire(state);
+    const start = (): void => testbed.cluster.start();
+    this.#call(this.#keysAreCalm() ? call : harmlessCall, start);
+  }
+
+  #backUp(): void {
+    this.#finishSuspects();
+    this.#backup = { model: backUp(this.#state), target: this.#testbed.backUp() };
+  }
+
+  #restore(isNew: boolean): void {
+    const state = this.#state;
+    const testbed = this.#testbed;
+    // A restore over a store in use spares a job that runs since before the backup.
+    if (!isNew)
+      for (const { worker } of [...state.runs.values()])
+        if (state.workers.has(worker)) this.#kill(worker);
+    if (isNew) testbed.cluster.reinstall();
+    testbed.restore(this.#backup!.target, !isNew);
+    this.#follower.sync();
+    restore(state, this.#backup!.model);
+    if (isNew) state.clock.setBackMs = 0;
+    this.#follower.onRestored();
+    // The first call of a client learns of the new store.
+    for (const boat of [this.#operator, this.#boat])
+      testbed.await(replyOf(boat.delete(`${namespace}absent`)));
+    this.#follower.onFaultEnded();
+    state.room = this.#follower.measureRoom();
+    if (this.#mirror !== null) this.#follower.wait(3000);
+  }
+
+  #setCapacity(bytes: number): void {
+    const follower = this.#follower;
+    const room = bytes === fullBytes ? { least: 0, most: 0 } : unlimited;
+    this.#capacityBytes = bytes;
+    this.#testbed.setCapacity(bytes);
+    follower.storeRoom = spanning(follower.storeRoom, room);
+    this.#state.room = follower.measureRoom();
+    follower.onFaultEnded();
+    follower.wait(quotaDelayMs);
+    follower.storeRoom = room;
+    this.#state.room = follower.measureRoom();
+    follower.onFaultEnded();
+  }
+
+  /** Another program has one name for each visitor. Long names need few calls. */
+  #useUpRateNames(): void {
+    const { store } = this.#state;
+    this.#setCapacity(modestBytes);
+    store.isShareUsed = true;
+    for (let length = 2 ** 14, visitor = 0; length >= 1; visitor++) {
+      const name = `${visitor}`.padEnd(length, "-");
+      const reply = this.#testbed.await(
+        replyOf(this.#operator.rateLimit(name, { limit: 1, windowMs: dayMs })),
+      );
+      if (matches({ error: "store-full" }, reply)) length /= 4;
+      demand(visitor < 100, "results", "rate limits exceed their share of the quota");
+    }
+  }
+
+  // The end
+
+  /** Ends all faults, lets the workers do all that is left, and looks for leftovers. */
+  #windUp(): void {
+    const state = this.#state;
+    const follower = this.#follower;
+    const testbed = this.#testbed;
+    this.#log.push("the end");
+    if (this.#secret !== null) {
+      testbed.removeQuota("app");
+      follower.onQuotaRemoved();
+    }
+    // A worker that has waited for room asks again after a while.
+    follower.onFaultEnded();
+    if (this.#capacityBytes !== roomyBytes) this.#setCapacity(roomyBytes);
+    state.room = unlimited;
+    this.#resumeWorkers();
+    const { store } = state;
+    for (const name of store.schedules.keys()) this.#step({ kind: "removeSchedule", name });
+    if (Object.keys(store.queue.limits).length > 0) this.#step({ kind: "setLimits", limits: {} });
+    if (store.queue.isPaused) this.#step({ kind: "resume" });
+    if (store.queue.jobs.size > 0) this.#step(lastWorker);
+    for (
+      let round = 0;
+      store.queue.jobs.size > 0 || keyDeadlines(state).length > 0 || store.isShareUsed;
+      round++
+    ) {
+      if (round > 1000) throw new Stuck();
+      follower.settle();
+      const runs = this.#liveRuns();
+      for (const run of runs) this.#crew.finish(run);
+      if (runs.length > 0) continue;
+      if (jobsIn(store.queue, "failed").length > 0) this.#step({ kind: "discard" });
+      follower.settle();
+      // Far enough for a moment that was given while the clocks were ahead.
+      if (this.#liveRuns().length === 0) this.#stepClocks(1000 * dayMs);
+      store.isShareUsed = false;
+      follower.settle();
+    }
+    this.#checkLeftovers();
+  }
+
+  #checkLeftovers(): void {
+    const testbed = this.#testbed;
+    this.#mirror?.close();
+    const entries = testbed.await(this.#operator.list());
+    const own = entries.filter(({ key }) => key.startsWith(namespace));
+    const expected = entriesOf(this.#state.store.keys, "").map(([key, n]) => [namespace + key, n]);
+    const problem = `the store has ${show(pairsOf(own))}, not ${show(expected)}`;
+    demand(matches(expected, pairsOf(own)), "leftovers", problem);
+    // An empty queue keeps up to five small keys.
+    const others = entries.filter((entry) => !own.includes(entry)).map(({ key }) => key);
+    const isEmptyQueue =
+      others.length <= 5 &&
+      others.every((key) => /\/:(clock|signal|waiting_wake|turn|limits)$/.test(key));
+    demand(isEmptyQueue, "leftovers", `the store has the keys ${show(others)}`);
+    const processes = [...this.#crew.processes.values()];
+    const workers = processes.flatMap(({ worker }) => worker ?? []);
+    const boats = [this.#boat, ...processes.map(({ boat }) => boat)];
+    for (const worker of this.#state.workers.keys()) this.#crew.stop(worker);
+    checkClients(testbed, [...boats, ...workers], this.#operator);
+    checkNodes(testbed);
+    for (const boat of [...boats, this.#operator]) boat.close();
+    checkClosed(testbed);
+  }
+}

@@ -1,0 +1,232 @@
+/**
+ * The simulated cluster of a program, and the machines of its clients. Promises continue after each
+ * event, so a run is synchronous and depends only on the program.
+ */
+import { drainMicrotasks } from "bun:jsc";
+import { Backup } from "../../../../src/backup/backup.ts";
+import { Destination, type DestinationOptions } from "../../../../src/backup/destination.ts";
+import { restoreBackup } from "../../../../src/backup/restore/restore.ts";
+import type { BackupTarget } from "../../../../src/backup/target.ts";
+import type { Clock } from "../../../../src/base/clock.ts";
+import {
+  Client,
+  type ClientMachine,
+  type ClientTarget,
+} from "../../../../src/connection/client.ts";
+import { Connection } from "../../../../src/connection/connection.ts";
+import type { Boat } from "../../../../src/index.ts";
+import { wellKnownKeys } from "../../../../src/protocol/encryption.ts";
+import { SecureChannels } from "../../../../src/protocol/secure-channels.ts";
+import { defaultRaftTiming } from "../../../../src/raft/state.ts";
+import { SimCluster } from "../../../../src/simulator/cluster.ts";
+import { randomDelays } from "../../../../src/simulator/network.ts";
+import type { SimServer } from "../../../../src/simulator/server.ts";
+import { memoryTarget } from "../memory-target.ts";
+import { demand } from "../model/replies.ts";
+import { library } from "./library.ts";
+import type { Setup } from "./program.ts";
+
+/** Longer than any fault, so each call gets its reply. */
+const callMsMax = 30_000;
+/** In this time, the store follows its clocks, or a worker that wakes has looked at its queue. */
+export const upkeepMs = 100;
+
+export class Machine {
+  /** Those that are set, and have not run. */
+  readonly timers = new Set<object>();
+  readonly skipListeners = new Set<() => void>();
+  readonly parts: ClientMachine & { readonly unixMs: () => number };
+  /** Datagrams wait on their way to it. A paused machine runs no timers either. */
+  state: "running" | "unreachable" | "paused" = "running";
+  readonly #delayed: (() => void)[] = [];
+  /** The address belongs to the last process that has opened it. */
+  #onDatagram: Parameters<ClientMachine["openSocket"]>[1]["onDatagram"] | null = null;
+
+  constructor(cluster: SimCluster, host: string) {
+    const scheduleAt: Clock["scheduleAt"] = (time, callback) => {
+      const timer = {};
+      this.timers.add(timer);
+      const cancel = cluster.clock.scheduleAt(time, () =>
+        this.run(() => this.timers.delete(timer) && callback()),
+      );
+      return () => {
+        this.timers.delete(timer);
+        cancel();
+      };
+    };
+    const { now, unixMs } = cluster.clock;
+    this.parts = {
+      clock: { now, scheduleAt, defer: (callback) => void scheduleAt(now(), callback) },
+      holder: `${host}/1`,
+      unixMs: () => Math.floor(unixMs()),
+      random: () => cluster.random,
+      wait: (promise) => promise,
+      onTimeSkipped: (listener) => {
+        this.skipListeners.add(listener);
+        return () => void this.skipListeners.delete(listener);
+      },
+      openChannels: (options) => new SecureChannels(options),
+      openSocket: async (_, { onDatagram }) => {
+        this.#onDatagram = onDatagram;
+        const socket = cluster.network.open({ host, port: 1 }, (from, bytes) => {
+          const deliver = (): void => this.#onDatagram?.(from, bytes);
+          if (this.state === "unreachable") this.#delayed.push(deliver);
+          else this.run(deliver);
+        });
+        const close = (): void => {
+          this.#onDatagram = null;
+          socket.close();
+        };
+        return { ...socket, close };
+      },
+    };
+  }
+
+  /** One turn of its event loop. */
+  run(callback: () => unknown): void {
+    if (this.state === "paused") return void this.#delayed.push(callback);
+    callback();
+    drainMicrotasks();
+  }
+
+  resume(): void {
+    this.state = "running";
+    for (const callback of this.#delayed.splice(0)) this.run(callback);
+  }
+}
+
+export class Testbed {
+  readonly cluster: SimCluster;
+  readonly machines: Machine[] = [];
+  readonly servers: readonly SimServer[];
+
+  constructor({ seed, nodes, syncMs }: Setup) {
+    // Heartbeats take most of the time of a run.
+    const timing = { ...defaultRaftTiming, heartbeatMs: 200 };
+    this.cluster = new SimCluster({
+      seed,
+      servers: nodes,
+      settings: { timing, syncMs, idles: true },
+    });
+    this.cluster.network.deliveryModel = randomDelays(this.cluster.random, { min: 1, max: 3 });
+    this.servers = [...this.cluster.servers.values()];
+    this.cluster.start();
+  }
+
+  get now(): number {
+    return this.cluster.clock.now();
+  }
+
+  advance(ms: number): void {
+    drainMicrotasks();
+    this.cluster.clock.advance(ms);
+  }
+
+  /** Lets time pass until the promise has settled. */
+  await<T>(promise: Promise<T>): T {
+    let outcome = null as { value: T } | { error: unknown } | null;
+    promise.then(
+      (value) => (outcome = { value }),
+      (error: unknown) => (outcome = { error }),
+    );
+    drainMicrotasks();
+    for (const end = this.now + 2 * callMsMax; outcome === null; )
+      demand(this.now < end && this.cluster.clock.runNext(), "progress", "a call does not return");
+    if ("error" in outcome) throw outcome.error;
+    return outcome.value;
+  }
+
+  addMachine(): Machine {
+    const machine = new Machine(this.cluster, `10.0.1.${this.machines.length + 1}`);
+    this.machines.push(machine);
+    return machine;
+  }
+
+  #targetOf({ parts }: Machine, secret: string | null): ClientTarget {
+    return {
+      nodes: this.servers.map(({ id }) => ({ id, address: this.cluster.addressOf(id) })),
+      cluster: this.cluster.clusterId,
+      keys: secret === null ? wellKnownKeys : library.Boat.keysOfSecret(secret),
+      datagramBytesMax: 60_000,
+      machine: parts,
+    };
+  }
+
+  /** Without a secret, the client is an operator. */
+  connect(machine: Machine, secret: string | null): Boat {
+    return this.await(library.Boat.open(this.#targetOf(machine, secret), callMsMax));
+  }
+
+  /** Moves the time of day of all machines. As `testCluster` does, it tells the clients. */
+  stepClocks(ms: number): void {
+    this.cluster.clock.epochMs += ms;
+    this.#onClockChanged();
+    this.advance(upkeepMs);
+    for (const machine of this.machines)
+      for (const listener of [...machine.skipListeners]) machine.run(listener);
+    this.advance(upkeepMs);
+  }
+
+  skewFirstNode(ms: number): void {
+    this.servers[0]!.skewMs = ms;
+    this.#onClockChanged();
+  }
+
+  #onClockChanged(): void {
+    for (const server of this.servers) server.changeClock(() => {});
+  }
+
+  /** The leader loses its power after this time, and soon starts again. */
+  failOver(afterMs: number): void {
+    this.advance(afterMs);
+    const [leader] = this.cluster.leadersByTerm();
+    leader?.crash(this.cluster.random);
+    this.advance(200);
+    leader?.start();
+  }
+
+  /** The machine gets its datagrams only after this time. */
+  cutOff(machine: Machine, ms: number): void {
+    machine.state = "unreachable";
+    this.advance(ms);
+    machine.resume();
+  }
+
+  setCapacity(bytes: number): void {
+    for (const server of this.servers)
+      server.capacity = { memoryBytes: bytes, diskBytes: bytes, historyBytes: 32 << 20 };
+  }
+
+  backUp(): BackupTarget {
+    const target = memoryTarget(new Map(), async () => undefined);
+    this.#operate((options, { clock, unixMs }) => {
+      const { source } = new Destination("the backup", options);
+      return new Backup({ source, target, keepMs: 1e12, report() {}, clock, unixMs }).once();
+    });
+    return target;
+  }
+
+  restore(target: BackupTarget, overwrites: boolean): void {
+    const { random } = this.cluster;
+    const batchKeysMax = 2 + random.below(20);
+    this.#operate((options) =>
+      restoreBackup({ ...options, target, random, overwrites, batchKeysMax }),
+    );
+  }
+
+  removeQuota(name: string): void {
+    const change = { kind: "set-key-quota", name, quotaBytes: undefined } as const;
+    this.#operate((options) =>
+      new Destination("the key", options).send({ kind: "access", change }),
+    );
+  }
+
+  #operate(command: (options: DestinationOptions, parts: Machine["parts"]) => Promise<unknown>) {
+    const machine = this.addMachine();
+    const { parts } = machine;
+    const client = this.await(Client.open(this.#targetOf(machine, null)));
+    const connection = new Connection(client);
+    const options = { connection, nodes: client, unixMs: parts.unixMs, timeoutMs: callMsMax };
+    this.await(command(options, parts).finally(() => client.close()));
+  }
+}
