@@ -198,7 +198,9 @@ test.each([false, true])(
     expect(await load(moment, await chooseStore(target, { moment }))).toBe("a=3 customer=Ann");
 
     setSystemTime(Date.now() + 61_000);
+    // The first of its two removals takes the parent, and the first copy of the successor.
     await successor.create({ keepMs: 60_000 }).backup.once();
+    expect(successor.events.slice(2)).toEqual(["beside", "removed", "full"]);
     expect([parentFiles.filter((name) => files.has(name)), await load()]).toEqual([[], "b=1"]);
   },
 );

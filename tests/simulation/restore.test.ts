@@ -427,6 +427,7 @@ test("a restore into its own store keeps the id, the live leases, and the newer 
   await old.restore(target);
   expect([old.content(), old.store().identity.id, await old.access()]).toEqual([saved, id, access]);
   expect(old.store().keys.peek("k110")?.lease).toBe(7);
+  expect(old.store().identity.parent).toBe(0);
 });
 
 test.each([

@@ -199,6 +199,7 @@ describe("fencing tokens do not fall", () => {
     await world.restore();
     await waiting;
     expect(outcomes[0]).toBeGreaterThan(leader.token + 2 ** 32);
+    expect(warnings.mock.calls.at(-1)[0]).toContain("this program continues");
   });
 
   test("a store that never had a key has given out none", async () => {
