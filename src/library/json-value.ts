@@ -111,10 +111,12 @@ class JsonWriter {
     if (typeof value === "string") this.#writeString(value);
     else if (value === null || typeof value === "boolean" || Number.isFinite(value))
       this.text += value;
+    else if (this.#ancestors.includes(value as object)) this.#writeLoss(circularLoss);
+    else if (Array.isArray(value)) this.#writeArray(value);
+    else if (isLiteral(value)) this.#writeObject(value);
     else {
-      const loss = this.#ancestors.includes(value as object) ? circularLoss : lossOf(value);
+      const loss = lossOf(value);
       if (loss !== null) this.#writeLoss(loss);
-      else if (Array.isArray(value)) this.#writeArray(value);
       else if (value instanceof String) this.#writeString(`${value}`);
       else if (isScalarObject(value as object)) this.text += JSON.stringify(value);
       else this.#writeObject(value as Record<string, unknown>);
@@ -123,7 +125,7 @@ class JsonWriter {
 
   #writeString(text: string): void {
     this.#checkRoom(text.length);
-    this.text += JSON.stringify(text);
+    this.text += quoteString(text);
   }
 
   #writeArray(array: readonly unknown[]): void {
@@ -153,7 +155,7 @@ class JsonWriter {
       }
       this.#path[depth] = key;
       this.#checkRoom(key.length);
-      this.text += `${isFirst ? "" : ","}${JSON.stringify(key)}:`;
+      this.text += `${isFirst ? "" : ","}${quoteString(key)}:`;
       isFirst = false;
       this.#write(value);
     }
@@ -180,6 +182,19 @@ class JsonWriter {
   }
 }
 
+/** Anything but the characters that JSON writes as they are. Surrogates can be alone. */
+const mayNeedEscape = /[^ !#-[\]-\ud7ff]/;
+
+/** For a short text, a call of `JSON.stringify` takes longer than this test. */
+const quoteString = (text: string): string =>
+  text.length > 64 || mayNeedEscape.test(text) ? JSON.stringify(text) : `"${text}"`;
+
+/** The usual object, which needs none of the checks of `lossOf`. */
+const isLiteral = (value: unknown): value is Record<string, unknown> =>
+  typeof value === "object" &&
+  Object.getPrototypeOf(value) === Object.prototype &&
+  !(Symbol.toStringTag in (value as object));
+
 function formatKey(key: string | number): string {
   if (typeof key === "number" || /^\d+$/.test(key)) return `[${key}]`;
   return /^[A-Za-z_$][\w$]*$/.test(key) ? `.${key}` : `[${JSON.stringify(key)}]`;
@@ -188,7 +203,6 @@ function formatKey(key: string | number): string {
 /** A primitive in an object, or a result of `JSON.rawJSON`. */
 function isScalarObject(object: object): boolean {
   const prototype: unknown = Object.getPrototypeOf(object);
-  if (prototype === Object.prototype) return false;
   if (prototype === null) return isRawJSON?.(object) === true;
   return ["Number", "String", "Boolean"].includes(tagOf(object));
 }
@@ -200,7 +214,6 @@ function lossOf(value: unknown): Loss | null {
   if (value === undefined) return ["undefined", "pass null, or delete the key"];
   if (value === invalidDate) return ["an invalid Date", "pass a valid one, or null"];
   if (typeof value === "function") return ["a function", "call it, and pass its result"];
-  if (Array.isArray(value)) return null;
   const tag = tagOf(value);
   if (tag === "Number")
     return Number.isFinite(Number(value)) ? null : [`${value}`, "pass a string or null"];

@@ -104,6 +104,7 @@ test.each([
   [{ gone: { toJSON: () => undefined }, method() {}, raw: JSON.rawJSON("1e1000") }],
   [Object.assign(Object.create(null), { 2: "b", 1: "a" })],
   ["text"],
+  [['"', "\\", "\x1f", "\ud800", "\udfff", "😀", " !#[]é"]],
 ])("value %# is written as by JSON.stringify, and fits a limit of exactly its length", (value) => {
   const json = JSON.stringify(value);
   const encode = (lengthMax: number) => toJson(value, argument, { lengthMax, rule: "short" });
@@ -133,6 +134,10 @@ test.each([
   const error = describeThrown(thrown, 1, 0);
   expect(error.message).toStartWith(start);
   expect(JSON.stringify(error).length).toBeLessThan(10_000);
+});
+
+test("the stack of an error with a huge message is not read", () => {
+  expect(describeThrown(new Error(huge), 1, 0).stack).toBeUndefined();
 });
 
 test("a preview goes on after what JSON cannot represent", () => {

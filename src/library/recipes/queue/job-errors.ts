@@ -52,6 +52,12 @@ function textOf(thrown: unknown, field: string): string | undefined {
   return typeof value === "string" && value !== "" ? value : undefined;
 }
 
+/** The runtime copies the message into the stack. The kept part of a huge one has no frames. */
+function stackOf(thrown: unknown): string | undefined {
+  if ((textOf(thrown, "message")?.length ?? 0) > errorsLengthMax) return undefined;
+  return textOf(thrown, "stack")?.slice(0, 2 * stackLengthMax);
+}
+
 function messageOf(thrown: unknown): string {
   try {
     // `String` would convert all their items.
@@ -75,7 +81,7 @@ function causesOf(thrown: unknown): string[] {
   }
   return found.slice(1).map((cause) => {
     const message = messageOf(cause);
-    const stack = textOf(cause, "stack")?.slice(0, 2 * stackLengthMax) ?? "";
+    const stack = stackOf(cause) ?? "";
     const text = stack.includes(message) ? stack : `${message}\n${stack}`.trim();
     return text.slice(0, Math.max(messageLengthMax, stackLengthMax / (found.length - 1)));
   });
@@ -84,7 +90,7 @@ function causesOf(thrown: unknown): string[] {
 /** @internal */
 export function describeThrown(thrown: unknown, attempt: number, at: number): JobError {
   const ownCode = textOf(thrown, "code")?.slice(0, 100);
-  const stack = textOf(thrown, "stack")?.slice(0, stackLengthMax);
+  const stack = stackOf(thrown)?.slice(0, stackLengthMax);
   const cause = causesOf(thrown).join("\ncaused by: ").slice(0, stackLengthMax);
   return {
     ...{ attempt, at, name: textOf(thrown, "name")?.slice(0, 100) ?? "Error" },
