@@ -109,7 +109,7 @@ for (const { commit, version, level } of releases)
           seen.counts.push(count);
         });
         await boat.rateLimit("app/rate", rateLimit);
-        const options = level < 3 ? {} : { priority: seen.rounds % 2 };
+        const options = level < 3 ? undefined : { priority: seen.rounds % 2 };
         await queue.add(`${release.name}-${seen.rounds}`, options);
         expect((await etcd.put(`app/etcd/${release.name}-${seen.rounds}`, "")).status).toBe(200);
         seen.rounds += 1;

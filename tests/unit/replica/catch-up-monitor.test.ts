@@ -117,3 +117,14 @@ test("a node that reaches its read index late is not ready before it has the wri
   for (let ms = 0; problemOf(restarted) !== null && ms < 10_000; ms++) cluster.clock.advance(1);
   expect([problemOf(restarted), restarted.replica.applied]).toEqual([null, leader.replica.applied]);
 });
+
+test("the leadership is not transferred to a follower that receives a snapshot", () => {
+  const { cluster, leader, restarted } = restartFollower();
+  cluster.runUntil(() => restarted.replica.snapshots.inProgress.receiving !== null, 5000);
+  const { adminHandler, state } = leader.replica;
+  const command = { kind: "transfer", target: restarted.id, expectedVersion: state.term } as const;
+  expect(adminHandler.handle(cluster.clock.now(), command)).toEqual({
+    kind: "pending",
+    reason: "not-caught-up",
+  });
+});

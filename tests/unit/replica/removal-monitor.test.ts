@@ -5,11 +5,17 @@ import { parseNodeStatus } from "../../../src/client/cluster-status.ts";
 import { readinessProblem } from "../../../src/client/health-checks.ts";
 import { backupRequestSchema } from "../../../src/protocol/backup-messages.ts";
 import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
-import { levelMessageSchema } from "../../../src/protocol/peer-messages.ts";
+import { levelMessageSchema, linkProbeSchema } from "../../../src/protocol/peer-messages.ts";
 import { SimClient } from "../../../src/simulator/client.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
 import { getOperation, putOperation, storeLimits } from "../../../src/store/operations/command.ts";
-import { fromClient, fromNode } from "../../harness/lone-replica.ts";
+import {
+  addressOf,
+  fromClient,
+  fromNode,
+  incarnationOf,
+  LoneReplica,
+} from "../../harness/lone-replica.ts";
 
 function start() {
   const cluster = new SimCluster({ seed: 4, servers: 3, spares: 1 });
@@ -135,4 +141,35 @@ test("a server that joins does not take the configurations before its own for a 
   add(spare);
   cluster.clock.advance(3000);
   expect([statusOf(spare).role, warningsOf(spare)]).toEqual(["follower", []]);
+});
+
+test.each([1, 3])("the removal of server %i counts only when it is committed", (removed) => {
+  const lone = new LoneReplica();
+  const memberInfo = [1, 2, 3].map((id) => ({
+    id,
+    address: id === removed ? null : addressOf(id),
+    incarnation: incarnationOf(id),
+  }));
+  const voters = [1, 2, 3].filter((id) => id !== removed);
+  const body = { voters, outgoing: [], learners: [], memberInfo };
+  const isKnownAt = (commitIndex: number): boolean => {
+    const entries = [{ index: 1, term: 1, time: 0, kind: "configuration", body }];
+    const previous = { index: 0, term: 0 };
+    lone.receive({
+      kind: "append-request",
+      from: 2,
+      to: 1,
+      term: 1,
+      previous,
+      entries,
+      commitIndex,
+    });
+    lone.handle(
+      fromNode(3, "link-probe", linkProbeSchema.encode({ kind: "request", sequence: 1 })),
+    );
+    return removed === 1
+      ? statusOf(lone).role === "removed"
+      : lone.levelMessages.some(({ kind, to }) => kind === "not-a-member" && to === 3);
+  };
+  expect([isKnownAt(0), isKnownAt(1)]).toEqual([false, true]);
 });
