@@ -47,6 +47,7 @@ export async function startCapacityMonitor(config: NodeConfig): Promise<Capacity
     diskBytes: disk.roomBytes,
     segmentBytesMax,
     isEmbedded,
+    isBun: process.versions.bun !== undefined,
   });
   let isMeasuring = false;
   let [measuredAt, busyAt] = [distantPast, distantPast];
