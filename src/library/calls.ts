@@ -224,7 +224,7 @@ export class Calls {
 
   /** The commands in the advice reach an embedded node only by its folder. */
   #withFolder(failure: Failed["failure"]): Failed["failure"] {
-    if (this.#node?.folder === undefined || failure.advice === undefined) return failure;
+    if (this.#node === null || failure.advice === undefined) return failure;
     return { ...failure, advice: withDataFlag(failure.advice, this.#node.folder) };
   }
 

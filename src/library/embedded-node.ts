@@ -13,7 +13,8 @@ export type EmbeddedNode = {
   /** The node itself and the members that it was given. Hosts can be names. */
   readonly nodes: readonly NodeAddress[];
   readonly cluster: number;
-  readonly folder?: string;
+  /** For the commands in the advice of errors. */
+  readonly folder: string;
   readonly secretFile: string | null;
   readonly datagramBytesMax: number;
   /** A client in the node's process uses the direct route. Other clients reach a node without a port through the folder's socket. */

@@ -55,6 +55,7 @@ test("a guest of an earlier release holds the level back until it leaves", async
   expect(warnings).toEqual([expect.stringContaining("a process of an earlier release uses it")]);
   expect(await boat.now().catch((error: unknown) => error)).toMatchObject({
     code: "level-too-low",
+    message: expect.stringContaining(`\`rusty-boat cluster upgrade --data ${options.data}\``),
   });
   guest.close();
   await eventually("the level is raised", () => warnings.includes(raised) || null);

@@ -51,13 +51,16 @@ test.each([
   expect(budgets(memoryMib).storeBytes).toBeGreaterThanOrEqual(quotaMib * mib);
 });
 
-test("docs/reference/limits.md has the quotas of an embedded node", () => {
-  const machine = { diskBytes: Infinity, segmentBytesMax: mib, isEmbedded: true };
+test.each([
+  ["quota", false],
+  ["quota on Bun", true],
+])("docs/reference/limits.md has the %s of an embedded node", (row, isBun) => {
+  const machine = { diskBytes: Infinity, segmentBytesMax: mib, isEmbedded: true, isBun };
   const quotas = [128, 160, 256, 512, 1024].map((size) =>
     formatBytes(budgetsFor({ ...machine, memoryBytes: size * mib }).storeBytes),
   );
   const document = readFileSync(join(import.meta.dir, "../../../docs/reference/limits.md"), "utf8");
-  expect(document).toContain(`| quota | ${quotas.join(" | ")} |`);
+  expect(document).toContain(`| ${row} | ${quotas.join(" | ")} |`);
 });
 
 test("a small node writes smaller slices, and loads only smaller snapshots besides its store", () => {
