@@ -47,6 +47,26 @@ test.each(["stops", "dies"])(
   },
 );
 
+test("a job that must run alone gets its turn beside a large group", async () => {
+  const queue = t.boat.queue("q");
+  await queue.add("suspect", { group: "small" });
+  for (let crashes = 0; crashes < 2; crashes++) {
+    const boat = await t.cluster.connect();
+    await boat.queue("q").work(() => gate().opened, { ttlMs: 300 });
+    await t.cluster.advance(100);
+    boat.close();
+    await t.cluster.advance(400);
+  }
+  // A worker of a paused queue returns the job, and does not take it.
+  await queue.pause();
+  const seen = await collect(queue, { concurrency: 4 });
+  await t.boat.transact((tx) => times(60, (at) => tx.add(queue, at, { group: "large" })));
+  await t.cluster.advance(100);
+  await queue.resume();
+  await t.cluster.advance(1000);
+  expect(seen.slice(0, 4)).toContain("suspect");
+});
+
 test.each([{ running: 1 }, { runningPerGroup: 1 }])(
   "a worker behind %j sends nothing, and a freed place wakes it",
   async (limits) => {

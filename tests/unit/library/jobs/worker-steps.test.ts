@@ -237,6 +237,16 @@ test("a pause returns the prefetched jobs, unless they were taken after it", () 
   expect(driver.returning.size).toBe(1);
 });
 
+test("a job that must run alone waits for the jobs before it, and those after it go back", () => {
+  const driver = new Driver({ concurrency: 3, prefetch: 0 });
+  driver.ask();
+  const [first, suspect, last] = driver.reply([0, 2, 0]);
+  expect([[...driver.running], [...driver.returning]]).toEqual([[first], [last]]);
+  driver.end(0);
+  driver.end(0);
+  expect([...driver.running]).toEqual([suspect]);
+});
+
 test("a worker takes no job while 1,000 of its jobs wait for space", () => {
   const driver = new Driver({ concurrency: 1, prefetch: 0 });
   const { state } = driver;

@@ -212,31 +212,36 @@ function obey<Job extends JobFacts>(current: Step<Job>, { signal, revision }: Se
 
 /**
  * A job that may have crashed its last workers runs alone. Jobs beside it would lose their leases
- * as often, and fail with it.
+ * as often, and fail with it. It waits here for the jobs before it: back in the queue, it would have
+ * used the turn of its group, and might never be the first job of a reply.
  */
 function isolateSuspect<Job extends JobFacts>(current: Step<Job>): void {
   const { state, effects } = current;
   const at = state.line.findIndex((job) => job.expiries >= expiriesBeforeAlone);
   if (at < 0) return;
-  if (at > 0 || busyCount(state) === state.concurrency) {
+  if (busyCount(state) + at >= state.concurrency) {
     returnPrefetched(current, at);
     return;
   }
-  const job = state.line[0]!;
+  const job = state.line[at]!;
+  while (state.line[0] !== job) run(current, state.line[0]!);
   state.alone = job;
   setJobState(state, job, { kind: "isolating" });
   effects.push({ kind: "hold", job });
   returnPrefetched(current);
 }
 
-function startJobs<Job extends JobFacts>({ state, now, effects }: Step<Job>): void {
-  const run = (job: Job): void => {
-    setJobState(state, job, { kind: "running", startedAt: now });
-    effects.push({ kind: "run", job });
-  };
+function startJobs<Job extends JobFacts>(current: Step<Job>): void {
+  const { state } = current;
   if (state.counts.isolating > 0 && activeCount(state) === 1)
-    run(must(state.alone, "the job that isolates is the one that runs alone"));
-  while (state.line.length > 0 && busyCount(state) < state.concurrency) run(state.line[0]!);
+    run(current, must(state.alone, "the job that isolates is the one that runs alone"));
+  while (state.line.length > 0 && busyCount(state) < state.concurrency)
+    run(current, state.line[0]!);
+}
+
+function run<Job extends JobFacts>({ state, now, effects }: Step<Job>, job: Job): void {
+  setJobState(state, job, { kind: "running", startedAt: now });
+  effects.push({ kind: "run", job });
 }
 
 function returnPrefetched<Job extends JobFacts>(
