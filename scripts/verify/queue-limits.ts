@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { join } from "node:path";
 import { type Boat, type ChangeBatch, connect } from "../../src/index.ts";
-import { queueKeysOf, stampOfRunning, timeOfStamp } from "../../src/store/operations/queue-keys.ts";
+import { queueKeysOf } from "../../src/store/operations/queue-keys.ts";
 import { type Cluster, connectOptionsOf, nodesOf, withCluster } from "../shared/cluster.ts";
 import { integer, parseCommandLine } from "../shared/command-line.ts";
 import { endPrograms, Program, report } from "../shared/processes.ts";
@@ -51,7 +51,7 @@ class Observer {
   repeatedStarts = 0;
   readonly #running = new Map<string, { readonly id: string; readonly group: string }>();
   readonly #started = new Set<string>();
-  /** The ends of the first leases in the last window. All leases are equally long. */
+  /** The starts in the last window, by the time of day. Cluster time stops during a failover. */
   readonly #window: number[] = [];
 
   onRevision({ changes }: ChangeBatch): void {
@@ -63,7 +63,7 @@ class Observer {
       }
       const { id, group } = change.json<{ id: string; group: string }>();
       this.#running.set(change.key, { id, group });
-      if (!before.has(id)) this.#onStart({ id, group, key: change.key });
+      if (!before.has(id)) this.#onStart({ id, group, time: change.changedAt! });
     }
     const groups = Map.groupBy(this.#running.values(), ({ group }) => group);
     const sizes = Array.from(groups.values(), (jobs) => jobs.length);
@@ -71,8 +71,7 @@ class Observer {
     this.most.runningPerGroup = Math.max(this.most.runningPerGroup, ...sizes);
   }
 
-  #onStart({ id, group, key }: Record<"id" | "group" | "key", string>): void {
-    const time = timeOfStamp(stampOfRunning(keys, key));
+  #onStart({ id, group, time }: { id: string; group: string; time: number }): void {
     this.#window.push(time);
     while (this.#window[0]! <= time - limits.rate.windowMs) this.#window.shift();
     this.most.rate = Math.max(this.most.rate, this.#window.length);
