@@ -125,7 +125,7 @@ export function outcomeOf({ store }: State, job: Job | undefined): unknown {
   const isKept = store.queue.jobs.get(job.id) === job;
   if (isOpen(job)) return isKept ? undefined : error("job-cancelled");
   if (job.state === "failed") return error("job-failed");
-  return isKept && !job.mayBeBare ? resultOf(job) : oneOf(resultOf(job), { error: anything });
+  return job.mayBeBare ? oneOf(resultOf(job), { error: anything }) : resultOf(job);
 }
 
 export type Backup = { readonly store: Store; readonly leadMs: number };

@@ -17,6 +17,7 @@ import { Connection } from "../../../../src/connection/connection.ts";
 import type { Boat } from "../../../../src/index.ts";
 import { wellKnownKeys } from "../../../../src/protocol/encryption.ts";
 import { SecureChannels } from "../../../../src/protocol/secure-channels.ts";
+import { defaultPacking } from "../../../../src/raft/log.ts";
 import { defaultRaftTiming } from "../../../../src/raft/state.ts";
 import { SimCluster } from "../../../../src/simulator/cluster.ts";
 import { randomDelays } from "../../../../src/simulator/network.ts";
@@ -106,7 +107,7 @@ export class Testbed {
     this.cluster = new SimCluster({
       seed,
       servers: nodes,
-      settings: { timing, syncMs, idles: true },
+      settings: { timing, syncMs, idles: true, packing: defaultPacking },
     });
     this.cluster.network.deliveryModel = randomDelays(this.cluster.random, { min: 1, max: 3 });
     this.servers = [...this.cluster.servers.values()];
