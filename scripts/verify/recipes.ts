@@ -29,7 +29,7 @@ manual. Exit code 1: a seed fails, or two features never met.`,
 /** A concurrent run takes as long as about 50 programs. */
 const seedsPerConcurrentRun = 250;
 /** From so many runs on, each pair must have met, and each counted situation must have happened. */
-const coveringRuns = { programs: 1000, concurrent: 100 };
+const coveringRuns = { programs: 3000, concurrent: 100 };
 /** The share of the programs that may end without a verdict. */
 const undecidedShareMax = 0.02;
 

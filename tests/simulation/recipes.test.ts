@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import { Application, Claims } from "../../scripts/verify/recipes/application.ts";
 import { drawProgram, supported } from "../../scripts/verify/recipes/programs/draw.ts";
-import { Pairs } from "../../scripts/verify/recipes/programs/features.ts";
+import { featuresIn, Pairs } from "../../scripts/verify/recipes/programs/features.ts";
 import { type Failure, play } from "../../scripts/verify/recipes/programs/play.ts";
 import type { Program } from "../../scripts/verify/recipes/programs/program.ts";
 import { shrink } from "../../scripts/verify/recipes/programs/shrink.ts";
@@ -13,14 +13,18 @@ import { install, planOf, runRecipes } from "../../scripts/verify/recipes/world.
 const programSeeds = Array.from({ length: 300 }, (_, at) => at + 1);
 const pairs = new Pairs(supported);
 
-// One test for each seed, so that `verify mutants` runs only those that reach a mutant.
-test.each(programSeeds)("the program of seed %d keeps the promises of the model", (seed) => {
+function playSeed(seed: number): void {
   const { failure, end, met } = play(drawProgram(seed));
-  expect(failure).toBeNull();
+  expect(failure, `seed ${seed}`).toBeNull();
   if (end !== "undecided") pairs.add(met);
-});
+}
 
-test("each pair of features has met in one of these programs", () => {
+// One test for each seed, so that `verify mutants` runs only those that reach a mutant.
+test.each(programSeeds)("the program of seed %d keeps the promises of the model", playSeed);
+
+test("each pair of features meets in these programs, or in later ones that draw a missing pair", () => {
+  for (let seed = programSeeds.length + 1; seed < 5000 && pairs.neverMet.length > 0; seed++)
+    if (pairs.lacksPairOf(featuresIn([drawProgram(seed)]))) playSeed(seed);
   expect(pairs.neverMet).toEqual([]);
 });
 

@@ -77,6 +77,10 @@ export class Pairs {
     for (const pair of pairsOf(met)) this.counts.set(pair, (this.counts.get(pair) ?? 0) + 1);
   }
 
+  lacksPairOf(some: readonly Feature[]): boolean {
+    return pairsOf(some).some((pair) => this.counts.get(pair) === 0);
+  }
+
   get neverMet(): string[] {
     return [...this.counts.keys()].filter((pair) => this.counts.get(pair) === 0);
   }
