@@ -37,7 +37,10 @@ export const isParentOf = (child: Pick<FileOwner, "parent">, { owner }: Catalog)
 export type StoreChoice = {
   readonly location: string;
   readonly store?: StoreId | undefined;
-  /** What is to be restored. A store that did not exist then is not meant. */
+  /**
+   * What is to be restored. A store that did not exist then, or was replaced, is not meant. Without
+   * a moment, each store with keys could be meant.
+   */
   readonly moment?: Moment | undefined;
 };
 
@@ -50,14 +53,14 @@ export function chooseCatalog(catalogs: readonly Catalog[], choice: StoreChoice)
     return chosen;
   }
   const withKeys = catalogs.filter(({ isBlank }) => !isBlank);
-  const candidates = storesWith(moment ?? { kind: "latest" }, withKeys);
+  const candidates = moment === undefined ? withKeys : storesWith(moment, withKeys);
   if (candidates.length <= 1) return candidates[0] ?? catalogs.at(-1) ?? new Catalog([]);
   throw severalStoresError(location, candidates, "choose one with --store ID");
 }
 
 /** If no store has the moment, returns the nearest one. The restore then says what it lacks. */
 function storesWith(moment: Moment, catalogs: readonly Catalog[]): readonly Catalog[] {
-  if (moment.kind === "latest") return catalogs;
+  if (moment.kind === "latest") return unreplacedStores(catalogs);
   const at = moment.kind === "time" ? moment.timeMs : moment.revision;
   const rangesOf = (catalog: Catalog): readonly { from: number; to: number }[] =>
     moment.kind === "time" ? [{ from: startMs(catalog), to: endMs(catalog) }] : catalog.spans();
@@ -108,19 +111,20 @@ export function obsoleteEarlierFiles(
   return [...removed.flatMap(oldestFirst), ...(base === own ? [] : base.obsoleteFiles(cutoffMs))];
 }
 
-/**
- * The choice where nobody can be asked: the store that has replaced all others. A successor has replaced its parent if the
- * parent's files end before its own begin. Returns null if no store has had keys.
- */
-export function lastSuccessor(catalogs: readonly Catalog[], location: string): Catalog | null {
-  const withKeys = catalogs.filter(({ isBlank }) => !isBlank);
+/** The stores that have a latest moment. Of a chain of successors, that is only the last one. */
+function unreplacedStores(withKeys: readonly Catalog[]): readonly Catalog[] {
   // A store that was lost before its first full copy cannot be restored, but its parent can.
   const candidates = withKeys.filter(
     ({ fulls, owner }) => fulls.length > 0 || !withKeys.some((other) => isParentOf(owner, other)),
   );
   const isReplaced = (parent: Catalog): boolean =>
     candidates.some((child) => hasReplaced(child, parent));
-  const last = candidates.filter((catalog) => !isReplaced(catalog));
+  return candidates.filter((catalog) => !isReplaced(catalog));
+}
+
+/** The store of the latest moment, for a caller without `--store`. Null if no store has had keys. */
+export function lastSuccessor(catalogs: readonly Catalog[], location: string): Catalog | null {
+  const last = unreplacedStores(catalogs.filter(({ isBlank }) => !isBlank));
   if (last.length <= 1) return last[0] ?? null;
   const advice = "move away the files of the stores that are not meant; their names have the id";
   throw severalStoresError(location, last, advice);

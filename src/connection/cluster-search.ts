@@ -114,8 +114,11 @@ export class NoClusterInFolderError extends OperatorError {
     super({
       code: errorTable.unreachable.commandLine,
       message: `there is no cluster in ${dataFolder}`,
-      reason: `${dataSource} names this folder, and it has no cluster.json and no readable journal; correct the path, or name the nodes in RUSTY_BOAT_URL`,
-      suggestions: [{ purpose: "to start a new cluster there", command: "cluster up" }],
+      reason: `${dataSource} names this folder, and it has no cluster.json and no readable journal; if the path is correct, name the nodes in RUSTY_BOAT_URL`,
+      suggestions: [
+        `correct the path in ${dataSource}`,
+        { purpose: "to start a new cluster there", command: "cluster up" },
+      ],
       exitCode: exitCodes.unreachable,
       effect: "nothing was sent",
     });

@@ -8,9 +8,10 @@
 import { rmSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { assert, must } from "../base/assert.ts";
+import { OperatorError } from "../base/error.ts";
 import { isNodeId, type NodeId } from "../base/ids.ts";
 import { createDataFolder, FileDisk, type FsyncPolicy, listFolder } from "../platform/disk.ts";
-import { nodeLockedError } from "../platform/locks/journal-lock.ts";
+import { applicationLockedError, useOtherFolder } from "../platform/locks/journal-lock.ts";
 import type { FileLock } from "../platform/locks/socket-lock.ts";
 import { findTakeOver } from "../platform/locks/take-over-lock.ts";
 import type { Disk } from "../storage/disk.ts";
@@ -77,7 +78,10 @@ export class FolderClaim {
       return claim;
     } catch (error) {
       claim.release();
-      throw error;
+      const isInUse = error instanceof OperatorError && error.details.code === "folder-locked";
+      if (!isInUse || request.purpose !== "delete") throw error;
+      // The advice to end the holder or to remove its lock would lead to the loss of its data.
+      throw new OperatorError({ ...error.details, suggestions: [useOtherFolder] });
     }
   }
 
@@ -180,7 +184,7 @@ const isSupervisor = (purpose: Purpose): boolean => purpose === "supervise" || p
 async function refuseDuringTakeOver(folder: string, nodes: readonly NodeId[]): Promise<void> {
   for (const node of nodes) {
     const guest = await findTakeOver(folder, node);
-    if (guest !== null) throw nodeLockedError(folder, node, guest);
+    if (guest !== null) throw applicationLockedError(folder, node, guest);
   }
 }
 

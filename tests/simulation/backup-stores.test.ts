@@ -149,7 +149,9 @@ test("a store with the same keys at the same revisions is refused", async () => 
   Object.assign(first.address, twin.address);
   const [theirs, ours] = [await idOf(first), await idOf(twin)].map(formatStoreId);
   await expect(first.create().backup.once()).rejects.toThrow(
-    new RegExp(`it has store ${theirs}: revisions 3 to 4 .*; this is store ${ours}`),
+    new RegExp(
+      `the backup has store ${theirs}: revisions 3 to 4 .*; the cluster has store ${ours}`,
+    ),
   );
 });
 

@@ -39,6 +39,7 @@ import { UnknownTtls } from "../key-copy.ts";
 import { isQueueKey, LiveKeys } from "../live-keys.ts";
 import { type Loaded, loadAccess, loadBackup } from "../load.ts";
 import type { Moment } from "../moment.ts";
+import { storeWord } from "../stores.ts";
 import type { BackupTarget } from "../target.ts";
 import { type AccessPlan, type AccessSummary, planAccess, writeAccess } from "./access.ts";
 
@@ -53,6 +54,8 @@ export type RestoreOptions = DestinationOptions & {
   readonly target: BackupTarget;
   /** Default: the latest one. `text` is what the user has typed for it. */
   readonly moment?: Moment & { readonly text?: string | undefined };
+  /** The flags that have chosen the store and the moment. A suggested command repeats them. */
+  readonly choiceFlags?: readonly string[];
   /** Default: all keys. */
   readonly prefix?: string | undefined;
   /** Restores all keys although the store has some, or although another restore has not finished. */
@@ -199,7 +202,7 @@ class Restore {
   }
 
   async #readStore(): Promise<StoreState> {
-    const { target, overwrites, dryRun } = this.#options;
+    const { overwrites, dryRun } = this.#options;
     const destination = this.#destination;
     const prefix = this.#prefix;
     const identity = await destination.source.identity();
@@ -212,7 +215,7 @@ class Restore {
     );
     const mayHaveKeys =
       prefix !== "" || overwrites === true || dryRun !== undefined || restoreMark !== null;
-    if (items.length > 0 && !mayHaveKeys) throw notEmptyError(target);
+    if (items.length > 0 && !mayHaveKeys) throw notEmptyError(this.#options);
     return { identity, revision, hasKeys: items.length > 0 };
   }
 
@@ -428,9 +431,7 @@ class Restore {
     if (reply.kind === "identity") return;
     if (reply.kind !== "restore-refused") throw this.#destination.errorOf(operation, reply);
     const { restoreMark } = reply.identity;
-    throw restoreMark === null
-      ? notEmptyError(this.#options.target)
-      : otherRestoreError(restoreMark);
+    throw restoreMark === null ? notEmptyError(this.#options) : otherRestoreError(restoreMark);
   }
 
   async #writeKeys(work: Work): Promise<void> {
@@ -534,7 +535,7 @@ class Size {
 
 const notEmptyCode = "cluster-not-empty";
 
-const notEmptyError = ({ location }: BackupTarget): OperatorError =>
+const notEmptyError = ({ target, choiceFlags = [] }: RestoreOptions): OperatorError =>
   new OperatorError({
     code: notEmptyCode,
     message: "cannot restore all keys into a cluster that has keys",
@@ -543,8 +544,8 @@ const notEmptyError = ({ location }: BackupTarget): OperatorError =>
       {
         purpose: "see the difference",
         command: "cluster restore",
-        args: [location],
-        flags: ["--dry-run"],
+        args: [target.location],
+        flags: [...choiceFlags, "--dry-run"],
       },
       "restore a part with --prefix, or all keys with --overwrite",
     ],
@@ -552,9 +553,14 @@ const notEmptyError = ({ location }: BackupTarget): OperatorError =>
     effect: "nothing was written",
   });
 
-const otherRestoreError = (mark: string): OperatorError =>
-  restoreIncompleteError(
+function otherRestoreError(mark: string): OperatorError {
+  const store = parseRestoreMark(mark)?.store;
+  return restoreIncompleteError(
     "cannot begin another restore",
     mark,
+    ...(store === undefined
+      ? []
+      : [`if the target has several stores, finish it with --store ${storeWord(store)}`]),
     "to restore all keys of another moment or backup instead: --overwrite",
   );
+}

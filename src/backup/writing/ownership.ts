@@ -79,7 +79,10 @@ export async function findOwnFiles(
   const unnamed = others.find((other) => other.owner.id === noStore);
   if (unnamed === undefined) {
     const theirs = others.map(formatCatalog).join("; ");
-    throw new OtherStoreError(target, `it has ${theirs}; this is ${formatIdentity(identity)}`);
+    throw new OtherStoreError(
+      target,
+      `the backup has ${theirs}; the cluster has ${formatIdentity(identity)}`,
+    );
   }
   await checkContinues(candidate, unnamed);
   return { owner: { id, parent: null, isUpgraded: true }, catalog: unnamed };
@@ -97,7 +100,7 @@ export async function checkContinues(candidate: Candidate, catalog: Catalog): Pr
 
 export class OlderStoreError extends OtherStoreError {
   constructor(target: BackupTarget, { saved, current }: Record<"saved" | "current", Revision>) {
-    super(target, `it has revision ${saved}, and the cluster is at revision ${current}`);
+    super(target, `the backup has revision ${saved}, and the cluster is at revision ${current}`);
   }
 }
 
@@ -141,7 +144,7 @@ async function compareKeys(
   const endsEmpty = saved.isComplete && !saved.hasKeys;
   if (page === null ? endsEmpty && wasUnnamed : page.items.length === 0 && !saved.hasKeys) return;
   const reason =
-    "its files name no store, and the keys of the cluster do not show that it is theirs";
+    "the files of the backup name no store, and the keys of the cluster do not show that they are its backup";
   throw new OtherStoreError(target, reason);
 }
 
@@ -178,7 +181,7 @@ async function* sampleKeys(
       for await (const block of target.read(file)) {
         if (block.kind === "header" && block.cluster !== cluster) {
           const [theirs, ours] = [block.cluster, cluster].map(formatClusterId);
-          throw new OtherStoreError(target, `it is of cluster ${theirs}, and this is ${ours}`);
+          throw new OtherStoreError(target, `the backup is of cluster ${theirs}, not of ${ours}`);
         }
         if (block.kind !== "page") continue;
         if (file === full) yield* sample(block.items);

@@ -118,10 +118,14 @@ function formatSuggestion(suggestion: Suggestion, target: TargetFlags): string {
 
 const clientFlags = ["data", ...targetFlagNames] as const;
 
-/** Of the flags that select a cluster, `cluster` commands have only `--data`. None is needed for the default cluster. */
+/**
+ * Of the flags that select a cluster, `cluster` commands get only `--data`. A restore gets all, so
+ * that it cannot write to another cluster. The default cluster needs no flag.
+ */
 function clusterFlags(command: string, target: TargetFlags): readonly string[] {
   const [group] = command.split(" ");
-  const names = group === "client" ? clientFlags : group === "cluster" ? (["data"] as const) : [];
+  const isClient = group === "client" || command === "cluster restore";
+  const names = isClient ? clientFlags : group === "cluster" ? (["data"] as const) : [];
   return names.flatMap((name) => {
     const value = target[name];
     const isDefault = name === "data" && resolve(target.data) === resolve(defaultTarget.data);

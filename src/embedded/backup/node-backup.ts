@@ -43,6 +43,28 @@ export type BackupSettings = {
 
 type Run = { readonly backup: Backup; readonly stop: () => Promise<void> };
 
+/**
+ * Decides when an instance that does not make the backup warns of its lag. A node that has restarted
+ * has no report, and the first one has the age of the last file. So the lag counts from the newest
+ * moment that any report has covered, and at most from the start of this instance.
+ */
+export class LagAlarm {
+  #coveredUntil: number;
+  #isLate = false;
+
+  constructor(startedAt: number) {
+    this.#coveredUntil = startedAt;
+  }
+
+  /** Returns true if the backup has become late. `ageMs` is that of the node's report, if any. */
+  update(now: number, ageMs: number = Number.POSITIVE_INFINITY): boolean {
+    const wasLate = this.#isLate;
+    this.#coveredUntil = Math.max(this.#coveredUntil, now - ageMs);
+    this.#isLate = now - this.#coveredUntil > timing.lagWarningMs;
+    return this.#isLate && !wasLate;
+  }
+}
+
 export class NodeBackup {
   readonly #node: OwnNode;
   readonly #settings: BackupSettings;
@@ -129,12 +151,13 @@ export class NodeBackup {
 
   async #supervise(): Promise<void> {
     const { signal } = this.#stopping;
-    const startedAt = performance.now();
-    let wasLate = false;
+    const alarm = new LagAlarm(performance.now());
     while (!signal.aborted) {
       const status = await this.#node.status();
       if (this.#settings.restoresIfEmpty && this.#checkedStore === noStore)
         this.#noteChecked(status);
+      const hasBecomeLate =
+        status !== null && alarm.update(performance.now(), status.backup?.ageMs);
       if (this.#node.isInCharge(status)) {
         const isPaused =
           this.#ended !== null && performance.now() < this.#ended.at + timing.restartMs;
@@ -142,14 +165,11 @@ export class NodeBackup {
       } else if (status !== null) {
         await this.#run?.stop();
         this.#ended = null;
-        const isLate =
-          (status.backup?.ageMs ?? performance.now() - startedAt) > timing.lagWarningMs;
-        if (isLate && !wasLate)
+        if (hasBecomeLate)
           this.#log(
             "warn",
             "it is more than a minute behind; the instance whose node leads makes it",
           );
-        wasLate = isLate;
       }
       await sleep(timing.pollMs, null, { signal }).catch(() => null);
     }

@@ -150,7 +150,7 @@ class Examiner {
     const cluster = this.#context.cluster;
     const lack = isUsed
       ? await findLack({ source, target, identity, cluster }, saved)
-      : "it is new";
+      : "the folder has a new store";
     if (lack === null) return { kind: "ready" };
     const page = await this.#store.expect({ ...listAllKeys, limit: strayKeys.readMax }, "listed");
     const { id, restoreMark } = await source.identity();
@@ -221,7 +221,7 @@ function strayStoreError(
   return new OperatorError({
     code: "backup-of-other-store",
     message: `${folder} lacks the data of the backup in ${target.location}`,
-    reason: `${lack}. A restore would delete its keys (${named.join(", ")}${more}), so nothing was changed`,
+    reason: `${lack}. A restore would delete the keys in the folder (${named.join(", ")}${more}), so nothing was changed`,
     suggestions: [
       `to restore the backup, stop the programs that use the folder and move its files node* to another one, or pass an empty folder as \`data\`; \`open\` without \`backup\` still reads the old files`,
       "give each program that opens the folder, such as a build step or a script, the same `backup` and `restoreIfEmpty`, or a folder of its own",

@@ -17,14 +17,15 @@ export async function findLack(
   try {
     await findOwnFiles(candidate, saved);
   } catch (error) {
-    if (error instanceof OtherStoreError) return error.details.reason;
+    if (error instanceof OtherStoreError)
+      return error.details.reason.replaceAll("the cluster", "the folder");
     throw error;
   }
   const revision = await candidate.source.currentRevision();
   const later = findReplacement(candidate.identity, revision, saved);
   if (later === undefined) return null;
   const store = storeWord(candidate.identity.id);
-  return `this is store ${store}, and the backup has continued with ${formatCatalog(later)}`;
+  return `the folder has store ${store}, and the backup has continued with ${formatCatalog(later)}`;
 }
 
 /** The store that a later restore has made in place of this one, as when an old disk returns. */

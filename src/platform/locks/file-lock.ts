@@ -15,6 +15,7 @@ import { folderError } from "../disk.ts";
 import { inheritOwner } from "../file-owner.ts";
 import { libc } from "../libc.ts";
 import {
+  applicationLockedError,
   cannotLockError,
   databasePath,
   isSealed,
@@ -34,7 +35,8 @@ export async function lockJournal(folder: string, node: NodeId): Promise<FileLoc
   const database = lockUnlessSealed(folder, node);
   try {
     const socket = await lockSocket(folder, node, { hasDatabase: database !== null });
-    if (socket.kind !== "acquired") throw nodeLockedError(folder, node, socket);
+    const lockedError = database === null ? applicationLockedError : nodeLockedError;
+    if (socket.kind !== "acquired") throw lockedError(folder, node, socket);
     return {
       release() {
         socket.release();

@@ -90,6 +90,23 @@ export function nodeLockedError(
   });
 }
 
+export const useOtherFolder = "use another folder: --data FOLDER";
+
+/** For a sealed journal. If its holder is killed, another process of the application takes over. */
+export function applicationLockedError(
+  folder: string,
+  node: NodeId,
+  holder: LockHolder,
+): OperatorError {
+  const error = nodeLockedError(folder, node, holder);
+  if (holder.kind !== "running") return error;
+  return new OperatorError({
+    ...error.details,
+    reason: `the folder belongs to an application, and ${error.details.reason}`,
+    suggestions: [useOtherFolder, "stop all processes of the application first"],
+  });
+}
+
 export const cannotLockError = (path: string, error: unknown): OperatorError =>
   new OperatorError({
     code: errorCode(error) === "ENOSPC" ? "disk-full" : "permission",

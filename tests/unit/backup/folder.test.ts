@@ -39,7 +39,7 @@ test("a store removes only its own unfinished files", async () => {
   expect(readdirSync(target.location).sort()).toEqual([nameOf(1, 2), ...parts.slice(1)]);
 });
 
-test("--verify and inspect list the stores of a folder, and take one with --store", async () => {
+test("--verify takes the last successor, inspect lists the stores, and both take one with --store", async () => {
   const target = new BackupTarget(join(root, "several"));
   const paths = [];
   for (const name of [
@@ -52,11 +52,13 @@ test("--verify and inspect list the stores of a folder, and take one with --stor
   const verify = (...flags: string[]) =>
     client(["restore", target.location, "--verify", ...flags], { parent: "cluster" });
   const inspect = (...words: string[]) => client([...words, "--key", "k"], { parent: "inspect" });
-  for (const { exit, stderr } of [await verify(), await inspect(...paths)]) {
-    expect(exit).toBe(1);
-    expect(stderr).toContain("store 000000000001: revisions 2 to 4");
-    expect(stderr).toContain("store 000000000002, successor of 000000000001: revision 5");
-  }
+  expect((await verify()).stdout).toMatch(/^ok {2}1 file.*can restore revision 5/s);
+  const { exit, stderr } = await inspect(...paths);
+  await writeCopy(target, nameOf(3, 6));
+  expect((await verify()).stderr).toMatch(/several-stores.*store 000000000003/s);
+  expect(exit).toBe(1);
+  expect(stderr).toContain("store 000000000001: revisions 2 to 4");
+  expect(stderr).toContain("store 000000000002, successor of 000000000001: revision 5");
   expect((await verify("--store", "000000000001")).stdout).toStartWith("ok  3 files");
   const values = async (...words: string[]) => (await inspect(...words)).stdout.match(/v\d/g);
   expect(await values(...paths, "--store", "000000000002")).toEqual(["v5"]);

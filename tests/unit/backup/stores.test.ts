@@ -93,7 +93,10 @@ test.each([
   ["1@10 2<1@20 1@21+", "several-stores"],
   ["1@10 2<1@20 3<1@30", "several-stores"],
   ["1@10 2@20", "several-stores"],
-])("of %s, an application takes %p by itself", (files, expected) => {
+])("of %s, an application and a restore of the latest moment take %p", (files, expected) => {
+  const choice = { location: "t", moment: { kind: "latest" } } as const;
+  // A restore also takes a store that has never had a key.
+  expect(outcome(() => chooseCatalog(catalogs(files), choice))).toBe(expected ?? 1);
   expect(outcome(() => lastSuccessor(catalogs(files), "t"))).toBe(expected);
 });
 

@@ -55,6 +55,15 @@ test("a key that a client writes while the backup is read stops the restore", as
   expect(cluster.store.keys.size).toBe(1);
 });
 
+test("the suggested dry run has the moment, the store and the nodes of the refused restore", async () => {
+  const cluster = new FakeCluster();
+  cluster.write("z", "new");
+  const choice = ["--at", "2026-03-01 00:00 UTC", "--store", "unnamed"];
+  expect((await restore(cluster, "--nodes", "127.0.0.1:1", ...choice)).stderr).toContain(
+    "--nodes 127.0.0.1:1 --at '2026-03-01 00:00 UTC' --store unnamed --dry-run",
+  );
+});
+
 test("keys that clients write later are neither changed nor deleted", async () => {
   const written = ["a", "k1000", "k1200", "k1300x", "k1599", "z"];
   const cluster = clusterWriting(written, "txn");

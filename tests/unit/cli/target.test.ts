@@ -127,7 +127,8 @@ test.each(["mistyped", "empty"])(
     process.env["RUSTY_BOAT_DATA"] = folder;
     const flags = { data: folder, dataSource: "--data", nodes: undefined };
     const message = expect.stringContaining(`no cluster in ${folder}`);
-    await expect(resolveTarget(flags)).rejects.toMatchObject({ message });
+    const details = { suggestions: ["correct the path in --data", { command: "cluster up" }] };
+    await expect(resolveTarget(flags)).rejects.toMatchObject({ message, details });
     await expect(findTarget({})).rejects.toMatchObject({ code: "unreachable", message });
     expect((await resolveTarget({ data: folder })).isDefaultAddress).toBe(true);
     expect(format((await resolveTarget({ ...flags, nodes: one })).nodes)).toBe(one);

@@ -14,6 +14,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { BackupTarget } from "../../../src/backup/target.ts";
 import { Client } from "../../../src/connection/client.ts";
+import { LagAlarm } from "../../../src/embedded/backup/node-backup.ts";
 import { Frames } from "../../../src/embedded/sharing/frames.ts";
 import { acceptCopiedData, type OpenOptions, open } from "../../../src/embedded.ts";
 import type { Boat } from "../../../src/index.ts";
@@ -186,7 +187,9 @@ test("after a build step that has left a key, `open` fails, and its advice keeps
   await build.increment("visits");
   const refusal = {
     ...lacksData,
-    message: expect.stringMatching(/"visits".*move its files node/s),
+    message: expect.stringMatching(
+      /the backup has store .*; the folder has store .*"visits".*move its files node/s,
+    ),
   };
   await expect(start({ disk: "new", shared: true })).rejects.toMatchObject(refusal);
   await build.dispose();
@@ -309,6 +312,22 @@ test("three instances restore once, and the backup moves with the leadership", a
     expect.stringContaining("3 keys"),
   ]);
   expect(await new BackupTarget(backup).stores()).toHaveLength(2);
+});
+
+// `70:1`: 70 s after the start of the instance, its node has a report that is 1 s old.
+test.each([
+  ["a start after downtime", "0: 1:180 2:1", ""],
+  ["a restart of the node", "100:1 101: 102:3600 103:1", ""],
+  ["a backup that never reports", "60: 61: 62:", "61"],
+  ["a backup that stays behind", "1:180 61:240", "61"],
+  ["a backup that stops twice", "70:60 71:61 72:62 73:1 133:61", "71 133"],
+])("after %s (%s), the lag is reported at %j", (_, reports, expected) => {
+  const alarm = new LagAlarm(0);
+  const warnedAt = reports.split(" ").flatMap((report) => {
+    const [now, age] = report.split(":");
+    return alarm.update(Number(now) * 1000, age ? Number(age) * 1000 : undefined) ? now : [];
+  });
+  expect(warnedAt.join(" ")).toBe(expected);
 });
 
 test.each([

@@ -111,7 +111,7 @@ test("a claim for another purpose cannot delete", async () => {
 describe.each([
   ["an application", (folder) => claimEmbeddedFolder({ folder, node: nodeId(2) }, "serve")],
   ["`rusty-boat node`", (folder) => claimToServe(folder, 2)],
-])("while %s has a journal open", (_, serve) => {
+])("while %s has a journal open", (holder, serve) => {
   async function expectRefusal(folder: string, command: string): Promise<void> {
     using _ = await serve(folder);
     writeFileSync(join(folder, "node2.log"), "");
@@ -120,6 +120,9 @@ describe.each([
     const { stderr } = await runArgv(rootCommand, ["cluster", ...words, "--data", folder]);
     expect(stderr).toContain("error[folder-locked]");
     expect(stderr).not.toContain("--fresh");
+    expect(stderr.includes("belongs to an application")).toBe(holder === "an application");
+    if (command.includes("--fresh"))
+      expect(stderr).toContain("fix  use another folder: --data FOLDER\n  exit");
     expect(readdirSync(folder)).toEqual(names);
   }
 

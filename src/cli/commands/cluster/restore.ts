@@ -6,6 +6,7 @@ import { verifyBackup } from "../../../backup/load.ts";
 import { type Moment, parseMoment } from "../../../backup/moment.ts";
 import { formatAccess } from "../../../backup/restore/access.ts";
 import { abandonRestore, restoreBackup } from "../../../backup/restore/restore.ts";
+import { storeWord } from "../../../backup/stores.ts";
 import { type BackupTarget, chooseStore } from "../../../backup/target.ts";
 import { formatBytes } from "../../../base/byte-size.ts";
 import { keyJson } from "../../../base/bytes.ts";
@@ -106,6 +107,10 @@ async function restore(scope: OperationScope, args: RestoreArgs, moment: Moment)
     ...destinationOf(scope, "the restore"),
     target: args.target,
     moment: { ...moment, text: args.at },
+    choiceFlags: [
+      ...(args.at === undefined ? [] : ["--at", shellQuote(args.at)]),
+      ...(args.store === undefined ? [] : ["--store", storeWord(args.store)]),
+    ],
     prefix: args.prefix,
     overwrites: args.overwrite,
     dryRun: isDryRun ? printDifference : undefined,
