@@ -9,6 +9,8 @@ export type Schedule = {
   nextAt: number;
   lastAt: number | undefined;
   skipped: number;
+  /** It has followed clocks that were set back. After their correction, it returns to its earlier moments. */
+  wasRewound: boolean;
 };
 
 export type Schedules = Map<string, Schedule>;
@@ -54,6 +56,7 @@ export function callSchedules(
     nextAt: chosenAt,
     lastAt: before?.lastAt,
     skipped: before?.skipped ?? 0,
+    wasRewound: before !== undefined && (before.wasRewound || isAdrift(before, clock)),
   };
   schedules.set(call.name, schedule);
   // If only the data or the options change, the next moment stays.
@@ -79,7 +82,9 @@ export function onSeen(
 ): void {
   const { call, nextAt } = schedule;
   if (seen.nextAt === nextAt) return;
-  const wasAdrift = isAdrift(schedule, clock);
+  const mayReturn = schedule.wasRewound && clock.timeOfDay > nextAt + 60_000;
+  schedule.wasRewound ||= isAdrift(schedule, clock);
+  const wasAdrift = mayReturn || isAdrift(schedule, clock);
   const isSkipped = (seen.skipped ?? 0) > schedule.skipped;
   const hasJob = seen.lastAt !== schedule.lastAt && seen.lastAt !== undefined;
   if (hasJob && isSkipped) throw new Undecided();
@@ -88,7 +93,7 @@ export function onSeen(
   demand(wasAdrift || hasJob || isSkipped, "results", `${name} loses a moment`);
   Object.assign(schedule, { nextAt: seen.nextAt, lastAt: seen.lastAt, skipped: seen.skipped ?? 0 });
   const isOnGrid = (seen.nextAt - (call.isCron ? 0 : nextAt)) % periodOf(schedule) === 0;
-  const isAhead = seen.nextAt > clock.timeOfDay - (clock.real - since) - slackMs;
+  const isAhead = mayReturn || seen.nextAt > clock.timeOfDay - (clock.real - since) - slackMs;
   const isNext = (wasAdrift || isOnGrid) && isAhead && !isAdrift(schedule, clock);
   demand(isNext, "results", `${name} moves on by ${seen.nextAt - nextAt} ms`);
   if (isSkipped) {
