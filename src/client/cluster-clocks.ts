@@ -1,7 +1,7 @@
 /** Which clocks differ from the time of day of the store, as the leader has measured them (store/facts/time-of-day.ts). */
 import { formatRoughly } from "../base/duration.ts";
 import { getField, type Sexp } from "../base/sexpr.ts";
-import { describeClockJump } from "../store/operations/time.ts";
+import { type ClockStep, describeClockJump } from "../store/operations/time.ts";
 
 /** `skewMs`: by how much the clock of the node is ahead; negative if it is behind. */
 export type ClockSkew = { readonly node: number; readonly skewMs: number };
@@ -27,16 +27,16 @@ export function explainSkews(skews: readonly ClockSkew[]): string | null {
   return wrong.length === 0 ? null : `${wrong.join(", and ")}; synchronize the clocks with NTP`;
 }
 
-/** `stepMs` is negative for a step back. */
-export type ClockJump = { readonly stepMs: number; readonly agoMs: number };
+export type ClockJump = ClockStep & { readonly agoMs: number };
 
 const jumpAgeMsMax = 86_400_000;
 
 /** The last jump of the time of day that the node has seen as the leader. */
 export function clockJumpOf(status: Sexp): ClockJump | null {
-  const [step, ago] = getField(status, "clock-jump") ?? [];
+  const [step, ago, correction] = getField(status, "clock-jump") ?? [];
   if (step?.kind !== "integer" || ago?.kind !== "integer") return null;
-  return { stepMs: step.value, agoMs: ago.value };
+  const isCorrection = correction?.kind === "integer" && correction.value === 1;
+  return { stepMs: step.value, isCorrection, agoMs: ago.value };
 }
 
 /** The latest jump within a day that any of these nodes knows. */
@@ -48,5 +48,5 @@ export function latestClockJump(
   return latest !== undefined && latest.agoMs <= jumpAgeMsMax ? latest : null;
 }
 
-export const explainClockJump = ({ stepMs, agoMs }: ClockJump): string =>
-  `${formatRoughly(agoMs)} ago, ${describeClockJump(stepMs)}`;
+export const explainClockJump = (jump: ClockJump): string =>
+  `${formatRoughly(jump.agoMs)} ago, ${describeClockJump(jump)}`;

@@ -14,9 +14,9 @@ import type { Announcement } from "../../protocol/peer-messages.ts";
 import type { Fact, Heard } from "../../replica/fact-keeper.ts";
 import type { FactHost } from "../../replica/machine-definition.ts";
 import { encodeCommand } from "../operations/encoding.ts";
-import { describeClockJump } from "../operations/time.ts";
+import { type ClockStep, describeClockJump } from "../operations/time.ts";
 import type { Store } from "../store.ts";
-import { timeOfDay } from "../time/clock.ts";
+import { setClock, timeOfDay } from "../time/clock.ts";
 
 export const clockLimits = {
   /** A smaller difference between the store and the clocks causes no log entry, and is no jump of a clock. */
@@ -64,7 +64,7 @@ export function timeOfDayFact(
   let isWaiting = false;
   let stamp: Stamp | null = null;
   /** The last jump that this server has put into the log. */
-  let jump: { readonly stepMs: number; readonly at: Millis } | null = null;
+  let jump: (ClockStep & { readonly at: Millis }) | null = null;
 
   function skewsOf(heard: Heard<Message>, now: Millis): Map<NodeId, Skew> {
     const skews = new Map<NodeId, Skew>([[host.me, { min: 0, max: 0 }]]);
@@ -152,22 +152,35 @@ export function timeOfDayFact(
         const isResolved = last.doubtMs > 0 && doubtMs === 0;
         if (!isLost && !isResolved) return null;
       }
-      // A step forward at the start of a term is the time without a leader.
-      const stepMs = Math.round(last === null ? Math.min(0, unixMs - current) : unixMs - current);
-      if (Math.abs(stepMs) > clockLimits.skewMsMax) {
-        jump = { stepMs, at: now };
-        host.report("clock-jumped", describeClockJump(stepMs));
-      }
       stamp = { term, unixOffset: unixMs - now, clusterOffset: clusterTime - now, doubtMs };
-      return encodeCommand({ kind: "time", unixMs: Math.max(0, Math.floor(unixMs)), doubtMs });
+      const command = { kind: "time", unixMs: Math.max(0, Math.floor(unixMs)), doubtMs } as const;
+      const stepMs = Math.round(unixMs - current);
+      const undoneMs = clock.setBackMs - setClock(clock, clusterTime, command).setBackMs;
+      const isCorrection = undoneMs > clockLimits.skewMsMax;
+      // Any other step forward at the start of a term is the time without a leader.
+      const isDowntime = last === null && stepMs > 0 && !isCorrection;
+      if (Math.abs(stepMs) > clockLimits.skewMsMax && !isDowntime) {
+        jump = { stepMs, isCorrection, at: now };
+        host.report("clock-jumped", describeClockJump(jump));
+      }
+      return encodeCommand(command);
     },
     /**
-     * The last jump and its age, `(clock-jump -3600000 5000)`. On the leader also by how many
-     * milliseconds each clock is ahead of the store's: `(clocks (1 0) (2 -3500))`.
+     * The last jump, its age, and 1 for a correction: `(clock-jump -3600000 5000 0)`. On the
+     * leader also by how many milliseconds each clock is ahead of the store's: `(clocks (1 0) (2 -3500))`.
      */
     describe(heard) {
       const jumps =
-        jump === null ? [] : [tagged("clock-jump", jump.stepMs, Math.round(host.now() - jump.at))];
+        jump === null
+          ? []
+          : [
+              tagged(
+                "clock-jump",
+                jump.stepMs,
+                Math.round(host.now() - jump.at),
+                Number(jump.isCorrection),
+              ),
+            ];
       if (own === null || stamp === null || stamp.term !== host.leadership()?.term) return jumps;
       const ownAheadMs = own.offset - stamp.unixOffset;
       const skews = [...skewsOf(heard, host.now())].sort(([a], [b]) => a - b);

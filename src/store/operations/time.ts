@@ -23,10 +23,14 @@ export type TimeReply = {
   readonly shiftedMs?: number | undefined;
 };
 
-/** For the log of a node and for `cluster doctor`. `stepMs` is negative for a step back. */
-export function describeClockJump(stepMs: number): string {
-  const size = formatRoughly(Math.abs(stepMs));
-  return stepMs > 0
-    ? `the time of day jumped ${size} ahead, because clocks were set or the machine slept; the TTLs and delays within that time have ended`
-    : `the time of day jumped ${size} back, because clocks were set; TTLs and delays keep running`;
+/** `stepMs` is negative for a step back. `isCorrection`: a step forward undoes an earlier step back. */
+export type ClockStep = { readonly stepMs: number; readonly isCorrection: boolean };
+
+/** For the log of a node and for `cluster doctor`. */
+export function describeClockJump({ stepMs, isCorrection }: ClockStep): string {
+  const start = `the time of day jumped ${formatRoughly(Math.abs(stepMs))}`;
+  if (stepMs < 0) return `${start} back, because clocks were set; TTLs and delays keep running`;
+  if (isCorrection)
+    return `${start} ahead, which counts as the correction of an earlier step back; if it was a downtime, TTLs and delays are late`;
+  return `${start} ahead, because clocks were set or the machine slept; the TTLs and delays within that time have ended`;
 }

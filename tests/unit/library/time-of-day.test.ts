@@ -226,6 +226,10 @@ test.each([1, 3])("a jump of %d clocks leaves a line in the log and for doctor",
     "the time of day jumped 365 days back",
   ]);
   expect(explainClockJump(jump()!)).toMatch(/^3.\d s ago, the time of day jumped 365 days back/);
+  await stopAll(yearMs);
+  cluster.restart();
+  await boat.now();
+  expect(explainClockJump(jump()!)).toContain("ahead, which counts as the correction");
   expect(latestClockJump([{ clockJump: { stepMs: yearMs, agoMs: dayMs + 1 } }])).toBeNull();
 });
 
