@@ -296,7 +296,7 @@ describe.skipIf(!hasChromium)(`the console${skipped}`, () => {
     for (const id of ["a", "b"]) await queue.add({}, { id, group: "customer/7" });
     const worker = await queue.work(() => new Promise(() => undefined));
     await show("#view=queues&queue=limited");
-    for (const text of ["At most 2 running per group", "running jobs is reached", "customer/7"])
+    for (const text of ["At most 2 running per group", "of the queue is reached", "customer/7"])
       await page.getByText(text).waitFor();
     expect(await page.locator(".queue-label").textContent()).toBe("running limit");
     await worker.stop({ timeoutMs: 0 });

@@ -154,6 +154,22 @@ test("an error of the search for other queues ends the command", async () => {
   expect(await run("retry typo --all")).toMatchObject({ exit: 3, stdout: "" });
 });
 
+test("the reason names the running limit that is reached", async () => {
+  const queue = t.boat.queue("mail");
+  await queue.setLimits({ running: 4, runningPerGroup: 1 });
+  for (const id of ["a", "b"]) await queue.add(0, { id, group: "customer/7" });
+  await queue.work(() => gate().opened, { concurrency: 5 });
+  await t.cluster.advance(100);
+  const run = await commandLine();
+  const reason = async () => /\nwaits because +(.*)/.exec((await run("show mail")).stdout)?.[1];
+  const ofGroups = "the running limit of each group with waiting jobs is reached";
+  expect(await reason()).toBe(ofGroups);
+  await queue.setLimits({ runningPerGroup: 1 });
+  expect(await reason()).toBe(ofGroups);
+  await queue.setLimits({ running: 1, runningPerGroup: 1 });
+  expect(await reason()).toBe("the running limit of the queue is reached");
+});
+
 test("the limits, the reason why jobs wait, and skipped moments are shown", async () => {
   const queue = t.boat.queue("mail");
   const rate = { jobs: 1, windowMs: 60_000 };

@@ -10,7 +10,7 @@ export type BlockReason = NonNullable<QueueSummary["blockedBy"]>;
 export const blockTexts: Readonly<Record<BlockReason, Record<"label" | "reason", string>>> = {
   pause: { label: "paused", reason: "the queue is paused" },
   rate: { label: "rate limit", reason: "the rate limit is reached" },
-  running: { label: "running limit", reason: "a limit on running jobs is reached" },
+  running: { label: "running limit", reason: "the running limit of the queue is reached" },
   "no-worker": { label: "no worker", reason: "no worker takes jobs" },
 };
 
@@ -19,7 +19,9 @@ export const labelOfQueue = ({ isPaused, blockedBy }: QueueSummary): string | un
   isPaused ? blockTexts.pause.label : blockedBy && blockTexts[blockedBy].label;
 
 /** @internal Continues "jobs wait because". */
-export function describeBlock({ blockedBy, limits }: QueueSummary): string | undefined {
+export function describeBlock({ blockedBy, limits, running }: QueueSummary): string | undefined {
+  if (blockedBy === "running" && running < (limits?.running ?? Number.POSITIVE_INFINITY))
+    return "the running limit of each group with waiting jobs is reached";
   if (blockedBy === "rate" && limits?.rate === undefined)
     return "the rate limit of a worker is reached";
   return blockedBy && blockTexts[blockedBy].reason;
