@@ -9,7 +9,7 @@ import { type FeedMessage, statusOf } from "./cluster-activity.ts";
 import { explainSkews } from "./cluster-clocks.ts";
 import { type ClusterSpace, clusterSpace, formatUsage } from "./cluster-space.ts";
 import { combineStatuses, type NodeStatus, unreachedLeader } from "./cluster-status.ts";
-import { failedChecks, formatFailedCheck } from "./health-checks.ts";
+import { failedChecks, formatFailedCheck, formatRemovedNode } from "./health-checks.ts";
 import { clusterLimits, formatClusterLimit, nearLimits } from "./limit-warnings.ts";
 import { explainRestore } from "./restore-mark.ts";
 
@@ -57,7 +57,7 @@ export function diagnoseCluster(
   }
   const { voters, learners } = leader.status.members;
   const members = nodes.filter(({ id }) => voters.includes(id) || learners.includes(id));
-  const problem = findProblem(leader.status, members, earlier);
+  const problem = findProblem(leader.status, members, earlier) ?? findRemovedNode(statuses);
   const leads = `Node ${leader.id} leads`;
   if (problem !== null) return { state: "degraded", text: `${leads}, but ${problem}.` };
   const followers = members.filter(({ id }) => id !== leader.id).map(({ id }) => id);
@@ -209,6 +209,12 @@ function findProblem(
     findSlowDisk(members, earlier) ??
     findLoss(members)
   );
+}
+
+/** Describes a former member that still runs, or returns null. */
+function findRemovedNode(statuses: readonly NodeStatus[]): string | null {
+  const removed = statuses.find(({ role }) => role === "removed");
+  return removed === undefined ? null : formatRemovedNode(removed.id);
 }
 
 /** What happens at the quota, and what the operator can do. */

@@ -5,6 +5,8 @@
 import { type FeedMessage, statusOf } from "./cluster-activity.ts";
 import type { NodeStatus } from "./cluster-status.ts";
 
+const removedProblem = "it was removed from the cluster";
+
 type Check = {
   readonly name: string;
   /** null: passed. */
@@ -45,7 +47,7 @@ const isReady: readonly Check[] = [
   {
     name: "leader",
     findProblem: (status) => {
-      if (status?.role === "removed") return "it was removed from the cluster";
+      if (status?.role === "removed") return removedProblem;
       return status === null || status.leader === null ? "no leader is known" : null;
     },
   },
@@ -119,4 +121,9 @@ export const failedChecks = (messages: readonly FeedMessage[]): readonly FailedC
   });
 
 export const formatFailedCheck = ({ node, check, problem }: FailedCheck): string =>
-  `node ${node} is not ready (${check}: ${problem})`;
+  problem === removedProblem
+    ? formatRemovedNode(node)
+    : `node ${node} is not ready (${check}: ${problem})`;
+
+export const formatRemovedNode = (node: number): string =>
+  `node ${node} was removed from the cluster and can be stopped`;

@@ -159,7 +159,7 @@ test("`cluster remove` stops a node that an interrupted `cluster replace` has le
     expect((await small.runClusterCommand("replace", "2", "--timeout=1ms")).exit).toBe(5);
     await eventually("node 3 has replaced node 2", async () =>
       (await small.runClusterCommand("doctor")).stdout.match(
-        /^Node [13] leads, and node [13] follows/,
+        /^Node [13] leads, but node 2 was removed from the cluster and can be stopped/,
       ),
     );
     expect((await small.runClusterCommand("remove", "2")).exit).toBe(0);

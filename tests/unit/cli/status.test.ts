@@ -231,6 +231,26 @@ test("the JSON has the documented fields", () => {
   });
 });
 
+describe("the first line counts only members", () => {
+  const removed = report(4, "(role follower) (term 7) (leader none) (removed)");
+  const advice = "\nNode 4 was removed from the cluster and can be stopped.";
+
+  test.each([
+    ["with a leader", leader(1), "3 of 3"],
+    ["without a leader", refused, "2 of 3"],
+  ])("%s, a removed node that runs is named instead", (_, first, count) => {
+    const text = result(first, follower(2, 1), follower(3, 1), removed).text();
+    expect(text).toContain(`, ${count} nodes reachable\n`);
+    expect(text).toContain(advice);
+  });
+
+  test("a removed node that is stopped is not missed", () => {
+    const text = result(leader(1), follower(2, 1), follower(3, 1), refused).text();
+    expect(text).toContain(", 3 of 3 nodes reachable\n");
+    expect(text).not.toContain(advice);
+  });
+});
+
 test("the text is a table", () => {
   expect(result(leader(1), follower(2, 1), silent).text()).toBe(
     `cluster 000000000abc: leader node1, term 7, quorum, 2 of 3 nodes reachable

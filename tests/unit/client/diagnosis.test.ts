@@ -3,7 +3,7 @@ import { describe, expect, test } from "bun:test";
 import { clusterSpace, formatUsage } from "../../../src/client/cluster-space.ts";
 import { parseNodeStatus } from "../../../src/client/cluster-status.ts";
 import { diagnoseCluster, formatSpaceAdvice } from "../../../src/client/diagnosis.ts";
-import { failedChecks } from "../../../src/client/health-checks.ts";
+import { failedChecks, formatFailedCheck } from "../../../src/client/health-checks.ts";
 
 /** A fault changes the nodes, which are given by their ids. Without one, node 1 leads. */
 function messagesOf(size: number, ...faults) {
@@ -146,6 +146,18 @@ describe("with a leader", () => {
       state: text.startsWith("and") ? "well" : "degraded",
       text: `Node 1 leads, ${text}.`,
     });
+  });
+
+  test("a removed node that runs needs attention, after the faults of the members", () => {
+    const removed = [allSay({ members: "(voters 1 3)" }), says(2, { removed: "", leader: "none" })];
+    const advice = "node 2 was removed from the cluster and can be stopped";
+    expect(diagnoseCluster(messagesOf(3, ...removed))).toEqual({
+      state: "degraded",
+      text: `Node 1 leads, but ${advice}.`,
+    });
+    const messages = messagesOf(3, ...removed, down(3));
+    expect(diagnoseCluster(messages).text).toEndWith("node 3 does not respond (stopped).");
+    expect(failedChecks(messages).map(formatFailedCheck)).toEqual([advice]);
   });
 
   test("only the syncs since the earlier messages count", () => {

@@ -22,6 +22,7 @@ import type {
 } from "../../../client/cluster-status.ts";
 import { unreachedLeader } from "../../../client/cluster-status.ts";
 import { formatSpaceAdvice } from "../../../client/diagnosis.ts";
+import { formatRemovedNode } from "../../../client/health-checks.ts";
 import {
   type ClusterLimit,
   clusterLimits,
@@ -254,12 +255,19 @@ function statusText({ status, clusterId, colors }: StatusView): string {
     formatHeadline(status, clusterId),
     colors.dim(titles),
     ...body,
+    ...removedLines(status).map((line) => colors.yellow(line)),
     ...restoreLines(markOf(status)).map((line) => colors.yellow(line)),
     ...spaceLines(spaceOf(status)).map((line) => colors.yellow(line)),
     ...limitLines(limitsOf(status)).map((line) => colors.yellow(line)),
     ...levelLines(levelOf(status)),
   ].join("\n");
 }
+
+/** A line for each former member that still runs. */
+const removedLines = ({ nodes }: ClusterStatus): readonly string[] =>
+  nodes.flatMap(({ status }) =>
+    status?.role === "removed" ? [`N${formatRemovedNode(status.id).slice(1)}.`] : [],
+  );
 
 function cellsOf(
   { id, address, pid, status }: NodeStatusReport,
@@ -304,8 +312,11 @@ export function formatLeader(status: ClusterStatus): string {
 }
 
 function formatHeadline(status: ClusterStatus, clusterId: number): string {
-  const reachable = status.nodes.filter((node) => node.status !== null).length;
+  const members = status.nodes.filter(
+    (node) => node.status?.role !== "removed" && memberKind(status.members, node.id) !== "none",
+  );
+  const reachable = members.filter((node) => node.status !== null).length;
   const cluster = clusterId === 0 ? "cluster" : `cluster ${formatClusterId(clusterId)}`;
-  const nodes = `${reachable} of ${status.nodes.length} nodes reachable`;
+  const nodes = `${reachable} of ${members.length} nodes reachable`;
   return `${cluster}: ${formatLeader(status)}, term ${status.term}, ${quorumLabels[status.quorum]}, ${nodes}${formatMemberChange(status.members)}`;
 }
