@@ -29,7 +29,7 @@ test("each pair of features meets in these programs, or in later ones that draw 
 });
 
 test("a program gives the same run each time", () => {
-  const program = drawProgram(2);
+  const program = drawProgram(3);
   expect(play(program).log).toEqual(play(program).log);
 });
 

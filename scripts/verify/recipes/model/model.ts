@@ -135,6 +135,10 @@ export const backUp = ({ store, clock }: State): Backup => ({
   leadMs: clock.real - clock.timeOfDay,
 });
 
+/** The manual does not say what a restore does with a duration if the clocks were set back since the backup. */
+export const canRestore = ({ clock }: State, { leadMs }: Backup): boolean =>
+  Math.abs(clock.real - clock.timeOfDay - leadMs) < 1;
+
 /** Deadlines keep their time of day. The jobs that ran at the backup return, and those that run are lost. */
 export function restore(state: State, backup: Backup): void {
   for (const worker of state.workers.keys()) revoke(state, worker);

@@ -28,9 +28,13 @@ const periodOf = ({ call }: Schedule): number => 1000 * call.seconds;
 export const isDue = ({ nextAt }: Schedule, clock: Clock): boolean =>
   nextAt - slackMs <= clock.timeOfDay;
 
-/** After the clocks were set back, the next moment is too far away. The workers must correct it. */
-export const isAdrift = (schedule: Schedule, clock: Clock): boolean =>
-  schedule.nextAt > clock.timeOfDay + periodOf(schedule) + slackMs;
+/** After the clocks were set back by more than a minute, the workers must correct the next moment. */
+export const isAdrift = ({ nextAt }: Schedule, clock: Clock): boolean =>
+  nextAt > clock.timeOfDay + 60_000;
+
+/** After a step back, the next moment can be the one that has run last, which gets no second job. */
+const isSoon = (schedule: Schedule, clock: Clock): boolean =>
+  schedule.nextAt <= clock.timeOfDay + periodOf(schedule) * (schedule.wasRewound ? 2 : 1) + slackMs;
 
 export const runsOf = ({ jobs }: Queue, name: string): Job[] =>
   [...jobs.values()].filter((job) => job.schedule?.name === name && isOpen(job));
@@ -65,7 +69,7 @@ export function callSchedules(
   const leastMs = (call.isCron || keepsTiming ? 0 : periodOf(schedule)) - sinceMs - slackMs;
   const isNext = (nextAt: number): boolean =>
     nextAt >= clock.timeOfDay + leastMs &&
-    !isAdrift(schedule, clock) &&
+    isSoon(schedule, clock) &&
     (!call.isCron || nextAt % periodOf(schedule) === 0);
   const next = new Any("the next moment", isNext);
   return keepsTiming ? { nextAt: new Any("any moment") } : { changed, nextAt: next };
@@ -94,7 +98,7 @@ export function onSeen(
   Object.assign(schedule, { nextAt: seen.nextAt, lastAt: seen.lastAt, skipped: seen.skipped ?? 0 });
   const isOnGrid = (seen.nextAt - (call.isCron ? 0 : nextAt)) % periodOf(schedule) === 0;
   const isAhead = mayReturn || seen.nextAt > clock.timeOfDay - (clock.real - since) - slackMs;
-  const isNext = (wasAdrift || isOnGrid) && isAhead && !isAdrift(schedule, clock);
+  const isNext = (wasAdrift || isOnGrid) && isAhead && isSoon(schedule, clock);
   demand(isNext, "results", `${name} moves on by ${seen.nextAt - nextAt} ms`);
   if (isSkipped) {
     const runsMin = call.overlap === undefined ? Number.POSITIVE_INFINITY : 1;

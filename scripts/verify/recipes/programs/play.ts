@@ -6,6 +6,7 @@ import { entriesOf } from "../model/keys.ts";
 import {
   type Backup,
   backUp,
+  canRestore,
   deadlinesOf,
   expire,
   keyDeadlines,
@@ -175,7 +176,7 @@ class Player {
       case "resumeWorkers":
         return this.#awakeWorkers().length < state.workers.size;
       case "restore":
-        return this.#backup !== null && !isFull;
+        return this.#backup !== null && !isFull && canRestore(state, this.#backup.model);
       case "fillStore":
         return !isFull;
       case "freeStore":
