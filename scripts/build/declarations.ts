@@ -19,7 +19,7 @@ const tsc = join(root, "node_modules", "typescript", "bin", "tsc");
 /** False in an installation from git that got no development dependencies. */
 export const hasCompiler = existsSync(tsc);
 
-/** Writes the declarations of the entry points of src/library, and of the options of `open`. They refer to no other file. */
+/** Writes the declarations of the entry points of src/library, of the options of `open`, and of the limits of a queue. They refer to no other file. */
 export function writeDeclarations(folder: string): void {
   const compiler = [process.execPath, tsc];
   const { exitCode, stdout } = Bun.spawnSync(
@@ -27,7 +27,8 @@ export function writeDeclarations(folder: string): void {
     { cwd: root },
   );
   if (exitCode !== 0) throw new Error(`tsc failed: ${stdout}`);
-  const typed = new Set(Object.values(entryPoints).map((path) => `${path}.d.ts`));
+  const paths = [...Object.values(entryPoints), "store/operations/throttling/queue-limits"];
+  const typed = new Set(paths.map((path) => `${path}.d.ts`));
   for (const path of globSync("**/*.d.ts", { cwd: folder })) {
     const file = join(folder, path);
     if (

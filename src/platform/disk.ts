@@ -525,7 +525,7 @@ export class FsyncPolicy {
 function createFolder(folder: string): void {
   const missing = createFolders(folder);
   if (missing.length === 0) syncParentIfPossible(resolve(folder));
-  for (const made of missing) syncFolder(dirname(made));
+  for (const made of missing.toReversed()) syncFolder(dirname(made));
 }
 
 /** Like createFolder, but throws an OperatorError. */

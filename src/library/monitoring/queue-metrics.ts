@@ -110,6 +110,7 @@ export const queueGauges: readonly Gauge[] = [
   },
 ];
 
+/** @internal */
 export class QueueMetrics {
   readonly #boat: KeyCalls;
   readonly #clock: Clock;

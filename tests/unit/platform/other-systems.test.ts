@@ -226,7 +226,7 @@ test("without 127.0.0.1, a node listens on ::1 by default, and a client looks th
   const code = `
     wrap(require("node:os"), "networkInterfaces", () => ({ lo: [{ address: "::1" }] }));
     const { findCluster } = await load("connection/cluster-search.ts");
-    const { nodes } = findCluster({ lists: [], readClusterFile: () => null, findSecretFile: () => null });
+    const { nodes } = findCluster({ lists: [], dataSource: null, readClusterFile: () => null, findSecretFile: () => null });
     const { nodeCommand } = await load("cli/commands/node.ts");
     console.log(nodes[0].address.host, nodeCommand.args.listen.default);`;
   expect(await runAs("none", folder, code)).toBe("::1 [::1]:7101");

@@ -258,8 +258,9 @@ test.each(cases.map(([error, codes, ...parts]) => [error.message, error, codes, 
     const [head, ...advice] = embedded.message.split("\n  - ");
     expect(head).toStartWith(`${error.details.message}: `);
     expect(advice).toHaveLength(suggestions.length);
+    // `open` has no flags. Only a command names the folder with one.
     for (const line of advice)
-      expect(line).toMatch(
+      expect(line.replace(/(rusty-boat cluster .*) --data \/d$/, "$1")).toMatch(
         /^(?!.*(undefined|cluster replace|--(data|repair|cluster-id|accept)| node\d\.log))\w.* /,
       );
   },

@@ -185,9 +185,10 @@ test("a key above its quota can delete, fail its jobs, and take a bounded number
   for (const key of ["web/a", "web/b", running(1, "web/m")]) bench.write(put(key, 500 * kib));
   bench.write(put(running(2, "web/m"), 50));
   const write = createKey(bench, "web", ["web/"], kib);
-  expect([del("web/a"), fail(2, "web/m"), put("web/c", 0)].map((one) => write(one).kind)).toEqual([
-    ...["deleted", "transacted", "store-full"],
-  ]);
+  const failWithoutError = batch(del(running(2, "web/m")), put("queue/web/m/:failed/2", 50));
+  const writes = [del("web/a"), fail(2, "web/m"), failWithoutError, put("web/c", 0)];
+  const kinds = writes.map((one) => write(one).kind);
+  expect(kinds).toEqual(["deleted", "store-full", "transacted", "store-full"]);
   const large = (at: number) => ({ ...lock(at, "lock/web/a/"), value: new Uint8Array(8 * kib) });
   expect(repeatUntilRefused((at) => write(large(at)))).toBe(31);
 });

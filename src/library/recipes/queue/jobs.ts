@@ -6,7 +6,6 @@ import {
   formatGroup,
   groupOfSchedule,
   nameEnd,
-  type QueueKeys,
   queueKeysOf,
   waitingPrefix,
 } from "../../../store/operations/queue-keys.ts";
@@ -128,7 +127,7 @@ export type JobEnd = {
 };
 
 /** @internal */
-export type { QueueKeys };
+export type QueueKeys = ReturnType<typeof queueKeysOf>;
 
 /** @internal What the calls of a queue need. `Host` has it, and the command line has its own. */
 export type QueueCalls = { readonly root: KeyCalls; readonly unixMs: () => number };
