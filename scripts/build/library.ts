@@ -106,11 +106,11 @@ async function bundle(path: string, options: Partial<BuildConfig>): Promise<stri
   return outputs[0]!.text();
 }
 
-/** Names remain, for the stack of a failure. */
+/** On Node.js, names remain for the stack of a failure. The second copy drops them for its size. */
 function bundleWorker(target: "node" | "bun"): Promise<string> {
   return bundle("embedded/worker", {
     ...{ target, format: "cjs", banner: '"use strict";', conditions },
-    minify: { syntax: true, whitespace: true },
+    minify: { syntax: true, whitespace: true, identifiers: target === "bun" },
   });
 }
 

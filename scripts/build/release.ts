@@ -25,8 +25,8 @@ registry, where anyone could publish them.`,
 
 const folder = join(root, "dist", "release");
 
-/** Writes the package and its checksum. */
-async function pack(path: string, gzipLevel = 9): Promise<void> {
+/** Writes the package and its checksum. `isDense`: a slower compressor saves about 4 %. */
+async function pack(path: string, { gzipLevel = 9, isDense = false }): Promise<void> {
   const words = [
     "pm",
     "pack",
@@ -40,6 +40,10 @@ async function pack(path: string, gzipLevel = 9): Promise<void> {
   const { success, stdout, stderr } = Bun.spawnSync([process.execPath, ...words]);
   if (!success) throw new Error(`bun pm pack failed: ${stderr}`);
   const file = stdout.toString().trim();
+  if (isDense) {
+    const tar = Bun.gunzipSync(await Bun.file(file).bytes());
+    await Bun.write(file, Bun.gzipSync(tar, { library: "libdeflate", level: 12 }));
+  }
   const content = await Bun.file(file).bytes();
   checksums.push(
     `${new Bun.CryptoHasher("sha256").update(content).digest("hex")}  ${basename(file)}`,
@@ -64,7 +68,7 @@ async function packExecutable(platform: Platform): Promise<void> {
     };
     writeFileSync(join(built, "package.json"), JSON.stringify(content));
     copyFileSync(join(root, "LICENSE"), join(built, "LICENSE"));
-    await pack(built, flags.fast ? 1 : 9);
+    await pack(built, { gzipLevel: flags.fast ? 1 : 9 });
     packedPlatforms[content.name] = version;
   } else {
     process.stderr.write(`skipped ${platform}, which cannot be built: ${failure}\n`);
@@ -81,7 +85,7 @@ async function packLibrary(): Promise<void> {
     const content = { ...(await Bun.file(file).json()), optionalDependencies: packedPlatforms };
     writeFileSync(file, `${JSON.stringify(content, null, 2)}\n`);
   }
-  await pack(built);
+  await pack(built, { isDense: true });
   rmSync(built, { recursive: true });
 }
 
