@@ -1,6 +1,6 @@
 /** `bun run verify tests`: runs the suites, several files at a time, and adds up the results. */
 
-import { closeSync, openSync, readFileSync, rmSync } from "node:fs";
+import { chmodSync, closeSync, openSync, readFileSync, rmSync } from "node:fs";
 import { availableParallelism } from "node:os";
 import { join } from "node:path";
 import { parseCommandLine, toggle } from "../shared/command-line.ts";
@@ -77,6 +77,15 @@ const longUnitTests = [
   "tests/unit/library/races.test.ts",
   "tests/unit/library/jobs/calls.test.ts",
   "tests/unit/library/jobs/schedules.test.ts",
+  "tests/unit/embedded/monitor.test.ts",
+  "tests/unit/embedded/raise-level.test.ts",
+  "tests/unit/library/jobs/corrected-clocks.test.ts",
+  "tests/unit/library/jobs/key-quota.test.ts",
+  "tests/unit/library/jobs/limits.test.ts",
+  "tests/unit/library/jobs/worker-limits.test.ts",
+  "tests/unit/library/jobs/worker-steps.test.ts",
+  "tests/unit/library/sizes.test.ts",
+  "tests/unit/store/take-jobs.test.ts",
 ];
 
 /** They start first, so that no lane is left with one of them at the end. */
@@ -125,6 +134,8 @@ function countsIn(report: string): Counts | null {
 /** Each job has its own folder for temporary files and its own process group, which show what it has left running. */
 async function runJob({ name, words }: Job): Promise<Counts> {
   const folder = temporaryFolder();
+  // Some tests run programs as a second user.
+  chmodSync(folder, 0o711);
   const [report, log] = [join(folder, "report.xml"), join(folder, "output.txt")];
   const logFd = openSync(log, "a");
   const began = performance.now();

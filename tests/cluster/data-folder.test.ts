@@ -15,7 +15,7 @@ import { runArgv } from "../unit/cli/support.ts";
 
 const programPath = join(import.meta.dir, "../harness/folder-program.ts");
 const applicationUid = 65_534;
-const probe = `process.setuid(${applicationUid}); require("node:fs").readFileSync(${JSON.stringify(programPath)})`;
+const probe = `process.setuid(${applicationUid}); require("node:fs").readFileSync(${JSON.stringify(programPath)}); process.chdir(${JSON.stringify(tmpdir())})`;
 const hasTwoUsers = Bun.spawnSync([process.execPath, "-e", probe]).success;
 
 const openings = fc.record({

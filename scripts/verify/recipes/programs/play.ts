@@ -496,15 +496,16 @@ class Player {
     if (Object.keys(store.queue.limits).length > 0) this.#step({ kind: "setLimits", limits: {} });
     if (store.queue.isPaused) this.#step({ kind: "resume" });
     if (store.queue.jobs.size > 0) this.#step(lastWorker);
-    for (
-      let round = 0;
+    // The window of a limit outlasts the last job that it has counted.
+    let mayHaveWindow = true;
+    const isBusy = (): boolean =>
       store.queue.jobs.size > 0 || keyDeadlines(state).length > 0 || store.isShareUsed;
-      round++
-    ) {
+    for (let round = 0; mayHaveWindow || isBusy(); round++) {
       if (round > 1000) throw new Stuck();
       follower.settle();
       const runs = this.#liveRuns();
       for (const run of runs) this.#crew.finish(run);
+      mayHaveWindow = runs.length > 0 || store.queue.jobs.size > 0;
       if (runs.length > 0) continue;
       if (jobsIn(store.queue, "failed").length > 0) this.#step({ kind: "discard" });
       follower.settle();
