@@ -1,6 +1,6 @@
 /** When all is done, no lease, watch, timer or entry of a table is left. */
 import { storeOf } from "../../../../src/simulator/server.ts";
-import { fieldsOf } from "../../../../tests/simulation/leftovers/private-fields.ts";
+import { fieldsOf } from "../../../shared/private-fields.ts";
 import { demand } from "../model/replies.ts";
 import type { Testbed } from "./testbed.ts";
 

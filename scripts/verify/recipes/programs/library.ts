@@ -1,6 +1,6 @@
 /** Makes the calls of a program with the library, and gives their replies the form that the model has. */
 import type { Boat, Entry, JobInfo, Mirror, Queue, Tx } from "../../../../src/index.ts";
-import { importWithFields } from "../../../../tests/simulation/leftovers/private-fields.ts";
+import { importWithFields } from "../../../shared/private-fields.ts";
 import {
   type Add,
   type Call,

@@ -30,7 +30,7 @@ Bun.plugin({
 
 /** `path` is relative to src/. */
 export const importWithFields = <Module>(path: string): Promise<Module> =>
-  import(join(import.meta.dir, "..", "..", "..", "src", path) + suffix);
+  import(join(import.meta.dir, "..", "..", "src", path) + suffix);
 
 /** All fields of the object. The private ones are missing if its class is not from `importWithFields`. */
 export function fieldsOf(object: object): [name: string, value: unknown][] {
