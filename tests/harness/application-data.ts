@@ -10,6 +10,7 @@ import type { ReleaseName } from "../../scripts/shared/releases.ts";
 import type { Boat } from "../../src/index.ts";
 import { expectLevel3DataToContinue, writeLevel3Data } from "./level-3-data.ts";
 import { eventually } from "./real-cluster.ts";
+import { recordedError } from "./recorded-error.ts";
 import { fixturesFolder } from "./released-data.ts";
 
 export type Recording = {
@@ -71,7 +72,7 @@ export async function writeApplicationData(
     const worker = await queue.work(
       (_, { tx }) => {
         began.resolve();
-        if (id !== "done") throw new Error("no such mailbox");
+        if (id !== "done") throw recordedError();
         tx.put(`${part}/sent/${id}`, id);
       },
       { attempts, backoffMs: level < 3 ? 3_600_000 : () => 26 * yearMs, onError: () => {} },

@@ -6,6 +6,7 @@
 import { expect } from "bun:test";
 import type { Boat } from "../../src/index.ts";
 import { eventually } from "./real-cluster.ts";
+import { recordedError } from "./recorded-error.ts";
 
 const yearMs = 365 * 86_400_000;
 const farMoment = Date.UTC(2060, 0, 1);
@@ -43,7 +44,7 @@ async function writeRankedQueue(boat: Boat, part: string): Promise<void> {
   const worker = await queue.work(
     async ({ data }, { progress }) => {
       await progress(50);
-      if (data === "broken") throw new Error("no such mailbox");
+      if (data === "broken") throw recordedError();
       return `result of ${data}`;
     },
     { onError: () => {} },
