@@ -63,6 +63,10 @@ export class Follower {
     this.#recoveredAt = this.#testbed.now + recoveryMs;
   }
 
+  get isRecovering(): boolean {
+    return this.#testbed.now < this.#recoveredAt;
+  }
+
   onRestored(): void {
     this.#tickedAfter = this.state.clock.real - 2 * recoveryMs;
     for (const waiter of this.waiters) waiter.job = null;
