@@ -86,16 +86,21 @@ export const isKeyCall = (call: Call): boolean =>
 function transact(store: Store, clock: Clock, call: Transact, chosen: Chosen): unknown {
   const { meanwhile, throws } = call;
   const steps = stepsOf(call);
-  const writes = !throws && steps.some(({ kind }) => !["get", "list", "cancel"].includes(kind));
+  const isCancelled = (at: number, id?: string): boolean =>
+    steps.slice(at).some((later) => matches({ kind: "cancel", id }, later));
+  // A job that is added and then cancelled is no write.
+  const isWrite = (step: (typeof steps)[number], at: number): boolean =>
+    step.kind === "add"
+      ? !isCancelled(at, step.id)
+      : !["get", "list", "cancel"].includes(step.kind);
+  const writes = !throws && steps.some(isWrite);
   const isMeanwhileFirst = writes || chosen.isMeanwhileFirst;
   if (meanwhile !== undefined && isMeanwhileFirst) callKeys(store.keys, clock, meanwhile);
   const changed = throws ? structuredClone(store) : store;
   const replies = steps.map((step, at) => {
     const reply = apply(changed, clock, step, { ...chosen, id: chosen.ids?.[at] ?? `${at}` });
     // Only a job that is committed can be reported as a duplicate.
-    const isCancelled = (id?: string) =>
-      steps.slice(at).some((later) => matches({ kind: "cancel", id }, later));
-    if (step.kind === "add") return throws || isCancelled(step.id) ? anything : reply;
+    if (step.kind === "add") return throws || isCancelled(at, step.id) ? anything : reply;
     return ["get", "list", "cancel"].includes(step.kind) ? reply : undefined;
   });
   if (meanwhile !== undefined && !isMeanwhileFirst) callKeys(store.keys, clock, meanwhile);

@@ -190,8 +190,15 @@ function describe(job: Job, clock: Clock): unknown {
 }
 
 function listOf(jobs: readonly Job[], clock: Clock, state: ShownState): Any {
+  // Such a job is listed last from the end of its delay until a worker asks for a job.
+  const mayComeLast = (job: Job): boolean =>
+    job.due.from > job.queuedAt &&
+    (laneOf(job) !== "" ||
+      (job.rules.priority ?? job.rules.attempts ?? job.rules.keepFailedMs) !== undefined);
   const isBefore = (a: Job, b: Job): boolean =>
-    state === "waiting" ? laneOf(a) === laneOf(b) && isAheadOf(a, b) : isDueBefore(a, b);
+    state === "waiting"
+      ? laneOf(a) === laneOf(b) && isAheadOf(a, b) && !mayComeLast(a)
+      : isDueBefore(a, b);
   const isOrdered = state === "waiting" || state === "delayed";
   return new Any(`${jobs.map(({ id }) => id)} in their order`, (actual: { id: string }[]) => {
     const listed = jobs.map((job) => ({ job, at: actual.findIndex(({ id }) => id === job.id) }));
