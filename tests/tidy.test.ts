@@ -37,13 +37,12 @@ const layers = [
 /** The folders that may use real time, randomness, files, sockets and promises. */
 const impure = layers.slice(layers.indexOf("platform"));
 /** Production code does not import the simulator. */
-const simulatorUsers = ["simulator/", "testing.ts", "page/simulation/", "page/simulator.tsx"];
+const simulatorUsers = ["simulator/", "testing.ts"];
 
 /** These run a store, or read its files. Other clients know only its operations and encodings. */
 const storeUsers = [
   "node/",
   "testing.ts",
-  "page/simulation/",
   "cli/commands/inspect/",
   "cli/commands/cluster/recover.ts",
   "backup/source.ts",

@@ -7,7 +7,7 @@ import { root } from "../shared/programs.ts";
 
 const src = join(root, "src");
 
-/** For an import as it is written, the file below src that replaces it. */
+/** For an import as it is written, the path of its replacement, relative to src. */
 type Replacements = Readonly<Record<string, string>>;
 
 const defaults: Replacements = {
@@ -19,7 +19,7 @@ const defaults: Replacements = {
 };
 
 const usersOfGlobals =
-  /[\\/]src[\\/](base.bytes|platform.real-time|simulator.checkers.store-model)\.ts$/;
+  /[\\/](src.base.bytes|src.platform.real-time|tests.simulator.checkers.store-model)\.ts$/;
 
 export const browserRuntime = (overrides: Replacements = {}): BunPlugin => ({
   name: "browser-runtime",

@@ -10,19 +10,25 @@ import { dirname, join } from "node:path";
 import { root } from "../shared/programs.ts";
 import { browserRuntime } from "./browser-runtime.ts";
 
-const page = join(root, "src", "page");
+const sources = {
+  simulator: join(root, "tests", "simulator", "page", "index.html"),
+  index: join(root, "src", "page", "index.html"),
+};
 
 export const simulatorPage = join(root, "dist", "simulator.html");
 /** The page that the gateway serves (src/gateway/server.ts). */
 export const livePage = join(root, "dist", "page.html");
 
-const withoutEncryption = { "node:crypto": "page/simulation/checksum-crypto.ts" };
+const withoutEncryption = { "node:crypto": "../tests/simulator/page/checksum-crypto.ts" };
 
 /** Returns the HTML, or throws an error with the messages of the bundler. */
 export async function buildPage(name: "simulator" | "index"): Promise<string> {
   const built = await Bun.build({
-    entrypoints: [join(page, `${name}.html`)],
-    ...{ compile: true, target: "browser", minify: true, throw: false },
+    entrypoints: [sources[name]],
+    compile: true,
+    target: "browser",
+    minify: true,
+    throw: false,
     plugins: [browserRuntime(name === "simulator" ? withoutEncryption : {})],
   });
   const [output] = built.outputs;

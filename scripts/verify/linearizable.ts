@@ -4,7 +4,7 @@ import {
   checkHistory,
   formatResult,
   isLinearizable,
-} from "../../src/simulator/linearizability/check.ts";
+} from "../../tests/simulator/linearizability/check.ts";
 import { choice, parseCommandLine, toggle } from "../shared/command-line.ts";
 import { initialValues, parseHistory } from "./parse-history.ts";
 

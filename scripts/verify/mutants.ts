@@ -1,4 +1,4 @@
-/** `bun run verify mutants`. The seeded bugs and their runner belong to the tests, which scripts start but never import. */
+/** `bun run verify mutants`. The seeded bugs and their runner are in tests/mutants. */
 import { join } from "node:path";
 import { root, stopAtExit } from "../shared/programs.ts";
 

@@ -12,7 +12,7 @@ import type {
   HistoryOperation,
   RegisterAction,
   RegisterValue,
-} from "../../src/simulator/linearizability/model.ts";
+} from "../../tests/simulator/linearizability/model.ts";
 
 /** The notation, with the initial value of its registers. */
 export type HistoryKind = "register" | "kv";

@@ -1,7 +1,7 @@
 /** `bun run verify simulate`: divides the seeds among worker processes and sums up their results. */
 
 import { pathToFileURL } from "node:url";
-import { Coverage, coverageCounters } from "../../src/simulator/coverage.ts";
+import { Coverage, coverageCounters } from "../../tests/simulator/coverage.ts";
 import {
   activeFaultKinds,
   drawPlan,
@@ -9,14 +9,14 @@ import {
   faultKinds,
   type SimulationPlan,
   stepsDefault,
-} from "../../src/simulator/plan.ts";
+} from "../../tests/simulator/plan.ts";
 import {
   type MinimalFailure,
   runAndVerify,
   type SimulationFailure,
   shrink,
-} from "../../src/simulator/run.ts";
-import type { World } from "../../src/simulator/world.ts";
+} from "../../tests/simulator/run.ts";
+import type { World } from "../../tests/simulator/world.ts";
 import { buildSimulatorPage, simulatorPage } from "../build/pages.ts";
 import { integer, parseCommandLine, text, toggle } from "../shared/command-line.ts";
 import { RaftRecorder } from "./spec/raft-recorder.ts";

@@ -9,8 +9,8 @@ import type { Message, VoteRequest } from "../../src/raft/message.ts";
 import type { RaftInput } from "../../src/raft/raft.ts";
 import type { Leader, RaftState } from "../../src/raft/state.ts";
 import type { Entry, EntryId } from "../../src/raft/types.ts";
-import { entriesEqual } from "../../src/simulator/checkers/log-matching.ts";
-import { configurationTransitionError } from "../../src/simulator/checkers/membership.ts";
+import { entriesEqual } from "../simulator/checkers/log-matching.ts";
+import { configurationTransitionError } from "../simulator/checkers/membership.ts";
 import type { Server } from "./server.ts";
 
 type KnownEntry = { readonly entry: Entry; readonly previousTerm: Term | 0 };

@@ -9,13 +9,10 @@ import { encodeUtf8 } from "../../src/base/bytes.ts";
 import type { Random } from "../../src/base/random.ts";
 import type { RequestResult } from "../../src/client/request.ts";
 import type { Client } from "../../src/connection/client.ts";
-import {
-  type SingleKeyOperation,
-  toRegisterAction,
-} from "../../src/simulator/checkers/client-history.ts";
-import { checkHistory, formatResult } from "../../src/simulator/linearizability/check.ts";
-import type { HistoryOperation, RegisterValue } from "../../src/simulator/linearizability/model.ts";
 import { getOperation, putOperation } from "../../src/store/operations/command.ts";
+import { type SingleKeyOperation, toRegisterAction } from "../simulator/checkers/client-history.ts";
+import { checkHistory, formatResult } from "../simulator/linearizability/check.ts";
+import type { HistoryOperation, RegisterValue } from "../simulator/linearizability/model.ts";
 import { keyOf, request } from "./real-cluster.ts";
 
 export type SharedKeysOptions = {

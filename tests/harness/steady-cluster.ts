@@ -9,7 +9,6 @@ import { seededRandom } from "../../src/base/random.ts";
 import { streamBudgets } from "../../src/protocol/stream/streams.ts";
 import type { SimClient, SimRequestOptions } from "../../src/simulator/client.ts";
 import { SimCluster } from "../../src/simulator/cluster.ts";
-import { accessOf, holdLock } from "../../src/simulator/lock-access.ts";
 import { deliverReliably } from "../../src/simulator/network.ts";
 import type { SimServer } from "../../src/simulator/server.ts";
 import {
@@ -18,6 +17,7 @@ import {
   putOperation,
   storeLimits,
 } from "../../src/store/operations/command.ts";
+import { accessOf, holdLock } from "../simulator/lock-access.ts";
 
 export const networkMs = 10;
 export const syncMs = 7;

@@ -6,11 +6,8 @@
  * and the client continues under a new name.
  */
 import type { Random } from "../../src/base/random.ts";
-import { checkHistory, formatResult } from "../../src/simulator/linearizability/check.ts";
-import type {
-  HistoryOperation,
-  RegisterAction,
-} from "../../src/simulator/linearizability/model.ts";
+import { checkHistory, formatResult } from "../simulator/linearizability/check.ts";
+import type { HistoryOperation, RegisterAction } from "../simulator/linearizability/model.ts";
 import type { Answer, MaelstromNetwork } from "./network.ts";
 import { errorCodes, isIndefinite, type JsonObject } from "./protocol.ts";
 

@@ -2,7 +2,7 @@
  * Runs the simulator as a detector: `bun tests/mutants/simulate.ts A B` runs the seeds from A to B
  * and stops at the first failure.
  */
-import { runAndVerify } from "../../src/simulator/run.ts";
+import { runAndVerify } from "../simulator/run.ts";
 
 const [from, to] = process.argv.slice(2).map(Number);
 for (let seed = from ?? 1; seed <= (to ?? 1); seed++) {

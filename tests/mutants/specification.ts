@@ -6,7 +6,7 @@
 import { RaftRecorder } from "../../scripts/verify/spec/raft-recorder.ts";
 import { prepareTlc } from "../../scripts/verify/spec/tlc.ts";
 import { checkTraces } from "../../scripts/verify/spec/traces.ts";
-import { runSeed } from "../../src/simulator/run.ts";
+import { runSeed } from "../simulator/run.ts";
 
 const tlc = await prepareTlc();
 if (tlc.kind === "unavailable") {

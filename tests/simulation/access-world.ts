@@ -11,17 +11,17 @@ import { keysOf } from "../../src/protocol/encryption.ts";
 import { issueKey } from "../../src/protocol/named-keys.ts";
 import type { Entry } from "../../src/raft/types.ts";
 import { accessTiming } from "../../src/replica/access-gate.ts";
-import { Violation } from "../../src/simulator/checkers/invariants.ts";
 import type { SimClient } from "../../src/simulator/client.ts";
 import { simulatedEpochMs } from "../../src/simulator/clock.ts";
 import { pick } from "../../src/simulator/distributions.ts";
-import { drawPlan, maxClockSlowdown } from "../../src/simulator/plan.ts";
-import { runPhases } from "../../src/simulator/run.ts";
-import type { SimulatedClients } from "../../src/simulator/workload/clients.ts";
-import { World } from "../../src/simulator/world.ts";
 import { getOperation, putOperation, storeLimits } from "../../src/store/operations/command.ts";
 import { decodeCommand } from "../../src/store/operations/encoding.ts";
 import { prefixGrants } from "../../src/store/operations/rights.ts";
+import { Violation } from "../simulator/checkers/invariants.ts";
+import { drawPlan, maxClockSlowdown } from "../simulator/plan.ts";
+import { runPhases } from "../simulator/run.ts";
+import type { SimulatedClients } from "../simulator/workload/clients.ts";
+import { World } from "../simulator/world.ts";
 
 const prefixes = ["a/", "b/", "c/"];
 

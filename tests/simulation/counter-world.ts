@@ -3,14 +3,14 @@ import { formatAddress } from "../../src/base/address.ts";
 import type { Random } from "../../src/base/random.ts";
 import { packBatch } from "../../src/protocol/batch.ts";
 import type { Entry } from "../../src/raft/types.ts";
-import { Violation } from "../../src/simulator/checkers/invariants.ts";
 import { openSocket } from "../../src/simulator/client.ts";
 import { pick } from "../../src/simulator/distributions.ts";
-import { drawPlan } from "../../src/simulator/plan.ts";
-import { runPhases } from "../../src/simulator/run.ts";
-import type { SimulatedClients } from "../../src/simulator/workload/clients.ts";
-import { World } from "../../src/simulator/world.ts";
 import { type Counter, codec, command, counterDefinition } from "../harness/counter.ts";
+import { Violation } from "../simulator/checkers/invariants.ts";
+import { drawPlan } from "../simulator/plan.ts";
+import { runPhases } from "../simulator/run.ts";
+import type { SimulatedClients } from "../simulator/workload/clients.ts";
+import { World } from "../simulator/world.ts";
 
 /** Each request counts once, at its first entry. */
 class CounterModel {

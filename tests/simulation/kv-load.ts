@@ -6,14 +6,11 @@
  */
 import { assert } from "../../src/base/assert.ts";
 import { encodeUtf8, toBinaryString } from "../../src/base/bytes.ts";
-import {
-  type SingleKeyOperation,
-  toRegisterAction,
-} from "../../src/simulator/checkers/client-history.ts";
 import type { SimClient, SimRequest } from "../../src/simulator/client.ts";
-import { checkHistory, formatResult } from "../../src/simulator/linearizability/check.ts";
-import type { HistoryOperation } from "../../src/simulator/linearizability/model.ts";
 import { getOperation, putOperation } from "../../src/store/operations/command.ts";
+import { type SingleKeyOperation, toRegisterAction } from "../simulator/checkers/client-history.ts";
+import { checkHistory, formatResult } from "../simulator/linearizability/check.ts";
+import type { HistoryOperation } from "../simulator/linearizability/model.ts";
 import type { Lab } from "./lab.ts";
 
 export type LoadOptions = {

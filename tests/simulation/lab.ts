@@ -24,7 +24,6 @@ import type { RaftTiming } from "../../src/raft/state.ts";
 import type { Entry } from "../../src/raft/types.ts";
 import { FactKeeper } from "../../src/replica/fact-keeper.ts";
 import type { SnapshotSettings } from "../../src/replica/snapshots/snapshot-file.ts";
-import { entriesEqual } from "../../src/simulator/checkers/log-matching.ts";
 import type { SimClient, SimRequest } from "../../src/simulator/client.ts";
 import { SimCluster } from "../../src/simulator/cluster.ts";
 import type { SimServer } from "../../src/simulator/server.ts";
@@ -32,6 +31,7 @@ import { putOperation } from "../../src/store/operations/command.ts";
 import { encodeCommand } from "../../src/store/operations/encoding.ts";
 import { encodeRequestBatch } from "../harness/batches.ts";
 import { fromClient } from "../harness/lone-replica.ts";
+import { entriesEqual } from "../simulator/checkers/log-matching.ts";
 import { Effort } from "./effort.ts";
 import { Wiretap } from "./wiretap.ts";
 

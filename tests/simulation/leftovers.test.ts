@@ -1,11 +1,11 @@
 /** At the end of a simulated run, the tables and buffers of the servers are empty. `LEFTOVER_SEEDS=100` runs that many seeds. */
 import { expect, test } from "bun:test";
 import { fieldsOf, importWithFields } from "../../scripts/shared/private-fields.ts";
-import type { World } from "../../src/simulator/world.ts";
+import type { World } from "../simulator/world.ts";
 import { findLeftovers } from "./leftovers/find.ts";
 
 const { runSeed } =
-  await importWithFields<typeof import("../../src/simulator/run.ts")>("simulator/run.ts");
+  await importWithFields<typeof import("../simulator/run.ts")>("simulator/run.ts");
 
 /** Returns null if the faults of the seed allow no idle cluster. */
 function idleWorld(seed: number): World | null {

@@ -3,9 +3,9 @@
  * checkers, and seeds that once found a bug.
  */
 import { expect, test } from "bun:test";
-import { Coverage, type CoverageName } from "../../src/simulator/coverage.ts";
-import { runAndVerify, runSeed, type SimulationResult } from "../../src/simulator/run.ts";
-import type { World } from "../../src/simulator/world.ts";
+import { Coverage, type CoverageName } from "../simulator/coverage.ts";
+import { runAndVerify, runSeed, type SimulationResult } from "../simulator/run.ts";
+import type { World } from "../simulator/world.ts";
 
 const seeds = 40;
 const steps = 900;

@@ -13,7 +13,7 @@ import { zeroEntryId } from "../../src/raft/log.ts";
 import type { Message } from "../../src/raft/message.ts";
 import { type RaftInput, step } from "../../src/raft/raft.ts";
 import { defaultRaftTiming, type RaftState, send } from "../../src/raft/state.ts";
-import { runSeed } from "../../src/simulator/run.ts";
+import { runSeed } from "../simulator/run.ts";
 import { RecordedCluster } from "./recorded-cluster.ts";
 
 const tlc = await prepareTlc();

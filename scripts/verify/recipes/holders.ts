@@ -6,8 +6,8 @@
  * - The clocks of the nodes must be exact. The holder's clock may be slow: by a third for a lock, but not at all for a job.
  * - If another writer changes the entry of a lock, the next holder does not wait. The holder is told later (application.ts).
  */
-import { Violation } from "../../../src/simulator/checkers/invariants.ts";
-import { hasClockFaults } from "../../../src/simulator/plan.ts";
+import { Violation } from "../../../tests/simulator/checkers/invariants.ts";
+import { hasClockFaults } from "../../../tests/simulator/plan.ts";
 import type { Process } from "./process.ts";
 import type { Run } from "./run.ts";
 

@@ -2,8 +2,9 @@
  * What the log must show of the jobs of a run (model.ts): where each one is after each entry, and why it has moved. It knows the keys and
  * values of jobs, but no code of the recipes.
  */
-import { Violation } from "../../../src/simulator/checkers/invariants.ts";
+
 import { realTimeMin } from "../../../src/store/operations/time.ts";
+import { Violation } from "../../../tests/simulator/checkers/invariants.ts";
 
 export type JobData = {
   name: string;

@@ -4,12 +4,12 @@
  */
 import { parseRestoreMark } from "../../../src/client/restore-mark.ts";
 import type { Entry } from "../../../src/raft/types.ts";
-import type { MachineModel } from "../../../src/simulator/checkers/committed-log.ts";
-import type { SimulationPlan } from "../../../src/simulator/plan.ts";
 import { limitsOf } from "../../../src/simulator/server.ts";
 import { StoreMachine } from "../../../src/store/machine.ts";
 import { createStore } from "../../../src/store/store.ts";
 import { realTime } from "../../../src/store/time/clock.ts";
+import type { MachineModel } from "../../../tests/simulator/checkers/committed-log.ts";
+import type { SimulationPlan } from "../../../tests/simulator/plan.ts";
 import { check, isJobKey, JobsModel, queuePrefix } from "./jobs-model.ts";
 
 export { check };

@@ -3,7 +3,7 @@ import type { Address } from "../../../src/base/address.ts";
 import type { Clock } from "../../../src/base/clock.ts";
 import type { Millis } from "../../../src/base/ids.ts";
 import type { Network, OnDatagram } from "../../../src/base/network.ts";
-import type { World } from "../../../src/simulator/world.ts";
+import type { World } from "../../../tests/simulator/world.ts";
 import type { RecipesModel } from "./model.ts";
 
 export type Installation = World<RecipesModel>;

@@ -10,10 +10,10 @@ import {
   type FaultKind,
   faultKinds,
   type SimulationPlan,
-} from "../../../src/simulator/plan.ts";
-import { runPhases } from "../../../src/simulator/run.ts";
-import type { SimulatedClients } from "../../../src/simulator/workload/clients.ts";
-import { World } from "../../../src/simulator/world.ts";
+} from "../../../tests/simulator/plan.ts";
+import { runPhases } from "../../../tests/simulator/run.ts";
+import type { SimulatedClients } from "../../../tests/simulator/workload/clients.ts";
+import { World } from "../../../tests/simulator/world.ts";
 import { Application, Claims, textOf } from "./application.ts";
 import { queuePrefix, timedPrefix } from "./jobs-model.ts";
 import { check, RecipesModel } from "./model.ts";

@@ -14,7 +14,7 @@ import type { RaftInput } from "../../../src/raft/raft.ts";
 import type { RaftEffects, RaftState, ReadRequest } from "../../../src/raft/state.ts";
 import type { Configuration, EntryId, HardState } from "../../../src/raft/types.ts";
 import type { SimServer } from "../../../src/simulator/server.ts";
-import type { World } from "../../../src/simulator/world.ts";
+import type { World } from "../../../tests/simulator/world.ts";
 
 /** What the recorder uses of a simulated server. */
 export type RecordedServer = Pick<SimServer, "id" | "runRaftStep" | "hooks" | "repairer"> & {

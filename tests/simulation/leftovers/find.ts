@@ -1,7 +1,7 @@
 /** Finds the tables and counters that an idle server never empties. A new field is checked unless it is listed here. */
 
 import { fieldsOf } from "../../../scripts/shared/private-fields.ts";
-import type { World } from "../../../src/simulator/world.ts";
+import type { World } from "../../simulator/world.ts";
 
 const names = (...lines: string[]): ReadonlySet<string> => new Set(lines.join(" ").split(" "));
 

@@ -5,7 +5,7 @@
 import { describe, expect, test } from "bun:test";
 import { existsSync, readdirSync, readFileSync } from "node:fs";
 import { initialValues, parseHistory } from "../../../scripts/verify/parse-history.ts";
-import { isLinearizable } from "../../../src/simulator/linearizability/check.ts";
+import { isLinearizable } from "../../simulator/linearizability/check.ts";
 
 function verdictOn(text: string): string {
   const read = parseHistory(text);

@@ -2,11 +2,8 @@
  * Long histories: linearizable ones are accepted and corrupted ones rejected, both after a few rounds of the search.
  */
 import { describe, expect, test } from "bun:test";
-import { checkHistory, isLinearizable } from "../../../src/simulator/linearizability/check.ts";
-import type {
-  HistoryOperation,
-  RegisterAction,
-} from "../../../src/simulator/linearizability/model.ts";
+import { checkHistory, isLinearizable } from "../../simulator/linearizability/check.ts";
+import type { HistoryOperation, RegisterAction } from "../../simulator/linearizability/model.ts";
 import { linearizableHistory, type Mixture, withRead } from "./generate.ts";
 
 const base: Mixture = {

@@ -9,7 +9,7 @@ import {
   defaultScenario,
   parseAction,
   Simulation,
-} from "../../../src/page/simulation/simulation.ts";
+} from "../../simulator/page/simulation.ts";
 
 function run(ms: number, ...actions: readonly (readonly [number, Action])[]): Simulation {
   const timed = actions.map(([at, action]) => ({ at, action }));

@@ -4,10 +4,10 @@ import { noDeadline, nodeId } from "../../../src/base/ids.ts";
 import { splitSegments } from "../../../src/base/network.ts";
 import { seededRandom } from "../../../src/base/random.ts";
 import { SecureChannels } from "../../../src/protocol/secure-channels.ts";
-import { type Bottleneck, LinkQueues } from "../../../src/simulator/bottleneck.ts";
 import { SimClock } from "../../../src/simulator/clock.ts";
 import { bernoulli } from "../../../src/simulator/distributions.ts";
 import { SimNetwork } from "../../../src/simulator/network.ts";
+import { type Bottleneck, LinkQueues } from "../../simulator/bottleneck.ts";
 import { addressOf, cluster, keys } from "./wire.ts";
 
 export type PathOptions = {

@@ -3,9 +3,9 @@ import { expect, test } from "bun:test";
 import { revision } from "../../../src/base/ids.ts";
 import { firstLevel } from "../../../src/machine/feature-level.ts";
 import { kindOfDatagram } from "../../../src/protocol/datagram.ts";
-import { LinkQueues } from "../../../src/simulator/bottleneck.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
 import { getOperation, putOperation } from "../../../src/store/operations/command.ts";
+import { LinkQueues } from "../../simulator/bottleneck.ts";
 
 const mebibyte = 1 << 20;
 const large = new Uint8Array(mebibyte).fill(7);

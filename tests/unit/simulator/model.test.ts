@@ -2,8 +2,8 @@
 import { expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { revision } from "../../../src/base/ids.ts";
-import { repliesEqual } from "../../../src/simulator/checkers/store-model.ts";
 import type { Reply } from "../../../src/store/operations/command.ts";
+import { repliesEqual } from "../../simulator/checkers/store-model.ts";
 
 test("repliesEqual detects every difference", () => {
   const metadata = { revision: revision(1), created: revision(1), version: 1, lease: 0 };

@@ -9,12 +9,12 @@ import { type LogIndex, millis } from "../../../src/base/ids.ts";
 import { LevelKeeper } from "../../../src/replica/level-keeper.ts";
 import { fetchTiming } from "../../../src/replica/repair/server.ts";
 import type { Replica } from "../../../src/replica/replica.ts";
-import { drawPlan, faultKinds } from "../../../src/simulator/plan.ts";
-import { runSeed, type SimulationFailure, shrink } from "../../../src/simulator/run.ts";
 import type { SimServer } from "../../../src/simulator/server.ts";
-import type { World } from "../../../src/simulator/world.ts";
 import { syncSucceeded } from "../../../src/storage/disk.ts";
 import { snapshotName } from "../../../src/storage/file-names.ts";
+import { drawPlan, faultKinds } from "../../simulator/plan.ts";
+import { runSeed, type SimulationFailure, shrink } from "../../simulator/run.ts";
+import type { World } from "../../simulator/world.ts";
 
 type Tamper = (world: World) => void;
 

@@ -10,19 +10,19 @@ import { OperatorError } from "../../../src/base/error.ts";
 import { nodeId } from "../../../src/base/ids.ts";
 import { type Random, seededRandom } from "../../../src/base/random.ts";
 import type { SimDisk } from "../../../src/simulator/disk.ts";
+import { batchHeaderRecordBytes } from "../../../src/storage/record.ts";
+import { salvageJournal } from "../../../src/storage/salvage.ts";
+import { restoreStore } from "../../../src/store/snapshot-sections.ts";
 import {
   corruptRandomRange,
   corruptRecord,
   DiskFaultInjector,
   readActiveSegment,
   unprovenRecords,
-} from "../../../src/simulator/faults/disk-faults.ts";
-import { drawPlan, faultKinds } from "../../../src/simulator/plan.ts";
-import { StoreWorld } from "../../../src/simulator/store-world.ts";
-import type { World } from "../../../src/simulator/world.ts";
-import { batchHeaderRecordBytes } from "../../../src/storage/record.ts";
-import { salvageJournal } from "../../../src/storage/salvage.ts";
-import { restoreStore } from "../../../src/store/snapshot-sections.ts";
+} from "../../simulator/faults/disk-faults.ts";
+import { drawPlan, faultKinds } from "../../simulator/plan.ts";
+import { StoreWorld } from "../../simulator/store-world.ts";
+import type { World } from "../../simulator/world.ts";
 import { me, open, performRandomStep, Workbench } from "../storage/workbench.ts";
 
 const active = "node1.log";

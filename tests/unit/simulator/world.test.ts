@@ -8,8 +8,8 @@ import {
   FaultyDelivery,
   type NetworkFaultRates,
   partitionKinds,
-} from "../../../src/simulator/faults/network-faults.ts";
-import { activeFaultKinds, drawPlan, faultKinds } from "../../../src/simulator/plan.ts";
+} from "../../simulator/faults/network-faults.ts";
+import { activeFaultKinds, drawPlan, faultKinds } from "../../simulator/plan.ts";
 
 const noNetworkFaults: NetworkFaultRates = {
   lossMax: 0,

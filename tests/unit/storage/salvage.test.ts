@@ -10,7 +10,6 @@ import { OperatorError } from "../../../src/base/error.ts";
 import { logIndex, nodeId, term } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
 import { PowerCut, type SimDisk } from "../../../src/simulator/disk.ts";
-import { corruptRandomRange } from "../../../src/simulator/faults/disk-faults.ts";
 import { checkNotCopied, recordLocation } from "../../../src/storage/copy-detection.ts";
 import { installRepairedJournal } from "../../../src/storage/install-repaired.ts";
 import type { RecoveredJournal } from "../../../src/storage/open-journal.ts";
@@ -25,6 +24,7 @@ import {
   salvageJournal,
 } from "../../../src/storage/salvage.ts";
 import { restoreStore } from "../../../src/store/snapshot-sections.ts";
+import { corruptRandomRange } from "../../simulator/faults/disk-faults.ts";
 import {
   cluster,
   contents,

@@ -2,8 +2,6 @@ import { expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { logIndex, millis, revision, term } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
-import { storeDifference } from "../../../src/simulator/checkers/store-checker.ts";
-import { StoreModel } from "../../../src/simulator/checkers/store-model.ts";
 import { putValue } from "../../../src/store/keys/keyspace.ts";
 import { OrderedKeys } from "../../../src/store/keys/ordered-keys.ts";
 import {
@@ -19,6 +17,8 @@ import {
 } from "../../../src/store/operations/command.ts";
 import { applyCommand, createStore, readStore, type Store } from "../../../src/store/store.ts";
 import { fc } from "../../harness/properties.ts";
+import { storeDifference } from "../../simulator/checkers/store-checker.ts";
+import { StoreModel } from "../../simulator/checkers/store-model.ts";
 import { anyOperation } from "./arbitrary.ts";
 
 /** Low limits, so that a short run reaches all of them. */

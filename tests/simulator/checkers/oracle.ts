@@ -1,0 +1,290 @@
+/**
+ * Checks every client response against the committed log, in linear time.
+ *
+ * The log gives the order of all operations, and the model (store-model.ts) the right reply to
+ * each. What remains to check is that no operation takes effect before it was sent or after it was
+ * answered. Together this is linearizability. A request that is retried with the same id is one
+ * request, which starts with its first attempt.
+ */
+
+import { assert, must, unreachable } from "../../../src/base/assert.ts";
+import { type Millis, noRevision } from "../../../src/base/ids.ts";
+import {
+  formatRequestId,
+  type ReadConsistency,
+  type RequestId,
+  type RequestResult,
+} from "../../../src/client/request.ts";
+import {
+  isReadOperation,
+  type Operation,
+  type Reply,
+} from "../../../src/store/operations/command.ts";
+import { replyWithoutTimes } from "../../../src/store/operations/times.ts";
+import { timeOfDay } from "../../../src/store/time/clock.ts";
+import type { Coverage } from "../coverage.ts";
+import type { CommittedLog } from "./committed-log.ts";
+import { type Invariant, Violation } from "./invariants.ts";
+import type { StoreModel } from "./store-model.ts";
+import { repliesEqual } from "./store-model.ts";
+
+/** A client request, including its retries. */
+export type RequestRecord = {
+  readonly client: number;
+  readonly operation: Operation;
+  readonly consistency: ReadConsistency;
+  /** Maximum age of a stale read; null: unlimited. */
+  readonly ageMsMax: number | null;
+  readonly startedAt: Millis;
+  /** Commit index of the cluster when the request started. */
+  readonly committedAtStart: number;
+  requestId: RequestId | null;
+  completedAt: Millis | null;
+  /** `outcome-expired`: the outcome cannot be determined any more. */
+  outcome: "open" | "committed" | "rejected" | "unknown" | "outcome-expired";
+  reply: Reply | null;
+};
+
+type Committed = Extract<RequestResult, { kind: "committed" }>;
+
+export class Oracle {
+  readonly requests: RequestRecord[] = [];
+  readonly #coverage: Coverage;
+  readonly #safety: CommittedLog;
+  readonly #model: StoreModel;
+  /** Upper limit of the simulated time that passes while a server's clock advances by one unit. */
+  readonly #maxClockSlowdown: number;
+  /** They get no times of keys. */
+  readonly #hasOldClients: boolean;
+
+  constructor({
+    safety,
+    model,
+    maxClockSlowdown,
+    coverage,
+    hasOldClients = false,
+  }: {
+    safety: CommittedLog;
+    model: StoreModel;
+    maxClockSlowdown: number;
+    coverage: Coverage;
+    hasOldClients?: boolean;
+  }) {
+    this.#hasOldClients = hasOldClients;
+    this.#model = model;
+    this.#coverage = coverage;
+    this.#safety = safety;
+    this.#maxClockSlowdown = maxClockSlowdown;
+  }
+
+  onRequest(
+    parts: Pick<RequestRecord, "client" | "operation" | "consistency" | "ageMsMax" | "startedAt">,
+  ): RequestRecord {
+    const request: RequestRecord = {
+      ...parts,
+      committedAtStart: this.#safety.commitIndex,
+      requestId: null,
+      completedAt: null,
+      outcome: "open",
+      reply: null,
+    };
+    this.requests.push(request);
+    return request;
+  }
+
+  /** Called when an attempt ends. If the outcome is unknown, the request may be retried. */
+  onResult(request: RequestRecord, result: RequestResult, now: Millis): void {
+    request.completedAt = now;
+    if (result.kind === "node-response") return;
+    // An earlier attempt was refused, and replaced by a no-op. The front ends report such a retry as cancelled, so it must have no effect.
+    const isCancelled =
+      result.kind === "committed" &&
+      result.reply.kind === "done" &&
+      request.requestId !== null &&
+      request.operation.kind !== "noop";
+    if (isCancelled) {
+      request.outcome = "rejected";
+      return this.#coverage.add("rejected");
+    }
+    request.requestId = result.requestId;
+    switch (result.kind) {
+      case "committed":
+        request.outcome = "committed";
+        request.reply = result.reply;
+        this.#coverage.add("committed");
+        return this.#checkResult(request, result);
+      case "rejected":
+        request.outcome = "rejected";
+        this.#coverage.add("rejected");
+        if (result.reason.kind === "level-too-low") this.#coverage.add("level-too-low");
+        return;
+      case "unknown":
+        request.outcome = result.reason === "deadline" ? "unknown" : "outcome-expired";
+        this.#coverage.add(request.outcome);
+        assert(result.reason !== "store-replaced", "a simulated run has one store");
+        if (result.reason !== "deadline") this.#checkForgotten(request, result.reason);
+        return;
+      default:
+        return unreachable(result);
+    }
+  }
+
+  #checkForgotten(request: RequestRecord, reason: "session-expired" | "reply-deleted"): void {
+    const id = must(request.requestId, "a request with this error has an id");
+    if (this.#model.hadLostReply(id, reason)) return;
+    throw violation("I18", request, `got the error "${reason}", which is not true`);
+  }
+
+  #checkResult(request: RequestRecord, result: Committed): void {
+    const { operation, consistency } = request;
+    const isRead = isReadOperation(operation);
+    this.#countKind(result.reply);
+    if (!isRead || consistency === "logged" || request.requestId !== null) {
+      if (isRead) this.#coverage.add("reads-logged");
+      return this.#checkLogged(request, result);
+    }
+    this.#coverage.add(consistency === "linearizable" ? "reads-confirmed" : `reads-${consistency}`);
+    const { index } = result;
+    this.#checkPosition(request, result);
+    this.#checkStaleness(request, result);
+    if (consistency !== "stale" && index < request.committedAtStart) {
+      throw violation(
+        "I19",
+        request,
+        `was answered as of entry ${index}, but ${request.committedAtStart} was committed before it started`,
+      );
+    }
+    const correct = this.#model.read(operation, index);
+    this.#checkReply(request, result, correct);
+    if (!("revision" in operation)) return;
+    if (operation.revision === noRevision) return this.#checkNotOverdue(request, correct, index);
+    if (correct.kind === "revision-unavailable") this.#coverage.add("revisions-unavailable");
+    const now = this.#model.read({ ...operation, revision: noRevision }, index);
+    if (correct.kind !== now.kind || !repliesEqual(now, correct)) {
+      this.#coverage.add("reads-at-earlier-revisions");
+    }
+  }
+
+  /** The entries that were committed before a read show how much time had passed. */
+  #checkNotOverdue(request: RequestRecord, reply: Reply, index: number): void {
+    const known = this.#model.outcomeAt(Math.min(request.committedAtStart, index))?.at;
+    if (known === undefined) return;
+    const now = timeOfDay(this.#model.leases.clockAt(index), known.time);
+    const items = reply.kind === "found" ? [reply] : reply.kind === "listed" ? reply.items : [];
+    if (items.some(({ expiresAt = Infinity }) => expiresAt <= now))
+      throw violation(
+        "I19",
+        request,
+        `was answered with a key whose TTL had passed at entry ${known.index}`,
+      );
+  }
+
+  #countKind(reply: Reply): void {
+    if (reply.kind === "listed") this.#coverage.add("lists");
+    else if (reply.kind === "transacted") this.#coverage.add(`txn-${reply.branch}`);
+    else this.#coverage.addIfKnown(reply.kind, 1);
+  }
+
+  /** A read with a maximum age must contain everything that was committed before that time. */
+  #checkStaleness(request: RequestRecord, { index, ageMs }: Committed): void {
+    if (request.ageMsMax !== null) this.#checkStalenessBound(request, index, request.ageMsMax);
+    if (ageMs === undefined || ageMs === null) return;
+    this.#coverage.add("reads-with-age");
+    this.#checkStalenessBound(request, index, ageMs);
+  }
+
+  #checkStalenessBound(request: RequestRecord, index: number, ageMs: number): void {
+    const moment = request.startedAt - ageMs * this.#maxClockSlowdown;
+    const floor =
+      this.requests.findLast(({ startedAt }) => startedAt <= moment)?.committedAtStart ?? 0;
+    if (index >= floor) return;
+    throw violation(
+      "I19",
+      request,
+      `was answered as of entry ${index}, at most ${ageMs} ms old, and ${floor} was committed longer ago`,
+    );
+  }
+
+  /** A write must be in the log at the index of its reply, with the same operation. */
+  #checkLogged(request: RequestRecord, result: Committed): void {
+    this.#checkPosition(request, result);
+    const model = this.#model;
+    const outcome = model.outcomeAt(result.index);
+    const id = must(request.requestId, "a request in the log has an id");
+    if (outcome === null || outcome.command.kind !== "request") {
+      throw violation("I21", request, `was acknowledged at ${result.index}, but it is not there`);
+    }
+    const { command } = outcome;
+    if (command.session !== id.session || command.sequence !== id.sequence) {
+      throw violation("I21", request, `got the reply to ${formatRequestId(command)}`);
+    }
+    if (command.operation.kind !== request.operation.kind) {
+      throw violation("I21", request, `is in the log as a ${command.operation.kind}`);
+    }
+    this.#checkReply(request, result, outcome.execute);
+    const effectIndex = model.effectIndexOf(id) ?? result.index;
+    if (effectIndex > request.committedAtStart) return;
+    throw violation(
+      "I18",
+      request,
+      `took effect at ${effectIndex}, but ${request.committedAtStart} was committed before it started`,
+    );
+  }
+
+  #checkPosition(request: RequestRecord, { index, term }: Committed): void {
+    const known = this.#safety.termAt(index);
+    if (known === term) return;
+    throw violation(
+      "I21",
+      request,
+      `was answered from entry ${index} of term ${term}; what is committed there is of term ${known ?? "none"}`,
+    );
+  }
+
+  #checkReply(request: RequestRecord, result: Committed, expected: Reply): void {
+    if (repliesEqual(result.reply, expected)) return;
+    if (this.#hasOldClients && repliesEqual(result.reply, replyWithoutTimes(expected))) return;
+    const what = `was answered ${formatReply(result.reply)}, expected ${formatReply(expected)}`;
+    throw violation(isReadOperation(request.operation) ? "I19" : "I18", request, what);
+  }
+
+  /**
+   * At the end of a run: rejected requests had no effect, and the log contains no request that no
+   * client sent.
+   */
+  checkEnd(): void {
+    const asked = new Map<string, RequestRecord>();
+    for (const request of this.requests) {
+      if (request.requestId === null) continue;
+      const name = formatRequestId(request.requestId);
+      const effect = this.#model.effectIndexOf(request.requestId);
+      asked.set(name, request);
+      if (request.outcome !== "rejected" || effect === null) continue;
+      // A client cancels a refused write by a no-op with the same id.
+      const { command } = must(this.#model.outcomeAt(effect), "an effect has a command");
+      const isNoop = command.kind === "request" && command.operation.kind === "noop";
+      if (isNoop && request.operation.kind !== "noop") continue;
+      throw violation("I21", request, `was rejected, but took effect at ${effect}`);
+    }
+    if (this.requests.some(({ outcome }) => outcome === "open")) return;
+    for (const [name, index] of this.#model.allEffects) {
+      if (asked.has(name)) continue;
+      throw new Violation("I19", `no client sent request ${name}, which is entry ${index}`);
+    }
+  }
+}
+
+/** `what` continues a sentence that begins with the request. */
+function violation(invariant: Invariant, request: RequestRecord, what: string): Violation {
+  const name = request.requestId === null ? "" : ` ${formatRequestId(request.requestId)}`;
+  const asked = `${request.consistency} ${request.operation.kind}${name}`;
+  return new Violation(invariant, `the ${asked} of client ${request.client} ${what}`);
+}
+
+function formatReply(reply: Reply): string {
+  if (reply.kind === "found")
+    return `found (revision ${reply.revision}, ${reply.value.length} bytes)`;
+  if (reply.kind === "listed")
+    return `listed (${reply.items.length} keys, ${reply.continueAfter === null ? "end" : "more"})`;
+  return JSON.stringify(reply);
+}

@@ -1,0 +1,211 @@
+/**
+ * Sends random membership changes over the faulty network: adds, promotes and removes servers
+ * (leaders too), also several at once, and replaces lost ones.
+ *
+ * The changes are drawn from the configuration of the leader. Responses are not trusted: the
+ * checkers inspect the logs.
+ */
+import type { Address } from "../../../src/base/address.ts";
+import { must } from "../../../src/base/assert.ts";
+import type { LogIndex, NodeId } from "../../../src/base/ids.ts";
+import { type Random, seededRandom } from "../../../src/base/random.ts";
+import { adminRequestSchema, adminResponseSchema } from "../../../src/protocol/admin-messages.ts";
+import type { ReceivedDatagram } from "../../../src/protocol/datagram.ts";
+import type { ConfigurationChange } from "../../../src/raft/configuration-change.ts";
+import { memberIds } from "../../../src/raft/membership.ts";
+import { majority } from "../../../src/raft/quorum.ts";
+import type { RaftState } from "../../../src/raft/state.ts";
+import { openSocket } from "../../../src/simulator/client.ts";
+import { pick } from "../../../src/simulator/distributions.ts";
+import type { SimServer } from "../../../src/simulator/server.ts";
+import type { DiskFaultInjector } from "../faults/disk-faults.ts";
+import type { World } from "../world.ts";
+
+const address: Address = { host: "10.0.0.1", port: 19_000 };
+
+/** Maximum number of voters. */
+const votersMax = 7;
+
+type MembershipChange = {
+  readonly changes: readonly ConfigurationChange[];
+  readonly random: Random;
+  expectedVersion: LogIndex | null;
+  elapsedMs: number;
+};
+
+export class MembershipChanger {
+  readonly #world: World;
+  readonly #socket: ReturnType<typeof openSocket>;
+  readonly #disks: DiskFaultInjector;
+  /** The change that is being requested. */
+  #change: MembershipChange | null = null;
+  #requestCount = 0;
+  /** Configurations for which a delayed duplicate of a change request could still start a change. */
+  readonly #changeableConfigurations = new Set<number>();
+  #targetVoters: number;
+
+  constructor(world: World, disks: DiskFaultInjector) {
+    this.#world = world;
+    this.#disks = disks;
+    this.#targetVoters = 1 + world.randomStream("goal").below(votersMax);
+    const { clock, network } = world.cluster;
+    this.#socket = openSocket({ clock, network, keys: world.keys }, address, (datagram) =>
+      this.#onDatagram(datagram),
+    );
+  }
+
+  stop(): void {
+    this.#change = null;
+  }
+
+  inject(random: Random): void {
+    const leader = this.#world.newestLeader();
+    if (leader === null || this.#change !== null) return;
+    if (random.below(6) === 0) return this.#loseServer(leader, random);
+    const changes = this.#drawChange(leader, random);
+    if (changes.length === 0) return;
+    const { configurationIndex } = leader.membership;
+    const expectedVersion = random.below(4) === 0 ? null : configurationIndex;
+    this.#change = {
+      changes,
+      random: seededRandom(random.below(2 ** 45)),
+      expectedVersion,
+      elapsedMs: 0,
+    };
+    this.#world.recordEvent("requests-membership-change", ...changes.map(formatChange));
+    this.#sendRepeatedly(this.#change);
+  }
+
+  #drawChange(leader: RaftState, random: Random): readonly ConfigurationChange[] {
+    const world = this.#world;
+    const { voters, learners } = leader.membership.current;
+    const all = memberIds(leader.membership.current);
+    const nonMembers = world.servers.filter(
+      ({ id, replica }) => replica !== null && !all.includes(id) && !world.isLostPermanently(id),
+    );
+    const lostMembers = all.filter((id) => world.isLostPermanently(id));
+    const liveLearners = learners.filter((id) => !world.isLostPermanently(id));
+    const votersToAdd = votersMax - voters.length;
+    const promote = (): ConfigurationChange[] =>
+      liveLearners.length === 0 ? [] : [{ kind: "promote", id: pick(random, liveLearners) }];
+    const remove = (ids: readonly NodeId[]): ConfigurationChange[] =>
+      ids.length === 0 ? [] : [{ kind: "remove", id: pick(random, ids) }];
+    const add = (): ConfigurationChange[] =>
+      nonMembers.length === 0 ? [] : [this.#add(pick(random, nonMembers))];
+    if (lostMembers.length > 0 && random.below(4) > 0) {
+      return liveLearners.length > 0 || nonMembers.length === 0
+        ? [...promote(), ...remove(lostMembers)]
+        : add();
+    }
+    if (random.below(2) === 0) {
+      if (random.below(8) === 0) this.#targetVoters = 1 + random.below(votersMax);
+      if (voters.length > this.#targetVoters) return remove(voters);
+      if (voters.length < this.#targetVoters) return liveLearners.length > 0 ? promote() : add();
+    }
+    switch (random.below(7)) {
+      case 0:
+      case 1:
+        return add();
+      case 2:
+        return votersToAdd > 0 ? promote() : remove(voters);
+      case 3:
+        return [...promote(), ...remove(voters)];
+      case 4:
+        return remove(random.below(3) === 0 ? [leader.settings.me] : voters);
+      case 5:
+        return [...add(), ...(votersToAdd > 0 ? promote() : []), ...remove(voters)];
+      default:
+        return [...remove(learners), ...add()];
+    }
+  }
+
+  #add({ id }: SimServer): ConfigurationChange {
+    const incarnation = must(
+      this.#world.durableStates.get(id),
+      "a running server has a durable state",
+    ).incarnation;
+    return { kind: "add", member: { id, incarnation, address: this.#world.cluster.addressOf(id) } };
+  }
+
+  #sendRepeatedly(change: MembershipChange): void {
+    if (change !== this.#change) return;
+    const { timing } = this.#world.plan;
+    change.elapsedMs += 2 * timing.heartbeatMs;
+    if (change.elapsedMs > 8 * timing.electionMsMax) {
+      this.#change = null;
+      return;
+    }
+    const leading = this.#world.newestLeader()?.settings.me;
+    const isToLeader = leading !== undefined && change.random.below(4) > 0;
+    this.#send(change, isToLeader ? leading : pick(change.random, this.#world.servers).id);
+    this.#world.after(2 * timing.heartbeatMs, () => this.#sendRepeatedly(change));
+  }
+
+  #send(change: MembershipChange, to: NodeId): void {
+    if (change.expectedVersion !== null) this.#changeableConfigurations.add(change.expectedVersion);
+    this.#requestCount += 1;
+    const request = { id: this.#requestCount, command: { kind: "change", ...change } as const };
+    this.#socket.send([
+      {
+        to: this.#world.cluster.addressOf(to),
+        receiver: 0,
+        kind: "admin-request",
+        body: adminRequestSchema.encode(request),
+      },
+    ]);
+  }
+
+  #onDatagram({ kind, body }: ReceivedDatagram): void {
+    const change = this.#change;
+    const outcome =
+      kind === "admin-response" ? adminResponseSchema.decode(body)?.outcome : undefined;
+    if (change === null || outcome === undefined) return;
+    const { coverage } = this.#world;
+    if (outcome.kind === "version-conflict") change.expectedVersion = outcome.configurationIndex;
+    if (outcome.kind === "pending" && outcome.reason === "not-caught-up")
+      coverage.add("not-caught-up");
+    if (outcome.kind === "pending" && outcome.reason === "would-lose-quorum") {
+      coverage.add("would-lose-quorum");
+      this.#change = null;
+    }
+    if (outcome.kind === "done" || outcome.kind === "refused") this.#change = null;
+    if (outcome.kind === "done") coverage.add("membership-changes-done");
+  }
+
+  /**
+   * Loses a server permanently: its directory is wiped, or it never restarts. Only if all
+   * incarnations are confirmed, the remaining voters have a majority, and no pending change counts
+   * on this server.
+   */
+  #loseServer(leader: RaftState, random: Random): void {
+    const world = this.#world;
+    const { current, configurationIndex } = leader.membership;
+    const isChanging = configurationIndex > leader.commitIndex || current.outgoing.length > 0;
+    if (isChanging || this.#changeableConfigurations.has(configurationIndex)) return;
+    const hasNewer = ({ id }: SimServer): boolean =>
+      (world.safety.stateOf(id)?.membership.configurationIndex ?? 0) > configurationIndex;
+    if (!world.haveAllPeersConfirmed() || world.servers.some(hasNewer)) return;
+    const server = pick(random, world.servers);
+    if (!memberIds(current).includes(server.id) || world.downReasons.has(server.id)) return;
+    const left = current.voters.filter((id) => id !== server.id && !world.isLostPermanently(id));
+    if (server.replica === null || left.length < majority(current.voters.length)) return;
+    world.coverage.add("members-lost");
+    const how = random.below(2) === 0 && !this.#couldFoundNewCluster(server) ? "wiped" : "refused";
+    world.crash(server, "lose-all");
+    world.recordEvent("is-lost", `n${server.id}`, how);
+    if (how === "wiped") this.#disks.startWiped(server);
+    else world.downReasons.set(server.id, how);
+  }
+
+  /**
+   * If all initial members are wiped, they cannot know that there was a cluster, and form a new one
+   * (docs/verification.md, Not covered).
+   */
+  #couldFoundNewCluster({ id }: SimServer): boolean {
+    const { initialMembers, downReasons } = this.#world;
+    return initialMembers.every((one) => one === id || downReasons.get(one) === "wiped");
+  }
+}
+
+const formatChange = (change: ConfigurationChange): string =>
+  `${change.kind} n${"member" in change ? change.member.id : change.id}`;

@@ -1,0 +1,341 @@
+/**
+ * The simulated world of one seed: the cluster, the checkers that run around every step, the trace
+ * and the coverage counters. Starts and stops servers; each restart is checked against what was on
+ * the disk before.
+ */
+
+import { must } from "../../src/base/assert.ts";
+import { encodeUtf8 } from "../../src/base/bytes.ts";
+import { crc32 } from "../../src/base/checksum.ts";
+import { OperatorError } from "../../src/base/error.ts";
+import type { NodeId } from "../../src/base/ids.ts";
+import type { NodeEventCode } from "../../src/base/node-event.ts";
+import { type Random, seededRandom } from "../../src/base/random.ts";
+import { symbolOrString, tagged } from "../../src/base/sexpr.ts";
+import { firstLevel } from "../../src/machine/feature-level.ts";
+import { keysOf, type RoleKeys, wellKnownKeys } from "../../src/protocol/encryption.ts";
+import type { RaftState } from "../../src/raft/state.ts";
+import type { MachineDefinition } from "../../src/replica/machine-definition.ts";
+import { SimCluster } from "../../src/simulator/cluster.ts";
+import { PowerCut } from "../../src/simulator/disk.ts";
+import type { SimServer } from "../../src/simulator/server.ts";
+import type { MachineModel } from "./checkers/committed-log.ts";
+import { DurableState } from "./checkers/durable-state.ts";
+import { Violation } from "./checkers/invariants.ts";
+import { MessageChecker } from "./checkers/messages.ts";
+import { SafetyChecker } from "./checkers/safety.ts";
+import { Coverage, type CoverageName } from "./coverage.ts";
+import { FaultyDelivery } from "./faults/network-faults.ts";
+import type { SimulationPlan } from "./plan.ts";
+import { receivedToSexp, sentToSexp, Trace } from "./trace.ts";
+
+/** Reason why a server is not running. */
+type DownReason =
+  | "down"
+  /** Permanently down: its disk is corrupted and will not be repaired. */
+  | "refused"
+  /** Its directory was wiped. It runs with a new incarnation, which the other servers reject. */
+  | "wiped";
+
+type StartOutcome =
+  | { readonly kind: "started" }
+  | { readonly kind: "repairing" }
+  | { readonly kind: "power-cut" }
+  | { readonly kind: "refused"; readonly code: string };
+
+/** Log events of the servers that the coverage report counts. */
+const countedEvents: { readonly [Code in NodeEventCode]?: CoverageName } = {
+  "quorum-lost": "quorum-lost",
+  "disk-stalled": "stalled-leaders",
+  "disk-full": "disk-waits",
+  "log-replaced-by-snapshot": "snapshots-over-conflict",
+  "follower-restarted": "match-indexes-reset",
+  "transfer-campaign-started": "transfers-completed",
+};
+
+/** The state machine that the servers run, and its reference model. */
+export type Subject<Model extends MachineModel> = {
+  /** Default: the store. */
+  readonly definition?: MachineDefinition;
+  readonly createModel: (coverage: Coverage) => Model;
+};
+
+export class World<Model extends MachineModel = MachineModel> {
+  readonly plan: SimulationPlan;
+  readonly cluster: SimCluster;
+  readonly delivery: FaultyDelivery;
+  readonly trace = new Trace();
+  readonly coverage = new Coverage();
+  readonly durableStates = new Map<NodeId, DurableState>();
+  readonly safety: SafetyChecker;
+  readonly model: Model;
+  readonly messages: MessageChecker;
+  readonly downReasons = new Map<NodeId, DownReason>();
+  /** Number of server steps so far. */
+  steps = 0;
+  /** Those that a timer has started, not a datagram or the disk. */
+  timerSteps = 0;
+  /** Servers that run but are still repairing their journals. */
+  readonly #repairing = new Set<NodeId>();
+  readonly keys: RoleKeys;
+  readonly servers: readonly SimServer[];
+
+  constructor(plan: SimulationPlan, { createModel, ...machine }: Subject<Model>) {
+    this.plan = plan;
+    const bytes = encodeUtf8("a secret of the seed");
+    this.keys = plan.hasSecret ? keysOf({ kind: "peer", bytes }) : wellKnownKeys;
+    // The plan contains the settings of the servers.
+    const settings = { ...plan, ...machine, keys: this.keys };
+    this.cluster = new SimCluster({ ...plan, seed: plan.seed * 2 + 1, host: "10.0.0.1", settings });
+    this.servers = [...this.cluster.servers.values()];
+    for (const server of this.servers)
+      if (plan.oldServers.includes(server.id)) server.changeRelease(firstLevel);
+    this.delivery = new FaultyDelivery(
+      plan.networkFaults,
+      this.randomStream("network"),
+      plan.bottleneck,
+    );
+    this.cluster.network.deliveryModel = this.delivery;
+    this.cluster.network.reportsClosedPorts = plan.reportsClosedPorts;
+    this.model = createModel(this.coverage);
+    this.safety = new SafetyChecker(this);
+    this.messages = new MessageChecker(plan.datagramBytesMax, this.safety, this.coverage);
+    for (const server of this.servers) this.#installHooks(server);
+  }
+
+  get now() {
+    return this.cluster.clock.now();
+  }
+
+  /** Calls `callback` after this time, rounded up to milliseconds. */
+  after(ms: number, callback: () => void): void {
+    this.cluster.clock.after(Math.ceil(ms), callback);
+  }
+
+  /**
+   * Returns a separate random stream for each purpose, so that the draws of one kind of fault do
+   * not affect the others.
+   */
+  randomStream(purpose: string): Random {
+    let hash = this.plan.seed;
+    for (const character of purpose) hash = (hash * 31 + character.charCodeAt(0)) % 2 ** 45;
+    return seededRandom(hash);
+  }
+
+  addressNames(servers: readonly SimServer[]): readonly string[] {
+    return servers.map(({ id }) => this.cluster.addressName(id));
+  }
+
+  /** How many more servers may be lost, or have an unreliable disk, without losing a quorum. */
+  tolerableLosses(): number {
+    let lost = 0;
+    for (const reason of this.downReasons.values()) if (reason !== "down") lost += 1;
+    return Math.floor((this.plan.servers - 1) / 2) - lost;
+  }
+
+  get initialMembers(): readonly NodeId[] {
+    return this.servers.slice(0, this.plan.servers).map(({ id }) => id);
+  }
+
+  /** Whether the server will never run again with its old identity. */
+  isLostPermanently(id: NodeId): boolean {
+    return (this.downReasons.get(id) ?? "down") !== "down";
+  }
+
+  /**
+   * Whether every initial member that is not lost has stored the incarnation of every other one. A
+   * server may be lost permanently only after that (replica/identity-handshake.ts).
+   */
+  haveAllPeersConfirmed(): boolean {
+    const { initialMembers } = this;
+    if (initialMembers.length === 1) return true;
+    // A server stores its own incarnation once all other members have confirmed it.
+    const knows = (id: NodeId) =>
+      this.isLostPermanently(id) ||
+      initialMembers.every((other) => this.durableStates.get(id)?.peers.has(other));
+    return initialMembers.every(knows);
+  }
+
+  /** Servers whose disks have lost nothing that was durable. */
+  reliableServers(): readonly NodeId[] {
+    return this.servers
+      .map(({ id }) => id)
+      .filter((id) => !this.safety.exempt.has(id) && !this.isLostPermanently(id));
+  }
+
+  recordEvent(name: string, ...details: readonly string[]): void {
+    this.trace.add(this.now, () => tagged(name, ...details.map(symbolOrString)));
+  }
+
+  start(server: SimServer): StartOutcome {
+    const { id } = server;
+    try {
+      const recovered = server.start();
+      if (recovered === null) {
+        this.#repairing.add(id);
+        this.coverage.add("repairs-started");
+        this.recordEvent("repairs", `n${id}`);
+        return { kind: "repairing" };
+      }
+      if (recovered.truncatedTail !== null) this.coverage.add("torn-tails-cut");
+      this.#onStarted(server, recovered.identity.incarnation);
+      this.recordEvent("starts", `n${id}`);
+      return { kind: "started" };
+    } catch (error) {
+      this.durableStates.get(id)?.onStartFailed();
+      if (error instanceof PowerCut) {
+        server.disk.crash(this.cluster.random);
+        this.coverage.add("opening-cuts");
+        return { kind: "power-cut" };
+      }
+      if (!(error instanceof OperatorError)) throw error;
+      this.recordEvent("refuses-to-start", `n${id}`, error.details.code);
+      return { kind: "refused", code: error.details.code };
+    }
+  }
+
+  #onStarted(server: SimServer, incarnation: number): void {
+    const { id } = server;
+    const replica = must(server.replica, "a server that has started runs");
+    const after = new DurableState(server, incarnation, this.safety);
+    if (!this.safety.exempt.has(id)) this.durableStates.get(id)?.checkRecovery(after);
+    this.durableStates.set(id, after);
+    this.safety.levels.onStarted(server);
+    this.safety.onStarted(id, replica);
+    this.downReasons.delete(id);
+  }
+
+  /**
+   * Starts the server with an empty directory. Its old DurableState stays, because the server
+   * acknowledged those entries.
+   */
+  startWiped(server: SimServer): void {
+    this.downReasons.set(server.id, "wiped");
+    server.start();
+    this.coverage.add("disks-wiped");
+    this.recordEvent("starts-wiped", `n${server.id}`);
+  }
+
+  newestLeader(): RaftState | null {
+    return this.cluster.leadersByTerm()[0]?.replica?.state ?? null;
+  }
+
+  crash(server: SimServer, unsynced: Random | "lose-all"): void {
+    if (server.isRunning) server.crash(unsynced);
+  }
+
+  kill(server: SimServer): void {
+    if (!server.isRunning) return;
+    this.#onStopped(server, "is-killed");
+    server.kill();
+  }
+
+  /** The server will be started again, without its pause. */
+  #onStopped(server: SimServer, reason: string): void {
+    this.recordEvent(reason, `n${server.id}`);
+    server.resume();
+    if (!this.downReasons.has(server.id)) this.downReasons.set(server.id, "down");
+    // While a journal is being repaired, the state before the repair stays the reference.
+    if (this.#repairing.delete(server.id)) return;
+    this.collectCounters(server);
+    const durableState = this.durableStates.get(server.id);
+    if (durableState !== undefined && this.#isChecked(server)) {
+      this.coverage.add("rotations", durableState.rotations);
+      durableState.rotations = 0;
+      durableState.onStopped();
+      this.safety.forgetUnrecordedTerms(server.id, durableState.hardState.term);
+    }
+  }
+
+  #isChecked(server: SimServer): boolean {
+    return this.downReasons.get(server.id) !== "wiped";
+  }
+
+  /** Adds the counters of a server process when it ends. */
+  collectCounters(server: SimServer): void {
+    for (const [name, count] of server.replica?.counters.sorted() ?? []) {
+      this.coverage.addIfKnown(name, count);
+    }
+  }
+
+  #installHooks(server: SimServer): void {
+    server.inboxMax = this.plan.inboxMax;
+    server.capacity = this.plan.capacities[server.id - 1] ?? null;
+    server.hooks.push({
+      beforeStep: (inputs) => {
+        if (inputs.length === 0) this.timerSteps += 1;
+        if (!this.#isChecked(server)) return;
+        this.durableStates.get(server.id)?.refresh();
+        for (const input of inputs) {
+          if (input.kind !== "datagram") continue;
+          this.trace.add(this.now, () => receivedToSexp(server.id, input.datagram));
+        }
+      },
+      onSend: (datagrams) => {
+        if (!this.#isChecked(server)) return;
+        const durableState = must(
+          this.durableStates.get(server.id),
+          "a running server has a durable state",
+        );
+        this.messages.check(server, durableState, datagrams);
+        for (const datagram of datagrams) {
+          this.trace.addToHash(crc32(datagram.body) ^ datagram.to.port);
+          this.trace.add(this.now, () => sentToSexp(server.id, datagram));
+        }
+      },
+      beforeRemove: (file) => {
+        if (this.#isChecked(server)) this.durableStates.get(server.id)?.checkRemoval(file);
+      },
+      onRepairSend: (datagrams) => this.messages.checkRepairer(server, datagrams),
+      afterStep: () => {
+        this.steps += 1;
+        if (this.#isChecked(server)) this.safety.afterStep(server);
+        else this.#checkWiped(server);
+      },
+      onNodeEvent: ({ code, text }) => {
+        // No fault changes the memory of a server, so such a message is a bug of its sender.
+        if (code === "message-refused") throw new Violation("I12", text);
+        const counter = countedEvents[code];
+        if (counter !== undefined) this.coverage.add(counter);
+        this.trace.add(this.now, () => tagged("logs", text));
+      },
+      onRepaired: (recovered) => {
+        this.#repairing.delete(server.id);
+        this.coverage.add("repairs-finished");
+        this.recordEvent("repaired", `n${server.id}`);
+        this.#onStarted(server, recovered.identity.incarnation);
+      },
+      beforeCrash: () => {
+        this.#onStopped(server, "loses-power");
+        this.coverage.add("power-cuts");
+      },
+      onStop: ({ details: { code, reason } }) => {
+        if (code === "unknown-command")
+          throw new Violation("I28", `n${server.id} stops: ${reason}`);
+        this.coverage.add(coverageForStop(code));
+        if (code === "store-diverged" && this.coverage.get("corrupted-stores") === 0) {
+          throw new Violation("I5", `n${server.id} stops: ${reason}`);
+        }
+        this.#onStopped(server, "stops");
+      },
+    });
+  }
+
+  /** A wiped server may follow, but it must not lead or commit other entries. */
+  #checkWiped(server: SimServer): void {
+    const { replica } = server;
+    if (replica === null) return;
+    if (replica.state.role.kind === "leader") {
+      throw new Violation("I1", `n${server.id} was wiped, but leads term ${replica.state.term}`);
+    }
+    const { commitIndex: commit, log } = replica.state;
+    if (commit === 0 || log.termAt(commit) === this.safety.termAt(commit)) return;
+    throw new Violation("I5", `n${server.id} was wiped, but commits a different entry ${commit}`);
+  }
+}
+
+function coverageForStop(code: string): CoverageName {
+  if (code === "journal-unrepairable") return "repairs-refused";
+  if (code === "release-too-old") return code;
+  return code === "disk-full" || code === "store-diverged" ? code : "sync-errors";
+}
