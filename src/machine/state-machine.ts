@@ -2,7 +2,7 @@
  * What a replica knows of the state that it replicates. Commands are bytes in the log; queries and replies are objects.
  * Every method is synchronous, and its result depends only on the commands applied so far.
  *
- * The key-value store is one state machine (store/machine.ts), the counter in docs/internals/architecture.md another.
+ * The key-value store is one state machine (store/machine.ts), tests/harness/counter.ts another.
  */
 
 import type { FeatureLevel, LogIndex, Millis } from "../base/ids.ts";

@@ -1,4 +1,4 @@
-/** A second state machine for the replica: a counter. docs/internals/architecture.md shows this file. */
+/** A second state machine for the replica: a counter. */
 import { firstLevel } from "../../src/machine/feature-level.ts";
 import { deserializeSessions, serializeSessions } from "../../src/machine/session-blocks.ts";
 import {

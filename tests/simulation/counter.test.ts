@@ -35,9 +35,3 @@ test("a counter whose snapshots lack the sessions is detected", () => {
     withoutSessions.mockRestore();
   }
 });
-
-test("the architecture shows the counter as it is", async () => {
-  const source = await Bun.file(`${import.meta.dir}/../harness/counter.ts`).text();
-  const document = await Bun.file(`${import.meta.dir}/../../docs/internals/architecture.md`).text();
-  expect(document).toContain(source.slice(source.indexOf("export const command")));
-});
