@@ -263,7 +263,7 @@ test("docs/internals/file-format.md contains the code of each operation", () => 
     if (parsed.kind === "refused") throw new Error(parsed.problem);
     // The first element of the array, after the byte with its length.
     const code = operationSchema.encode(parsed.operation)[1];
-    expect(document).toMatch(new RegExp(`\\| ${code} \\| ${parsed.operation.kind}\\b`));
+    expect(document).toMatch(new RegExp(`[|,] ${code} ${parsed.operation.kind}(,| \\|)`));
   }
 });
 
