@@ -92,29 +92,33 @@ const longUnitTests = [
 const slowFiles = /\/(install|release|package|rolling-upgrade|compatibility|console|recipes)\b/;
 
 /** One process of `bun test`. */
-type Job = { readonly name: string; readonly words: readonly string[] };
+type Job = { readonly name: string; readonly files: readonly string[] };
 
 const filesIn = (folder: string): readonly string[] =>
   [...new Bun.Glob(`${folder}/**/*.test.ts`).scanSync(root)].sort();
 
-const jobsOf = (files: readonly string[]): Job[] =>
-  files
-    .toSorted((a, b) => Number(slowFiles.test(b)) - Number(slowFiles.test(a)))
-    .map((file) => ({ name: file, words: [`./${file}`] }));
+const isSlow = ({ files }: Job): boolean => files.some((file) => slowFiles.test(file));
 
-const quickJob: Job = {
-  name: "quick tests",
-  words: [
-    "--parallel=2",
-    ...longUnitTests.map((file) => `--path-ignore-patterns=${file}`),
-    "tests/tidy.test.ts",
-    "tests/documents.test.ts",
-    "tests/unit/",
-    "tests/contract/",
-    "tests/scenarios/",
-    "tests/mutants/",
-  ],
-};
+const slowFirst = (jobs: readonly Job[]): Job[] =>
+  jobs.toSorted((a, b) => Number(isSlow(b)) - Number(isSlow(a)));
+
+/**
+ * Divides files among `count` processes. Neighbouring files stay together: they run the same code,
+ * so a process loads and compiles it only once, which saves a third of the processor time.
+ */
+function divide(files: readonly string[], count: number): Job[] {
+  return Array.from({ length: count }, (_, at): Job => {
+    const startOf = (part: number): number => Math.round((part * files.length) / count);
+    const own = files.slice(startOf(at), startOf(at + 1));
+    return { name: `${own[0]} to ${own.at(-1)}`, files: own };
+  });
+}
+
+const quickFiles = [
+  "tests/tidy.test.ts",
+  "tests/documents.test.ts",
+  ...["tests/contract", "tests/scenarios", "tests/mutants", "tests/unit"].flatMap(filesIn),
+].filter((file) => !longUnitTests.includes(file));
 
 type Counts = { passed: number; failed: number; skipped: number };
 
@@ -132,7 +136,7 @@ function countsIn(report: string): Counts | null {
 }
 
 /** Each job has its own folder for temporary files and its own process group, which show what it has left running. */
-async function runJob({ name, words }: Job): Promise<Counts> {
+async function runJob({ name, files }: Job): Promise<Counts> {
   const folder = temporaryFolder();
   // Some tests run programs as a second user.
   chmodSync(folder, 0o711);
@@ -143,10 +147,12 @@ async function runJob({ name, words }: Job): Promise<Counts> {
     [
       ...[process.execPath, "test", "--only-failures"],
       ...["--reporter=junit", `--reporter-outfile=${report}`, `--timeout=${testMsMax}`],
-      ...words,
+      ...files.map((file) => `./${file}`),
     ],
     {
-      ...{ cwd: root, detached: true, stdio: ["ignore", logFd, logFd] },
+      cwd: root,
+      detached: true,
+      stdio: ["ignore", logFd, logFd],
       env: { ...environment, TMPDIR: folder },
     },
   );
@@ -199,8 +205,8 @@ const suites = ["quick", "browser", "simulation", "cluster"] as const;
 
 const { operands, flags } = parseCommandLine({
   name: "verify tests",
-  description: `Runs the tests (default: all suites). The quick suite runs first. Then the files of the others run side by side,
-two for each processor. The last line is the total.`,
+  description: `Runs the tests (default: all suites). The quick suite runs first. Then the others run side by side, with two
+processes for each processor. The last line is the total.`,
   operands: { placeholder: "[SUITE…]", choices: suites },
   flags: {
     soak: toggle("the tests with real processes have their full size (docs/verification.md)"),
@@ -233,17 +239,23 @@ async function buildPrograms(): Promise<void> {
 }
 
 const began = performance.now();
-if (isWanted("quick")) await runLane([quickJob]);
-const computing = jobsOf(
-  isWanted("simulation") ? [...filesIn("tests/simulation"), ...longUnitTests] : [],
-);
-const waiting = jobsOf(
-  (["cluster", "browser"] as const).filter(isWanted).flatMap((name) => filesIn(`tests/${name}`)),
+if (isWanted("quick")) {
+  const quick = divide(quickFiles, 6);
+  await Promise.all([runLane(quick), runLane(quick)]);
+}
+const computing = isWanted("simulation")
+  ? slowFirst([...divide(filesIn("tests/simulation"), 6), ...divide(longUnitTests.toSorted(), 7)])
+  : [];
+const waiting = slowFirst(
+  (["cluster", "browser"] as const)
+    .filter(isWanted)
+    .flatMap((name) => filesIn(`tests/${name}`))
+    .map((file) => ({ name: file, files: [file] })),
 );
 if (waiting.length > 0) await buildPrograms();
-// Tests with real processes wait most of the time. One lane in four fills these gaps with simulations.
+// Tests with real processes wait most of the time. Every second lane fills these gaps with simulations.
 const lanes = Array.from({ length: Math.min(8, 2 * availableParallelism()) }, (_, at) =>
-  at % 4 === 0 ? runLane(computing, waiting) : runLane(waiting, computing),
+  at % 2 === 0 ? runLane(computing, waiting) : runLane(waiting, computing),
 );
 await Promise.all(lanes);
 process.stdout.write(failures.join(""));

@@ -11,7 +11,7 @@ import { open } from "../../src/embedded.ts";
 import { type Boat, connect } from "../../src/index.ts";
 import { latestLevel } from "../../src/machine/feature-level.ts";
 import { EtcdJson } from "../harness/etcd-json.ts";
-import { mixedCluster } from "../harness/mixed-cluster.ts";
+import { keepCalling, mixedCluster } from "../harness/mixed-cluster.ts";
 import { buildExecutable, eventually, executable, runProgram } from "../harness/real-cluster.ts";
 
 const basePort = 21_200;
@@ -115,16 +115,17 @@ for (const { commit, version, level } of releases)
         seen.rounds += 1;
       }
       let isDone = false;
-      const running = (async () => {
-        while (!isDone) await round();
-      })();
+      let isAwaited = false;
+      const running = keepCalling(round, { isDone: () => isDone, isAwaited: () => isAwaited });
       return {
         ...{ boat, seen, worker, mirror },
         /** Waits for more rounds, and until the worker has had a job. */
         async goOn(rounds: number): Promise<void> {
           const [target, jobs] = [seen.rounds + rounds, seen.jobs];
           const look = () => (seen.rounds >= target && seen.jobs > jobs) || null;
+          isAwaited = true;
           await Promise.race([running, eventually(`${release.name} goes on`, look, timeoutMs)]);
+          isAwaited = false;
         },
         stop(): Promise<void> {
           isDone = true;

@@ -9,7 +9,7 @@ import {
 } from "../../scripts/shared/releases.ts";
 import { connect } from "../../src/index.ts";
 import { latestLevel } from "../../src/machine/feature-level.ts";
-import { mixedCluster } from "../harness/mixed-cluster.ts";
+import { keepCalling, mixedCluster } from "../harness/mixed-cluster.ts";
 import {
   buildExecutable,
   eventually,
@@ -79,13 +79,16 @@ describe.skipIf(!hasRelease("f6f3598a"))(
       await using boat = await oldLibrary.connect({ nodes: url, secretFile, timeoutMs: 30_000 });
       const counts: number[] = [];
       let isDone = false;
-      const count = async () => {
-        while (!isDone) counts.push(await boat.increment("counter"));
-      };
+      let target = 0;
+      const count = () =>
+        keepCalling(async () => counts.push(await boat.increment("counter")), {
+          isDone: () => isDone,
+          isAwaited: () => counts.length < target,
+        });
       const counting = Promise.all([count(), count(), count(), count()]);
       /** More entries than the log keeps, so that the next node needs a snapshot or starts from one. */
       const countOn = async (by: number) => {
-        const target = counts.length + by;
+        target = counts.length + by;
         await Promise.race([
           counting,
           eventually("the counter grows", () => (counts.length >= target ? true : null), 60_000),

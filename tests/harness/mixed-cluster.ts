@@ -2,7 +2,22 @@
 import { rmSync } from "node:fs";
 import { join } from "node:path";
 import { ensureSecretFile } from "../../src/platform/secret-file.ts";
-import { eventually, executable, runProgram, temporaryFolder } from "./real-cluster.ts";
+import { eventually, executable, isSoak, runProgram, temporaryFolder } from "./real-cluster.ts";
+
+/**
+ * Repeats a round of calls until `isDone`. Without a soak, this load takes a quarter of the time
+ * unless the test waits for it, so that the nodes that start and stop meanwhile get a processor.
+ */
+export async function keepCalling(
+  round: () => Promise<unknown>,
+  { isDone, isAwaited }: { isDone: () => boolean; isAwaited: () => boolean },
+): Promise<void> {
+  while (!isDone()) {
+    const began = performance.now();
+    await round();
+    if (!isSoak && !isAwaited()) await Bun.sleep(Math.min(3 * (performance.now() - began), 500));
+  }
+}
 
 /** Node `id` has the port `basePort + id`. A node above 3 joins. */
 export function mixedCluster(basePort: number, flags: readonly string[]) {

@@ -105,7 +105,7 @@ export class RecipesModel implements MachineModel {
     const lasting = (keys: string[]) =>
       new Set(
         keys
-          .filter((key) => !lockPattern.test(key) && !/^rate-limit\/|:limit\//.test(key))
+          .filter((key) => !lockPattern.test(key) && !/^rate-limit\/|:(limit|result)\//.test(key))
           .map((key) => key.replace(/\/:running\/\w{12}/, "/:running/")),
       );
     const [wrong] = lasting(this.keysAt(Number.POSITIVE_INFINITY)).symmetricDifference(
