@@ -18,15 +18,17 @@
  */
 import { bytesJson, emptyBytes, encodeUtf8, keyJson, toBinaryString } from "../base/bytes.ts";
 import { crc32, crc32OfText } from "../base/checksum.ts";
+import { explainDuration, parseDuration } from "../base/duration.ts";
 import { formatClusterId, formatHash, isUint48 } from "../base/ids.ts";
 import { fieldText, parseJson } from "../base/json-text.ts";
+import { parseMoment } from "../base/moment.ts";
 import { type KeyVersion, type LeaseId, noLease } from "../store/operations/command.ts";
 import { withExpiry } from "../store/operations/times.ts";
 
 const formatName = "rusty-boat";
 export const exportVersion = 1;
 
-/** A lease of the cluster that was saved. `id` and `ttlMs` are 0 if the input has only `expiresAt`. */
+/** A lease of the cluster that was saved. `id` and `ttlMs` are 0 if the input lacks them. */
 export type SavedLease = {
   readonly id: LeaseId;
   readonly ttlMs: number;
@@ -167,15 +169,14 @@ export function parseExportLine(text: string, value = parseObject(text)): Export
     return malformed(
       'has no "value" that is a string, a number, a boolean, an array, an object or {"b64":"…"}',
     );
-  const { lease: id, ttlMs } = value;
-  const hasLease = isUint48(id) && id !== noLease && typeof ttlMs === "number";
+  const ttlMs = parseTtl(value["ttlMs"]);
+  if (typeof ttlMs === "string") return malformed(`has an invalid "ttlMs": ${ttlMs}`);
   const expiresAt = parseExpiresAt(value["expiresAt"]);
-  if (expiresAt === null)
-    return malformed(
-      'has an "expiresAt" that is neither milliseconds since 1970 nor a time like "2030-01-31T17:00:00Z"',
-    );
-  const saved = hasLease ? { id, ttlMs } : { id: noLease, ttlMs: 0 };
-  const lease = hasLease || expiresAt !== undefined ? withExpiry(saved, expiresAt) : undefined;
+  if (typeof expiresAt === "string") return malformed(`has an invalid "expiresAt": ${expiresAt}`);
+  const id = ttlMs !== undefined && isUint48(value["lease"]) ? value["lease"] : noLease;
+  const saved = { id, ttlMs: ttlMs ?? 0 };
+  const expires = id !== noLease || saved.ttlMs !== 0 || expiresAt !== undefined;
+  const lease = expires ? withExpiry(saved, expiresAt) : undefined;
   return { kind: "key", key: toBinaryString(key), value: bytes, lease };
 }
 
@@ -183,13 +184,20 @@ export function parseExportLine(text: string, value = parseObject(text)): Export
 const textOf = (checksum: unknown): string | undefined =>
   checksum === undefined || typeof checksum === "string" ? checksum : "";
 
-/** Returns null if it is invalid. A time without a zone would depend on the machine. */
-function parseExpiresAt(field: unknown): number | undefined | null {
-  if (field === undefined || field === null) return undefined;
-  if (typeof field === "number") return field;
-  const isIso =
-    typeof field === "string" && /^\d{4}-\d\d-\d\dT[\d:.]+(Z|[+-]\d\d:\d\d)$/.test(field);
-  return (isIso && Date.parse(field)) || null;
+/** Returns the problem if the field is invalid. */
+function parseTtl(field: unknown): number | undefined | string {
+  if (field === undefined || field === null || typeof field === "number") return field ?? undefined;
+  const text = typeof field === "string" ? field.replace(/^\d+$/, "$&ms") : "";
+  return parseDuration(text) ?? explainDuration(text) ?? 'write milliseconds, or "30s"';
+}
+
+/** Returns the problem if the field is invalid. */
+function parseExpiresAt(field: unknown): number | undefined | string {
+  if (field === undefined || field === null || typeof field === "number") return field ?? undefined;
+  const advice = 'write milliseconds since 1970, or "2030-01-31T17:00:00Z"';
+  if (typeof field !== "string") return advice;
+  const moment = parseMoment(field, null);
+  return moment.kind === "time" ? moment.timeMs : (moment.problem ?? advice);
 }
 
 export const malformed = (reason: string): ExportLine => ({ kind: "malformed", reason });
@@ -206,7 +214,7 @@ export const isRecord = (value: unknown): value is JsonFields =>
 
 /** Whether the value stands for its JSON text. `null` does not: it could also mean an empty value or a deleted key. */
 const isJsonValue = (value: unknown): boolean =>
-  isRecord(value) ? !("b64" in value) : typeof (value ?? "") !== "string";
+  isRecord(value) ? Object.keys(value).join() !== "b64" : typeof (value ?? "") !== "string";
 
 const base64 = /^(?:[A-Za-z0-9+/]{4})*(?:[A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?$/;
 

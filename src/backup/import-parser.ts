@@ -30,6 +30,7 @@ export type ImportRecord = ExportLine | { readonly kind: "response" };
 export type ImportRemarks = Record<
   | ForeignFormat
   | "leases"
+  | "unknownExpiries"
   | "withoutValue"
   | "partialResponses"
   | "flags"
@@ -44,6 +45,7 @@ export class ImportParser {
     etcd: 0,
     consul: 0,
     leases: 0,
+    unknownExpiries: 0,
     withoutValue: 0,
     partialResponses: 0,
     flags: 0,
@@ -79,6 +81,7 @@ export class ImportParser {
       const parsed = parseExportLine(text, fields);
       this.#hasOwnLines ||= parsed.kind === "first";
       if (parsed.kind === "first") this.#noteRevision(parsed.revision);
+      if (parsed.kind === "key" && parsed.lease === undefined) this.#countLostExpiry(fields);
       return parsed;
     }
     this.#count(format, fields);
@@ -99,6 +102,13 @@ export class ImportParser {
   #noteRevision(field: unknown): void {
     const revision = Number(scalarText(field));
     if (isUint48(revision)) this.knownRevision = Math.max(this.knownRevision, revision);
+  }
+
+  /** For a key that is imported without an expiry. */
+  #countLostExpiry(fields: JsonFields): void {
+    const names = Object.keys(fields).filter((name) => isSet(fields[name]));
+    this.remarks.leases += Number(names.includes("lease"));
+    this.remarks.unknownExpiries += Number(names.some((name) => /^(p?ttl|expir)/i.test(name)));
   }
 
   #count(format: ForeignFormat, fields: JsonFields): void {

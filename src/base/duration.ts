@@ -1,4 +1,4 @@
-/** Durations as text with units, as Go, systemd and ISO 8601 write them. */
+/** The one reader of durations: text with units, as Go, systemd and ISO 8601 write them. */
 
 const msPerUnit = { ms: 1, s: 1000, m: 60_000, h: 3_600_000, d: 86_400_000 } as const;
 const nsPerMs = 1_000_000;
@@ -29,7 +29,8 @@ export function parseDuration(text: string): number | null {
   if (trimmed === "0") return 0;
   if (/^[\d.]+\s*M$/.test(trimmed)) return null;
   const parts = (isoDuration.exec(trimmed)?.slice(1).join("") ?? trimmed).toLowerCase();
-  let [sum, parsedLength] = [0n, 0];
+  let sum = 0n;
+  let parsedLength = 0;
   for (const [all, whole, fraction = "", name = ""] of parts.matchAll(part)) {
     const unit = units.find(([names]) => names.test(name));
     if (unit === undefined) return null;
@@ -40,6 +41,21 @@ export function parseDuration(text: string): number | null {
   if (parts === "" || parsedLength < parts.length || sum % scale !== 0n) return null;
   const ms = Number(sum / scale);
   return Number.isSafeInteger(ms) ? ms : null;
+}
+
+const durationProblems: readonly (readonly [pattern: RegExp, problem: string])[] = [
+  [/^-/, "a duration cannot be negative"],
+  [/^[\d.]+$/, "the number needs a unit: ms, s, m, h, d or w"],
+  [/^[\d.]+\s*M$/, "M can be a minute or a month; write m, or the number of days"],
+  [/\d\s*(mo|y)|^P[^T]*[MY]/i, "months and years vary in length; write the number of days"],
+  [/\d,\d/, "a comma can separate thousands or decimals; leave it out, or write a point"],
+  [/^\d+:\d\d/, "a colon does not tell hours from minutes; write units, like 1h30m"],
+];
+
+/** Why `parseDuration` refuses the text. null: it does not, or the text resembles no duration. */
+export function explainDuration(text: string): string | null {
+  if (parseDuration(text) !== null) return null;
+  return durationProblems.find(([pattern]) => pattern.test(text.trim()))?.[1] ?? null;
 }
 
 /** Formats in the largest unit up to hours that is exact. */

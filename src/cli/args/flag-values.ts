@@ -5,11 +5,13 @@
 import type { ArgDef } from "citty";
 import { type Address, parseAddress } from "../../base/address.ts";
 import { encodeUtf8, fromHex, toBinaryString } from "../../base/bytes.ts";
-import { formatDuration, parseDuration } from "../../base/duration.ts";
+import { explainDuration, formatDuration, parseDuration } from "../../base/duration.ts";
 import { isUint48, type NodeId, type Revision } from "../../base/ids.ts";
+import { parseMoment } from "../../base/moment.ts";
 import { parseRequestId, type RequestId } from "../../client/request.ts";
 import { parseClusterId, parseNodeName } from "../../node/config.ts";
 import type { LeaseId } from "../../store/operations/command.ts";
+import { expiryRule, isValidExpiry } from "../../store/operations/validation.ts";
 import { closestMatch, invalidValue, usageError } from "./usage-errors.ts";
 
 export type ValueType<Value> = {
@@ -19,6 +21,8 @@ export type ValueType<Value> = {
   /** For the error about invalid text: "a size, like 64KiB or 1MiB". */
   readonly expected: string;
   readonly example: string;
+  /** The cause for which `parse` has refused a text, if `expected` does not tell it. */
+  readonly explain?: (text: string) => string | null;
   /** For invalid text, the closest of these words replaces the example. */
   readonly words?: readonly string[];
   /** Shells complete it with the names of files. */
@@ -92,14 +96,31 @@ export function parseValue<Value>(
   if (parsed !== null) return parsed;
   const valid = closestMatch(value, type.words ?? []) ?? type.example;
   const example = source.startsWith("--") ? `${source} ${valid}` : valid;
-  throw invalidValue({ source, value, expected: type.expected, example });
+  const problem = type.explain?.(value) ?? null;
+  throw invalidValue({ source, value, expected: type.expected, problem, example });
 }
 
 export const duration: ValueType<number> = {
   valueHint: "duration",
   parse: parseDuration,
+  explain: explainDuration,
   expected: "a duration with a unit, like 250ms, 2s, 1h30m or 7d",
   example: "2s",
+};
+
+export const moment: ValueType<number> = {
+  valueHint: "time",
+  parse(text) {
+    const parsed = parseMoment(text, { unixMs: Date.now() });
+    return parsed.kind === "time" && isValidExpiry(parsed.timeMs) ? parsed.timeMs : null;
+  },
+  explain(text) {
+    if (parseDuration(text) !== null) return "it is a duration, not a date with a time of day";
+    const parsed = parseMoment(text, { unixMs: Date.now() });
+    return parsed.kind === "invalid" ? parsed.problem : null;
+  },
+  expected: `a date with a time of day ${expiryRule}, like "2030-01-31 18:00" (local), 2030-01-31T17:00Z or @1896109200`,
+  example: "2030-01-31T17:00Z",
 };
 
 type Range = {
@@ -113,7 +134,7 @@ const inRange = (value: number | null, { min, max }: Range): number | null =>
   value !== null && value >= min && value <= max ? value : null;
 
 export const durationIn = (range: Range): ValueType<number> => ({
-  valueHint: "duration",
+  ...duration,
   parse: (text) => inRange(parseDuration(text), range),
   expected: `a duration from ${formatDuration(range.min)} to ${formatDuration(range.max)}`,
   example: formatDuration(range.example ?? range.min),

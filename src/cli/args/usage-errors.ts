@@ -22,12 +22,14 @@ export function invalidValue(details: {
   readonly value: string;
   /** A noun phrase: "a size, like 64KiB". */
   readonly expected: string;
+  /** A sentence that replaces `expected`. */
+  readonly problem?: string | null;
   readonly example: Suggestion;
 }): OperatorError {
   return usageError({
     code: "bad-value",
     message: `invalid value "${details.value}" for ${details.source}`,
-    reason: `expected ${details.expected}`,
+    reason: details.problem ?? `expected ${details.expected}`,
     suggestions: [details.example],
   });
 }

@@ -1,6 +1,6 @@
 /** The expiry of a key: the form that sets or removes its TTL, and what a restored version gets. */
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
-import { parseDuration } from "../../base/duration.ts";
+import { explainDuration, parseDuration } from "../../base/duration.ts";
 import {
   type KeyExpiry,
   type KeyMetadata,
@@ -29,6 +29,7 @@ export function TtlForm(props: {
   const field = useRef<HTMLInputElement>(null);
   useLayoutEffect(() => field.current!.focus(), []);
   const ttlMs = parseDuration(text) ?? 0;
+  const problem = explainDuration(text);
   const save = async (expiry: KeyExpiry | null): Promise<void> => {
     const question = {
       title: `Take the key from lease ${current.lease}?`,
@@ -79,7 +80,11 @@ export function TtlForm(props: {
         Cancel
       </button>
       {text.trim() === "" || isValidTtl(ttlMs) ? null : (
-        <span class="note">Write a duration with a unit, from 100ms on.</span>
+        <span class="note">
+          {problem === null
+            ? "Write a duration with a unit, from 100ms on."
+            : `No duration: ${problem}.`}
+        </span>
       )}
     </form>
   );

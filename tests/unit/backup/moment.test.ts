@@ -1,13 +1,14 @@
-/** The words of `--at`. */
+/** The reader of moments, and the other words of `restore --at`. */
 import { expect, test } from "bun:test";
-import { parseMoment } from "../../../src/backup/moment.ts";
+import { parseMoment } from "../../../src/base/moment.ts";
+import { momentOf } from "../../../src/cli/commands/cluster/restore.ts";
 
 const unixMs = Date.parse("2026-12-26T21:10:00Z");
 
 function read(word: string, timeZone = "Europe/Berlin"): string {
-  const moment = parseMoment(word, { unixMs, timeZone });
+  const moment = parseMoment(word, timeZone === "file" ? null : { unixMs, timeZone });
   if (moment.kind === "invalid") return `refused: ${moment.problem}`;
-  return moment.kind === "time" ? new Date(moment.timeMs).toISOString() : JSON.stringify(moment);
+  return new Date(moment.timeMs).toISOString();
 }
 
 test.each([
@@ -43,6 +44,14 @@ test.each([
   "Sat 2026-12-26 18:50:39 UTC",
   "Saturday, December 26, 2026 6:50:39pm GMT",
   "Sat Dec 26 2026 19:50:39 GMT+0100 (Central European Standard Time)",
+  "2026-12-26 18:50:39 (UTC)",
+  "2026-12-26 18:50:39( utc )",
+  "2026-12-26 13:50:39 (America/New_York)",
+  "2026-12-26 20:50:39 (UTC+2)",
+  "Sat, 26 Dec 2026 13:50:39 -0500 (EST)",
+  "2026-12-26T12:50:39-06:00 (CST)",
+  "2026-12-26T13:50:39-05:00[America/New_York]",
+  "Dec 26, 2026, 6:50:39\u202fPM UTC",
   "2h19m21s ago",
   "2 hours 19 minutes 21 seconds ago",
   "-8361s",
@@ -60,11 +69,8 @@ test.each([
   ["2026-07-01 12:00", "2026-07-01T10:00:00.000Z"],
   ["2026-10-25 02:30 CEST", "2026-10-25T00:30:00.000Z"],
   ["2026-10-25 03:00", "2026-10-25T02:00:00.000Z"],
-  ["000000000000042.20260301T120000.000Z.full", '{"kind":"revision","revision":42}'],
-  [
-    "s3://b/p/000000000000043-000000000000057.20260301T120001.000Z.changes",
-    '{"kind":"revision","revision":57}',
-  ],
+  ["2026-03-01T24:00Z", "2026-03-02T00:00:00.000Z"],
+  ["2026-10-25T02:30+01:00[Europe/Berlin]", "2026-10-25T01:30:00.000Z"],
 ])("%j is %s", (word, expected) => {
   expect(read(word)).toBe(expected);
 });
@@ -77,7 +83,7 @@ test.each([
   ["01.03.26 12:00", "the order of day and month"],
   ["2026-02-30 12:00", "there is no such day"],
   ["0026-02-03 12:00", "there is no such day"],
-  ["2026-03-01 24:00", "there is no such time of day"],
+  ["2026-03-01 24:00:00.001", "there is no such time of day"],
   ["2026-03-01 12:60", "there is no such time of day"],
   ["2026-03-01 12:00:60", "there is no such time of day"],
   ["2026-03-01 13:00 PM", "there is no such hour"],
@@ -89,13 +95,40 @@ test.each([
   ["2026-03-01 12:00 XYZ", '"XYZ" is no time zone'],
   ["2026-03-01 12:00 Mars/Olympus", '"Mars/Olympus" is no time zone'],
   ["2026-03-01 12:00 +15", "there is no such offset"],
-  ["10m", "a duration needs a direction"],
-  ["now", "for the latest moment"],
+  ["2026-03-01 12:00 (Eastern Time)", '"Eastern Time" is no time zone'],
+  ["2026-03-01 12:00 (CST)", "several zones are called CST"],
+  ["2026-03-01 12:00 +01:00 (UTC)", "its offset is not that of UTC"],
+  ["2026-03-01 12:00 EST (UTC)", "its offset is not that of UTC"],
+  ["2026-03-01 12:00 +0100 EST", "its offset is not that of EST"],
+  ["2026-07-01T12:00+01:00[Europe/Berlin]", "its offset is not that of Europe/Berlin"],
+  ["1798311039", "a Unix time begins with @: @1798311039"],
+  ["1798311039000", "a Unix time begins with @: @1798311039000"],
   ...["", "0", "noon", "@", "@-1", "10 ago", "1 month ago", "99999d ago", "2026-03-01 1 12:00"].map(
     (word) => [word, ""],
   ),
 ])("%j is refused: %s", (word, problem) => {
   expect(read(word)).toStartWith(`refused: ${problem}`);
+});
+
+test.each([
+  ["2026-12-26 18:50:39+00:00", "2026-12-26T18:50:39.000Z"],
+  ["2026-12-26 19:50:39 Europe/Berlin", "2026-12-26T18:50:39.000Z"],
+  ["2026-12-26 18:50:39", "refused: it has no time zone; write the offset, like +01:00"],
+  ["2026-12-26 18:50 IST", "refused: several zones are called IST; write the offset, like +01:00"],
+  ["10m ago", "refused: it depends on when it is read"],
+])("in a file, %j is %s", (word, expected) => {
+  expect(read(word, "file")).toBe(expected);
+});
+
+test("a restore also takes the name of a backup file, and explains other words", () => {
+  const changes = "s3://b/p/000000000000043-000000000000057.20260301T120001.000Z.changes";
+  expect(momentOf(changes)).toEqual({ kind: "revision", revision: 57 });
+  expect(momentOf("000000000000042.20260301T120000.000Z.full").revision).toBe(42);
+  expect(momentOf("@1798311039")).toEqual({ kind: "time", timeMs: 1_798_311_039_000 });
+  expect(() => momentOf("10m")).toThrow("a duration needs a direction: '10m ago'");
+  expect(() => momentOf("now")).toThrow("for the latest moment");
+  expect(() => momentOf("2026-03-01")).toThrow("it has no time of day");
+  expect(() => momentOf("noon")).toThrow("expected a revision");
 });
 
 test("an abbreviation with several meanings is that of the local zone", () => {

@@ -1,5 +1,6 @@
 /** `client import` of JSON as people and other stores write it. */
 import { describe, expect, test } from "bun:test";
+import { parseExportLine } from "../../../src/backup/export-format.ts";
 import { JsonRecords, recordCharactersMax } from "../../../src/backup/json-records.ts";
 import { toBinaryString } from "../../../src/base/bytes.ts";
 import { client, FakeCluster } from "./client-support.ts";
@@ -42,6 +43,7 @@ test.each([
     '{"port":80,"2":[1e400,null,"a, b\\""],"value":1}',
   ],
   ['{"b64":"/wA="}', "\xff\0"],
+  ['{"b64":"/wA=","file":"a"}', '{"b64":"/wA=","file":"a"}'],
 ])("the value %s is stored as %j", async (json, k) => {
   expect((await importText(`{"x":{"value":0}, "value" : ${json} ,"key":"k"}`)).keys).toEqual({ k });
 });
@@ -186,5 +188,58 @@ test.each([
     exit: 2,
     stderr: expect.stringContaining(message),
     keys: {},
+  });
+});
+
+describe("the expiry of a record", () => {
+  const record = (fields: object): string => JSON.stringify({ key: "k", value: "v", ...fields });
+  const expiresAt = Date.parse("2040-01-31T17:00:00Z");
+
+  test.each([
+    [{ ttlMs: 60_000 }, { id: 0, ttlMs: 60_000 }],
+    [{ ttlMs: "60000" }, { id: 0, ttlMs: 60_000 }],
+    [
+      { ttlMs: "1m", lease: 7 },
+      { id: 7, ttlMs: 60_000 },
+    ],
+    [{ ttlMs: 0 }, undefined],
+    [{ ttlMs: null, expiresAt: null }, undefined],
+    [
+      { expiresAt, lease: 7 },
+      { id: 0, ttlMs: 0, expiresAt },
+    ],
+    [{ expiresAt: "2040-01-31 17:00:00+00:00" }, { id: 0, ttlMs: 0, expiresAt }],
+    [{ expiresAt: "2040-01-31T18:00:00+0100" }, { id: 0, ttlMs: 0, expiresAt }],
+  ])("%j is %j", (fields, lease) => {
+    expect(parseExportLine(record(fields)).lease).toEqual(lease);
+  });
+
+  test.each([
+    [{ ttlMs: "1M" }, 'an invalid "ttlMs": M can be a minute or a month'],
+    [{ ttlMs: true }, 'an invalid "ttlMs": write milliseconds'],
+    [{ ttlMs: -1 }, "line 1 is invalid"],
+    [{ expiresAt: "2040-02-30T17:00:00Z" }, 'an invalid "expiresAt": there is no such day'],
+    [{ expiresAt: "2040-01-31 17:00" }, 'an invalid "expiresAt": it has no time zone'],
+    [{ expiresAt: "soon" }, 'an invalid "expiresAt": write milliseconds since 1970'],
+    [{ expiresAt: {} }, 'an invalid "expiresAt": write milliseconds since 1970'],
+  ])("%j is refused", async (fields, cause) => {
+    const stderr = expect.stringContaining(cause);
+    expect(await importText(record(fields))).toEqual({ exit: 2, stderr, keys: {} });
+  });
+
+  test("a key with only a TTL gets a lease", async () => {
+    const cluster = new FakeCluster();
+    await client(["import", "-"], { cluster, stdin: record({ ttlMs: 60_000 }) });
+    const { items } = JSON.parse((await client(["lease", "ls", "--json"], { cluster })).stdout);
+    expect(items).toMatchObject([{ ttlMs: 60_000, keys: 1 }]);
+  });
+
+  test.each([
+    [{ lease: 7 }, "warning: leases are not imported: 1 key with a lease will not expire"],
+    [{ ttl: 60 }, "1 key with another field for it will not expire"],
+    [{ expires_at: expiresAt }, "1 key with another field for it will not expire"],
+  ])("%j causes a warning", async (fields, warning) => {
+    expect((await importText(record(fields))).stderr).toContain(warning);
+    expect((await importText(record({ ttl: null, lease: 0, bottle: 1 }))).stderr).toBe("");
   });
 });

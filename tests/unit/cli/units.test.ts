@@ -2,11 +2,15 @@
 import { expect, test } from "bun:test";
 import { formatDuration, parseDuration } from "../../../src/base/duration.ts";
 import {
+  duration,
+  durationIn,
   formatSize,
+  moment,
   parseCount,
   parseNodeList,
   parseNodeName,
   parseSize,
+  parseValue,
 } from "../../../src/cli/args/flag-values.ts";
 import { closestMatch, editDistance } from "../../../src/cli/args/usage-errors.ts";
 import { fc } from "../../harness/properties.ts";
@@ -124,4 +128,27 @@ test("swapping two adjacent letters has distance 1", () => {
   expect(editDistance("ab", "ba")).toBe(1);
   expect(editDistance("kitten", "sitting")).toBe(3);
   expect(editDistance("", "abc")).toBe(3);
+});
+
+test.each([
+  ["30", "the number needs a unit"],
+  ["-5s", "a duration cannot be negative"],
+  ["1M", "M can be a minute or a month"],
+  ["2 months", "months and years vary in length"],
+  ["1y", "months and years vary in length"],
+  ["P1M", "months and years vary in length"],
+  ["1,5s", "a comma can separate thousands or decimals"],
+  ["1:30", "a colon does not tell hours from minutes"],
+  ["soon", "expected a duration"],
+])("a flag refuses the duration %p: %s", (value, cause) => {
+  for (const type of [duration, durationIn({ min: 1, max: 1000 })])
+    expect(() => parseValue(type, { source: "--ttl", value })).toThrow(`(${cause}`);
+});
+
+test.each([
+  ["10m", "it is a duration"],
+  ["2040-02-30 12:00Z", "there is no such day"],
+  ["1970-01-02 12:00Z", "expected a date with a time of day from 1974 to 3999"],
+])("a flag refuses the moment %p: %s", (value, cause) => {
+  expect(() => parseValue(moment, { source: "--expires-at", value })).toThrow(`(${cause}`);
 });

@@ -252,6 +252,10 @@ function formatRemarks(remarks: ImportRemarks): readonly string[] {
       `leases are not imported: ${keys(leases)} with a lease will not expire, and locks among them stay held`,
     ],
     [
+      remarks.unknownExpiries,
+      `only the fields "ttlMs" and "expiresAt" set an expiry: ${keys(remarks.unknownExpiries)} with another field for it will not expire`,
+    ],
+    [
       withoutValue,
       `${keys(withoutValue)} of etcd had no value, as after --keys-only; the value is now empty`,
     ],
@@ -286,7 +290,8 @@ async function checkInput(
   input: AsyncIterable<Uint8Array>,
   skippedLines: number,
 ) {
-  let [keys, lines] = [0, 0];
+  let keys = 0;
+  let lines = 0;
   const reading = new Reading(args.format);
   for await (const { puts, line } of readBatches(input, reading, skippedLines)) {
     keys += puts.length;

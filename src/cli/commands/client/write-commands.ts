@@ -1,7 +1,6 @@
 /** `client put`, `del`, `cas`, `incr`, `mput`, `txn` and `compact`, and `client outcome` for a write without a response. */
 
 import { createReadStream } from "node:fs";
-import { parseMoment } from "../../../backup/moment.ts";
 import { concat, emptyBytes } from "../../../base/bytes.ts";
 import { errorMessage, exitCodes, OperatorError } from "../../../base/error.ts";
 import { noRevision } from "../../../base/ids.ts";
@@ -16,7 +15,6 @@ import {
   storeLimits,
 } from "../../../store/operations/command.ts";
 import { operationToSexp, parseOperation } from "../../../store/operations/sexpr.ts";
-import { expiryRule, isValidExpiry } from "../../../store/operations/validation.ts";
 import {
   argument,
   duration,
@@ -25,6 +23,7 @@ import {
   flag,
   keyType,
   leaseId,
+  moment,
   option,
   optionalArgument,
   rangeEndType,
@@ -44,16 +43,6 @@ import { execute, executeExpecting, runOperation } from "./run-operation.ts";
 
 const keyDescription = "Key of 1 byte to 1.5 MiB";
 
-const expiryMoment: ValueType<number> = {
-  valueHint: "time",
-  parse(text) {
-    const moment = parseMoment(text, { unixMs: Date.now() });
-    return moment.kind === "time" && isValidExpiry(moment.timeMs) ? moment.timeMs : null;
-  },
-  expected: `a date with a time of day ${expiryRule}, like "2030-01-31 18:00" (local), 2030-01-31T17:00Z or @1896109200`,
-  example: "2030-01-31T17:00Z",
-};
-
 export const putCommand = command({
   description: "Write a key.",
   args: {
@@ -67,7 +56,7 @@ export const putCommand = command({
       revisionType,
     ),
     ttl: option("Delete the key after this time, like 30s", duration),
-    "expires-at": option("Delete the key at this time, like 2030-01-31T17:00Z", expiryMoment),
+    "expires-at": option("Delete the key at this time, like 2030-01-31T17:00Z", moment),
     lease: option("Delete the key when this lease expires", leaseId),
     "keep-value": flag("Change only the TTL or lease of a key that exists"),
     "keep-lease": flag("Change only the value of a key that exists"),
@@ -242,7 +231,7 @@ export const incrCommand = command({
     key: argument(keyDescription, keyType),
     by: optionalArgument("Increment (default: 1)", increment),
     ttl: option("If this creates the key, delete it after this time, like 1m", duration),
-    "expires-at": option("If this creates the key, delete it at this time", expiryMoment),
+    "expires-at": option("If this creates the key, delete it at this time", moment),
     ...writeArgs,
   },
   examples: {

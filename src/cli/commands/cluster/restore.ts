@@ -1,20 +1,21 @@
 /** `cluster restore`: makes the keys of a cluster, or those with a prefix, equal to those of one moment of a backup. */
-import { formatTime } from "../../../backup/backup-file.ts";
+import { formatTime, parseBackupFileName } from "../../../backup/backup-file.ts";
 import { formatSpan } from "../../../backup/catalog.ts";
 import type { Difference } from "../../../backup/difference.ts";
 import { verifyBackup } from "../../../backup/load.ts";
-import { type Moment, parseMoment } from "../../../backup/moment.ts";
+import type { Moment } from "../../../backup/moment.ts";
 import { formatAccess } from "../../../backup/restore/access.ts";
 import { abandonRestore, restoreBackup } from "../../../backup/restore/restore.ts";
 import { storeWord } from "../../../backup/stores.ts";
 import { type BackupTarget, chooseStore } from "../../../backup/target.ts";
 import { formatBytes } from "../../../base/byte-size.ts";
 import { keyJson } from "../../../base/bytes.ts";
-import { formatDuration } from "../../../base/duration.ts";
+import { formatDuration, parseDuration } from "../../../base/duration.ts";
+import { parseMoment } from "../../../base/moment.ts";
 import { explainRestore } from "../../../client/restore-mark.ts";
 import { argument, flag, keyType, option, text } from "../../args/flag-values.ts";
 import { pickExclusive } from "../../args/parse-args.ts";
-import { invalidValue, usageError } from "../../args/usage-errors.ts";
+import { invalidValue } from "../../args/usage-errors.ts";
 import { type CommandContext, type CommandInput, command } from "../../command.ts";
 import { formatKey, pluralize, roundMs, shellQuote } from "../../output/format-values.ts";
 import { createProgress, formatShare } from "../../output/progress.ts";
@@ -23,20 +24,25 @@ import { clientArgs, type OperationScope, withConnection } from "../client/conte
 import { atRevision } from "../client/read-commands.ts";
 import { storeType, targetType } from "./backup.ts";
 
-function momentOf(word: string | undefined): Moment {
+/** The name of a backup file stands for its last revision. */
+export function momentOf(word: string | undefined): Moment {
   if (word === undefined) return { kind: "latest" };
-  const revision = atRevision.parse(word);
+  const file = parseBackupFileName(word.trim().split(/[/\\]/).at(-1)!);
+  const revision = file?.to ?? atRevision.parse(word);
   if (revision !== null) return { kind: "revision", revision };
   const moment = parseMoment(word, { unixMs: Date.now() });
-  if (moment.kind !== "invalid") return moment;
-  const { details } = invalidValue({
+  if (moment.kind === "time") return moment;
+  let { problem } = moment;
+  if (/^now$/i.test(word)) problem = "for the latest moment of the backup, leave out --at";
+  if (parseDuration(word)) problem = `a duration needs a direction: '${word} ago'`;
+  throw invalidValue({
     source: "--at",
     value: word,
     expected:
       "a revision, the name of a backup file, or a time like '2026-03-01 12:00 UTC', @1772366400 or '10m ago'",
+    problem,
     example: "--at 2026-03-01T12:00:00Z",
   });
-  throw usageError({ ...details, reason: moment.problem ?? details.reason });
 }
 
 /** `2026-03-01T12:00:00.000Z, 10m ago` */
