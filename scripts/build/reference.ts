@@ -35,6 +35,13 @@ async function exportsOf(project: Project, file: string): Promise<readonly Expor
   return exports;
 }
 
+/** docs/compatibility.md says what each feature level lacks. Editors still show these sentences. */
+const withoutLevels = (comment: string): string =>
+  comment.replaceAll(/\s+Needs\s+feature\s+level\s+\d\./g, "");
+
+const textOfComment = (comment: string): string =>
+  withoutLevels(comment.replaceAll(/^\/\*\* ?|\s*\*\/$|^ *\*(?!\/) ?/gm, "").trim());
+
 /** The declaration without its comment. TypeScript indents it by four spaces a level. */
 function codeOf(node: Node): string {
   const text = node.getText(node.getSourceFile()).replace(/^export (declare )?/, "");
@@ -42,13 +49,22 @@ function codeOf(node: Node): string {
   return text.replaceAll(`\n${indent}`, "\n").replaceAll(/^( +)\1/gm, "$1");
 }
 
+/** Leaves out what the introduction says once, and gives the fields line comments. */
+const shorten = (code: string): string =>
+  code
+    .replaceAll(/^( *)readonly (?=[\w"])/gm, "$1")
+    .replaceAll("options?: CallOptions)", "options?)")
+    .replaceAll(/^( *)(\/\*\*[\s\S]*?\*\/)/gm, (_, indent: string, comment: string) =>
+      textOfComment(comment).replaceAll(/^/gm, `${indent}// `),
+    );
+
 /** Null if there is no comment. */
 function commentOf(node: Node): string | null {
   const comment = node.jsDoc?.at(-1)?.getText(node.getSourceFile());
-  return comment?.replaceAll(/^\/\*\* ?|\s*\*\/$|^ *\*(?!\/) ?/gm, "").trim() ?? null;
+  return comment === undefined ? null : textOfComment(comment);
 }
 
-const codeBlock = (code: string): string => `\`\`\`ts\n${code}\n\`\`\``;
+const codeBlock = (code: string): string => `\`\`\`ts\n${shorten(code)}\n\`\`\``;
 
 /** What a program calls first comes first. */
 function rankOf({ node }: Export): number {
@@ -67,8 +83,9 @@ function describeExport({ name, node }: Export): readonly string[] {
   const members = node.members.filter(
     (member) => !/^(#|private |\[|readonly name\b)/.test(codeOf(member)),
   );
-  const first = codeBlock(code.slice(0, code.indexOf(" {")));
-  return [...heading, first, ...describeMembers(name, members)];
+  const head = code.slice(0, code.indexOf(" {"));
+  const signature = head === `class ${name}` ? [] : [codeBlock(head)];
+  return [...heading, ...signature, ...describeMembers(name, members)];
 }
 
 /** Signatures of one method without a comment follow the one that has it. */
@@ -81,7 +98,8 @@ function describeMembers(className: string, members: readonly Node[]): readonly 
     const comment = commentOf(member);
     if (name !== lastName) parts.push(`#### ${className}.${name}`);
     if (comment !== null) parts.push(comment, codeBlock(code));
-    else if (name === lastName) parts.push(parts.pop()!.replace(/\n```$/, `\n${code}\n\`\`\``));
+    else if (name === lastName)
+      parts.push(parts.pop()!.replace(/\n```$/, `\n${shorten(code)}\n\`\`\``));
     else missing.push(`${className}.${name}`);
     lastName = name;
   }
@@ -93,6 +111,7 @@ const missing: string[] = [];
 const parts = [
   "# Reference of the library",
   "All exports, from the comments of the code (`bun run build reference`). The [guides](../README.md#guides) have an example of each call.",
+  "Fields are read-only, and `options?` without a type is [`CallOptions`](#calloptions). [Compatibility](../compatibility.md#below-the-latest-level) says which calls need an upgraded cluster.",
 ];
 writeDeclarations(folder);
 const api = new API({ cwd: folder });
