@@ -27,6 +27,7 @@ export type {
 } from "./library/named-keys.ts";
 export type { Range } from "./library/range.ts";
 export type { HistoryOptions, ListOptions, Version } from "./library/reads.ts";
+export type { CutJob, DisposeOptions } from "./library/recipes/disposal.ts";
 export type { Mirror, MirrorOptions, MirrorUpdate } from "./library/recipes/mirror.ts";
 export { type JobError, PermanentError } from "./library/recipes/queue/job-errors.ts";
 export type { JobList, JobListOptions } from "./library/recipes/queue/job-list.ts";

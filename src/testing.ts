@@ -106,7 +106,10 @@ export class TestCluster {
     const boat = await Boat.open(target, options.timeoutMs);
     // A paused client cannot release anything, and time does not pass for it.
     const dispose = boat.dispose.bind(boat);
-    boat.dispose = async () => (machine.isPaused ? boat.close() : dispose());
+    boat.dispose = ((...options: []) => {
+      if (machine.isPaused) boat.close();
+      return dispose(...options);
+    }) as Boat["dispose"];
     this.#machines.set(boat, machine);
     return boat;
   }

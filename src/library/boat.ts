@@ -35,6 +35,7 @@ import { requestsBelow } from "./namespace.ts";
 import type { Range } from "./range.ts";
 import type { HistoryOptions, ListOptions, Version } from "./reads.ts";
 import * as reads from "./reads.ts";
+import { type CutJob, type DisposeOptions, windDown } from "./recipes/disposal.ts";
 import type { Host } from "./recipes/host.ts";
 import { Mirror, type MirrorOptions } from "./recipes/mirror.ts";
 import { Queue } from "./recipes/queue/queue.ts";
@@ -108,7 +109,8 @@ export class Boat {
           supports: (feature) => calls.connection.supports(feature),
           unixMs: machine.unixMs ?? Date.now,
         },
-        ...{ turns: new Turns(), workers: new Set() },
+        turns: new Turns(),
+        workers: { running: new Set(), isDisposing: false },
       };
       return;
     }
@@ -450,16 +452,18 @@ export class Boat {
   }
 
   /**
-   * The orderly end, as with `await using`: stops the workers of queues, aborts the work under the locks of this client and waits for it, releases its locks and
-   * leases, and closes it. Keys with `ttlMs` stay. An embedded node hands over its leadership, and stops.
+   * The orderly end, as with `await using`. It lets running jobs finish, aborts the work under the
+   * locks of this client and waits for it, releases its locks and leases, and closes it. Keys with
+   * `ttlMs` stay. An embedded node hands over its leadership, and stops. With options, it returns
+   * the jobs that it had to cut off; these run again.
    */
-  async dispose(): Promise<void> {
-    if (this.#root !== this) return;
+  dispose(options: DisposeOptions): Promise<{ cutJobs: CutJob[] }>;
+  dispose(): Promise<void>;
+  async dispose(options?: DisposeOptions): Promise<unknown> {
+    const resultOf = (cutJobs: CutJob[]) => (options === undefined ? undefined : { cutJobs });
+    if (this.#root !== this) return resultOf([]);
     try {
-      // Their jobs can still need locks and leases.
-      const { workers } = this.#host;
-      if (workers.size > 0) await Promise.all([...workers].map((worker) => worker.stop()));
-      await this.#holdings.releaseAll();
+      return resultOf(await windDown(this.#host, this.#holdings, options ?? {}));
     } finally {
       this.close();
       await this.#calls.nodeStopped;

@@ -1,13 +1,11 @@
 /** The locks and the leases of one client, and their orderly end. */
 
-import { addMs } from "../base/ids.ts";
 import type { StorePin } from "../client/known-store.ts";
 import type { LockServices } from "../client/locks/lock-client.ts";
 import { type LockName, queuePrefix, waiterKey } from "../client/locks/lock-queue.ts";
 import { holderOf } from "../connection/client.ts";
 import { lockServicesOf } from "../connection/lock-runner.ts";
 import { noLease, storeLimits } from "../store/operations/command.ts";
-import { addAbortListener } from "./abort.ts";
 import {
   argumentError,
   checkArgument,
@@ -21,6 +19,7 @@ import { encodeValue, isLongerThan } from "./entry.ts";
 import { BoatError, closedError, replyError } from "./errors.ts";
 import { Lease } from "./lease.ts";
 import { type Held, Lock, type LockOptions, lockLostError } from "./lock.ts";
+import { sleep } from "./recipes/host.ts";
 import { isTraced, traced } from "./tracing.ts";
 
 type Work<T> = (held: Held) => T | Promise<T>;
@@ -45,7 +44,7 @@ export class Holdings {
   /** The leases that are being requested. */
   readonly #grants = new Set<Promise<unknown>>();
   #isDisposing = false;
-  #disposal: Promise<void> | null = null;
+  #releases: Promise<unknown> | null = null;
 
   constructor(calls: Calls) {
     this.#calls = calls;
@@ -87,12 +86,23 @@ export class Holdings {
   }
 
   /** Does not fail: what cannot be released ends with its TTL. */
-  releaseAll(): Promise<void> {
+  async releaseAll(limits?: {
+    readonly workMs: number;
+    readonly releaseMs: number;
+  }): Promise<void> {
+    const { closed, timeoutMs } = this.#calls;
     this.#isDisposing = true;
-    // The listeners of the aborted signals can call this again, before `#disposal` is set.
     for (const lock of this.#locks) lock.abort();
-    this.#disposal ??= this.#releaseAll();
-    return this.#disposal;
+    // Work that winds down can rely on the leases, and on locks without a function.
+    const running = [...this.#works.values(), ...this.#grants];
+    if (running.length > 0)
+      await this.#waitFor(
+        Promise.allSettled(running),
+        limits?.workMs ?? Math.max(windDownMs, timeoutMs),
+      );
+    if (closed.aborted) return;
+    this.#releases ??= this.#release();
+    await (limits === undefined ? this.#releases : this.#waitFor(this.#releases, limits.releaseMs));
   }
 
   async #hold<T>(
@@ -182,31 +192,18 @@ export class Holdings {
     return lease;
   }
 
-  /** Work that winds down can rely on the leases, and on locks without a function. So they are released last. */
-  async #releaseAll(): Promise<void> {
-    if (this.#calls.closed.aborted) return;
-    await this.#waitFor([...this.#works.values(), ...this.#grants]);
-    if (this.#calls.closed.aborted) return;
-    // A lock whose work still runs is not released. It ends with its TTL, as if the process had died.
+  /** A lock whose work still runs is not released. It ends with its TTL, as after a crash. */
+  #release(): Promise<unknown> {
     const locks = [...this.#locks].filter((lock) => !this.#works.has(lock));
-    await Promise.allSettled([
+    return Promise.allSettled([
       ...locks.map((lock) => lock.release()),
       ...[...this.#leases].map((lease) => lease.abortAndRevoke()),
     ]);
   }
 
-  async #waitFor(running: readonly Promise<unknown>[]): Promise<void> {
-    if (running.length === 0) return;
-    const { client, machine, closed, timeoutMs } = this.#calls;
-    let cancel = (): void => undefined;
-    const ended = new Promise<unknown>((resolve) => {
-      const deadline = addMs(client.now, Math.max(windDownMs, timeoutMs));
-      cancel = client.clock.scheduleAt(deadline, () => resolve(undefined));
-      addAbortListener(closed, () => resolve(undefined));
-      void Promise.allSettled(running).then(resolve);
-    });
-    await machine.wait(ended);
-    cancel();
+  #waitFor(until: Promise<unknown>, ms: number): Promise<unknown> {
+    const { client, machine, closed } = this.#calls;
+    return machine.wait(sleep({ clock: client.clock, closed }, ms, { until }));
   }
 }
 

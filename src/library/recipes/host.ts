@@ -8,6 +8,7 @@ import type { Feature } from "../../connection/features.ts";
 import { addAbortListener } from "../abort.ts";
 import type { KeyCalls } from "../key-calls.ts";
 import type { Watch, WatchOptions } from "../watch.ts";
+import type { Workers } from "./disposal.ts";
 import type { Turns } from "./turns.ts";
 
 /** @internal */
@@ -45,7 +46,7 @@ export type Host = {
   readonly unixMs: () => number;
   readonly turns: Turns;
   /** `dispose` of the client stops them. */
-  readonly workers: Set<{ stop(): Promise<void> }>;
+  readonly workers: Workers;
 };
 
 /** @internal Pause before background work is tried again after an error. */
@@ -75,7 +76,7 @@ export function callOnAbort(
 
 /** @internal Waits for this time, or until the signal is aborted or the promise has settled. Returns whether the promise has. */
 export async function sleep(
-  host: Host,
+  host: Pick<Host, "clock" | "closed">,
   ms: number,
   {
     signal,

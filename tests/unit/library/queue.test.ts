@@ -317,7 +317,11 @@ test("a job that ends each of its workers is failed", async () => {
     await t.cluster.advance(300);
   }
   expect(await t.boat.queue("q").failed()).toMatchObject([
-    { id: "poison", error: "its worker died or lost the lease 10 times" },
+    {
+      id: "poison",
+      error:
+        "its worker died or lost the lease 10 times: the handler may crash its process, or block the event loop for longer than `ttlMs`",
+    },
   ]);
 });
 

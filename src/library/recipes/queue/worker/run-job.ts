@@ -47,6 +47,8 @@ export type Runner = {
 export type OnHandled = (waitsForRoom: boolean) => void;
 
 const backoffMsMax = 3_600_000;
+/** As in BullMQ, this backoff ends the attempts. */
+const noRetry = -1;
 /** After this many conflicts, an attempt has failed. */
 const conflictsMax = 10;
 const conflictBackoff = { firstMs: 4, maxMs: 1000 };
@@ -63,6 +65,8 @@ export class JobRun {
   /** Of the last run of the handler. */
   #tx!: Tx;
   #result: unknown;
+  /** A handler that has taken its signal can return early when that is aborted. */
+  #hasSignal = false;
 
   constructor(runner: Runner, taken: TakenJob, onHandled: OnHandled) {
     this.#runner = runner;
@@ -87,11 +91,20 @@ export class JobRun {
 
   async #work(tx: Tx): Promise<void> {
     const [{ host, handler, settings, reports }, taken] = [this.#runner, this.#taken];
-    const { signal } = taken;
+    const getSignal = (): AbortSignal => {
+      this.#hasSignal = true;
+      return taken.signal;
+    };
     const progress = (value: unknown): Promise<void> =>
       taken.setProgress(value).then(() => undefined, reports.onError);
     this.#tx = tx;
-    const running = handler(taken.toJob(), { signal, tx, progress });
+    const running = handler(taken.toJob(), {
+      get signal() {
+        return getSignal();
+      },
+      tx,
+      progress,
+    });
     const { runTimeoutMs } = settings;
     if (runTimeoutMs === Number.POSITIVE_INFINITY) {
       this.#result = await running;
@@ -113,6 +126,9 @@ export class JobRun {
   async #commit(conditions: TxnCondition[], steps: AnyTxnStep[]): Promise<boolean> {
     const [{ host, keys, completions, fullStore, reports }, taken] = [this.#runner, this.#taken];
     const { record } = taken;
+    if (taken.isCut) return await taken.giveBack().then(() => true);
+    const isWhole = !(this.#hasSignal && taken.signal.aborted);
+    taken.abortIfLate();
     // A handler that adds its next run under its own id hands the id over.
     const isAddedAgain = steps.some(
       (step) => "unique" in step && step.unique === keys.id + record.id,
@@ -125,7 +141,10 @@ export class JobRun {
       const after = isAddedAgain ? [] : keepSteps(keys, record, value);
       if (!isKept && value !== null && announcesResults(host))
         after.push(resultStep(keys, record.id, value));
-      const outcome = await taken.complete(conditions, [...before, ...steps, ...after], send);
+      const outcome = await taken.complete(conditions, [...before, ...steps, ...after], {
+        send,
+        isWhole,
+      });
       if (typeof outcome === "string") return outcome;
       if (record.isRecent && after.length > 1) this.#runner.onKeptRecent(value!.length);
       this.#tx.jobs.onCommitted(outcome.slice(0, before.length + steps.length));
@@ -143,20 +162,16 @@ export class JobRun {
       storedBytes: taken.original.bytes.length,
     };
     const value = encodeCompleted(record, kept);
-    let outcome = await complete(value, conditions.length === 0 ? shared : alone).catch(
-      async (error: unknown) => {
-        if (!isFullError(error)) throw error;
-        const smaller =
-          (await unlessFull(complete(encodeBare(record)))) ?? (await unlessFull(complete(null)));
-        if (smaller === null && fullStore.count === 0)
-          reports.onSetback(
-            error,
-            taken,
-            "and others that must write wait until the store has room",
-          );
-        return smaller;
-      },
-    );
+    // After a block, the job keeps its place in this worker, which would otherwise take it again.
+    const isShared = conditions.length === 0 && taken.blockError === null;
+    let outcome = await complete(value, isShared ? shared : alone).catch(async (error: unknown) => {
+      if (!isFullError(error)) throw error;
+      const smaller =
+        (await unlessFull(complete(encodeBare(record)))) ?? (await unlessFull(complete(null)));
+      if (smaller === null && fullStore.count === 0)
+        reports.onSetback(error, taken, "and others that must write wait until the store has room");
+      return smaller;
+    });
     if (outcome === null) {
       const retried = fullStore.retry(() => complete(value));
       this.#onHandled(true);
@@ -165,8 +180,12 @@ export class JobRun {
       if (outcome === null || outcome === "conflict")
         return await taken.giveBack().then(() => true);
     }
-    if (outcome === "left" && taken.loss === "lost")
-      reports.onSetback(taken.signal.reason, taken, "has run, but is not completed");
+    if (outcome === "left" && taken.loss === "lost" && !taken.isCut)
+      reports.onSetback(
+        taken.blockError ?? taken.signal.reason,
+        taken,
+        "has run, but is not completed",
+      );
     return outcome !== "conflict";
   }
 
@@ -187,8 +206,10 @@ export class JobRun {
   async #onThrown(thrown: unknown): Promise<void> {
     const [{ host, settings, reports }, taken] = [this.#runner, this.#taken];
     if (taken.loss === "cancelled") return;
+    if (taken.isCut) return await taken.giveBack();
     if (taken.loss === "lost") {
-      reports.onRetried(thrown, taken);
+      if (taken.blockError === null) reports.onRetried(thrown, taken);
+      else reports.onSetback(taken.blockError, taken, "is aborted, and runs again");
       return await taken.giveBack();
     }
     if (isFullError(thrown)) {
@@ -197,11 +218,10 @@ export class JobRun {
     }
     const { failures, attempts = settings.attempts } = taken.record;
     if (failures + 1 >= attempts || isPermanent(thrown)) return await this.#fail(thrown);
+    const delayMs = this.#backoffMs(failures + 1, thrown);
+    if (delayMs === null) return await this.#fail(thrown);
     reports.onRetried(thrown, taken);
-    await taken.retryAfter(
-      this.#backoffMs(failures + 1, thrown),
-      describeThrown(thrown, failures + 1, host.unixMs()),
-    );
+    await taken.retryAfter(delayMs, describeThrown(thrown, failures + 1, host.unixMs()));
   }
 
   async #fail(thrown: unknown): Promise<void> {
@@ -211,15 +231,18 @@ export class JobRun {
     await taken.fail(described, settings.keepFailedMs);
   }
 
-  /** A function that fails is reported, and the default applies. */
-  #backoffMs(attempt: number, thrown: unknown): number {
+  /** null: the job has no further attempt. A function that fails is reported, and the default applies. */
+  #backoffMs(attempt: number, thrown: unknown): number | null {
     const { settings, reports } = this.#runner;
     const doubled = (firstMs: number): number =>
       Math.min(firstMs * 2 ** Math.min(attempt - 1, 32), Math.max(firstMs, backoffMsMax));
     const { backoffMs } = settings;
-    if (typeof backoffMs === "number") return doubled(backoffMs);
+    if (typeof backoffMs === "number") return backoffMs === noRetry ? null : doubled(backoffMs);
     try {
-      return checkDelay(backoffMs(attempt, thrown), { call: "work", name: "backoffMs()" });
+      const delayMs = backoffMs(attempt, thrown);
+      return delayMs === noRetry
+        ? null
+        : checkDelay(delayMs, { call: "work", name: "backoffMs()" });
     } catch (error) {
       reports.onError(error);
       return doubled(backoffMsDefault);

@@ -1,6 +1,7 @@
 /**
- * A job that a worker has taken: its key below `running/`, which is due when its lease ends. A renewal replaces the key by a later
- * one. Every change requires that the key is still there, so only one worker can complete the job, and only once.
+ * A job that a worker has taken: its key below `running/`, which is due when its lease ends. A
+ * renewal replaces the key by a later one. Every change deletes the one key of the job, and
+ * requires that it is still there. So only one worker can complete the job, and only once.
  */
 import {
   parseRunning,
@@ -27,10 +28,13 @@ import {
   rankOf,
   unlessFull,
 } from "../jobs.ts";
-import { type Change, sendChange } from "./completions.ts";
+import { type Change, sendChange, untilAnswered } from "./completions.ts";
+import type { LongLeases } from "./long-leases.ts";
 
 const progressLimit: JsonLimit = { lengthMax: 10_000, rule: "at most 10000 characters of JSON" };
 const lateText = "its lease was not renewed in time";
+/** A timer that is late by this part of the lease shows that the event loop was blocked. */
+const blockedFractionMin = 1 / 10;
 
 type Send = (change: Change) => Promise<AnyTxnResult>;
 
@@ -50,6 +54,11 @@ export class TakenJob {
   record: JobRecord;
   /** Why the job has left this worker, or must leave it. */
   loss: "lost" | "cancelled" | null = null;
+  /** The worker stops, and has aborted the job. */
+  isCut = false;
+  /** Set if the lease has ended while the event loop was blocked. */
+  blockError: BoatError | null = null;
+  isCompleted = false;
   readonly original: Entry;
   readonly #host: Host;
   readonly #keys: QueueKeys;
@@ -63,7 +72,9 @@ export class TakenJob {
   #unsentProgress: Promise<unknown> | null = null;
   /** By the local clock. */
   #leaseEndsAt = Number.POSITIVE_INFINITY;
+  #timerAt = Number.POSITIVE_INFINITY;
   #cancelTimer = (): void => undefined;
+  #lease: { readonly ttlMs: number; readonly longLeases: LongLeases } | null = null;
 
   constructor(host: Host, keys: QueueKeys, entry: Entry) {
     this.#host = host;
@@ -95,39 +106,74 @@ export class TakenJob {
       : this.record.data;
   }
 
-  /** Renews the lease, which has begun no earlier than `since`, until the job leaves. If it is old, resolves after a first renewal. */
-  async hold(ttlMs: number, since: number): Promise<void> {
+  /**
+   * Renews the lease, which has begun no earlier than `since`, until the job leaves. If the lease
+   * is old or too short, resolves after a first renewal.
+   */
+  async hold(workerTtlMs: number, since: number, longLeases: LongLeases): Promise<void> {
     const now = this.#host.clock.now();
-    const isOld = now >= since + ttlMs / 2;
+    const ttlMs = longLeases.ttlMsOf(this.record) ?? workerTtlMs;
+    const renewsFirst = ttlMs !== workerTtlMs || now >= since + ttlMs / 2;
+    this.#lease = { ttlMs, longLeases };
     // Only once: on a cluster that is slower than that, the job would never begin.
-    if (isOld) await this.#renew(ttlMs);
-    this.#renewLater(ttlMs, isOld ? now : since);
+    if (renewsFirst) await this.#renew(ttlMs);
+    this.#renewLater(ttlMs, renewsFirst ? now : since);
   }
 
   #renewLater(ttlMs: number, renewedAt: number): void {
     if (this.#entry === null) return;
-    const host = this.#host;
     this.#leaseEndsAt = renewedAt + ttlMs;
     this.abortIfLate();
-    this.#cancelTimer = callAfter(host, renewedAt + ttlMs / 3 - host.clock.now(), async () => {
-      const sentAt = host.clock.now();
-      this.abortIfLate();
-      this.#cancelTimer = callAfter(host, this.#leaseEndsAt - sentAt, () => this.abort(lateText));
+    this.#setTimer(renewedAt + ttlMs / 3, async () => {
+      const sentAt = this.#host.clock.now();
+      this.#setTimer(this.#leaseEndsAt, () => this.abort(lateText));
       await this.#renew(ttlMs);
       this.#cancelTimer();
       this.#renewLater(ttlMs, sentAt);
     });
   }
 
-  /** After a pause of the process, other code can run before the timer of the lease, although another worker may have the job. */
+  #setTimer(at: number, call: () => void): void {
+    const now = this.#host.clock.now();
+    this.#timerAt = Math.max(at, now);
+    this.#cancelTimer = callAfter(this.#host, at - now, () => {
+      this.abortIfLate();
+      this.#timerAt = Number.POSITIVE_INFINITY;
+      return call();
+    });
+  }
+
+  /** Whether the store may return the job, although this worker can still renew or complete it. */
+  isLate(now: number): boolean {
+    return now >= this.#leaseEndsAt;
+  }
+
+  /** Resolves when the changes so far have their replies. */
+  get settled(): Promise<unknown> {
+    return this.#change;
+  }
+
+  /** After a pause of the process, other code can run before the timer of the lease. */
   abortIfLate(): void {
-    if (this.#host.clock.now() >= this.#leaseEndsAt) this.abort(lateText);
+    const now = this.#host.clock.now();
+    if (this.#lease === null || !this.isLate(now)) return;
+    const { ttlMs, longLeases } = this.#lease;
+    const blockedMs = Math.round(now - this.#timerAt);
+    if (blockedMs < ttlMs * blockedFractionMin) return this.abort(lateText);
+    longLeases.onBlocked(this.record, { blockedMs, ttlMs });
+    const reason = `its lease of ${ttlMs} ms has ended while the event loop was blocked or the process was suspended, for at least ${blockedMs} ms. Raise \`ttlMs\`, or compute in a worker thread`;
+    this.blockError ??= this.#lostError(reason);
+    this.abort(reason);
   }
 
   abort(reason: string): void {
     this.loss ??= "lost";
+    this.#aborted.abort(this.#lostError(reason));
+  }
+
+  #lostError(reason: string): BoatError {
     const text = `job ${JSON.stringify(this.record.id)} may run elsewhere: ${reason}`;
-    this.#aborted.abort(new BoatError(text, { code: "job-lost", applied: "no" }));
+    return new BoatError(text, { code: "job-lost", applied: "no" });
   }
 
   /** The job has no key any more. */
@@ -147,6 +193,7 @@ export class TakenJob {
   /** Ends the renewals. If the job has not left this worker yet, it returns when its lease ends. */
   drop(): void {
     this.#entry = null;
+    this.#timerAt = Number.POSITIVE_INFINITY;
     this.#cancelTimer();
   }
 
@@ -174,16 +221,46 @@ export class TakenJob {
     };
   }
 
-  /** Commits the steps with the deletion of the job. */
-  complete(conditions: TxnCondition[], steps: AnyTxnStep[], send: Send): Promise<Outcome> {
-    return this.#replace(() => steps, { conditions, send });
+  /**
+   * Commits the steps with the deletion of the job. `isWhole`: the handler has not ended early
+   * because of its signal.
+   */
+  complete(
+    conditions: TxnCondition[],
+    steps: AnyTxnStep[],
+    { send, isWhole }: { readonly send: Send; readonly isWhole: boolean },
+  ): Promise<Outcome> {
+    const completion = this.#replace(() => steps, { conditions, send }).then(async (first) => {
+      const mayWait = first === "left" && isWhole && this.blockError !== null;
+      const outcome = mayWait ? await this.#completeReturned(conditions, steps) : first;
+      this.isCompleted = typeof outcome !== "string";
+      return outcome;
+    });
+    this.#change = completion.catch(() => undefined);
+    return completion;
+  }
+
+  /** A job that was returned after its lease can be completed as long as no worker takes it. */
+  async #completeReturned(conditions: TxnCondition[], steps: AnyTxnStep[]): Promise<Outcome> {
+    const { root, boat } = this.#host;
+    const key = this.#returnedKey;
+    const entry = await root.get(key, untilAnswered);
+    if (entry === null) return "left";
+    const reply = await sendChange(boat, {
+      if: [markAbsolute({ key, revision: entry.revision }), ...conditions],
+      do: [markAbsolute({ delete: key }), ...steps],
+    });
+    return reply.succeeded ? reply.results.slice(1) : "left";
+  }
+
+  get #returnedKey(): string {
+    return returnedKey(this.#keys, this.original.key, rankOf(this.record));
   }
 
   /** Puts the job back at its place in the queue. */
   async giveBack(changes: Partial<JobRecord> = {}): Promise<void> {
-    const put = returnedKey(this.#keys, this.original.key, rankOf(this.record));
     const value = { ...this.record, progress: undefined, ...changes };
-    await this.#replace(() => [{ put, value }]);
+    await this.#replace(() => [{ put: this.#returnedKey, value }]);
   }
 
   /** `error`: that of an attempt which has failed. */
@@ -255,6 +332,7 @@ export class TakenJob {
       }
       if (this.#entry === null) return "left";
       if ((reply.results[0] as Entry | null | undefined)?.revision === revision) return "conflict";
+      this.abortIfLate();
       this.abort("its lease has ended, or it was cancelled");
       this.drop();
       return "left";

@@ -1,6 +1,7 @@
 /**
- * What every worker does besides its jobs: it returns jobs whose lease has ended, deletes completed jobs after their
- * time, and keeps delayed jobs at their moments. It looks at the queue when the first of these is due, so an empty queue costs nothing.
+ * What every worker does besides its jobs: it returns jobs whose lease has ended, deletes completed
+ * jobs after their time, and keeps delayed jobs at their moments. It looks at the queue when the
+ * first of these is due, so an empty queue costs nothing.
  */
 import { itemBytes } from "../../../../store/operations/limits.ts";
 import type { Entry } from "../../../entry.ts";
@@ -34,6 +35,8 @@ type UpkeepOptions = {
   readonly keepFailedMs: number | undefined;
   readonly signal: AbortSignal;
   readonly reports: Reports;
+  /** Resolves when the worker has renewed or completed its own jobs whose leases have ended. */
+  readonly awaitLateJobs: () => Promise<void>;
 };
 
 /** @internal */
@@ -112,6 +115,7 @@ export class Upkeep {
   }
 
   async #handleDueKeys(): Promise<void> {
+    await this.#options.awaitLateJobs();
     const taken = await this.#takeDue();
     const jobs = taken.slice(0, 2);
     const notes = taken.slice(2);
@@ -148,10 +152,8 @@ export class Upkeep {
     const job = new TakenJob(this.#host, this.#keys, entry);
     const { failures, expiries } = job.record;
     if (expiries + 1 < expiriesMax) return await job.giveBack({ expiries: expiries + 1 });
-    const error = new BoatError(`its worker died or lost the lease ${expiriesMax} times`, {
-      code: "job-lost",
-      applied: "no",
-    });
+    const text = `its worker died or lost the lease ${expiriesMax} times: the handler may crash its process, or block the event loop for longer than \`ttlMs\``;
+    const error = new BoatError(text, { code: "job-lost", applied: "no" });
     const { stack: _stack, ...described } = describeThrown(error, failures, this.#host.unixMs());
     await job.fail(described, this.#options.keepFailedMs);
     if (job.loss === null) this.#options.reports.onFailed(error, job, described);

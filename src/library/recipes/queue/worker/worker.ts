@@ -9,13 +9,16 @@ import type { StorePin } from "../../../../client/known-store.ts";
 import { deferred } from "../../../../platform/deferred.ts";
 import { checkArgument, checkOptions } from "../../../arguments.ts";
 import { type CallOptions, callOptions } from "../../../calls.ts";
+import { BoatError, closedError } from "../../../errors.ts";
 import { Alarm } from "../../alarm.ts";
+import { type CutJob, lastStepMs, type StopLimits } from "../../disposal.ts";
 import { callAfter, callOnAbort, type Host, retryMs, sleep } from "../../host.ts";
 import type { QueueKeys, Signal } from "../jobs.ts";
 import { Completions } from "./completions.ts";
 import { DueJobs } from "./due-jobs.ts";
 import { FullStore } from "./full-store.ts";
 import { Reports } from "./job-reports.ts";
+import { LongLeases } from "./long-leases.ts";
 import { takeAtAnyLevel } from "./older-levels.ts";
 import { type JobHandler, JobRun, type Runner } from "./run-job.ts";
 import { followSignals } from "./signals.ts";
@@ -23,7 +26,12 @@ import { TakenJob } from "./taken-job.ts";
 import { Ticker } from "./ticker.ts";
 import { Upkeep } from "./upkeep.ts";
 import { checkWorkOptions, type Settings, type WorkOptions } from "./work-options.ts";
-import { createWorkerState, type JobFacts, type WorkerState } from "./worker-state.ts";
+import {
+  createWorkerState,
+  type JobFacts,
+  type JobState,
+  type WorkerState,
+} from "./worker-state.ts";
 import {
   jobsToTake,
   prefetchDeadline,
@@ -59,6 +67,7 @@ export class Worker {
   readonly #due: DueJobs;
   readonly #upkeep: Upkeep;
   readonly #ticker: Ticker;
+  readonly #longLeases = new LongLeases();
   #hasBacklog = false;
   #cancelPrefetchTimer = (): void => undefined;
   #taking: Promise<void> = Promise.resolve();
@@ -75,7 +84,8 @@ export class Worker {
     this.#alarm = new Alarm(host, signal);
     this.#due = new DueJobs(host, { keys, signal, onDue: () => this.#alarm.ring(), onError });
     const { ttlMs, keepFailedMs } = settings;
-    this.#upkeep = new Upkeep(host, keys, { ttlMs, keepFailedMs, signal, reports });
+    const awaitLateJobs = (): Promise<void> => this.#awaitLateJobs();
+    this.#upkeep = new Upkeep(host, keys, { ttlMs, keepFailedMs, signal, reports, awaitLateJobs });
     this.#ticker = new Ticker(host, keys, { signal, onError });
   }
 
@@ -107,6 +117,7 @@ export class Worker {
       { do: [], else: [{ take: keys.waiting, clock: keys.clock, into: keys.running, limit: 0 }] },
       { ...limits, timeoutMs: limits.timeoutMs ?? host.startTimeoutMs() },
     );
+    if (host.workers.isDisposing) throw closedError();
     const worker = new Worker(host, keys, handler, settings);
     worker.#begin(revision, limits.signal);
     return worker;
@@ -114,7 +125,7 @@ export class Worker {
 
   #begin(revision: number, stopSignal: AbortSignal | undefined): void {
     const host = this.#host;
-    host.workers.add(this);
+    host.workers.running.add(this);
     const stopListening = host.onStoreReplaced(() => {
       this.#dispatch({ kind: "store-replaced" });
       this.#ticker.wake();
@@ -140,30 +151,69 @@ export class Worker {
 
   /**
    * Takes no more jobs, and waits for those that run, at most for `timeoutMs` (default: 10000) or
-   * until `signal` is aborted. Then it aborts the rest and puts them back at the front of the
-   * queue. Does not fail: what cannot be put back returns after its lease.
+   * until `signal` is aborted. Then it aborts the rest, gives their handlers a second to end, puts
+   * them back at the front of the queue, and reports each. Does not fail: what cannot be put back
+   * returns after its lease.
    */
   async stop(options: CallOptions = {}): Promise<void> {
     checkOptions(options, callOptions, "stop");
+    const { timeoutMs, signal } = options;
+    await this.stopWithin({ timeoutMs, signal, requestMs: this.#host.timeoutMs });
+  }
+
+  /** @internal */
+  async stopWithin({
+    timeoutMs = stopMsDefault,
+    signal,
+    requestMs,
+  }: StopLimits): Promise<CutJob[]> {
     const host = this.#host;
-    const { jobs } = this.#state;
-    const { timeoutMs = stopMsDefault, signal } = options;
     this.#dispatch({ kind: "stop" });
     this.#stopping.abort();
     this.#cancelPrefetchTimer();
-    const stopped = this.#stopped.promise;
-    if (timeoutMs > 0 && (await host.wait(sleep(host, timeoutMs, { signal, until: stopped }))))
-      return;
+    const withoutSpace = this.#cut(["waiting-for-space"]);
+    const until = this.#stopped.promise;
+    const hasStopped =
+      timeoutMs > 0 && (await host.wait(sleep(host, timeoutMs, { signal, until })));
+    const unfinished = this.#cut(["isolating", "running", "committing", "waiting-for-space"]);
+    if (!hasStopped) await this.#putJobsBack(requestMs);
+    const isOpen = ({ taken }: HeldJob): boolean =>
+      !taken.isCompleted && taken.loss !== "cancelled";
+    const report = (job: HeldJob, text: string): CutJob => {
+      const error = new BoatError(text, { code: "job-lost", applied: "no" });
+      job.runner.reports.onSetback(error, job.taken, "is cut off, and will run again");
+      return { queue: this.#keys.name, id: job.id };
+    };
+    const lateText = `its worker has stopped before the job was completed. To wait longer, pass \`timeoutMs\` to \`dispose\` or \`stop\``;
+    const fullText = "its worker has stopped while the store had no room for its writes";
+    return [
+      ...withoutSpace.filter(isOpen).map((job) => report(job, fullText)),
+      ...unfinished.filter(isOpen).map((job) => report(job, lateText)),
+    ];
+  }
+
+  /** Aborts the jobs in these states, once. Returns those of them whose handlers have begun. */
+  #cut(kinds: readonly JobState["kind"][]): HeldJob[] {
+    const cut: HeldJob[] = [];
+    for (const [job, { kind }] of this.#state.jobs) {
+      if (job.taken.isCut || !kinds.includes(kind)) continue;
+      job.taken.isCut = true;
+      job.taken.abort("its worker is stopped");
+      if (kind !== "isolating") cut.push(job);
+    }
+    return cut;
+  }
+
+  async #putJobsBack(requestMs: number): Promise<void> {
+    const host = this.#host;
+    const { jobs } = this.#state;
+    // A job keeps its lease while its handler ends, so that it does not run twice at the same time.
+    await host.wait(sleep(host, lastStepMs, { until: this.#stopped.promise }));
     const giveBack = (): Promise<unknown> =>
-      Promise.allSettled(
-        Array.from(jobs.keys(), ({ taken }) => {
-          taken.abort("its worker is stopped");
-          return taken.giveBack();
-        }),
-      );
+      Promise.allSettled(Array.from(jobs.keys(), ({ taken }) => taken.giveBack()));
     // The last request can still bring jobs.
     const until = Promise.all([giveBack(), this.#taking.then(giveBack)]);
-    await host.wait(sleep(host, host.timeoutMs, { until }));
+    await host.wait(sleep(host, requestMs, { until }));
     for (const { taken } of jobs.keys()) taken.drop();
     this.#end();
   }
@@ -174,7 +224,7 @@ export class Worker {
 
   #end(): void {
     this.#ended.abort();
-    this.#host.workers.delete(this);
+    this.#host.workers.running.delete(this);
   }
 
   #onSignal(signal: Signal, revision: number): void {
@@ -219,7 +269,7 @@ export class Worker {
   }
 
   #hold(job: HeldJob): Promise<void> {
-    job.holding ??= job.taken.hold(this.#settings.ttlMs, job.requestedAt);
+    job.holding ??= job.taken.hold(this.#settings.ttlMs, job.requestedAt, this.#longLeases);
     return job.holding;
   }
 
@@ -240,6 +290,20 @@ export class Worker {
     this.#dispatch({ kind: "ended", job });
   }
 
+  /**
+   * After the event loop was blocked, the renewals and completions of this worker go first.
+   * Otherwise it would return its own jobs, or take them a second time.
+   */
+  async #awaitLateJobs(): Promise<void> {
+    const now = this.#host.clock.now();
+    const late: TakenJob[] = [];
+    for (const { taken } of this.#state.jobs.keys()) if (taken.isLate(now)) late.push(taken);
+    if (late.length === 0) return;
+    // The timers of the renewals are due, and run before this one.
+    await this.#host.wait(sleep(this.#host, 0, {}));
+    await Promise.all(late.map(({ settled }) => settled));
+  }
+
   async #takeJobs(): Promise<void> {
     const host = this.#host;
     while (this.#state.phase === "working") {
@@ -255,6 +319,7 @@ export class Worker {
   }
 
   async #take(count: number): Promise<WorkerEvent<HeldJob>> {
+    await this.#awaitLateJobs();
     if (this.#pin.store?.isReplaced === true) {
       this.#pin = {};
       this.#runner = this.#createRunner(this.#runner);
