@@ -6,6 +6,7 @@
  * A batch has a first byte, and the messages of one `send`, each as: number of the client (u32), kind (u8), length (u32), body. Each side counts the
  * bytes that it has received in shared memory, from which the other knows how many are on their way.
  */
+
 import { type Address, addressesEqual } from "../base/address.ts";
 import { must } from "../base/assert.ts";
 import { toBinaryString } from "../base/bytes.ts";
@@ -20,6 +21,7 @@ import {
   type ReceivedDatagram,
   type Sender,
 } from "../protocol/datagram.ts";
+import { ownFeatures } from "../protocol/peer-features.ts";
 import type { Route } from "../protocol/stream/status.ts";
 import { streamBudgets, unusedStreams } from "../protocol/stream/streams.ts";
 
@@ -59,7 +61,8 @@ class Link {
     this.#receivedBytes = new Int32Array(counters);
     this.#side = sides[side];
     const get = (): number => this.#pendingBytes();
-    this.route = Object.defineProperty({ ...unusedStreams.clientWithTimes }, "pendingBytes", {
+    const route: Route = { ...unusedStreams.client, features: ownFeatures };
+    this.route = Object.defineProperty(route, "pendingBytes", {
       get,
     });
   }

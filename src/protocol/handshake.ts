@@ -13,7 +13,7 @@
  * Bit 0 of the features announces streams. A release without them sends 0 and ignores the field. The MAC covers the code of
  * the challenge, and the tag covers the features of the open, so both processes agree on them.
  *
- * Bit 2 in the open of a client announces that it decodes the times of keys (`Route.knowsTimes`).
+ * Bit 2 in the open of a client announces that it decodes the times of keys (`PeerFeatures.knowsTimes`).
  *
  * Bit 1 in a hello announces the ticket of a named key (named-keys.ts). Its role is then "reader", so that a release without named
  * keys answers too, and the client can report that.
@@ -45,6 +45,7 @@ import {
   roles,
 } from "./encryption.ts";
 import { idInTicket, isKeyName, namedKeyLimits, ticketBytes, ticketOf } from "./named-keys.ts";
+import type { PeerFeatures } from "./peer-features.ts";
 
 const { headerBytes, tagBytes } = datagramLimits;
 export const nonceBytes = 16;
@@ -140,6 +141,14 @@ export type OpenProof = {
   readonly hasStream: boolean;
   readonly knowsTimes?: boolean;
 };
+
+/** The features of an initiator whose channel has a stream. */
+export const featuresOf = ({
+  knowsTimes = false,
+}: Pick<OpenProof, "knowsTimes">): PeerFeatures => ({
+  isFirstRelease: false,
+  knowsTimes,
+});
 
 export function encodeOpen(
   { id, toResponder }: ChannelKeys,

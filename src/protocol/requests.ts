@@ -23,6 +23,7 @@ import type { OnUnknown } from "./batch.ts";
 import { decodeBatch, packBatch } from "./batch.ts";
 import { entryLimits } from "./entry.ts";
 import { packer, unpacker } from "./messagepack.ts";
+import type { PeerFeatures } from "./peer-features.ts";
 import {
   addressText,
   index,
@@ -189,7 +190,7 @@ export class RequestCodec<Query, Reply, Denial> {
   packResponses(
     responses: readonly ResponseOf<Reply, Denial>[],
     bodyBytes: number,
-    _isFirstRelease?: () => boolean,
+    _features?: () => PeerFeatures,
     trailer: Uint8Array | null = null,
   ): readonly Uint8Array[] {
     return packBatch(responses, this.#writeResponse, bodyBytes, bodyBytes, trailer);

@@ -2,9 +2,11 @@
  * The one way to send a message of any size. A message that fits travels as a datagram. A larger one, or one whose order matters, goes
  * through the stream of its channel. If there is no stream, a large message is split into chunks (reliable-transfer.ts).
  */
+
 import type { Millis } from "../base/ids.ts";
 import type { Random } from "../base/random.ts";
 import type { DatagramGroup, DatagramKind } from "./datagram.ts";
+import { firstReleaseFeatures } from "./peer-features.ts";
 import {
   type ReceiveResult,
   ReliableTransfer,
@@ -50,7 +52,11 @@ export class Routes<To, Key extends string | number> {
       wholeBytesMax: bodyBytesMax,
     };
     const messageBytesMax = transferLimits.firstReleaseBytesMax;
-    this.#toFirstRelease = { ...this.#withoutChannel, isFirstRelease: true, messageBytesMax };
+    this.#toFirstRelease = {
+      ...this.#withoutChannel,
+      features: firstReleaseFeatures,
+      messageBytesMax,
+    };
   }
 
   routeTo(to: To): Route {

@@ -83,6 +83,7 @@ import {
   decodeOpen,
   deriveKeys,
   encodeOpen,
+  featuresOf,
   handshakeAt,
   handshakeBytesOf,
   handshakeMessage,
@@ -101,6 +102,7 @@ import {
 } from "./handshake.ts";
 import { addSegments, joinedDatagramBytes } from "./joined-datagrams.ts";
 import { keyOfTicket, ticketBytes, ticketOf } from "./named-keys.ts";
+import { basicFeatures, type PeerFeatures } from "./peer-features.ts";
 import { ReplayWindow } from "./replay-window.ts";
 import { SourceBudget } from "./source-budget.ts";
 import {
@@ -111,7 +113,7 @@ import {
   writeBurst,
 } from "./stream/bursts.ts";
 import type { DatagramSizes } from "./stream/path-mtu.ts";
-import type { StreamTo } from "./stream/status.ts";
+import type { Route, StreamTo } from "./stream/status.ts";
 import { type Stream, Streams, unusedStreams } from "./stream/streams.ts";
 
 /** Why a datagram was dropped. Each reason has a counter. */
@@ -193,8 +195,9 @@ type Channel = {
   /** At the initiator, if the challenge has not come from the address of the hello. */
   readonly alias: { readonly source: Address; readonly asked: Address } | null;
   readonly hasStream: boolean;
-  /** See `Route`. */
-  readonly knowsTimes: boolean;
+  readonly features: PeerFeatures;
+  /** Stands for the stream while that is null. Null until it is asked for. */
+  idleRoute: Route | null;
   /** Null until it is used. */
   stream: Stream<Channel> | null;
   /** A closed channel counts as unknown. It is kept, so that a recorded `open` cannot create it again. */
@@ -309,8 +312,10 @@ export class SecureChannels {
     const channel = this.#links.get(to, receiver)?.channel ?? null;
     if (channel === null || channel.isClosed || channel.openMessage !== null) return null;
     if (!channel.hasStream) return "first-release";
-    const client = channel.knowsTimes ? "clientWithTimes" : "client";
-    return channel.stream ?? unusedStreams[receiver === 0 ? client : "peer"];
+    if (channel.stream !== null) return channel.stream;
+    const unused = unusedStreams[receiver === 0 ? "client" : "peer"];
+    channel.idleRoute ??= { ...unused, features: channel.features };
+    return channel.idleRoute;
   };
 
   /** Datagrams for a destination without a channel wait until there is one. */
@@ -451,7 +456,7 @@ export class SecureChannels {
   #streamOf(channel: Channel): Stream<Channel> {
     const group = channel.remote.role === "peer" ? "peer" : "client";
     channel.stream ??= this.#streams.create(channel, group);
-    channel.stream.knowsTimes = channel.knowsTimes;
+    channel.stream.features = channel.features;
     return channel.stream;
   }
 
@@ -741,7 +746,7 @@ export class SecureChannels {
       address: link.to,
       alias: addressesEqual(from, link.to) ? null : { source: from, asked: link.to },
       hasStream,
-      knowsTimes: false,
+      features: basicFeatures,
     });
     this.#use(link, channel);
     return null;
@@ -779,7 +784,7 @@ export class SecureChannels {
         address: from,
         alias: null,
         hasStream: proof.hasStream && this.#options.streams !== undefined,
-        knowsTimes: proof.knowsTimes,
+        features: featuresOf(proof),
       });
       this.#bindToAddress(channel, from);
     }
@@ -824,7 +829,7 @@ export class SecureChannels {
       | "address"
       | "alias"
       | "hasStream"
-      | "knowsTimes"
+      | "features"
     >,
   ): Channel {
     this.#makeRoom();
@@ -839,6 +844,7 @@ export class SecureChannels {
       sentCount: 0,
       link: null,
       source: null,
+      idleRoute: null,
       stream: null,
       isClosed: false,
     };

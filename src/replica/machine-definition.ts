@@ -9,6 +9,7 @@ import type { MeasuredUse } from "../machine/shared-limits.ts";
 import type { Restore, StateMachine } from "../machine/state-machine.ts";
 import type { BackupAnswer, ChangesQuery } from "../protocol/backup-messages.ts";
 import type { OnUnknown } from "../protocol/batch.ts";
+import type { PeerFeatures } from "../protocol/peer-features.ts";
 import type { TransferMessage } from "../protocol/reliable-transfer.ts";
 import type { RequestOf, ResponseOf } from "../protocol/requests.ts";
 import type { Routes } from "../protocol/routes.ts";
@@ -25,7 +26,7 @@ export type MachineDefinition<Machine extends StateMachine = StateMachine> = {
   /** Size of the data in the reply to a query. The reads of one turn have a limit for it. Default: 0. */
   payloadBytes?(reply: unknown): number;
   /** For backups that follow the changes of the machine. Default: no changes are kept. */
-  readChanges?(machine: Machine, query: ChangesQuery, knowsTimes: boolean): BackupAnswer;
+  readChanges?(machine: Machine, query: ChangesQuery, features: PeerFeatures): BackupAnswer;
   /** For the recent entries in the activity of a node. Returns null if the command is unknown. */
   summarize?(command: Uint8Array): CommandSummary | null;
   /** An encoded response with which each batch of responses ends. Called in every turn. */
@@ -61,9 +62,9 @@ export type ServerCodec = {
   packResponses(
     responses: readonly ResponseOf<unknown>[],
     bodyBytes: number,
-    isFirstRelease: () => boolean,
+    /** Those of the client. A function, because few responses depend on them. */
+    features: () => PeerFeatures,
     trailer: Uint8Array | null,
-    knowsTimes: () => boolean,
   ): readonly Uint8Array[];
 };
 

@@ -368,7 +368,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
         definition.readChanges?.(
           applier.machine,
           query,
-          this.#transport.clients.routeTo(from).knowsTimes,
+          this.#transport.clients.routeTo(from).features,
         ) ?? { kind: "gone" },
     });
     this.#transportConfiguration = recovered.configuration;

@@ -438,13 +438,12 @@ export class ReplicaTransport {
     if (this.#responses.size === 0) return;
     for (const [to, responses] of this.#responses) {
       const batchBytes = responses.length > 1 ? this.clients.batchBytesTo(to) : this.bodyBytesMax;
-      const isFirstRelease = () => this.clients.routeTo(to).isFirstRelease;
+      const features = () => this.clients.routeTo(to).features;
       const bodies = this.#codec.packResponses(
         responses,
         batchBytes,
-        isFirstRelease,
+        features,
         this.responseTrailer,
-        () => this.clients.routeTo(to).knowsTimes,
       );
       for (const body of smallFirst(bodies)) this.clients.send(to, "response-batch", body);
     }

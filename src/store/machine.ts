@@ -103,7 +103,7 @@ export function storeDefinition(options: StoreOptions = {}): MachineDefinition<S
     restore,
     codec: storeCodec,
     payloadBytes,
-    readChanges: ({ store }, query, knowsTimes) => readChangePage(store, query, knowsTimes),
+    readChanges: ({ store }, query, features) => readChangePage(store, query, features),
     summarize,
     responseTrailer: (machine) => machine.tag,
     describe: (machine) => machine.describe(),

@@ -3,13 +3,11 @@
 import type { Address } from "../../base/address.ts";
 import { distantPast, type Millis, type NodeId, noDeadline } from "../../base/ids.ts";
 import type { DatagramKind } from "../datagram.ts";
+import { basicFeatures, type PeerFeatures } from "../peer-features.ts";
 import { streamLimits } from "./packets.ts";
 
 export type Route = {
-  /** The other process has announced no features in its handshake, like the first releases, which decode less. */
-  readonly isFirstRelease: boolean;
-  /** The other process is a client that has announced that it decodes the times of keys, unlike those up to release 0.2.0. */
-  readonly knowsTimes: boolean;
+  readonly features: PeerFeatures;
   /** Whether messages arrive in order. If not, one above `wholeBytesMax` can also arrive twice. */
   readonly keepsOrder: boolean;
   /** The largest message that the other process accepts. */
@@ -44,8 +42,7 @@ export type StreamTo = (to: Address, receiver: NodeId | 0) => Route | "first-rel
 
 /** A stream that has not been used. */
 export const idleRoute = (windowBytes: number): Route => ({
-  isFirstRelease: false,
-  knowsTimes: false,
+  features: basicFeatures,
   keepsOrder: true,
   messageBytesMax: streamLimits.messageBytesMax,
   wholeBytesMax: streamLimits.messageBytesMax,

@@ -2,8 +2,10 @@
  * The streams of all channels of a process: their timers, and the limits of their memory. A stream delivers the messages of
  * one channel once and in order, at the speed of the path. It ends with its channel, and its undelivered messages are lost.
  */
+
 import { addMs, distantPast, type Millis, minTime, noDeadline } from "../../base/ids.ts";
 import { codeOfKind, type DatagramKind } from "../datagram.ts";
+import { basicFeatures, type PeerFeatures } from "../peer-features.ts";
 import { decodeAck, encodeAck, readPacketHeader, streamLimits } from "./packets.ts";
 import type { DatagramSizes } from "./path-mtu.ts";
 import { type OnMessage, StreamReceiver } from "./receiver.ts";
@@ -46,12 +48,10 @@ export type StreamHost<Channel> = {
 export const unusedStreams = {
   peer: idleRoute(streamBudgets.pendingBytesMax.peer / 2),
   client: idleRoute(streamBudgets.pendingBytesMax.client / 2),
-  clientWithTimes: { ...idleRoute(streamBudgets.pendingBytesMax.client / 2), knowsTimes: true },
 } as const;
 
 export class Stream<Channel> implements Route {
-  readonly isFirstRelease = false;
-  knowsTimes = false;
+  features: PeerFeatures = basicFeatures;
   readonly keepsOrder = true;
   readonly messageBytesMax = streamLimits.messageBytesMax;
   readonly wholeBytesMax = streamLimits.messageBytesMax;

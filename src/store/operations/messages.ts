@@ -26,6 +26,7 @@
 import { noRevision, noStore, noTerm, revision as toRevision } from "../../base/ids.ts";
 import { type OnUnknown, packBatch } from "../../protocol/batch.ts";
 import { packer, packValue, unpacker } from "../../protocol/messagepack.ts";
+import { ownFeatures, type PeerFeatures } from "../../protocol/peer-features.ts";
 import type { OutcomeOf, RequestBodyOf, RequestOf, ResponseOf } from "../../protocol/requests.ts";
 import { RequestCodec, writeOnBehalfHeader, writeRequestCode } from "../../protocol/requests.ts";
 import {
@@ -64,18 +65,17 @@ class StoreCodec extends RequestCodec<ReadOperation, Reply, Denial> {
   override packResponses(
     responses: readonly ClientResponse[],
     bodyBytes: number,
-    isFirstRelease?: () => boolean,
+    features: () => PeerFeatures = () => ownFeatures,
     trailer: Uint8Array | null = null,
-    knowsTimes?: () => boolean,
   ) {
     const adapt = (response: ClientResponse): ClientResponse =>
-      mayNeedLaterRelease(response.outcome) && isFirstRelease?.() === true
+      mayNeedLaterRelease(response.outcome) && features().isFirstRelease
         ? { id: response.id, outcome: outcomeForFirstRelease(response.outcome) }
         : encodeStoreFull(response);
     return super.packResponses(
-      responses.map((response) => adapt(withKnownTimes(response, knowsTimes))),
+      responses.map((response) => adapt(withKnownTimes(response, features))),
       bodyBytes,
-      isFirstRelease,
+      features,
       trailer,
     );
   }
@@ -95,10 +95,10 @@ class StoreCodec extends RequestCodec<ReadOperation, Reply, Denial> {
   }
 }
 
-function withKnownTimes(response: ClientResponse, knowsTimes?: () => boolean): ClientResponse {
+function withKnownTimes(response: ClientResponse, features: () => PeerFeatures): ClientResponse {
   const { id, outcome } = response;
   if (outcome.kind !== "replied" && outcome.kind !== "stale-read") return response;
-  if (!replyHasTimes(outcome.reply) || knowsTimes?.() !== false) return response;
+  if (!replyHasTimes(outcome.reply) || features().knowsTimes) return response;
   return { id, outcome: { ...outcome, reply: replyWithoutTimes(outcome.reply) } };
 }
 

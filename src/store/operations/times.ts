@@ -1,4 +1,7 @@
-/** The times of keys are new in feature level 3. A client that has not announced them (`Route.knowsTimes`) could not decode them. */
+/**
+ * The times of keys are new in feature level 3. A client that has not announced them
+ * (`PeerFeatures.knowsTimes`) could not decode them.
+ */
 import type { KeyTimes, Reply } from "./command.ts";
 
 export const hasTimes = ({ expiresAt, changedAt }: KeyTimes): boolean =>

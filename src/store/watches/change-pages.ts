@@ -5,6 +5,7 @@
 
 import { minRevision, previousRevision } from "../../base/ids.ts";
 import type { BackupAnswer, ChangesQuery } from "../../protocol/backup-messages.ts";
+import { ownFeatures, type PeerFeatures } from "../../protocol/peer-features.ts";
 import type { Keyspace } from "../keys/keyspace.ts";
 import { ttlsOf } from "../leases/leases.ts";
 import { type KeyVersion, storeLimits } from "../operations/command.ts";
@@ -17,7 +18,7 @@ const pageLimits = { bytesMax: 1 << 20, changesMax: 4096 } as const;
 export function readChangePage(
   { keys, leases }: Keyspace,
   query: ChangesQuery,
-  knowsTimes = true,
+  { knowsTimes }: PeerFeatures = ownFeatures,
 ): BackupAnswer {
   if (query.kind === "ttls") {
     const page = { to: keys.revision, leases: ttlsOf(leases, query.leases), items: [] };

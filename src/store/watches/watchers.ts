@@ -278,13 +278,13 @@ export class WatcherGroup implements MachineService {
     const { clients, counters } = this.#host;
     const route = clients.routeTo(watcher.address);
     const batch = this.#readBatch(scans, watcher, route);
-    if (batch === "large" && route.isFirstRelease && watcher.isWindowEmpty) {
+    if (batch === "large" && route.features.isFirstRelease && watcher.isWindowEmpty) {
       // The first releases know no better reason. Their programs list the keys again, and get an error if those are too large.
       this.#end(watcher, "compacted", nextRevision(watcher.unsent(0)!));
       return false;
     }
     // The client answers each part, which is the occasion for the next one.
-    const isInParts = batch === "large" && !route.isFirstRelease;
+    const isInParts = batch === "large" && !route.features.isFirstRelease;
     if (isInParts && clients.pendingBytesTo(watcher.address) < watcherLimits.windowBytesMax) {
       this.#sendPart(now, scans, watcher);
       return false;
@@ -314,7 +314,7 @@ export class WatcherGroup implements MachineService {
     watcher: Watcher,
     { events, count }: Pick<WatchEvents, "events"> & { readonly count: number },
   ): WatchEvents {
-    const { knowsTimes } = this.#host.clients.routeTo(watcher.address);
+    const { knowsTimes } = this.#host.clients.routeTo(watcher.address).features;
     return {
       id: watcher.id,
       from: watcher.nextToSend,
@@ -349,7 +349,7 @@ export class WatcherGroup implements MachineService {
 
   /** "large": the first unsent revision does not fit a batch, or the client cannot decode it. */
   #readBatch(scans: WatcherScans, watcher: Watcher, route: Route): Batch | "large" {
-    const { isFirstRelease } = route;
+    const { isFirstRelease } = route.features;
     const wholeBytesMax = route.wholeBytesMax - watchHeaderBytesMax;
     const bytesMax = Math.min(watcherLimits.batchBytesMax, wholeBytesMax);
     // The first releases know no parts.

@@ -183,14 +183,15 @@ test("a client of an earlier release gets no `expiresAt`, which it could not dec
   const lists = [listAllKeys, { ...listAllKeys, includeValues: true }];
   const replies = [...[getOperation("a"), history, ...lists].map(read), send(batch(lists))];
   for (const knowsTimes of [true, false]) {
+    const features = { isFirstRelease: false, knowsTimes };
     for (const reply of replies) {
       const responses = [{ id: 1, outcome: { kind: "replied", reply, index: 1, term: 1 } }];
-      const [body] = storeCodec.packResponses(responses, 1200, undefined, null, () => knowsTimes);
+      const [body] = storeCodec.packResponses(responses, 1200, () => features);
       const decoded = storeCodec.decodeResponses(body);
       expect(JSON.stringify(decoded).includes("expiresAt")).toBe(knowsTimes);
       if (knowsTimes) expect(decoded).toEqual(responses);
     }
-    const page = readChangePage(store, { kind: "changes", from: 2, to: 2, skip: 0 }, knowsTimes);
+    const page = readChangePage(store, { kind: "changes", from: 2, to: 2, skip: 0 }, features);
     expect("expiresAt" in changePageSchema.decode(page.bytes).items[0]).toBe(knowsTimes);
   }
 });

@@ -213,7 +213,10 @@ describe("with keep-history", () => {
 describe("a client of the first releases", () => {
   const received = (reply, isFirstRelease = true) => {
     const outcome = { kind: "replied", reply, index: 1, term: 1 };
-    const [body] = storeCodec.packResponses([{ id: 1, outcome }], 1200, () => isFirstRelease);
+    const [body] = storeCodec.packResponses([{ id: 1, outcome }], 1200, () => ({
+      isFirstRelease,
+      knowsTimes: !isFirstRelease,
+    }));
     const [{ outcome: decoded }] = storeCodec.decodeResponses(body);
     return decoded.reply ?? decoded;
   };
