@@ -6,7 +6,7 @@ import { messagesAt, type Recording } from "../model/recording.ts";
 import { currentSource, lastCommand, view } from "../state.ts";
 import { Charts } from "./charts.tsx";
 import { ClusterEvents } from "./cluster-events.tsx";
-import { Write } from "./journey.tsx";
+import { Write } from "./journey-view.tsx";
 import { Links } from "./links.tsx";
 import { Nodes } from "./nodes.tsx";
 import { TimeBar } from "./time-bar.tsx";

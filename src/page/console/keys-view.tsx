@@ -17,7 +17,7 @@ import {
 import { countKeys } from "../model/reader.ts";
 import { Link, Pager, ReadingState, useShortcuts } from "./controls.tsx";
 import { KeyDetail, NewKey } from "./key-detail.tsx";
-import { Scope } from "./named-keys.tsx";
+import { Scope } from "./named-keys-view.tsx";
 import { navigate, type Route, route, routeTo } from "./route.ts";
 import { canWrite, liveCluster } from "./store.ts";
 

@@ -17,7 +17,7 @@ import {
   usePaging,
   useShortcuts,
 } from "./controls.tsx";
-import { Scope } from "./named-keys.tsx";
+import { Scope } from "./named-keys-view.tsx";
 import { navigate, route, routeToKey } from "./route.ts";
 import { canWrite, liveCluster, send } from "./store.ts";
 

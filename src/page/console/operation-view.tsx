@@ -10,8 +10,8 @@ import { WithCommands } from "../components/stored-text.tsx";
 import { formatCount, formatNodes, formatNumber, formatSpan } from "../format.ts";
 import { messagesAt } from "../model/recording.ts";
 import { currentSource } from "../state.ts";
-import { Limits, Meter, Sizes } from "./limits.tsx";
-import { NamedKeys, OwnKey } from "./named-keys.tsx";
+import { Limits, Meter, Sizes } from "./limits-view.tsx";
+import { NamedKeys, OwnKey } from "./named-keys-view.tsx";
 import { liveCluster } from "./store.ts";
 
 export function OperationView() {

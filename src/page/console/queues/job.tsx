@@ -8,7 +8,7 @@ import { formatCount, formatMs, toKey } from "../../format.ts";
 import { previewOf } from "../../model/folders.ts";
 import { textPieces } from "../../model/value-text.ts";
 import { Value } from "../value.tsx";
-import { formatMoment, jsonBytes, Moment } from "./calls.tsx";
+import { formatMoment, jsonBytes, Moment } from "./queue-access.tsx";
 
 const Text = ({ text }: { readonly text: unknown }) => (
   <Pieces pieces={textPieces(String(text), true)} />

@@ -25,6 +25,7 @@ import { chartedStates } from "../../model/count-history.ts";
 import { previewOf } from "../../model/folders.ts";
 import { Link, Pager, ReadingState, useAction, usePaging } from "../controls.tsx";
 import { route, routeTo } from "../route.ts";
+import { Jobs } from "./job-table.tsx";
 import {
   canChange,
   countHistory,
@@ -34,8 +35,7 @@ import {
   readingCalls,
   readSummary,
   writingCalls,
-} from "./calls.tsx";
-import { Jobs } from "./jobs.tsx";
+} from "./queue-access.tsx";
 
 const lines = {
   waiting: { color: "--leader" },

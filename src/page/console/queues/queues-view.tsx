@@ -7,9 +7,9 @@ import { useLoaded } from "../../loading.ts";
 import type { CountSample } from "../../model/count-history.ts";
 import type { Read } from "../../model/reader.ts";
 import { Link, Pager, ReadingState, usePaging, useShortcuts } from "../controls.tsx";
-import { Scope } from "../named-keys.tsx";
+import { Scope } from "../named-keys-view.tsx";
 import { navigate, route, routeTo } from "../route.ts";
-import { countHistory, QueueLabel, readingCalls, readSummary } from "./calls.tsx";
+import { countHistory, QueueLabel, readingCalls, readSummary } from "./queue-access.tsx";
 import { QueueDetail } from "./queue-detail.tsx";
 
 const queuesMax = 20;

@@ -19,7 +19,7 @@ import { parentOf } from "../model/folders.ts";
 import type { Read } from "../model/reader.ts";
 import { messagesAt } from "../model/recording.ts";
 import { Link, Pager, ReadingState, useAction, usePaging, useShortcuts } from "./controls.tsx";
-import { Meter } from "./limits.tsx";
+import { Meter } from "./limits-view.tsx";
 import { navigate, route, routeTo } from "./route.ts";
 import { liveCluster, send } from "./store.ts";
 

@@ -16,8 +16,8 @@ import { formatCount, formatKey, formatNumber, toKey, upperFirst } from "../../f
 import { useLoaded } from "../../loading.ts";
 import { Link, Pager, ReadingState, report, useAction, usePaging } from "../controls.tsx";
 import { navigate, route } from "../route.ts";
-import { canChange, readingCalls, writingCalls } from "./calls.tsx";
 import { JobFacts, JobSummary } from "./job.tsx";
+import { canChange, readingCalls, writingCalls } from "./queue-access.tsx";
 
 const jobsMax = 20;
 
