@@ -2,6 +2,7 @@
 import type { ArgDef, ArgsDef } from "citty";
 import { noRevision } from "../../src/base/ids.ts";
 import { placeholder, usageLine } from "../../src/cli/args/syntax-errors.ts";
+import { targetArgs } from "../../src/cli/args/target.ts";
 import { globalArgs, type NamedCommand, named } from "../../src/cli/command.ts";
 import { rootCommand } from "../../src/cli/commands/root.ts";
 import { formatBackupMetrics, metrics } from "../../src/client/metrics.ts";
@@ -26,14 +27,28 @@ const argumentRows = (args: ArgsDef): readonly Row[] =>
   Object.entries(args).flatMap(([name, definition]) => {
     const { description = "", default: value } = definition;
     const negative = definition.type === "boolean" ? definition.negativeDescription : undefined;
+    const meaning =
+      value === undefined ? description : `${description} (default: ${code(`${value}`)})`;
     return [
-      [code(syntaxOf(name, definition)), description, value === undefined ? "" : code(`${value}`)],
-      ...(negative === undefined ? [] : [[code(`--no-${name}`), negative, ""]]),
+      [code(syntaxOf(name, definition)), meaning],
+      ...(negative === undefined ? [] : [[code(`--no-${name}`), negative]]),
     ];
   });
 
 const argumentTable = (rows: readonly Row[]): readonly string[] =>
-  rows.length === 0 ? [] : [table(["argument", "meaning", "default"], rows)];
+  rows.length === 0 ? [] : [table(["argument", "meaning"], rows)];
+
+const isAmong = (rows: readonly Row[], row: Row): boolean =>
+  rows.some((other) => Bun.deepEquals(other, row));
+
+const connectionRows = argumentRows(targetArgs);
+
+/** Many commands have the connection flags, so the page lists those once. */
+function describeArguments(rows: readonly Row[]): readonly string[] {
+  if (!connectionRows.every((row) => isAmong(rows, row))) return argumentTable(rows);
+  const ownRows = rows.filter((row) => !isAmong(connectionRows, row));
+  return ["It takes the [connection flags](#connection-flags).", ...argumentTable(ownRows)];
+}
 
 /** `shared` are the rows that a group above the command has listed. */
 async function describeCommand(command: NamedCommand, shared: readonly Row[]): Promise<string[]> {
@@ -41,13 +56,13 @@ async function describeCommand(command: NamedCommand, shared: readonly Row[]): P
   const { rest } = command;
   const rows = [
     ...argumentRows(command.args),
-    ...(rest === null ? [] : [[code(`${rest.name.toUpperCase()}…`), rest.description, ""]]),
-  ].filter((row) => !shared.some((other) => Bun.deepEquals(other, row)));
+    ...(rest === null ? [] : [[code(`${rest.name.toUpperCase()}…`), rest.description]]),
+  ].filter((row) => !isAmong(shared, row));
   const blocks = [
     `${words.length === 1 ? "##" : "###"} ${words.join(" ")}`,
     command.description,
     `    ${usageLine(command, ["[FLAGS]"])}`,
-    ...argumentTable(rows),
+    ...describeArguments(rows),
   ];
   return [...blocks, ...(await describeSubcommands(command, [...shared, ...rows]))];
 }
@@ -64,6 +79,8 @@ export const commandsPage = async (): Promise<readonly string[]> => [
   "All commands, from their definitions (`bun run build reference`). A subcommand also takes the flags of its group. [The command line](cli.md) describes variables, output and exit codes.",
   "Every command has these flags:",
   ...argumentTable(argumentRows(globalArgs)),
+  "## Connection flags",
+  ...argumentTable(connectionRows),
   ...(await describeSubcommands(rootCommand, [])),
 ];
 
