@@ -274,6 +274,8 @@ export type NodeTarget = NodeAddress & { readonly pid: number | null };
 /** One line of `cluster status`. */
 export type NodeStatusReport = NodeTarget & {
   readonly status: NodeStatus | null;
+  /** The s-expression from which `status` was parsed. */
+  readonly snapshot?: string;
   /** Why there is no status; null if there is one. */
   readonly error: string | null;
 };
@@ -303,7 +305,7 @@ export function toNodeStatusReport(
   if (target.id !== null && status.id !== target.id) {
     return { ...failed, error: `node${status.id} answers there` };
   }
-  return { ...target, id: status.id, status, error: null };
+  return { ...target, id: status.id, status, snapshot: result.text, error: null };
 }
 
 export type ClusterStatus = {

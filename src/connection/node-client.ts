@@ -88,24 +88,43 @@ type StatusQuery = Omit<NodeAccess, "cluster"> & {
 /** Returns one result per address, in the same order. Never rejects because of a node. */
 export type QueryStatus = (query: StatusQuery) => Promise<readonly StatusResult[]>;
 
-export const queryStatus: QueryStatus = ({ nodes, keys, machine, timeoutMs }) =>
-  Promise.all(
-    nodes.map(async (address): Promise<StatusResult> => {
-      const node = await NodeClient.open(address, { cluster: 0, keys, machine });
-      if (node === null) return { kind: "unresolved" };
-      const response = await node.ask({ kind: "status" }, timeoutMs);
-      const { reachability } = node;
-      node.close();
-      if (response?.kind === "status") return { ...response, kind: "answered" };
-      if (node.refusal !== null) return { kind: "denied", reason: node.refusal };
-      if (reachability.kind === "refused") return reachability;
-      if (reachability.kind === "other-secret")
-        return reachability.lacksNamedKeys === true
-          ? { kind: "denied", reason: `it ${formatReachability(reachability)}` }
-          : { kind: reachability.kind, keyName: keys.of("named")[0]?.claim?.name };
-      return { kind: "silent", ms: timeoutMs };
-    }),
-  );
+export const queryStatus: QueryStatus = (query) => {
+  const poller = new StatusPoller();
+  return poller.query(query).finally(() => poller.close());
+};
+
+/** Keeps the channels to the nodes that respond, so that repeated queries need no handshakes. */
+export class StatusPoller {
+  /** By address. */
+  readonly #clients = new Map<string, NodeClient>();
+
+  readonly query: QueryStatus = (query) =>
+    Promise.all(query.nodes.map((address) => this.#ask(address, query)));
+
+  close(): void {
+    for (const client of this.#clients.values()) client.close();
+  }
+
+  async #ask(address: Address, { keys, machine, timeoutMs }: StatusQuery): Promise<StatusResult> {
+    const name = formatAddress(address);
+    const kept = this.#clients.get(name);
+    this.#clients.delete(name);
+    const node = kept ?? (await NodeClient.open(address, { cluster: 0, keys, machine }));
+    if (node === null) return { kind: "unresolved" };
+    const response = await node.ask({ kind: "status" }, timeoutMs);
+    const { reachability } = node;
+    if (response?.kind === "status" && !this.#clients.has(name)) this.#clients.set(name, node);
+    else node.close();
+    if (response?.kind === "status") return { ...response, kind: "answered" };
+    if (node.refusal !== null) return { kind: "denied", reason: node.refusal };
+    if (reachability.kind === "refused") return reachability;
+    if (reachability.kind === "other-secret")
+      return reachability.lacksNamedKeys === true
+        ? { kind: "denied", reason: `it ${formatReachability(reachability)}` }
+        : { kind: reachability.kind, keyName: keys.of("named")[0]?.claim?.name };
+    return { kind: "silent", ms: timeoutMs };
+  }
+}
 
 type ClusterQuery = Omit<NodeAccess, "cluster"> & {
   readonly nodes: readonly NodeTarget[];

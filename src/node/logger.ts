@@ -3,11 +3,11 @@
  * stderr cannot be written: its reader has exited or is too slow, or the disk is full.
  */
 import { createConsola, LogLevels } from "consola/basic";
-import { toSafeMessage } from "../base/safe-message.ts";
+import { hideKeys, toSafeMessage } from "../base/safe-message.ts";
 import type { LogLevel } from "./config.ts";
 
 export type Logger = {
-  /** Writes text without a time, on every log level. */
+  /** Writes text without a time, on every log level. It may have colours, so the caller escapes it. */
   readonly print: (text: string) => void;
   readonly info: (message: string) => void;
   readonly warn: (message: string) => void;
@@ -26,7 +26,7 @@ export function createLogger(level: LogLevel): Logger {
   const withTime = (message: string): string =>
     `${new Date().toISOString()} ${toSafeMessage(message)}`;
   return {
-    print: (text) => stream.write(`${toSafeMessage(text)}\n`),
+    print: (text) => stream.write(`${hideKeys(text)}\n`),
     info: (message) => consola.info(withTime(message)),
     warn: (message) => consola.warn(withTime(message)),
   };

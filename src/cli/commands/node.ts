@@ -205,7 +205,7 @@ export const nodeCommand = command({
       return acceptCopiedFiles(context, { dataFolder: config.dataFolder, nodes: [config.id] });
     }
     const { runNode } = await import("./run-node.ts");
-    return runNode(config);
+    return runNode(config, context.messages.colors);
   },
 });
 

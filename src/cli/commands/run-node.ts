@@ -14,10 +14,13 @@ import { createLogger } from "../../node/logger.ts";
 import { processHost } from "../../node/process-host.ts";
 import { startNode } from "../../node/start-node.ts";
 import { hostToReach } from "../../platform/local-hosts.ts";
+import { formatSnapshot } from "../output/node-snapshot.ts";
+import type { Colors } from "../output/output.ts";
+import { defaultColumns } from "../output/sexpr-printer.ts";
 import { duplicateSignalMs } from "../signals.ts";
 
 /** Returns when the node has stopped: after SIGTERM or SIGINT, or because its supervisor (`cluster up`) has ended. */
-export async function runNode(config: NodeConfig): Promise<ExitCode> {
+export async function runNode(config: NodeConfig, colors: Colors): Promise<ExitCode> {
   const log = createLogger(config.logLevel);
   let gateways: readonly GatewayProcess[] = [];
   /** Those of the gateways of `cluster up`. */
@@ -39,7 +42,8 @@ export async function runNode(config: NodeConfig): Promise<ExitCode> {
   ];
   process.on("SIGTERM", () => stop(true));
   process.on("SIGINT", () => stop(true));
-  process.on("SIGUSR1", () => log.print(node.describe()));
+  const screen = { columns: process.stderr.columns || defaultColumns, colors };
+  process.on("SIGUSR1", () => log.print(formatSnapshot(node.describe(), screen)));
   if (process.send !== undefined) {
     process.on("message", (message) => {
       if (isStopRequest(message)) stop(true);

@@ -169,7 +169,7 @@ export class Messages {
   }
 }
 
-const styles = ["bold", "dim", "red", "green", "yellow", "cyan"] as const;
+const styles = ["bold", "dim", "red", "green", "yellow", "magenta", "cyan"] as const;
 type Style = (typeof styles)[number];
 
 export type Colors = Readonly<Record<Style, (text: string) => string>>;
@@ -183,7 +183,7 @@ const ansiColors = createColors((style, text) => styleText(style, text, { valida
 export const noColors = createColors((_, text) => text);
 
 /** What `ansiColors` writes. */
-const colorCodes = new RegExp(`(${"\x1b"}\\[(?:1|2|22|31|32|33|36|39)m)`);
+const colorCodes = new RegExp(`(${"\x1b"}\\[(?:1|2|22|31|32|33|35|36|39)m)`);
 
 /** Escapes all control characters but those of our colours. Commands escape users' text themselves; this catches what one has missed. */
 export const toPrintable = (text: string, colors: Colors): string =>

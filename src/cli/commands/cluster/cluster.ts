@@ -5,7 +5,8 @@ export const clusterCommand = group({
   description: "Run a cluster on this machine, or manage any cluster.",
   examples: {
     "rusty-boat cluster up 5": "run five nodes until Ctrl-C",
-    "rusty-boat cluster status": "the state of all nodes",
+    "rusty-boat cluster status": "a table of all nodes",
+    "rusty-boat cluster show 1": "the state of node1 as an s-expression",
     "rusty-boat cluster doctor": "what is wrong, in one sentence",
     "rusty-boat cluster kill 3": "simulate a crash of node3",
     "rusty-boat cluster partition 1,2/3,4,5": "simulate a network partition",
@@ -20,6 +21,7 @@ export const clusterCommand = group({
     },
     "check a cluster": {
       status: async () => (await import("./status.ts")).statusCommand,
+      show: async () => (await import("./show.ts")).showCommand,
       doctor: async () => (await import("./doctor.ts")).doctorCommand,
     },
     "simulate failures": {

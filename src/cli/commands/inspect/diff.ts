@@ -6,11 +6,11 @@
 import { bytesEqual } from "../../../base/bytes.ts";
 import { exitCodes } from "../../../base/error.ts";
 import { formatClusterId } from "../../../base/ids.ts";
-import { formatSexp } from "../../../base/sexpr.ts";
 import { entryBytes, writeEntry } from "../../../protocol/entry.ts";
 import type { Entry } from "../../../raft/types.ts";
 import type { CommandContext, CommandExit } from "../../command.ts";
 import { escapeControl } from "../../output/format-values.ts";
+import { formatForStdout } from "../../output/sexpr-printer.ts";
 import { noCommonEntryError } from "./errors.ts";
 import { recordJson, recordSexp } from "./format-record.ts";
 import type { LogFiles } from "./log-files.ts";
@@ -33,8 +33,9 @@ type DiffVerdict = "same" | "tail" | "conflict";
 
 export async function diffLogs(
   logs: { readonly a: LogFiles; readonly b: LogFiles },
-  { output, messages }: CommandContext,
+  context: CommandContext,
 ): Promise<CommandExit> {
+  const { output, messages } = context;
   const [a, b] = [scanLog(logs.a), scanLog(logs.b)];
   const comparison = compareLogs(a, b);
   const { agree, difference } = comparison;
@@ -50,7 +51,7 @@ export async function diffLogs(
   }
   const verdict = verdictOf(comparison, a, b);
   await output.print({
-    text: () => formatDiff(comparison, verdict, [a, b]),
+    text: () => formatDiff(comparison, { verdict, logs: [a, b] }, context),
     json: () => ({
       verdict,
       agree,
@@ -86,7 +87,7 @@ function compareLogs(a: LogScan, b: LogScan): LogComparison {
   return { agree: { from, to }, difference: null };
 }
 
-function differsBy(a: Entry, b: Entry): "term" | "content" | null {
+export function differsBy(a: Entry, b: Entry): "term" | "content" | null {
   if (a.term !== b.term) return "term";
   return bytesEqual(encodeEntry(a), encodeEntry(b)) ? null : "content";
 }
@@ -105,8 +106,8 @@ function verdictOf({ difference }: LogComparison, a: LogScan, b: LogScan): DiffV
 
 function formatDiff(
   { agree, difference }: LogComparison,
-  verdict: DiffVerdict,
-  logs: readonly LogScan[],
+  { verdict, logs }: { readonly verdict: DiffVerdict; readonly logs: readonly LogScan[] },
+  context: CommandContext,
 ): string {
   const equal =
     agree.to < agree.from
@@ -127,9 +128,9 @@ function formatDiff(
       : by === "content"
         ? "entries with the same index and term must be equal, so one of the logs is wrong"
         : "it is committed in both logs, so one of the logs is wrong";
-  const records = [a, b].map(
-    ({ record }) =>
-      `  ${escapeControl(record.path)}  ${formatSexp(recordSexp({ ...record, outcome: null }))}`,
-  );
+  const records = [a, b].map(({ record }) => {
+    const text = formatForStdout(recordSexp({ ...record, outcome: null }), context, { column: 4 });
+    return `  ${escapeControl(record.path)}${context.output.isTerminal ? "\n    " : "  "}${text}`;
+  });
   return [equal, `entry ${index} has a different ${by}: ${explanation}`, ...records].join("\n");
 }

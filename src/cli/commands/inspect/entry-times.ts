@@ -1,13 +1,16 @@
 /** The time of day of log entries. An entry has only cluster time; the last "time" command of its term ties the two. */
+
+import { dirname } from "node:path";
 import { bytesEqual } from "../../../base/bytes.ts";
-import type { Entry } from "../../../raft/types.ts";
+import type { Entry, EntryId } from "../../../raft/types.ts";
+import { snapshotNames } from "../../../storage/file-names.ts";
 import { SnapshotDecoder } from "../../../storage/snapshot.ts";
 import { decodeCommand, encodeCommand } from "../../../store/operations/encoding.ts";
 import { sectionName } from "../../../store/snapshot-sections.ts";
 import { unsetClock } from "../../../store/time/clock.ts";
 import { deserializeClock } from "../../../store/time/time-blocks.ts";
-import { closedLogFile, statOrNull } from "./log-files.ts";
-import { expectedSnapshot, type LogScan } from "./log-reader.ts";
+import { firstHeaderOf, folderFiles, type LogFiles } from "./log-files.ts";
+import type { LogRecord } from "./log-reader.ts";
 
 /** Valid for the entries of `term` from `index` on. */
 type Tie = { readonly term: number; readonly index: number; readonly unixOffset: number };
@@ -22,8 +25,8 @@ export class EntryTimes {
   readonly #ofSnapshot: Tie | null;
   #ofLog: Tie | null = null;
 
-  constructor(scan: LogScan) {
-    this.#ofSnapshot = tieInSnapshot(scan);
+  constructor(log: LogFiles) {
+    this.#ofSnapshot = tieInSnapshot(log);
   }
 
   /** Call it for all entries in order. Returns Unix milliseconds, or null if the files do not tell. */
@@ -36,14 +39,32 @@ export class EntryTimes {
   }
 }
 
-function tieInSnapshot(scan: LogScan): Tie | null {
-  const expected = expectedSnapshot(scan);
-  if (expected === null || statOrNull(expected.path) === null) return null;
-  const { source } = closedLogFile(expected.path);
+/** Adds the time of day to the records of entries. */
+export function* withTimes(records: Iterable<LogRecord>, times: EntryTimes): Generator<LogRecord> {
+  for (const record of records) {
+    const read = record.located.record;
+    const unixMs = read.kind === "entry" ? times.next(read.entry) : null;
+    yield unixMs === null ? record : { ...record, unixMs };
+  }
+}
+
+/** Uses the node's newest snapshot in the folder: the log names its snapshot only near its end. */
+function tieInSnapshot(log: LogFiles): Tie | null {
+  const header = firstHeaderOf(log);
+  if (header === null) return null;
+  const { node, cluster } = header.identity;
+  const folder = folderFiles(dirname(log.path));
+  const name = snapshotNames(node, folder.names).toSorted().at(-1);
+  if (name === undefined) return null;
+  const source = folder.open(name);
   const start = source.read(0, Math.min(source.size, snapshotStartBytes));
   const store = { clock: unsetClock };
-  for (const part of new SnapshotDecoder().push(start))
+  let last: EntryId | null = null;
+  for (const part of new SnapshotDecoder().push(start)) {
+    if (part.kind === "header" && part.header.cluster === cluster) last = part.header.last;
     if (part.kind === "section" && sectionName(part.block.kind) === "clock")
       deserializeClock(store, part.block.bytes);
-  return store.clock.isSet ? { ...expected.id.last, unixOffset: store.clock.unixOffset } : null;
+  }
+  const { isSet, unixOffset } = store.clock;
+  return isSet && last !== null ? { ...last, unixOffset } : null;
 }

@@ -52,7 +52,7 @@ function outcomeSexp(outcome: EntryOutcome): Sexp {
   }
 }
 
-function bodySexp(entry: Entry): Sexp {
+export function bodySexp(entry: Entry): Sexp {
   if (entry.kind === "noop") return tagged("noop");
   if (entry.kind === "level") return tagged("level", entry.body);
   if (entry.kind === "configuration")

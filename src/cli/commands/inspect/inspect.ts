@@ -27,9 +27,11 @@ import { storeType } from "../cluster/backup.ts";
 import { inspectBackups, isBackupPath, pathsOfStore } from "./backup.ts";
 import { diffLogs } from "./diff.ts";
 import { mixedFileKindsError, oneFileOnlyError, readFailedError } from "./errors.ts";
-import { followLog, listLogs, recordKinds } from "./list.ts";
+import { followLog, type ListView, listLogs } from "./list.ts";
 import { type LogFiles, openLogs, type SearchScope } from "./log-files.ts";
 import type { InspectPlan } from "./plan.ts";
+import { recordKinds, storageKinds } from "./selection.ts";
+import { printSideBySide } from "./side-by-side.ts";
 import { inspectSnapshots, isSnapshotPath } from "./snapshot.ts";
 import { showState } from "./state.ts";
 import { summarizeLogs } from "./summary.ts";
@@ -52,6 +54,8 @@ const kindList: ValueType<ReadonlySet<string>> = {
 };
 
 const inspectArgs = {
+  brief: flag("Print terms, votes and a short line for each entry. The default in a terminal"),
+  records: flag("Print every record in full, with offsets and sessions. The default in a pipe"),
   verify: flag("Check whether a node could start with these files. Exits with 6 if not"),
   summary: flag("Print the node, the range of entries, the terms and the size of the store"),
   from: option("Print entries from this index", logPosition(1)),
@@ -88,8 +92,9 @@ export const inspectCommand = command({
     isPath: true,
   },
   examples: {
-    "rusty-boat inspect data/node1.log": "all records, one per line",
-    "rusty-boat inspect data/node1.log --from 40 --to 42": "three entries",
+    "rusty-boat inspect data/node1.log": "terms, votes and entries",
+    "rusty-boat inspect data/node*.log": "the logs of all nodes side by side",
+    "rusty-boat inspect data/node1.log --from 40 --to 42 --records": "three entries in full",
     "rusty-boat inspect data/node1.log --key color": "all writes of a key",
     "rusty-boat inspect data/node1.log --at 42": "the state after entry 42",
     "rusty-boat inspect data/node1.log --diff data/node2.log": "compare two nodes",
@@ -120,7 +125,7 @@ async function inspectLogs(
   paths: readonly string[],
   context: CommandContext,
 ): Promise<CommandExit> {
-  const logs = [...openLogs(paths, searchScopeOf(plan))];
+  const logs = [...openLogs(paths, searchScopeOf(plan, paths))];
   try {
     if (plan.kind === "diff") logs.push(...openLogs([plan.other], "log"));
     return await runPlan(plan, logs, context);
@@ -145,16 +150,18 @@ async function runPlan(
     case "state":
       return showState(log, plan, context);
     case "follow":
-      return followLog(log, plan.options, context);
+      return followLog(log, plan, context);
     case "list":
-      await listLogs(logs, plan.options, context);
+      if (plan.view === "brief" && logs.length > 1)
+        await printSideBySide(logs, plan.options, context);
+      else await listLogs(logs, plan, context);
       return exitCodes.ok;
     default:
       return unreachable(plan);
   }
 }
 
-const listFlags = ["follow", "from", "to", "term", "kind", "key"] as const;
+const listFlags = ["follow", "brief", "records", "from", "to", "term", "kind", "key"] as const;
 
 function parsePlan(call: CommandInput<typeof inspectArgs>): InspectPlan {
   const flags = call.args;
@@ -164,7 +171,7 @@ function parsePlan(call: CommandInput<typeof inspectArgs>): InspectPlan {
     (flag) => isGiven(flag) && !(selected === "--at" && flag === "key"),
   );
   if (selected !== null && filter !== undefined) {
-    const reason = `--${filter} filters the list of records, and ${selected} does not print that list`;
+    const reason = `--${filter} applies to the list of records, and ${selected} does not print that list`;
     throw conflictingFlags([selected, `--${filter}`], reason);
   }
   const { from = null, to = null, term = null, kind: kinds = null, key = null } = flags;
@@ -178,13 +185,31 @@ function parsePlan(call: CommandInput<typeof inspectArgs>): InspectPlan {
   }
   return {
     kind: flags.follow === true ? "follow" : "list",
+    view: chooseView(call),
     options: { from, to, term, kinds, key },
   };
 }
 
-/** A list without flags, or only with --kind, reads the given file. Everything else reads the whole log. */
-function searchScopeOf(plan: InspectPlan): SearchScope {
+function chooseView(call: CommandInput<typeof inspectArgs>): ListView {
+  const { format, isTerminal } = call.context.output;
+  const hasStorageKind = call.args.kind?.isDisjointFrom(storageKinds) === false;
+  const chosen = pickExclusive(call, ["--brief", "--records"]);
+  if (chosen === "--brief" && format !== "text") throw conflictingFlags(["--brief", `--${format}`]);
+  if (chosen === "--brief" && hasStorageKind) {
+    const reason = `only --records prints the kinds ${[...storageKinds].join(", ")}`;
+    throw conflictingFlags(["--brief", "--kind"], reason);
+  }
+  if (chosen !== null) return chosen === "--brief" ? "brief" : "records";
+  return isTerminal && format === "text" && !hasStorageKind ? "brief" : "records";
+}
+
+/**
+ * A list without filters, or only with --kind, reads the given file. Everything else reads the whole
+ * log. So does the brief view of several files, because `node*.log` also matches closed segments.
+ */
+function searchScopeOf(plan: InspectPlan, paths: readonly string[]): SearchScope {
   if (plan.kind !== "list" && plan.kind !== "follow") return "log";
+  if (plan.view === "brief" && paths.length > 1) return "log";
   const { key, from, to, term } = plan.options;
   return [key, from, to, term].every((condition) => condition === null) ? "file" : "log";
 }

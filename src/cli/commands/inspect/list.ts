@@ -1,24 +1,18 @@
 /** Prints the records of files or logs, or the history of a key, one record per line. `--follow` also prints new records. */
 
-import { formatSexp, type Sexp, symbolOrString, tagged } from "../../../base/sexpr.ts";
+import { type Sexp, symbolOrString, tagged } from "../../../base/sexpr.ts";
 import type { OpenFile } from "../../../platform/disk.ts";
-import type { Entry } from "../../../raft/types.ts";
 import { unreadableJournalError } from "../../../storage/errors.ts";
-import {
-  type JournalRecord,
-  type ReadPosition,
-  startOfFile,
-} from "../../../storage/record-reader.ts";
-import type { Operation } from "../../../store/operations/command.ts";
-import { isInRange } from "../../../store/operations/command.ts";
-import { operationKinds } from "../../../store/operations/encoding.ts";
+import { type ReadPosition, startOfFile } from "../../../storage/record-reader.ts";
 import type { CommandContext, CommandExit } from "../../command.ts";
 import { escapeControl } from "../../output/format-values.ts";
-import type { Output } from "../../output/output.ts";
+import { noColors, type Output } from "../../output/output.ts";
+import { formatForStdout } from "../../output/sexpr-printer.ts";
 import { pollUntilSignal, signalExitCode } from "../../signals.ts";
-import { EntryTimes } from "./entry-times.ts";
+import { BriefPrinter } from "./brief.ts";
+import { EntryTimes, withTimes } from "./entry-times.ts";
 import { logReplacedError, notFollowableError } from "./errors.ts";
-import { operationOf, recordJson, recordSexp, type SelectedRecord } from "./format-record.ts";
+import { recordJson, recordSexp, type SelectedRecord } from "./format-record.ts";
 import {
   closedLogFile,
   createLogFile,
@@ -28,59 +22,87 @@ import {
   statOrNull,
 } from "./log-files.ts";
 import {
-  decodeAnyCommand,
   EntryTracker,
   type LoggedEntry,
   LogReader,
   type LogRecord,
   type LogScan,
+  type Replay,
   readRecords,
   scanLog,
   startReplay,
   type UnreadablePart,
   unfinishedWriteText,
-  type ValueLocation,
 } from "./log-reader.ts";
+import { LogStream } from "./log-stream.ts";
+import { hasFilter, involvesKey, isSelected, type ListOptions } from "./selection.ts";
 
-/** A record must match all conditions that are not null. */
-export type ListOptions = {
-  readonly from: number | null;
-  readonly to: number | null;
-  readonly term: number | null;
-  /** Some of `recordKinds`. */
-  readonly kinds: ReadonlySet<string> | null;
-  /** Print only the entries that read or write this key, each with its outcome. */
-  readonly key: string | null;
+/** "brief": what happened (brief.ts). "records": every record of the files. */
+export type ListView = "brief" | "records";
+
+export type ListPlan = { readonly view: ListView; readonly options: ListOptions };
+
+/** Receives the records of one log after the other. */
+type LogPrinter = {
+  /** `replay` is the store before the first entry, if the outcomes are to have replies. */
+  startLog(log: LogFiles, replay: Replay | null): void;
+  add(record: LogRecord): Promise<void>;
+  /** The followed log has not changed for a while. */
+  onIdle?(): Promise<void>;
+  /** Prints the entries whose outcome is still unknown. */
+  endLog(): Promise<void>;
+  printUnfinishedWrite?(part: UnreadablePart): Promise<void>;
 };
 
-/** Kinds of records, kinds of entries, and operations of commands. */
-export const recordKinds: readonly string[] = [
-  ...["header", "batch-header", "entry", "state", "peer", "snapshot"],
-  ...["command", "configuration", "level", "register", "expire", "quota", "unreadable"],
-  ...["client-urls", "store-id"],
-  ...operationKinds,
-];
+function createPrinter(
+  logs: readonly LogFiles[],
+  { view, options }: ListPlan,
+  context: CommandContext,
+): LogPrinter {
+  if (view === "brief") return new BriefPrinter(context, options);
+  const showsFileNames = logs.flatMap(({ files }) => files).length > 1;
+  return new RecordPrinter(context, { ...options, showsFileNames });
+}
 
 /** Prints the logs, one after the other. If a log is damaged, prints its readable part, then throws. */
 export async function listLogs(
   logs: readonly LogFiles[],
-  options: ListOptions,
+  plan: ListPlan,
   context: CommandContext,
 ): Promise<void> {
-  const showsFileNames = logs.flatMap(({ files }) => files).length > 1;
-  const printer = new RecordPrinter(context.output, { ...options, showsFileNames });
+  const { options } = plan;
+  const printer = createPrinter(logs, plan, context);
   for (const log of logs) {
-    const scan = scanLog(log);
-    printer.startLog(scan);
-    for (const record of readRecords(scan)) await printer.add(record);
+    printer.startLog(log, options.key === null ? null : startReplay(scanLog(log)));
+    const stream = new LogStream(log);
+    await addRecords(printer, withTimes(stream.records(), new EntryTimes(log)));
     await printer.endLog();
+    const { scan } = stream;
     await warnOfMissingStart(scan, options, context);
     if (scan.error !== null) throw scan.error;
     if (scan.unreadable === null) continue;
-    if (Object.values(options).every((condition) => condition === null))
-      await printer.printUnfinishedWrite(scan.unreadable);
+    if (!hasFilter(options)) await printer.printUnfinishedWrite?.(scan.unreadable);
     await context.messages.printLine(unfinishedWriteText(scan.unreadable));
   }
+}
+
+/** Signal handlers run only between two turns of the event loop. */
+const recordsPerTurn = 500;
+
+/** Returns the number of records. */
+async function addRecords(
+  printer: LogPrinter,
+  records: Iterable<LogRecord>,
+  isInterrupted: () => boolean = () => false,
+): Promise<number> {
+  let count = 0;
+  for (const record of records) {
+    await printer.add(record);
+    count += 1;
+    if (count % recordsPerTurn === 0) await new Promise((resolve) => setImmediate(resolve));
+    if (isInterrupted()) break;
+  }
+  return count;
 }
 
 /** Warns if the requested entries are older than the available files. */
@@ -96,39 +118,32 @@ async function warnOfMissingStart(
   );
 }
 
-/** Signal handlers run only between two turns of the event loop. */
-const recordsPerTurn = 500;
-
-class RecordPrinter {
+class RecordPrinter implements LogPrinter {
+  readonly #context: CommandContext;
   readonly #output: Output;
   readonly #options: ListOptions & { readonly showsFileNames: boolean };
   /** Determines the outcome of the entries of a key. */
   #tracker = new EntryTracker();
-  #times: EntryTimes | null = null;
-  #recordCount = 0;
   #path = "";
 
-  constructor(output: Output, options: ListOptions & { readonly showsFileNames: boolean }) {
-    this.#output = output;
+  constructor(
+    context: CommandContext,
+    options: ListOptions & { readonly showsFileNames: boolean },
+  ) {
+    this.#context = context;
+    this.#output = context.output;
     this.#options = options;
   }
 
-  startLog(scan: LogScan, location: ValueLocation = "files"): void {
-    this.#times = new EntryTimes(scan);
-    if (this.#options.key !== null) this.#tracker = new EntryTracker(startReplay(scan, location));
+  startLog(_: LogFiles, replay: Replay | null): void {
+    this.#tracker = new EntryTracker(replay);
   }
 
-  async add(record: LogRecord): Promise<void> {
-    const read = record.located.record;
-    const unixMs = (read.kind === "entry" ? this.#times?.next(read.entry) : null) ?? undefined;
-    if (this.#options.key === null) await this.#print({ ...record, outcome: null, unixMs });
-    else await this.#printEntries(this.#tracker.add({ ...record, unixMs }));
-    this.#recordCount += 1;
-    if (this.#recordCount % recordsPerTurn === 0)
-      await new Promise((resolve) => setImmediate(resolve));
+  add(record: LogRecord): Promise<void> {
+    if (this.#options.key === null) return this.#print({ ...record, outcome: null });
+    return this.#printEntries(this.#tracker.add(record));
   }
 
-  /** Prints the entries whose outcome is still unknown. */
   async endLog(): Promise<void> {
     if (this.#options.key !== null) await this.#printEntries(this.#tracker.end());
   }
@@ -169,72 +184,40 @@ class RecordPrinter {
 
   #printSexp(value: Sexp, isDim = false): Promise<void> {
     const { format, colors } = this.#output;
-    const line = formatSexp(value);
-    return this.#output.printLine(isDim && format === "text" ? colors.dim(line) : line);
+    const isDimmed = isDim && format === "text";
+    const text = formatForStdout(value, this.#context, isDimmed ? { colors: noColors } : {});
+    return this.#output.printLine(isDimmed ? colors.dim(text) : text);
   }
-}
-
-function isSelected({ from, to, term, kinds }: ListOptions, record: JournalRecord): boolean {
-  if (from !== null || to !== null) {
-    if (record.kind !== "entry") return false;
-    const { index } = record.entry;
-    if (index < (from ?? 0) || index > (to ?? Number.POSITIVE_INFINITY)) return false;
-  }
-  if (term !== null && termOf(record) !== term) return false;
-  return kinds === null || kindsOf(record).some((kind) => kinds.has(kind));
-}
-
-function termOf(record: JournalRecord): number | null {
-  if (record.kind === "entry") return record.entry.term;
-  return record.kind === "header" || record.kind === "state" ? record.hardState.term : null;
-}
-
-function kindsOf(record: JournalRecord): readonly string[] {
-  if (record.kind !== "entry") return [record.kind];
-  const { entry } = record;
-  if (entry.kind !== "command") return [record.kind, entry.kind];
-  return [record.kind, entry.kind, operationOf(decodeAnyCommand(entry.body))];
-}
-
-/** Whether the entry may read or write this key. */
-function involvesKey(entry: Entry, key: string): boolean {
-  const command = entry.kind === "command" ? decodeAnyCommand(entry.body) : null;
-  return command?.kind === "request" && isKeyIn(command.operation, key);
-}
-
-function isKeyIn(operation: Operation, key: string): boolean {
-  if (operation.kind === "txn") {
-    return [...operation.success, ...operation.failure].some((step) => isKeyIn(step, key));
-  }
-  if (operation.kind === "delete-range") return isInRange(operation, key);
-  return "key" in operation && operation.key === key;
 }
 
 const pollMs = 100;
 
+/** A node writes its commit index within this time, so an entry without it waits for a majority. */
+const idlePolls = 10;
+
 /** Runs until a signal or until stdout is closed. */
 export async function followLog(
   log: LogFiles,
-  options: ListOptions,
+  plan: ListPlan,
   context: CommandContext,
 ): Promise<CommandExit> {
   if (log.active === null) throw notFollowableError(log.path);
   const scan = scanLog(log);
-  await warnOfMissingStart(scan, options, context);
+  await warnOfMissingStart(scan, plan.options, context);
   const reader = new LogReader();
   const follower = new LogFollower(log.path, log.active, reader);
-  const showsFileNames = log.files.length > 1;
-  const printer = new RecordPrinter(context.output, { ...options, showsFileNames });
+  const printer = createPrinter([log], plan, context);
   // The node removes files while the log is followed.
-  printer.startLog(scan, "memory");
+  printer.startLog(log, plan.options.key === null ? null : startReplay(scan, "memory"));
+  const times = new EntryTimes(log);
   let records = readRecords(scan, reader);
+  let quietPolls = 0;
   try {
     const signal = await pollUntilSignal(pollMs, async (isInterrupted) => {
-      for (const record of records) {
-        await printer.add(record);
-        if (isInterrupted()) break;
-      }
+      const count = await addRecords(printer, withTimes(records, times), isInterrupted);
       if (scan.error !== null) throw scan.error;
+      quietPolls = count === 0 ? quietPolls + 1 : 0;
+      if (quietPolls === idlePolls) await printer.onIdle?.();
       await context.output.flush();
       records = follower.newRecords();
     });

@@ -17,8 +17,8 @@ import {
   segmentRole,
   temporarySegmentName,
 } from "../../../storage/file-names.ts";
-import { frameBytes } from "../../../storage/record.ts";
-import type { ByteSource } from "../../../storage/record-reader.ts";
+import { frameBytes, type SegmentHeader } from "../../../storage/record.ts";
+import { type ByteSource, RecordReader } from "../../../storage/record-reader.ts";
 import type { SegmentFile } from "../../../storage/scan.ts";
 import type { FolderFiles } from "../../../upgrade/detect-format.ts";
 import {
@@ -131,6 +131,12 @@ function findFile(path: string): { readonly path: string; readonly stat: Stats }
     if (temporaryStat !== null) return { path: temporaryPath, stat: temporaryStat };
   }
   return null;
+}
+
+/** null: it is damaged. */
+export function firstHeaderOf({ files: [file] }: LogFiles): SegmentHeader | null {
+  const first = file === undefined ? null : new RecordReader(file.source).next();
+  return first?.kind === "record" && first.record.kind === "header" ? first.record : null;
 }
 
 export const createLogFile = (path: string, source: ByteSource): LogFile => ({

@@ -15,6 +15,7 @@ import { sectionName } from "../../../store/snapshot-sections.ts";
 import { isFormat1Snapshot, readFormat1Blocks } from "../../../upgrade/format1-snapshot.ts";
 import type { CommandContext, CommandExit } from "../../command.ts";
 import { escapeControl, jsonToSexpFields, pluralize } from "../../output/format-values.ts";
+import { formatForStdout } from "../../output/sexpr-printer.ts";
 import { damagedSnapshotError, logOnlyFlagError, otherSnapshotIndexError } from "./errors.ts";
 import { closedLogFile, type LogFile } from "./log-files.ts";
 import { loadAnySnapshot, Replay, type StartSnapshot } from "./log-reader.ts";
@@ -39,12 +40,13 @@ export async function inspectSnapshots(
 async function inspectSnapshot(
   plan: InspectPlan,
   file: LogFile,
-  { output }: CommandContext,
+  context: CommandContext,
 ): Promise<CommandExit> {
+  const { output } = context;
   if (plan.kind === "diff" || plan.kind === "follow") throw logOnlyFlagError(`--${plan.kind}`);
   if (plan.kind === "list") {
     if (plan.options.key !== null) throw logOnlyFlagError("--key");
-    await listBlocks(file, output);
+    await listBlocks(file, context);
   }
   const snapshot = loadWhole(file);
   const { path, source } = file;
@@ -91,7 +93,7 @@ async function inspectSnapshot(
     case "state":
       if (plan.index !== last.index)
         throw otherSnapshotIndexError({ path, index: plan.index, last: last.index });
-      return printState(output, new Replay(snapshot), plan.key);
+      return printState(context, new Replay(snapshot), plan.key);
     default:
       return unreachable(plan);
   }
@@ -103,14 +105,11 @@ function loadWhole({ path, source }: LogFile): StartSnapshot {
   return loaded;
 }
 
-async function listBlocks(
-  { source, path }: LogFile,
-  output: CommandContext["output"],
-): Promise<void> {
+async function listBlocks({ source, path }: LogFile, context: CommandContext): Promise<void> {
   for (const part of validBlocks(source)) {
     const { kind, ...fields } = blockFields(part);
-    await output.print({
-      text: () => formatSexp(tagged(kind, ...jsonToSexpFields(fields))),
+    await context.output.print({
+      text: () => formatForStdout(tagged(kind, ...jsonToSexpFields(fields)), context),
       json: () => ({
         file: path,
         offset: part.offset,

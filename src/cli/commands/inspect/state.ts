@@ -17,7 +17,8 @@ import { replyToSexp } from "../../../store/operations/sexpr.ts";
 import type { Store } from "../../../store/store.ts";
 import type { CommandContext, CommandExit } from "../../command.ts";
 import { escapeControl, jsonToSexp } from "../../output/format-values.ts";
-import type { Output } from "../../output/output.ts";
+import { noColors } from "../../output/output.ts";
+import { formatForStdout, type StdoutOptions } from "../../output/sexpr-printer.ts";
 import { missingStartError, noSuchEntryError, unreadableCommandError } from "./errors.ts";
 import type { LogFiles } from "./log-files.ts";
 import { finalEntries, type LogScan, loadMatchingSnapshot, Replay, scanLog } from "./log-reader.ts";
@@ -41,7 +42,7 @@ export async function showState(
         `the commit index of ${escapeControl(log.path)} is ${scan.commitIndex}`,
     );
   }
-  return printState(context.output, replay, key);
+  return printState(context, replay, key);
 }
 
 function replayUntil(scan: LogScan, index: number): Replay {
@@ -63,24 +64,25 @@ function replayUntil(scan: LogScan, index: number): Replay {
 
 /** Writes the items one by one, because the whole text may exceed the maximum length of a string. */
 export async function printState(
-  output: Output,
+  context: CommandContext,
   { store, applied, term, time }: Replay,
   key: string | null,
 ): Promise<CommandExit> {
+  const { output } = context;
   const isJson = output.format === "json";
-  const format = (value: object): string => {
+  const format = (value: object, options: StdoutOptions): string => {
     const data = output.hasOldFields ? output.withOldFields(value) : value;
-    return isJson ? formatJson(data) : formatSexp(jsonToSexp(data));
+    return isJson ? formatJson(data) : formatForStdout(jsonToSexp(data), context, options);
   };
   const [sectionIndent, itemIndent] = output.format === "text" ? ["\n  ", "\n    "] : [" ", " "];
   const { revision, contentHash } = store.keys;
   const head = { index: applied, revision, term, time, hash: formatHash(contentHash) };
-  await output.write(format(head).slice(0, -1));
+  await output.write(format(head, { colors: noColors }).slice(0, -1));
   for (const [name, items] of sectionsOf(store, key)) {
     await output.write(isJson ? `,"${name}":[` : `${sectionIndent}(${name}`);
     let separator = isJson ? "" : itemIndent;
     for (const item of items) {
-      await output.write(separator + format(item));
+      await output.write(separator + format(item, { column: 4, trailing: 2 }));
       if (isJson) separator = ",";
     }
     await output.write(isJson ? "]" : ")");

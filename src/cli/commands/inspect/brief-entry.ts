@@ -1,0 +1,135 @@
+/** What the brief views show of an entry: its command without the session, and what it is for. */
+
+import { formatBytes } from "../../../base/byte-size.ts";
+import { headSymbol, listFrom, type Sexp, symbol, tagged } from "../../../base/sexpr.ts";
+import type { Entry } from "../../../raft/types.ts";
+import type { Operation } from "../../../store/operations/command.ts";
+import { parseQueueKey, queueOfTake } from "../../../store/operations/queue-keys.ts";
+import { operationToSexp } from "../../../store/operations/sexpr.ts";
+import { formatKey, shorten } from "../../output/format-values.ts";
+import { bodySexp } from "./format-record.ts";
+import { decodeAnyCommand } from "./log-reader.ts";
+
+export type BriefEntry = {
+  readonly command: Sexp;
+  /** The name of the client's key, if it has one. */
+  readonly author: string | null;
+  /** What a lock or a queue does with this entry. */
+  readonly purpose: string | null;
+  /** The cluster or the library wrote the entry for its own needs. */
+  readonly isRoutine: boolean;
+};
+
+export function briefEntry(entry: Entry): BriefEntry {
+  const command = entry.kind === "command" ? decodeAnyCommand(entry.body) : null;
+  const routine = { author: null, purpose: null, isRoutine: true };
+  switch (command?.kind) {
+    case "request": {
+      const { operation, author } = command;
+      const purpose = purposeOf(operation);
+      return {
+        command: simplify(operationToSexp(operation)),
+        author: author?.name ?? null,
+        purpose: purpose?.text ?? null,
+        isRoutine: purpose?.isRoutine ?? operation.kind.endsWith("keep-alive"),
+      };
+    }
+    case "register":
+    case "time":
+    case "store-id":
+      return { ...routine, command: tagged(command.kind) };
+    case "quota": {
+      const size = symbol(formatBytes(command.quota.memoryBytes).replace(" ", ""));
+      return { ...routine, command: tagged("quota", size) };
+    }
+    default: {
+      const body = bodySexp(entry);
+      const isRoutine = !["members", "expire", "unreadable"].includes(headSymbol(body) ?? "");
+      return { ...routine, command: simplify(body), isRoutine };
+    }
+  }
+}
+
+/** Writes `(and X)` as `X`, and leaves out the addresses and incarnations of members. */
+function simplify(value: Sexp): Sexp {
+  if (value.kind !== "list") return value;
+  if (headSymbol(value) === "and" && value.items.length === 2) return simplify(value.items[1]!);
+  return listFrom(value.items.filter((item) => headSymbol(item) !== "member-info").map(simplify));
+}
+
+/** For the entries that no user has typed, by the name of the command. */
+const meanings: ReadonlyMap<string | null, string> = new Map([
+  ["noop", "a new leader's first entry"],
+  ["level", "the features that all nodes have"],
+  ["quota", "how large the store may grow"],
+  ["time", "the leader's time of day"],
+  ["store-id", "the store gets its id"],
+  ["register", "a client opens a session"],
+  ["expire", "the time of these leases is up"],
+  ["lease-revoke", "frees a lease or lock"],
+]);
+
+/** Explains each kind of entry once. */
+export class Explainer {
+  readonly #explained = new Set<string | null>();
+
+  explain({ command, purpose }: BriefEntry): string | null {
+    const name = headSymbol(command);
+    if (purpose !== null || this.#explained.has(name)) return purpose;
+    this.#explained.add(name);
+    return meanings.get(name) ?? null;
+  }
+}
+
+type Purpose = { readonly text: string; readonly isRoutine: boolean };
+
+const waiterKey = /^(lock|elect|semaphore)\/(.+)\/[0-9a-f]{12}$/s;
+const nameCharactersMax = 20;
+const formatName = (name: string): string => shorten(formatKey(name), nameCharactersMax);
+
+const stepsOf = (operation: Operation): readonly Operation[] =>
+  operation.kind === "txn"
+    ? [...operation.success, ...operation.failure].flatMap(stepsOf)
+    : [operation];
+
+/** The log has requests, so the text says what was asked for. A condition may have failed. */
+function purposeOf(operation: Operation): Purpose | null {
+  const purposes = stepsOf(operation).flatMap((step) => purposeOfStep(step) ?? []);
+  return purposes.find(({ isRoutine }) => !isRoutine) ?? purposes[0] ?? null;
+}
+
+function purposeOfStep(step: Operation): Purpose | null {
+  const key = "key" in step ? step.key : "prefix" in step ? step.prefix : "";
+  const [, lockKind, lock] = (step.kind === "put" && waiterKey.exec(key)) || [];
+  if (lock !== undefined) {
+    const what = lockKind === "elect" ? "leadership of" : lockKind;
+    return { text: `asks for the ${what} "${formatName(lock)}"`, isRoutine: false };
+  }
+  const queueKey = parseQueueKey(key);
+  if (queueKey === null) return null;
+  const action = queueAction(step, queueKey.kind);
+  const text = `queue ${formatName(queueKey.queue)}: ${action ?? "upkeep"}`;
+  return { text, isRoutine: action === null };
+}
+
+function queueAction(step: Operation, kind: string): string | null {
+  const isWrite = step.kind === "put" || step.kind === "schedule";
+  if (step.kind === "take")
+    return step.limit > 0 && queueOfTake(step) !== undefined ? "a worker asks for jobs" : null;
+  if (!isWrite && step.kind !== "delete") return null;
+  switch (kind) {
+    case "waiting":
+    case "ranked":
+    case "grouped":
+      return isWrite ? "adds a job" : "removes a waiting job";
+    case "running":
+    case "groupedRunning":
+      return isWrite ? null : "ends or renews a run";
+    case "repeat":
+      return isWrite ? "writes a schedule" : "removes a schedule";
+    case "paused":
+      return isWrite ? "pause" : "resume";
+    default:
+      return null;
+  }
+}
