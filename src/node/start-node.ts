@@ -18,6 +18,7 @@ import { canSendTo } from "../platform/local-hosts.ts";
 import { isSealed } from "../platform/locks/journal-lock.ts";
 import { ReplicaDriver } from "../platform/replica-driver.ts";
 import { HostResolver } from "../platform/resolve-host.ts";
+import { overwritesInPlace } from "../platform/resources.ts";
 import { followSecretFile } from "../platform/secret-file.ts";
 import { type Machine, openSecureSocket, type SecureSocket } from "../platform/secure-socket.ts";
 import { randomId, systemClock, systemRandom } from "../platform/system.ts";
@@ -30,7 +31,7 @@ import { replayOptions } from "../replica/applier.ts";
 import type { AddressSettings } from "../replica/peer-addresses.ts";
 import { Replica, type ReplicaInput, type ReplicaSettings } from "../replica/replica.ts";
 import { checkNotCopied, recordLocation } from "../storage/copy-detection.ts";
-import type { Journal } from "../storage/journal.ts";
+import { extensionBytesDefault, type Journal } from "../storage/journal.ts";
 import { type OpenedJournal, openJournal, type RecoveredJournal } from "../storage/open-journal.ts";
 import { storeDefinition } from "../store/machine.ts";
 import { chooseStoreId } from "../store/operations/jump.ts";
@@ -349,6 +350,7 @@ async function openNodeJournal(
     cluster,
     create,
     segmentBytesMax: monitor.budgets.segmentBytes,
+    extensionBytes: overwritesInPlace(disk.folder) ? extensionBytesDefault : 0,
     restore: options.definition.restore,
     replay: replayOptions(options.definition.create, {
       logBytesMax: monitor.budgets.keptLogBytes,

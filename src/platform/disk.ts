@@ -43,6 +43,8 @@ import { createFolders, inheritOwner } from "./file-owner.ts";
 import { garbageCollector } from "./garbage-collector.ts";
 
 const fileMode = 0o600;
+/** Zeros are written page by page. Linux caches a larger write as one unit, which syncs slower. */
+const zeroPage = new Uint8Array(4096);
 /** Windows cannot open folders; NTFS journals file names itself. */
 const canSyncFolders = process.platform !== "win32";
 
@@ -50,7 +52,7 @@ export class FileDisk implements Disk {
   readonly folder: string;
   readonly #onSynced: (synced: SyncCompleted) => void;
   readonly #appendDescriptors = new Map<string, number>();
-  /** What the name of each of these files referred to when `isInPlace` first looked. An open file keeps its inode. */
+  /** The inode of each open file at the first call of `isInPlace`. */
   readonly #inodes = new Map<
     string,
     { readonly path: string; readonly dev: bigint; readonly ino: bigint }
@@ -126,16 +128,29 @@ export class FileDisk implements Disk {
     );
   }
 
-  append(name: string, bytes: Uint8Array): void {
+  append(name: string, bytes: Uint8Array, offset?: number): void {
     let done = 0;
     try {
       const descriptor = this.#descriptor(name);
-      while (done < bytes.length) done += writeSync(descriptor, bytes, done, bytes.length - done);
+      const at = offset ?? fstatSync(descriptor).size;
+      while (done < bytes.length)
+        done += writeSync(descriptor, bytes, done, bytes.length - done, at + done);
     } catch (error) {
       throw Object.assign(diskError("append", name, error), { appendedBytes: done });
     }
     this.#unsynced.set(name, (this.#unsynced.get(name) ?? 0) + bytes.length);
     garbageCollector.onTraffic(bytes.length);
+  }
+
+  /** Writes real zeros: in a hole or after `fallocate`, each new block would change metadata. */
+  extend(name: string, size: number): void {
+    withDiskErrors("extend", name, () => {
+      const descriptor = this.#descriptor(name);
+      for (let at = fstatSync(descriptor).size; at < size; ) {
+        const length = Math.min(zeroPage.length - (at % zeroPage.length), size - at);
+        at += writeSync(descriptor, zeroPage, 0, length, at);
+      }
+    });
   }
 
   truncate(name: string, size: number): void {
@@ -280,7 +295,7 @@ export class FileDisk implements Disk {
   #descriptor(name: string): number {
     const open = this.#appendDescriptors.get(name);
     if (open !== undefined) return open;
-    const descriptor = openSync(this.#path(name), constants.O_WRONLY | constants.O_APPEND);
+    const descriptor = openSync(this.#path(name), constants.O_WRONLY);
     this.#appendDescriptors.set(name, descriptor);
     return descriptor;
   }

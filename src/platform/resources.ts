@@ -55,6 +55,18 @@ export function measureFreeBytes(folder: string): number {
   }
 }
 
+/** The `statfs` types of ext4, XFS and overlayfs, which in containers lies on one of the two. */
+const inPlaceFileSystems: readonly number[] = [0xef53, 0x58465342, 0x794c7630];
+
+/** Whether the folder is known to be on a disk whose file system does not copy on write. */
+export function overwritesInPlace(folder: string): boolean {
+  try {
+    return process.platform === "linux" && inPlaceFileSystems.includes(statfsSync(folder).type);
+  } catch {
+    return false;
+  }
+}
+
 /** The free space in a folder, and the sizes of some of its files. It uses the thread pool, so a disk that hangs does not block the caller. */
 export async function measureFolder(
   folder: string,

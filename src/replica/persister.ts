@@ -79,7 +79,7 @@ export class Persister {
     return released.length === 0 ? sendable : [...released, ...sendable];
   }
 
-  /** From now on, writes the trailer as soon as everything is durable. */
+  /** From now on, writes the trailer and cuts off the zeros as soon as everything is durable. */
   prepareStop(now: Millis): void {
     this.#isStopping = true;
     // If an fsync is in flight, `onSynced` sets `#trailerAt`.
@@ -128,7 +128,8 @@ export class Persister {
     }
     if (this.#pendingSync !== null || now < this.#trailerAt) return effects;
     this.#trailerAt = noDeadline;
-    return this.#journal.writeTrailer({ commitIndex: this.#state.commitIndex });
+    const trailer = this.#journal.writeTrailer({ commitIndex: this.#state.commitIndex });
+    return this.#isStopping ? [...trailer, ...this.#journal.cutZeros()] : trailer;
   }
 
   nextDeadline(): Millis {

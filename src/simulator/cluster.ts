@@ -53,6 +53,7 @@ const defaultSettings: SharedSettings = {
   packing: { entriesPerBlock: 4, recentCount: 3 },
   datagramBytesMax: 60_000,
   segmentBytesMax: 64 << 20,
+  extensionBytes: 4096,
   syncMs: 1,
   cluster: 0xc1,
   keys: wellKnownKeys,

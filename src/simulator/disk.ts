@@ -5,7 +5,8 @@
  *
  * A power cut keeps all synced bytes. The following are random:
  *   - unsynced bytes: lost, kept, kept up to some offset, kept in some sectors (the others contain
- *   zeros, random or old bytes), or replaced by zeros or random bytes
+ *   zeros, random or old bytes), or replaced by zeros or random bytes. If they replace synced
+ *   zeros, the file keeps its size
  *   - creates, renames and removes since the last syncFolder: the first few happened, or any subset
  *
  * Randomness and faults are passed in, so that a run is reproducible.
@@ -28,7 +29,7 @@ import { pick, randomBytes } from "./distributions.ts";
 export type DiskFault =
   /** The operation does not happen. For startSync: the sync does not start. */
   | { readonly kind: "refused"; readonly code: DiskErrorCode }
-  /** create and append: `bytes` bytes are written, then the operation fails. */
+  /** create, append and extend: `bytes` bytes are written, then the operation fails. */
   | { readonly kind: "partial-write"; readonly code: DiskErrorCode; readonly bytes: number }
   /**
    * sync, startSync and startFolderSync: the sync fails. Later syncs succeed, but do not write the data that this
@@ -123,13 +124,20 @@ export class SimDisk implements Disk {
     if (fault !== null) throw diskError(fault.code, "create", name);
   }
 
-  append(name: string, bytes: Uint8Array): void {
+  append(name: string, bytes: Uint8Array, offset?: number): void {
     const fault = this.#writeFault("append", name);
     const file = this.#existingFile("append", name);
-    file.append(fault === null ? bytes : bytes.subarray(0, fault.bytes));
+    file.append(fault === null ? bytes : bytes.subarray(0, fault.bytes), offset);
     if (fault === null) return;
     const appendedBytes = Math.min(fault.bytes, bytes.length);
     throw Object.assign(diskError(fault.code, "append", name), { appendedBytes });
+  }
+
+  extend(name: string, size: number): void {
+    const fault = this.#writeFault("extend", name);
+    const file = this.#existingFile("extend", name);
+    file.extend(fault === null ? size : Math.min(size, file.size + fault.bytes));
+    if (fault !== null) throw diskError(fault.code, "extend", name);
   }
 
   truncate(name: string, size: number): void {
@@ -147,9 +155,9 @@ export class SimDisk implements Disk {
     const fails = this.#syncFails("sync", name);
     if (!fails) {
       this.durableVersion += 1;
-      return file.sync(file.size);
+      return file.sync(file.extent);
     }
-    file.failSync(file.size);
+    file.failSync(file.extent);
     throw diskError("io", "sync", name);
   }
 
@@ -159,8 +167,8 @@ export class SimDisk implements Disk {
     for (const other of this.pendingSyncs.values()) {
       assert(other.file !== file, "a file has at most one pending sync");
     }
-    const { size } = file;
-    const complete = (fails: boolean) => (fails ? file.failSync(size) : file.sync(size));
+    const { extent } = file;
+    const complete = (fails: boolean) => (fails ? file.failSync(extent) : file.sync(extent));
     this.pendingSyncs.set(operationId, { file, fails, complete });
     this.#onSyncStarted(operationId);
   }
@@ -357,6 +365,9 @@ export const sectorBytes = 512;
 type TearStyle = "lost" | "kept" | "prefix" | "sectors" | "grown";
 const tearStyles: readonly TearStyle[] = ["lost", "kept", "prefix", "sectors", "sectors", "grown"];
 
+/** The appended bytes of a file reach up to `end`. Zeros follow them up to `size`. */
+type FileExtent = { readonly end: number; readonly size: number };
+
 /** Inode numbers are unique across all disks. */
 let fileCount = 0n;
 
@@ -368,6 +379,10 @@ export class SimFile {
   readonly inode: bigint;
   #visible: FileContent;
   #durable: FileContent;
+  /** End of the appended bytes. The zeros of an extension follow. */
+  #end: number;
+  /** The size up to which an extension is durable, or 0. A power cut does not reduce it. */
+  #durableExtension = 0;
   /** The visible and the durable content are equal before this offset. */
   #dirtyFrom = 0;
   /**
@@ -379,11 +394,16 @@ export class SimFile {
   constructor(bytes: Uint8Array, inode: bigint = ++fileCount) {
     this.inode = inode;
     this.#visible = new FileContent(bytes);
+    this.#end = bytes.length;
     this.#durable = new FileContent(new Uint8Array(0));
   }
 
   get size(): number {
     return this.#visible.size;
+  }
+
+  get extent(): FileExtent {
+    return { end: this.#end, size: this.size };
   }
 
   /** Number of bytes at the start of the file that survive a power cut. */
@@ -402,36 +422,50 @@ export class SimFile {
     return this.#visible.bytes.slice(offset, Math.min(offset + length, this.#visible.size));
   }
 
-  append(bytes: Uint8Array): void {
-    this.#visible.write(this.#visible.size, bytes);
+  append(bytes: Uint8Array, offset: number = this.size): void {
+    assert(offset === this.#end, "an append overwrites no appended bytes and leaves no gap");
+    this.#visible.write(offset, bytes);
+    this.#end += bytes.length;
+  }
+
+  extend(size: number): void {
+    if (size > this.size) this.#visible.resize(size);
   }
 
   truncate(size: number): void {
     assert(size <= this.#visible.size, "truncate does not extend a file");
     this.#visible.resize(size);
+    this.#end = Math.min(this.#end, size);
+    this.#durableExtension = 0;
     this.#dirtyFrom = Math.min(this.#dirtyFrom, size);
   }
 
   /**
-   * Makes the content before `size` durable. If the file was truncated, its durable size shrinks
-   * too.
+   * Makes the content that the file had with this extent durable. If the file was truncated, its
+   * durable size shrinks too.
    */
-  sync(size: number): void {
-    const upTo = Math.min(size, this.#visible.size);
+  sync({ end, size }: FileExtent): void {
+    const upTo = Math.min(end, this.#end);
     if (upTo > this.#dirtyFrom) {
       this.#durable.write(this.#dirtyFrom, this.#visible.bytes.subarray(this.#dirtyFrom, upTo));
     }
     this.#durable.resize(Math.max(upTo, this.#dirtyFrom));
     this.#dirtyFrom = Math.max(upTo, this.#dirtyFrom);
+    this.#durableExtension = size > end ? size : 0;
+    this.#keepExtension();
+  }
+
+  #keepExtension(): void {
+    if (this.#durable.size < this.#durableExtension) this.#durable.resize(this.#durableExtension);
   }
 
   /**
    * A sync fails and the system marks these bytes as written (fsyncgate): no later sync writes
    * them, and readers see them until the power is cut.
    */
-  failSync(size: number): void {
+  failSync({ end }: FileExtent): void {
     this.#lostWriteFrom = Math.min(this.#lostWriteFrom, this.#dirtyFrom);
-    this.#dirtyFrom = Math.max(this.#dirtyFrom, Math.min(size, this.#visible.size));
+    this.#dirtyFrom = Math.max(this.#dirtyFrom, Math.min(end, this.#end));
   }
 
   /** Rewrites the visible content after `offset`, so that the next sync makes it durable. */
@@ -446,7 +480,10 @@ export class SimFile {
     const style = random === "lose-all" ? "lost" : pick(random, tearStyles);
     if (random !== "lose-all" && style !== "lost" && this.#dirtyFrom <= this.#visible.size) {
       this.#tear(style, random);
+      this.#keepExtension();
     }
+    this.#end = this.#durable.size;
+    this.#durableExtension = 0;
     this.#visible = new FileContent(this.#durable.copy());
     this.#dirtyFrom = this.#durable.size;
     this.#lostWriteFrom = Number.POSITIVE_INFINITY;
@@ -456,6 +493,8 @@ export class SimFile {
   copy(): SimFile {
     const copy = new SimFile(this.#visible.copy(), this.inode);
     copy.#durable = new FileContent(this.#durable.copy());
+    copy.#end = this.#end;
+    copy.#durableExtension = this.#durableExtension;
     copy.#dirtyFrom = this.#dirtyFrom;
     copy.#lostWriteFrom = this.#lostWriteFrom;
     return copy;
@@ -471,15 +510,17 @@ export class SimFile {
 
   #tear(style: Exclude<TearStyle, "lost">, random: Random): void {
     const from = this.#dirtyFrom;
-    const unsynced = this.#visible.size - from;
+    // Synced zeros stay as they are unless an append has replaced them.
+    const end = this.size === this.#durableExtension ? this.#end : this.size;
+    const unsynced = end - from;
     switch (style) {
       case "kept":
-        return this.#persistUpTo(this.#visible.size);
+        return this.#persistUpTo(end);
       case "prefix":
         return this.#persistUpTo(from + random.below(unsynced + 1));
       case "sectors": {
         const size = from + random.below(unsynced + 1);
-        return this.#persistSectors(random.below(2) === 0 ? this.#visible.size : size, random);
+        return this.#persistSectors(random.below(2) === 0 ? end : size, random);
       }
       case "grown":
         this.#durable.resize(from);

@@ -60,6 +60,8 @@ export type SimServerSettings = Pick<
   readonly cluster: number;
   readonly configuration: Configuration;
   readonly segmentBytesMax: number;
+  /** See `JournalOpenOptions`. */
+  readonly extensionBytes?: number;
   /** Duration of a sync. */
   readonly syncMs: number;
   readonly keys: RoleKeys;
@@ -273,6 +275,7 @@ export class SimServer {
         configuration: settings.configuration,
       },
       segmentBytesMax: settings.segmentBytesMax,
+      extensionBytes: settings.extensionBytes,
       restore: this.definition.restore,
       replay: replayOptions(this.definition.create, {
         logBytesMax: settings.snapshots?.keptBytesMax ?? defaultSnapshotSettings.keptBytesMax,

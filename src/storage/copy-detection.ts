@@ -11,6 +11,7 @@
  *
  * The first location file is durable before the journal is created, so a crash never leaves a journal without one.
  */
+import { must } from "../base/assert.ts";
 import { encodeUtf8 } from "../base/bytes.ts";
 import type { OperatorError } from "../base/error.ts";
 import type { NodeId } from "../base/ids.ts";
@@ -121,20 +122,28 @@ function findLostEnd(disk: Disk, node: NodeId, known: JournalEnd): OperatorError
   const location = { folder: disk.folder, node };
   if (end.segment < known.segment || end.bytes < known.bytes)
     return rolledBackJournalError(location, { end, known });
-  const offset = findTornWriteBefore(disk, activeSegmentName(node), known.bytes);
-  return offset === null ? null : damagedEndError(location, { offset, known });
+  const cut = findCutBefore(disk, activeSegmentName(node), known.bytes);
+  if (cut === null) return null;
+  if (cut.isTornWrite) return damagedEndError(location, { offset: cut.offset, known });
+  // An older copy of an extended file can be as long as the original.
+  return rolledBackJournalError(location, { end: { ...end, bytes: cut.offset }, known });
 }
 
-/** Returns the offset before `end` at which opening or repairing the journal would truncate it, or null. */
-function findTornWriteBefore(disk: Disk, name: string, end: number): number | null {
+/** Where opening or repairing a journal would truncate it: at a torn write, or at its zeros. */
+type Cut = { readonly offset: number; readonly isTornWrite: boolean };
+
+/** Returns null if the journal keeps all bytes before `end`, or is refused for other reasons. */
+function findCutBefore(disk: Disk, name: string, end: number): Cut | null {
   const source = fileSource(disk, name);
   const headerChecksum = readChecksum(source.read(0, frameBytes), 0);
   // Usually a batch header proves the same as the location file. Then the segment is not read twice.
   if (findDurabilityHeader(source, { offset: end - recordAlignment, headerChecksum }) !== null)
     return null;
   const options = { from: "any-segment", keep: "entries", policy: "salvage" } as const;
-  const { problem } = scanJournal([{ name, role: "active", source }], options);
-  return problem?.kind === "torn-write" && problem.offset < end ? problem.offset : null;
+  const scan = scanJournal([{ name, role: "active", source }], options);
+  const isTornWrite = scan.problem?.kind === "torn-write";
+  const { offset } = must(scan.end, "the active file was read").position;
+  return (scan.problem === null || isTornWrite) && offset < end ? { offset, isTornWrite } : null;
 }
 
 /** Returns null during a rotation or if the header is damaged. Opening the journal handles these cases. */

@@ -20,7 +20,7 @@ export type DiskRoomChanged = { readonly kind: "disk-room"; readonly isFull: boo
 
 type DiskQueueOptions = {
   readonly disk: Disk;
-  /** If not, a full disk is an error like any other. */
+  /** If this returns false, a full disk is an error like any other. */
   readonly canWait: () => boolean;
   readonly report: (input: ReadCompleted | DiskRoomChanged) => void;
   readonly beforeEffect?: (effect: DiskEffect) => void;
@@ -48,7 +48,7 @@ export class DiskQueue {
     if (this.#performAll(now, waiting)) this.#options.report({ kind: "disk-room", isFull: false });
   }
 
-  /** Returns false if some must wait. */
+  /** Returns false if some effects must wait. */
   #performAll(now: Millis, effects: readonly DiskEffect[]): boolean {
     const { disk, canWait, report, beforeEffect } = this.#options;
     for (let at = 0; at < effects.length; at++) {
@@ -59,10 +59,7 @@ export class DiskQueue {
         if (completed !== null) report(completed);
       } catch (error) {
         if (!isRefusedWrite(error) || !canWait()) throw error;
-        const rest =
-          effect.kind === "append"
-            ? { ...effect, bytes: effect.bytes.subarray(error.appendedBytes) }
-            : effect;
+        const rest = unwrittenPart(effect, error.appendedBytes);
         this.#waiting = [rest, ...effects.slice(at + 1)].map(withOwnBytes);
         this.#retryAt = addMs(now, diskRetryMs);
         return false;
@@ -84,6 +81,12 @@ const isRefusedWrite = (error: unknown): error is DiskError =>
   error instanceof DiskError &&
   error.code === "disk-full" &&
   (error.operation === "append" || error.operation === "create");
+
+function unwrittenPart(effect: DiskEffect, appendedBytes: number): DiskEffect {
+  if (effect.kind !== "append") return effect;
+  const rest = { ...effect, bytes: effect.bytes.subarray(appendedBytes) };
+  return effect.offset === undefined ? rest : { ...rest, offset: effect.offset + appendedBytes };
+}
 
 /** The journal reuses its buffer. */
 const withOwnBytes = (effect: DiskEffect): DiskEffect =>

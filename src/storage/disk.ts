@@ -23,10 +23,15 @@ export interface Disk {
   /** Creates a file with these bytes. Fails if it exists. Neither name nor bytes are durable yet. */
   readonly create: (name: string, bytes: Uint8Array) => void;
   /**
-   * Appends bytes. They are visible to readers at once, and durable after a sync. After an error, some of them may be
-   * in the file.
+   * Appends bytes. They are visible to readers at once, and durable after a sync. After an error,
+   * some of them may be in the file. If the file was extended, `offset` is where its zeros begin.
    */
-  readonly append: (name: string, bytes: Uint8Array) => void;
+  readonly append: (name: string, bytes: Uint8Array, offset?: number) => void;
+  /**
+   * Writes zeros after the end of the file until it has this size. Later appends replace the zeros,
+   * so their syncs need not commit a new size. After an error, some zeros may be in the file.
+   */
+  readonly extend: (name: string, size: number) => void;
   /** Truncates the file. Durable after a sync. */
   readonly truncate: (name: string, size: number) => void;
   /**
@@ -115,7 +120,14 @@ export class DiskError extends Error {
  */
 export type DiskEffect =
   /** `bytes` can be a buffer that the journal reuses. Write them before the next flush, and do not keep them. */
-  | { readonly kind: "append"; readonly file: string; readonly bytes: Uint8Array }
+  | {
+      readonly kind: "append";
+      readonly file: string;
+      readonly bytes: Uint8Array;
+      readonly offset?: number;
+    }
+  | FileExtension
+  | { readonly kind: "truncate"; readonly file: string; readonly size: number }
   | { readonly kind: "sync"; readonly file: string; readonly operationId: number }
   | SegmentRotation
   /** Creates a snapshot file that is written or received. */
@@ -139,6 +151,14 @@ export type ReadCompleted = {
   readonly bytes: Uint8Array;
 };
 
+/** Writes zeros from `end`, the end of the file, up to `size`. Does nothing on a full disk. */
+type FileExtension = {
+  readonly kind: "extend";
+  readonly file: string;
+  readonly end: number;
+  readonly size: number;
+};
+
 /** Renames the full active file to `closed` and creates a new one with `header`. */
 export type SegmentRotation = {
   readonly kind: "rotate";
@@ -152,7 +172,13 @@ export type SegmentRotation = {
 export function performDiskEffect(disk: Disk, effect: DiskEffect): ReadCompleted | null {
   switch (effect.kind) {
     case "append":
-      disk.append(effect.file, effect.bytes);
+      disk.append(effect.file, effect.bytes, effect.offset);
+      return null;
+    case "extend":
+      extendIfRoom(disk, effect);
+      return null;
+    case "truncate":
+      disk.truncate(effect.file, effect.size);
       return null;
     case "sync":
       disk.startSync(effect.file, effect.operationId);
@@ -178,6 +204,16 @@ export function performDiskEffect(disk: Disk, effect: DiskEffect): ReadCompleted
     }
     default:
       return unreachable(effect);
+  }
+}
+
+function extendIfRoom(disk: Disk, { file, end, size }: FileExtension): void {
+  try {
+    disk.extend(file, size);
+  } catch (error) {
+    if (!(error instanceof DiskError) || error.code !== "disk-full") throw error;
+    // Leave the last free space to files that need it.
+    disk.truncate(file, end);
   }
 }
 

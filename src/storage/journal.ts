@@ -9,6 +9,10 @@
  * was durable (record.ts). After a crash, an invalid record before that offset is damage, not a torn write.
  *
  * Batches are appended to the active file (segment). When it is full, a rotation closes it and starts a new one.
+ *
+ * A sync that changes the size of a file also commits the file system's own journal. So the active
+ * file is extended in advance with zeros, which later batches replace. The zeros are cut off before
+ * a rotation and at an orderly stop.
  */
 import { assert } from "../base/assert.ts";
 import { type LogIndex, logIndex, maxIndex, type NodeId } from "../base/ids.ts";
@@ -36,6 +40,7 @@ import {
   writePeerRecord,
   writeSnapshotRecord,
 } from "./record.ts";
+import { extensionAlignment } from "./record-reader.ts";
 
 declare const position: unique symbol;
 /** Number of records added since the journal was opened, without headers. */
@@ -47,6 +52,11 @@ const startPosition = 0 as JournalPosition;
 export const journalLimits = { segmentBytesMin: 4096, segmentBytesMax: 2 ** 40 } as const;
 export const segmentBytesDefault = 64 * 2 ** 20;
 
+/** How far the active file is extended at a time, on a file system where that gains something. */
+export const extensionBytesDefault = 256 * 2 ** 10;
+/** A larger batch does not extend the file: writing its bytes twice costs more than it saves. */
+const extendingBatchBytesMax = 16 * 2 ** 10;
+
 /** Write position in the active file. */
 export type ActiveSegmentState = {
   /** Counts the files of the journal, from 1. */
@@ -55,7 +65,7 @@ export type ActiveSegmentState = {
   readonly lastClosedNumber: number;
   /** Index of the first entry that the active file can contain. */
   readonly firstIndex: LogIndex;
-  /** Length of the file in bytes. */
+  /** Offset after the last record. */
   end: number;
   /** Checksum of the last record. The checksum of the next record continues from it. */
   previousChecksum: number;
@@ -87,6 +97,9 @@ export class Journal {
   /** How often the journal has been opened. Every header stores this number. */
   readonly #openCount: number;
   readonly #segmentBytesMax: number;
+  readonly #extensionBytes: number;
+  /** Size to which the active file was last extended, or 0. A full disk may have refused that. */
+  #extendedSize = 0;
   readonly #batch = new WriteBatch();
   /** The state (term, vote, last entry, …) that a restart would read if the current batch were on disk. */
   #recorded: JournalState;
@@ -110,6 +123,8 @@ export class Journal {
   constructor(parts: {
     readonly identity: JournalIdentity;
     readonly segmentBytesMax: number;
+    /** Default: the active file is not extended. */
+    readonly extensionBytes?: number | undefined;
     readonly state: JournalState;
     readonly activeSegment: ActiveSegmentState;
     readonly closed: readonly ClosedSegment[];
@@ -122,6 +137,7 @@ export class Journal {
     this.#file = activeSegmentName(parts.identity.node);
     this.#openCount = parts.openCount;
     this.#segmentBytesMax = parts.segmentBytesMax;
+    this.#extensionBytes = parts.extensionBytes ?? 0;
     this.#recorded = parts.state;
     this.#written = parts.state.copy();
     this.#activeSegment = { ...parts.activeSegment };
@@ -228,8 +244,11 @@ export class Journal {
   flush(known: { readonly commitIndex: LogIndex }): readonly DiskEffect[] {
     if (this.#batch.isEmpty || this.#sync !== null) return noEffects;
     const effects: DiskEffect[] = [];
-    if (this.#activeSegment.end >= this.#segmentBytesMax) effects.push(this.#rotate());
-    effects.push(this.#append(this.#batch.drain(), known.commitIndex));
+    if (this.#activeSegment.end >= this.#segmentBytesMax)
+      effects.push(...this.cutZeros(), this.#rotate());
+    const bytes = this.#batch.drain();
+    effects.push(this.#append(bytes, known.commitIndex));
+    if (this.#shouldExtend(bytes.length)) effects.push(this.#extend());
     this.#written = this.#recorded.copy();
     this.#lowestIndex = Number.POSITIVE_INFINITY;
     this.#hasTrailer = false;
@@ -270,6 +289,29 @@ export class Journal {
     return [this.#append(new Uint8Array(batchHeaderRecordBytes), known.commitIndex)];
   }
 
+  /** Returns the effects that end the active file at its last record. No sync may be running. */
+  cutZeros(): readonly DiskEffect[] {
+    assert(this.#sync === null, "the file is not truncated during a sync");
+    const { end } = this.#activeSegment;
+    const hasZeros = this.#extendedSize > end;
+    this.#extendedSize = 0;
+    return hasZeros ? [{ kind: "truncate", file: this.#file, size: end }] : noEffects;
+  }
+
+  #shouldExtend(batchBytes: number): boolean {
+    const { end } = this.#activeSegment;
+    if (end < this.#extendedSize || end >= this.#segmentBytesMax) return false;
+    return this.#extensionBytes > 0 && batchBytes <= extendingBatchBytesMax;
+  }
+
+  /** The zeros follow a batch that has grown the file, so one sync commits the size for both. */
+  #extend(): DiskEffect {
+    const { end } = this.#activeSegment;
+    const wanted = Math.min(end + this.#extensionBytes, this.#segmentBytesMax);
+    this.#extendedSize = Math.ceil(wanted / extensionAlignment) * extensionAlignment;
+    return { kind: "extend", file: this.#file, end, size: this.#extendedSize };
+  }
+
   /** `bytes` begins with free space for the batch header. Fills in that header and the checksums, and returns the write. */
   #append(bytes: Uint8Array, commitIndex: LogIndex): DiskEffect {
     const { end, headerChecksum, previousChecksum } = this.#activeSegment;
@@ -295,7 +337,7 @@ export class Journal {
     });
     this.#activeSegment.end = end + bytes.length;
     this.#activeSegment.previousChecksum = writeChecksums(bytes, previousChecksum);
-    return { kind: "append", file: this.#file, bytes };
+    return { kind: "append", file: this.#file, bytes, offset: end };
   }
 
   #rotate(): SegmentRotation {

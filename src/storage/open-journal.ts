@@ -49,7 +49,7 @@ import {
   writeBatchHeader,
   writeChecksums,
 } from "./record.ts";
-import { fileSource } from "./record-reader.ts";
+import { fileSource, findStartOfZeros } from "./record-reader.ts";
 import { type ReplayedState, type ReplayOptions, replayEntry } from "./replay.ts";
 import { type ScanResult, type SegmentFile, scanJournal } from "./scan.ts";
 import { findSegmentFiles, type SegmentFiles } from "./segment-files.ts";
@@ -64,6 +64,8 @@ export type JournalOpenOptions<Content = unknown> = {
   /** Values for a new journal. An existing journal keeps its own. */
   readonly create: { readonly incarnation: number; readonly configuration: Configuration };
   readonly segmentBytesMax?: number;
+  /** How far the active file is extended with zeros at a time. Default: it is not extended. */
+  readonly extensionBytes?: number | undefined;
   /** Loads the active snapshot. */
   readonly restore: Restore<Content>;
   /** Default: all entries of the files are returned. */
@@ -181,7 +183,7 @@ function openExisting<Content>(
   if (snapshot !== null) state.setSnapshotConfiguration(snapshot.metadata);
   finishInterruptedRotation(disk, node, found);
   const { problem } = scan;
-  const truncatedTail = problem === null ? null : truncateTornWrite(disk, node, problem.offset);
+  const truncatedTail = problem === null ? null : backUpTornWrite(disk, node, problem.offset);
   const openCount = scan.openCount + 1;
   const activeSegment = confirmDurable(disk, { node, scan, openCount, files: found.files });
   removeUnusedSnapshots(disk, node, state.snapshot);
@@ -204,6 +206,7 @@ function openExisting<Content>(
   const journal = new Journal({
     identity,
     segmentBytesMax,
+    extensionBytes: options.extensionBytes,
     state,
     activeSegment,
     closed: closedSegments,
@@ -314,11 +317,10 @@ function finishInterruptedRotation(disk: Disk, node: NodeId, found: SegmentFiles
 }
 
 /** Backs up the bytes before they are truncated. After a crash before confirmDurable(), the next start repeats this. */
-function truncateTornWrite(disk: Disk, node: NodeId, offset: number): TruncatedTail {
+function backUpTornWrite(disk: Disk, node: NodeId, offset: number): TruncatedTail {
   const file = activeSegmentName(node);
-  const bytes = disk.read(file, offset, disk.size(file) - offset);
+  const bytes = disk.read(file, offset, findStartOfZeros(fileSource(disk, file), offset) - offset);
   const savedAs = backUpBytes(disk, node, { offset, bytes });
-  disk.truncate(file, offset);
   return { file, offset, bytes: bytes.length, savedAs };
 }
 
@@ -355,8 +357,9 @@ const hasSameBytes = (disk: Disk, name: string, bytes: Uint8Array): boolean =>
   disk.size(name) === bytes.length && bytesEqual(disk.read(name, 0, bytes.length), bytes);
 
 /**
- * Syncs the records that were read, then appends a batch header that records them as durable. The previous process may
- * have crashed before its last sync.
+ * Truncates what follows the records that were read: a torn write, or zeros. Syncs the records,
+ * because the previous process may have crashed before its last sync. Then appends a batch header
+ * that records them as durable.
  */
 function confirmDurable(
   disk: Disk,
@@ -371,6 +374,7 @@ function confirmDurable(
   const { position } = must(scan.end, "the active file was read");
   const header = must(scan.headers.at(-1), "the active file has a header");
   const file = activeSegmentName(node);
+  if (disk.size(file) > position.offset) disk.truncate(file, position.offset);
   // If the last sync of the previous process failed, another sync could succeed without writing the bytes.
   disk.rewriteTail(file, Math.min(scan.durableOffset, position.offset));
   disk.sync(file);

@@ -180,6 +180,25 @@ const isKnownKind = (kind: number): boolean =>
   kind === recordKinds.peer ||
   kind === recordKinds.snapshot;
 
+/** The size of an active file that was extended with zeros is a multiple of this. */
+export const extensionAlignment = 4096;
+
+/**
+ * Returns where the zeros of an extended file begin, at the earliest at `from`. A file of another
+ * size was not extended. Zeros at its end are lost bytes, so the result is its size.
+ */
+export function findStartOfZeros(source: ByteSource, from: number): number {
+  if (source.size % extensionAlignment !== 0) return source.size;
+  for (let end = source.size; end > from; end -= chunkBytes) {
+    const at = Math.max(from, end - chunkBytes);
+    const chunk = source.read(at, end - at);
+    let length = chunk.length;
+    while (length > 0 && chunk[length - 1] === 0) length -= 1;
+    if (length > 0) return at + length;
+  }
+  return from;
+}
+
 // Distinguishing a torn write from damage. Both begin with an invalid record. Every write starts with a batch header that
 // records how far the file was durable. If a later batch header covers the invalid byte, the byte was durable before:
 // damage. Otherwise a crash interrupted the write, and no record in it was ever acknowledged.

@@ -30,12 +30,13 @@ import {
   type ByteSource,
   findDurabilityHeader,
   findNextBatchHeader,
+  findStartOfZeros,
   type LocatedRecord,
   type ReadPosition,
   RecordReader,
 } from "./record-reader.ts";
 
-/** A closed file is durable up to its end. The active file can end in the middle of a write. */
+/** A closed file is durable up to its end. The active file can end with zeros, or in a write. */
 export type SegmentFile = {
   readonly name: string;
   readonly role: "closed" | "active";
@@ -383,17 +384,22 @@ class JournalScanner {
 const inconsistent = (inconsistency: Inconsistency | null): ProblemDetails | null =>
   inconsistency === null ? null : { kind: "inconsistent", inconsistency };
 
-/** Classifies an invalid record. */
+/** Classifies an invalid record. Returns null if the records of the active file end here. */
 function classifyBadRecord(
   file: SegmentFile,
   position: ReadPosition,
   reason: BadRecordReason,
-): SegmentProblem {
+): SegmentProblem | null {
   const { offset } = position;
   if (reason === "unknown-version" || reason === "unknown-kind" || reason === "malformed") {
     return { offset, kind: "incompatible", reason };
   }
+  const canEndHere = file.role === "active" && offset > 0;
+  if (canEndHere && findStartOfZeros(file.source, offset) === offset) return null;
   const proof = findDurabilityProof(file, position);
+  // A running node may have replaced the zeros since they were read, and written the proof too. So
+  // the record is read again, after the proof.
+  if (canEndHere && new RecordReader(file.source, position).next().kind === "record") return null;
   return proof === null
     ? { offset, kind: "torn-write", reason }
     : { offset, kind: "damaged", reason, proof };
@@ -522,8 +528,9 @@ export function* readSegment(
     const next = reader.next();
     if (next.kind === "end") return { position: reader.position, problem: null };
     if (next.kind === "bad") {
-      const problem = { file: file.name, ...classifyBadRecord(file, reader.position, next.reason) };
-      return { position: reader.position, problem };
+      const { position } = reader;
+      const problem = classifyBadRecord(file, position, next.reason);
+      return { position, problem: problem === null ? null : { file: file.name, ...problem } };
     }
     yield next;
   }

@@ -49,6 +49,33 @@ export function diskContract(name: string, make: () => DiskUnderTest): void {
       expect(text("a")).toBe("one two three");
     });
 
+    test("appends replace the zeros of an extension, and then grow the file", () => {
+      disk.create("a", encodeUtf8("one"));
+      disk.extend("a", 8);
+      expect(text("a")).toBe("one\0\0\0\0\0");
+      disk.append("a", encodeUtf8("two"), 3);
+      disk.sync("a");
+      expect(text("a")).toBe("onetwo\0\0");
+      disk.append("a", encodeUtf8("three"), 6);
+      expect(text("a")).toBe("onetwothree");
+    });
+
+    test("extend reaches exactly the size, and never shortens a file", () => {
+      disk.create("a", encodeUtf8("one"));
+      disk.extend("a", 10_000);
+      disk.extend("a", 2);
+      expect(text("a")).toBe("one".padEnd(10_000, "\0"));
+    });
+
+    test("after the zeros are truncated, appends continue at the end of the file", () => {
+      disk.create("a", encodeUtf8("one"));
+      disk.extend("a", 8192);
+      disk.append("a", encodeUtf8("two"), 3);
+      disk.truncate("a", 6);
+      disk.append("a", encodeUtf8("!"));
+      expect(text("a")).toBe("onetwo!");
+    });
+
     test("rewriteTail does not change the bytes", () => {
       disk.create("a", encodeUtf8("one two"));
       disk.rewriteTail("a", 3);
@@ -179,6 +206,7 @@ export function diskContract(name: string, make: () => DiskUnderTest): void {
         () => disk.identity("x"),
         () => disk.read("x", 0, 1),
         () => disk.append("x", encodeUtf8("bytes")),
+        () => disk.extend("x", 1),
         () => disk.truncate("x", 0),
         () => disk.sync("x"),
         () => disk.startSync("x", 1),

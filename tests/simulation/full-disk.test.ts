@@ -45,7 +45,7 @@ function fill(server: SimServer, writes: number): void {
   let left = writes;
   server.capacity = { ...roomy, diskBytes: 0 };
   server.disk.faults = ({ kind }) => {
-    if ((kind !== "append" && kind !== "create") || left-- > 0) return null;
+    if (!["append", "create", "extend"].includes(kind) || left-- > 0) return null;
     return left >= -2
       ? { kind: "partial-write", code: "disk-full", bytes: 7 }
       : { kind: "refused", code: "disk-full" };

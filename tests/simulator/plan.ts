@@ -211,6 +211,7 @@ export function drawPlan(seed: number, options: PlanOptions = {}) {
     timing,
     datagramBytesMax,
     ...serverSettings,
+    extensionBytes: pick(seededRandom(seed + 2 ** 45), [0, 1, 4096, 16_384]),
     ...workload,
     leases,
     inboxMax:

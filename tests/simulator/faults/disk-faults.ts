@@ -355,7 +355,8 @@ export class DiskFaultInjector {
       pending.nextSyncFails = false;
       return { kind: "sync-lost" };
     }
-    return kind === "append" || kind === "create" ? this.#diskFullFault(pending) : null;
+    const needsRoom = kind === "append" || kind === "create" || kind === "extend";
+    return needsRoom ? this.#diskFullFault(pending) : null;
   }
 
   #diskFullFault(pending: PendingDiskFaults): DiskFault | null {

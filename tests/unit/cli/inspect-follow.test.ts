@@ -8,7 +8,7 @@ import { join } from "node:path";
 import { rootCommand } from "../../../src/cli/commands/root.ts";
 import { runCommandLine } from "../../../src/cli/run.ts";
 import { FileDisk } from "../../../src/platform/disk.ts";
-import { Folder, LogWriter, put, register, sampleLogWithTail } from "./inspect-support.ts";
+import { Folder, inspect, LogWriter, put, register, sampleLogWithTail } from "./inspect-support.ts";
 
 const deadlineMs = 5000;
 
@@ -62,13 +62,40 @@ class Following {
   }
 }
 
-const logIn = (folder: Folder, segmentBytesMax = 1 << 20): LogWriter =>
+const logIn = (folder: Folder, segmentBytesMax = 1 << 20, extensionBytes = 0): LogWriter =>
   new LogWriter(1, {
     disk: new FileDisk(folder.path, () => {}),
     segmentBytesMax,
+    extensionBytes,
   });
 
 const upTo = (last: number): number[] => Array.from({ length: last }, (_, at) => at + 1);
+
+test.each([[[]], [["--verify"]], [["--summary", "--json"]]])(
+  "the zeros of a running node do not change the output of inspect %j",
+  async (flags) => {
+    const outputs = [];
+    for (const extensionBytes of [0, 4096]) {
+      using folder = new Folder();
+      logIn(folder, 1 << 20, extensionBytes)
+        .enterTerm(1)
+        .write(["leader", register, put("k", "v")]);
+      outputs.push(await inspect(folder, ["data/node1.log", ...flags]));
+    }
+    expect(outputs[0].exit).toBe(0);
+    expect(outputs[1]).toEqual(outputs[0]);
+  },
+);
+
+test("the zeros do not count as bytes of an unfinished write", async () => {
+  using folder = new Folder();
+  const log = logIn(folder).enterTerm(1);
+  const end = log.disk.size("node1.log");
+  log.disk.append("node1.log", Uint8Array.of(1, 2, 3));
+  log.disk.extend("node1.log", 4096);
+  const { stdout, stderr } = await inspect(folder, ["data/node1.log"]);
+  expect(stdout + stderr).toContain(`unfinished write: 3 bytes from byte ${end}`);
+});
 
 describe("following a log", () => {
   test("prints existing records, then new ones, and exits with 130 on SIGINT", async () => {
@@ -93,9 +120,9 @@ describe("following a log", () => {
     expect(await following.interrupt("SIGTERM")).toBe(143);
   });
 
-  test("prints every entry across segment rotations, even several at once", async () => {
+  test.each([0, 4096])("prints every entry across rotations, with %i zeros", async (zeros) => {
     using folder = new Folder();
-    const log = logIn(folder, 4096).enterTerm(1).write(["leader", register]);
+    const log = logIn(folder, 4096, zeros).enterTerm(1).write(["leader", register]);
     const following = new Following(folder);
     await following.stdout.until("(index 2)");
     for (let n = 3; n <= 100; n++) {

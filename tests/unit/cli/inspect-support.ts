@@ -47,9 +47,17 @@ export class LogWriter {
   #session = 0;
   #journal: Journal;
   readonly #entries: Entry[] = [];
-  readonly #options: { cluster: number; segmentBytesMax: number };
+  readonly #options: { cluster: number; segmentBytesMax: number; extensionBytes?: number };
 
-  constructor(node = 1, options: { cluster?: number; segmentBytesMax?: number; disk?: Disk } = {}) {
+  constructor(
+    node = 1,
+    options: {
+      cluster?: number;
+      segmentBytesMax?: number;
+      extensionBytes?: number;
+      disk?: Disk;
+    } = {},
+  ) {
     const { disk, ...rest } = options;
     this.node = node;
     this.disk = disk ?? new SimDisk({ folder: "data", onSyncStarted: () => {} });
@@ -169,7 +177,7 @@ export class LogWriter {
   }
 
   #open(): Journal {
-    const { cluster, segmentBytesMax } = this.#options;
+    const { cluster, segmentBytesMax, extensionBytes } = this.#options;
     const { journal } = openJournal({
       restore: restoreStore,
       disk: this.disk,
@@ -177,6 +185,7 @@ export class LogWriter {
       cluster,
       create: { incarnation: 0xa0 + this.node, configuration: members },
       segmentBytesMax,
+      extensionBytes,
     });
     return journal;
   }

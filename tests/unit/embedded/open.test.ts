@@ -1,6 +1,7 @@
 /** `open` with real threads, files and sockets. `bun run verify embedded` adds processes, crashes and Node.js. */
 import { afterAll, expect, spyOn, test } from "bun:test";
-import { cpSync, existsSync, mkdirSync, mkdtempSync, readdirSync, rmSync } from "node:fs";
+import * as fs from "node:fs";
+import { cpSync, existsSync, mkdirSync, mkdtempSync, readdirSync, rmSync, statSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { Worker } from "node:worker_threads";
@@ -8,6 +9,7 @@ import { acceptCopiedData, type LogEntry, open } from "../../../src/embedded.ts"
 import { BoatError } from "../../../src/index.ts";
 import { nodeDefaults } from "../../../src/node/config.ts";
 import { FileDisk, FsyncPolicy } from "../../../src/platform/disk.ts";
+import { overwritesInPlace } from "../../../src/platform/resources.ts";
 
 const folder = mkdtempSync(join(tmpdir(), "rusty-boat-embedded-"));
 afterAll(() => rmSync(folder, { recursive: true }));
@@ -35,6 +37,33 @@ test("a folder is opened once at a time, keeps its data, and needs consent as a 
   expect(await acceptCopiedData({ data: copy })).toBe(true);
   await using third = await open({ data: copy, timeoutMs });
   expect(await third.count()).toBe(1);
+});
+
+test("the log of an open node ends with zeros where they help, and has none after close", async () => {
+  const data = at("zeros");
+  const size = (): number => statSync(join(data, "node1.log")).size;
+  const boat = await open({ data, timeoutMs });
+  await boat.put("k", "v");
+  expect(size()).toBeWithin(...(overwritesInPlace(data) ? [266_240, 266_241] : [0, 4096]));
+  await boat.dispose();
+  expect(size()).toBeLessThan(4096);
+});
+
+test.if(process.platform === "linux")("zeros help on ext4, XFS and overlayfs only", () => {
+  expect(overwritesInPlace(at("missing"))).toBe(false);
+  using statfs = spyOn(fs, "statfsSync");
+  const types = {
+    ext4: 0xef53,
+    xfs: 0x58465342,
+    overlay: 0x794c7630,
+    btrfs: 0x9123683e,
+    tmpfs: 0x1021994,
+  };
+  const helped = Object.entries(types).filter(([, type]) => {
+    statfs.mockReturnValue({ type });
+    return overwritesInPlace(folder);
+  });
+  expect(helped.map(([name]) => name)).toEqual(["ext4", "xfs", "overlay"]);
 });
 
 test("`open` starts no node while the last one on its folder stops, however slowly", async () => {

@@ -51,6 +51,23 @@ describe("after a power cut", () => {
     has((rest) => /^A{100,}\0{100,}/.test(rest));
   });
 
+  test("a file with synced zeros keeps its size, and any sectors of the bytes that replace them", () => {
+    const disk = halfSynced("durable", new Uint8Array(0));
+    disk.extend("a", 4096);
+    expect(images(disk).some(({ length }) => length > 7 && length < 4096)).toBe(true);
+    disk.startSync("a", 1);
+    disk.append("a", new Uint8Array(2000).fill(65), 7);
+    disk.finishSync(1);
+    const results = images(disk);
+    for (const image of results) expect(image).toMatch(/^durable.{2000}\0{2089}$/s);
+    for (const tail of [/^durable\0+$/, /^durableA{2000}/, /^durable\0+A+/, /^durableA+\0+A/])
+      expect(results.some((image) => tail.test(image))).toBe(true);
+    expect(() => disk.append("a", Uint8Array.of(1), 7)).toThrow("overwrites no appended bytes");
+    disk.truncate("a", 2007);
+    const sizes = images(disk).map(({ length }) => length);
+    expect([sizes.includes(2007), sizes.includes(4096)]).toEqual([true, true]);
+  });
+
   test("with lose-all, exactly the synced data survives", () => {
     const disk = halfSynced("durable", encodeUtf8(" and more"));
     disk.create("b", encodeUtf8("never in a synced folder"));

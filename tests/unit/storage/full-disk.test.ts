@@ -17,7 +17,7 @@ const failAtOperation =
   ({ count, kind }) => {
     if (count !== failAt) return null;
     if (kind === "sync" || kind === "startSync") return { kind: "sync-lost" };
-    if (kind === "create" || kind === "append")
+    if (kind === "create" || kind === "append" || kind === "extend")
       return { kind: "partial-write", code: "disk-full", bytes };
     return { kind: "refused", code: "io" };
   };
@@ -30,12 +30,12 @@ function afterProcessExit(disk: SimDisk): SimDisk {
 }
 
 describe("after a disk error", () => {
-  for (const seed of [1, 3]) {
+  for (const seed of [1, 3, 6]) {
     test(`in any operation, all durable records are recovered (workload ${seed})`, () => {
       /** Of each operation, whether it writes bytes, so that it can write a part of them. */
       const writes: boolean[] = [];
       const uninterrupted = runWorkload(seed, ({ kind }) => {
-        writes.push(kind === "create" || kind === "append");
+        writes.push(kind === "create" || kind === "append" || kind === "extend");
         return null;
       })!;
       expect(uninterrupted.disk.list().some((name) => name.endsWith(".snap"))).toBe(true);

@@ -15,13 +15,16 @@ import {
 
 const stepCount = 240;
 
-/** Runs a workload until a fault stops it. Returns null if the journal was not created. */
+/**
+ * Runs a workload until a fault stops it. Returns null if the journal was not created. With an
+ * even seed, the active file is extended with zeros.
+ */
 export function runWorkload(seed: number, faults: DiskFaultPlan): Workbench | null {
   const disk = newDisk();
   disk.faults = faults;
   let bench: Workbench | null = null;
   try {
-    bench = new Workbench(disk);
+    bench = new Workbench(disk, seed % 2 === 0 ? 4096 : 0);
     const random = seededRandom(seed);
     for (let step = 0; step < stepCount; step++) performRandomStep(bench, random);
     bench.syncAll();

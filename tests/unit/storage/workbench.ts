@@ -52,13 +52,17 @@ export const newDisk = (): SimDisk => new SimDisk({ folder: "data", onSyncStarte
 export const scan = (disk: SimDisk): ScanResult =>
   scanJournal(findSegmentFiles(disk, me).files, { from: "first-segment", keep: "entries" });
 
-export const open = (disk: SimDisk): { journal: Journal; recovered: RecoveredJournal } =>
+export const open = (
+  disk: SimDisk,
+  extensionBytes = 0,
+): { journal: Journal; recovered: RecoveredJournal } =>
   openJournal({
     disk,
     node: me,
     cluster,
     create: { incarnation: 0xabc, configuration: three },
     segmentBytesMax,
+    extensionBytes,
     restore: restoreStore,
   });
 
@@ -120,9 +124,12 @@ export class Workbench {
   /** Number of records before the last restart. */
   #earlier = 0;
 
-  constructor(disk: SimDisk = newDisk()) {
+  readonly #extensionBytes: number;
+
+  constructor(disk: SimDisk = newDisk(), extensionBytes = 0) {
     this.disk = disk;
-    const { journal, recovered } = open(disk);
+    this.#extensionBytes = extensionBytes;
+    const { journal, recovered } = open(disk, extensionBytes);
     this.journal = journal;
     this.recovered = recovered;
     this.#hardState = recovered.hardState;
@@ -234,6 +241,10 @@ export class Workbench {
     this.#perform(this.journal.writeTrailer({ commitIndex: this.commitIndex }));
   }
 
+  cutZeros(): void {
+    this.#perform(this.journal.cutZeros());
+  }
+
   finishSync(): void {
     if (this.#operationId === null) return;
     const { operationId, outcome } = this.disk.finishSync(this.#operationId);
@@ -254,7 +265,7 @@ export class Workbench {
     this.#earlier = this.durableCount;
     // Opening the journal removes all snapshots except the active one.
     this.#outdated = null;
-    const { journal, recovered } = open(this.disk);
+    const { journal, recovered } = open(this.disk, this.#extensionBytes);
     assert(contents(recovered) === this.states.at(-1), "a restart recovers the last state");
     this.journal = journal;
     this.recovered = recovered;

@@ -30,6 +30,7 @@ import { snapshotName } from "../../../storage/file-names.ts";
 import { frameBytes } from "../../../storage/record.ts";
 import {
   type ByteSource,
+  findStartOfZeros,
   type LocatedRecord,
   type ReadPosition,
   startOfFile,
@@ -99,8 +100,9 @@ export type UnreadablePart = {
   readonly description: string;
 };
 
-export function scanLog(log: LogFiles, from: ScanOptions["from"] = "any-segment"): LogScan {
-  const result = scanJournal(log.files, { from, keep: "nothing" });
+export function scanLog(opened: LogFiles, from: ScanOptions["from"] = "any-segment"): LogScan {
+  const result = scanJournal(opened.files, { from, keep: "nothing" });
+  const log = { ...opened, files: opened.files.map((file) => withoutZeros(file, result)) };
   const { state, first, problem } = result;
   const unreadable = problem === null ? null : unreadablePart(log, problem);
   const isDamaged = problem !== null && problem.kind !== "torn-write";
@@ -117,6 +119,19 @@ export function scanLog(log: LogFiles, from: ScanOptions["from"] = "any-segment"
       : null,
   };
 }
+
+/** The zeros of the active file are no part of the log, nor is what a node writes after the scan. */
+function withoutZeros(file: LogFile, { end, problem }: ScanResult): LogFile {
+  if (file.role === "closed" || end?.file !== file.name) return file;
+  const { offset } = end.position;
+  if (problem === null) return withSize(file, offset);
+  return offset === 0 ? file : withSize(file, findStartOfZeros(file.source, offset));
+}
+
+const withSize = (file: LogFile, size: number): LogFile => ({
+  ...file,
+  source: { ...file.source, size },
+});
 
 /** A file with another name has no other files. */
 function formatOf({ path, node, files }: LogFiles): DataFormat {
@@ -173,12 +188,7 @@ export function* readRecords(
   for (const file of log.files) {
     const isDamaged = problem?.file === file.name;
     const endOffset = isDamaged ? problem.offset : file.source.size;
-    if (endOffset > 0) {
-      for (const record of reader.read(file, startOfFile)) {
-        if (record.located.offset >= endOffset) return;
-        yield record;
-      }
-    }
+    if (endOffset > 0) yield* reader.read(withSize(file, endOffset), startOfFile);
     if (isDamaged) return;
   }
 }
