@@ -2,7 +2,6 @@
 import type { ArgDef, ArgsDef } from "citty";
 import { noRevision } from "../../src/base/ids.ts";
 import { placeholder, usageLine } from "../../src/cli/args/syntax-errors.ts";
-import { targetArgs } from "../../src/cli/args/target.ts";
 import { globalArgs, type NamedCommand, named } from "../../src/cli/command.ts";
 import { rootCommand } from "../../src/cli/commands/root.ts";
 import { formatBackupMetrics, metrics } from "../../src/client/metrics.ts";
@@ -23,6 +22,7 @@ function syntaxOf(name: string, definition: ArgDef): string {
   return definition.type === "boolean" ? `--${name}` : `--${name} ${placeholder(name, definition)}`;
 }
 
+/** The syntax, and the meaning with the default. */
 const argumentRows = (args: ArgsDef): readonly Row[] =>
   Object.entries(args).flatMap(([name, definition]) => {
     const { description = "", default: value } = definition;
@@ -35,54 +35,62 @@ const argumentRows = (args: ArgsDef): readonly Row[] =>
     ];
   });
 
-const argumentTable = (rows: readonly Row[]): readonly string[] =>
-  rows.length === 0 ? [] : [table(["argument", "meaning"], rows)];
+const argumentList = (rows: readonly Row[]): readonly string[] =>
+  rows.length === 0 ? [] : [rows.map((row) => `- ${row.join(": ")}`).join("\n")];
 
-const isAmong = (rows: readonly Row[], row: Row): boolean =>
+/** `rows` are those that no group above the command has. */
+type Section = { readonly command: NamedCommand; readonly rows: readonly Row[] };
+
+const hasRow = (rows: readonly Row[], row: Row): boolean =>
   rows.some((other) => Bun.deepEquals(other, row));
 
-const connectionRows = argumentRows(targetArgs);
-
-/** Many commands have the connection flags, so the page lists those once. */
-function describeArguments(rows: readonly Row[]): readonly string[] {
-  if (!connectionRows.every((row) => isAmong(rows, row))) return argumentTable(rows);
-  const ownRows = rows.filter((row) => !isAmong(connectionRows, row));
-  return ["It takes the [connection flags](#connection-flags).", ...argumentTable(ownRows)];
+async function sectionsBelow(group: NamedCommand, inherited: readonly Row[]): Promise<Section[]> {
+  const sections: Section[] = [];
+  for (const [name, load] of Object.entries(group.commands ?? {})) {
+    const command = named(`${group.name} ${name}`, await load());
+    const { rest } = command;
+    const rows = [
+      ...argumentRows(command.args),
+      ...(rest === null ? [] : [[code(`${rest.name.toUpperCase()}…`), rest.description]]),
+    ].filter((row) => !hasRow(inherited, row));
+    sections.push({ command, rows }, ...(await sectionsBelow(command, [...inherited, ...rows])));
+  }
+  return sections;
 }
 
-/** `shared` are the rows that a group above the command has listed. */
-async function describeCommand(command: NamedCommand, shared: readonly Row[]): Promise<string[]> {
-  const [, ...words] = command.name.split(" ");
-  const { rest } = command;
-  const rows = [
-    ...argumentRows(command.args),
-    ...(rest === null ? [] : [[code(`${rest.name.toUpperCase()}…`), rest.description]]),
-  ].filter((row) => !isAmong(shared, row));
-  const blocks = [
-    `${words.length === 1 ? "##" : "###"} ${words.join(" ")}`,
+const headingOf = ({ name }: NamedCommand): string => name.replace(/^\S+ /, "");
+
+/** A flag is described at the first command that has it. Later commands link there. */
+function describeSection(section: Section, all: readonly Section[]): readonly string[] {
+  const { command, rows } = section;
+  const byOwner = Map.groupBy(rows, (row) =>
+    row[0]!.startsWith("`--") ? all.find((other) => hasRow(other.rows, row))! : section,
+  );
+  const links = [...byOwner].flatMap(([owner, shared]) => {
+    if (owner === section) return [];
+    const heading = headingOf(owner.command);
+    const flags = shared.map(([syntax]) => syntax!.replace(/ .*/, "`")).join(", ");
+    return `- ${flags}: as for [${heading}](#${heading.replaceAll(" ", "-")})`;
+  });
+  const own = argumentList(byOwner.get(section) ?? []);
+  return [
+    `${headingOf(command).includes(" ") ? "###" : "##"} ${headingOf(command)}`,
     command.description,
-    `    ${usageLine(command, ["[FLAGS]"])}`,
-    ...describeArguments(rows),
+    `    ${usageLine(command, [])}`,
+    ...(rows.length === 0 ? [] : [[...own, ...links].join("\n")]),
   ];
-  return [...blocks, ...(await describeSubcommands(command, [...shared, ...rows]))];
 }
 
-async function describeSubcommands(group: NamedCommand, shared: readonly Row[]): Promise<string[]> {
-  const blocks: string[] = [];
-  for (const [name, load] of Object.entries(group.commands ?? {}))
-    blocks.push(...(await describeCommand(named(`${group.name} ${name}`, await load()), shared)));
-  return blocks;
+export async function commandsPage(): Promise<readonly string[]> {
+  const sections = await sectionsBelow(rootCommand, []);
+  return [
+    "# Commands",
+    "All commands, from their definitions (`bun run build reference`). A subcommand also takes the flags of its group. [The command line](cli.md) describes variables, output and exit codes.",
+    "Every command has these flags:",
+    ...argumentList(argumentRows(globalArgs)),
+    ...sections.flatMap((section) => describeSection(section, sections)),
+  ];
 }
-
-export const commandsPage = async (): Promise<readonly string[]> => [
-  "# Commands",
-  "All commands, from their definitions (`bun run build reference`). A subcommand also takes the flags of its group. [The command line](cli.md) describes variables, output and exit codes.",
-  "Every command has these flags:",
-  ...argumentTable(argumentRows(globalArgs)),
-  "## Connection flags",
-  ...argumentTable(connectionRows),
-  ...(await describeSubcommands(rootCommand, [])),
-];
 
 export function metricsPage(): readonly string[] {
   const status = {

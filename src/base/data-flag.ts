@@ -12,8 +12,12 @@ export const dataFlag = (folder: string): string =>
 const quoted = (path: string): string =>
   /^([a-z]:|\\)\\/i.test(path) ? `"${path}"` : `'${path.replaceAll("'", "'\\''")}'`;
 
-/** Adds the flag to the commands in a text. */
+/** Adds flags to the commands in a text, unless these name a cluster. */
+export const withFlags = (text: string, flagsOf: (command: string) => readonly string[]): string =>
+  text.replaceAll(commandPattern, (match, command: string) => {
+    const flags = /--(data|nodes)\b/.test(command) ? [] : flagsOf(command);
+    return flags.length === 0 ? match : `\`rusty-boat ${command} ${flags.join(" ")}\``;
+  });
+
 export const withDataFlag = (text: string, folder: string): string =>
-  text.replaceAll(commandPattern, (match, command: string) =>
-    /--(data|nodes)\b/.test(command) ? match : `\`rusty-boat ${command} ${dataFlag(folder)}\``,
-  );
+  withFlags(text, () => [dataFlag(folder)]);

@@ -97,12 +97,14 @@ function parseDate(words: readonly string[]): ParsedDate | Refusal {
   const [year, month, day, weekday] = Object.values(found).map(([value]) => value);
   if (year === undefined || month === undefined || day === undefined)
     return invalid(zone.length === 0 ? "it needs a day, a month and a year" : null);
-  const date = new Date(Date.UTC(year, month, day));
-  if (date.getUTCFullYear() !== year || date.getUTCMonth() !== month)
-    return invalid("there is no such day");
-  if (weekday !== undefined && weekday !== date.getUTCDay())
+  const dayMs = Date.UTC(year, month, day);
+  const isInMonth = day >= 1 && dayMs < Date.UTC(year, month + 1, 1);
+  // `Date.UTC` reads the year 26 as 1926.
+  if (year < 100 || !(month in months) || !isInMonth) return invalid("there is no such day");
+  // 1 January 1970 was a Thursday.
+  if (weekday !== undefined && weekday !== (dayMs / (24 * hourMs) + 4) % 7)
     return invalid("that date is another day of the week");
-  return { kind: "date", dayMs: date.getTime(), zone: zone.join(" ") };
+  return { kind: "date", dayMs, zone: zone.join(" ") };
 }
 
 /** An abbreviation with several meanings counts only if the local zone has one of them. */
@@ -185,8 +187,7 @@ function inNamedZone(wallMs: number, zone: string, present: Present | null): num
     const local = localTimes()?.find((timeMs) => times.includes(timeMs));
     return local ?? invalid(`several zones are called ${zone}; ${offsetAdvice}`);
   }
-  const both = times.map((timeMs) => new Date(timeMs).toISOString()).join(" and at ");
-  return invalid(`the clocks have shown that time twice, at ${both}`);
+  return invalid(`the clocks have shown that time twice; ${offsetAdvice}`);
 }
 
 /** The times at which the clocks of a zone show this: two or none where they change. null: the zone is unknown. */

@@ -20,6 +20,7 @@ import type { ClientContext } from "./commands/client/connection.ts";
 import { completionScript } from "./output/completion-script.ts";
 import { formatError, toOperatorError } from "./output/format-error.ts";
 import { formatHelp } from "./output/help.ts";
+import { columnsOf } from "./output/layout.ts";
 import { BrokenPipe, chooseColors, Messages, Output, type OutputSink } from "./output/output.ts";
 import { Interrupted, signalExitCode } from "./signals.ts";
 
@@ -68,8 +69,8 @@ async function runParsed(root: NamedCommand, context: CommandContext): Promise<C
     return exitCodes.ok;
   }
   if (help === true) {
-    const columns =
-      Number(context.environment["COLUMNS"]) || context.columns?.() || Number.POSITIVE_INFINITY;
+    // A pager shows the help on the terminal too.
+    const columns = columnsOf(context, { isTerminal: true });
     await output.printLine(await formatHelp(command, { colors: output.colors, columns }));
     return exitCodes.ok;
   }
@@ -78,16 +79,15 @@ async function runParsed(root: NamedCommand, context: CommandContext): Promise<C
   return must(command.start, "a line without an error selects a leaf")(context);
 }
 
-async function reportError(
-  thrown: unknown,
-  { messages, output, line }: CommandContext,
-): Promise<CommandExit> {
+async function reportError(thrown: unknown, context: CommandContext): Promise<CommandExit> {
+  const { messages, output, line } = context;
   await output.flush().catch(() => undefined);
   const error = toOperatorError(thrown);
   const text = formatError(error, {
     withOldFields: output.withOldFields,
     format: output.format,
     colors: messages.colors,
+    columns: columnsOf(context, messages),
     target: line.parsed,
   });
   await messages.printLine(text);

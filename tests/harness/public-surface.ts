@@ -20,7 +20,7 @@ export async function listHelp(program: string, words: readonly string[] = []): 
     ...rowsOf("Arguments").map((_, at) => `argument ${name} ${at + 1}`),
   ];
   for (const row of [
-    ...rowsOf("Flags"),
+    ...rowsOf("Flags(?: that select the cluster)?"),
     ...(words.length === 0 ? rowsOf("Flags of every command") : []),
   ]) {
     const [usage = ""] = row.split("  ");

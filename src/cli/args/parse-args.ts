@@ -239,9 +239,12 @@ function checkValue(flag: GivenFlag, command: ParsedCommand): string {
 export const environmentVariable = (flag: string): string =>
   `RUSTY_BOAT_${flag.toUpperCase().replaceAll("-", "_")}`;
 
-/** The exceptions are the flags with which no command runs. */
-export const hasEnvironmentVariable = (flag: string): boolean =>
-  !["help", "version", "completion"].includes(flag);
+/**
+ * The exceptions are the flags with which no command runs, and those with `hasVariable: false`,
+ * whose variable is meant for another command.
+ */
+export const hasEnvironmentVariable = (flag: string, definition: ArgDef): boolean =>
+  !["help", "version", "completion"].includes(flag) && !("hasVariable" in definition);
 
 const formats = ["json", "sexpr"];
 
@@ -258,7 +261,7 @@ function findEnvironmentFlags(
   environment: Environment,
 ): readonly GivenFlag[] {
   const find = (name: string, definition: ArgDef, source: string): readonly GivenFlag[] => {
-    const value = hasEnvironmentVariable(name) ? (environment[source] ?? "") : "";
+    const value = hasEnvironmentVariable(name, definition) ? (environment[source] ?? "") : "";
     const isOverridden = (formats.includes(name) ? formats : [name]).some((flag) =>
       commandLineFlags.has(flag),
     );

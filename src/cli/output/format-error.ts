@@ -4,6 +4,7 @@
  */
 import { join, resolve } from "node:path";
 import { AssertionError } from "../../base/assert.ts";
+import { withFlags } from "../../base/data-flag.ts";
 import {
   appliedState,
   errorMessage,
@@ -16,6 +17,7 @@ import { hideKeys } from "../../base/safe-message.ts";
 import { release } from "../../node/release.ts";
 import { type TargetFlags, targetFlagNames } from "../args/target.ts";
 import { escapeControl, shellQuote } from "./format-values.ts";
+import { unlimited, wrapLine, wrapText } from "./layout.ts";
 import { type Colors, type Format, formatResult } from "./output.ts";
 
 /** If the suggestions do not fit into one line of this length, each gets its own line. */
@@ -45,6 +47,7 @@ export function formatError(
   options: {
     readonly format: Format;
     readonly colors: Colors;
+    readonly columns?: number;
     /** The cluster that the failed command was for; suggested commands get the same flags. */
     readonly target?: TargetFlags;
     readonly withOldFields?: (result: unknown) => unknown;
@@ -53,31 +56,35 @@ export function formatError(
   const { format, colors, target = defaultTarget, withOldFields = (result) => result } = options;
   const suggestions = details.suggestions.map((item) => hideKeys(formatSuggestion(item, target)));
   const result = {
-    text: () => formatText(details, suggestions, colors),
+    text: () => formatText(details, suggestions, colors, options.columns ?? unlimited),
     json: () => withOldFields({ error: errorJson(details, suggestions) }),
   };
   return formatResult(result, format);
 }
 
+/** As wide as `  why  `. */
+const margin = " ".repeat(7);
+
 function formatText(
   details: OperatorErrorDetails,
   suggestions: readonly string[],
   colors: Colors,
+  columns: number,
 ): string {
+  const fit = (text: string): string => wrapText(text, columns, margin);
   const effect = details.effect === undefined ? "" : `: ${escapeControl(details.effect)}`;
+  const heading = colors.red(colors.bold(`error[${details.code}]`));
+  const escaped = suggestions.map(escapeControl);
+  const joined = escaped.join(separator);
+  const isShort = joined.length <= Math.min(suggestionColumnsMax, columns - margin.length);
+  // A suggestion with a path can be a command of the shell, which must stay on one line.
+  const fixes = isShort ? [joined] : escaped.map((one) => (one.includes("/") ? one : fit(one)));
   return [
-    `${colors.red(colors.bold(`error[${details.code}]`))}: ${escapeControl(details.message)}`,
-    `  ${colors.dim("why")}  ${escapeControl(details.reason)}`,
-    ...suggestionLines(suggestions.map(escapeControl)).map((line, at) =>
-      at === 0 ? `  ${colors.dim("fix")}  ${line}` : `   ${colors.dim("or")}  ${line}`,
-    ),
-    `  ${colors.dim(`exit ${details.exitCode}`)}${effect}`,
+    wrapText(`${heading}: ${escapeControl(details.message)}`, columns, "  "),
+    `  ${colors.dim("why")}  ${fit(escapeControl(details.reason))}`,
+    ...fixes.map((fix, at) => `  ${at === 0 ? colors.dim("fix") : ` ${colors.dim("or")}`}  ${fix}`),
+    wrapLine(`  ${colors.dim(`exit ${details.exitCode}`)}${effect}`, columns),
   ].join("\n");
-}
-
-function suggestionLines(suggestions: readonly string[]): readonly string[] {
-  const joined = suggestions.join(separator);
-  return joined.length <= suggestionColumnsMax ? [joined] : suggestions;
 }
 
 function errorJson(details: OperatorErrorDetails, suggestions: readonly string[]): object {
@@ -103,7 +110,7 @@ const isRetryable = ({ exitCode }: OperatorErrorDetails): boolean =>
 
 /** Adds the flags of the failed command that select the cluster. Arguments that look like flags are put after `--`. */
 function formatSuggestion(suggestion: Suggestion, target: TargetFlags): string {
-  if (typeof suggestion === "string") return suggestion;
+  if (typeof suggestion === "string") return withClusterFlags(suggestion, target);
   const { purpose, command, args = [], dataFiles = [], flags = [] } = suggestion;
   const hasFolder = flags.includes("--data");
   const allFlags = [...(hasFolder ? [] : clusterFlags(command, target)), ...flags];
@@ -116,16 +123,21 @@ function formatSuggestion(suggestion: Suggestion, target: TargetFlags): string {
   return purpose === undefined ? line : `${purpose}: ${line}`;
 }
 
-const clientFlags = ["data", ...targetFlagNames] as const;
+/** For the commands in backticks. */
+export const withClusterFlags = (text: string, target: TargetFlags): string =>
+  withFlags(text, (command) => clusterFlags(command, target));
 
-/**
- * Of the flags that select a cluster, `cluster` commands get only `--data`. A restore gets all, so
- * that it cannot write to another cluster. The default cluster needs no flag.
- */
+/** The flags of the failed command that a suggested one gets. The first row that matches counts. */
+const inheritedFlags = [
+  [/^client\b|^cluster (restore|status|doctor)\b/, ["data", ...targetFlagNames]],
+  // These need the key of an operator.
+  [/^cluster (key|upgrade)\b/, ["data", "nodes", "cluster-id"]],
+  [/^cluster\b/, ["data"]],
+] as const;
+
+/** The default cluster needs no flag. */
 function clusterFlags(command: string, target: TargetFlags): readonly string[] {
-  const [group] = command.split(" ");
-  const isClient = group === "client" || command === "cluster restore";
-  const names = isClient ? clientFlags : group === "cluster" ? (["data"] as const) : [];
+  const names = inheritedFlags.find(([pattern]) => pattern.test(command))?.[1] ?? [];
   return names.flatMap((name) => {
     const value = target[name];
     const isDefault = name === "data" && resolve(target.data) === resolve(defaultTarget.data);

@@ -9,7 +9,6 @@ import {
   bytes,
   formatSexp,
   integer,
-  list,
   listFrom,
   type Sexp,
   string,
@@ -24,39 +23,46 @@ import { keyToSexp } from "../../store/operations/sexpr.ts";
  * The same data as the JSON. An object becomes a list of its fields, `((revision 3) (max-age-ms 35))`, and an object or list
  * in a field follows its name: `(voters 1 2 3)`. Fractions, true, false and null become symbols.
  */
-export const jsonToSexp = (value: unknown): Sexp =>
-  plainJsonToSexp(JSON.parse(JSON.stringify(value)));
+export const jsonToSexp = (value: unknown): Sexp => toSexp(value, { isOwn: true });
 
-type PlainJson =
-  | string
-  | number
-  | boolean
-  | null
-  | readonly PlainJson[]
-  | { readonly [name: string]: PlainJson };
+/** JSON that a user's program has stored. Its fields keep their names, and `b64` is one of them. */
+export class UserJson {
+  readonly #value: unknown;
 
-function plainJsonToSexp(value: PlainJson): Sexp {
+  constructor(value: unknown) {
+    this.#value = value;
+  }
+
+  toJSON(): unknown {
+    return this.#value;
+  }
+}
+
+function toSexp(value: unknown, origin: { readonly isOwn: boolean }): Sexp {
   if (typeof value === "string") return string(value);
   if (Number.isSafeInteger(value)) return integer(Number(value));
-  if (value === null || typeof value !== "object") return symbol(String(value));
-  if (isJsonList(value)) return listFrom(value.map(plainJsonToSexp));
-  if (typeof value["b64"] === "string") return bytes(Buffer.from(value["b64"], "base64"));
-  return listFrom(Object.entries(value).map(([name, field]) => fieldToSexp(name, field)));
+  if (value === null || typeof value !== "object") return symbol(JSON.stringify(value ?? null));
+  if (value instanceof UserJson) return toSexp(value.toJSON(), { isOwn: false });
+  if (Array.isArray(value)) return listFrom(value.map((item) => toSexp(item, origin)));
+  if (origin.isOwn && "b64" in value) return bytes(Buffer.from(`${value.b64}`, "base64"));
+  const fields = Object.entries(value).filter(([, field]) => field !== undefined);
+  return listFrom(
+    fields.map(([name, field]) => {
+      const sexp = toSexp(field, origin);
+      const head = symbolOrString(origin.isOwn ? toKebabCase(name) : name);
+      return listFrom([head, ...(sexp.kind === "list" ? sexp.items : [sexp])]);
+    }),
+  );
 }
+
+const toKebabCase = (name: string): string =>
+  name.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`);
 
 /** The fields of an object, without the list around them. */
 export function jsonToSexpFields(value: object): readonly Sexp[] {
   const fields = jsonToSexp(value);
   return fields.kind === "list" ? fields.items : [];
 }
-
-function fieldToSexp(name: string, value: PlainJson): Sexp {
-  const field = plainJsonToSexp(value);
-  const kebabCase = name.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`);
-  return list(symbolOrString(kebabCase), ...(field.kind === "list" ? field.items : [field]));
-}
-
-const isJsonList = (value: object): value is readonly PlainJson[] => Array.isArray(value);
 
 /** Whether a text can be printed without quotes: on one line, and not like a quoted text. */
 const needsNoQuotes = (text: string): boolean =>
@@ -189,18 +195,5 @@ export const shellQuote = (text: string): string =>
 
 /** Escapes control characters, so that untrusted text cannot control the terminal. */
 export const escapeControl = (text: string): string => replaceInvisible(text, escapeCharacter);
-
-/** One line for each row, with the cells below each other. */
-export function formatColumns(rows: readonly (readonly string[])[]): readonly string[] {
-  const widths = (rows[0] ?? []).map((_, column) =>
-    Math.max(...rows.map((row) => row[column]?.length ?? 0)),
-  );
-  return rows.map((row) =>
-    row
-      .map((cell, column) => cell.padEnd(widths[column] ?? 0))
-      .join("  ")
-      .trimEnd(),
-  );
-}
 
 export { pluralize };

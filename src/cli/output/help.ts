@@ -1,8 +1,10 @@
 /** Formats the help of a command from the same definitions that the parser uses. */
-import type { ArgDef, ArgsDef } from "citty";
+import type { ArgDef } from "citty";
 import { aliases, environmentVariable, hasEnvironmentVariable } from "../args/parse-args.ts";
 import { placeholder, usageLine } from "../args/syntax-errors.ts";
+import { targetArgs } from "../args/target.ts";
 import { type Command, flagsOf, globalArgs, type NamedCommand } from "../command.ts";
+import { wrapWords } from "./layout.ts";
 import type { Colors } from "./output.ts";
 
 type Row = readonly [left: string, right: string];
@@ -19,23 +21,32 @@ const nameShareMax = 0.4;
 const nameColumnsMax = 60;
 
 export async function formatHelp(command: NamedCommand, layout: Layout): Promise<string> {
-  const paragraph = (text: string): string => wrap(text.split(" "), layout.columns).join("\n");
+  const paragraph = (text: string): string => wrapWords(text.split(" "), layout.columns).join("\n");
   const tasks = await commandSections(command);
   const commandRows = tasks.flatMap(({ rows }) => rows);
+  const flags = flagsOf(command.args);
   const sections = [
     paragraph(command.description),
     section(layout, "Usage", [[usageLine(command, ["[FLAGS]"]), ""]]),
     ...tasks.map(({ title, rows }) => section(layout, title, rows, commandRows)),
     section(layout, "Arguments", argumentRows(command)),
-    section(layout, "Flags", flagRows(command.args)),
-    section(layout, "Flags of every command", flagRows(globalArgs)),
+    section(layout, "Flags", flagRows(flags.filter((flag) => !selectsCluster(flag)))),
     section(layout, "Examples", Object.entries(command.examples)),
+    section(layout, "Flags that select the cluster", flagRows(flags.filter(selectsCluster))),
+    command.name.includes(" ")
+      ? paragraph("Flags of every command: --json --sexpr --data --color (see rusty-boat --help)")
+      : section(layout, "Flags of every command", flagRows(flagsOf(globalArgs))),
     command.commands === null
       ? ""
       : paragraph(`For help on a command, run: ${command.name} COMMAND --help`),
   ];
   return sections.filter((text) => text !== "").join("\n\n");
 }
+
+type Flag = readonly [name: string, definition: ArgDef];
+
+const selectsCluster = ([, definition]: Flag): boolean =>
+  Object.values<ArgDef>(targetArgs).includes(definition);
 
 /** The descriptions begin in one column with those of `aligned`. A description is below its name if that is too long. */
 function section(
@@ -54,7 +65,7 @@ function section(
     const names = wrapCommand(left, columns).map((line) =>
       title === "Usage" ? line : colors.cyan(line),
     );
-    const description = right === "" ? [] : wrap(right.split(" "), columns - margin.length);
+    const description = right === "" ? [] : wrapWords(right.split(" "), columns - margin.length);
     if (left.length <= width && right !== "")
       names[0] += `${" ".repeat(width - left.length)}${indent}${description.shift()}`;
     return [...names.map((line) => indent + line), ...description.map((line) => margin + line)];
@@ -62,23 +73,12 @@ function section(
   return [colors.bold(title), ...lines].join("\n");
 }
 
-/** A word that is longer than a line stays whole. */
-function wrap(words: readonly string[], columns: number): string[] {
-  const lines: string[] = [];
-  for (const word of words) {
-    const last = lines.at(-1);
-    if (last === undefined || last.length + 1 + word.length > columns) lines.push(word);
-    else lines[lines.length - 1] = `${last} ${word}`;
-  }
-  return lines;
-}
-
 /** Breaks a command line as a shell reads it: with a backslash, and not within quotes or between a flag and its value. */
 function wrapCommand(text: string, columns: number): string[] {
   if (indent.length + text.length <= columns || !text.includes("rusty-boat ")) return [text];
   const words = text.match(/(?:--[\w-]+ (?!-))?(?:'[^']*'|"[^"]*"|\S)+/g) ?? [];
   const continuation = " \\";
-  return wrap(words, columns - 2 * indent.length - continuation.length).map(
+  return wrapWords(words, columns - 2 * indent.length - continuation.length).map(
     (line, at, all) =>
       `${at === 0 ? "" : indent}${line}${at === all.length - 1 ? "" : continuation}`,
   );
@@ -110,11 +110,11 @@ function argumentRows(command: Command): Row[] {
   return rows;
 }
 
-function flagRows(args: ArgsDef): Row[] {
+function flagRows(flags: readonly Flag[]): Row[] {
   const rows: Row[] = [];
-  for (const [name, definition] of flagsOf(args)) {
+  for (const [name, definition] of flags) {
     const short = aliases(definition).map((alias) => `-${alias}, `);
-    const notes = hasEnvironmentVariable(name) ? [environmentVariable(name)] : [];
+    const notes = hasEnvironmentVariable(name, definition) ? [environmentVariable(name)] : [];
     rows.push([
       `${short.join("")}--${name}${valueHint(name, definition)}`,
       describeArgument(definition, notes),

@@ -5,6 +5,7 @@ import { noStore } from "../../base/ids.ts";
 import type { FeedMessage } from "../../client/cluster-activity.ts";
 import type { ClientTarget } from "../../connection/client.ts";
 import { ClusterObserver } from "../../connection/cluster-observer.ts";
+import { withinRights } from "../../connection/visible-keys.ts";
 import type { Requests } from "../../library/calls.ts";
 import { BoatError } from "../../library/errors.ts";
 import { activityLimits } from "../../protocol/activity.ts";
@@ -22,7 +23,6 @@ import {
   noteOf,
   type Permissions,
 } from "../model/source.ts";
-import { withinRights } from "../model/visible-keys.ts";
 import { askSelf, type Session } from "./session.ts";
 import { errorOf, headersFor, urlOf } from "./store-connection.ts";
 

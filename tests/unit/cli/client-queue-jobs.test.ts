@@ -15,9 +15,9 @@ async function commandLine(options = {}) {
   await t.cluster.connect(options);
   const cluster = await open.mock.results[0]!.value;
   open.mockRestore();
-  return async (line: string) => {
+  return async (line: string, how = {}) => {
     let hasEnded = false;
-    const result = client(["queue", ...line.split(" ")], { cluster }).finally(
+    const result = client(["queue", ...line.split(" ")], { cluster, ...how }).finally(
       () => (hasEnded = true),
     );
     while (!hasEnded) await t.cluster.advance(5);
@@ -127,17 +127,81 @@ test("a job that moves during `cancel` or `reschedule` is a conflict, with the a
   );
 });
 
-test("a named key, which may not list all queues, is advised to list those of a prefix", async () => {
-  const secret = await t.boat.createKey("mon", { write: "mon/" });
-  await t.boat.queue("mon/poll").add(1);
-  const [named, operator] = [await commandLine({ secret }), await commandLine()];
-  const { stderr } = await named("show mon/typo");
-  expect(stderr).toContain('the store has "mon/poll"');
-  expect(stderr).toContain("rusty-boat client queue ls mon/");
-  const narrow = await commandLine({ secret: await t.boat.createKey("p", { write: "mon/p" }) });
-  expect((await narrow("show mon/pol")).stderr).toContain("rusty-boat client queue ls mon/pol");
-  expect((await named("ls mon/")).stdout).toContain("mon/poll");
-  expect((await operator("show mon/typo")).stderr).toContain("rusty-boat client queue ls");
+test("a named key lists the queues that it may read", async () => {
+  const secret = await t.boat.createKey("mon", { write: ["mon/", "z/"] });
+  for (const name of ["mail", "mon/poll", "other", "z/last"]) await t.boat.queue(name).add(1);
+  const named = await commandLine({ secret });
+  expect((await named("show mon/typo")).stderr).toContain('the store has "mon/poll", "z/last"\n');
+  const { stdout, stderr } = await named("ls");
+  expect(stdout.match(/[a-z]+\/[a-z]+|mail|other/g)).toEqual(["mon/poll", "z/last"]);
+  expect(stderr).toBe("this is only what the named key may read\n");
+  expect(JSON.parse((await named("ls --json")).stdout).partial).toBe(true);
+  expect((await named("ls mon/")).stderr).toBe("");
+  for (const line of ["ls other", "show mail"])
+    expect((await named(line)).stderr).toContain("error[not-permitted]");
+});
+
+test("a job is added with its options, once for each id", async () => {
+  const run = await commandLine();
+  const line = 'add mail {"to":"ann"} --id a --priority -2 --group g --attempts 3 --delay 2h';
+  expect(await run(line)).toEqual({ exit: 0, stdout: "ok  job a added\n", stderr: "" });
+  expect((await run(line)).stdout).toBe("ok  job a not added: the queue knows this id\n");
+  const queue = t.boat.queue("mail");
+  const job = { data: { to: "ann" }, priority: -2, group: "g", state: "delayed" };
+  expect(await queue.get("a")).toMatchObject(job);
+  const environment = { RUSTY_BOAT_ID: "1" };
+  const { stdout } = await run("add mail null --at 2140-01-31T17:00Z --json", { environment });
+  const added = JSON.parse(stdout);
+  expect(added).toEqual({
+    ok: true,
+    name: "mail",
+    id: expect.stringMatching(/^\w{24}$/),
+    added: true,
+  });
+  expect((await queue.get(added.id)).times.runAt).toBe(Date.parse("2140-01-31T17:00Z"));
+  expect((await run("add mail [9007199254740991]")).exit).toBe(0);
+  for (const rest of [
+    "ann",
+    "[-9007199254740993]",
+    "1 --priority x",
+    "1 --delay 1s --at @4000000000",
+  ])
+    expect((await run(`add mail ${rest}`)).exit).toBe(2);
+});
+
+test("s-expressions have the data of a program as it is", async () => {
+  const data = { fileName: "a.pdf", b64: "aGk=", inner: [{ b64: "aGk=" }] };
+  const fields = '(fileName "a.pdf") (b64 "aGk=") (inner ((b64 "aGk=")))';
+  const queue = t.boat.queue("mail");
+  await queue.add(data, { id: "done" });
+  await queue.add(data, { id: "failed" });
+  await queue.repeat("digest", data, { everyMs: 3_600_000 });
+  const handler = async ({ id }, context) => {
+    await context.progress(data);
+    if (id === "failed") throw new Error("no route");
+    return data;
+  };
+  await queue.work(handler, { attempts: 1, onError: () => {} });
+  await t.cluster.advance(1500);
+  const run = await commandLine();
+  for (const line of ["show mail failed", "jobs mail failed", "failed mail", "schedules mail"])
+    expect((await run(`${line} --sexpr`)).stdout).toContain(`(data ${fields})`);
+  const { stdout } = await run("show mail done --sexpr");
+  expect(stdout).toContain(`(result ${fields})`);
+  expect(stdout).toContain("(added-at ");
+  expect(JSON.parse((await run("show mail done --json")).stdout).job.result).toEqual(data);
+});
+
+test("in a narrow terminal, the notes of a job continue on the next line", async () => {
+  const options = { id: "a".repeat(24), group: "customer-4711", priority: 2 };
+  await t.boat.queue("mail").add({ to: "ann@example.com" }, options);
+  const run = await commandLine();
+  const screen = async (COLUMNS: string) =>
+    (await run("jobs mail waiting --no-color", { stdout: "terminal", environment: { COLUMNS } }))
+      .stdout;
+  const start = `${options.id}  TIME  {"to":"ann@example.com"}`;
+  expect(await screen("80")).toBe(`${start}\n  priority 2, group customer-4711\n`);
+  expect(await screen("200")).toBe(`${start}  priority 2, group customer-4711\n`);
 });
 
 test("an error of the search for other queues ends the command", async () => {

@@ -37,6 +37,44 @@ test("an error is printed with message, reason, suggestions and effect", () => {
   );
 });
 
+test("in a narrow terminal, an error is wrapped, but no command in it", () => {
+  const suggestions = [
+    { purpose: "see the value", command: "client get", args: ["a-rather-long-name/of-a-key"] },
+    "if the node runs nowhere, remove its lock: rm -r /data/.node1.lock",
+    "send fewer requests at a time, or wait a little longer",
+  ];
+  const error = new OperatorError({ ...noQuorum.details, suggestions });
+  expect(formatError(error, { format: "text", colors: noColors, columns: 50 })).toBe(
+    `error[no-quorum]: put "color" was not accepted
+  why  2 of 5 nodes answered and 3 are needed (1
+       follower, 4 candidate; 2 refused; 3, 5
+       silent for 2 s)
+  fix  see the value: rusty-boat client get a-rather-long-name/of-a-key
+   or  if the node runs nowhere, remove its lock: rm -r /data/.node1.lock
+   or  send fewer requests at a time, or wait a
+       little longer
+  exit 4: nothing was written, a retry is safe`,
+  );
+});
+
+test("each suggested command selects the cluster of the failed one", () => {
+  const suggestions = [
+    "delete keys (`rusty-boat client du`), or run `cluster key quota NAME SIZE`",
+    { command: "cluster doctor" },
+    { command: "cluster restart 2" },
+  ];
+  const error = new OperatorError({ ...noQuorum.details, suggestions });
+  const target = { data: "state", nodes: "db:1", "secret-file": "app.key" };
+  const { error: json } = JSON.parse(
+    formatError(error, { format: "json", colors: noColors, target }),
+  );
+  expect(json.suggestions).toEqual([
+    "delete keys (`rusty-boat client du --data state --nodes db:1 --secret-file app.key`), or run `rusty-boat cluster key quota NAME SIZE --data state --nodes db:1`",
+    "rusty-boat cluster doctor --data state --nodes db:1 --secret-file app.key",
+    "rusty-boat cluster restart 2 --data state",
+  ]);
+});
+
 test("an error as JSON has the documented fields", () => {
   expect(formatError(noQuorum, { format: "json", colors: noColors })).toBe(
     '{"error":{"code":"no-quorum","message":"put \\"color\\" was not accepted",' +

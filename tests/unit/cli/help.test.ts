@@ -23,6 +23,26 @@ test("each help fits into 80 columns, and loses no word", async () => {
   }
 });
 
+test("a help begins with the command's own flags and examples", async () => {
+  const blocks = (await help(["client", "put"], "80")).trimEnd().split("\n\n");
+  expect(blocks.map((block) => block.split("\n")[0]).slice(1)).toEqual([
+    "Usage",
+    "Arguments",
+    "Flags",
+    "Examples",
+    "Flags that select the cluster",
+    blocks.at(-1),
+  ]);
+  expect(blocks[3]).not.toContain("--nodes");
+  expect(blocks[5].match(/^ {2}--\S+/gm)).toEqual([
+    "  --nodes",
+    "  --cluster-id",
+    "  --secret-file",
+  ]);
+  expect(blocks.at(-1)).toStartWith("Flags of every command: --json");
+  expect(await help([])).toContain("Flags of every command\n  --json");
+});
+
 test.each(["cluster", "client"])(
   "%s lists its commands by task, at most eight in a block",
   async (name) => {
@@ -59,7 +79,7 @@ test.each([
   ["cluster stauts", ["cluster status"]],
   ["cluster revoke", ["client lease revoke", "cluster key revoke"]],
   ["cluster key rm", ["cluster key revoke"]],
-  ["client queue add", []],
+  ["client queue push", []],
   ["client unlock", []],
   ["xyzzy", []],
 ])("%s suggests %j", async (typed, meant) => {

@@ -391,8 +391,8 @@ describe("events and dashboard", () => {
       colors: noColors,
     });
     expect(lines.every((line) => line.length < 48)).toBe(true);
-    expect(lines[2]).toStartWith("> node2");
-    expect(lines[2]).toContain("paused");
+    expect(lines.find((line) => line.startsWith("> node2"))).toContain("paused");
+    expect(lines.join(" ")).toContain("stop all nodes and quit");
   });
 });
 

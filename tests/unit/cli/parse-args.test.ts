@@ -235,7 +235,7 @@ describe("the environment", () => {
     const visit = async ({ args, commands }: Command): Promise<void> => {
       for (const name of ["id", "nodes", "cluster-id", "secret-file", "timeout"]) {
         const flag = args[name];
-        if (flag !== undefined && flag.type !== "positional")
+        if (flag !== undefined && flag.type !== "positional" && flag.hasVariable !== false)
           meanings.add(`${name} ${flag.valueHint}`);
       }
       for (const load of Object.values(commands ?? {})) await visit(await load());

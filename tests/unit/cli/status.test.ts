@@ -352,3 +352,29 @@ test("the exit code is 3 if no node responds, 4 without a quorum, and 0 otherwis
   expect(exitOf(follower(1, "none"), silent, refused)).toBe(4);
   expect(exitOf(leader(1), follower(2, 1), refused)).toBe(0);
 });
+
+test("at 80 columns, what all nodes share moves below the table", () => {
+  const lines = (columns: number, ...answers: StatusResult[]) =>
+    statusResult({ status: cluster(...answers), clusterId: 0xabc, colors: noColors, columns })
+      .text()
+      .split("\n");
+  const all = [leader(1), follower(2, 1), refused];
+  expect(lines(80, ...all).slice(1, 6)).toEqual([
+    "node   address         pid   role      term  commit  applied  last  revision",
+    "node1  127.0.0.1:7101  4711  leader    7     42      41       45    38",
+    "node2  127.0.0.1:7102  4712  follower  7     42      41       45    38",
+    "node3  127.0.0.1:7103  4713  connection refused",
+    "release 0.1.0, feature level 1",
+  ]);
+  expect(lines(92, ...all)[1]).toEndWith("revision  release  level");
+  expect(
+    lines(40, ...all)
+      .slice(-9)
+      .join("\n"),
+  ).toContain("4713\n  connection refused");
+  const newer = report(
+    2,
+    '(role follower) (term 7) (leader 1) (release "9.0.0") (supported-level 9)',
+  );
+  expect(lines(80, leader(1), newer).join("\n")).toContain("revision\n  release  level\n");
+});

@@ -4,6 +4,7 @@ import { describe, expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { revision } from "../../../src/base/ids.ts";
 import { waiterKey } from "../../../src/client/locks/lock-queue.ts";
+import { withinRights } from "../../../src/connection/visible-keys.ts";
 import { differenceOf } from "../../../src/page/model/difference.ts";
 import { folderLimits, parentOf, readFolder } from "../../../src/page/model/folders.ts";
 import { inCausalOrder, journeyOf } from "../../../src/page/model/journey.ts";
@@ -18,7 +19,6 @@ import {
   keyPieces,
   toEditable,
 } from "../../../src/page/model/value-text.ts";
-import { withinRights } from "../../../src/page/model/visible-keys.ts";
 import { putValue } from "../../../src/store/keys/keyspace.ts";
 import {
   covers,

@@ -30,6 +30,7 @@ import {
 import type { Colors, Messages } from "../../output/output.ts";
 import type { Committed, OperationRequest } from "./context.ts";
 import { clientOf, type OperationScope } from "./context.ts";
+import { describeExpiry, formatItem, KeyLines } from "./key-lines.ts";
 import { failedWithoutElse } from "./request-errors.ts";
 
 /** Returns false, and prints nothing, if the reply is not a success of this operation. */
@@ -303,9 +304,6 @@ const itemJson = ({ key, value, ...metadata }: KeyVersion) => ({
   value: value === null ? undefined : bytesJson(value),
 });
 
-const formatItem = ({ key, value }: KeyVersion, { dim }: Colors): string =>
-  value === null ? formatKey(key) : `${formatKey(key)} ${dim("=")} ${formatValue(value)}`;
-
 /** Upper bound for the staleness of a stale read; null if it is unknown, undefined for other reads. */
 type AgeMs = number | null | undefined;
 
@@ -332,6 +330,8 @@ async function printValue(
       "the value is not text; redirect stdout to a file or pipe to get its exact bytes",
     );
   }
+  const expiry = output.isTerminal && messages.isTerminal ? describeExpiry(stored) : null;
+  if (expiry !== null) await messages.printLine(messages.colors.dim(`(${expiry})`));
   await printStaleness(messages, ageMs);
 }
 
@@ -353,15 +353,19 @@ export type ListResult = {
   /** What ended the list, if there are more keys. */
   readonly truncatedBy: "by-limit" | "by-page";
   readonly ageMs: AgeMs;
+  /** A named key may read only a part of the range. */
+  readonly partial?: true | undefined;
 };
 
 export async function printList(
   { context: { output, messages } }: OperationScope,
   list: ListResult,
+  /** For a list of several pages. */
+  { lines = new KeyLines(output, list.prefix), isLast = true } = {},
 ): Promise<void> {
   const { items, hasMore, truncatedBy } = list;
   await output.print({
-    text: () => items.map((item) => formatItem(item, output.colors)).join("\n"),
+    text: () => lines.format(items, { isLast }),
     json: () => listJson(list),
   });
   if (output.format !== "text" || !hasMore || !messages.isTerminal) return;
@@ -370,12 +374,13 @@ export async function printList(
   await messages.printLine(`there are more keys; ${hint}`);
 }
 
-export const listJson = ({ items, hasMore, prefix, revision, ageMs }: ListResult) => ({
+export const listJson = ({ items, hasMore, prefix, revision, ageMs, partial }: ListResult) => ({
   ok: true,
   prefix: keyJson(prefix),
   revision: revision ?? undefined,
   items: items.map(itemJson),
   more: hasMore,
+  partial,
   maxAgeMs: ageMs,
 });
 

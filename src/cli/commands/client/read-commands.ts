@@ -28,10 +28,12 @@ import {
 import { pickExclusive } from "../../args/parse-args.ts";
 import { type CommandInput, command } from "../../command.ts";
 import { clientArgs, type OperationScope, withConnection } from "./context.ts";
+import { KeyLines } from "./key-lines.ts";
 import { ListPrinter } from "./list-printer.ts";
 import { type ListResult, printHistory, printList } from "./print-results.ts";
 import { isRevisionUnavailable } from "./request-errors.ts";
 import { executeExpecting, runOperation } from "./run-operation.ts";
+import { VisibleReads } from "./visible-reads.ts";
 
 export const atRevision: ValueType<Revision> = {
   ...revisionType,
@@ -142,7 +144,11 @@ export const listCommand = command({
     const isCount = ["--values", "--limit", "--latest"]
       .map((name) => pickExclusive(call, ["--count-only", name]))
       .every((name) => name === "--count-only");
-    return withConnection(call, (scope) => (isCount ? printCount : listAll)(scope, listing));
+    return withConnection(call, async (scope) => {
+      const reads = new VisibleReads(scope);
+      await (isCount ? printCount : listAll)(scope, listing, reads);
+      await reads.warnIfPartial();
+    });
   },
 });
 
@@ -167,15 +173,16 @@ export type ListRequest = ReadOptions & pages.PageOptions & { readonly operation
 /**
  * `revision`: that of all pages; null if each page has its own. `ageMs`: staleness of a stale read.
  */
-type ListPage = Pick<ListResult, "items" | "hasMore" | "revision" | "ageMs">;
+type ListPage = Pick<ListResult, "items" | "hasMore" | "revision" | "ageMs" | "partial">;
 
 /**
  * Reads pages until the end of the list or until `keysMax` keys have been read. Throws an error for
  * which isRevisionUnavailable() is true if the next page cannot be read at the same revision.
  */
-export async function* readPages(
+async function* readPages(
   scope: OperationScope,
   { operation: first, isLatest, isReversed, keysMax, ...options }: ListRequest,
+  reads: VisibleReads,
 ): AsyncGenerator<ListPage> {
   const pin = {};
   const read = async (operation: ListOperation) => {
@@ -183,6 +190,7 @@ export async function* readPages(
       scope,
       { ...options, operation, pin },
       "listed",
+      reads.execute,
     );
     return { ...reply, ageMs };
   };
@@ -191,28 +199,38 @@ export async function* readPages(
     isReversed,
     keysMax,
   }))
-    yield { ...page, revision: isLatest === true ? null : page.revision };
+    yield { ...page, revision: isLatest === true ? null : page.revision, partial: reads.partial };
 }
 
 /** Number of attempts to read a complete list at one revision for JSON. */
 const attemptsMax = 3;
 
-async function listAll(scope: OperationScope, listing: ListRequest): Promise<void> {
+async function listAll(
+  scope: OperationScope,
+  listing: ListRequest,
+  reads: VisibleReads,
+): Promise<void> {
   const common = { prefix: listing.operation.prefix, truncatedBy: "by-limit" } as const;
   const { output } = scope.context;
   if (output.format === "text") {
+    const lines = new KeyLines(output, common.prefix);
     let keysRead = 0;
-    for await (const page of readPages(scope, listing)) {
+    for await (const page of readPages(scope, listing, reads)) {
       keysRead += page.items.length;
       const hasMore = page.hasMore && keysRead === listing.keysMax;
-      await printList(scope, { ...page, ...common, hasMore });
+      await printList(
+        scope,
+        { ...page, ...common, hasMore },
+        { lines, isLast: hasMore || !page.hasMore },
+      );
     }
     return;
   }
   for (let attempt = 1; ; attempt++) {
     using printer = new ListPrinter(output, output.format);
     try {
-      for await (const page of readPages(scope, listing)) await printer.add({ ...page, ...common });
+      for await (const page of readPages(scope, listing, reads))
+        await printer.add({ ...page, ...common });
       return await printer.end();
     } catch (error) {
       if (printer.hasPrinted || attempt === attemptsMax || !isRevisionUnavailable(error))
@@ -224,18 +242,25 @@ async function listAll(scope: OperationScope, listing: ListRequest): Promise<voi
 async function printCount(
   scope: OperationScope,
   { operation: range, consistency, ageMsMax }: ListRequest,
+  reads: VisibleReads,
 ): Promise<void> {
   const options = { consistency: consistency ?? "linearizable", ageMsMax, pin: {} };
   const source = {
     count: async (operation: Operation) =>
-      (await executeExpecting(scope, { ...options, operation }, "counted")).reply,
+      (await executeExpecting(scope, { ...options, operation }, "counted", reads.execute)).reply,
     list: async (operation: Operation) =>
-      (await executeExpecting(scope, { ...options, operation }, "listed")).reply,
+      (await executeExpecting(scope, { ...options, operation }, "listed", reads.execute)).reply,
   };
   const { keys: count, revision } = await pages.countPages(source, range, range.revision);
   await scope.context.output.print({
     text: () => `${count}`,
-    json: () => ({ ok: true, prefix: keyJson(range.prefix), revision, count }),
+    json: () => ({
+      ok: true,
+      prefix: keyJson(range.prefix),
+      revision,
+      count,
+      partial: reads.partial,
+    }),
   });
 }
 

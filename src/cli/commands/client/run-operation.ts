@@ -72,8 +72,9 @@ export async function executeExpecting<Kind extends Reply["kind"]>(
   scope: OperationScope,
   request: OperationRequest,
   kind: Kind,
+  send = (sent: OperationRequest): Promise<Committed> => execute(scope, sent),
 ): Promise<Committed<Extract<Reply, { kind: Kind }>>> {
-  const result = await execute(scope, request);
+  const result = await send(request);
   const { reply } = result;
   const isExpected = (other: Reply): other is Extract<Reply, { kind: Kind }> => other.kind === kind;
   if (isExpected(reply)) return { ...result, reply };

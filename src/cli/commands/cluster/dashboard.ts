@@ -15,6 +15,7 @@ import { formatPartition, type SupervisedNode } from "../../../devcluster/superv
 import type { NodeAction, Partition } from "../../../gateway/control-action.ts";
 import { formatError, toOperatorError } from "../../output/format-error.ts";
 import { escapeControl } from "../../output/format-values.ts";
+import { wrapLine } from "../../output/layout.ts";
 import type { Colors, Output } from "../../output/output.ts";
 import { toPrintable } from "../../output/output.ts";
 import type { Signals } from "../../signals.ts";
@@ -27,9 +28,9 @@ const logLineCount = 15;
 const inputLengthMax = 200;
 
 const keysHelp = [
-  "1-9, up, down  select a node         k  kill (SIGKILL)         s  stop (SIGTERM)",
-  "r  restart                           p  pause or resume        l  show the log",
-  "x  partition the network             h  end the partition      q  stop all nodes and quit",
+  "k  kill (SIGKILL)   x  partition the network   1-9, up, down  select a node",
+  "s  stop (SIGTERM)   h  end the partition       l  show the log",
+  "r  restart          p  pause or resume         q  stop all nodes and quit",
 ] as const;
 const keysLine = "kill stop restart pause x:partition heal logs quit ?:help";
 
@@ -253,19 +254,23 @@ type DashboardView = {
   readonly colors: Colors;
 };
 
-/** The lines of the dashboard, truncated to the width of the terminal. */
+/** The lines of the dashboard, none wider than the terminal: the next drawing erases by lines. */
 export function renderDashboard(view: DashboardView): readonly string[] {
   const { colors, status, partition, partitionInput } = view;
-  const fit = (text: string): string => text.slice(0, Math.max(1, view.columns - 1));
+  const width = Math.max(1, view.columns - 1);
+  const fit = (text: string): readonly string[] =>
+    wrapLine(text, width)
+      .split("\n")
+      .flatMap((line) => line.match(new RegExp(`.{1,${width}}`, "g")) ?? []);
   const leader = formatLeader(status);
   const quorum = status.quorum === "yes" ? "" : `, ${quorumLabels[status.quorum]}`;
   const split = partition === null ? "" : `, network partition ${formatPartition(partition)}`;
   const input = `groups, for example 1,2/3,4,5 (Esc cancels): ${escapeControl(partitionInput ?? "")}`;
   const help = view.showsHelp ? keysHelp : [keysLine];
   return [
-    colors.bold(fit(`${leader}, term ${status.term}${quorum}${split}`)),
-    ...view.nodes.map((node) => colorOf(node, view)(fit(formatNode(node, view)))),
-    ...(partitionInput === null ? help.map((line) => colors.dim(fit(line))) : [fit(input)]),
+    ...fit(`${leader}, term ${status.term}${quorum}${split}`).map(colors.bold),
+    ...view.nodes.flatMap((node) => fit(formatNode(node, view)).map(colorOf(node, view))),
+    ...(partitionInput === null ? help.flatMap(fit).map(colors.dim) : fit(input)),
   ];
 }
 

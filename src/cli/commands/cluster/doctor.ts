@@ -21,7 +21,9 @@ import { nodesWithJournal } from "../../../devcluster/cluster-file.ts";
 import { activeSegmentName } from "../../../storage/file-names.ts";
 import { resolveTarget, targetArgs } from "../../args/target.ts";
 import { command } from "../../command.ts";
+import { withClusterFlags } from "../../output/format-error.ts";
 import { escapeControl } from "../../output/format-values.ts";
+import { columnsOf, wrapLine } from "../../output/layout.ts";
 import { openLogs } from "../inspect/log-files.ts";
 import { type LogScan, scanLog } from "../inspect/log-reader.ts";
 import { findStartError } from "../inspect/verify.ts";
@@ -86,7 +88,9 @@ export const doctorCommand = command({
           ...(clockJump === null ? [] : [`  ${explainClockJump(clockJump)}`]),
           ...limitLines(limits).filter(isNew),
           ...levelLines(level),
-        ].join("\n"),
+        ]
+          .map((line) => wrapLine(withClusterFlags(line, args), columnsOf(context, context.output)))
+          .join("\n"),
       json: () => ({
         ...diagnosis,
         stopped: stopped.map(stoppedNodeJson),

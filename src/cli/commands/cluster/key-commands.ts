@@ -45,7 +45,8 @@ import {
 import { resolveTarget } from "../../args/target.ts";
 import { usageError } from "../../args/usage-errors.ts";
 import { command, group } from "../../command.ts";
-import { formatColumns, formatKey } from "../../output/format-values.ts";
+import { formatKey } from "../../output/format-values.ts";
+import { columnsOf, formatColumns } from "../../output/layout.ts";
 import { clientArgs, type OperationScope, withConnection } from "../client/context.ts";
 import { execute } from "../client/run-operation.ts";
 import { secretFileOf } from "./secret-commands.ts";
@@ -193,8 +194,9 @@ const listCommand = command({
         [["ETCD USER", "ROLES", "PASSWORD"], ...userRows],
       ].filter(({ length }) => length > 1);
       const { output, messages } = call.context;
+      const columns = columnsOf(call.context, output);
       await output.print({
-        text: () => tables.map((table) => formatColumns(table).join("\n")).join("\n\n"),
+        text: () => tables.map((table) => formatColumns(table, columns).join("\n")).join("\n\n"),
         json: () => ({
           ok: true,
           keys: keys.map(({ name, grants, key, quota, state }) => ({

@@ -33,9 +33,17 @@ import { explainRestore, parseRestoreMark, restoreMarkOf } from "../../../client
 import { queryCluster } from "../../../connection/node-client.ts";
 import { isNearLimit, limitKind } from "../../../machine/shared-limits.ts";
 import { duration, option } from "../../args/flag-values.ts";
-import { embeddedAdvice, resolveTarget, type Target, targetArgs } from "../../args/target.ts";
+import {
+  embeddedAdvice,
+  resolveTarget,
+  type Target,
+  type TargetFlags,
+  targetArgs,
+} from "../../args/target.ts";
 import { command } from "../../command.ts";
-import { escapeControl, formatColumns, shellQuote } from "../../output/format-values.ts";
+import { withClusterFlags } from "../../output/format-error.ts";
+import { escapeControl, shellQuote } from "../../output/format-values.ts";
+import { columnsOf, formatColumns, unlimited, wrapLine } from "../../output/layout.ts";
 import type { Colors, CommandResult } from "../../output/output.ts";
 import { clientOf } from "../client/context.ts";
 
@@ -62,7 +70,9 @@ export const statusCommand = command({
     const nodes = learned?.map(({ id, address }) => ({ id, address, pid: null })) ?? target.nodes;
     const status = await queryCluster({ ...target, nodes }, call.args.timeout, queryStatus);
     const { clusterId } = target;
-    await output.print(statusResult({ status, clusterId, colors: output.colors }));
+    const columns = columnsOf(call.context, output);
+    const { colors } = output;
+    await output.print(statusResult({ status, clusterId, colors, columns, flags: call.args }));
     throwWithoutQuorum(status, target);
   },
 });
@@ -120,6 +130,9 @@ type StatusView = {
   /** 0: unknown. */
   readonly clusterId: number;
   readonly colors: Colors;
+  readonly columns?: number;
+  /** For the commands in advice. */
+  readonly flags?: TargetFlags;
 };
 
 export const statusResult = (view: StatusView): CommandResult => ({
@@ -182,7 +195,7 @@ export function restoreLines(mark: string | null): readonly string[] {
   const target = shellQuote(parseRestoreMark(mark)?.target ?? "TARGET");
   return [
     `The store serves no client and no backup: ${explainRestore(mark)}.`,
-    `If it has stopped, finish it: rusty-boat cluster restore ${target}`,
+    `If it has stopped, finish it: \`rusty-boat cluster restore ${target}\``,
   ].map((line) => escapeControl(line));
 }
 
@@ -238,29 +251,49 @@ function memberKind(members: ReportedMembers | null, id: NodeId | null): string 
   return members.outgoing.includes(id) ? "leaving" : "none";
 }
 
-const columns = [
-  ...["node", "address", "pid", "role", "term", "commit", "applied", "last", "revision"],
-  ...["release", "level"],
-] as const;
+const titles = "node address pid role term commit applied last revision release level".split(" ");
 
-function statusText({ status, clusterId, colors }: StatusView): string {
-  const rows = [columns, ...status.nodes.map((node) => cellsOf(node, status.members))];
-  const [titles = "", ...lines] = formatColumns(rows);
+function statusText(view: StatusView): string {
+  const { status, clusterId, colors, columns = unlimited, flags = { data: "data" } } = view;
+  const fit = (line: string): string => wrapLine(withClusterFlags(line, flags), columns);
+  const { rows, footer } = statusTable(status, columns);
+  const [heading = "", ...lines] = formatColumns(rows, columns);
   const body = status.nodes.map((node, index) => {
     const line = lines[index] ?? "";
-    if (node.status === null) return colors.yellow(`${line}  ${escapeControl(node.error ?? "")}`);
-    return node.id === status.leader ? colors.green(line) : line;
+    if (node.status !== null) return node.id === status.leader ? colors.green(line) : line;
+    const error = escapeControl(node.error ?? "");
+    const isShort = `${line}  ${error}`.length <= columns;
+    return colors.yellow(isShort ? `${line}  ${error}` : `${line}\n${fit(`  ${error}`)}`);
   });
+  const warnings = [
+    ...removedLines(status),
+    ...restoreLines(markOf(status)),
+    ...spaceLines(spaceOf(status)),
+    ...limitLines(limitsOf(status)),
+  ];
   return [
-    formatHeadline(status, clusterId),
-    colors.dim(titles),
+    fit(formatHeadline(status, clusterId)),
+    colors.dim(heading),
     ...body,
-    ...removedLines(status).map((line) => colors.yellow(line)),
-    ...restoreLines(markOf(status)).map((line) => colors.yellow(line)),
-    ...spaceLines(spaceOf(status)).map((line) => colors.yellow(line)),
-    ...limitLines(limitsOf(status)).map((line) => colors.yellow(line)),
-    ...levelLines(levelOf(status)),
+    ...footer.map(colors.dim),
+    ...warnings.map((line) => colors.yellow(fit(line))),
+    ...levelLines(levelOf(status)).map(fit),
   ].join("\n");
+}
+
+/** If the table is too wide, a release and a level that all nodes share move below it. */
+function statusTable(
+  { nodes, members }: ClusterStatus,
+  columns: number,
+): { readonly rows: readonly (readonly string[])[]; readonly footer: readonly string[] } {
+  const cells = nodes.map((node) => cellsOf(node, members));
+  const rows = [titles, ...cells];
+  const at = titles.indexOf("release");
+  const versions = new Set(
+    cells.flatMap((row) => (at in row ? `release ${row[at]}, feature level ${row[at + 1]}` : [])),
+  );
+  if (formatColumns(rows)[0]!.length <= columns || versions.size > 1) return { rows, footer: [] };
+  return { rows: rows.map((row) => row.slice(0, at)), footer: [...versions] };
 }
 
 /** A line for each former member that still runs. */

@@ -8,7 +8,17 @@ import {
   describeOverlap,
 } from "../../../../library/recipes/queue/queue-texts.ts";
 import type { Schedule } from "../../../../library/recipes/queue/schedules.ts";
-import { escapeControl, formatColumns, pluralize, shorten } from "../../../output/format-values.ts";
+import { escapeControl, pluralize, shorten, UserJson } from "../../../output/format-values.ts";
+import { formatColumns, unlimited } from "../../../output/layout.ts";
+
+/** For `--json` and `--sexpr`: marks the fields of a job or a schedule that a program has written. */
+export const withUserJson = (record: object): object =>
+  Object.fromEntries(
+    Object.entries(record).map(([name, value]) => {
+      const isOfUser = ["data", "progress", "result"].includes(name) && value !== undefined;
+      return [name, isOfUser ? new UserJson(value) : value];
+    }),
+  );
 
 /** In UTC, to the second. */
 const formatMoment = (at: number | null | undefined): string | undefined =>
@@ -16,16 +26,19 @@ const formatMoment = (at: number | null | undefined): string | undefined =>
 
 const formatJson = (value: unknown): string | undefined => JSON.stringify(value);
 
-const table = (rows: readonly (readonly (string | undefined)[])[]): string =>
-  formatColumns(rows.map((row) => row.map((cell) => escapeControl(`${cell ?? "-"}`)))).join("\n");
+type Cell = string | number | undefined;
 
-/** Leaves out the facts that are undefined. */
-const factsOf = (facts: Readonly<Record<string, string | number | undefined>>): string =>
-  table(
-    Object.entries(facts).flatMap(([title, fact]) =>
-      fact === undefined ? [] : [[title, `${fact}`]],
-    ),
-  );
+const escapeRow = (row: readonly Cell[]): readonly string[] =>
+  row.map((cell) => escapeControl(`${cell ?? "-"}`));
+
+const table = (columns: number, rows: readonly (readonly Cell[])[]): string =>
+  formatColumns(rows.map(escapeRow), columns).join("\n");
+
+/** Leaves out the facts that are undefined. A terminal continues long data without a line break, so it can be copied. */
+function factsOf(facts: Readonly<Record<string, Cell>>): string {
+  const rows = Object.entries(facts).filter(([, fact]) => fact !== undefined);
+  return table(unlimited, rows);
+}
 
 export const formatSummary = (summary: QueueSummary): string =>
   factsOf({
@@ -40,8 +53,9 @@ export const formatSummary = (summary: QueueSummary): string =>
   });
 
 /** The time is that by which the list is ordered, or the start of a running job. */
-export const formatJobs = (jobs: readonly JobInfo[]): string =>
+export const formatJobs = (jobs: readonly JobInfo[], columns: number): string =>
   table(
+    columns,
     jobs.map((job) => {
       const { id, state, times, attempts, priority, worker, progress, errors, result, data } = job;
       const error = state === "completed" ? undefined : errors.at(-1);
@@ -96,12 +110,12 @@ export function formatJob(job: JobInfo): string {
 }
 
 /** The rules for overlaps follow the table, which has no room for them in 80 columns. */
-export function formatSchedules(schedules: readonly Schedule[]): string {
+export function formatSchedules(schedules: readonly Schedule[], columns: number): string {
   const overlaps = schedules.flatMap((schedule) => {
     const text = describeOverlap(schedule);
     return text === undefined ? [] : escapeControl(`${schedule.name} ${text}`);
   });
-  const rows = table([
+  const rows = table(columns, [
     ["schedule", "runs", "next", "last", "data"],
     ...schedules.map(({ name, cron, timeZone = "UTC", everyMs, nextAt, lastAt, data }) => [
       name,

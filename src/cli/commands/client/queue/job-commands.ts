@@ -20,11 +20,18 @@ import {
   text,
   type ValueType,
 } from "../../../args/flag-values.ts";
-import { type CommandContext, command } from "../../../command.ts";
+import { command } from "../../../command.ts";
 import { escapeControl, shellQuote } from "../../../output/format-values.ts";
+import { columnsOf } from "../../../output/layout.ts";
 import { clientArgs } from "../context.ts";
-import { formatJob, formatJobs, formatSchedules, formatSummary } from "./format-jobs.ts";
-import { movingJobError, name, withQueue } from "./queue-calls.ts";
+import {
+  formatJob,
+  formatJobs,
+  formatSchedules,
+  formatSummary,
+  withUserJson,
+} from "./format-jobs.ts";
+import { movingJobError, name, printDone, withQueue } from "./queue-calls.ts";
 
 const job = argument("Id of the job");
 
@@ -34,12 +41,6 @@ const stateType: ValueType<JobState> = {
   expected: `one of ${jobStates.join(", ")}`,
   example: "delayed",
 };
-
-const printDone = ({ output }: CommandContext, done: string, fields: object): Promise<void> =>
-  output.print({
-    text: () => `${output.colors.green("ok")}  ${done}`,
-    json: () => ({ ok: true, ...fields }),
-  });
 
 /** `found`: the state in which the job is, if it exists. */
 const noSuchJob = (
@@ -99,7 +100,8 @@ const showCommand = command({
   },
   run: (call) =>
     withQueue(call, async (calls, keys) => {
-      const [{ output }, { name: queue, job: id }] = [call.context, call.args];
+      const { output } = call.context;
+      const { name: queue, job: id } = call.args;
       if (id === undefined) {
         const summary = await summarizeQueue(calls, keys, {});
         return await output.print({
@@ -111,7 +113,7 @@ const showCommand = command({
       if (found === null) throw noSuchJob(queue, { id });
       await output.print({
         text: () => formatJob(found),
-        json: () => ({ ok: true, name: queue, job: found }),
+        json: () => ({ ok: true, name: queue, job: withUserJson(found) }),
       });
     }),
 });
@@ -134,17 +136,15 @@ const jobsCommand = command({
   },
   run: (call) =>
     withQueue(call, async (calls, keys) => {
-      const [{ output, messages }, { name: queue, state, limit, after }] = [
-        call.context,
-        call.args,
-      ];
+      const { output, messages } = call.context;
+      const { name: queue, state, limit, after } = call.args;
       const jobs = await listJobs(calls, keys, { state, limit, after });
       const { next = null } = jobs;
       if (jobs.length === 0 && output.format === "text")
         return await messages.printLine(`no ${state} jobs`);
       await output.print({
-        text: () => formatJobs(jobs),
-        json: () => ({ ok: true, name: queue, jobs, next }),
+        text: () => formatJobs(jobs, columnsOf(call.context, output)),
+        json: () => ({ ok: true, name: queue, jobs: jobs.map(withUserJson), next }),
       });
       if (next !== null && output.format === "text")
         await messages.printLine(
@@ -210,8 +210,8 @@ const schedulesCommand = command({
       if (schedules.length === 0 && output.format === "text")
         return await messages.printLine("no schedules");
       await output.print({
-        text: () => formatSchedules(schedules),
-        json: () => ({ ok: true, name: call.args.name, schedules }),
+        text: () => formatSchedules(schedules, columnsOf(call.context, output)),
+        json: () => ({ ok: true, name: call.args.name, schedules: schedules.map(withUserJson) }),
       });
     }),
 });

@@ -16,20 +16,24 @@ import type { CommandContext } from "../../../command.ts";
 import { escapeControl } from "../../../output/format-values.ts";
 import { type ClientFlags, withConnection } from "../context.ts";
 import { replyError } from "../request-errors.ts";
-import { execute } from "../run-operation.ts";
+import { VisibleReads } from "../visible-reads.ts";
 
 type Call = { readonly context: CommandContext; readonly args: ClientFlags };
 
 /** Requests fail with the errors of the command line. */
-export function withKeyCalls(call: Call, work: (boat: KeyCalls) => Promise<void>): Promise<void> {
+export function withKeyCalls(
+  call: Call,
+  work: (boat: KeyCalls, reads: VisibleReads) => Promise<void>,
+): Promise<void> {
   return withConnection(call, async (scope) => {
+    const reads = new VisibleReads(scope);
     const send: Requests["send"] & Requests["read"] = async (operation: Operation) => {
-      const result = await execute(scope, { operation });
+      const result = await reads.execute({ operation });
       if (operation.kind !== "txn" || result.reply.kind === "transacted") return result;
       throw replyError({ operation, ...scope }, result.requestId, result.reply);
     };
     try {
-      await work(keyCallsOf({ read: send, send }));
+      await work(keyCallsOf({ read: send, send }), reads);
     } catch (error) {
       if (!(error instanceof BoatError)) throw error;
       const { code, message: reason } = error;
@@ -37,7 +41,7 @@ export function withKeyCalls(call: Call, work: (boat: KeyCalls) => Promise<void>
       if (code !== "revision-unavailable")
         throw usageError({
           code: "bad-value",
-          message: "invalid queue name or job id",
+          message: "invalid queue or job",
           reason,
           suggestions: [listSuggestion],
         });
@@ -53,6 +57,16 @@ export function withKeyCalls(call: Call, work: (boat: KeyCalls) => Promise<void>
     }
   });
 }
+
+export const printDone = (
+  { output }: CommandContext,
+  done: string,
+  fields: object,
+): Promise<void> =>
+  output.print({
+    text: () => `${output.colors.green("ok")}  ${done}`,
+    json: () => ({ ok: true, ...fields }),
+  });
 
 /** For a job that changes faster than the requests of the command. */
 export const movingJobError = (reason: string, suggestion: string): OperatorError =>
@@ -71,28 +85,16 @@ export const name = argument("Name of the queue");
 
 const namedQueuesMax = 5;
 
-const pageIfPermitted = (boat: KeyCalls, prefix: string) =>
-  pageOfQueues(boat, { prefix, from: "", limit: namedQueuesMax }, {}).then(
-    (page) => ({ ...page, prefix }),
-    (error: unknown) => {
-      if (error instanceof OperatorError && error.details.code === "not-permitted") return null;
-      throw error;
-    },
-  );
-
 /** Returns null if the queue exists. */
 async function explainMissing(boat: KeyCalls, queue: string) {
   if (await queueExists(boat, queue, {})) return null;
-  // A named key may not list all queues, and perhaps not the folder of this one.
-  const folder = queue.slice(0, queue.lastIndexOf("/") + 1);
-  const page = (await pageIfPermitted(boat, "")) ?? (await pageIfPermitted(boat, folder));
-  const others = page?.names.map((one) => JSON.stringify(one)).join(", ") ?? "";
+  const page = await pageOfQueues(boat, { prefix: "", from: "", limit: namedQueuesMax }, {});
+  const others = page.names.map((one) => JSON.stringify(one)).join(", ");
   const reason =
     others === ""
       ? "a queue exists from its first job on"
-      : `the store has ${others}${page?.next === null ? "" : " and others"}`;
-  const prefix = page?.prefix ?? queue;
-  const suggestions = [{ ...listSuggestion, args: prefix === "" ? [] : [prefix] }];
+      : `the store has ${others}${page.next === null ? "" : " and others"}`;
+  const suggestions = [listSuggestion];
   return { message: `queue ${JSON.stringify(queue)} does not exist`, reason, suggestions };
 }
 
@@ -118,8 +120,10 @@ export function withQueue(
     const missing = await explainMissing(root, call.args.name);
     if (missing === null) return await work({ root, unixMs: Date.now }, keys);
     throw new OperatorError({
-      ...{ code: "no-such-queue", ...missing },
-      ...{ exitCode: exitCodes.negative, effect: "nothing was written" },
+      code: "no-such-queue",
+      ...missing,
+      exitCode: exitCodes.negative,
+      effect: "nothing was written",
     });
   });
 }

@@ -13,10 +13,13 @@ import { countIn, flag, option, optionalArgument, text } from "../../../args/fla
 import { usageError } from "../../../args/usage-errors.ts";
 import { command, group } from "../../../command.ts";
 import { escapeControl, pluralize, shellQuote, shorten } from "../../../output/format-values.ts";
+import { columnsOf, wrapLine } from "../../../output/layout.ts";
 import { createProgress } from "../../../output/progress.ts";
 import { clientArgs } from "../context.ts";
+import { addCommand } from "./add-command.ts";
+import { withUserJson } from "./format-jobs.ts";
 import { jobCommands } from "./job-commands.ts";
-import { name, warnIfMissing, withKeyCalls } from "./queue-calls.ts";
+import { name, printDone, warnIfMissing, withKeyCalls } from "./queue-calls.ts";
 
 const countNames = ["waiting", "delayed", "running", "failed"] as const;
 /** Queues that are counted at the same time. */
@@ -27,9 +30,10 @@ const listCommand = command({
   args: { prefix: optionalArgument("Only queues whose names begin with it"), ...clientArgs },
   examples: { "rusty-boat client queue ls": "", "rusty-boat client queue ls billing/ --json": "" },
   run: (call) =>
-    withKeyCalls(call, async (boat) => {
+    withKeyCalls(call, async (boat, reads) => {
       const { output, messages } = call.context;
       const names = await queueNames(boat, call.args.prefix ?? "", {});
+      await reads.warnIfPartial();
       const count = async (name: string) => {
         const calls = { root: boat, unixMs: Date.now };
         const summary = await summarizeQueue(calls, keysOfQueue(name), {});
@@ -53,7 +57,11 @@ const listCommand = command({
       );
       await output.print({
         text: () => [output.colors.dim(line(countNames, "queue")), ...rows].join("\n"),
-        json: () => ({ ok: true, queues: queues.map(({ fields }) => fields) }),
+        json: () => ({
+          ok: true,
+          queues: queues.map(({ fields }) => fields),
+          partial: reads.partial,
+        }),
       });
     }),
 });
@@ -93,8 +101,9 @@ const failedCommand = command({
       if (jobs.length === 0 && output.format === "text")
         return "exists" in missing ? undefined : await messages.printLine("no failed jobs");
       await output.print({
-        text: () => jobs.map(formatJob).join("\n"),
-        json: () => ({ ok: true, name: queue, jobs, more, ...missing }),
+        text: () =>
+          jobs.map((job) => wrapLine(formatJob(job), columnsOf(call.context, output))).join("\n"),
+        json: () => ({ ok: true, name: queue, jobs: jobs.map(withUserJson), more, ...missing }),
       });
       if (more && output.format === "text")
         await messages.printLine(
@@ -117,7 +126,7 @@ const resolveCommand = (verb: "retry" | "discard", done: string, description: st
       [`rusty-boat client queue ${verb} mail --all`]: "",
     },
     run(call) {
-      const { output, messages, line } = call.context;
+      const { messages, line } = call.context;
       const { name: queue, job: id = null } = call.args;
       const failedSuggestion = { command: "client queue failed", args: [queue], flags: [] };
       // A variable of the environment must not select all jobs.
@@ -154,16 +163,14 @@ const resolveCommand = (verb: "retry" | "discard", done: string, description: st
             exitCode: exitCodes.negative,
             effect: "nothing was written",
           });
-        await output.print({
-          text: () => `${output.colors.green("ok")}  ${pluralize(jobs, "job")} ${done}`,
-          json: () => ({ ok: true, name: queue, count: jobs, ...missing }),
-        });
+        const fields = { name: queue, count: jobs, ...missing };
+        await printDone(call.context, `${pluralize(jobs, "job")} ${done}`, fields);
       });
     },
   });
 
 export const queueGroup = group({
-  description: "Show the job queues of the library and their jobs; pause, cancel and retry.",
+  description: "Show the job queues of the library and their jobs; add, pause, cancel and retry.",
   examples: {
     "rusty-boat client queue": "list the queues with their numbers of jobs",
     "rusty-boat client queue show mail welcome/7": "show a job with its data and errors",
@@ -174,6 +181,7 @@ export const queueGroup = group({
   defaultCommand: "ls",
   commands: {
     ls: async () => listCommand,
+    add: async () => addCommand,
     ...jobCommands,
     failed: async () => failedCommand,
     retry: async () =>

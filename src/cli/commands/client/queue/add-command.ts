@@ -1,0 +1,86 @@
+/** `client queue add`. */
+import { type JobOptions, keysOfQueue, newJob } from "../../../../library/recipes/queue/jobs.ts";
+import type { Scheduled } from "../../../../library/transaction.ts";
+import { systemRandom } from "../../../../platform/system.ts";
+import {
+  argument,
+  countIn,
+  duration,
+  isValidUtf8,
+  moment,
+  option,
+  text,
+  type ValueType,
+} from "../../../args/flag-values.ts";
+import { pickExclusive } from "../../../args/parse-args.ts";
+import { command } from "../../../command.ts";
+import { escapeControl } from "../../../output/format-values.ts";
+import { clientArgs } from "../context.ts";
+import { name, printDone, withKeyCalls } from "./queue-calls.ts";
+
+/** JavaScript would round such a number, and the job would get another id or amount. */
+const isRounded = (value: unknown): boolean =>
+  typeof value === "number" && Math.abs(value) > Number.MAX_SAFE_INTEGER;
+
+const dataType: ValueType<{ readonly data: unknown }> = {
+  valueHint: "json",
+  parse(given) {
+    try {
+      let isExact = isValidUtf8(given);
+      const data: unknown = JSON.parse(given, (_, value: unknown) => {
+        isExact &&= !isRounded(value);
+        return value;
+      });
+      return isExact ? { data } : null;
+    } catch {
+      return null;
+    }
+  },
+  expected: "JSON, with double quotes around texts and around numbers above 2^53",
+  example: `'{"to":"ann"}'`,
+};
+
+const priorityType: ValueType<number> = {
+  valueHint: "number",
+  parse: (given) => (/^-?\d+$/.test(given) ? Number(given) : null),
+  expected: "a whole number",
+  example: "-1",
+};
+
+export const addCommand = command({
+  description: "Add a job. The first job creates the queue.",
+  args: {
+    name,
+    value: argument("Data of the job, as JSON", dataType),
+    id: option("Add nothing if the queue knows this id (default: a random id)", text("id"), {
+      hasVariable: false,
+    }),
+    delay: option("Start no earlier than after this time", duration),
+    at: option("Start no earlier than at this time", moment),
+    priority: option("A lower number starts first (default: 0)", priorityType),
+    group: option("For whom the job runs; groups take turns", text("name")),
+    attempts: option(
+      "Number of attempts (default: that of the worker)",
+      countIn({ min: 1, max: 1_000_000, example: 3 }),
+    ),
+    ...clientArgs,
+  },
+  examples: {
+    [`rusty-boat client queue add mail '{"to":"ann"}'`]: "",
+    "rusty-boat client queue add mail 7 --id reminder/7 --delay 2h": "",
+  },
+  run(call) {
+    const { name: queue, id: givenId, delay, at, priority, group, attempts } = call.args;
+    const time =
+      pickExclusive(call, ["--delay", "--at"]) === "--at" ? { runAt: at } : { delayMs: delay };
+    const options = { id: givenId, priority, group, attempts, ...time } as JobOptions;
+    return withKeyCalls(call, async (boat) => {
+      const source = { ...call.args.value, random: systemRandom(), now: Date.now() };
+      const { id, step } = newJob(keysOfQueue(queue), source, options);
+      const { results } = await boat.txn({ do: [step] });
+      const added = (results[0] as Scheduled).entries.length > 0;
+      const done = added ? "added" : "not added: the queue knows this id";
+      await printDone(call.context, `job ${escapeControl(id)} ${done}`, { name: queue, id, added });
+    });
+  },
+});

@@ -1,0 +1,62 @@
+/** Lists for a named key that may read only a part of the range. Other clients send no further request. */
+import { OperatorError } from "../../../base/error.ts";
+import { readSelf } from "../../../connection/named-keys.ts";
+import { withinRights } from "../../../connection/visible-keys.ts";
+import {
+  type Intervals,
+  intersect,
+  prefixInterval,
+  rightsOf,
+} from "../../../store/operations/rights.ts";
+import type { Committed, OperationRequest, OperationScope } from "./context.ts";
+import { execute } from "./run-operation.ts";
+
+export class VisibleReads {
+  readonly #scope: OperationScope;
+  /** Known after the first refusal. */
+  #readable: Intervals | null = null;
+
+  constructor(scope: OperationScope) {
+    this.#scope = scope;
+  }
+
+  /** The field `partial` of a result in JSON. */
+  get partial(): true | undefined {
+    return this.#readable === null ? undefined : true;
+  }
+
+  /** Like `execute`. A list is refused only if the key may read nothing below its prefix. */
+  readonly execute = async (request: OperationRequest): Promise<Committed> => {
+    const { operation } = request;
+    const scope = this.#scope;
+    if (operation.kind !== "list" && operation.kind !== "count") return execute(scope, request);
+    if (this.#readable === null) {
+      try {
+        return await execute(scope, request);
+      } catch (error) {
+        if (!(error instanceof OperatorError && error.details.code === "not-permitted"))
+          throw error;
+        const self = await readSelf(async (query) => {
+          return (await execute(scope, { ...request, operation: query })).reply;
+        });
+        this.#readable = rightsOf(self.grants).read;
+      }
+    }
+    if (intersect(this.#readable, [prefixInterval(operation.prefix)]).length === 0)
+      return execute(scope, request);
+    const results: Committed[] = [];
+    const reply = await withinRights(async (part) => {
+      const result = await execute(scope, { ...request, operation: part });
+      results.push(result);
+      return result.reply;
+    }, this.#readable)(operation);
+    // The first part has set the revision, and so the age of a stale read.
+    return { ...results[0]!, reply };
+  };
+
+  async warnIfPartial(): Promise<void> {
+    const { output, messages } = this.#scope.context;
+    if (this.partial && output.format === "text")
+      await messages.printLine("this is only what the named key may read");
+  }
+}

@@ -1,0 +1,80 @@
+/**
+ * A node refuses a range of which a named key may read only a part. So the page and the command
+ * line ask for the parts that the key may read, at one revision, and join the replies. This only
+ * avoids refusals: the nodes check every request.
+ */
+
+import {
+  type CountOperation,
+  type KeyVersion,
+  type ListOperation,
+  type ReadOperation,
+  type Reply,
+  storeLimits,
+} from "../store/operations/command.ts";
+import {
+  covers,
+  type Intervals,
+  intersect,
+  type KeyInterval,
+  rangeInterval,
+} from "../store/operations/rights.ts";
+
+type Read = (operation: ReadOperation) => Promise<Reply>;
+
+export const withinRights =
+  (read: Read, readable: Intervals): Read =>
+  (operation) => {
+    if (operation.kind !== "list" && operation.kind !== "count") return read(operation);
+    const wanted = rangeInterval(operation);
+    if (covers(readable, wanted)) return read(operation);
+    const { after } = operation;
+    const isReversed = operation.kind === "list" && operation.isReversed === true;
+    const parts = intersect(readable, [wanted])
+      .filter(({ from, to }) => after === "" || (isReversed ? from < after : to > after))
+      // The end of an interval that has none is no byte.
+      .map(({ from, to }) => ({ from, to: to.charCodeAt(0) > 0xff ? "" : to }));
+    // The reply for an empty range still has the revision.
+    if (parts.length === 0) return read({ ...operation, prefix: "", from: "0", to: "0" });
+    return operation.kind === "list"
+      ? listParts(read, operation, isReversed ? parts.toReversed() : parts)
+      : countParts(read, operation, parts);
+  };
+
+async function listParts(
+  read: Read,
+  operation: ListOperation,
+  parts: readonly KeyInterval[],
+): Promise<Reply> {
+  const items: KeyVersion[] = [];
+  let bytes = 0;
+  let { revision } = operation;
+  for (let at = 0; ; at++) {
+    const limit = operation.limit - items.length;
+    const page = await read({ ...operation, ...parts[at], limit, revision });
+    if (page.kind !== "listed") return page;
+    revision = page.revision;
+    items.push(...page.items);
+    for (const { key, value } of page.items) bytes += key.length + (value?.length ?? 0);
+    if (page.continueAfter !== null || at === parts.length - 1) return { ...page, items };
+    if (items.length === operation.limit || bytes >= storeLimits.listBytesMax)
+      return { ...page, items, continueAfter: items.at(-1)!.key };
+  }
+}
+
+async function countParts(
+  read: Read,
+  operation: CountOperation,
+  [firstPart, ...otherParts]: readonly KeyInterval[],
+): Promise<Reply> {
+  let total = await read({ ...operation, ...firstPart });
+  if (total.kind !== "counted") return total;
+  const { revision } = total;
+  const pages = otherParts.map((part) => read({ ...operation, ...part, revision }));
+  for (const page of await Promise.all(pages)) {
+    if (total.continueAfter !== null) break;
+    if (page.kind !== "counted") return page;
+    total = { ...page, keys: total.keys + page.keys };
+  }
+  return total;
+}
