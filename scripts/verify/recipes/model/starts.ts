@@ -45,7 +45,8 @@ function isSurelyReady(job: Job, { queue, at }: Situation, holders: readonly Job
   if (job.due.to > at || isLaneFull(job, queue, holders)) return false;
   // A run that waits for an earlier one also waits for the backoff of that one.
   if (job.schedule?.overlap === undefined) return true;
-  return runsOf(queue, job.schedule.name).every((run) => run === job || isAheadOf(job, run));
+  const [first, ...later] = runsOf(queue, job.schedule.name);
+  return first === job && later.every((run) => isAheadOf(job, run));
 }
 
 /** Why no job need start: the first limit of the whole queue that may be reached. */
