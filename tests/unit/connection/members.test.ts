@@ -1,0 +1,158 @@
+/** How a client finds the members of a cluster, its leader, and the moment at which it answers. */
+import { describe, expect, spyOn, test } from "bun:test";
+import { classifyResult } from "../../../src/client/failure.ts";
+import { ClusterStart } from "../../../src/connection/cluster-start.ts";
+import { Connection } from "../../../src/connection/connection.ts";
+import { featureLevels } from "../../../src/connection/features.ts";
+import { Members } from "../../../src/connection/members.ts";
+import { NodeClient, runAdminRequest } from "../../../src/connection/node-client.ts";
+import { SimClock } from "../../../src/simulator/clock.ts";
+
+const address = (port: number) => ({ host: "127.0.0.1", port });
+
+describe("the members", () => {
+  const node = (id, port, kind) => ({ id, address: address(port), reachability: { kind } });
+
+  function clientOf(nodes, responseOf = (_port) => new Promise(() => {})) {
+    const clock = new SimClock();
+    const asked = [];
+    const submitToNode = ({ address, deadline, query }) => {
+      asked.push(`${query.kind} of ${address.port} until ${deadline}`);
+      return responseOf(address.port);
+    };
+    return { clock, asked, now: 0, report: () => nodes, submitToNode };
+  }
+
+  test("have one address each, one that responds if there is one", () => {
+    const nodes = [
+      ...[node(1, 1, "silent"), node(1, 2, "answered"), node(1, 3, "silent")],
+      ...[node(null, 4, "silent"), node(null, 5, "silent")],
+    ];
+    const { known } = new Members(clientOf(nodes));
+    expect(known.map(({ address }) => address.port)).toEqual([2, 4, 5]);
+  });
+
+  test("are asked every two seconds, one question at a time, until the close", async () => {
+    const client = clientOf([node(1, 1, "silent")], async () => ({ kind: "rejected" }));
+    const members = new Members(client, { asksAtOnce: false });
+    client.clock.advance(1999);
+    expect(client.asked).toEqual([]);
+    client.clock.advance(2);
+    expect(await members.refresh()).toEqual(client.report());
+    expect(client.asked).toEqual(["status of 1 until 1000"]);
+    client.clock.advance(2000);
+    await members.refresh();
+    members.close();
+    client.clock.advance(10_000);
+    expect(client.asked).toHaveLength(2);
+  });
+
+  test("are known after the first response, and not after the first failure", async () => {
+    const responses = [1, 2, 3].map(() => Promise.withResolvers());
+    const nodes = [0, 1, 2].map((port) => node(port + 1, port, "silent"));
+    const client = clientOf(nodes, (port) => responses[port].promise);
+    const refreshed = new Members(client).refresh();
+    expect(client.asked).toHaveLength(3);
+    responses[0].resolve({ kind: "rejected" });
+    await new Promise(setImmediate);
+    expect(Bun.peek.status(refreshed)).toBe("pending");
+    responses[1].resolve({ kind: "node-response" });
+    expect(await refreshed).toEqual(nodes);
+  });
+});
+
+test("a feature is supported from its level on", () => {
+  for (const [feature, level] of Object.entries(featureLevels)) {
+    const supportsAt = (levelMax) => new Connection({ levelMax }).supports(feature);
+    expect([supportsAt(level - 1), supportsAt(level)]).toEqual([false, true]);
+  }
+});
+
+describe("a change of the members", () => {
+  /** Each request takes a second, and gets the next outcome. null: no response. */
+  async function change(outcomes: (object | null)[], timeoutMs = 60_000) {
+    let now = 0;
+    const requests = [];
+    const waits = [];
+    using _clock = spyOn(performance, "now").mockImplementation(() => now);
+    using _open = spyOn(NodeClient, "open").mockImplementation(async ({ port }) => ({
+      close: () => requests.push(`${requests.pop()}.`),
+      async ask({ command }) {
+        now += 1000;
+        requests.push(`${port} ${command.expectedVersion}`);
+        const outcome = outcomes.shift();
+        return outcome && { kind: "admin", outcome };
+      },
+    }));
+    const result = await runAdminRequest({
+      action: { kind: "change", changes: [] },
+      nodes: () => [1, 2, 3].map(address),
+      timeoutMs,
+      onWaiting: (reason) => waits.push(reason),
+    });
+    return { result, requests, waits };
+  }
+  const notLeader = (address) => ({ kind: "not-leader", address });
+  const pending = (reason) => ({ kind: "pending", reason });
+  const conflict = { kind: "version-conflict", configurationIndex: 7, term: 2 };
+
+  test("follows a redirect, and stays with the leader", async () => {
+    const outcomes = [notLeader("127.0.0.1:9"), conflict, pending("started"), { kind: "done" }];
+    expect(await change(outcomes)).toEqual({
+      result: { kind: "done" },
+      requests: ["1 null.", "9 null.", "9 7.", "9 7."],
+      waits: ["started"],
+    });
+  });
+
+  test("goes to the next node after silence, or if a node names no other leader", async () => {
+    const refused = { kind: "refused", reason: "no-successor" };
+    const outcomes = [notLeader(null), notLeader("127.0.0.1:2"), pending("a"), null, refused];
+    expect(await change(outcomes)).toMatchObject({
+      result: refused,
+      requests: ["1 null.", "2 null.", "3 null.", "3 null.", "1 null."],
+    });
+  });
+
+  test("times out with what the leader last waited for", async () => {
+    const { result, requests } = await change([pending("a"), pending("b")], 2000);
+    expect([result, requests.length]).toEqual([{ kind: "timed-out", reason: "b" }, 2]);
+    expect((await change([null], 1000)).result).toEqual({ kind: "timed-out", reason: null });
+  });
+});
+
+describe("the start of an embedded node's cluster", () => {
+  const nodes = [{ id: 2, address: address(2), reachability: { kind: "refused" } }];
+  const timedOut = { kind: "rejected", reason: { kind: "unreachable" }, nodes, requestId: null };
+
+  function begin() {
+    const requests = [];
+    const warnings = [];
+    const closed = new AbortController();
+    const submit = (request, respond) => requests.push({ ...request, respond });
+    const start = new ClusterStart({ now: 5, submit }, closed.signal, (text) =>
+      warnings.push(text),
+    );
+    return { start, requests, warnings, closed };
+  }
+
+  test("is awaited until it answers, with a warning every ten seconds if a call waits", () => {
+    const { start, requests, warnings } = begin();
+    expect(requests).toMatchObject([{ consistency: "linearizable", deadline: 10_005 }]);
+    requests[0].respond(timedOut);
+    expect([warnings, start.join()]).toEqual([[], true]);
+    requests[1].respond(timedOut);
+    expect(warnings).toEqual([
+      `waiting for the other instances: ${classifyResult(timedOut).reason}`,
+    ]);
+    requests[2].respond({ kind: "committed" });
+    expect([start.isPending, start.join(), requests.length]).toEqual([false, false, 3]);
+  });
+
+  test("is not awaited after the close", () => {
+    const { start, requests, closed } = begin();
+    closed.abort();
+    requests[0].respond(timedOut);
+    expect([start.isPending, requests.length]).toEqual([false, 1]);
+  });
+});

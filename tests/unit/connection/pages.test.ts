@@ -1,0 +1,222 @@
+/** Calls that take several requests, against nodes that are played by lists of keys. */
+import { describe, expect, test } from "bun:test";
+import { readPrincipals, readUsers } from "../../../src/connection/named-keys.ts";
+import {
+  countAtOnce,
+  deleteInParts,
+  putKeepingLease,
+  readHistory,
+  readPages,
+} from "../../../src/connection/pages.ts";
+import { readPrefixSizes } from "../../../src/connection/prefix-sizes.ts";
+import { PreviousValues } from "../../../src/connection/previous-values.ts";
+import { listAllKeys } from "../../../src/store/operations/command.ts";
+import { itemBytes } from "../../../src/store/operations/limits.ts";
+import { prefixInterval } from "../../../src/store/operations/rights.ts";
+
+const tooOld = () => Promise.reject({ code: "level-too-low" });
+
+/** A node of level 1 at revision 9. The value of a key is the key. */
+function oldNode(keys: string[], pageKeys = 1000) {
+  const requests = [];
+  const isIn = ({ prefix, from, to }, key) =>
+    key.startsWith(prefix) && key >= from && (to === "" || key < to);
+  async function list(operation) {
+    if (operation.isReversed) return tooOld();
+    requests.push(operation);
+    const found = keys.filter((key) => isIn(operation, key) && key > operation.after);
+    const page = found.slice(0, Math.min(operation.limit, pageKeys));
+    const items = page.map((key) => ({ key, value: operation.includeValues ? key : null }));
+    const continueAfter = page.length < found.length ? page.at(-1) : null;
+    return { kind: "listed", items, continueAfter, revision: 9 };
+  }
+  return { list, requests, isIn };
+}
+
+describe("a reversed list on nodes that list only forwards", () => {
+  async function read(keys: string, first: object, options: object = {}) {
+    const node = oldNode([...keys]);
+    const operation = { ...listAllKeys, limit: 2, includeValues: true, ...first };
+    const pages = await Array.fromAsync(
+      readPages(node.list, operation, { isReversed: true, ...options }),
+    );
+    const texts = pages.map(
+      ({ items, hasMore }) =>
+        items.map(({ key, value }) => value?.toUpperCase() ?? key).join("") + (hasMore ? "+" : ""),
+    );
+    const withValues = node.requests.filter(({ includeValues }) => includeValues);
+    return { texts, withValues, revisions: node.requests.map(({ revision }) => revision) };
+  }
+
+  test.each([
+    ["abcde", {}, {}, ["ED+", "CB+", "A"]],
+    ["abcde", { includeValues: false }, {}, ["ed+", "cb+", "a"]],
+    ["abcde", {}, { keysMax: 3 }, ["ED+", "C+"]],
+    ["abcde", { to: "e" }, {}, ["DC+", "BA"]],
+    ["", {}, {}, [""]],
+  ])("of %j with %j and %j gives %j", async (keys, first, options, expected) => {
+    expect((await read(keys, first, options)).texts).toEqual(expected);
+  });
+
+  test("reads only the values that it returns, at the revision of the keys", async () => {
+    const { withValues } = await read("abcde", {}, { keysMax: 3 });
+    expect(withValues.map(({ from, to, revision }) => [from, to, revision])).toEqual([
+      ["d", "", 9],
+      ["c", "d", 9],
+    ]);
+    expect((await read("", {})).revisions).toEqual([0]);
+    expect((await read("abc", { includeValues: false })).revisions).toEqual([0, 9]);
+    expect((await read("abc", {}, { isLatest: true })).revisions).toEqual([0, 0, 0, 0]);
+  });
+});
+
+test.each([
+  [100, [5, 4, 3, 2, 1], ["0 100", "4 98", "2 96"]],
+  [4, [5, 4, 3, 2], ["0 4", "4 2"]],
+  [3, [5, 4, 3], ["0 3", "4 1"]],
+])("a history of at most %d versions is %j", async (versionsMax, revisions, expected) => {
+  const requests = [];
+  async function read({ before, limit }) {
+    requests.push(`${before} ${limit}`);
+    const older = [5, 4, 3, 2, 1].filter((revision) => before === 0 || revision < before);
+    const items = older.slice(0, Math.min(2, limit)).map((revision) => ({ revision }));
+    return { items, hasMore: items.length < older.length };
+  }
+  const { items } = await readHistory(read, "k", versionsMax);
+  expect([items.map(({ revision }) => revision), requests]).toEqual([revisions, expected]);
+});
+
+test("a count in one request is null if it is incomplete or unsupported", async () => {
+  const counted = (continueAfter) => async () => ({ keys: 3, continueAfter });
+  expect(await countAtOnce(counted(null), {})).toBe(3);
+  expect(await countAtOnce(counted("c"), {})).toBeNull();
+  expect(await countAtOnce(tooOld, {})).toBeNull();
+});
+
+test("a put that keeps a TTL is an update, unless the key has none or the nodes are old", async () => {
+  const put = { kind: "put", key: "k", value: "v", condition: "c", expiry: { kind: "lease" } };
+  const update = { ...put, kind: "update", expiry: { kind: "keep" } };
+  const echo = async (operation) => operation;
+  const old = (operation) => (operation.kind === "update" ? tooOld() : echo(operation));
+  expect(await putKeepingLease(echo, put)).toEqual(update);
+  expect(await putKeepingLease(old, put)).toBe(put);
+  expect((await putKeepingLease(echo, { ...put, expiry: null })).kind).toBe("put");
+});
+
+test.each([
+  [1, ["a", "b", "c"]],
+  [2, ["a", "bc"]],
+])("with pages of %d keys, a large range is deleted as %j", async (pageKeys, parts) => {
+  const keys = ["a", "b", "c"];
+  const node = oldNode(keys, pageKeys);
+  async function remove(range) {
+    const part = keys.filter((key) => node.isIn(range, key));
+    if (part.length > pageKeys || (range.to === "" && range.from === "")) return null;
+    return keys.splice(0, part.length).join("");
+  }
+  const deleted = deleteInParts({ remove, list: node.list }, { prefix: "", from: "", to: "" });
+  expect(await Array.fromAsync(deleted)).toEqual(parts);
+});
+
+describe("sizes by prefix on nodes that cannot measure", () => {
+  async function measure(prefix: string, readable: string[] | null) {
+    const { list } = oldNode(["a/1", "a/2", "b/1", "c/1", "c/2", "c/3"], 2);
+    let attempts = 0;
+    const sizes = () => {
+      attempts += 1;
+      return tooOld();
+    };
+    const progress = [];
+    const result = await readPrefixSizes(
+      { list, sizes },
+      {
+        prefix,
+        count: 5,
+        readable: readable?.map(prefixInterval) ?? null,
+        onProgress: ({ keys }) => progress.push(keys),
+      },
+    );
+    return { ...result, attempts, progress };
+  }
+  const size = (prefix, keys) => ({ prefix, keys, bytes: keys * itemBytes(3, 3) });
+
+  test("come from the values, with one refused attempt and progress after each page", async () => {
+    expect(await measure("", null)).toEqual({
+      items: [size("c/", 3), size("a/", 2), size("b/", 1)],
+      total: size("", 6),
+      isPartial: false,
+      attempts: 1,
+      progress: [2, 4, 6],
+    });
+  });
+
+  test("cover what a named key may read, and say whether that is all", async () => {
+    expect(await measure("", ["a/", "b/"])).toMatchObject({ total: size("", 3), isPartial: true });
+    expect(await measure("c/", ["c/"])).toMatchObject({ total: size("c/", 3), isPartial: false });
+  });
+});
+
+describe("the value before a change", () => {
+  function follow(reply: object = { kind: "found" }) {
+    const reads = [];
+    const values = new PreviousValues(async ({ key, revision }) => {
+      reads.push(`${key}@${revision}`);
+      return reply;
+    });
+    let revision = 10;
+    const change = (key, bytes = 1) => ({
+      key,
+      value: new Uint8Array(bytes),
+      revision: ++revision,
+      created: 1,
+    });
+    return { reads, values, change };
+  }
+
+  test("is null for an absent key, and undefined after a compaction", async () => {
+    for (const [kind, expected] of [
+      ["absent", null],
+      ["compacted", undefined],
+    ]) {
+      const { values, change, reads } = follow({ kind });
+      expect([await values.of([change("k")]), reads]).toStrictEqual([[expected], ["k@10"]]);
+    }
+  });
+
+  test("is remembered up to 4096 bytes, and at any size for a single key", async () => {
+    const { values, change, reads } = follow();
+    await values.of([change("alone", 5000), change("alone", 5000)]);
+    await values.of([change("fits", 4096), change("large", 4097)]);
+    await values.of([change("fits"), change("large")]);
+    expect(reads).toEqual(["alone@10", "fits@12", "large@13", "large@15"]);
+  });
+
+  test("is remembered for the last 256 keys", async () => {
+    const { values, change, reads } = follow();
+    expect(await values.of(Array.from({ length: 257 }, (_, at) => change(`${at}`)))).toHaveLength(
+      257,
+    );
+    reads.length = 0;
+    await values.of([change("1"), change("0")]);
+    expect(reads).toEqual(["0@268"]);
+  });
+});
+
+test("principals and users are read page by page", async () => {
+  const pageAfter = (kind, after) => {
+    const rest = ["a", "b", "c"].filter((name) => name > after);
+    return { kind, items: rest.slice(0, 2).map((name) => ({ name })), hasMore: rest.length > 2 };
+  };
+  const send = async ({ query }) => ({
+    kind: "access",
+    answer:
+      query.kind === "users"
+        ? { kind: "users", answer: pageAfter("users", query.query.after) }
+        : pageAfter("principals", query.after),
+  });
+  const all = [{ name: "a" }, { name: "b" }, { name: "c" }];
+  expect([await readPrincipals(send), await readUsers(send)]).toEqual([all, all]);
+  await expect(readUsers(async () => ({ kind: "absent" }))).rejects.toThrow(
+    "the answer belongs to the operation",
+  );
+});
