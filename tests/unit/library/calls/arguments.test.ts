@@ -1,0 +1,329 @@
+/** The whole text of the error for each wrong argument: the call, the place of the argument, and the rule. */
+import { afterAll, beforeAll, expect, test } from "bun:test";
+import type { Boat } from "../../../../src/index.ts";
+import { checkArgument, describeValue } from "../../../../src/library/arguments.ts";
+import { type TestCluster, testCluster } from "../../../../src/testing.ts";
+import { errorOf, times } from "../recipe-support.ts";
+
+let cluster: TestCluster;
+let boat: Boat;
+beforeAll(async () => {
+  cluster = await testCluster({ nodes: 1 });
+  boat = await cluster.connect();
+});
+afterAll(() => cluster.close());
+
+const only = (what: string, fields: string) =>
+  `\`x\` is unknown; ${what} must be an object with no other fields than: ${fields}`;
+const x = { x: 1 };
+const step = (one) => boat.txn({ do: [one] });
+const condition = (one) => boat.txn({ if: [one], do: [] });
+const inTx = (use) => boat.transact(use);
+
+async function expectError(call, message: string, code = "invalid-argument") {
+  const error = await errorOf(call);
+  expect([error.message, error.code, error.applied]).toEqual([message, code, "no"]);
+}
+
+const take = { take: "a/", into: "b/" };
+const schedule = { schedule: "a/", value: "" };
+const rate = { limit: 1, windowMs: 1000 };
+
+const keyPlaces = {
+  "get: `key`": (key) => boat.get(key),
+  "put: `key`": (key) => boat.put(key, ""),
+  "increment: `key`": (key) => boat.increment(key),
+  "history: `key`": (key) => boat.history(key),
+  "ttl: `key`": (key) => boat.ttl(key),
+  "txn: `if[0].key`": (key) => condition({ key, exists: true }),
+  "txn: `do[0].put`": (put) => step({ put, value: "" }),
+  "txn: `do[0].get`": (get) => step({ get }),
+  "txn: `else[1].get`": (get) => boat.txn({ do: [], else: [{ get: "k" }, { get }] }),
+  "txn: `do[0].increment`": (increment) => step({ increment }),
+  "txn: `do[0].admit`": (admit) => step({ admit, ...rate }),
+  "txn: `do[0].take`": (key) => step({ ...take, take: key }),
+  "txn: `do[0].into`": (into) => step({ ...take, into }),
+  "txn: `do[0].clock`": (clock) => step({ ...take, clock }),
+  "txn: `do[0].schedule`": (key) => step({ ...schedule, schedule: key }),
+  "txn: `do[0].unique`": (unique) => step({ ...schedule, unique }),
+  "tx.get: `key`": (key) => inTx((tx) => tx.get(key)),
+  "tx.put: `key`": (key) => inTx((tx) => tx.put(key, "")),
+  "tx.delete: `key`": (key) => inTx((tx) => tx.delete(key)),
+  "tx.increment: `key`": (key) => inTx((tx) => tx.increment(key)),
+};
+
+test.each(Object.entries(keyPlaces))("%s is a key", async (place, call) => {
+  await expectError(() => call(""), `${place} must be at least 1 byte long`, "key-empty");
+  await expectError(() => call(5), `${place} must be a string, not 5`);
+  await expectError(() => call("\ud800"), `${place} must be a string without lone surrogates`);
+});
+
+const textPlaces = {
+  "delete: `key`": (key) => boat.delete(key),
+  "delete: `from`": (from) => boat.delete({ from }),
+  "list: `prefix`": (prefix) => boat.list({ prefix }),
+  "pages: `from`": (from) => boat.pages({ from }),
+  "count: `to`": (to) => boat.count({ to }),
+  "mirror: `prefix`": (prefix) => boat.mirror({ prefix }),
+  "tx.list: `prefix`": (prefix) => inTx((tx) => tx.list({ prefix })),
+  "createKey: `read`": (read) => boat.createKey("a", { read }),
+  "childKey: `write`": (write) => boat.childKey({ write: ["a/", write] }),
+  "rateLimit: `rate-limit/NAME`": (name) => boat.rateLimit(name, rate),
+  "refundRateLimit: `rate-limit/NAME`": (name) => boat.refundRateLimit(name, rate),
+  "resetRateLimit: `rate-limit/NAME`": (name) => boat.resetRateLimit(name),
+  "txn: `if[0].prefix`": (prefix) => condition({ prefix, count: 0 }),
+  "txn: `do[0].delete`": (key) => step({ delete: key }),
+  "txn: `do[0].delete.to`": (to) => step({ delete: { to } }),
+  "txn: `do[0].list.from`": (from) => step({ list: { from } }),
+  "txn: `do[0].ranked`": (ranked) => step({ ...take, ranked }),
+  "txn: `do[0].label`": (label) => step({ ...take, label }),
+  "txn: `do[0].group`": (group) => step({ ...schedule, group }),
+  "txn: `do[0].arrival`": (arrival) => step({ ...schedule, arrival }),
+};
+
+test.each(Object.entries(textPlaces))("%s is well-formed text", (place, call) =>
+  expectError(() => call("\ud800"), `${place} must be a string without lone surrogates`),
+);
+
+const valuePlaces = {
+  "put: `value`": (value) => boat.put("k", value),
+  "txn: `if[0].value`": (value) => condition({ key: "k", value }),
+  "txn: `do[0].value`": (value) => step({ put: "k", value }),
+  "txn: `do[1].value`": (value) => boat.txn({ do: [{ get: "k" }, { ...schedule, value }] }),
+  "tx.put: `value`": (value) => inTx((tx) => tx.put("k", value)),
+};
+
+test.each(Object.entries(valuePlaces))("%s is a value", async (place, call) => {
+  const tooLong = (value, size) =>
+    expectError(
+      () => call(value),
+      `${place} must be at most 1572864 bytes long; this one has ${size}`,
+      "value-too-long",
+    );
+  await tooLong("a".repeat(1_572_865), "1572865 characters");
+  await tooLong("ä".repeat(786_433), "1572866");
+  await tooLong(new SharedArrayBuffer(1_572_865), "1572865");
+  const rule = "text without lone surrogates, which UTF-8 cannot represent";
+  await expectError(() => call("\ud800"), `${place} must be ${rule}: pass value.toWellFormed()`);
+});
+
+const revision = ["a revision, an integer from 0 to 2^48 - 1, not -1", "number-out-of-range"];
+const ttl = ["milliseconds from 100ms to 2500000h, not -1", "ttl-out-of-range"];
+const moment = ["a Date or milliseconds like those of Date.now(), from 1974 to 3999, not -1"];
+const flag = ["true or false, not -1"];
+const count = (range = "from 1") => [`an integer ${range}, not -1`];
+const uint48 = count("from 1 to 281474976710655");
+
+test.each([
+  ["get: `at`", (at) => boat.get("k", { at }), revision],
+  ["count: `at`", (at) => boat.count({}, { at }), revision],
+  ["leader: `at`", (at) => boat.leader("e", { at }), revision],
+  ["put: `ifRevision`", (ifRevision) => boat.put("k", "", { ifRevision }), revision],
+  ["delete: `ifRevision`", (ifRevision) => boat.delete("k", { ifRevision }), revision],
+  ["txn: `if[0].revision`", (revision) => condition({ key: "k", revision }), revision],
+  ["txn: `if[0].maxRevision`", (maxRevision) => condition({ to: "k", maxRevision }), revision],
+  ["txn: `do[0].ttlMs`", (ttlMs) => step({ put: "k", value: "", ttlMs }), ttl],
+  ["txn: `do[0].windowMs`", (windowMs) => step({ admit: "k", limit: 1, windowMs }), ttl],
+  ["tx.increment: `ttlMs`", (ttlMs) => inTx((tx) => tx.increment("k", 1, { ttlMs })), ttl],
+  ["createKey: `ttlMs`", (ttlMs) => boat.createKey("a", { read: "", ttlMs }), ttl],
+  ["increment: `expiresAt`", (expiresAt) => boat.increment("k", 1, { expiresAt }), moment],
+  ["txn: `do[0].expiresAt`", (expiresAt) => step({ increment: "k", expiresAt }), moment],
+  ["txn: `do[0].runAt`", (runAt) => step({ ...schedule, runAt }), moment],
+  ["pages: `reverse`", (reverse) => boat.pages({}, { reverse }), flag],
+  ["leader: `linearizable`", (linearizable) => boat.leader("e", { linearizable }), flag],
+  ["txn: `if[0].exists`", (exists) => condition({ key: "k", exists }), flag],
+  ["history: `limit`", (limit) => boat.history("k", { limit }), count()],
+  ["tx.list: `limit`", (limit) => inTx((tx) => tx.list({}, { limit })), count()],
+  ["txn: `do[0].limit`", (limit) => step({ list: {}, limit }), count("from 1 to 1000")],
+  ["txn: `do[0].limit`", (limit) => step({ ...take, limit }), count("from 1 to 1000")],
+  ["txn: `do[0].cost`", (cost) => step({ admit: "k", ...rate, cost }), count("from 1 to 1")],
+  ["txn: `if[0].count`", (count) => condition({ prefix: "k", count }), uint48],
+  ["rateLimit: `limit`", (limit) => boat.rateLimit("r", { ...rate, limit }), uint48],
+])("%s is not -1", (place, call, [rule, code]) =>
+  expectError(() => call(-1), `${place} must be ${rule}`, code),
+);
+
+const range = "prefix, from, to";
+const limits = "signal, timeoutMs";
+
+test.each([
+  ["list", () => boat.list(x), "the range", range],
+  ["tx.list", () => inTx((tx) => tx.list(x)), "the range", range],
+  ["tx.list", () => inTx((tx) => tx.list({}, x)), "the options", "limit"],
+  ["tx.put", () => inTx((tx) => tx.put("k", "", x)), "the options", "ttlMs, expiresAt, lease"],
+  ["tx.increment", () => inTx((tx) => tx.increment("k", 1, x)), "the options", "ttlMs"],
+  ["observe", () => boat.observe("e", x), "the options", "signal"],
+  ...["ttl", "revokeKey", "resetRateLimit"].map((call) => [
+    call,
+    () => boat[call]("k", x),
+    "the options",
+    limits,
+  ]),
+  ...["now", "namedKeys", "identity"].map((call) => [
+    call,
+    () => boat[call](x),
+    "the options",
+    limits,
+  ]),
+  ["childKey", () => boat.childKey(x), "the options", `read, write, ttlMs, ${limits}`],
+  ["txn", () => boat.txn(x), "the transaction", "if, do, else"],
+  ["txn", () => condition({ key: "k", value: "", ...x }), "`if[0]`", "key, value"],
+  ["txn", () => condition({ count: 0, ...x }), "`if[0]`", `${range}, count`],
+  ["txn", () => step({ list: x }), "`do[0].list`", range],
+  ...[
+    [{ put: "k" }, "put, value, ttlMs, expiresAt, lease"],
+    [{ delete: "k" }, "delete"],
+    [{ get: "k" }, "get"],
+    [{ list: {} }, "list, limit"],
+    [{ increment: "k" }, "increment, by, ttlMs, expiresAt"],
+    [{ admit: "k" }, "admit, limit, windowMs, cost, mode"],
+    [take, "take, clock, into, delayMs, limit, ranked, label, time, withGroups, rate"],
+    [schedule, "schedule, clock, value, delayMs, unique, rank, arrival, time, runAt, group"],
+  ].map(([one, fields]) => ["txn", () => step({ ...one, ...x }), "`do[0]`", fields]),
+])("%s names its fields (%#)", (name, call, what, fields) =>
+  expectError(call, `${name}: ${only(what, fields)}`),
+);
+
+const lease = { id: 1 };
+const explicit =
+  "must be a key, or a range that has strings as `prefix`, `from` or `to`, and nothing else";
+const keepLease = "put: `keepLease` excludes `ifAbsent`, `ttlMs`, `expiresAt` and `lease`";
+const noLease = "must be a lease, the result of `await boat.lease({ ttlMs })`";
+const quota = (quotaBytes) => () => boat.createKey("a", { write: "", quotaBytes });
+const quotaRule = "createKey: `quotaBytes` must be a whole number from 1 to 2^44, not";
+const put = (options) => () => boat.put("k", "", options);
+
+test.each(
+  [
+    [keepLease, put({ keepLease: true, ifAbsent: true })],
+    [keepLease, put({ keepLease: true, ttlMs: 1000 })],
+    ["put: `ifAbsent` and `ifRevision` exclude each other", put({ ifAbsent: true, ifRevision: 1 })],
+    ["put: `ttlMs` and `expiresAt` exclude each other", put({ ttlMs: 1000, expiresAt: 2e12 })],
+    ["put: `ttlMs` and `lease` exclude each other", put({ ttlMs: 1000, lease })],
+    [
+      "txn: `do[0].expiresAt` and `do[0].lease` exclude each other",
+      () => step({ put: "k", value: "", expiresAt: 2e12, lease }),
+    ],
+    [`put: \`lease\` ${noLease}`, put({ lease: { id: 0 } })],
+    [`put: \`lease\` ${noLease}`, put({ lease: null })],
+    [`delete: \`keys\` ${explicit}`, () => boat.delete({ from: "" })],
+    [`delete: \`keys\` ${explicit}`, () => boat.delete({ prefix: "a", to: undefined })],
+    [`delete: \`keys\` ${explicit}`, () => boat.delete(undefined)],
+    [`txn: \`do[0].delete\` ${explicit}`, () => step({ delete: {} })],
+    [
+      "delete: `ifRevision` needs one key, not a range",
+      () => boat.delete({ prefix: "" }, { ifRevision: 1 }),
+    ],
+    ["list: `to`, the end of a range, is empty", () => boat.list({ to: "" }), "key-empty"],
+    ["txn: `do` must be an array", () => boat.txn({})],
+    ["txn: `do[0]` must be an object", () => step("put")],
+    ["txn: `if[0]` must be an object", () => condition(null)],
+    [
+      "txn: `if[0]` must have one of: exists, value, revision, maxRevision, count",
+      () => condition({ key: "k" }),
+    ],
+    ["txn: `if[0]` must have one of: key, prefix, from, to", () => condition({ exists: true })],
+    [
+      "txn: `if[0].exists` must be true or false, not null",
+      () => condition({ to: "k", exists: undefined }),
+    ],
+    [
+      "txn: `if[0].count` must be an integer from 1 to 281474976710655, not NaN",
+      () => condition({ to: "k", count: undefined }),
+    ],
+    [
+      "txn: `do[0]` must have one of: put, delete, get, list, increment, schedule, take, admit",
+      () => step({}),
+    ],
+    ["txn: `do[0].limit` must be given", () => step({ admit: "k" })],
+    ["txn: `do[0].windowMs` must be given", () => step({ admit: "k", limit: 1 })],
+    [
+      "txn: `do[0].mode` must be one of: count, look, refund",
+      () => step({ admit: "k", mode: "x" }),
+    ],
+    [
+      'txn: `do[0].delayMs` must be milliseconds, at most 100 years, not "1"',
+      () => step({ ...schedule, delayMs: "1" }),
+    ],
+    ["rateLimit: `name` is empty", () => boat.rateLimit("", rate), "name-empty"],
+    ["get: `timeoutMs` must be a number", () => boat.get("k", { timeoutMs: Number.NaN })],
+    ["get: `signal` must be an AbortSignal", () => boat.get("k", { signal: {} })],
+    ["lock: `waitMs` must be a number", () => boat.lock("l", { waitMs: "1" })],
+    [
+      "mirror: `schema` must be a Standard Schema, such as one of Zod or Valibot",
+      () => boat.mirror({ schema: { "~standard": {} } }),
+    ],
+    [
+      'createKey: `read` or `write` must name a prefix; "" is all keys',
+      () => boat.createKey("a", {}),
+    ],
+    [
+      "createKey: `quotaBytes` needs `write`",
+      () => boat.createKey("a", { read: "", quotaBytes: 1 }),
+    ],
+    [`${quotaRule} 0`, quota(0)],
+    [`${quotaRule} 1.5`, quota(1.5)],
+    [`${quotaRule} ${2 ** 44 + 1}`, quota(2 ** 44 + 1)],
+    ["childKey: `ttlMs` is required", () => boat.childKey({ read: "" })],
+    [
+      "childKey: only a named key has children: connect with one from `cluster key create`",
+      () => boat.childKey({ read: "", ttlMs: 1000 }),
+      "not-permitted",
+    ],
+    ["a rule", () => checkArgument(false, "a rule")],
+  ].map(([message, call, code]) => ({ message, call, code })),
+)("$message", ({ message, call, code }) => expectError(call, message, code));
+
+test.each([
+  ["increment: `by`", (by) => boat.increment("k", by)],
+  ["txn: `do[0].by`", (by) => step({ increment: "k", by })],
+  ["tx.increment: `by`", (by) => inTx((tx) => tx.increment("k", by))],
+])("%s is an integer", async (place, call) => {
+  const { message, code } = await errorOf(() => call(0.5));
+  expect([message.replaceAll(/\d{9,}/g, "N"), code]).toEqual([
+    `${place} must be an integer from -N to N, not 0.5`,
+    "count-out-of-range",
+  ]);
+});
+
+test.each(["get", "list", "put", "delete", "increment", "add", "cancel"])(
+  "tx.%s is refused after its transaction",
+  async (call) => {
+    const tx = await inTx((tx) => tx);
+    const rule = "the transaction has ended; use `tx` only until its function returns";
+    await expectError(() => tx[call]("k"), `tx.${call}: ${rule}`);
+  },
+);
+
+test("an error describes a value without repeating a long one", () => {
+  const values = ["a".repeat(20), "a".repeat(21), {}, null, () => 1, 1n, Symbol.iterator, true];
+  expect(values.map(describeValue)).toEqual([
+    ...[`"${"a".repeat(20)}"`, "a string", "an object", "null"],
+    ...["a function", "a bigint", "a symbol", "true"],
+  ]);
+});
+
+test("options may be an object of a class, or one without a prototype", async () => {
+  for (const options of [new (class {})(), Object.create(null)])
+    expect(await boat.get("k", options)).toBeNull();
+});
+
+test("a named key keeps its limits, and its name is taken", async () => {
+  const options = { read: "r/", write: "w/", ttlMs: 60_000, timeoutMs: 5000 };
+  await boat.createKey("largest", { ...options, quotaBytes: 2 ** 44 });
+  await boat.createKey("smallest", { write: "s/", quotaBytes: 1 });
+  const [largest, smallest] = await boat.namedKeys();
+  expect(largest).toMatchObject({ read: ["r/"], write: ["w/"], quotaBytes: 2 ** 44 });
+  expect(largest.expiresAt - largest.createdAt).toBe(60_000);
+  expect(smallest).toMatchObject({ expiresAt: null, quotaBytes: 1, usedBytes: 0 });
+  const message = 'createKey: the key "largest" exists; revoke it first';
+  await expectError(() => boat.createKey("largest", options), message, "key-exists");
+  expect((await errorOf(boat.namedKeys({ signal: AbortSignal.abort() }))).code).toBe("aborted");
+});
+
+test("the prefixes of a child key must fit its text", async () => {
+  const parent = await cluster.connect({ secret: await boat.createKey("parent", { read: "" }) });
+  const read = times(5, (at) => `${at}`.repeat(100));
+  const message = "childKey: the prefixes are too long: use about 350 bytes in all";
+  await expectError(() => parent.childKey({ read, ttlMs: 1000 }), message);
+});

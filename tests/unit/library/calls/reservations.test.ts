@@ -1,0 +1,168 @@
+/** The parts of `transact` that decide who goes first, and whether its reads still hold. */
+import { describe, expect, test } from "bun:test";
+import { BoatError } from "../../../../src/library/errors.ts";
+import { conditionsMax, ReadSet, rangeOfKey } from "../../../../src/library/recipes/read-set.ts";
+import {
+  reservablesOfReads,
+  reservablesOfWrites,
+  reserve,
+} from "../../../../src/library/recipes/reservations.ts";
+import { Turns } from "../../../../src/library/recipes/turns.ts";
+import { storeLimits } from "../../../../src/store/operations/command.ts";
+import { times } from "../recipe-support.ts";
+
+const mayWrite = (...prefixes) => ({ writablePrefixes: async () => prefixes });
+const namesOf = async (reservables) => (await reservables).map(({ name }) => name);
+
+describe("what is reserved", () => {
+  test("is the folder and the key of each write that the client may make", async () => {
+    expect(await reservablesOfWrites(mayWrite("x/", "a/"), ["a/b/1", "a/b/2", "c/1"])).toEqual([
+      { key: "lock/a/b/:transacts/000000000000", name: "a/b/" },
+      { key: "lock/a/b/1/:transact/000000000000", name: "a/b/1" },
+      { key: "lock/a/b/2/:transact/000000000000", name: "a/b/2" },
+    ]);
+  });
+
+  test("has names of at most 300 characters, and at most 64 folders", async () => {
+    const [fits, tooLong] = ["k".repeat(300), "k".repeat(301)];
+    expect(await namesOf(reservablesOfWrites(mayWrite(""), [fits, tooLong]))).toEqual(["", fits]);
+    const keys = times(65, (at) => `${at}/k`);
+    expect(await namesOf(reservablesOfWrites(mayWrite(""), keys))).toEqual(
+      times(64, (at) => `${at}/`),
+    );
+  });
+
+  test("is the folder in the place of more than 32 keys that were read", async () => {
+    const keys = times(33, (at) => `a/${at}`);
+    const namesFor = (keys) => namesOf(reservablesOfReads(mayWrite(""), { keys, listed: ["l/1"] }));
+    expect(await namesFor(keys.slice(1))).toEqual(["l/", ...keys.slice(1)]);
+    expect(await namesFor(keys)).toEqual(["l/", "a/"]);
+  });
+});
+
+describe("a reservation", () => {
+  const reservables = [{ key: "r", name: "k" }];
+  const patience = { options: () => ({ timeoutMs: 7 }), onWait() {} };
+
+  function hostOf(...results) {
+    const sent = [];
+    async function txn(transaction, options) {
+      sent.push({ ...transaction, options });
+      const result = results.shift();
+      if (result instanceof Error) throw result;
+      return result;
+    }
+    return { sent, holder: "me", root: { txn, get: async () => null } };
+  }
+
+  test.each([
+    [0.2, 1001],
+    [2000, 5000],
+    [59_999, 60_000],
+  ])("for a run of %d ms lasts %d ms, or until its release", async (runMs, ttlMs) => {
+    const host = hostOf({ succeeded: false }, { succeeded: true, revision: 4 }, new Error());
+    const release = await reserve(host, { reservables, runMs }, patience);
+    expect(await release()).toBeUndefined();
+    const take = {
+      if: [{ key: "r", revision: 0 }],
+      do: [{ put: "r", value: "me", ttlMs }],
+      options: { timeoutMs: 7 },
+    };
+    expect(host.sent).toMatchObject([
+      take,
+      take,
+      { if: [{ key: "r", revision: 4 }], do: [{ delete: "r" }], options: { timeoutMs: 500 } },
+    ]);
+  });
+
+  test("is not made for no key, for a run of a minute, or in a full store", async () => {
+    const host = hostOf(new BoatError("", { code: "store-full", applied: "no" }), new RangeError());
+    expect(await reserve(host, { reservables: [], runMs: 1 }, patience)).toBeNull();
+    expect(await reserve(host, { reservables, runMs: 60_000 }, patience)).toBeNull();
+    expect(host.sent).toEqual([]);
+    expect(await reserve(host, { reservables, runMs: 1 }, patience)).toBeNull();
+    await expect(reserve(host, { reservables, runMs: 1 }, patience)).rejects.toThrow(RangeError);
+  });
+});
+
+describe("a turn", () => {
+  const states = async (turns) => {
+    await new Promise(setImmediate);
+    return turns.map(({ ready }) => Bun.peek.status(ready) === "fulfilled");
+  };
+
+  test("that ends before it has begun keeps the later ones waiting", async () => {
+    const lines = new Turns();
+    const turns = times(4, () => lines.join(new Set(["k"])));
+    turns[1].end();
+    expect(await states(turns)).toEqual([true, false, false, false]);
+    turns[0].end();
+    expect(await states(turns)).toEqual([true, true, true, false]);
+    turns[2].end();
+    expect([await states(turns), lines.isTaken("k")]).toEqual([[true, true, true, true], true]);
+    turns[3].end();
+    expect(lines.isTaken("k")).toBe(false);
+  });
+
+  test("can release its whole line", async () => {
+    const lines = new Turns();
+    const turns = times(3, () => lines.join(new Set(["k"])));
+    turns[0].end(true);
+    expect([await states(turns), lines.isTaken("k")]).toEqual([[true, true, true], false]);
+  });
+});
+
+describe("the reads of a run", () => {
+  const listOf = (keys, hasMore = false) =>
+    Object.assign(
+      keys.map((key) => ({ key, revision: 2 })),
+      { revision: 5, hasMore },
+    );
+
+  function readsOf({ keys = 0, absoluteKeys = 0, listed = [] }) {
+    const reads = new ReadSet();
+    times(keys, (at) => reads.keys.set(`${at}`, 1));
+    times(absoluteKeys, (at) => reads.absoluteKeys.set(`${at}`, 1));
+    reads.addRange({ prefix: "p" }, listOf(listed));
+    return reads;
+  }
+
+  test("fit one transaction up to its limits of conditions and of keys in ranges", () => {
+    const keys = storeLimits.compareNodesMax - conditionsMax - 3;
+    const listed = times(storeLimits.txnRangeKeysMax / 2, String);
+    const sets = [
+      { keys, absoluteKeys: 1 },
+      { keys, absoluteKeys: 2 },
+      { listed },
+      { listed: [...listed, "more"] },
+    ];
+    expect(sets.map((set) => readsOf(set).fitsTransaction)).toEqual([true, false, true, false]);
+  });
+
+  test("name each key of a range if every level accepts that, and otherwise count them", () => {
+    const lastOf = (set) => readsOf(set).conditions().at(-1);
+    const counted = (count) => ({ prefix: "p", from: "", count });
+    const keys = conditionsMax - 2;
+    expect(lastOf({ keys, listed: ["p1"] })).toEqual({ key: "p1", exists: true });
+    expect(lastOf({ keys: keys + 1, listed: ["p1"] })).toEqual(counted(1));
+    expect(lastOf({ listed: ["p1", "p\ufffd"] })).toEqual(counted(2));
+  });
+
+  test("end at the last key of a limited list", () => {
+    const reads = new ReadSet();
+    reads.addRange({ from: "a", to: "z" }, listOf(["a", "b"], true));
+    expect(reads.conditions()).toEqual([
+      { key: "b", revision: 2 },
+      { prefix: "", from: "a", to: "b", maxRevision: 5 },
+      { key: "a", exists: true },
+    ]);
+  });
+
+  test("use a prefix for a key that is too long for two bounds", () => {
+    const [short, long] = ["k".repeat(249), "k".repeat(250)];
+    expect([short, long].map(rangeOfKey)).toEqual([
+      { from: short, to: `${short}\0` },
+      { prefix: long },
+    ]);
+  });
+});
