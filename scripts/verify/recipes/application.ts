@@ -43,6 +43,8 @@ export class Application {
   readonly #claims: Claims;
   /** The signals of the jobs whose handler has run. */
   readonly #begun = new WeakSet<AbortSignal>();
+  /** The jobs that have blocked this process. */
+  readonly #blocking = new Set<string>();
   #root!: Boat;
   /** A namespace. Closing it has no effect. */
   #boat!: Boat;
@@ -257,6 +259,10 @@ export class Application {
           });
         const workMsMax = this.#run.isFinishing ? 0 : pick(random, [0, 0, 0, 0, ttlMs, 4 * ttlMs]);
         if (workMsMax > 0) await process.sleep(random.below(workMsMax));
+        if (!this.#run.isFinishing && !signal.aborted && process.isAwake && random.below(25) === 0) {
+          this.#blocking.add(data.name);
+          process.pauseFor(2 * ttlMs);
+        }
         if (attempt <= data.throws && !this.#run.isFinishing) throw new Error("the job fails");
       },
       {
@@ -340,6 +346,8 @@ export class Application {
       ...{ process, kind: "job", name: `job ${name}`, signal },
       isOver: () => site.world.model.runningKeyOf(name) === undefined,
       leaseKey: () => site.world.model.runningKeyOf(name),
+      leaseMs: () => site.world.model.jobs.leasesMs.get(name) ?? 0,
+      hasBlocked: this.#blocking.has(name),
       isExempt: () =>
         model !== site.world.model ||
         model.epoch !== epoch ||

@@ -4,6 +4,7 @@
  *
  * - A paused process runs no code, so its signal is quiet until it continues. The signal is aborted when the timers that are then due have run.
  * - The clocks of the nodes must be exact. The holder's clock may be slow: by a third for a lock, but not at all for a job.
+ * - A job that has blocked its process gets a longer lease there. Otherwise it would never commit.
  * - If another writer changes the entry of a lock, the next holder does not wait. The holder is told later (application.ts).
  */
 import { Violation } from "../../../tests/simulator/checkers/invariants.ts";
@@ -21,6 +22,10 @@ export type Holder = {
   readonly isOver: () => boolean;
   /** Of a job: the key that its last renewal has written. */
   readonly leaseKey?: () => string | undefined;
+  /** Of a job: the length of its lease. */
+  readonly leaseMs?: () => number;
+  /** An earlier run of the job has blocked this process beyond its lease. */
+  readonly hasBlocked?: boolean;
   /** Whether a fault has taken its entry or its store. */
   readonly isExempt: () => boolean;
 };
@@ -42,6 +47,11 @@ export class Holders {
     if (!this.#isRelying(holder)) return;
     const { kind, name } = holder;
     if (holder.isOver()) this.#fail(`${name} starts with a quiet signal after its turn`);
+    if (holder.hasBlocked === true) {
+      this.#run.count("runsAfterBlock");
+      if (holder.leaseMs!() <= this.#run.ttlMs + 1)
+        this.#fail(`${name} runs again with a lease that its handler outlasts`);
+    }
     this.#followLease(holder, holder.leaseKey?.(), this.#run.site.now());
     const earlier = rivals.filter((rival) => limit === 1 || rival.isOver());
     if (rivals.filter((rival) => !rival.isOver() && !rival.isExempt()).length >= limit && limit > 1)
@@ -64,7 +74,8 @@ export class Holders {
   #followLease(holder: Holder, key: string | undefined, seenAt: number): void {
     const { site, ttlMs } = this.#run;
     if (key === undefined || !this.#isRelying(holder)) return;
-    if (site.now() > seenAt + ttlMs + 1 && holder.process.isAwake)
+    const leaseMs = holder.process.hasPaused ? Math.max(ttlMs, holder.leaseMs!()) : ttlMs;
+    if (site.now() > seenAt + leaseMs + 1 && holder.process.isAwake)
       return this.#fail(`the lease of ${holder.name} has ended, but its signal is quiet`);
     site.after(ttlMs / 20, () => {
       const current = holder.leaseKey!() ?? key;

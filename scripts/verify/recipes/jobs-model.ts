@@ -84,6 +84,8 @@ export class JobsModel {
     ...{ expiries: 0, retries: 0, failed: 0, cancelled: 0, cancelledRunning: 0, rescheduled: 0 },
     ...{ heldByPause: 0, passedByPriority: 0, ticks: 0, limitedStarts: 0 },
   };
+  /** The length of the last lease of each job. */
+  readonly leasesMs = new Map<string, number>();
   #places = new Map<string, Place>();
   #timed = new Map<string, Place>();
   #wasPaused = false;
@@ -141,6 +143,8 @@ export class JobsModel {
         last.arrival !== place.arrival
       )
         this.#onMoved(name, place);
+      if (place.state === "running" && (last?.state !== "running" || last.due !== place.due))
+        this.leasesMs.set(name, place.due - now[place.due >= realTimeMin ? "real" : "cluster"]);
       if (place.state === "failed" && last?.state !== "failed") this.counts.failed += 1;
       if (place.state === "running" && last?.state === "queued")
         this.#onTaken(name, place, isPaused && this.#wasPaused);

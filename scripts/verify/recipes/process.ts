@@ -28,6 +28,7 @@ export class Process {
   readonly target: ClientTarget;
   readonly machine: Omit<Required<ClientMachine>, "onTimeSkipped" | "onOpened" | "openDirectRoute">;
   isDead = false;
+  hasPaused = false;
   readonly #run: Run;
   /** The last request of these kinds has stalled. Some faults need two stalls in a row. */
   readonly #stalledKinds = new Set<string>();
@@ -107,6 +108,7 @@ export class Process {
     const delayed: (() => void)[] = [];
     this.#delayed = delayed;
     this.#onAwake ??= [];
+    this.hasPaused = true;
     this.#run.count("pauses");
     this.#run.site.after(ms, () => this.#delayed === delayed && this.resume());
   }

@@ -5,7 +5,7 @@ import type { Site } from "./site.ts";
 /** What a run counts. A counter that stays zero in many runs shows a situation that is not tested. */
 export const countNames = [
   ...["commits", "unknownCommits", "audits", "reservations", "admissions", "mirrorUpdates"],
-  ...["jobs", "retries", "expiries", "failed", "reusedIds", "jobsTakenOver"],
+  ...["jobs", "retries", "expiries", "failed", "reusedIds", "jobsTakenOver", "runsAfterBlock"],
   ...[
     "cancelled",
     "cancelledRunning",

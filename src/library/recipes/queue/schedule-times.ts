@@ -1,8 +1,8 @@
-/** The moments of a schedule. The library `croner` parses cron expressions and knows the time zones; it runs no timer here. */
-import { Cron } from "croner";
+/** The moments of a schedule. */
 import { argumentError, checkArgument, checkTtl } from "../../arguments.ts";
 import { quote, shorten } from "../../errors.ts";
 import { warnOnce } from "../warnings.ts";
+import { nextMoment, toStandardCron } from "./cron-expression.ts";
 
 /** When a schedule adds its jobs. Give `cron` or `everyMs`. */
 export type ScheduleTiming = {
@@ -38,24 +38,23 @@ export function checkTiming(
     `\`cron\` must have at most ${cronLengthMax} characters`,
     call,
   );
-  // With a colon, the library would take the text for a date.
+  // With a colon, `croner` would take the text for a date.
   checkArgument(
     typeof cron === "string" && !cron.includes(":"),
     '`cron` must be an expression such as "0 7 * * *"',
     call,
   );
-  const timing = {
-    cron: withStandardSteps(cron),
-    timeZone: timeZone === undefined ? "UTC" : timeZone,
-  };
+  const zone = timeZone === undefined ? "UTC" : timeZone;
   checkArgument(
-    isTimeZone(timing.timeZone),
+    isTimeZone(zone),
     `\`timeZone\` must be a name such as "Europe/Berlin", of at most ${timeZoneLengthMax} characters`,
     call,
   );
   let next: number | null;
+  let standard: string;
   try {
-    next = nextRun(timing, { last: now, now });
+    standard = toStandardCron(cron);
+    next = nextMoment(standard, zone, now);
   } catch (error) {
     throw argumentError(
       `\`cron\` is invalid: ${shorten((error as Error).message.replace(/^\w+: /, ""))}`,
@@ -63,42 +62,8 @@ export function checkTiming(
     );
   }
   checkArgument(next !== null, `\`cron\` ${quote(cron)} matches no day in the future`, call);
-  warnOfAbbreviation(timing.timeZone);
-  return timing;
-}
-
-/** From the second to the day of the week, which has Sunday as 0 and as 7. */
-const cronFields = [
-  { first: 0, last: 59, stepMax: 60 },
-  { first: 0, last: 59, stepMax: 60 },
-  { first: 0, last: 23, stepMax: 24 },
-  { first: 1, last: 31, stepMax: 31 },
-  { first: 1, last: 12, stepMax: 12 },
-  { first: 0, last: 7, stepMax: 7 },
-] as const;
-
-/**
- * Rewrites the steps that BullMQ reads and `croner` refuses: "5/10" is "5-59/10", and a step beyond
- * its field leaves the first value. Workers of earlier releases can read the result too.
- */
-function withStandardSteps(cron: string): string {
-  const texts = cron.trim().split(/\s+/);
-  if (texts.length !== 5 && texts.length !== 6) return cron;
-  const rewritten = texts.map((text, at) => {
-    const { first, last, stepMax } = cronFields[at + cronFields.length - texts.length]!;
-    const rewrite = (item: string): string => {
-      const [, start, end, step] = /^(\*|\w+)(-\w+)?\/(\d+)$/.exec(item) ?? [];
-      if (start === undefined) return item;
-      if (Number(step) <= stepMax)
-        return start === "*" || end !== undefined ? item : `${start}-${last}/${step}`;
-      const value = start === "*" ? `${first}` : start;
-      const warning = `repeat: in \`cron\`, ${quote(item)} means ${quote(value)}, because a step ends with its field. For such an interval, pass \`everyMs\``;
-      warnOnce("cron-step", warning);
-      return value;
-    };
-    return text.split(",").map(rewrite).join(",");
-  });
-  return rewritten.join(" ") === texts.join(" ") ? cron : rewritten.join(" ");
+  warnOfAbbreviation(zone);
+  return { cron: standard, timeZone: zone };
 }
 
 /** What people mean by an abbreviation that `Intl` takes for another zone, or that has several. */
@@ -144,10 +109,7 @@ export function nextRun(
 ): number | null {
   const after = Math.max(last, now);
   if (cron === undefined) return last + everyMs * (Math.floor((after - last) / everyMs) + 1);
-  // By default, a list of hours would be an interval, which a change of the clocks skips or repeats.
-  const options = { timezone: timeZone, fixedTimeRule: "no-wildcard" } as const;
-  const next = new Cron(cron, options).nextRun(new Date(after));
-  return next?.getTime() ?? null;
+  return nextMoment(cron, timeZone, after);
 }
 
 /** @internal After a smaller step back, a schedule waits, so that no moment gets a second job. */

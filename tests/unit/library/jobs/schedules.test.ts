@@ -1,6 +1,6 @@
 /** Schedules, and a month of a shop that uses all of a queue. */
 import { expect, test } from "bun:test";
-import { nextRun } from "../../../../src/library/recipes/queue/schedule-times.ts";
+import { checkTiming, nextRun } from "../../../../src/library/recipes/queue/schedule-times.ts";
 import { requestsOf, times, useBench } from "../recipe-support.ts";
 import { useWarnings } from "./support.ts";
 
@@ -14,6 +14,12 @@ test.each([
   ["30 2,14 * * *", "2030-10-26T20:00Z", ["10-27T00:30", "10-27T13:30"]],
   ["30 1-3 * * *", "2030-10-26T20:00Z", ["10-26T23:30", "10-27T00:30", "10-27T02:30"]],
   ["30 * * * *", "2030-10-27T00:00Z", ["10-27T00:30", "10-27T01:30", "10-27T02:30"]],
+  ["0 0-23 * * *", "2030-10-26T23:30Z", ["10-27T00:00", "10-27T01:00", "10-27T02:00"]],
+  ["0 */2 * * *", "2030-03-30T23:30Z", ["03-31T01:00", "03-31T02:00"]],
+  ["0 */2 * * *", "2030-10-26T23:30Z", ["10-27T00:00", "10-27T03:00"]],
+  ["*/30 2 * * *", "2030-10-26T23:30Z", ["10-27T00:00", "10-27T00:30", "10-28T01:00"]],
+  ["0 5 7 1 2 * 2031", "2030-10-26T23:30Z", ["02-01T06:05"]],
+  ["@weekly", "2030-10-26T12:00Z", ["10-26T22:00", "11-02T23:00"]],
   ["0 7 * * *", "2030-03-30T00:00Z", ["03-30T06:00", "03-31T05:00"]],
 ])("%s in Berlin has each moment once when the clocks change after %s", (cron, start, expected) => {
   let last = Date.parse(start);
@@ -31,6 +37,40 @@ test.each([
   await t.boat.queue("q").repeat("s", 0, { cron });
   expect(await t.boat.queue("q").schedules()).toMatchObject([{ cron: stored }]);
   expect(warnings.map(({ code }) => code)).toEqual(times(warningCount, () => "cron-step"));
+});
+
+test.each([
+  ["0 7 * *", "* 0 7 * *", "cron-fields"],
+  ["MON", "* * * * MON", "cron-fields"],
+  ["0 0 1-31 * MON", "0 0 * * MON", "cron-days"],
+  ["0 0 0 */1 * 5", "0 0 0 * * 5", "cron-days"],
+  ["0 0 13 * 0-7", "0 0 13 * *", "cron-days"],
+  ["0 0 13 * 1-7", "0 0 13 * *", "cron-days"],
+  ["0 0 13 * */1", "0 0 13 * *", "cron-days"],
+  ["0 0 ?/40 * *", "0 0 1 * *", "cron-step"],
+])("%p is read as BullMQ reads it, %p, with a warning", async (cron, stored, code) => {
+  await t.boat.queue("q").repeat("s", 0, { cron });
+  expect(await t.boat.queue("q").schedules()).toMatchObject([{ cron: stored }]);
+  expect(warnings.map((warning) => warning.code)).toEqual([code]);
+});
+
+test.each([
+  "0 0 13 * 0-6",
+  "0 0 13 * MON-SUN",
+  "0 0 13 * 2-7",
+  "0 0 2-31 * MON",
+  "0 0 1-31 * *",
+  "0 0 * * 1-7",
+  "0 0 1-31 * +MON",
+  "0 0 13 * 0L,1-6,7L",
+  "@daily",
+  "0 0 0 1 1 * 2040",
+])("%p is stored as it is", (cron) => {
+  expect([checkTiming({ cron }, t.cluster.timeOfDay).cron, warnings]).toEqual([cron, []]);
+});
+
+test("an empty expression is refused", () => {
+  expect(() => checkTiming({ cron: " " }, 0)).toThrow("`cron` is invalid");
 });
 
 test("an ambiguous abbreviation of a time zone gets a warning", async () => {

@@ -1,0 +1,94 @@
+/**
+ * Cron expressions as BullMQ reads them. `croner` parses them and knows the time zones; it runs no
+ * timer here. What it would refuse or read differently is rewritten before it is stored, so workers
+ * of earlier releases can read the result too.
+ */
+import { Cron, CronPattern } from "croner";
+import { quote } from "../../errors.ts";
+import { warnOnce } from "../warnings.ts";
+
+/** From the second to the day of the week, which has Sunday as 0 and as 7. */
+const cronFields = [
+  { first: 0, last: 59, stepMax: 60 },
+  { first: 0, last: 59, stepMax: 60 },
+  { first: 0, last: 23, stepMax: 24 },
+  { first: 1, last: 31, stepMax: 31 },
+  { first: 1, last: 12, stepMax: 12 },
+  { first: 0, last: 7, stepMax: 7 },
+] as const;
+
+/** `croner` has a bit for each of the five weeks of a month, and one for the last. */
+const everyWeek = 0b11_1111;
+
+/** @internal Returns the same text if nothing must change. Throws if the expression is invalid. */
+export function toStandardCron(cron: string): string {
+  const given = cron.trim().split(/\s+/);
+  if (given.length > 6 || given[0] === "" || given[0]!.startsWith("@")) return cron;
+  // BullMQ counts the fields from the right.
+  const padding = Array.from({ length: Math.max(0, 5 - given.length) }, () => "*");
+  const stepped = [...padding, ...given].map((text, at, { length }) =>
+    withStandardSteps(text, cronFields.at(at - length)!),
+  );
+  const texts = withStandardDays(stepped);
+  const standard = texts.join(" ");
+  if (padding.length > 0)
+    warnOfMeaning("cron-fields", { text: cron, meaning: standard }, "it has fewer than five fields");
+  else if (standard !== stepped.join(" "))
+    warnOfMeaning("cron-days", { text: cron, meaning: standard }, 'a field with all days is "*"');
+  return standard === given.join(" ") ? cron : standard;
+}
+
+function warnOfMeaning(
+  code: string,
+  { text, meaning }: { readonly text: string; readonly meaning: string },
+  reason: string,
+): void {
+  warnOnce(code, `repeat: in \`cron\`, ${quote(text)} means ${quote(meaning)}, because ${reason}`);
+}
+
+/** "5/10" is "5-59/10", and a step beyond its field leaves the first value. */
+function withStandardSteps(
+  text: string,
+  { first, last, stepMax }: (typeof cronFields)[number],
+): string {
+  const rewrite = (item: string): string => {
+    const [, start, end, step] = /^([*?]|\w+)(-\w+)?\/(\d+)$/.exec(item) ?? [];
+    if (start === undefined) return item;
+    const isWildcard = start === "*" || start === "?";
+    if (Number(step) <= stepMax)
+      return isWildcard || end !== undefined ? item : `${start}-${last}/${step}`;
+    const meaning = isWildcard ? `${first}` : start;
+    const reason = "a step ends with its field. For such an interval, pass `everyMs`";
+    warnOfMeaning("cron-step", { text: item, meaning }, reason);
+    return meaning;
+  };
+  return text.split(",").map(rewrite).join(",");
+}
+
+/**
+ * If both fields of days are restricted, either matches. For BullMQ, "1-31" is no restriction, and
+ * neither is a week that ends with 7.
+ */
+function withStandardDays(texts: readonly string[]): readonly string[] {
+  const { day, dayOfWeek, starDOM, starDOW, useAndLogic } = new CronPattern(texts.join(" "));
+  if (starDOM || starDOW || useAndLogic) return texts;
+  const isWholeWeek = dayOfWeek.every((weeks) => weeks === everyWeek);
+  if (isWholeWeek && /[7*?]/.test(texts.at(-1)!)) return texts.with(-1, "*");
+  return day.every(Boolean) ? texts.with(-3, "*") : texts;
+}
+
+/**
+ * @internal When the clocks change, an expression with all 24 hours is an interval: it runs in both
+ * hours of the same name. Any other one has each of its times once a day.
+ */
+export function nextMoment(cron: string, timezone: string, after: number): number | null {
+  const { second, minute, hour, pattern } = new CronPattern(cron);
+  const listOf = (flags: readonly number[]): string =>
+    [...flags.keys()].filter((value) => flags[value] === 1).join(",");
+  const texts = pattern.trim().split(/\s+/);
+  const days = texts.slice(texts.length === 5 ? 2 : 3);
+  const hours = hour.every(Boolean) ? "*" : listOf(hour);
+  const listed = [listOf(second), listOf(minute), hours, ...days].join(" ");
+  const next = new Cron(listed, { timezone, fixedTimeRule: "no-wildcard" }).nextRun(new Date(after));
+  return next?.getTime() ?? null;
+}
