@@ -12,7 +12,19 @@ export type WorkerSettings = {
 
 const { connection, queue, counter, ...options }: WorkerSettings = JSON.parse(process.argv[2]!);
 const boat = await connect({ ...connection, timeoutMs: 30_000 });
-await boat.queue(queue).work(async (_, { tx }) => {
-  await Bun.sleep(Math.random() * 4);
-  tx.increment(counter);
-}, options);
+let runs = 0;
+process.once("SIGTERM", async () => {
+  await boat.dispose({ timeoutMs: 20_000 });
+  process.stdout.write(`${runs} runs\n`, () => process.exit(0));
+});
+await boat
+  .queue(queue)
+  .work(async (_, { tx }) => {
+    runs += 1;
+    await Bun.sleep(Math.random() * 4);
+    tx.increment(counter);
+  }, options)
+  .catch((error) => {
+    // SIGTERM has come during the start.
+    if (error.code !== "closed") throw error;
+  });

@@ -4,19 +4,18 @@ import { join } from "node:path";
 import { type Boat, type ChangeBatch, connect } from "../../src/index.ts";
 import { queueKeysOf } from "../../src/store/operations/queue-keys.ts";
 import { type Cluster, connectOptionsOf, nodesOf, withCluster } from "../shared/cluster.ts";
-import { integer, parseCommandLine } from "../shared/command-line.ts";
+import { integer, parseCommandLine, toggle } from "../shared/command-line.ts";
 import { endPrograms, Program, report } from "../shared/processes.ts";
 import { buildExecutable, machine, output, root, say } from "../shared/programs.ts";
 import type { WorkerSettings } from "./queue-limits-worker.ts";
 
-const workerCount = 4;
 const groupCount = 50;
 /** Each kill with a multiple of this number hits the leader, and the others hit a worker. */
 const leaderKillPeriod = 5;
 
 const { flags } = parseCommandLine({
   name: "verify queue-limits",
-  description: `${workerCount} worker processes empty a queue with limits on three nodes, while workers and leaders get kill -9. Of ${groupCount} groups,
+  description: `Worker processes empty a queue with limits on three nodes, while workers and leaders get kill -9. Of ${groupCount} groups,
 one has 90 % of the jobs, and these are added first. A watch follows the running jobs through every revision.
 Exit code 1: a limit is exceeded or never reached, small groups wait for the large one, or a job is not completed once.`,
   flags: {
@@ -24,6 +23,8 @@ Exit code 1: a limit is exceeded or never reached, small groups wait for the lar
     running: integer("limit of the queue", { default: 20 }),
     "per-group": integer("limit of each group", { default: 8 }),
     rate: integer("limit of the starts in a second", { default: 400 }),
+    workers: integer("worker processes", { default: 4 }),
+    orderly: toggle("restart only the workers, with SIGTERM; no handler may run twice"),
     "kill-ms": integer("time between kills", { default: 2000 }),
     "base-port": integer("first port of the cluster", { default: 17_700 }),
   },
@@ -102,6 +103,14 @@ async function killLeader(cluster: Cluster): Promise<void> {
     await output([cluster.program, "cluster", action, `${leader.id}`, "--data", cluster.folder]);
 }
 
+/** The runs of handlers that workers have reported at their orderly end. */
+let handlerRuns = 0;
+
+async function endWorker(worker: Program): Promise<void> {
+  await worker.exit(flags.orderly ? "SIGTERM" : "SIGKILL");
+  handlerRuns += Number(/^(\d+) runs$/m.exec(worker.text)?.[1] ?? 0);
+}
+
 /** Returns the number of kills. */
 async function workWithKills(cluster: Cluster, boat: Boat): Promise<number> {
   const settings: WorkerSettings = {
@@ -109,25 +118,28 @@ async function workWithKills(cluster: Cluster, boat: Boat): Promise<number> {
     queue: keys.name,
     counter,
     concurrency: flags.running,
-    ttlMs: 2000,
+    ttlMs: flags.orderly ? 10_000 : 2000,
   };
   const program = join(import.meta.dir, "queue-limits-worker.ts");
   const start = () => new Program(root, [process.execPath, program, JSON.stringify(settings)]);
-  const workers = Array.from({ length: workerCount }, start);
+  const workers = Array.from({ length: flags.workers }, start);
   let progress = { completed: 0, at: performance.now() };
   for (let kills = 0; ; kills++) {
     await Bun.sleep(flags["kill-ms"]);
     const completed = Number((await boat.get(counter))?.text() ?? 0);
     const { waiting, delayed, running } = await boat.queue(keys.name).counts();
-    if (waiting + delayed + running === 0) return kills;
+    if (waiting + delayed + running === 0) {
+      await Promise.all(workers.map(endWorker));
+      return kills;
+    }
     if (completed > progress.completed) progress = { completed, at: performance.now() };
     assert.ok(performance.now() - progress.at < stallMs, `stalled after ${completed} jobs`);
     for (const { child, text } of workers) assert.equal(child.exitCode, null, text);
-    if ((kills + 1) % leaderKillPeriod === 0) {
+    if (!flags.orderly && (kills + 1) % leaderKillPeriod === 0) {
       say(`${completed} jobs are completed`);
       await killLeader(cluster);
     } else {
-      await workers.shift()!.exit("SIGKILL");
+      await endWorker(workers.shift()!);
       workers.push(start());
     }
   }
@@ -166,6 +178,10 @@ say(`${seconds} s, ${kills} kills, ${repeatedStarts} jobs started again; ${machi
 await report(`${completed} completions of ${flags.jobs} jobs`, async () =>
   assert.equal(completed, flags.jobs),
 );
+if (flags.orderly)
+  await report(`${handlerRuns} runs of handlers`, async () =>
+    assert.equal(handlerRuns, flags.jobs),
+  );
 for (const name of ["running", "runningPerGroup"] as const)
   await report(`${name}: at most ${most[name]}, with a limit of ${limits[name]}`, async () =>
     assert.equal(most[name], limits[name]),

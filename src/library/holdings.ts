@@ -19,6 +19,7 @@ import { encodeValue, isLongerThan } from "./entry.ts";
 import { BoatError, closedError, replyError } from "./errors.ts";
 import { Lease } from "./lease.ts";
 import { type Held, Lock, type LockOptions, lockLostError } from "./lock.ts";
+import type { ReleaseLimits } from "./recipes/disposal.ts";
 import { sleep } from "./recipes/host.ts";
 import { isTraced, traced } from "./tracing.ts";
 
@@ -86,10 +87,7 @@ export class Holdings {
   }
 
   /** Does not fail: what cannot be released ends with its TTL. */
-  async releaseAll(limits?: {
-    readonly workMs: number;
-    readonly releaseMs: number;
-  }): Promise<void> {
+  async releaseAll(limits?: ReleaseLimits): Promise<void> {
     const { closed, timeoutMs } = this.#calls;
     this.#isDisposing = true;
     for (const lock of this.#locks) lock.abort();

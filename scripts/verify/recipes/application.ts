@@ -259,7 +259,12 @@ export class Application {
           });
         const workMsMax = this.#run.isFinishing ? 0 : pick(random, [0, 0, 0, 0, ttlMs, 4 * ttlMs]);
         if (workMsMax > 0) await process.sleep(random.below(workMsMax));
-        if (!this.#run.isFinishing && !signal.aborted && process.isAwake && random.below(25) === 0) {
+        if (
+          !this.#run.isFinishing &&
+          !signal.aborted &&
+          process.isAwake &&
+          random.below(25) === 0
+        ) {
           this.#blocking.add(data.name);
           process.pauseFor(2 * ttlMs);
         }

@@ -1,7 +1,6 @@
 /** The orderly end of a client: first its workers, whose jobs can still need locks and leases. */
+import type { Clock } from "../../base/clock.ts";
 import { checkOptions } from "../arguments.ts";
-import type { Holdings } from "../holdings.ts";
-import type { Host } from "./host.ts";
 import { warn } from "./warnings.ts";
 
 /** Options of `dispose`. */
@@ -25,6 +24,9 @@ export type StopLimits = {
   readonly requestMs: number;
 };
 
+/** @internal For the functions that run under locks, and for the requests that release locks. */
+export type ReleaseLimits = { readonly workMs: number; readonly releaseMs: number };
+
 /** @internal The workers of a client. */
 export type Workers = {
   readonly running: Set<{ stopWithin(limits: StopLimits): Promise<CutJob[]> }>;
@@ -37,8 +39,8 @@ export const lastStepMs = 1000;
 
 /** @internal */
 export async function windDown(
-  host: Host,
-  holdings: Holdings,
+  host: { readonly workers: Workers; readonly clock: Clock; readonly timeoutMs: number },
+  holdings: { releaseAll(limits?: ReleaseLimits): Promise<void> },
   options: DisposeOptions,
 ): Promise<CutJob[]> {
   const { workers, clock } = host;

@@ -32,7 +32,11 @@ export function toStandardCron(cron: string): string {
   const texts = withStandardDays(stepped);
   const standard = texts.join(" ");
   if (padding.length > 0)
-    warnOfMeaning("cron-fields", { text: cron, meaning: standard }, "it has fewer than five fields");
+    warnOfMeaning(
+      "cron-fields",
+      { text: cron, meaning: standard },
+      "it has fewer than five fields",
+    );
   else if (standard !== stepped.join(" "))
     warnOfMeaning("cron-days", { text: cron, meaning: standard }, 'a field with all days is "*"');
   return standard === given.join(" ") ? cron : standard;
@@ -89,6 +93,8 @@ export function nextMoment(cron: string, timezone: string, after: number): numbe
   const days = texts.slice(texts.length === 5 ? 2 : 3);
   const hours = hour.every(Boolean) ? "*" : listOf(hour);
   const listed = [listOf(second), listOf(minute), hours, ...days].join(" ");
-  const next = new Cron(listed, { timezone, fixedTimeRule: "no-wildcard" }).nextRun(new Date(after));
+  const next = new Cron(listed, { timezone, fixedTimeRule: "no-wildcard" }).nextRun(
+    new Date(after),
+  );
   return next?.getTime() ?? null;
 }
