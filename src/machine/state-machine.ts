@@ -29,6 +29,8 @@ export interface StateMachine<Command = unknown, Query = unknown, Reply = unknow
   setLevel?(level: FeatureLevel): void;
   /** Whether the answer to the query needs a higher feature level than the machine has. */
   isQueryTooNew?(query: Query): boolean;
+  /** Whether a query that a client sends right after this command waits until that is applied. */
+  followsCommand?(query: Query, command: Command): boolean;
   /** For commands that the passing of time causes. */
   readonly timer?: MachineTimer;
   /** For a machine whose state must not be seen after its time, until a command of the timer has removed it. */

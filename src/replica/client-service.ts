@@ -21,7 +21,13 @@ import type { Counters } from "./counters.ts";
 import type { LevelKeeper } from "./level-keeper.ts";
 import { isPreferred, LogThrottle, weightOf } from "./log-throttle.ts";
 import type { MachineDefinition } from "./machine-definition.ts";
-import { PendingWrites, type RequestOrigin, requestLimits } from "./pending-writes.ts";
+import {
+  type PendingRead,
+  type PendingWrite,
+  PendingWrites,
+  type RequestOrigin,
+  requestLimits,
+} from "./pending-writes.ts";
 import { Registrations } from "./registrations.ts";
 import type { Backlog } from "./snapshots/backlog.ts";
 import { clusterTime } from "./timer-proposer.ts";
@@ -31,16 +37,6 @@ type ClientRequest = RequestOf<unknown>;
 type RequestOutcome = OutcomeOf<unknown>;
 type BoundedRead = Extract<RequestBodyOf<unknown>, { kind: "bounded-staleness-read" }>;
 type ConfirmedRead = { readonly readId: ReadId; readonly index: LogIndex };
-
-/** `withAge`: the response reports the age (staleness) of the store, see `ageMs`. */
-type PendingRead = {
-  readonly origin: RequestOrigin;
-  readonly caller: Caller;
-  readonly operation: unknown;
-  readonly withAge: boolean;
-  /** The cluster time at which it was confirmed, if it has waited for an expiry since. */
-  readonly heldAt?: Millis;
-};
 
 /** Reads that share a read index request. */
 type ReadBatch = {
@@ -97,6 +93,8 @@ export class ClientService implements ApplyListener {
   }[] = [];
   /** Commands to propose, in order. Their entries follow the last entry of the log. */
   #commands: Uint8Array[] = [];
+  /** The last of these commands, if the state machine has decoded it, until a read follows it. */
+  #lastWrite: { readonly write: PendingWrite; readonly decoded: unknown } | null = null;
   #readBytes = 0;
   /** The last proposal with `restrictsCallers`. */
   #restriction: EntryId | null = null;
@@ -157,6 +155,7 @@ export class ClientService implements ApplyListener {
     if (this.#commands.length === 0) return;
     this.#step(this.#state, now, { kind: "propose", commands: this.#commands });
     this.#commands = [];
+    this.#lastWrite = null;
   }
 
   handleOne(now: Millis, from: Address, sender: Caller, request: ClientRequest): void {
@@ -180,7 +179,22 @@ export class ClientService implements ApplyListener {
     }
     if (this.#state.role.kind !== "leader") return this.answer(origin, this.#notLeader());
     if (body.kind === "write") return this.#proposeWrite(origin, caller, body.command);
-    this.#addRead({ origin, caller, operation: body.operation, withAge: false });
+    const read = { origin, caller, operation: body.operation, withAge: false };
+    if (!this.#attachToWrite(read)) this.#addRead(read);
+  }
+
+  /**
+   * The entry of the write is appended after the read has arrived. So its commit proves, like a
+   * heartbeat round, that no later leader existed then.
+   */
+  #attachToWrite(read: PendingRead): boolean {
+    if (this.#lastWrite === null) return false;
+    const { write, decoded } = this.#lastWrite;
+    this.#lastWrite = null;
+    if (write.origin.from !== read.origin.from) return false;
+    if (this.#applier.machine.followsCommand?.(read.operation, decoded) !== true) return false;
+    write.read = read;
+    return true;
   }
 
   #handleBoundedRead(
@@ -268,7 +282,7 @@ export class ClientService implements ApplyListener {
     const { term } = state;
     if (id.restrictsCallers === true) this.#restriction = { index, term };
     if (nonce !== undefined) this.#registrations.add(origin.from, nonce, { index, term });
-    pendingWrites.addWrite({
+    const write: PendingWrite = {
       origin,
       index,
       term,
@@ -277,7 +291,10 @@ export class ClientService implements ApplyListener {
       nonce,
       command,
       bytes: command === null ? bytes.length : weightOf(bytes.length, id),
-    });
+      read: null,
+    };
+    pendingWrites.addWrite(write);
+    this.#lastWrite = id.decoded === null ? null : { write, decoded: id.decoded };
   }
 
   /** Returns true if this repeats a registration whose response it can share. */
@@ -410,10 +427,14 @@ export class ClientService implements ApplyListener {
     if (index === this.#applier.machine.expiry?.timeSetAt) this.#timeSetInTerm = term;
     const write = this.pendingWrites.removeWrite(index);
     if (write === null) return;
-    if (write.term !== term) return this.#failWrite(write.origin, replaced);
+    if (write.term !== term) {
+      if (write.read !== null) this.answer(write.read.origin, this.#notLeader());
+      return this.#failWrite(write.origin, replaced);
+    }
     assert(reply !== null, "the entry of a pending write is a command");
     const outcome = { kind: "replied", reply, index, term } as const;
     this.answer(write.origin, outcome);
+    if (write.read !== null) this.#answerOrHold(this.#state.now, write.read);
     if (write.nonce === undefined) return;
     const registration = this.#registrations.find(write.origin.from, write.nonce);
     if (registration !== undefined) registration.outcome ??= outcome;

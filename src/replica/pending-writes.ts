@@ -2,8 +2,9 @@
 
 import type { Address } from "../base/address.ts";
 import { assert } from "../base/assert.ts";
-import type { LogIndex, Term } from "../base/ids.ts";
+import type { LogIndex, Millis, Term } from "../base/ids.ts";
 import { SequentialMap } from "../base/sequential-map.ts";
+import type { Caller } from "../machine/access.ts";
 import type { SessionId } from "../machine/sessions.ts";
 import type { WriteId } from "../machine/state-machine.ts";
 
@@ -32,6 +33,18 @@ export type PendingWrite = WriteId & {
   readonly command: unknown;
   /** Size of the command, with its decoded form. */
   readonly bytes: number;
+  /** A read that is answered when the entry is applied (`StateMachine.followsCommand`). */
+  read: PendingRead | null;
+};
+
+/** `withAge`: the response reports the age (staleness) of the store. */
+export type PendingRead = {
+  readonly origin: RequestOrigin;
+  readonly caller: Caller;
+  readonly operation: unknown;
+  readonly withAge: boolean;
+  /** The cluster time at which it was confirmed, if it has waited for an expiry since. */
+  readonly heldAt?: Millis;
 };
 
 export class PendingWrites {

@@ -41,6 +41,7 @@ import { decodeCommand, decodeSent, encodeCommand } from "./operations/encoding.
 import { identityToSexp, type StoreIdCommand, type StoreIdentity } from "./operations/identity.ts";
 import { chooseStoreId } from "./operations/jump.ts";
 import { type LevelTable, levelOfCommand, levelTable, limitsAt } from "./operations/levels.ts";
+import { isLockEntry } from "./operations/limits.ts";
 import { encodeStoreTag, storeCodec } from "./operations/messages.ts";
 import { decodePutKey, viewPlainPut } from "./operations/plain-put.ts";
 import { StoreDeserializer, StoreSerializer } from "./snapshot-sections.ts";
@@ -206,7 +207,11 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
     if (reply !== null) return reply;
     this.#onWork?.(bytes.length);
     const command = decoded ?? decodeCommand(bytes);
-    if (command === null || levelOfCommand(command, this.#levels) > this.store.level) return null;
+    if (command === null) return null;
+    // The last level has every command that can be decoded.
+    const { level } = this.store;
+    if (level < this.#levels.limits.length && levelOfCommand(command, this.#levels) > level)
+      return null;
     if (command.kind === "time") this.expiry.timeSetAt = position.index;
     this.#summaryBefore = this.#summary();
     return beginCommand(this.store, position, command);
@@ -219,6 +224,14 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
 
   isQueryTooNew(operation: ReadOperation): boolean {
     return operation.kind === "time" && this.store.level < timeLevel;
+  }
+
+  /** A client that enters the queue of a lock reads that queue in the same round trip. */
+  followsCommand(query: ReadOperation, command: StoreCommand): boolean {
+    if (query.kind !== "list" || command.kind !== "request") return false;
+    const { operation } = command;
+    if (operation.kind !== "put" || !isLockEntry(operation.key)) return false;
+    return query.prefix === operation.key.slice(0, operation.key.lastIndexOf("/") + 1);
   }
 
   snapshot(blockBytes: number): SectionReader {

@@ -184,6 +184,8 @@ export class LockHolder {
         client.onResult(request, result, clock.now());
         onInput();
       });
+      if (request.takesToken === true && request.retryOf === null)
+        services.queues.readAhead(this.#options.prefix, this.#options.limit);
     }
   }
 

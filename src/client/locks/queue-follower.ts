@@ -59,16 +59,30 @@ export class QueueFollowers {
     this.#access = access;
   }
 
+  /**
+   * Call it right after submitting a new entry. The leader answers this list together with the entry,
+   * which saves a round trip. If the list lacks the entry, the queue is read again.
+   */
+  readAhead(prefix: string, limit: number): void {
+    if (!this.#followers.has(`${limit} ${prefix}`)) this.#followerOf(prefix, limit).list();
+  }
+
   /** Returns a function that removes the waiter. Call it once. */
   add(prefix: string, limit: number, waiter: Waiter): () => void {
-    const name = `${limit} ${prefix}`;
-    const follower = this.#followers.get(name) ?? new QueueFollower(this.#access, prefix, limit);
-    this.#followers.set(name, follower);
+    const follower = this.#followerOf(prefix, limit);
     follower.add(waiter);
-    return () => {
-      follower.remove(waiter);
-      if (follower.isEmpty) this.#followers.delete(name);
-    };
+    return () => follower.remove(waiter);
+  }
+
+  #followerOf(prefix: string, limit: number): QueueFollower {
+    const name = `${limit} ${prefix}`;
+    const known = this.#followers.get(name);
+    if (known !== undefined) return known;
+    const follower = new QueueFollower(this.#access, prefix, limit, () => {
+      if (this.#followers.get(name) === follower) this.#followers.delete(name);
+    });
+    this.#followers.set(name, follower);
+    return follower;
   }
 }
 
@@ -76,6 +90,8 @@ class QueueFollower {
   readonly #access: ClusterAccess;
   readonly #prefix: string;
   readonly #limit: number;
+  /** Called when the last waiter has left, or a list has arrived before the first waiter. */
+  readonly #onEmpty: () => void;
   /** The last position that each waiter was told. null: its entry is newer than the copy of the queue. */
   readonly #positions = new Map<Waiter, QueuePosition | null>();
   /** The waiters whose position can still improve. */
@@ -87,14 +103,17 @@ class QueueFollower {
   #listAt: Millis = noDeadline;
   #cancelTimer: () => void = () => {};
 
-  constructor(access: ClusterAccess, prefix: string, limit: number) {
+  constructor(access: ClusterAccess, prefix: string, limit: number, onEmpty: () => void) {
     this.#access = access;
     this.#prefix = prefix;
     this.#limit = limit;
+    this.#onEmpty = onEmpty;
   }
 
-  get isEmpty(): boolean {
-    return this.#positions.size === 0;
+  list(): void {
+    this.#stop();
+    this.#isListing = true;
+    this.#readPage(listQueueOperation(this.#prefix), []);
   }
 
   add(waiter: Waiter): void {
@@ -114,6 +133,7 @@ class QueueFollower {
     this.#positions.delete(waiter);
     this.#waiting.delete(waiter);
     if (this.#waiting.size === 0) this.#stop();
+    if (this.#positions.size === 0) this.#onEmpty();
   }
 
   /** Closes the watches, and cancels the next list. */
@@ -136,10 +156,7 @@ class QueueFollower {
     this.#listAt = time;
     let isCancelled = false;
     const list = (): void => {
-      if (isCancelled) return;
-      this.#stop();
-      this.#isListing = true;
-      this.#readPage(listQueueOperation(this.#prefix), []);
+      if (!isCancelled) this.list();
     };
     // A timer can take a millisecond, which is longer than the request.
     const cancel = ms === 0 ? clock.defer(list) : clock.scheduleAt(time, list);
@@ -157,6 +174,7 @@ class QueueFollower {
       if (reply?.kind !== "listed" || this.#waiting.size === 0) {
         this.#isListing = false;
         if (this.#waiting.size > 0) this.#listWithin(lockTiming.retryMs);
+        if (this.#positions.size === 0) this.#onEmpty();
         return;
       }
       const items = [...before, ...reply.items];

@@ -92,6 +92,38 @@ describe("a lock client", () => {
     expect(harness.enqueue().list(7, 8).client.state).toEqual({ kind: "held", token: 7 });
   });
 
+  test("holds the lock without a further request if the list that was sent ahead has its entry", () => {
+    const harness = new Harness().step();
+    harness.services.queues.readAhead(prefix, 1);
+    harness.services.queues.readAhead(prefix, 1);
+    expect(harness.pendingKinds).toEqual(["put", "list"]);
+    expect(harness.enqueue().list(7).client.state).toEqual({ kind: "held", token: 7 });
+    expect(harness.pending).toEqual([]);
+    // Nothing is kept of the queue.
+    harness.release().services.queues.readAhead(prefix, 1);
+    expect(harness.pendingKinds).toEqual(["lease-revoke", "list"]);
+  });
+
+  test.each(["before", "after"])(
+    "reads the queue again if a list without its entry arrives %s the result of the entry",
+    (order) => {
+      const harness = new Harness().step();
+      harness.services.queues.readAhead(prefix, 1);
+      if (order === "after") harness.enqueue();
+      harness.respond("list", listed([], 6));
+      if (order === "before") harness.enqueue();
+      expect(harness.client.state.kind).toBe("waiting");
+      expect(harness.list(3, 7).client.state).toMatchObject({ predecessor: { revision: 3 } });
+    },
+  );
+
+  test("keeps nothing of a list that was sent ahead for an entry that has failed", () => {
+    const harness = new Harness();
+    harness.services.queues.readAhead(prefix, 1);
+    harness.respond("list", listed([], 6)).services.queues.readAhead(prefix, 1);
+    expect(harness.pendingKinds).toEqual(["list"]);
+  });
+
   test("acquires the lock when a watch reports the release, without a request", () => {
     const harness = new Harness().enqueue().list(3, 7);
     expect(harness.client.state).toMatchObject({ kind: "waiting", predecessor: { revision: 3 } });

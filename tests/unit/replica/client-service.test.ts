@@ -190,6 +190,70 @@ describe("writes", () => {
   });
 });
 
+describe("the list of a lock's queue, sent with a new entry", () => {
+  const entry = "lock/a/00000000000f";
+  const write = (written: string): ClientRequest =>
+    writeRequest(1, {
+      kind: "request",
+      session: 2,
+      sequence: 1,
+      acknowledged: 1,
+      operation: putOperation(written, encodeUtf8("me"), { condition: { kind: "absent" } }),
+    });
+  const list = (prefix: string, id = 2): ClientRequest => ({
+    id,
+    body: { kind: "read", operation: { ...listAllKeys, prefix }, consistency: "linearizable" },
+  });
+
+  test("is answered with the commit of that entry, without a heartbeat round", () => {
+    const replica = leaderWithSession();
+    const roundBefore = newestRound(replica);
+    expect(outcomes(replica.request(write(entry), list("lock/a/")))).toEqual([]);
+    expect(outcomes(replica.finishSync())).toEqual([]);
+    expect(replica.receive(accepted(two, 3)).responses).toMatchObject([
+      { id: 1, outcome: { reply: { kind: "written" } } },
+      { id: 2, outcome: { index: 3, reply: { items: [{ key: entry }] } } },
+    ]);
+    expect(newestRound(replica)).toBe(roundBefore);
+  });
+
+  test.each<[string, (replica: LoneReplica) => unknown]>([
+    ["has another prefix", (replica) => replica.request(write(entry), list("lock/"))],
+    ["follows another key", (replica) => replica.request(write("lock/a/b"), list("lock/a/"))],
+    [
+      "is the second one",
+      (replica) => replica.request(write(entry), list("lock/a/", 3), list("lock/a/")),
+    ],
+    [
+      "arrives after the entry is appended",
+      (replica) => [replica.request(write(entry)), replica.request(list("lock/a/"))],
+    ],
+  ])("needs a heartbeat round if it %s", (_, send) => {
+    const replica = leaderWithSession();
+    send(replica);
+    expect(outcomes(replica.receive(round(two, newestRound(replica))))).toEqual([[2, "replied"]]);
+  });
+
+  test("is not answered from the store if a later leader has replaced the entry", () => {
+    const replica = leaderWithSession();
+    replica.request(write(entry), list("lock/a/"));
+    replica.finishSyncs();
+    const committed = replica.receive({
+      kind: "append-request",
+      from: two,
+      to: one,
+      term: term(2),
+      previous: { index: logIndex(2), term: term(1) },
+      entries: [{ index: logIndex(3), term: term(2), time: millis(0), kind: "noop", body: null }],
+      commitIndex: logIndex(3),
+    });
+    expect(outcomes(committed)).toEqual([
+      [2, "not-leader"],
+      [1, "replaced"],
+    ]);
+  });
+});
+
 describe("reads", () => {
   test("wait for a heartbeat round that began after they arrived (dissertation 6.4)", () => {
     const replica = leaderWithSession();

@@ -182,8 +182,7 @@ describe.each(clusters)("in $name", ({ rounds, seed }) => {
     cluster.clock.advance(1000);
     const first = steady.lock(clients[0]!, 1);
     const writeMs = 2 * networkMs + commitMs;
-    const readMs = 4 * networkMs;
-    expect(steady.costOf(() => first.isHeld).ms).toBe(writeMs + readMs);
+    expect(steady.costOf(() => first.isHeld).ms).toBe(writeMs);
     const second = steady.lock(clients[1]!, 2);
     cluster.clock.advance(1000);
     const { ms } = steady.costOf(() => {
