@@ -10,20 +10,30 @@ import type { ReplicaInput } from "../replica/replica.ts";
 import { activeSegmentName } from "../storage/file-names.ts";
 import { folderLostError } from "./folder-lost.ts";
 
-/** A turn that completes no disk operation is checked after this time. */
-const checkMs = 1000;
+/** Time between two checks, each of which is a system call. */
+const checkMs = {
+  /** For a turn that completes no disk operation. */
+  idle: 1000,
+  /**
+   * For the other turns of a node that has copies elsewhere. To the cluster, this is as if the files
+   * were lost that much later. The only voter checks every such turn.
+   */
+  replicated: 20,
+} as const;
 
 /** Returns the check for the turns of a node whose journal is open. That throws an OperatorError. */
 export function guardFolder(
   disk: Pick<FileDisk, "folder" | "isInPlace">,
   node: NodeId,
+  isReplicated: () => boolean,
 ): (now: Millis, inputs: readonly Pick<ReplicaInput, "kind">[]) => void {
   const journal = activeSegmentName(node);
   let checkedAt = distantPast;
   disk.isInPlace(journal);
   return (now, inputs) => {
+    if (now - checkedAt < checkMs.replicated && isReplicated()) return;
     // Only a completed sync lets the node acknowledge a write.
-    if (now - checkedAt < checkMs && inputs.every(({ kind }) => kind === "datagram")) return;
+    if (now - checkedAt < checkMs.idle && inputs.every(({ kind }) => kind === "datagram")) return;
     checkedAt = now;
     if (!disk.isInPlace(journal)) throw folderLostError(disk.folder);
   };

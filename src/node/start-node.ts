@@ -216,7 +216,11 @@ async function serve(
     warn: log.warn,
   });
   defer(locationRecorder.stop);
-  const checkFolder = guardFolder(disk, config.id);
+  const checkFolder = guardFolder(
+    disk,
+    config.id,
+    () => replica.state.membership.current.voters.length > 1,
+  );
   /** Set while the node sleeps. */
   let stopWatching: (() => void) | null = null;
   defer(() => stopWatching?.());

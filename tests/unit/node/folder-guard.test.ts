@@ -27,7 +27,7 @@ test.each(Object.keys(losses))(
   (name) => {
     const disk = new FileDisk(join(root, name), () => {});
     disk.create("node1.log", new Uint8Array(1));
-    const check = guardFolder(disk, nodeId(1));
+    const check = guardFolder(disk, nodeId(1), () => false);
     // A rotation is no loss.
     disk.rename("node1.log", "closed");
     disk.create("node1.log", new Uint8Array(1));
@@ -39,6 +39,21 @@ test.each(Object.keys(losses))(
     disk.close();
   },
 );
+
+test.each([
+  [true, 50],
+  [false, 1000],
+])("1,000 syncs in a second, with other voters: %p, take %p checks", (isReplicated, expected) => {
+  let checks = 0;
+  const check = guardFolder(
+    { folder: root, isInPlace: () => ++checks > 0 },
+    nodeId(1),
+    () => isReplicated,
+  );
+  checks = 0;
+  for (let ms = 0; ms < 1000; ms++) check(millis(ms), synced);
+  expect(checks).toBe(expected);
+});
 
 test.each([
   ["app/.next/standalone/state", "app/.next"],
