@@ -57,7 +57,7 @@ export function term(n: number): Term {
 }
 
 export function logIndex(n: number): LogIndex {
-  assert(fitsUint48(n), "a log index is an integer from 0 to 2^48 - 1");
+  if (n >>> 0 !== n) assert(fitsUint48(n), "a log index is an integer from 0 to 2^48 - 1");
   return n as LogIndex;
 }
 
@@ -96,7 +96,7 @@ export const minIndex = (a: LogIndex, b: LogIndex): LogIndex => (a < b ? a : b);
 export const maxIndex = (a: LogIndex, b: LogIndex): LogIndex => (a > b ? a : b);
 /** Number of entries after `after`, up to and including `upTo`. */
 export const entryCount = (after: LogIndex, upTo: LogIndex): number => upTo - after;
-export const addMs = (time: Millis, ms: number): Millis => millis(time + ms);
+export const addMs = (time: Millis, ms: number): Millis => (time + ms) as Millis;
 export const minTime = (a: Millis, b: Millis): Millis => (a < b ? a : b);
 /** Time of an event that has not happened. */
 export const distantPast = millis(Number.NEGATIVE_INFINITY);

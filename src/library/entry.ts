@@ -52,6 +52,7 @@ export type Change =
 
 /** @internal */
 export function encodeKey(key: string): string {
+  if (typeof key === "string" && !beyondAscii.test(key)) return key;
   // UTF-8 has no form for a lone surrogate, so different keys would become one.
   checkArgument(
     typeof key === "string" && key.isWellFormed(),
@@ -73,10 +74,13 @@ const valueLimit: JsonLimit = {
   rule: `at most ${valueBytesMax} bytes long`,
 };
 
+const beyondAscii = /[^\0-\x7f]/;
+
 /** @internal A key, or the bound of a range, which can be empty. */
 export function encodeBound(key: string, argument: Argument): string {
   if (typeof key !== "string") throw fieldError(argument, `a string, not ${describeValue(key)}`);
   if (isLongerThan(key, keyBytesMax)) throw fieldError(argument, keyRule, "key-too-long");
+  if (!beyondAscii.test(key)) return key;
   if (!key.isWellFormed()) throw fieldError(argument, "a string without lone surrogates");
   return toBinaryString(encodeUtf8(key));
 }

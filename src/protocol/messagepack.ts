@@ -1,11 +1,11 @@
 /**
- * Encodes and decodes message bodies in MessagePack. Most messages are declared in schema.ts and encoded by `msgpackr`.
- * The frequent ones (puts, gets, appends, heartbeats) use `packer` and `unpacker`, which are twice as fast.
+ * Encodes and decodes message bodies in MessagePack. Most messages are declared in schema.ts. The
+ * frequent ones (puts, gets, appends, heartbeats) use `packer` and `unpacker` directly.
  *
- * Only these types are accepted: nil, booleans, integers of up to 32 bits, float 64 (also for larger integers), strings,
- * binary values and arrays. `checkValue` rejects all others before the library reads them, and it also rejects arrays
- * that claim more elements than there are bytes. So the library never throws, allocates in proportion to the message, and
- * accepts the same commands in every version.
+ * Only these types are accepted: nil, booleans, integers of up to 32 bits, float 64 (also for larger
+ * integers), strings, binary values and arrays. `msgpackr` gets only the rare ones, strings and signed
+ * integers, after their length is checked. So decoding never throws, and allocates in proportion to
+ * the message.
  */
 import { Packr, RESET_BUFFER_MODE } from "msgpackr/pack";
 import { assert } from "../base/assert.ts";
@@ -21,16 +21,21 @@ export const headerBytesMax = { array: 5, number: 9, binary: 5 } as const;
 const library = new Packr({ useRecords: false, moreTypes: false, copyBuffers: true });
 
 /** Encodes numbers, booleans, strings, bytes, null, and arrays of these. */
-export const packValue = (value: unknown): Uint8Array => new Uint8Array(packShared(value));
-
-/** The result is overwritten by the next call. */
-const packShared = (value: unknown): Uint8Array => library.pack(value, RESET_BUFFER_MODE);
+export function packValue(value: unknown): Uint8Array {
+  // A body may be in progress before `from`.
+  const from = end;
+  writeValue(value);
+  const bytes = buffer.slice(from, end);
+  end = from;
+  return bytes;
+}
 
 /** Returns `undefined` if the bytes are malformed. Never throws. The result does not refer to `bytes`. */
 export function unpackValue(bytes: Uint8Array): unknown {
   source = asUint8Array(bytes);
   offset = 0;
-  return checkValue(1) && offset === source.length ? library.unpack(source) : undefined;
+  const value = readValue(1);
+  return offset === source.length ? value : undefined;
 }
 
 /** The body that is being written. */
@@ -52,15 +57,8 @@ export const packer = {
     for (let at = 0; at < numbers.length; at++) writeNumber(numbers[at]!);
   },
   number: writeNumber,
-  nil(): void {
-    ensureCapacity(1);
-    buffer[end++] = nilToken;
-  },
-  binary(bytes: Uint8Array): void {
-    writeBinaryHeader(bytes.length);
-    buffer.set(bytes, end);
-    end += bytes.length;
-  },
+  nil: (): void => writeValue(null),
+  binary: writeBinary,
   byteString(text: string): void {
     const { length } = text;
     writeBinaryHeader(length);
@@ -89,13 +87,7 @@ export const packer = {
     writeBinaryHeader(length);
     end += length;
   },
-  /** Writes any value with the library. */
-  value(value: unknown): void {
-    const bytes = packShared(value);
-    ensureCapacity(bytes.length);
-    buffer.set(bytes, end);
-    end += bytes.length;
-  },
+  value: writeValue,
   offset: (): number => end,
   /** Starts a body that is an array, whose number of elements is not known yet. */
   beginBatch(): void {
@@ -125,6 +117,29 @@ export const packer = {
     return bytes;
   },
 } as const;
+
+function writeValue(value: unknown): void {
+  if (typeof value === "number" && value >= 0) return writeNumber(value);
+  if (value instanceof Uint8Array) return writeBinary(value);
+  if (Array.isArray(value)) {
+    writeArrayHeader(value.length);
+    for (let at = 0; at < value.length; at++) writeValue(value[at]);
+  } else if (value === null || typeof value === "boolean") {
+    ensureCapacity(1);
+    buffer[end++] = value === null ? nilToken : value ? 0xc3 : 0xc2;
+  } else writeBytes(library.pack(value, RESET_BUFFER_MODE));
+}
+
+function writeBinary(bytes: Uint8Array): void {
+  writeBinaryHeader(bytes.length);
+  writeBytes(bytes);
+}
+
+function writeBytes(bytes: Uint8Array): void {
+  ensureCapacity(bytes.length);
+  buffer.set(bytes, end);
+  end += bytes.length;
+}
 
 function ensureCapacity(bytes: number): void {
   if (end + bytes <= buffer.length) return;
@@ -218,11 +233,8 @@ export const unpacker = {
   },
   /** Skips a binary value and returns the position of its first byte. The value ends at `offset()`. */
   skipBinary,
-  /** Reads any value with the library. Returns `undefined` if it is malformed. */
-  value(): unknown {
-    const from = offset;
-    return checkValue(1) ? library.unpack(source.subarray(from, offset)) : undefined;
-  },
+  /** Reads any value. Returns `undefined` if it is malformed. */
+  value: (): unknown => readValue(1),
   /** Position of the next value. */
   offset: (): number => offset,
   /** Returns to a position that `offset` has reported. */
@@ -293,59 +305,69 @@ function readUint(width: 1 | 2 | 4): number {
   return value;
 }
 
-/** Skips one value. Returns false if it is truncated, nested too deeply, or has a type that no message contains. */
-function checkValue(depth: number): boolean {
+/** Returns `undefined` if the value is truncated, nested too deeply, or has a type that no message contains. */
+function readValue(depth: number): unknown {
+  const from = offset;
   const token = source[offset++];
-  if (token === undefined) return false;
-  if (token < 0x80 || token >= 0xe0) return true;
-  if (token < 0x90) return false;
-  if (token < 0xa0) return checkElements(token & 0x0f, depth);
-  if (token < 0xc0) return skipBytes(token & 0x1f);
+  if (token === undefined || token < 0x80) return token;
+  if (token < 0x90) return undefined;
+  if (token < 0xa0) return readElements(token & 0x0f, depth);
+  if (token < 0xc0) return readWithLibrary(from, token & 0x1f);
   switch (token) {
-    case 0xc0: // nil
-    case 0xc2: // false
-    case 0xc3: // true
-      return true;
-    case 0xc4: // binary
-    case 0xd9: // string
-      return skipBytes(readUint(1));
+    case nilToken:
+      return null;
+    case 0xc2:
+    case 0xc3:
+      return token === 0xc3;
+    case 0xc4:
     case 0xc5:
-    case 0xda:
-      return skipBytes(readUint(2));
     case 0xc6:
-    case 0xdb:
-      return skipBytes(readUint(4));
-    case 0xcc: // integer
-    case 0xd0:
-      return skipBytes(1);
+      offset = from;
+      return unpacker.binary() ?? undefined;
+    case 0xcc:
     case 0xcd:
-    case 0xd1:
-      return skipBytes(2);
-    case 0xce:
-    case 0xd2:
-      return skipBytes(4);
+    case 0xce: {
+      const value = readInteger(token);
+      return offset <= source.length ? value : undefined;
+    }
     case 0xcb: // float 64
-      return skipBytes(8);
+      float.setInt32(0, readWord(offset));
+      float.setInt32(4, readWord(offset + 4));
+      offset += 8;
+      return offset <= source.length ? float.getFloat64(0) : undefined;
+    case 0xd0: // signed integers
+    case 0xd1:
+    case 0xd2:
+      return readWithLibrary(from, 1 << (token - 0xd0));
+    case 0xd9: // strings
+    case 0xda:
+    case 0xdb:
+      return readWithLibrary(from, readUint((1 << (token - 0xd9)) as 1 | 2 | 4));
     case 0xdc:
-      return checkElements(readUint(2), depth);
     case 0xdd:
-      return checkElements(readUint(4), depth);
+      return readElements(readUint(token === 0xdc ? 2 : 4), depth);
     default:
-      return false;
+      return token >= 0xe0 ? token - 0x100 : undefined;
   }
 }
 
-/** If `count` is higher than the number of elements, the check fails at the end of the bytes. */
-function checkElements(count: number, depth: number): boolean {
+/** If `count` is higher than the number of elements, this fails at the end of the bytes. */
+function readElements(count: number, depth: number): unknown[] | undefined {
   // The count itself can be cut off.
-  if (depth > depthMax || offset > source.length) return false;
-  for (let checked = 0; checked < count; checked++) if (!checkValue(depth + 1)) return false;
-  return true;
+  if (depth > depthMax || offset > source.length) return undefined;
+  const elements: unknown[] = [];
+  while (elements.length < count) {
+    const element = readValue(depth + 1);
+    if (element === undefined) return undefined;
+    elements.push(element);
+  }
+  return elements;
 }
 
-function skipBytes(length: number): boolean {
+/** Reads the value that begins at `from`, and has `length` bytes after its header. */
+function readWithLibrary(from: number, length: number): unknown {
   offset += length;
-  return offset <= source.length;
+  return offset <= source.length ? library.unpack(source.subarray(from, offset)) : undefined;
 }
 
 /**

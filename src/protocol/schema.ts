@@ -200,8 +200,8 @@ export const array = <Element>(element: Schema<Element>, lengthMax: number) =>
     (field) => {
       if (!Array.isArray(field) || field.length > lengthMax) return undefined;
       const values: Element[] = [];
-      for (const each of field) {
-        const value = element.fromField(each);
+      for (let at = 0; at < field.length; at++) {
+        const value = element.fromField(field[at]);
         if (value === undefined) return undefined;
         values.push(value);
       }
@@ -264,7 +264,9 @@ const membersOf = (shape: object): Members =>
 
 function pushFields(members: Members, value: object, fields: unknown[]): unknown[] {
   let missing = 0;
-  for (const [name, schema] of members) {
+  // Here and in `readFields`, indexes are several times as fast as iterators in code that is not compiled yet.
+  for (let at = 0; at < members.length; at++) {
+    const { 0: name, 1: schema } = members[at]!;
     const field = schema.toField((value as Record<string, unknown>)[name]);
     if (field === undefined) missing += 1;
     else {
@@ -286,7 +288,7 @@ function readFields(
   const lacksOptional = members[count]?.[1].form.kind === "optional";
   if (count !== members.length && !lacksOptional) return undefined;
   for (let at = 0; at < count; at++) {
-    const [name, schema] = members[at]!;
+    const { 0: name, 1: schema } = members[at]!;
     if (fields[from + at] === null && schema.form.kind === "optional" && at < count - 1) continue;
     const member = schema.fromField(fields[from + at]);
     if (member === undefined) return undefined;

@@ -65,6 +65,8 @@ export const defaultPacking: PackingOptions = { entriesPerBlock: 256, recentCoun
 export class Log {
   /** The entry before the first one in this log. */
   base: EntryId;
+  /** Only this class changes it. It is no getter, because a turn reads it about twenty times. */
+  lastIndex: LogIndex;
   /** The value of `lastTime` while the log has no entries. */
   #baseTime: Millis;
   readonly #packed: PackedEntries;
@@ -83,6 +85,7 @@ export class Log {
     packing = defaultPacking,
   ) {
     this.base = base;
+    this.lastIndex = base.index;
     this.#baseTime = baseTime;
     this.#packed = new PackedEntries(packing.entriesPerBlock);
     this.#recentCount = packing.recentCount;
@@ -94,10 +97,6 @@ export class Log {
 
   get firstIndex(): LogIndex {
     return indexAfter(this.base.index);
-  }
-
-  get lastIndex(): LogIndex {
-    return addToIndex(this.base.index, this.#packed.count + this.#entries.length);
   }
 
   get lastTerm(): Term {
@@ -146,6 +145,7 @@ export class Log {
   packApplied(applied: LogIndex): void {
     const packed = this.#packed;
     const entries = this.#entries;
+    if (entries.length < this.#recentCount + packed.entriesPerBlock) return;
     const packableCount = Math.min(
       entries.length - this.#recentCount,
       entryCount(this.base.index, minIndex(applied, indexBefore(this.#firstUnrecorded))) -
@@ -163,6 +163,7 @@ export class Log {
     assert(entry.index === indexAfter(this.lastIndex), "a new entry has the next index");
     assert(entry.term >= this.lastTerm, "terms never decrease along the log");
     this.#entries.push(entry);
+    this.lastIndex = entry.index;
   }
 
   /**
@@ -174,6 +175,7 @@ export class Log {
     assert(from <= this.lastIndex, "truncation removes at least one entry");
     // Packed entries are committed, so all removed entries are in `#entries`.
     this.#entries.length = from - this.base.index - 1 - this.#packed.count;
+    this.lastIndex = indexBefore(from);
     this.#firstUnrecorded = minIndex(this.#firstUnrecorded, from);
     this.truncationCount += 1;
   }
@@ -197,6 +199,7 @@ export class Log {
     this.#entries = [];
     this.#packed.dropOldest(this.#packed.count);
     this.base = { index: base.index, term: base.term };
+    this.lastIndex = base.index;
     this.#baseTime = time;
     this.#firstUnrecorded = indexAfter(base.index);
   }

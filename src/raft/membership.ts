@@ -59,20 +59,16 @@ export class Membership {
   }
 
   get current(): Configuration {
-    return this.#newest.configuration;
+    return this.#history[this.#history.length - 1]!.configuration;
   }
 
   get configurationIndex(): LogIndex {
-    return this.#newest.index;
+    return this.#history[this.#history.length - 1]!.index;
   }
 
   /** The configuration that would be in force if the current one were truncated; null if there is none. */
   get previous(): Configuration | null {
     return this.#history[this.#history.length - 2]?.configuration ?? null;
-  }
-
-  get #newest(): ConfigurationAt {
-    return must(this.#history[this.#history.length - 1], "the history is not empty");
   }
 
   onAppended(entry: Entry): void {

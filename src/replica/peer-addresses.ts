@@ -108,6 +108,7 @@ export class PeerAddresses {
   /** Numeric addresses to which datagrams for the server are sent now. */
   targetsOf(peer: NodeId): readonly Address[] {
     const sources = this.#sources.get(peer) ?? [];
+    if (sources.length === 1 && this.#isRecent(sources[0]!.heardAt)) return [sources[0]!.address];
     if (!sources.some(({ heardAt }) => this.#isRecent(heardAt))) return this.#allOf(peer, sources);
     return sources.filter((source) => this.#isActive(source)).map(({ address }) => address);
   }

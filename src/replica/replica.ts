@@ -21,7 +21,6 @@ import {
   type LogIndex,
   type Millis,
   millis,
-  minTime,
   type NodeId,
   noDeadline,
 } from "../base/ids.ts";
@@ -926,7 +925,8 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   #wakeAt(): Millis {
     const { applier } = this;
     if (applier.applied < this.state.commitIndex && !applier.isLoading) return this.#now;
-    if (this.#facts.some((fact) => fact.needsTurn)) return this.#now;
+    const isLeader = this.state.role.kind === "leader";
+    if (isLeader && this.#facts.some((fact) => fact.needsTurn)) return this.#now;
     if (applier.machine.pacing?.canReclaim() === true) return addMs(this.#now, reclaimMs);
     // While the disk stalls, Raft gets no ticks, so its deadline may be in the past. The server then wakes once per
     // heartbeat interval, and when the fsync completes.
@@ -936,27 +936,19 @@ export class Replica<Machine extends StateMachine = StateMachine> {
         : this.isAsleep
           ? noDeadline
           : nextDeadline(this.state);
-    const probes = minTime(
-      this.#identityHandshake.nextDeadline(),
-      this.isAsleep
-        ? noDeadline
-        : addMs(
-            this.#linkMonitor.nextDeadline(),
-            this.state.settings.idles === true ? periodicSlackMs : 0,
-          ),
-    );
-    const network = minTime(
+    const probeSlackMs = this.state.settings.idles === true ? periodicSlackMs : 0;
+    return Math.min(
+      raft,
+      this.#isStopping ? noDeadline : this.#leaderMonitor.nextDeadline(),
+      this.#isStopping ? noDeadline : this.#plannedStop.nextDeadline(this.#now),
       this.#transport.nextDeadline(),
-      minTime(probes, this.#limitMonitor.nextDeadline()),
-    );
-    const machine = minTime(
+      this.#identityHandshake.nextDeadline(),
+      this.isAsleep ? noDeadline : this.#linkMonitor.nextDeadline() + probeSlackMs,
+      this.#limitMonitor.nextDeadline(),
+      this.persister.nextDeadline(),
+      this.snapshots.nextDeadline(this.#now),
       (applier.isSettled ? this.#service?.nextDeadline() : undefined) ?? noDeadline,
       this.#timerProposer.nextDeadline(),
-    );
-    const disk = minTime(this.persister.nextDeadline(), this.snapshots.nextDeadline(this.#now));
-    const failover = this.#isStopping
-      ? noDeadline
-      : minTime(this.#leaderMonitor.nextDeadline(), this.#plannedStop.nextDeadline(this.#now));
-    return minTime(minTime(minTime(raft, failover), network), minTime(disk, machine));
+    ) as Millis;
   }
 }

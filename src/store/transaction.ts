@@ -87,7 +87,7 @@ export function applyTransaction(
   if (reply.kind === "txn-refused" || !view.hasWritten) return reply;
   view.rangeKeysMax = Number.POSITIVE_INFINITY;
   updateQueues(view);
-  const attached = attachedKeys(view.writes);
+  const attached = view.hasLease ? attachedKeys(view.writes) : noAttachedKeys;
   for (const [id, keys] of attached) {
     // A new lease has room for the keys of any transaction.
     const lease = store.leases.byId.get(id);
@@ -98,7 +98,7 @@ export function applyTransaction(
     ? (refuseAdmissions(store, view.admissions) ?? refuseWrites(store, view.writes))
     : null;
   if (full !== null) return full;
-  if (!leases.prepare(attached)) return { kind: "lease-limit", of: "leases" };
+  if (view.hasLease && !leases.prepare(attached)) return { kind: "lease-limit", of: "leases" };
   commit(store, view);
   return reply;
 }
@@ -112,8 +112,9 @@ class TransactionView implements QueueView {
   readonly writes = new Map<string, StoredValue | null>();
   /** Those of the steps "admit". */
   readonly admissions = new Map<string, KeyWrite>();
-  /** Written keys that do not exist in the store. */
-  readonly #newKeys = new OrderedKeys();
+  /** Written keys that do not exist in the store. They are sorted when a range is first read. */
+  readonly #unorderedNewKeys: string[] = [];
+  #orderedNewKeys: OrderedKeys | null = null;
   /** The keys that `writes` deletes, in order. Only `countBelow` needs them, and creates the set. */
   #deletedKeys: OrderedKeys | null = null;
   readonly #jobKeys: string[] = [];
@@ -122,6 +123,7 @@ class TransactionView implements QueueView {
   level = 0;
   hasWritten = false;
   hasPut = false;
+  hasLease = false;
   /** The limit for `#rangeKeys`. */
   rangeKeysMax: number;
   /** Number of keys that were visited in ranges. */
@@ -149,6 +151,13 @@ class TransactionView implements QueueView {
 
   get writeRevision(): Revision {
     return nextRevision(this.#keys.revision);
+  }
+
+  get #newKeys(): OrderedKeys {
+    if (this.#orderedNewKeys !== null) return this.#orderedNewKeys;
+    this.#orderedNewKeys = new OrderedKeys();
+    for (const key of this.#unorderedNewKeys) this.#orderedNewKeys.add(key);
+    return this.#orderedNewKeys;
   }
 
   peek(key: string): StoredValue | undefined {
@@ -198,14 +207,16 @@ class TransactionView implements QueueView {
   put(key: string, value: Uint8Array, lease: LeaseId, expiresAt?: number): void {
     if (this.#deletedKeys !== null && this.writes.get(key) === null) this.#deletedKeys.remove(key);
     const stored = this.#keys.peek(key);
-    if (stored === undefined && !this.writes.has(key)) this.#newKeys.add(key);
+    if (stored === undefined && !this.writes.has(key)) {
+      if (this.#orderedNewKeys === null) this.#unorderedNewKeys.push(key);
+      else this.#orderedNewKeys.add(key);
+    }
     const revision = this.writeRevision;
     const { created, version } = stored ?? { created: revision, version: 0 };
     const written = { value, revision, created, version: nextVersion(version), lease };
-    this.writes.set(
-      key,
-      withExpiry(withLeaseTag(written, this.#leases.byId.get(lease)?.tag), expiresAt),
-    );
+    const tag = lease === noLease ? undefined : this.#leases.byId.get(lease)?.tag;
+    this.writes.set(key, withExpiry(withLeaseTag(written, tag), expiresAt));
+    this.hasLease ||= lease !== noLease;
     this.hasPut = true;
     this.#onChanged(key);
   }
@@ -237,7 +248,8 @@ function runBranch(
   { branch, operations }: SelectedBranch,
 ): Transacted | Refused {
   const replies: TxnOperationReply[] = [];
-  for (const [operationIndex, operation] of operations.entries()) {
+  for (let operationIndex = 0; operationIndex < operations.length; operationIndex++) {
+    const operation = operations[operationIndex]!;
     if (operation.kind === "selected") {
       const reply = runBranch(leases, view, operation);
       if (reply.kind === "txn-refused") return { ...reply, operationIndex };
@@ -376,6 +388,8 @@ function changeBytes({ writes, limits }: TransactionView): number {
   for (const [key, write] of writes) bytes += key.length + (write?.value.length ?? 0);
   return bytes;
 }
+
+const noAttachedKeys: ReadonlyMap<LeaseId, readonly string[]> = new Map();
 
 function attachedKeys(writes: Writes): ReadonlyMap<LeaseId, readonly string[]> {
   const attached = new Map<LeaseId, string[]>();

@@ -414,7 +414,7 @@ export class SnapshotManager {
     const writeAt = this.#writer?.nextDeadline() ?? noDeadline;
     const cleanupAt = this.#isCleanupDue ? now : this.#cleanupAt;
     const sendAt = this.senders.nextDeadline();
-    return minTime(minTime(writeAt, cleanupAt), minTime(sendAt, this.#shrinkDetector.dueAt));
+    return Math.min(writeAt, cleanupAt, sendAt, this.#shrinkDetector.dueAt) as Millis;
   }
 
   get #stateBytes(): number {

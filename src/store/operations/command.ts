@@ -227,7 +227,7 @@ export const isReadOperation = (operation: Operation): operation is ReadOperatio
 /** False for reads, and for transactions that only read in all branches. They can be repeated safely. */
 export const canChangeStore = (operation: Operation): boolean =>
   operation.kind === "txn"
-    ? [...operation.success, ...operation.failure].some(canChangeStore)
+    ? operation.success.some(canChangeStore) || operation.failure.some(canChangeStore)
     : !isReadOperation(operation) && operation.kind !== "abort";
 
 /** Renewals, revocations and deletes, also in a transaction that writes nothing else. */

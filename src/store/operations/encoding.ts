@@ -249,8 +249,7 @@ export const operationSchema: Schema<Operation> = union({
   },
   (decoded) => {
     if (decoded.kind === "schedule-3" || decoded.kind === "take-3") {
-      const given = Object.entries(decoded).filter(([, field]) => field !== null);
-      const step = { ...Object.fromEntries(given), kind: decoded.kind.slice(0, -2) } as TimedStep;
+      const step = withoutNulls(decoded, decoded.kind === "take-3" ? "take" : "schedule");
       // Otherwise a command of level 2 would have bytes that its releases cannot decode.
       return hasThirdLevelField(step) && validateOperation(step) === null ? step : undefined;
     }
@@ -263,6 +262,13 @@ export const operationSchema: Schema<Operation> = union({
     return validateOperation(operation) === null ? operation : undefined;
   },
 );
+
+function withoutNulls(fields: Record<string, unknown>, kind: TimedStep["kind"]): TimedStep {
+  const step: Record<string, unknown> = { kind };
+  for (const name in fields)
+    if (name !== "kind" && fields[name] !== null) step[name] = fields[name];
+  return step as TimedStep;
+}
 
 const areAscending = (ids: readonly number[]): boolean =>
   ids.every((id, at) => at === 0 || id > ids[at - 1]!);

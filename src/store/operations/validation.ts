@@ -183,12 +183,18 @@ export function validateOperation(
 function validateTimedStep(step: TimedStep, limits: StoreLimits): InvalidOperationReason | null {
   const { keys, prefixes } = keysOfTimedStep(step);
   if (keys.includes("")) return "key-empty";
-  if (keys.some((key) => key.length > limits.keyBytesMax)) return "key-too-long";
   const arrivalMax = hasFourthLevelField(step) ? groupedArrivalBytesMax : arrivalBytesMax;
   const restBytes = stampBytesMax + (hasThirdLevelField(step) ? arrivalMax : 0);
-  if (prefixes.some((prefix) => prefix.length + restBytes > limits.keyBytesMax))
-    return "key-too-long";
-  if (payloadBytes(step, limits) > limits.requestBytesMax) return "request-too-large";
+  let bytes = step.kind === "schedule" ? step.value.length : 0;
+  for (const { length } of keys) {
+    if (length > limits.keyBytesMax) return "key-too-long";
+    bytes += length;
+  }
+  for (const { length } of prefixes) {
+    if (length + restBytes > limits.keyBytesMax) return "key-too-long";
+    bytes += length;
+  }
+  if (bytes > limits.requestBytesMax) return "request-too-large";
   if (step.kind === "admit") {
     const isValid = [step.limit, step.cost].every((count) => isUint48(count) && count >= 1);
     return isValid ? validateTtl(step.windowMs, limits) : "count-out-of-range";
@@ -227,11 +233,20 @@ const isEncodable = <Value>(schema: Schema<Value>, value: Value): boolean =>
 type Transaction = Extract<Operation, { kind: "txn" }>;
 type Part = Compare | TxnOperation;
 
+/** The step of a transaction that has nothing else, as `add` of a queue sends it. */
+function loneStepOf({ compare, success, failure }: Transaction): TxnOperation | null {
+  const isUnconditional = compare.kind === "and" && compare.operands.length === 0;
+  return isUnconditional && success.length === 1 && failure.length === 0 ? success[0]! : null;
+}
+
 /** The limits apply to the transaction with all nested ones. */
 function validateTransaction(
   transaction: Transaction,
   limits: StoreLimits,
 ): InvalidOperationReason | null {
+  const step = loneStepOf(transaction);
+  // Such a step checks the size of the request itself.
+  if (step !== null && isTimedStep(step)) return validateTimedStep(step, limits);
   const comparisons: Compare[] = [];
   const operations: TxnOperation[] = [];
   // Both return false at the limit of the depth, so deep nesting cannot overflow the stack.

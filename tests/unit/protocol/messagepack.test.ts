@@ -1,10 +1,13 @@
 /** The encoder of frequent messages writes what the library writes, and malformed bytes do not reach the library. */
 import { expect, test } from "bun:test";
+import { Packr } from "msgpackr";
 import { fromHex, toBinaryString } from "../../../src/base/bytes.ts";
 import { packer, packValue, unpacker, unpackValue } from "../../../src/protocol/messagepack.ts";
 import { encodeCommand } from "../../../src/store/operations/encoding.ts";
 import { fc } from "../../harness/properties.ts";
 import { put } from "./samples.ts";
+
+const library = new Packr({ useRecords: false, moreTypes: false });
 
 const bytes = (hex: string): Uint8Array => fromHex(hex.replaceAll(" ", ""))!;
 
@@ -68,6 +71,41 @@ const number = fc.oneof(
   fc.integer({ min: 0, max: 2 ** 48 - 1 }),
 );
 
+test("every kind of value has the bytes that the library writes, and is read back", () => {
+  const { value } = fc.letrec((self) => ({
+    value: fc.oneof(
+      { maxDepth: 3 },
+      number,
+      fc.integer(),
+      fc.constantFrom(null, true, false, -1, -32, -33, -128, -129, -32_769, -(2 ** 40), 1.5),
+      fc.string({ unit: "grapheme", maxLength: 40 }),
+      fc.constantFrom(0, 31, 32, 255, 256, 65_536).map((length) => "a".repeat(length)),
+      fc.constantFrom(0, 255, 256, 65_536).map((length) => new Uint8Array(length).fill(7)),
+      fc.array(self("value"), { maxLength: 17, size: "max" }),
+    ),
+  }));
+  fc.assert(
+    fc.property(value, (some) => {
+      const packed = packValue(some);
+      expect(packed).toEqual(new Uint8Array(library.pack(some)));
+      expect(unpackValue(packed)).toEqual(some);
+    }),
+    { numRuns: 500 },
+  );
+});
+
+test("arrays are read up to a depth of 300", () => {
+  const nested = (depth: number): unknown => unpackValue(bytes(`${"91".repeat(depth)}00`));
+  expect([nested(300) !== undefined, nested(301)]).toEqual([true, undefined]);
+});
+
+test("a value can be encoded while a body is being written", () => {
+  packer.begin();
+  packer.array(2, [1]);
+  packer.binary(packValue([2]));
+  expect(packer.toBytes()).toEqual(bytes("92 01 c4 02 91 02"));
+});
+
 test("the packer writes the same bytes as the library, and the unpacker reads them", () => {
   const numbers = fc.array(number, { maxLength: 20 });
   const lengths = fc.constantFrom(0, 1, 31, 32, 255, 256, 65_535, 65_536);
@@ -118,7 +156,13 @@ test.each([
   "91 dc 0000",
   "c5 0000",
   "db 00000000",
+  "cc 01",
   "cd 0001",
+  "ce 00000001",
+  "d0 80",
+  "d1 8000",
+  "d9 01 61",
+  "da 0001 61",
   "d2 00000001",
   "cb 41f0000000000000",
 ])("the value %s is read as the last element of a batch, and no part of it is", (hex) => {
