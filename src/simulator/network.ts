@@ -64,6 +64,9 @@ export type DropRule = (
 /** Maximum payload of UDP over IPv4. Larger datagrams are not sent. */
 const datagramBytesMax = 65_507;
 
+/** Linux sends another machine this many refusals at once, and then one in each interval. */
+const refusalLimit = { burst: 6, intervalMs: 1000 } as const;
+
 type Socket = {
   isOpen: boolean;
   readonly onDatagram: OnDatagram;
@@ -77,6 +80,8 @@ export class SimNetwork {
   readonly rules = new Set<DropRule>();
   /** Whether the sockets that are opened from now on can probe a port. */
   reportsClosedPorts = false;
+  /** Names the machine of an address. Refusals between two machines are limited. */
+  machineOf: (address: string) => string = () => "";
   /** The probes that one of these rules matches are refused, although a process may listen. */
   readonly forgeries = new Set<DropRule>();
   /** By name in the coverage report. */
@@ -89,6 +94,8 @@ export class SimNetwork {
   };
   readonly #clock: Clock;
   readonly #sockets = new Map<string, Socket>();
+  /** For each pair of machines, the time at which the whole burst of refusals is allowed again. */
+  readonly #refusalsFreeAt = new Map<string, number>();
   /** Numbers the datagrams. The time cannot tell whether one was sent before `dropInFlight` in the same instant. */
   #scheduledCount = 0;
   /** Datagrams whose number is below `sentBefore` and that match `isLost` are not delivered. */
@@ -172,8 +179,21 @@ export class SimNetwork {
       return void this.#clock.scheduleAt(millis(this.#clock.now() + 1), onRefused);
     }
     pass(link, () => {
-      if (!this.#sockets.has(target)) pass({ from: target, to: prober }, onRefused);
+      if (this.#sockets.has(target) || !this.#takeRefusal(link)) return;
+      pass({ from: target, to: prober }, onRefused);
     });
+  }
+
+  /** Called for every datagram that reaches a closed port. Returns whether it is refused. */
+  #takeRefusal({ from, to }: Pick<SentDatagram, "from" | "to">): boolean {
+    if (this.machineOf(from) === this.machineOf(to)) return true;
+    const machines = `${this.machineOf(from)} ${this.machineOf(to)}`;
+    const { burst, intervalMs } = refusalLimit;
+    const now = this.#clock.now();
+    const freeAt = Math.max(now, this.#refusalsFreeAt.get(machines) ?? now) + intervalMs;
+    if (freeAt > now + burst * intervalMs) return false;
+    this.#refusalsFreeAt.set(machines, freeAt);
+    return true;
   }
 
   #schedule(
@@ -187,7 +207,8 @@ export class SimNetwork {
     if (isDuplicate) this.counts.duplicated += 1;
     this.#clock.scheduleAt(due, () => {
       const socket = this.#sockets.get(sent.to);
-      if (socket === undefined || this.#isDropped(sent, number, due)) return;
+      if (this.#isDropped(sent, number, due)) return;
+      if (socket === undefined) return void this.#takeRefusal(sent);
       if (socket !== socketWhenSent) {
         this.counts["delivered-after-restart"] += 1;
         if (isDuplicate) this.counts["duplicates-after-restart"] += 1;

@@ -14,8 +14,8 @@ const put = {
 };
 
 /** A cluster with a leader, and a client that has written to it. */
-function start({ seed = 1, servers = 3, reportsClosedPorts = true, before = () => {} } = {}) {
-  const cluster = new SimCluster({ seed, servers });
+function start({ seed = 1, servers = 3, reportsClosedPorts = true, before = () => {}, host } = {}) {
+  const cluster = new SimCluster({ seed, servers, host });
   cluster.network.reportsClosedPorts = reportsClosedPorts;
   before(cluster);
   cluster.start();
@@ -170,6 +170,76 @@ describe("a killed leader", () => {
       leader().kill();
       expect(write()).toBeGreaterThan(electionMsMin - heartbeatMs);
     }
+  });
+});
+
+describe("between machines, which limit their refusals", () => {
+  /** Each follower shares its machine with a client that writes at this interval. */
+  function startBusy(everyMs: number, host = "10.0.0.1") {
+    const world = start({ host });
+    const { cluster } = world;
+    const machines = new Map<string, string>();
+    cluster.network.machineOf = (address) => machines.get(address) ?? address;
+    for (const { id } of world.followers()) {
+      const client = cluster.client();
+      machines.set(`${host}:${client.address.port}`, cluster.addressName(id));
+      const write = (): void => {
+        client.submit(put);
+        cluster.clock.after(everyMs, write);
+      };
+      cluster.clock.after(id, write);
+    }
+    cluster.clock.advance(Math.max(250, 20 * everyMs));
+    return world;
+  }
+
+  /** Stalls the leader, and returns when a follower probes it, in ms after its last message. */
+  function probeTimes({ cluster, leader, followers }): number[] {
+    const [stalled, [{ id, replica, localClock }]] = [leader(), followers()];
+    const times: number[] = [];
+    cluster.network.forgeries.add(({ from }) => {
+      const silentMs = localClock.now() - replica.state.lastLeaderContactAt;
+      if (from === cluster.addressName(id)) times.push(Math.round(silentMs));
+      return false;
+    });
+    stalled.pause();
+    cluster.clock.advance(4 * heartbeatMs);
+    return times.filter((ms) => ms < 4 * heartbeatMs);
+  }
+
+  test.each([5, 14])(
+    "a killed leader is replaced as soon, although clients write to it every %i ms",
+    (everyMs) => {
+      const { cluster, leader } = startBusy(everyMs);
+      leader().kill();
+      expect(cluster.runUntil(() => cluster.leaders().length > 0, 2.5 * heartbeatMs)).toBe(true);
+    },
+  );
+
+  test("the network refuses six datagrams at once, and then one per second", () => {
+    const { clock, network } = new SimCluster({ seed: 1, servers: 1 });
+    network.reportsClosedPorts = true;
+    network.machineOf = (address) => address;
+    const closed = { host: "10.0.0.2", port: 1 };
+    const refusedAt: number[] = [];
+    const startedAt = clock.now();
+    const onRefused = () => refusedAt.push(clock.now() - startedAt);
+    const socket = network.open({ host: "10.0.0.1", port: 1 }, () => {}, onRefused);
+    socket.send([1, 2, 3, 4].map(() => ({ to: closed, bytes: new Uint8Array(1) })));
+    for (let probe = 0; probe < 10; probe++) {
+      socket.probePort(closed);
+      clock.advance(250);
+    }
+    expect(refusedAt).toEqual([2, 252, 1002, 2002]);
+  });
+
+  test("a busy leader is probed at its pace until its heartbeat is overdue", () => {
+    expect(probeTimes(startBusy(30))).toEqual([27, 34, 41, 48, 55, 62, 69, 76, 83, 90, 150, 210]);
+  });
+
+  test("a leader that is not busy, or on loopback, is probed only when its heartbeat is overdue", () => {
+    expect(probeTimes(startBusy(200))).toEqual([90, 150, 210]);
+    expect(probeTimes(startBusy(14, "127.0.0.1"))).toEqual([90, 150, 210]);
   });
 });
 

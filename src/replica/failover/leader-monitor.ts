@@ -5,12 +5,17 @@
  *
  * A firewall can refuse probes, and anyone can forge a refusal. So each new leader is also probed at once. If a leader sends a
  * message after a refusal, no further refusal counts in its term.
+ *
+ * Linux sends another machine six refusals, and then one per second. Requests of clients on the
+ * follower's machine use them up long before a heartbeat is overdue. These requests also make the
+ * leader send messages, so the follower probes as soon as the leader's usual pace stops.
  */
-import { type Address, addressesEqual } from "../../base/address.ts";
+import { type Address, addressesEqual, isLoopback } from "../../base/address.ts";
 import {
   addMs,
   distantPast,
   type Millis,
+  millis,
   type NodeId,
   noDeadline,
   type Term,
@@ -20,9 +25,15 @@ import { knownLeader, type RaftState } from "../../raft/state.ts";
 import type { Counters } from "../counters.ts";
 
 export const failoverTiming = {
-  /** The leader's port is probed after this many heartbeat intervals without a message. */
-  overdueHeartbeats: 1.5,
-  /** Requests wait this long for the next leader. That is less than the shortest response timeout of a client. */
+  /** A message of the leader is overdue after this many of its intervals. */
+  overdueIntervals: 1.5,
+  /** A leader is busy if it sends more than this many messages in a heartbeat interval. */
+  busyMessages: 3,
+  /** Weight of the newest interval between two messages in their moving average. */
+  smoothing: 1 / 8,
+  /** Minimum time between a probe of a busy leader and the message or probe before it. */
+  probeMsMin: 2,
+  /** Requests wait this long for the next leader. Clients time out later. */
   holdMs: 80,
 } as const;
 
@@ -41,6 +52,9 @@ type Port = {
   probedAt: Millis;
   refusedAt: Millis | null;
   isTrusted: boolean;
+  /** Time of the leader's last message, and the average time between its messages. */
+  heardAt: Millis;
+  intervalMs: number;
 };
 
 export class LeaderMonitor {
@@ -65,31 +79,58 @@ export class LeaderMonitor {
     this.#wakeAt = now < this.#holdUntil ? this.#holdUntil : noDeadline;
     if (role.kind !== "follower" || role.leader === null) return;
     if (probePort === undefined || !settings.preVote) return;
+    const { heartbeatMs, electionMsMin } = settings.timing;
     if (this.#port?.term !== term) {
-      this.#port = { term, address: null, probedAt: distantPast, refusedAt: null, isTrusted: true };
+      this.#port = {
+        term,
+        address: null,
+        probedAt: distantPast,
+        refusedAt: null,
+        isTrusted: true,
+        heardAt,
+        intervalMs: heartbeatMs,
+      };
       this.#probe(now, this.#port, role.leader);
     }
     const port = this.#port;
+    if (heardAt > port.heardAt) {
+      const intervalMs = Math.min(heardAt - port.heardAt, heartbeatMs);
+      port.intervalMs += (intervalMs - port.intervalMs) * failoverTiming.smoothing;
+      port.heardAt = heardAt;
+    }
     if (port.isTrusted && port.refusedAt !== null && heardAt > port.refusedAt) {
       port.isTrusted = false;
       counters.add("refusals-disproved");
     }
-    const { heartbeatMs, electionMsMin } = settings.timing;
     if (!port.isTrusted || now >= addMs(heardAt, electionMsMin)) return;
     const overdueAt = addMs(
       heardAt,
-      failoverTiming.overdueHeartbeats * heartbeatMs + state.leaderSlackMs,
+      failoverTiming.overdueIntervals * heartbeatMs + state.leaderSlackMs,
     );
-    if (now < overdueAt) this.#wakeAt = overdueAt;
-    else if (port.refusedAt === null) {
-      if (now >= addMs(port.probedAt, heartbeatMs)) this.#probe(now, port, role.leader);
-      this.#wakeAt = addMs(port.probedAt, heartbeatMs);
+    if (port.refusedAt === null) {
+      if (now >= this.#nextProbeAt(port, overdueAt)) this.#probe(now, port, role.leader);
+      this.#wakeAt = this.#nextProbeAt(port, overdueAt);
+    } else if (now < overdueAt) {
+      this.#wakeAt = overdueAt;
     } else {
       counters.add("leader-ports-closed");
       this.#holdUntil = addMs(now, failoverTiming.holdMs);
       this.#wakeAt = this.#holdUntil;
       this.#options.step(state, now, { kind: "leader-port-closed" });
     }
+  }
+
+  /** `overdueAt` is the time at which the leader's heartbeat is overdue. */
+  #nextProbeAt({ address, heardAt, probedAt, intervalMs }: Port, overdueAt: Millis): Millis {
+    const { heartbeatMs } = this.#options.state.settings.timing;
+    const { overdueIntervals, busyMessages, probeMsMin } = failoverTiming;
+    if (probedAt >= overdueAt) return addMs(probedAt, heartbeatMs);
+    const isLimited = address !== null && !isLoopback(address.host);
+    if (!isLimited || intervalMs * busyMessages >= heartbeatMs) return overdueAt;
+    // The port stays open while the kernel frees the memory of the process, so probes are repeated.
+    const firstAt = heardAt + Math.max(overdueIntervals * intervalMs, probeMsMin);
+    const againAt = probedAt + Math.max(intervalMs / 2, probeMsMin);
+    return millis(Math.ceil(Math.max(firstAt, againAt)));
   }
 
   #probe(now: Millis, port: Port, leader: NodeId): void {
