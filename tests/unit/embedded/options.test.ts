@@ -5,8 +5,8 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { formatAddress } from "../../../src/base/address.ts";
 import { defaultMemoryBytes, toNodeConfig } from "../../../src/embedded/config.ts";
-import { withOptionNames } from "../../../src/embedded/errors.ts";
-import { type OpenOptions, toSettings } from "../../../src/embedded/options.ts";
+import { toBoatError, withOptionNames } from "../../../src/embedded/errors.ts";
+import { type OpenOptions, resolveLocation, toSettings } from "../../../src/embedded/options.ts";
 import { replyError } from "../../../src/library/errors.ts";
 import { budgetsFor } from "../../../src/node/budgets.ts";
 import { ensureSecretFile } from "../../../src/platform/secret-file.ts";
@@ -48,7 +48,7 @@ test.each([
   [{ listen: "0.0.0.0:7101", secretFile }, "pass its address as `advertise`"],
   [{ secretFile: join(folder, "missing") }, "cannot be read"],
   [{ electionMs: 100 }, "too short"],
-])("%j is refused", (options, message) => {
+])("case %# is refused", (options, message) => {
   expect(() => configOf(options)).toThrow(message);
 });
 
@@ -59,7 +59,7 @@ test.each([
   [{ id: 3, peers, insecure: true }, "127.0.0.1:7103"],
   [{ id: 2, peers, secretFile, listen: "[::]:9" }, "[::]:9"],
   [{ advertise: "a:7101", secretFile }, "[::]:7101"],
-])("with %j, the node binds to %s", (options, address) => {
+])("in case %#, the node binds to its address", (options, address) => {
   expect(formatAddress(configOf(options).listen)).toBe(address);
 });
 
@@ -119,4 +119,146 @@ test("errors name options instead of flags, and leave paths alone", () => {
   expect(
     withOptionNames("--peers is wrong in /a/--data: pass --cluster-id 0a or --data FOLDER"),
   ).toBe("`peers` is wrong in /a/--data: pass `clusterId` 0a or `data`");
+});
+
+function refusalOf(options: object): string {
+  try {
+    return `accepted for node ${configOf(options).id}`;
+  } catch (error) {
+    const { code, message, reason } = error.details ?? error;
+    return `${code}, ${message}${reason === undefined ? "" : `: ${reason}`}`;
+  }
+}
+
+const anId = "an integer from 1 to 65535";
+
+test.each([
+  ["id", 1.5, anId],
+  ["replaces", 65_536, anId],
+  ["advertise", "a", '"host:port"'],
+  ["join", "a:1,b", '"host:port", or several of them'],
+  ["learner", 1, "true or false"],
+  ["insecure", "yes", "true or false"],
+  ["repair", {}, "true or false"],
+  ["shared", 0, "true or false"],
+  ["restoreIfEmpty", 0, "a boolean"],
+  ["clusterId", "xyz", "12 hex digits"],
+  ["secretFile", "a\0", "a path"],
+  ["backup", "ftp://a", "a folder or s3://BUCKET/PREFIX"],
+  ["backup", "", "a folder or s3://BUCKET/PREFIX"],
+  ["backupKeepMs", 999, "a number of at least 1000"],
+  ["backupKeepMs", "1000", "a number of at least 1000"],
+  ["timeoutMs", "1", "a number"],
+  ["signal", {}, "an AbortSignal"],
+  ["onFailure", 1, "a function"],
+  ["memoryBytes", 2 ** 27 - 1, "an integer from 134217728 to "],
+  ["memoryBytes", 2 ** 27 + 0.5, "an integer from 134217728 to "],
+  ["heartbeatMs", 2 ** 40, "an integer from "],
+  ["electionMs", "1000", "an integer from "],
+])("`%s` is not %j, but %s", (name, value, rule) => {
+  expect(refusalOf({ [name]: value })).toStartWith(
+    `invalid-argument, open: \`${name}\` must be ${rule}`,
+  );
+});
+
+test.each([
+  [{ x: 1 }, "`x` is unknown; the options must be"],
+  [{ restoreIfEmpty: true }, "`restoreIfEmpty` needs `backup`"],
+  [{ backupKeepMs: 1000 }, "`backupKeepMs` needs `backup`"],
+  [{ ...joins, learner: true, replaces: 1 }, "`learner` and `replaces` exclude each other"],
+  [{ insecure: true, secretFile }, "`insecure` and `secretFile` exclude each other"],
+  [{ ...joins, id: undefined }, "`join` needs `id`"],
+  [{ replaces: 1 }, "`replaces` needs `join`"],
+])("combination %# is an invalid argument", (options, rule) => {
+  expect(refusalOf(options)).toStartWith(`invalid-argument, open: ${rule}`);
+});
+
+test("the options reach the node", () => {
+  const tuning = { heartbeatMs: 70, electionMs: 900, memoryBytes: 2 ** 27 };
+  const learner = { ...joins, join: ["a:1, b:2", "c:3"], learner: true, repair: true, ...tuning };
+  expect(configOf({ ...learner, clusterId: "00000000000a" })).toMatchObject({
+    join: {
+      addresses: [{ host: "a" }, { host: "b" }, { host: "c" }],
+      as: "learner",
+      replaces: null,
+    },
+    clusterId: 10,
+    repair: true,
+    heartbeatMs: 70,
+    electionMsMin: 900,
+    memoryBytesMax: 2 ** 27,
+    isEmbedded: true,
+    isMtuFixed: false,
+  });
+  const replacing = { ...joins, listen: undefined, advertise: "10.0.0.4:1", replaces: 2 };
+  expect(configOf({ ...replacing, learner: false })).toMatchObject({
+    join: { as: "voter", replaces: 2 },
+    clusterId: 0,
+    repair: false,
+  });
+  expect(["s3://b/p", "b"].map(resolveLocation)).toEqual(["s3://b/p", join(process.cwd(), "b")]);
+});
+
+test.each([
+  ...Object.entries({
+    data: "data",
+    id: "id",
+    peers: "peers",
+    join: "join",
+    replaces: "replaces",
+    listen: "listen",
+    advertise: "advertise",
+    repair: "repair",
+    "cluster-id": "clusterId",
+    "secret-file": "secretFile",
+    "memory-max": "memoryBytes",
+    election: "electionMs",
+    heartbeat: "heartbeatMs",
+    keep: "backupKeepMs",
+  }).map(([flag, option]) => [`pass --${flag} HOST:PORT.`, `pass \`${option}\`.`]),
+  ...["at", "prefix", "overwrite", "store"].map((flag) => [
+    `(--${flag})`,
+    `(\`rusty-boat cluster restore --${flag}\`)`,
+  ]),
+  ["--follow", "`rusty-boat cluster backup --follow`"],
+  ["--constructor a--id `x --id`", "--constructor a--id `x --id`"],
+  ["run the same command once with --accept-copied-data", "call acceptCopiedData() once"],
+  ["use --listen, or --base-port for a whole cluster", "use `listen`"],
+  ["repeat the command to finish it", "call `open` again to finish it"],
+  ["give the nodes more memory", "raise `memoryBytes`"],
+  ["check the host names in --nodes", "check the host names in `peers` or `join`"],
+  ["use IP addresses: --nodes 10.0.0.1:7101", "use IP addresses"],
+])("for an application, %j reads %j", (text, expected) => {
+  expect(withOptionNames(text)).toBe(expected);
+});
+
+test("the advice of a node names calls and commands that an application has", () => {
+  const suggestions = [
+    "pass --id",
+    { command: "cluster down" },
+    { command: "cluster replace 2" },
+    { purpose: "to go on", command: "cluster restart 2" },
+    { purpose: "to check --data", command: "inspect", dataFiles: ["node1.log"], flags: ["--json"] },
+    { command: "cluster restore", args: ["b"] },
+    { command: "cluster status", flags: ["--data other"] },
+  ];
+  const details = { code: "damaged", message: "cannot start", reason: "see --repair", suggestions };
+  const { message, code, applied } = toBoatError({ kind: "operator", details }, "/d");
+  expect([code, applied, ...message.split("\n")]).toEqual([
+    "damaged",
+    "no",
+    "cannot start: see `repair`",
+    "  - pass `id`",
+    "  - open an empty folder with a new `id`, `join`, and this node's id as `replaces`",
+    "  - to go on: call `open` again",
+    "  - to check `data`: rusty-boat inspect /d/node1.log --json",
+    "  - rusty-boat cluster restore b --data /d",
+    "  - rusty-boat cluster status --data other",
+  ]);
+  expect(toBoatError({ kind: "bug", message: "m", stack: "s" }, "/d")).toMatchObject({
+    message: "m",
+    code: "node-failed",
+    applied: "no",
+    cause: { message: "m", stack: "s" },
+  });
 });

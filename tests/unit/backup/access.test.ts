@@ -1,0 +1,223 @@
+/** What a restore does with users, roles and named keys, for each pair of a backup and a cluster. */
+import { expect, spyOn, test } from "bun:test";
+import { formatAccess, planAccess, writeAccess } from "../../../src/backup/restore/access.ts";
+import { AccessReader, mapInGroups } from "../../../src/backup/saved-access.ts";
+import { formatKeyId } from "../../../src/protocol/encryption.ts";
+
+const access = (fields = {}) => ({
+  isAuthEnabled: false,
+  isComplete: true,
+  roles: [],
+  users: [],
+  keys: [],
+  ...fields,
+});
+const user = (name, fields = {}) => ({ name, roles: [], passwordHash: "h", ...fields });
+const key = (name, id = 1, fields = {}) => ({
+  name,
+  grants: [],
+  key: { id, secret: 1 },
+  ...fields,
+});
+const role = (name, ...keys) => ({
+  name,
+  permissions: keys.map((key) => ({ access: "read", key, rangeEnd: "" })),
+});
+
+/** `changes` has one line for each change, in the order of the groups. */
+async function plan(saved, current, { relation = "blank", lacks = "", secrets = [] } = {}) {
+  using _read = spyOn(AccessReader.prototype, "read").mockResolvedValue(current);
+  const destination = {
+    connection: { supports: (feature) => feature !== lacks },
+    source: { statuses: async () => [{ secrets }] },
+  };
+  const planned = await planAccess(destination, saved, relation);
+  const changes = planned.groups.flat().map((outer) => {
+    const { kind, name, role, key, permission, passwordHash } = outer.change ?? outer;
+    const words = [kind, name, role, key?.id ?? key, permission?.key, passwordHash];
+    return [...words, outer.quotaBytes].filter((word) => word !== undefined).join(" ");
+  });
+  return { changes, warnings: planned.warnings, restored: planned.restored };
+}
+
+const saved = access({
+  roles: [role("kept", "a", "b"), role("new", "n")],
+  users: [
+    user("same", { roles: ["kept"] }),
+    user("changed", { roles: ["new"], passwordHash: "old" }),
+    user("added", { roles: ["kept"] }),
+  ],
+  keys: [key("same-key"), key("reissued", 2), key("limited", 3, { quotaBytes: 9 })],
+});
+const current = access({
+  isAuthEnabled: true,
+  roles: [role("kept", "b", "c"), role("extra")],
+  users: [user("same", { roles: ["kept"] }), user("changed", { roles: ["kept"] }), user("extra")],
+  keys: [key("same-key"), key("reissued", 7), key("extra-key")],
+});
+const toSaved = [
+  "revoke-permission kept c",
+  "revoke-role changed kept",
+  "add-role new",
+  "change-password changed old",
+  "add-user added h",
+  "grant-permission kept a",
+  "grant-permission new n",
+  "grant-role changed new",
+  "grant-role added kept",
+];
+
+test("a blank store gets exactly the saved users and keys, removals first", async () => {
+  expect(await plan(saved, current)).toEqual({
+    changes: [
+      "revoke-key reissued",
+      "revoke-key extra-key",
+      "disable-auth",
+      "delete-user extra",
+      ...toSaved.toSpliced(2, 0, "delete-role extra"),
+      "create-key reissued 2",
+      "create-key limited 3 9",
+    ],
+    warnings: [],
+    restored: { users: 3, roles: 2, namedKeys: 3, isAuthEnabled: false },
+  });
+  expect(formatAccess({ users: 1, roles: 2, namedKeys: 3 })).toBe(
+    "1 user, 2 roles and 3 named keys",
+  );
+});
+
+test("a store with users but without keys keeps what it has besides, and says so", async () => {
+  expect(await plan(saved, current, { relation: "new" })).toMatchObject({
+    changes: [...toSaved, "create-key limited 3 9"],
+    warnings: [
+      'not restored, because the cluster has given the name to another user or key: "reissued"',
+      'users and named keys that are not in the backup, and stay: "extra", "extra-key"',
+    ],
+  });
+});
+
+test("a name stays with the user or the key that has it", async () => {
+  const both = access({ users: [user("a")], keys: [key("b")] });
+  const swapped = access({ users: [user("b")], keys: [key("a")] });
+  expect(await plan(both, swapped, { relation: "new" })).toMatchObject({
+    changes: [],
+    warnings: [expect.stringMatching(/another user or key: "a", "b"$/)],
+  });
+  expect((await plan(both, swapped)).changes).toEqual([
+    "revoke-key a",
+    "delete-user b",
+    "add-user a h",
+    "create-key b 1",
+  ]);
+});
+
+test("authentication is enabled after the users, and stays enabled", async () => {
+  const guarded = access({ isAuthEnabled: true, users: [user("root")] });
+  expect((await plan(guarded, access())).changes).toEqual(["add-user root h", "enable-auth"]);
+  expect((await plan(guarded, guarded)).changes).toEqual(["enable-auth"]);
+  expect(await plan(access(), access({ users: [user("a")] }))).toEqual({
+    changes: ["delete-user a"],
+    warnings: [],
+    restored: null,
+  });
+});
+
+test("what is restored in part is named, at most five names of each kind", async () => {
+  const lost = [..."abcde"].map((name) => user(name, { isPasswordLost: true, passwordHash: "" }));
+  const keys = [key("q", 1, { quotaBytes: 9 }), ...[..."vwxyz"].map((name) => key(name))];
+  const options = { lacks: "key-quotas", secrets: [formatKeyId({ id: 2 })] };
+  const { changes, warnings } = await plan(
+    access({ users: lost, keys }),
+    access({ users: [user("a")] }),
+    options,
+  );
+  expect(changes).toContain("create-key q 1");
+  expect(changes.join()).not.toContain("change-password");
+  expect(warnings).toEqual([
+    'named keys that are restored without their quota, which needs feature level 3: "q"',
+    expect.stringMatching(
+      /^named keys of another secret, .*: "q", "v", "w", "x", "y", and 1 more$/,
+    ),
+    expect.stringMatching(/^users whose passwords must be set again, .*: "a", "b", "c", "d", "e"$/),
+  ]);
+  const sameSecret = { secrets: [formatKeyId({ id: 1 })] };
+  expect((await plan(access({ keys }), access(), sameSecret)).warnings).toEqual([]);
+});
+
+const one = access({ users: [user("a")] });
+const guarded = { ...one, isAuthEnabled: true };
+const notRestored = "1 user, 0 roles and 0 named keys of the backup are not restored";
+const opened = expect.stringMatching(/^authentication of etcd's API was on, and is now off/);
+const unread = access({ isComplete: false });
+
+test.each([
+  [null, one, "own", []],
+  [null, one, "blank", [expect.stringContaining("its release did not save them")]],
+  [access(), one, "other", []],
+  [one, access(), "own", []],
+  [guarded, guarded, "own", []],
+  [guarded, null, "own", [opened]],
+  [unread, one, "other", [expect.stringContaining("it ran without an operator's key")]],
+  [{ ...unread, isAuthEnabled: true }, one, "blank", [expect.any(String), opened]],
+  [one, null, "blank", [`${notRestored}: that needs feature level 2`]],
+  [one, unread, "blank", [`${notRestored}: that needs an operator's key`]],
+  [guarded, one, "other", [`${notRestored}, because the cluster has its own`, opened]],
+])("nothing is changed in case %#", async (saved, current, relation, warnings) => {
+  expect(await plan(saved, current, { relation })).toEqual({
+    changes: [],
+    warnings,
+    restored: null,
+  });
+});
+
+test.each([
+  [access(), "principals", "that needs feature level 2", { command: "cluster upgrade" }],
+  [
+    unread,
+    "",
+    "that needs an operator's key",
+    "pass the secret of the cluster: --secret-file FILE",
+  ],
+])(
+  "keys are not restored without their authentication (%#)",
+  async (current, lacks, reason, advice) => {
+    const { details } = await plan(guarded, current, { lacks }).catch((error) => error);
+    expect(details).toMatchObject({
+      code: "access-not-restored",
+      message: expect.stringMatching(/^cannot restore the authentication/),
+      reason,
+      suggestions: [advice],
+      effect: "nothing was written",
+    });
+  },
+);
+
+test.each([
+  [{ kind: "create-key" }, { kind: "exists" }, '"create-key": exists'],
+  [
+    { kind: "users", change: { kind: "add-user" } },
+    { kind: "users", answer: { kind: "refused", refusal: "userExists" } },
+    '"add-user": userExists',
+  ],
+])("the refusal of %j ends the restore", async (change, answer, text) => {
+  const destination = { expect: async () => ({ answer }) };
+  const { details } = await writeAccess(destination, { groups: [[change]] }).catch((e) => e);
+  expect(details).toMatchObject({
+    code: "access-not-restored",
+    message: "cannot restore the users and named keys",
+    reason: `the cluster has refused ${text}`,
+    suggestions: [{ purpose: expect.stringContaining("in the way"), command: "cluster key list" }],
+  });
+});
+
+test("at most 64 changes are in flight", async () => {
+  const items = Array.from({ length: 130 }, (_, at) => at);
+  let ended = 0;
+  const endedBefore = await mapInGroups(items, async () => {
+    const before = ended;
+    await null;
+    ended += 1;
+    return before;
+  });
+  expect(endedBefore).toEqual(items.map((at) => at - (at % 64)));
+});

@@ -1,0 +1,76 @@
+/** What a running backup tells its operator. */
+import { expect, test } from "bun:test";
+import { formatEvent, isWarning } from "../../../src/backup/writing/events.ts";
+import {
+  NewStoreError,
+  OlderStoreError,
+  OtherStoreError,
+} from "../../../src/backup/writing/ownership.ts";
+
+const error = { message: "it has failed" };
+const newCopy = "taking a new full copy";
+
+test.each([
+  [
+    { kind: "full", revision: 4, keys: 1, bytes: 2048, path: "b/4.full" },
+    "full copy of revision 4: 1 key, 2 KiB, in b/4.full",
+  ],
+  [{ kind: "following", from: 5 }, "following the changes from revision 5"],
+  [
+    { kind: "gap", from: 5 },
+    `warning: the changes from revision 5 were compacted before they were read; ${newCopy}`,
+  ],
+  [
+    { kind: "lost", restorable: 1 },
+    `warning: files of the backup have gone or are damaged, so nothing after revision 1 can be restored; ${newCopy}`,
+  ],
+  [
+    { kind: "lost", restorable: 0 },
+    `warning: files of the backup have gone or are damaged, so nothing can be restored; ${newCopy}`,
+  ],
+  [
+    { kind: "beside", store: "a", others: ["b", "c"] },
+    "this is store a; the target also has the files of store b, c",
+  ],
+  [{ kind: "access-unreadable" }, expect.stringMatching(/^warning: .* needs an operator's key/)],
+  [{ kind: "removed", files: 2 }, "removed 2 files that --keep no longer needs"],
+  [{ kind: "failed", work: "start", error }, "warning: it has failed; the backup waits"],
+  [{ kind: "failed", work: "full", error }, "warning: it has failed; the backup continues"],
+  [{ kind: "recovered", work: "start" }, "the backup has started"],
+  [{ kind: "recovered", work: "changes" }, "the cluster responds again"],
+  [{ kind: "recovered", work: "store" }, "changes are stored again"],
+  [{ kind: "recovered", work: "list" }, "the target responds again"],
+  [{ kind: "recovered", work: "full" }, "full copies work again"],
+  [{ kind: "recovered", work: "remove" }, "removals work again"],
+  [{ kind: "recovered", work: "access" }, "users and named keys are saved again"],
+])("%j", (event, line) => {
+  expect(`${isWarning(event) ? "warning: " : ""}${formatEvent(event)}`).toEqual(line);
+});
+
+test("a target of another store offers a restore and another target, the likelier one first", () => {
+  const target = { location: "b" };
+  const other = "use an empty folder or prefix for this cluster";
+  const restore = {
+    purpose: "if the cluster has lost its keys, replace all that it has now",
+    command: "cluster restore",
+    args: ["b"],
+    flags: ["--overwrite"],
+  };
+  const shared = {
+    code: "backup-of-other-store",
+    message: "b has the backup of another store",
+    effect: "nothing of this store was added to the backup",
+  };
+  expect(new NewStoreError(target).details).toMatchObject({
+    ...shared,
+    reason: "the cluster now has a new store, which can be restored from there",
+    suggestions: [restore, other],
+  });
+  const older = new OlderStoreError(target, { saved: 9, current: 3 });
+  expect(older).toBeInstanceOf(OtherStoreError);
+  expect(older.details).toMatchObject({
+    ...shared,
+    reason: "the backup has revision 9, and the cluster is at revision 3",
+    suggestions: [other, restore],
+  });
+});

@@ -1,0 +1,208 @@
+/** The decisions of `restoreIfEmpty`, with a store, a target and a restore that the test plays. */
+import { expect, spyOn, test } from "bun:test";
+import { Destination } from "../../../src/backup/destination.ts";
+import * as restoring from "../../../src/backup/restore/restore.ts";
+import { BackupSource } from "../../../src/backup/source.ts";
+import * as stores from "../../../src/backup/stores.ts";
+import { exitCodes, OperatorError } from "../../../src/base/error.ts";
+import { restoreIfEmpty } from "../../../src/embedded/backup/restore-if-empty.ts";
+import * as checks from "../../../src/embedded/backup/store-check.ts";
+import { noIdentity } from "../../../src/store/operations/identity.ts";
+
+const failure = (code: string, exitCode: number = exitCodes.negative) =>
+  new OperatorError({ code, message: "", reason: `it is ${code}`, suggestions: [], exitCode });
+const away = failure("unreachable", exitCodes.unreachable);
+const identity = { ...noIdentity, id: 5 };
+const saved = (id) => ({ isBlank: false, owner: { id, parent: null }, fulls: [] });
+const restored = { revision: 7, timeMs: 0, counts: { added: 2, unchanged: 1 } };
+
+/**
+ * Each look at the store takes `lookMs`, and finds the next of `looks`; the last one stays. A look
+ * has the `keys` and the `revision` of the store, its `lack` of saved data, or an `error`.
+ */
+async function run(looks, { lookMs = 0, restores = [restored], ...options } = {}) {
+  const { hasPeers = false, isInCharge = true, isChecked = false } = options;
+  const { list = async () => [saved(9)], status = { identity, revision: 1 } } = options;
+  let now = 0;
+  let look = {};
+  const seen = { looks: 0, lists: 0, log: [], restoredAt: [] };
+  const node = {
+    access: () => ({}),
+    isInCharge: () => isInCharge,
+    async status() {
+      now += lookMs;
+      look = looks[Math.min(seen.looks++, looks.length - 1)];
+      return status && { ...status, revision: look.revision ?? status.revision };
+    },
+  };
+  const target = {
+    location: "/backup",
+    with: (view) => ({ ...target, ...view }),
+    stores() {
+      seen.lists += 1;
+      return list();
+    },
+  };
+  using _now = spyOn(performance, "now").mockImplementation(() => now);
+  using _identity = spyOn(BackupSource.prototype, "identity").mockImplementation(async () =>
+    look.error ? Promise.reject(look.error) : identity,
+  );
+  using _revision = spyOn(BackupSource.prototype, "currentRevision").mockImplementation(
+    async () => look.revision ?? 1,
+  );
+  using _keys = spyOn(Destination.prototype, "expect").mockImplementation(async ({ limit }) => ({
+    items: (look.keys ?? []).slice(0, limit).map((key) => ({ key })),
+  }));
+  using _lack = spyOn(checks, "findLack").mockImplementation(async () => look.lack ?? null);
+  using _last = spyOn(stores, "lastSuccessor").mockImplementation((all) => all.at(-1));
+  using _restore = spyOn(restoring, "restoreBackup").mockImplementation(async (given) => {
+    seen.restoredAt.push(now);
+    const result = restores.shift();
+    if (result instanceof Error) throw result;
+    return typeof result === "function" ? result(given, (ms) => (now += ms)) : result;
+  });
+  const error = await restoreIfEmpty({
+    node,
+    cluster: 1,
+    hasPeers,
+    folder: "/data",
+    checked: { has: () => isChecked },
+    target,
+    signal: new AbortController().signal,
+    log: ({ level, message }) => seen.log.push(`${level}: ${message}`),
+  }).catch((thrown) => thrown);
+  return { ...seen, error };
+}
+
+const source = `store ${stores.storeWord(9)} in /backup`;
+const result = `is restored from ${source}: 3 keys of revision 7 (1970-01-01T00:00:00.000Z)`;
+const waits = (reason) => `warn: open waits because of \`restoreIfEmpty\`: ${reason}`;
+const used = (keys) => ({ revision: 4, lack: "it lacks something", keys });
+
+test("a restore reports its warnings, its progress every ten seconds, and its result", async () => {
+  function restore({ target, onWarning, onProgress }, pass) {
+    expect(target.store).toBe(9);
+    onWarning("a warning");
+    for (const [ms, bytes] of [
+      [9999, 1],
+      [1, 2],
+      [9999, 3],
+    ]) {
+      pass(ms);
+      onProgress({ stage: "read", bytes, totalBytes: 3 });
+    }
+    return restored;
+  }
+  expect((await run([{}], { restores: [restore] })).log).toEqual([
+    `info: restoring ${source}`,
+    "warn: a warning",
+    "info: read 66% of the backup",
+    `warn: the store was empty, and ${result}`,
+  ]);
+});
+
+test("a store whose keys were all deleted loses its history, and the log says so", async () => {
+  expect((await run([used([])])).log.at(-1)).toBe(
+    `warn: the folder had another store, whose keys were all deleted; its history is dropped, and it ${result}`,
+  );
+});
+
+test.each([
+  [["a", "b", "c"], '"a", "b", "c"'],
+  [["a", "b", "c", "d"], '"a", "b", "c" and more'],
+])("the keys %j of another store are named, and stay", async (keys, named) => {
+  const { error, restoredAt } = await run([used(keys)]);
+  expect(restoredAt).toEqual([]);
+  expect(error.details).toMatchObject({
+    code: "backup-of-other-store",
+    message: "/data lacks the data of the backup in /backup",
+    reason: `it lacks something. A restore would delete the keys in the folder (${named}), so nothing was changed`,
+    suggestions: [
+      expect.stringMatching(/^to restore the backup, stop the programs/),
+      expect.stringContaining("the same `backup` and `restoreIfEmpty`"),
+      expect.stringMatching(/^to keep this store instead/),
+    ],
+  });
+  const { reason } = (await run([{ keys }])).error.details;
+  expect(reason).toStartWith("the folder has a new store. A restore");
+});
+
+test("fewer than 100 locks of another store get 20 s to end", async () => {
+  const locks = (count) => Array.from({ length: count }, (_, at) => `lock/${at}/000000000001`);
+  const held = await run([used(locks(99))], { lookMs: 10_000 });
+  const reason = waits("the folder has another store, whose locks are still held");
+  expect(held).toMatchObject({ looks: 4, log: [reason, reason, reason], lists: 1 });
+  expect(held.error.details.code).toBe("backup-of-other-store");
+  expect((await run([used(locks(100))])).looks).toBe(1);
+  expect((await run([used([...locks(1), "key"])])).looks).toBe(1);
+});
+
+test("an instance that does not lead restores after 15 s without a write", async () => {
+  const looks = [used([]), used([]), { ...used([]), revision: 5 }];
+  const { restoredAt, log } = await run(looks, { lookMs: 7500, isInCharge: false });
+  const waiting = waits("another instance restores the store");
+  expect([restoredAt, log.slice(0, 3)]).toEqual([
+    [45_000],
+    [waiting, waiting, `info: restoring ${source}`],
+  ]);
+});
+
+test.each(["cluster-not-empty", "store-replaced", "outcome-unknown", "outcome-expired"])(
+  "a restore that fails with %s has lost a race, and the target is listed again",
+  async (code) => {
+    const seen = await run([{}, { revision: 4 }], { restores: [failure(code)] });
+    expect(seen).toMatchObject({ error: undefined, lists: 2, restoredAt: [0] });
+  },
+);
+
+test("other errors of the store or of the restore end the wait", async () => {
+  for (const error of [failure("not-permitted"), new RangeError()]) {
+    expect((await run([{ error }])).error).toBe(error);
+    expect((await run([{}], { restores: [error] })).error).toBe(error);
+  }
+});
+
+test("a store that cannot be read is waited for, with the reason", async () => {
+  const looks = [{ error: away }, { error: failure("restore-incomplete") }, { revision: 4 }];
+  expect(await run(looks, { lookMs: 10_000 })).toMatchObject({
+    error: undefined,
+    log: [waits("it is unreachable"), waits("it is restore-incomplete")],
+  });
+});
+
+test.each([
+  ["has files in the target", { identity, revision: 2 }, [saved(5)], true],
+  ["has no backup anywhere", { identity, revision: 2 }, [], true],
+  ["had no id", { identity: { ...identity, unnamedUntil: 2 }, revision: 2 }, [saved(0)], true],
+  [
+    "always had one",
+    { identity: { ...identity, unnamedUntil: 1 }, revision: 2 },
+    [saved(0)],
+    false,
+  ],
+  ["is another one", { identity, revision: 2 }, [saved(9)], false],
+  ["is new", { identity, revision: 1 }, [saved(5)], false],
+  ["is being restored", { identity: { ...identity, restoreMark: "" }, revision: 2 }, [], false],
+  ["does not respond", null, [saved(0)], false],
+])("without a leader, an instance whose store %s", async (_, status, catalogs, opens) => {
+  const stop = new RangeError();
+  const options = { hasPeers: true, status, list: async () => catalogs };
+  const { error } = await run([{ error: away }, { error: stop }], options);
+  expect(error).toBe(opens ? undefined : stop);
+});
+
+test("a target without keys is reported, unless the store was compared with it before", async () => {
+  const list = async () => [{ ...saved(9), isBlank: true }];
+  const log = ["warn: /backup has no backup of any keys, so nothing is restored"];
+  expect((await run([{}], { list, isChecked: true })).log).toEqual(log);
+  expect((await run([{ revision: 2 }], { list })).log).toEqual(log);
+  expect((await run([{ revision: 2 }], { list, isChecked: true })).log).toEqual([]);
+});
+
+test("only a store that was compared before opens without its target", async () => {
+  const error = new Error();
+  const list = () => Promise.reject(error);
+  expect((await run([{ revision: 2 }], { list, isChecked: true })).error).toBeUndefined();
+  expect((await run([{ revision: 2 }], { list })).error).toBe(error);
+  expect((await run([{}], { list, isChecked: true })).error).toBe(error);
+});
