@@ -6,6 +6,7 @@
 import { formatAddress } from "../base/address.ts";
 import { unreachable } from "../base/assert.ts";
 import { formatBytes } from "../base/byte-size.ts";
+import { withDataFlag } from "../base/data-flag.ts";
 import { type ExitCode, exitCodes } from "../base/error.ts";
 import { formatSlowdown, slowdownAdvice } from "../machine/slowdown.ts";
 import {
@@ -77,10 +78,10 @@ export const errorTable = {
   "not-permitted": {
     library: "not-permitted",
     commandLine: "not-permitted",
-    exitCode: notApplied,
+    exitCode: negative,
     advice: "use a key that permits writes",
   },
-  denied: { library: "not-permitted", commandLine: "not-permitted", exitCode: notApplied },
+  denied: { library: "not-permitted", commandLine: "not-permitted", exitCode: negative },
   "level-too-low": {
     library: "level-too-low",
     commandLine: "level-too-low",
@@ -321,12 +322,18 @@ function actualSize(problem: InvalidOperationReason, operation: Operation): numb
   return Math.max(operation.expected.length, operation.value.length);
 }
 
+/** The client of an embedded node adds its folder to a refusal, for the commands in the advice. */
+export type LocatedReply = Reply & { readonly folder?: string };
+
 /** The failure of a request to which the store has given this reply, and not the one that was expected. */
-export function classifyReply(reply: Reply, operation?: Operation): Failure {
+export function classifyReply(reply: LocatedReply, operation?: Operation): Failure {
   const code = "reason" in reply ? reply.reason : reply.kind;
   const rows: Readonly<Record<string, ErrorRow>> = errorTable;
   const row = rows[code] ?? { library: code, commandLine: code, exitCode: negative };
-  const advice = reply.kind === "store-full" ? quotaAdvice[reply.resource] : undefined;
+  let advice =
+    (reply.kind === "store-full" ? quotaAdvice[reply.resource] : undefined) ?? row.advice;
+  if (advice !== undefined && reply.folder !== undefined)
+    advice = withDataFlag(advice, reply.folder);
   return { ...row, ...(advice && { advice }), reason: explainReply(reply, operation) };
 }
 

@@ -134,6 +134,9 @@ type ClusterQuery = Omit<NodeAccess, "cluster"> & {
   readonly clusterId: number;
 };
 
+/** For a node in the result of `queryCluster`: whether it has refused the key of the caller. */
+export const hasDenied = (report: NodeStatusReport): boolean => "isDenied" in report;
+
 /** Asks the nodes and all members that they name. */
 export async function queryCluster(
   cluster: ClusterQuery,
@@ -147,7 +150,10 @@ export async function queryCluster(
   for (let targets = nodes; targets.length > 0; targets = unaskedMembers(reports)) {
     const addresses = targets.map((node) => node.address);
     const results = await query({ nodes: addresses, keys, timeoutMs, machine });
-    const added = targets.map((node, at) => toNodeStatusReport(node, results[at], clusterId));
+    const added = targets.map((node, at) => {
+      const report = toNodeStatusReport(node, results[at], clusterId);
+      return results[at]?.kind === "denied" ? { ...report, isDenied: true } : report;
+    });
     reports = [...reports, ...added];
   }
   return clusterStatus(withoutRepetitions(reports));

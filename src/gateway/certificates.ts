@@ -45,7 +45,7 @@ function readPem(name: string, path: string | undefined): string {
       message: `cannot read the file of ${name}`,
       reason: errorMessage(error),
       suggestions: [`pass a file in PEM format: ${name} FILE`],
-      exitCode: exitCodes.usage,
+      exitCode: exitCodes.environment,
     });
   }
 }

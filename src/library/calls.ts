@@ -2,6 +2,7 @@
 
 import { withDataFlag } from "../base/data-flag.ts";
 import { addMs, type Millis } from "../base/ids.ts";
+import type { LocatedReply } from "../client/failure.ts";
 import type { StorePin } from "../client/known-store.ts";
 import type { NodeAddress } from "../client/nodes.ts";
 import { isAppliedReply, type ReadConsistency, type RequestId } from "../client/request.ts";
@@ -188,7 +189,7 @@ export class Calls {
         if (signal?.aborted === true) return reject(abortError(signal));
         canHaveEffect = !isRead;
         this.client.submit({ operation, consistency, deadline, retryOf, pin }, (result) => {
-          if (result.kind === "committed") resolve(result);
+          if (result.kind === "committed") resolve(this.#locate(result));
           else reject(this.#toError(toFailed(result, operation), isApplied));
         });
       };
@@ -220,6 +221,12 @@ export class Calls {
     });
     await Promise.race([promise, timeout]);
     cancel();
+  }
+
+  #locate(result: Committed): Committed {
+    if (result.reply.kind !== "store-full" || this.#node === null) return result;
+    const reply: LocatedReply = { ...result.reply, folder: this.#node.folder };
+    return { ...result, reply };
   }
 
   /** The commands in the advice reach an embedded node only by its folder. */

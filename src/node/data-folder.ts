@@ -93,7 +93,7 @@ export class FolderClaim {
       this.#supervisorLock ??= must(locks.supervisor, "only the executable supervises")(folder);
     };
     // A running cluster is reported as a whole. The folder of an application gets no new file.
-    if (listFolder(folder).includes("cluster.lock")) lockSupervisor();
+    if (listFolder(folder).includes("cluster.lock.sqlite")) lockSupervisor();
     this.#nodes = nodesToLock(folder, request);
     // A node converts the files of the first release before it serves. NFS can refuse this lock.
     if (purpose !== "serve" && purpose !== "supervise" && locks.firstRelease !== undefined)

@@ -18,6 +18,8 @@ export type CommandLine = {
   readonly only?: ReleaseName | "unreleased";
   /** Default: 0. */
   readonly exit?: number;
+  /** What the releases have exited with, if `exit` is a correction (`correctedExits` of the test). */
+  readonly releasedExit?: number;
   /** On a busy machine, the exit code can be 1 instead. */
   readonly mayBeDegraded?: true;
   readonly stdin?: string;
@@ -154,6 +156,7 @@ const clientSteps: readonly Step[] = [
   fails(2, "client txn '(frobnicate)'"),
   fails(7, "client import missing.jsonl"),
   fails(127, "client lock l -- ./missing"),
+  ...only("unreleased", "client queue add added 1 --id a"),
   "client bench --ops 1100 --keys 2 --clients 8",
   ...only("f6f3598a", "client compact 2"),
 ];
@@ -229,7 +232,7 @@ const fileSteps: readonly Step[] = [
   "inspect {snapshotFile}",
   "inspect {snapshotFile} --summary",
   "inspect {snapshotFile} --verify",
-  fails(2, "inspect missing.log"),
+  { line: "inspect missing.log", exit: 7, releasedExit: 2 },
   fails(1, "inspect data/node1.log --at 99999"),
   "cluster recover --dry-run",
   ...only(
@@ -342,7 +345,8 @@ export async function runCommandLines(options: {
       }
       const line = lineOf(step);
       if (release !== null && !hasLine(release, line)) continue;
-      const result = { ...line, ...(await start(line).ended) };
+      const exit = (release === null ? undefined : line.releasedExit) ?? line.exit ?? 0;
+      const result = { ...line, exit, ...(await start(line).ended) };
       results.push(result);
       for (const object of objectsIn(result.stdout)) Object.assign(values, object);
     }

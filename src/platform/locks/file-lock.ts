@@ -2,13 +2,14 @@
  * The locks of the executable: one process per journal, and one supervisor per data folder. A journal has the socket lock, which
  * embedded nodes take too (journal-lock.ts). Earlier releases see only an exclusive SQLite transaction on `node1.lock.sqlite`, so
  * the executable holds that as well. The kernel releases both when the process ends, even after a crash, so a stale lock cannot
- * block a node. `node1.lock` contains the pid of the holder for error messages.
+ * block a node. The hidden file `.node1.pid` names the holder for error messages. Earlier releases
+ * use `node1.lock` for that, so this one does too if that file exists.
  *
- * These two files are never removed: otherwise two processes could lock two different files with the same name.
+ * Lock files are never removed: otherwise two processes could lock two different files with the same name.
  */
 import { Database, SQLiteError } from "bun:sqlite";
 import { closeSync, existsSync, openSync, readFileSync, writeFileSync } from "node:fs";
-import { join } from "node:path";
+import { basename, join } from "node:path";
 import { exitCodes, OperatorError } from "../../base/error.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { folderError } from "../disk.ts";
@@ -54,7 +55,9 @@ export async function lockJournal(folder: string, node: NodeId): Promise<FileLoc
 /** null: the journal is sealed, so no earlier release can use it. */
 function lockUnlessSealed(folder: string, node: NodeId): FileLock | null {
   try {
-    return acquireLock(join(folder, `node${node}.lock`), (pid) => heldByError(folder, node, pid));
+    return acquireLock(folder, `node${node}`, (pid) =>
+      nodeLockedError(folder, node, { kind: "running", pid }, `node${node}.lock.sqlite`),
+    );
   } catch (error) {
     if (existsSync(databasePath(folder, node)) && isSealed(folder, node)) return null;
     throw error;
@@ -80,7 +83,7 @@ async function lockSocket(
 
 /** Two supervisors of one data folder would each start some of the nodes. */
 export const lockSupervisor = (folder: string): FileLock =>
-  acquireLock(join(folder, "cluster.lock"), (holder) => clusterLockedError(folder, holder));
+  acquireLock(folder, "cluster", (holder) => clusterLockedError(folder, holder));
 
 const exclusiveWithoutWaiting = 2 | 4;
 
@@ -100,7 +103,12 @@ export function flockJournals(folder: string, nodes: readonly NodeId[]): FileLoc
       const descriptor = openSync(path, "r");
       descriptors.push(descriptor);
       if ((libc()?.flock(descriptor, exclusiveWithoutWaiting) ?? 0) !== 0)
-        throw heldByError(folder, node, readHolder(path));
+        throw nodeLockedError(
+          folder,
+          node,
+          { kind: "running", pid: readHolder(path) },
+          basename(path),
+        );
     }
     return { release };
   } catch (error) {
@@ -113,10 +121,13 @@ export function flockJournals(folder: string, nodes: readonly NodeId[]): FileLoc
 const heldDatabases = new Set<Database>();
 
 function acquireLock(
-  path: string,
+  folder: string,
+  name: string,
   createError: (holder: number | null) => OperatorError,
 ): FileLock {
-  const database = lockDatabase(`${path}.sqlite`);
+  const released = join(folder, `${name}.lock`);
+  const database = lockDatabase(`${released}.sqlite`);
+  const path = existsSync(released) ? released : join(folder, `.${name}.pid`);
   if (database === null) throw createError(readHolder(path));
   heldDatabases.add(database);
   writeHolder(path, `${process.pid}\n`);
@@ -134,8 +145,9 @@ function lockDatabase(path: string): Database | null {
   let database: Database | undefined;
   try {
     database = new Database(path, { create: true });
-    // SQLite gives the file of its transaction the same owner.
     inheritOwner(path);
+    // The transaction writes nothing, so it needs no second file.
+    database.run("PRAGMA journal_mode = MEMORY");
     database.run("BEGIN EXCLUSIVE");
     return database;
   } catch (error) {
@@ -163,9 +175,6 @@ function readHolder(path: string): number | null {
     return null;
   }
 }
-
-const heldByError = (folder: string, node: NodeId, pid: number | null): OperatorError =>
-  nodeLockedError(folder, node, { kind: "running", pid }, `node${node}.lock`);
 
 const clusterLockedError = (folder: string, holder: number | null): OperatorError =>
   new OperatorError({

@@ -85,6 +85,10 @@ test("an error as JSON has the documented fields", () => {
 });
 
 test.each([
+  [
+    { at: new Date(0), no: undefined, list: [undefined, Number.NaN] },
+    '((at "1970-01-01T00:00:00.000Z") (list null null))',
+  ],
   [{ requestId: "1-2", ms: 1.5 }, '((request-id "1-2") (ms 1.5))'],
   [{ voters: [1, 2], holder: { token: 6 } }, "((voters 1 2) (holder (token 6)))"],
   [{ nodes: [{ id: 1 }, { id: 2 }] }, "((nodes ((id 1)) ((id 2))))"],

@@ -378,3 +378,16 @@ test("at 80 columns, what all nodes share moves below the table", () => {
   );
   expect(lines(80, leader(1), newer).join("\n")).toContain("revision\n  release  level\n");
 });
+
+test("nodes that refuse the key are not called unreachable", async () => {
+  const denied: StatusResult = { kind: "denied", reason: 'the key "app" has expired' };
+  const nodes = [1, 2].map((id) => ({ id, pid: null, address: { host: "db", port: id } }));
+  const detailsOf = (...answers: StatusResult[]) =>
+    queryCluster({ nodes, clusterId: 0, keys: wellKnownKeys }, 1, async () => answers)
+      .then((status) => throwWithoutQuorum(status, { source: "--nodes" }))
+      .catch((error) => error.details);
+  const refusal = { code: "not-permitted", exitCode: 1, reason: denied.reason };
+  expect(await detailsOf(refused, denied)).toMatchObject(refusal);
+  expect((await detailsOf(refused, silent)).code).toBe("no-cluster");
+  expect((await detailsOf(follower(1, "none"), denied)).code).toBe("no-quorum");
+});

@@ -52,11 +52,11 @@ test.each([
     "level-too-low level-too-low 4",
     "the request needs feature level 3, and the cluster has a lower one",
   ],
-  [{ kind: "denied", denial }, [], "not-permitted not-permitted 4", 'the key "app" has expired'],
+  [{ kind: "denied", denial }, [], "not-permitted not-permitted 1", 'the key "app" has expired'],
   [
     { kind: "refused", refusal: "not-permitted" },
     [],
-    "not-permitted not-permitted 4",
+    "not-permitted not-permitted 1",
     "the key of this client permits only reads",
   ],
   [

@@ -103,6 +103,8 @@ test("no text of the code that an embedded node runs keeps a flag without its co
 test("a full store names the option, and a restore the command that has the flag", () => {
   const { message } = replyError({ kind: "store-full", resource: "memory", quotaBytes: 1 << 25 });
   expect([message.includes("`memoryBytes`"), message.includes("--")]).toEqual([true, false]);
+  const located = replyError({ kind: "store-full", resource: "disk", quotaBytes: 1, folder: "/a" });
+  expect(located.message).toEndWith("`rusty-boat cluster doctor --data /a` names it");
   expect(withOptionNames("give the nodes more memory, or restore a part with --prefix")).toBe(
     "raise `memoryBytes`, or restore a part with `rusty-boat cluster restore --prefix`",
   );

@@ -65,7 +65,7 @@ describe("a claim to delete", () => {
     using claim = await claimToDelete(folder);
     writeFileSync(join(folder, "node2.log"), "");
     claim.removeDataFiles();
-    const names = readdirSync(folder).filter((name) => !name.includes(".lock"));
+    const names = readdirSync(folder).filter((name) => !/\.(lock|pid)/.test(name));
     expect(names.sort()).toEqual(["node1.log.new", "node2.log", "notes.txt"]);
   });
 

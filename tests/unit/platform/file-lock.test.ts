@@ -1,11 +1,11 @@
 /** File locks of journals: one process at a time, and no stale locks. */
 import { afterEach, beforeEach, describe, expect, test } from "bun:test";
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { OperatorError } from "../../../src/base/error.ts";
 import { nodeId } from "../../../src/base/ids.ts";
-import { lockJournal } from "../../../src/platform/locks/file-lock.ts";
+import { lockJournal, lockSupervisor } from "../../../src/platform/locks/file-lock.ts";
 
 const node = nodeId(1);
 const lockModule = join(import.meta.dir, "../../../src/platform/locks/file-lock.ts");
@@ -53,7 +53,7 @@ describe("the lock", () => {
       code: "folder-locked",
       exitCode: 7,
       message: `node 1 is already running on ${folder}`,
-      reason: `process ${child.pid} holds ${join(folder, "node1.lock")}`,
+      reason: `process ${child.pid} holds ${join(folder, "node1.lock.sqlite")}`,
     });
     child.kill("SIGKILL");
     await child.exited;
@@ -63,7 +63,7 @@ describe("the lock", () => {
     const child = await startHolder();
     child.kill("SIGKILL");
     await child.exited;
-    expect(readFileSync(join(folder, "node1.lock"), "utf8")).toBe(`${child.pid}\n`);
+    expect(readFileSync(join(folder, ".node1.pid"), "utf8")).toBe(`${child.pid}\n`);
     (await lockJournal(folder, node)).release();
   });
 
@@ -77,6 +77,23 @@ describe("the lock", () => {
     expect((await lockError()).code).toBe("folder-locked");
     first.release();
     (await lockJournal(folder, node)).release();
+  });
+
+  test("shows only the file that earlier releases lock", async () => {
+    const locks = [await lockJournal(folder, node), lockSupervisor(folder)];
+    const visible = readdirSync(folder).filter((name) => !name.startsWith("."));
+    expect(visible.sort()).toEqual(["cluster.lock.sqlite", "node1.lock.sqlite"]);
+    expect(() => lockSupervisor(folder)).toThrow(`process ${process.pid} supervises it`);
+    for (const lock of locks) lock.release();
+  });
+
+  test("has its pid where an earlier release reads it, if that has used the folder", async () => {
+    writeFileSync(join(folder, ".node1.pid"), "1\n");
+    writeFileSync(join(folder, "node1.lock"), "");
+    const lock = await lockJournal(folder, node);
+    expect(readFileSync(join(folder, "node1.lock"), "utf8")).toBe(`${process.pid}\n`);
+    expect((await lockError()).reason).toStartWith(`process ${process.pid} holds`);
+    lock.release();
   });
 
   test("of one node does not block another node", async () => {

@@ -144,7 +144,7 @@ function notAcceptedError(
 ): OperatorError {
   const isRead = isReadOperation(request.operation);
   const details = { ...detailsOf(failure), suggestions };
-  if (failure.kind === "denied")
+  if (failure.kind === "denied" || failure.kind === "not-permitted")
     return new OperatorError({
       ...details,
       message: `${nameOf(request)} is not permitted`,

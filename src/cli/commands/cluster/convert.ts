@@ -1,6 +1,7 @@
 /** `cluster convert`: converts the data of the first release, for nodes that `cluster up` does not start. */
+import { existsSync } from "node:fs";
 import { join } from "node:path";
-import { exitCodes, OperatorError } from "../../../base/error.ts";
+import { type ExitCode, exitCodes, OperatorError } from "../../../base/error.ts";
 import type { NodeId } from "../../../base/ids.ts";
 import { convertAllFiles } from "../../../node/convert-files.ts";
 import { listFolder } from "../../../platform/disk.ts";
@@ -63,12 +64,16 @@ function formatResult(folder: string, result: ConversionResult): readonly string
   return lines;
 }
 
+/** A missing folder counts like a missing file. */
+export const exitCodeWithoutLog = (folder: string): ExitCode =>
+  existsSync(folder) ? exitCodes.negative : exitCodes.environment;
+
 const noLogError = (folder: string): OperatorError =>
   new OperatorError({
     code: "no-readable-log",
     message: `cannot convert ${folder}`,
     reason: "the folder does not contain any log",
     suggestions: ["select the folder with the data of the nodes: --data FOLDER"],
-    exitCode: exitCodes.negative,
+    exitCode: exitCodeWithoutLog(folder),
     effect: "nothing was changed",
   });

@@ -17,6 +17,7 @@ import { failedChecks, formatFailedCheck } from "../../../client/health-checks.t
 import { clusterLimits } from "../../../client/limit-warnings.ts";
 import { restoreMarkOf } from "../../../client/restore-mark.ts";
 import { ClusterObserver } from "../../../connection/cluster-observer.ts";
+import { queryCluster } from "../../../connection/node-client.ts";
 import { nodesWithJournal } from "../../../devcluster/cluster-file.ts";
 import { activeSegmentName } from "../../../storage/file-names.ts";
 import { resolveTarget, targetArgs } from "../../args/target.ts";
@@ -35,6 +36,7 @@ import {
   restoreJson,
   restoreLines,
   spaceLines,
+  throwIfDenied,
   timeoutArg,
 } from "./status.ts";
 
@@ -104,6 +106,7 @@ export const doctorCommand = command({
         clockJump,
       }),
     });
+    if (statuses.length === 0) throwIfDenied(await queryCluster(target, args.timeout));
     return exitCodeOf(diagnosis, messages);
   },
 });

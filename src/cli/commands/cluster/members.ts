@@ -23,8 +23,10 @@ import { resolveTarget, type TargetFlags, targetArgs } from "../../args/target.t
 import { type CommandContext, command } from "../../command.ts";
 import { pluralize } from "../../output/format-values.ts";
 import { controlTimeoutMs, nodeArg, requestControl } from "./control-commands.ts";
+import { throwIfDenied, throwWithoutQuorum } from "./status.ts";
 
-const pollTiming = { responseMs: 300, intervalMs: 100 } as const;
+/** `unreachableMs` is enough for nodes that have just been started. */
+const pollTiming = { responseMs: 300, intervalMs: 100, unreachableMs: 5000 } as const;
 
 const timeoutArg = option("Maximum time to wait for the change", duration, { default: "60s" });
 
@@ -255,6 +257,21 @@ async function pollStatusUntil(
 const waitForStableMembership = (args: MemberFlags): Promise<ClusterStatus> =>
   pollStatusUntil(args, ({ members }) => members !== null && !members.isChanging);
 
+/** Call it before a change is sent: without a leader, the command then fails with a known outcome. */
+async function waitForLeader(args: MemberFlags): Promise<ClusterStatus> {
+  const startedAt = performance.now();
+  for (;;) {
+    const target = await resolveTarget(args);
+    const status = await queryCluster(target, pollTiming.responseMs);
+    if (status.leader !== null) return status;
+    throwIfDenied(status);
+    const isReachable = status.nodes.some((node) => node.status !== null);
+    const waitMs = isReachable ? args.timeout : Math.min(args.timeout, pollTiming.unreachableMs);
+    if (performance.now() - startedAt > waitMs) throwWithoutQuorum(status, target);
+    await Bun.sleep(pollTiming.intervalMs);
+  }
+}
+
 /** Sends the request and prints why it is delayed. */
 export async function requestChange(
   { args, context }: MemberCall,
@@ -264,7 +281,7 @@ export async function requestChange(
   const target = await resolveTarget(args);
   const { clusterId, keys } = target;
   // The change may remove the only node that was given.
-  const { nodes } = await queryCluster(target, pollTiming.responseMs);
+  const { nodes } = await waitForLeader(args);
   let reported: AdminPendingReason | null = null;
   const outcome = await runAdminRequest({
     action,
@@ -322,6 +339,7 @@ function timeoutError(
  * success.
  */
 async function checkIsMember(args: MemberFlags, node: NodeId): Promise<void> {
+  await waitForLeader(args);
   const { members } = await waitForStableMembership(args);
   const known = must(members, "`waitForStableMembership` waits for the members");
   if ([...known.voters, ...known.learners].includes(node)) return;

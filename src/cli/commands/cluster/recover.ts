@@ -39,6 +39,7 @@ import { countIn, filePath, flag, nodeName, option } from "../../args/flag-value
 import { invalidValue, usageError } from "../../args/usage-errors.ts";
 import { type CommandContext, command } from "../../command.ts";
 import { pluralize } from "../../output/format-values.ts";
+import { exitCodeWithoutLog } from "./convert.ts";
 
 export const recoverCommand = command({
   description: "Create a new cluster from the log of one node, if a majority of the nodes is lost.",
@@ -317,6 +318,6 @@ const noReadableLogError = (
         ? "the folder does not contain any log"
         : candidates.map(formatCandidate).join("; "),
     suggestions: ["select the folder with the data of the nodes: --data FOLDER"],
-    exitCode: candidates.length === 0 ? exitCodes.negative : exitCodes.dataDamaged,
+    exitCode: candidates.length === 0 ? exitCodeWithoutLog(folder) : exitCodes.dataDamaged,
     effect: "nothing was changed",
   });

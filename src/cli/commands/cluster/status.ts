@@ -30,7 +30,7 @@ import {
   nearLimits,
 } from "../../../client/limit-warnings.ts";
 import { explainRestore, parseRestoreMark, restoreMarkOf } from "../../../client/restore-mark.ts";
-import { queryCluster } from "../../../connection/node-client.ts";
+import { hasDenied, queryCluster } from "../../../connection/node-client.ts";
 import { isNearLimit, limitKind } from "../../../machine/shared-limits.ts";
 import { duration, option } from "../../args/flag-values.ts";
 import {
@@ -77,11 +77,25 @@ export const statusCommand = command({
   },
 });
 
+/** Nodes that refuse the key are not unreachable, and a retry would not help. */
+export function throwIfDenied({ nodes }: ClusterStatus): void {
+  const denied = nodes.find(hasDenied);
+  if (denied === undefined || nodes.some(({ status }) => status !== null)) return;
+  throw new OperatorError({
+    code: "not-permitted",
+    message: "the nodes refuse the key",
+    reason: `${denied.error}`,
+    suggestions: ["pass another key: --secret-file FILE"],
+    exitCode: exitCodes.negative,
+  });
+}
+
 export function throwWithoutQuorum(
   status: ClusterStatus,
   target: Pick<Target, "source" | "isLocalCluster" | "isDefaultAddress" | "embeddedLog">,
 ): void {
   if (status.quorum === "yes") return;
+  throwIfDenied(status);
   const unreachable = status.nodes.filter((node) => node.status === null);
   const isAnyReachable = unreachable.length < status.nodes.length;
   const answered = `${status.nodes.length - unreachable.length} of ${status.nodes.length} nodes responded`;
