@@ -149,8 +149,9 @@ class Player {
   }
 
   #step(step: Step): void {
-    // A node that has just started can serve the mirror, and gets its entries with the next heartbeat.
-    if (step.kind === "readMirror" && this.#follower.isRecovering) this.#follower.wait(250);
+    // A mirror learns with its next keep-alive that its node has restarted. That node then gets
+    // its entries with the next heartbeat.
+    if (step.kind === "readMirror" && this.#follower.isRecovering) this.#follower.wait(1250);
     if (step.kind !== "wait") this.#follower.settle();
     this.#state.room = this.#follower.measureRoom();
     if (!this.#isPossible(step)) return;
