@@ -8,9 +8,11 @@ export type { ObserveOptions } from "./library/election.ts";
 export type { Change, Entry, Listed, ListedKey, Value } from "./library/entry.ts";
 export {
   AbortError,
+  AddManyError,
   type Applied,
   BoatError,
   ConditionFailedError,
+  type ErrorCode,
   LockLostError,
   type SettledOutcome,
   TimeoutError,
@@ -29,10 +31,12 @@ export type { Range } from "./library/range.ts";
 export type { HistoryOptions, ListOptions, Version } from "./library/reads.ts";
 export type { CutJob, DisposeOptions } from "./library/recipes/disposal.ts";
 export type { Mirror, MirrorOptions, MirrorUpdate } from "./library/recipes/mirror.ts";
+export type { AddedJob, NewJob, QueueOptions } from "./library/recipes/queue/add-jobs.ts";
 export { type JobError, PermanentError } from "./library/recipes/queue/job-errors.ts";
 export type { JobList, JobListOptions } from "./library/recipes/queue/job-list.ts";
 export type { Job, JobInfo, JobState, JobTimes } from "./library/recipes/queue/job-types.ts";
-export type { JobOptions, JobRules, JobTime } from "./library/recipes/queue/jobs.ts";
+export type { JobDefaults, JobOptions, JobRules, JobTime } from "./library/recipes/queue/jobs.ts";
+export type { AsJson, JobInput } from "./library/recipes/queue/json-types.ts";
 export type { Queue } from "./library/recipes/queue/queue.ts";
 export type {
   FailedJob,
@@ -46,7 +50,11 @@ export type { ScheduleTiming } from "./library/recipes/queue/schedule-times.ts";
 export type { Overlap, RepeatOptions, Schedule } from "./library/recipes/queue/schedules.ts";
 export type { QueueOf, TxJobOptions } from "./library/recipes/queue/tx-jobs.ts";
 export type { JobContext, JobHandler } from "./library/recipes/queue/worker/run-job.ts";
-export type { JobLimit, WorkOptions } from "./library/recipes/queue/worker/work-options.ts";
+export type {
+  JobCompletion,
+  JobLimit,
+  WorkOptions,
+} from "./library/recipes/queue/worker/work-options.ts";
 export type { Worker } from "./library/recipes/queue/worker/worker.ts";
 export type { RateLimitOptions, RateLimitResult } from "./library/recipes/rate-limit.ts";
 export type {
@@ -58,7 +66,7 @@ export type {
 export type { Tx } from "./library/recipes/tx.ts";
 export type { BackupStatus, ClusterStatus, NodeStatus } from "./library/status.ts";
 export type { ConnectOptions } from "./library/target.ts";
-export type { CallMessage } from "./library/tracing.ts";
+export type { CallMessage, JobMessage, JobTrace, TracingMessage } from "./library/tracing.ts";
 export type {
   Admission,
   Rate,

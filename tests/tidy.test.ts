@@ -61,6 +61,7 @@ const packages: Record<string, readonly string[]> = {
   msgpackr: ["protocol"],
   aws4fetch: ["backup"],
   croner: ["library"],
+  "@opentelemetry": ["adapters"],
 };
 /** Pure functions of the runtime's library, and the one file that may import each. */
 const pureModules: Record<string, string> = {

@@ -11,6 +11,7 @@ export const entryPoints: Readonly<Record<string, string>> = {
   "./testing": "testing",
   "./keyv": "adapters/keyv",
   "./node-cron": "adapters/node-cron",
+  "./opentelemetry": "adapters/opentelemetry",
   "./unstorage": "adapters/unstorage",
 };
 

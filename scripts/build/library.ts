@@ -32,6 +32,7 @@ const load = createRequire(import.meta.url);
 
 /** The packages for which there are adapters, and the versions that these support. */
 const adapted: Readonly<Record<string, string>> = {
+  "@opentelemetry/api": "^1.1",
   keyv: ">=5",
   "node-cron": ">=4.4.1",
   unstorage: ">=1.10",
@@ -142,14 +143,14 @@ async function writeEntryPoint(path: string): Promise<void> {
     minify: { syntax: true, identifiers: path === "testing" },
     plugins: path === "index" ? [] : [sharesIndex],
     conditions,
-    external: [`*/${workerModule}`, `*/${backupModule}`],
+    external: [`*/${workerModule}`, `*/${backupModule}`, ...Object.keys(adapted)],
     define: { bunWorkerFile: JSON.stringify(bunWorkerFile) },
   };
   const banner = `"use strict";${path === "embedded" ? folderOfModule : ""}`;
   const commonJs = withBuiltins(await bundle(path, { ...options, format: "cjs", banner }));
   write(`${path}.cjs`, commonJs);
   if (path.startsWith("adapters/")) {
-    // Adapters are small and also run in browsers, so they are ES modules of their own.
+    // Adapters are small and most also run in browsers, so they are ES modules of their own.
     write(`${path}.js`, await bundle(path, options));
     return;
   }

@@ -76,6 +76,8 @@ const longUnitTests = [
   "tests/unit/replica/catch-up-monitor.test.ts",
   "tests/unit/library/races.test.ts",
   "tests/unit/library/jobs/calls.test.ts",
+  "tests/unit/library/jobs/adding.test.ts",
+  "tests/unit/adapters/opentelemetry.test.ts",
   "tests/unit/library/jobs/schedules.test.ts",
   "tests/unit/embedded/monitor.test.ts",
   "tests/unit/embedded/raise-level.test.ts",

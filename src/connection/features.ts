@@ -29,6 +29,8 @@ export const featureLevels = {
   "rate-windows": 3,
   /** Limits and groups of queues, which the step "take" enforces. */
   "queue-limits": 4,
+  /** A job or a schedule keeps the trace that has added it. */
+  "job-traces": 4,
   /** A store with keys becomes the successor of the store that is restored over them. */
   "restored-parent": 4,
 } as const;

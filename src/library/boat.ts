@@ -38,6 +38,7 @@ import * as reads from "./reads.ts";
 import { type CutJob, type DisposeOptions, windDown } from "./recipes/disposal.ts";
 import type { Host } from "./recipes/host.ts";
 import { Mirror, type MirrorOptions } from "./recipes/mirror.ts";
+import type { QueueOptions } from "./recipes/queue/add-jobs.ts";
 import { Queue } from "./recipes/queue/queue.ts";
 import { queueNames } from "./recipes/queue/queue-admin.ts";
 import {
@@ -253,9 +254,13 @@ export class Boat {
   }
 
   /** Returns the queue with this name, which must not contain `/:`. Sends nothing: a queue exists from its first job on. */
+  queue<Data = unknown, Result = unknown>(
+    name: string,
+    options?: QueueOptions,
+  ): Queue<Data, Result>;
   queue<Data = unknown, Result = unknown>(name: string): Queue<Data, Result>;
-  queue(name: string, ...surplus: unknown[]): Queue {
-    return new Queue(this.#host, this.#named(name), surplus);
+  queue(name: string, options?: QueueOptions): Queue {
+    return new Queue(this.#host, this.#named(name), options);
   }
 
   /** Returns the names of the queues that have had a job. */

@@ -17,6 +17,107 @@ import {
 /** Whether the failed request took effect. "unknown": it may have, or may still. */
 export type Applied = "no" | "unknown";
 
+/** The codes of docs/reference/errors.md that the library gives. Later releases can add others. */
+export type ErrorCode =
+  | "aborted"
+  | "absent"
+  | "bad-cluster-file"
+  | "bad-secret"
+  | "busy"
+  | "cannot-settle"
+  | "closed"
+  | "compacted"
+  | "condition-failed"
+  | "conflict"
+  | "count-out-of-range"
+  | "done"
+  | "invalid-access"
+  | "invalid-address"
+  | "invalid-argument"
+  | "invalid-limit"
+  | "invalid-queue-step"
+  | "invalid-value"
+  | "job-cancelled"
+  | "job-failed"
+  | "job-lost"
+  | "job-pending"
+  | "job-timeout"
+  | "job-unknown"
+  | "key-empty"
+  | "key-exists"
+  | "key-too-long"
+  | "lease-limit"
+  | "lease-lost"
+  | "lease-unknown"
+  | "level-too-low"
+  | "limit-out-of-range"
+  | "lock-lost"
+  | "name-empty"
+  | "no-answer"
+  | "no-leader"
+  | "no-such-key"
+  | "no-such-lease"
+  | "no-websocket"
+  | "not-acquired"
+  | "not-an-integer"
+  | "not-in-transaction"
+  | "not-permitted"
+  | "number-out-of-range"
+  | "out-of-range"
+  | "outcome-unknown"
+  | "range-too-large"
+  | "refused"
+  | "replaced"
+  | "reply-too-large"
+  | "request-too-large"
+  | "result-not-kept"
+  | "revision-unavailable"
+  | "secret-exposed"
+  | "secret-unreadable"
+  | "store-full"
+  | "too-many-named-keys"
+  | "too-many-watches"
+  | "transaction-too-large"
+  | "ttl-out-of-range"
+  | "unknown-host"
+  | "unreachable"
+  | "value-not-json"
+  | "value-too-long"
+  | "wrong-secret"
+  // Of an embedded node.
+  | "backup-damaged"
+  | "backup-of-other-store"
+  | "backup-target-failed"
+  | "backup-too-new"
+  | "cannot-listen"
+  | "conversion-required"
+  | "disk-failed"
+  | "disk-full"
+  | "folder-locked"
+  | "folder-lost"
+  | "folder-unusable"
+  | "join-refused"
+  | "journal-copied"
+  | "journal-rolled-back"
+  | "journal-unrepairable"
+  | "listen-required"
+  | "local-address"
+  | "log-damaged"
+  | "log-incompatible"
+  | "node-failed"
+  | "not-a-peer"
+  | "peers-mismatch"
+  | "permission"
+  | "port-taken"
+  | "release-too-old"
+  | "secret-required"
+  | "several-stores"
+  | "snapshot-damaged"
+  | "snapshot-incompatible"
+  | "store-diverged"
+  | "wrong-folder"
+  | (string & {});
+
 /** What happened to a request whose outcome was unknown. */
 export type SettledOutcome = {
   /** If it was not applied, it never will be. */
@@ -37,7 +138,7 @@ export type BoatErrorDetails = {
 export class BoatError extends Error {
   override readonly name: string = "BoatError";
   /** Stable, for programs: `condition-failed`, `unreachable`, `lock-lost`. */
-  readonly code: string;
+  readonly code: ErrorCode;
   /** Whether the request took effect. */
   readonly applied: Applied;
   readonly #settle: (() => Promise<SettledOutcome>) | null;
@@ -90,10 +191,57 @@ export class LockLostError extends BoatError {
   override readonly name = "LockLostError";
 }
 
-// Bundlers make copies of the library, and a client of one copy can be used in another. So `instanceof` goes by a mark that all copies know.
-const classes = { BoatError, ConditionFailedError, TimeoutError, AbortError, LockLostError };
+/** `sentCount`: the jobs of the commit that has failed. */
+type AddedSoFar = Pick<AddManyError, "ids" | "doneCount"> & { readonly sentCount: number };
+
+/**
+ * A commit of `addMany` has failed. The error has the code of its `cause`, and is a TimeoutError
+ * or an AbortError if that is one. After `settle`, `jobs.slice(error.doneCount)` remain to be added.
+ */
+export class AddManyError extends BoatError {
+  override readonly name = "AddManyError";
+  /** The ids of all jobs of the call, in their order. */
+  declare readonly ids: readonly string[];
+  /** The first jobs, which are added, or whose ids the queue knew. */
+  doneCount: number;
+  /** The jobs after those, which are all added or all not. `settle` finds out, and makes this 0. */
+  unknownCount: number;
+
+  /** @internal */
+  constructor(cause: BoatError, { ids, doneCount, sentCount }: AddedSoFar) {
+    const unknownCount = cause.applied === "unknown" ? sentCount : 0;
+    const unknown = unknownCount === 0 ? "" : `, and perhaps the next ${unknownCount}`;
+    const account = `the first ${doneCount} of ${ids.length} jobs are added${unknown}`;
+    const settle = async (): Promise<SettledOutcome> => {
+      if (this.unknownCount > 0 && (await cause.settle()).applied)
+        this.doneCount = doneCount + sentCount;
+      this.unknownCount = 0;
+      return { applied: this.doneCount > 0 };
+    };
+    const applied = doneCount + unknownCount === 0 ? "no" : "unknown";
+    super(`addMany: ${account}: ${cause.message}`, { code: cause.code, applied, cause, settle });
+    this.doneCount = doneCount;
+    this.unknownCount = unknownCount;
+    // Not enumerable, so that a log does not print 100,000 ids.
+    Object.defineProperty(this, "ids", { value: ids });
+    Object.defineProperty(this, markOf(cause.name), { value: true });
+  }
+}
+
+const markOf = (className: string): symbol => Symbol.for(`rusty-boat.${className}`);
+
+// Bundlers make copies of the library, and a client of one copy can be used in another. So
+// `instanceof` tests for a mark that all copies know.
+const classes = {
+  BoatError,
+  ConditionFailedError,
+  TimeoutError,
+  AbortError,
+  LockLostError,
+  AddManyError,
+};
 for (const [name, errorClass] of Object.entries(classes)) {
-  const mark = Symbol.for(`rusty-boat.${name}`);
+  const mark = markOf(name);
   Object.defineProperty(errorClass.prototype, mark, { value: true });
   Object.defineProperty(errorClass, Symbol.hasInstance, {
     value(this: unknown, value: unknown): boolean {
@@ -112,7 +260,7 @@ export const notJsonError = (message: string): SyntaxError =>
       applied: "no",
     }),
     {
-      [Symbol.for("rusty-boat.BoatError")]: { value: true },
+      [markOf("BoatError")]: { value: true },
       settle: { value: async (): Promise<SettledOutcome> => ({ applied: false }) },
     },
   );

@@ -49,7 +49,7 @@ import {
   toListed,
   type Value,
 } from "./entry.ts";
-import { type BoatError, replyError } from "./errors.ts";
+import { BoatError, replyError } from "./errors.ts";
 import type { Lease } from "./lease.ts";
 import { isAbsolute, markAbsolute } from "./namespace.ts";
 import { encodeExplicitRange, encodeRange, type Range, rangeFields } from "./range.ts";
@@ -194,6 +194,20 @@ export async function transact(
   options: CallOptions,
 ): Promise<AnyTxnResult> {
   checkOptions(options, callOptions, call);
+  const operation = encodeTransaction(transaction);
+  const traced = withTracedValues(transaction);
+  const committed = traced && (await sendTraced(calls, traced, options));
+  const { reply } = committed ?? (await sendAtBestLevel(calls, operation, options));
+  if (reply.kind !== "transacted") throw replyError(reply, operation);
+  const succeeded = reply.branch === "then";
+  const executed = succeeded ? operation.success : operation.failure;
+  const results = executed.map((step, at) => toResult(step, reply.replies[at]!));
+  return { succeeded, revision: reply.revision, results };
+}
+
+function encodeTransaction(
+  transaction: Transaction<AnyTxnStep>,
+): Extract<Operation, { kind: "txn" }> {
   checkFields(transaction, ["if", "do", "else"], call, "the transaction");
   const { if: conditions = [], do: steps, else: otherwise = [] } = transaction;
   const size: TxnSize = { conditions: 0, steps: 0, bytes: 0 };
@@ -205,12 +219,45 @@ export async function transact(
   };
   const problem = validateOperation(operation);
   if (problem !== null) throw invalidError(problem);
-  const { reply } = await sendAtBestLevel(calls, operation, options);
-  if (reply.kind !== "transacted") throw replyError(reply, operation);
-  const succeeded = reply.branch === "then";
-  const executed = succeeded ? operation.success : operation.failure;
-  const results = reply.replies.map((result, at) => toResult(executed[at]!, result));
-  return { succeeded, revision: reply.revision, results };
+  return operation;
+}
+
+const tracedValue = Symbol("traced value");
+
+/** `guard`: a step that takes no job, and fails below feature level 4. */
+type TracedValue = { readonly value: Uint8Array; readonly guard: AnyTxnStep };
+type TracedStep = AnyTxnStep & { readonly [tracedValue]?: TracedValue };
+
+/** @internal The step writes this value instead of its own, if the cluster stores traces. */
+export const withTracedValue = (step: AnyTxnStep, traced: TracedValue): AnyTxnStep =>
+  ({ ...step, [tracedValue]: traced }) as TracedStep;
+
+/** Returns null if no step has a traced value. */
+function withTracedValues(transaction: Transaction<TracedStep>): Transaction<AnyTxnStep> | null {
+  const guard = transaction.do.find((step) => step[tracedValue])?.[tracedValue]?.guard;
+  if (guard === undefined) return null;
+  const steps = transaction.do.map((step): AnyTxnStep => {
+    const value = step[tracedValue]?.value;
+    return value === undefined ? step : { ...step, value };
+  });
+  return { ...transaction, do: steps, else: [...(transaction.else ?? []), markAbsolute(guard)] };
+}
+
+/** Returns null after a refusal that the traces or their guard can have caused. */
+async function sendTraced(
+  calls: Requests,
+  transaction: Transaction<AnyTxnStep>,
+  options: CallOptions,
+): Promise<Committed | null> {
+  if (calls.supports?.("job-traces") === false) return null;
+  try {
+    const committed = await calls.send(encodeTransaction(transaction), options);
+    return committed.reply.kind === "transacted" ? committed : null;
+  } catch (error) {
+    const codes = ["level-too-low", "transaction-too-large", "not-permitted"];
+    if (error instanceof BoatError && codes.includes(error.code)) return null;
+    throw error;
+  }
 }
 
 /** A step that schedules a key in real time, and also names a `clock`, counts the time of that key if the cluster has no other. */

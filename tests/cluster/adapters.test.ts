@@ -14,6 +14,7 @@ import {
   buildExecutable,
   eventually,
   RealCluster,
+  runProgram,
   temporaryFolder,
 } from "../harness/real-cluster.ts";
 
@@ -177,4 +178,25 @@ test.skipIf(!isInstalled)(`the adapters in docs/reference/adapters.md run${skipp
   const [, storage, keyv] = await Promise.all(files.map((file) => run(file)));
   expect(storage).toContain("blue");
   expect(keyv).toContain('user: "Ada"');
+});
+
+test("OpenTelemetry: a request and its job in another process are one trace, and the retry links to it", async () => {
+  const spansOf = async (role: string) => {
+    const program = join(import.meta.dir, "../harness/traced-program.ts");
+    const words = [program, role, `127.0.0.1:${basePort}`, cluster.secretFile];
+    const { stdout, stderr } = await runProgram(process.execPath, words);
+    expect(stderr).toBe("");
+    return JSON.parse(stdout);
+  };
+  const [[, send, request], [put, first, , second]] = await Promise.all(
+    ["producer", "worker"].map(spansOf),
+  );
+  const { trace } = request;
+  expect([send, first, put, second]).toMatchObject([
+    { name: "send traced", trace, parent: request.id },
+    { name: "process traced", trace, parent: send.id },
+    { name: "put", trace, parent: first.id },
+    { name: "process traced", parent: null, links: [`${trace} ${send.id}`] },
+  ]);
+  expect(second.trace).not.toBe(trace);
 });

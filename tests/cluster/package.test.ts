@@ -3,7 +3,7 @@
  * installed.
  */
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import { existsSync, rmSync, writeFileSync } from "node:fs";
+import { cpSync, existsSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { entryPoints } from "../../scripts/build/declarations.ts";
 import { embeddedExamples } from "../../scripts/shared/application.ts";
@@ -72,6 +72,9 @@ beforeAll(async () => {
     join(root, "dist", "library"),
   ]);
   await run([process.execPath, "add", ...new Bun.Glob("*.tgz").scanSync(folder)]);
+  // The optional peer of rusty-boat/opentelemetry.
+  const peer = join("node_modules", "@opentelemetry", "api");
+  cpSync(join(root, peer), join(folder, peer), { recursive: true });
   await writeProgram("library.js", await libraryProgram());
 });
 

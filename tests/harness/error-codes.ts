@@ -1,4 +1,4 @@
-/** The error codes of the library and the command line, found in the text of the source: they are strings, and have no common type. */
+/** The error codes of the library and the command line, found in the text of the source. */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { Glob } from "bun";
@@ -25,13 +25,15 @@ function replyCodes(failure: string): readonly string[] {
     .filter((kind) => !failure.includes(`\n  "${kind}": {`));
 }
 
-export function errorCodes(): {
+/** `folders` selects the files below src. */
+export function errorCodes(folders = /^/): {
   /** Each code with a file that has it. */
   readonly codes: ReadonlyMap<string, string>;
   readonly isInSource: (code: string) => boolean;
 } {
   const files = [...new Glob("**/*.ts").scanSync(src)]
     .filter((file) => !/^(simulator|raft|protocol|page|gateway\/etcd)\//.test(file))
+    .filter((file) => folders.test(file))
     .map((file) => [file, readFileSync(join(src, file), "utf8")] as const);
   // The events in the log of a node have codes too.
   const events = readFileSync(join(src, "base/node-event.ts"), "utf8");

@@ -111,6 +111,8 @@ export type Transact = {
   readonly steps: readonly (Read | Write | Add | Cancel)[];
   /** Each `add` is made so often, with a suffix for its id. */
   readonly times?: number;
+  /** All steps are `add`, and one call of `addMany` makes them, in one commit. */
+  readonly isAddMany?: true;
   /** Another client writes this after the first step of the first run. */
   readonly meanwhile?: Put;
   readonly throws?: true;

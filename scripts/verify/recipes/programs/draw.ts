@@ -295,7 +295,8 @@ class Draw {
     // A rate would let a burst take long.
     const isSlow = this.#subset.has("limit of work") || this.#subset.has("rate of a queue");
     const isBurst = !isSlow && this.#subset.has("quota") && this.#burstsLeft-- > 0;
-    return { kind: "transact", steps, times: isBurst ? 12 : 2 };
+    const way = this.#lastNumber % 2 === 0 ? ({ isAddMany: true } as const) : {};
+    return { kind: "transact", steps, times: isBurst ? 12 : 2, ...way };
   }
 
   #repeat(): Repeat {

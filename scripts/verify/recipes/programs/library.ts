@@ -108,7 +108,7 @@ export async function perform(caller: Caller, call: Call): Promise<unknown> {
         ),
       );
     case "transact":
-      return await transact(caller, call);
+      return await (call.isAddMany ? addMany(caller, call) : transact(caller, call));
     case "rateLimit":
     case "refund": {
       const { kind, name, ...rate } = call;
@@ -149,6 +149,15 @@ export async function perform(caller: Caller, call: Call): Promise<unknown> {
 }
 
 const limitOf = ({ limit }: { readonly limit?: number }) => (limit === undefined ? {} : { limit });
+
+async function addMany(caller: Caller, call: Transact): Promise<unknown> {
+  const jobs = (stepsOf(call) as Add[]).map((add) => ({
+    data: add.data,
+    ...optionsOf(caller, add),
+  }));
+  const replies = await queueOf(caller.boat).addMany(jobs);
+  return { replies, ids: replies.map(({ id }) => id) };
+}
 
 const thrown = new Error("the function throws");
 

@@ -11,6 +11,8 @@ export type Job<Data = unknown> = {
   readonly data: Data;
   /** 1, and one more for each earlier attempt that has failed. */
   readonly attempt: number;
+  /** Whether the job is failed if this attempt throws. A worker always sets it. Not enumerable. */
+  readonly isLastAttempt?: boolean;
   /** Only if the job has one. */
   readonly group?: string;
 };
@@ -96,7 +98,8 @@ export function describeJob(
     errors = error === undefined ? [] : [{ attempt: failures, name: "Error", message: error }],
   } = record;
   return withoutUndefined({
-    ...{ id, state: place !== "queued" ? place : (waitMs ?? 0) > 0 ? "delayed" : "waiting" },
+    id,
+    state: place !== "queued" ? place : (waitMs ?? 0) > 0 ? "delayed" : "waiting",
     data,
     priority,
     group: record.group,
@@ -106,6 +109,10 @@ export function describeJob(
       runAt: waitMs === null ? undefined : now!.unixMs + waitMs,
       ...times,
     }),
-    ...{ errors, progress, result, worker, schedule },
+    errors,
+    progress,
+    result,
+    worker,
+    schedule,
   });
 }

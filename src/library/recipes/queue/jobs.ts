@@ -1,7 +1,6 @@
 /** The options and the record of a job, and the steps that enqueue it. store/operations/queue-keys.ts has its keys. */
 
 import { encodeUtf8 } from "../../../base/bytes.ts";
-import type { Random } from "../../../base/random.ts";
 import {
   formatGroup,
   groupOfSchedule,
@@ -32,7 +31,9 @@ import { checkNameType } from "../../holdings.ts";
 import { type JsonLimit, toJson } from "../../json-value.ts";
 import type { KeyCalls } from "../../key-calls.ts";
 import type { Range } from "../../range.ts";
+import type { JobTrace } from "../../tracing.ts";
 import type { AnyTxnStep, TxnTimedStep } from "../../transaction.ts";
+import type { Host } from "../host.ts";
 import { warnOnce } from "../warnings.ts";
 import type { JobError } from "./job-errors.ts";
 
@@ -70,6 +71,9 @@ export type JobOptions = JobTime &
     /** While the queue has a job with this id, and for `keepIdMs` after its completion, nothing is added. Default: a random id. */
     readonly id?: string;
   };
+
+/** Options that the jobs of a queue have unless they give their own. `repeat` ignores `delayMs`. */
+export type JobDefaults = JobRules & Pick<JobTime, "delayMs">;
 
 /** @internal */
 export const timeOptions: readonly (keyof JobTime)[] = ["delayMs", "runAt"];
@@ -109,6 +113,8 @@ export type JobRecord = {
   readonly overlap?: "skip" | "wait" | undefined;
   readonly errors?: readonly JobError[] | undefined;
   readonly progress?: unknown;
+  /** From feature level 4 on (job-tracing.ts). */
+  readonly trace?: JobTrace | undefined;
   /** Only in a failed job. */
   readonly error?: string | undefined;
   /** Only in a failed or completed job. */
@@ -262,15 +268,43 @@ export function encodeJob(record: Omit<JobRecord, "data">, json: string, call: s
   throw fieldError({ call, name: "data" }, jobLimit.rule, "value-too-long");
 }
 
-/** @internal Checks the arguments, and returns the step that adds the job. */
+/** @internal An option that is undefined has its default. `runAt` replaces a default delay. */
+export function withDefaults<Options extends JobOptions>(
+  options: Options,
+  defaults: JobDefaults,
+): Options {
+  let all = options;
+  for (const name of Object.keys(defaults) as (keyof JobDefaults)[]) {
+    const own = name === "delayMs" ? (options.runAt ?? options.delayMs) : options[name];
+    if (own === undefined) all = { ...all, [name]: defaults[name] };
+  }
+  return all;
+}
+
+/** @internal `step` adds the job. `bytes`: the size of its record. */
+export type CheckedJob = {
+  readonly id: string;
+  readonly step: TxnTimedStep;
+  readonly bytes: number;
+};
+
+/** @internal What makes new jobs for a queue. */
+export type Producer<Own = Host> = {
+  readonly host: Own;
+  readonly keys: QueueKeys;
+  readonly defaults: JobDefaults;
+};
+
+/** @internal Checks the arguments. */
 export function newJob(
-  keys: QueueKeys,
-  { data, random, now }: { readonly data: unknown; readonly random: Random; readonly now: number },
-  options: JobOptions,
-): { readonly id: string; readonly step: TxnTimedStep } {
-  const call = "add";
+  { host, keys, defaults }: Producer<Pick<Host, "random" | "unixMs">>,
+  { data, call }: { readonly data: unknown; readonly call: string },
+  given: JobOptions,
+): CheckedJob {
+  const options = withDefaults(given, defaults);
+  const now = host.unixMs();
   const hex = (): string =>
-    random
+    host.random
       .below(2 ** 48)
       .toString(16)
       .padStart(12, "0");
@@ -280,7 +314,7 @@ export function newJob(
   const time = checkJobTime(options, call);
   const record = { id, failures: 0, expiries: 0, ...rules, addedAt: now, runAt: momentIn(time) };
   const value = encodeJob(record, checkJobData(keys, data, call), call);
-  return { id, step: scheduleStep(keys, record, { value, ...time }) };
+  return { id, step: scheduleStep(keys, record, { value, ...time }), bytes: value.length };
 }
 
 const momentIn = (time: DueTime): number | undefined => ("runAt" in time ? time.runAt : undefined);
@@ -328,12 +362,16 @@ export const presentRevision = async (
 ): Promise<number> =>
   (await root.list({ prefix: keys.failed }, { ...options, limit: 1, keysOnly: true })).revision;
 
+/** @internal For a job that waits again: its next run does not continue the trace. */
+export const linkedTrace = ({ trace }: JobRecord): JobTrace | undefined =>
+  trace && { ...trace, isLinked: true };
+
 /** @internal The steps that let a job wait again, after its key was deleted. */
 export function enqueueAgain(keys: QueueKeys, record: JobRecord, time: DueTime): AnyTxnStep[] {
   // Only a delayed run of a schedule keeps the next run from passing it.
   const keepsPlace = record.overlap !== undefined && "delayMs" in time && time.delayMs === 0;
   const fields = {
-    value: { ...record, runAt: momentIn(time) },
+    value: { ...record, runAt: momentIn(time), trace: linkedTrace(record) },
     ...(keepsPlace ? { delayMs: 1 } : time),
   };
   return [...deleteId(keys, record), scheduleStep(keys, record, fields)];
@@ -429,6 +467,9 @@ export function parseJob(entry: Entry): JobRecord | null {
 
 /** @internal A failed job in the place of a value that is no job. */
 export const malformedJob = (id: string, entry: Entry): JobRecord => ({
-  ...{ id, failures: 0, expiries: 0, error: "the value of the key is no job" },
+  id,
+  failures: 0,
+  expiries: 0,
+  error: "the value of the key is no job",
   data: entry.text().slice(0, 100_000),
 });

@@ -1,24 +1,33 @@
 /** A queue of jobs. jobs.ts has the record of a job, worker.ts runs the jobs, and queue-admin.ts has the calls for operators. */
 
-import { checkOptions, fieldsOf } from "../../arguments.ts";
+import { fieldsOf } from "../../arguments.ts";
 import { type CallOptions, callOptions } from "../../calls.ts";
-import type { Scheduled } from "../../transaction.ts";
+import { isTraced, traced } from "../../tracing.ts";
 import { type Host, sleep } from "../host.ts";
 import { warnOnce } from "../warnings.ts";
+import {
+  type AddedJob,
+  addJob,
+  addJobs,
+  checkDefaults,
+  type NewJob,
+  type QueueOptions,
+} from "./add-jobs.ts";
 import { cancelJob, rescheduleJob, setPaused } from "./job-changes.ts";
 import { type JobList, type JobListOptions, listJobs } from "./job-list.ts";
 import { getJob } from "./job-lookup.ts";
 import { awaitResult } from "./job-result.ts";
-import type { JobInfo } from "./job-types.ts";
+import type { Job, JobInfo } from "./job-types.ts";
 import {
+  type JobDefaults,
   type JobOptions,
   type JobTime,
   jobOptions,
   keysOfQueue,
-  limitsIn,
-  newJob,
+  type Producer,
   type QueueKeys,
 } from "./jobs.ts";
+import type { JobInput, OtherResult } from "./json-types.ts";
 import {
   countJobs,
   type FailedJob,
@@ -38,7 +47,7 @@ import {
   type Schedule,
   setSchedule,
 } from "./schedules.ts";
-import type { JobHandler } from "./worker/run-job.ts";
+import type { JobContext, JobHandler } from "./worker/run-job.ts";
 import type { WorkOptions } from "./worker/work-options.ts";
 import { Worker } from "./worker/worker.ts";
 
@@ -48,54 +57,59 @@ export class Queue<Data = unknown, Result = unknown> {
   readonly name: string;
   readonly #host: Host;
   readonly #keys: QueueKeys;
+  readonly #producer: Producer;
 
   /** @internal */
-  constructor(host: Host, name: string, surplus: readonly unknown[]) {
+  constructor(host: Host, name: string, options: QueueOptions | undefined) {
     this.name = name;
     this.#host = host;
     this.#keys = keysOfQueue(name);
-    // `names.map(boat.queue)` passes a number.
-    if (typeof surplus[0] === "object" && surplus[0] !== null)
-      warnOnce(
-        "queue-options",
-        `queue(${JSON.stringify(name)}, options) ignores its options: pass them to \`work\` or \`add\``,
-      );
+    this.#producer = { host, keys: this.#keys, defaults: checkDefaults(name, options) };
+  }
+
+  /** @internal For `tx.add`, also that of another copy of the library. */
+  get defaults(): JobDefaults {
+    return this.#producer.defaults;
   }
 
   /** Adds a job. `added` is false if the queue knows the id. */
-  add(data: Data, options?: JobOptions & CallOptions): Promise<{ id: string; added: boolean }>;
+  add(data: JobInput<Data>, options?: JobOptions & CallOptions): Promise<AddedJob>;
   async add(
-    data: Data,
+    data: JobInput<Data>,
     options?: JobOptions & CallOptions,
     ...surplus: unknown[]
-  ): Promise<{ id: string; added: boolean }> {
+  ): Promise<AddedJob> {
     if (mayBeNameAndData(data, options, surplus)) {
       const text = `add(string, object) of the queue ${JSON.stringify(this.name)}: the string is the data of the job, and the object its options. Jobs have no name as in BullMQ: call add({ name, ...data })`;
       warnOnce("job-name", text);
     }
-    return await this.#add(data, options === undefined ? {} : options);
-  }
-
-  async #add(
-    data: Data,
-    options: JobOptions & CallOptions,
-  ): Promise<{ id: string; added: boolean }> {
-    checkOptions(options, [...jobOptions, ...callOptions], "add");
-    const { id, step } = newJob(
-      this.#keys,
-      { data, random: this.#host.random, now: this.#host.unixMs() },
-      options,
-    );
-    const { results } = await this.#host.root.txn({ do: [step] }, limitsIn(options));
-    return { id, added: (results[0] as Scheduled).entries.length > 0 };
+    return await addJob(this.#producer, data, options === undefined ? {} : options);
   }
 
   /**
-   * Runs the handler for each job, until the worker is stopped. A job can be run more than once. What the handler writes through
-   * `tx` is committed with the completion, exactly once.
+   * Adds up to 100,000 jobs in their order, with up to 2,000 in a commit; `timeoutMs` applies to
+   * each commit. If a job is invalid, nothing is added. If a commit fails, an AddManyError says
+   * which jobs are in the queue.
    */
-  work(handler: JobHandler<Data>, options: WorkOptions<Data> = {}): Promise<Worker> {
-    return Worker.start(this.#host, this.#keys, handler as JobHandler, options as WorkOptions);
+  addMany(jobs: readonly NewJob<JobInput<Data>>[], options: CallOptions = {}): Promise<AddedJob[]> {
+    return addJobs(this.#producer, jobs, options);
+  }
+
+  /**
+   * Runs the handler for each job, until the worker is stopped. A job can be run more than once.
+   * What the handler writes through `tx` is committed with the completion, exactly once.
+   */
+  work<Returned = never>(
+    handler: (
+      job: Job<Data>,
+      context: JobContext,
+    ) => Result | PromiseLike<Result> | OtherResult<Returned, Result>,
+    options: WorkOptions<Data, Result> = {},
+  ): Promise<Worker> {
+    const start = (): Promise<Worker> =>
+      Worker.start(this.#host, this.#keys, handler as JobHandler, options as WorkOptions);
+    // The requests of the worker then descend from this call, and not from the caller's span.
+    return isTraced() ? traced("work", this.name, start) : start();
   }
 
   /** Returns the job, or null if the queue does not know the id. A completed job is known for its `keepIdMs`. */
@@ -163,10 +177,10 @@ export class Queue<Data = unknown, Result = unknown> {
    */
   repeat(
     name: string,
-    data: Data,
+    data: JobInput<Data>,
     options: RepeatOptions,
   ): Promise<{ changed: boolean; nextAt: number | null }> {
-    return setSchedule(this.#host, this.#keys, { name, data }, options);
+    return setSchedule(this.#producer, { name, data }, options);
   }
 
   /** Returns the schedules, sorted by name. */

@@ -16,12 +16,14 @@ import { type CallOptions, callOptions } from "../../calls.ts";
 import type { Entry } from "../../entry.ts";
 import { racesLostError } from "../../errors.ts";
 import type { KeyCalls } from "../../key-calls.ts";
+import type { JobTrace } from "../../tracing.ts";
 import type { AnyTxnResult, AnyTxnStep, TxnCondition } from "../../transaction.ts";
 import type { Host } from "../host.ts";
 import { notReserved, type Reservable, reserve } from "../reservations.ts";
 import { warn } from "../warnings.ts";
 import { signalStep } from "./job-changes.ts";
 import { completedJob, findJob } from "./job-lookup.ts";
+import { traceAdd, withTrace } from "./job-tracing.ts";
 import {
   attemptLimit,
   checkGroup,
@@ -35,10 +37,12 @@ import {
   limitsIn,
   needsLevel3,
   needsLevel4,
+  type Producer,
   type QueueCalls,
   type QueueKeys,
   ruleOptions,
   scheduleStep,
+  withDefaults,
 } from "./jobs.ts";
 import {
   checkTiming,
@@ -86,11 +90,13 @@ type ScheduleRecord = {
   readonly skipped?: number | undefined;
   /** What `nextAt` was before clocks were set back. The next tick clears it. */
   readonly rewoundFrom?: number | undefined;
+  /** Of the call of `repeat` that has last changed the schedule. Its jobs link to it. */
+  readonly trace?: JobTrace | undefined;
   readonly data: unknown;
 };
 
 /** The checked arguments of `repeat`. `json`: the data. */
-type Definition = Pick<ScheduleRecord, "timing" | "rules"> & {
+type Definition = Pick<ScheduleRecord, "timing" | "rules" | "trace"> & {
   readonly name: string;
   readonly json: string;
 };
@@ -155,8 +161,7 @@ function checkOverlap(
 
 /** @internal Writes nothing if the queue has this schedule. */
 export async function setSchedule(
-  host: Host,
-  keys: QueueKeys,
+  { host, keys, defaults }: Producer,
   { name, data }: { readonly name: string; readonly data: unknown },
   options: RepeatOptions,
 ): Promise<{ changed: boolean; nextAt: number | null }> {
@@ -171,16 +176,28 @@ export async function setSchedule(
   );
   const limits = limitsIn(options);
   const timing = checkTiming(options, unixMs());
-  const rules = {
-    ...checkJobRules(options, { call, hasId: false }),
-    overlap: checkOverlap(name, options),
-  };
+  const overlap = checkOverlap(name, options);
+  const { group: _group, ...withoutGroup } = defaults;
+  const all = withDefaults(options, overlap === undefined ? defaults : withoutGroup);
+  const rules = { ...checkJobRules(all, { call, hasId: false }), overlap };
   const json = checkJobData(keys, data, call);
   encodeJob(
     { id: jobIdOf(name, 0), failures: 0, expiries: 0, ...rules, schedule: name, addedAt: unixMs() },
     json,
     call,
   );
+  return await traceAdd({ keys, operation: "create" }, (trace) =>
+    writeInTurn(host, keys, { name, timing, rules, json, trace }, limits),
+  );
+}
+
+async function writeInTurn(
+  host: Host,
+  keys: QueueKeys,
+  definition: Definition,
+  limits: CallOptions,
+): Promise<{ changed: boolean; nextAt: number | null }> {
+  const { name } = definition;
   const reservables = [reservableOf(keys, name)];
   const patience = { options: () => limits, onWait: () => undefined };
   const mayRepeat = attemptLimit(host, limits);
@@ -191,7 +208,7 @@ export async function setSchedule(
         : null;
     const startedAt = host.clock.now();
     try {
-      const outcome = await writeSchedule(host.root, keys, { name, timing, rules, json }, limits);
+      const outcome = await writeSchedule(host.root, keys, definition, limits);
       if (outcome !== null) return outcome;
       runMs = Math.max(runMs, host.clock.now() - startedAt);
     } finally {
@@ -199,7 +216,7 @@ export async function setSchedule(
     }
     if (mayRepeat(attempt)) continue;
     const cause = `the schedule ${JSON.stringify(name)} changes between each read and the write`;
-    throw racesLostError(call, attempt, {
+    throw racesLostError("repeat", attempt, {
       cause,
       advice: "allow more time, or remove the schedule first",
     });
@@ -210,7 +227,7 @@ export async function setSchedule(
 async function writeSchedule(
   root: KeyCalls,
   keys: QueueKeys,
-  { name, timing, rules, json }: Definition,
+  { name, timing, rules, json, trace }: Definition,
   limits: CallOptions,
 ): Promise<{ changed: boolean; nextAt: number | null } | null> {
   const key = keys.repeat + name;
@@ -226,10 +243,11 @@ async function writeSchedule(
     : nextRun(timing, { last: Math.max(now, lastAt ?? 0), now });
   const nextAt = rewoundRun({ timing, nextAt: chosen, lastAt }, now) ?? chosen;
   const after = { timing, rules, nextAt, lastAt, skipped, data: JSON.parse(json) };
+  const steps = replaceSteps(keys, name, { before, after });
   const change = {
     if: [{ key, revision: entry?.revision ?? 0 }],
     do: [
-      ...replaceSteps(keys, name, { before, after }),
+      ...steps.with(-1, withTrace(keys, steps.at(-1)!, trace)),
       // The signal wakes the workers, which must then find no reservation.
       { delete: reservableOf(keys, name).key },
       signalStep(keys, {}),
@@ -341,6 +359,7 @@ export async function runTick(
     ...before.rules,
     schedule: name,
     addedAt: now,
+    trace: before.trace,
     data: before.data,
   };
   const previousId = jobIdOf(name, before.lastAt ?? 0);

@@ -5,9 +5,11 @@ import type { AnyTxnResult, AnyTxnStep, Scheduled, TxnCondition } from "../../tr
 import { type Host, notify } from "../host.ts";
 import { warnOnce } from "../warnings.ts";
 import { cancelSteps, signalStep } from "./job-changes.ts";
+import { traceAdd, withTrace } from "./job-tracing.ts";
 import type { StoredJob } from "./job-types.ts";
 import {
   checkJobId,
+  type JobDefaults,
   type JobOptions,
   jobOptions,
   keysOfQueue,
@@ -64,13 +66,17 @@ export class TxJobs {
       "`onDuplicate` must be a function",
       call,
     );
+    const { defaults = {} } = queue as { readonly defaults?: JobDefaults };
     const { id, step } = newJob(
-      keys,
-      { data, random: this.#host.random, now: this.#host.unixMs() },
+      { host: this.#host, keys, defaults },
+      { data, call: "add" },
       options,
     );
     this.#transaction.reserve([step], call);
     const part: Part = { kind: "add", keys, id, steps: [step], onDuplicate };
+    void traceAdd({ keys, operation: "create", id }, async (trace) => {
+      if (trace !== undefined) part.steps = [withTrace(keys, step, trace)];
+    });
     this.#parts.push(part);
     this.#added.set(keys.id + id, [...(this.#added.get(keys.id + id) ?? []), part]);
     return id;

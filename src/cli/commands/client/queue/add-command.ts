@@ -75,8 +75,9 @@ export const addCommand = command({
       pickExclusive(call, ["--delay", "--at"]) === "--at" ? { runAt: at } : { delayMs: delay };
     const options = { id: givenId, priority, group, attempts, ...time } as JobOptions;
     return withKeyCalls(call, async (boat) => {
-      const source = { ...call.args.value, random: systemRandom(), now: Date.now() };
-      const { id, step } = newJob(keysOfQueue(queue), source, options);
+      const host = { random: systemRandom(), unixMs: Date.now };
+      const producer = { host, keys: keysOfQueue(queue), defaults: {} };
+      const { id, step } = newJob(producer, { ...call.args.value, call: "add" }, options);
       const { results } = await boat.txn({ do: [step] });
       const added = (results[0] as Scheduled).entries.length > 0;
       const done = added ? "added" : "not added: the queue knows this id";

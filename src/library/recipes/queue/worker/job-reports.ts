@@ -1,24 +1,31 @@
-/** Where the errors of a worker go: all of them to `onError`; without it, those that need attention to the warnings of the process. */
+/**
+ * What a worker tells its application. Completions go to `onCompleted`, and errors to `onError`.
+ * Without `onError`, the errors that need attention are warnings of the process.
+ */
 import { type Host, notify } from "../../host.ts";
 import { limitedWarnings } from "../../warnings.ts";
 import { describeThrown, formatStack, type JobError } from "../job-errors.ts";
-import type { Job } from "../job-types.ts";
 import type { QueueKeys } from "../jobs.ts";
 import type { TakenJob } from "./taken-job.ts";
+import { WaitingTimes } from "./waiting-times.ts";
+import type { Settings } from "./work-options.ts";
 
-type OnError = (error: unknown, job?: Job) => void;
+/** @internal `endedAt`: when the handler has returned, by the clock of the host. */
+export type OnCompleted = (result: unknown, endedAt: number) => Promise<void>;
 
 /** @internal */
 export class Reports {
   readonly #host: Host;
   readonly #keys: QueueKeys;
-  readonly #onError: OnError | undefined;
+  readonly #settings: Settings;
+  readonly #waitingTimes: WaitingTimes;
   readonly #warn: ReturnType<typeof limitedWarnings>;
 
-  constructor(host: Host, keys: QueueKeys, onError: OnError | undefined) {
+  constructor(host: Host, keys: QueueKeys, settings: Settings) {
     this.#host = host;
     this.#keys = keys;
-    this.#onError = onError;
+    this.#settings = settings;
+    this.#waitingTimes = new WaitingTimes(host, keys);
     this.#warn = limitedWarnings(host.clock);
   }
 
@@ -32,6 +39,18 @@ export class Reports {
       ),
     );
   };
+
+  /** Returns null if the worker does not report completions. */
+  onStarted(taken: TakenJob): OnCompleted | null {
+    const { onCompleted, attempts } = this.#settings;
+    if (onCompleted === undefined) return null;
+    const startedAt = this.#host.clock.now();
+    const waiting = this.#waitingTimes.of(taken);
+    return async (result, endedAt) => {
+      const completion = { result, waitedMs: await waiting, ranMs: endedAt - startedAt };
+      notify(() => onCompleted(taken.toJob(attempts), completion));
+    };
+  }
 
   /** The job keeps the error, and has another attempt. */
   onRetried(error: unknown, job: TakenJob): void {
@@ -56,10 +75,10 @@ export class Reports {
   }
 
   #report(error: unknown, taken: TakenJob | undefined, warn: () => void): void {
-    const onError = this.#onError;
+    const { onError, attempts } = this.#settings;
     if (this.#host.closed.aborted) return;
     if (onError === undefined) return warn();
-    const job = taken?.toJob();
+    const job = taken?.toJob(attempts);
     notify(() => onError(error, job));
   }
 }

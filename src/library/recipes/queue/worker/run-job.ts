@@ -2,12 +2,14 @@
 import { checkDelay } from "../../../arguments.ts";
 import { BoatError } from "../../../errors.ts";
 import { markAbsolute } from "../../../namespace.ts";
+import { type JobMessage, within } from "../../../tracing.ts";
 import type { AnyTxnStep, TxnCondition } from "../../../transaction.ts";
 import { callAfter, type Host, sleep } from "../../host.ts";
 import { type Conflict, runUntilCommitted } from "../../transact.ts";
 import type { Tx } from "../../tx.ts";
 import { describeThrown, isPermanent } from "../job-errors.ts";
 import { resultStep } from "../job-result.ts";
+import { runMessage, runs } from "../job-tracing.ts";
 import type { Job } from "../job-types.ts";
 import { deleteId, isFullError, type QueueKeys, unlessFull } from "../jobs.ts";
 import { type Change, type Completions, sendChange } from "./completions.ts";
@@ -29,7 +31,10 @@ export type JobContext = {
 };
 
 /** Runs a job. What it returns is the result of the job. If it throws, nothing of `tx` is written. */
-export type JobHandler<Data = unknown> = (job: Job<Data>, context: JobContext) => unknown;
+export type JobHandler<Data = unknown, Result = unknown> = (
+  job: Job<Data>,
+  context: JobContext,
+) => Result | PromiseLike<Result>;
 
 /** @internal What the jobs of a worker share. */
 export type Runner = {
@@ -65,6 +70,9 @@ export class JobRun {
   /** Of the last run of the handler. */
   #tx!: Tx;
   #result: unknown;
+  #returnedAt = 0;
+  /** null: the run is not traced. */
+  #message: JobMessage | null = null;
   /** A handler that has taken its signal can return early when that is aborted. */
   #hasSignal = false;
 
@@ -84,9 +92,27 @@ export class JobRun {
       work: (tx: Tx) => this.#work(tx),
       commit: (conditions: TxnCondition[], steps: AnyTxnStep[]) => this.#commit(conditions, steps),
       onConflict: (conflict: Conflict) => this.#onConflict(conflict),
-      ...{ readsAfter: completions.ended, reservedSteps },
+      readsAfter: completions.ended,
+      reservedSteps,
     };
-    await runUntilCommitted(host, parts, {}).catch((thrown: unknown) => this.#onThrown(thrown));
+    const attempt = (): Promise<void> => runUntilCommitted(host, parts, {});
+    const onCompleted = this.#runner.reports.onStarted(taken);
+    const running = runs.hasSubscribers ? this.#trace(attempt) : attempt();
+    await running.catch((thrown: unknown) => this.#onThrown(thrown));
+    if (onCompleted !== null && taken.isCompleted)
+      await onCompleted(this.#result, this.#returnedAt);
+  }
+
+  /** The trace includes the commit. Only the handler runs in its context, because jobs share commits. */
+  #trace(attempt: () => Promise<void>): Promise<void> {
+    const taken = this.#taken;
+    const message = runMessage(this.#runner.keys, taken.record);
+    this.#message = message;
+    return runs.publish(message, async () => {
+      await attempt();
+      if (taken.isCompleted) return;
+      message.attributes["error.type"] = taken.loss === "cancelled" ? "job-cancelled" : "job-lost";
+    });
   }
 
   async #work(tx: Tx): Promise<void> {
@@ -98,13 +124,15 @@ export class JobRun {
     const progress = (value: unknown): Promise<void> =>
       taken.setProgress(value).then(() => undefined, reports.onError);
     this.#tx = tx;
-    const running = handler(taken.toJob(), {
+    const context: JobContext = {
       get signal() {
         return getSignal();
       },
       tx,
       progress,
-    });
+    };
+    const job = taken.toJob(settings.attempts);
+    const running = within(this.#message, () => handler(job, context));
     const { runTimeoutMs } = settings;
     if (runTimeoutMs === Number.POSITIVE_INFINITY) {
       this.#result = await running;
@@ -126,6 +154,7 @@ export class JobRun {
   async #commit(conditions: TxnCondition[], steps: AnyTxnStep[]): Promise<boolean> {
     const [{ host, keys, completions, fullStore, reports }, taken] = [this.#runner, this.#taken];
     const { record } = taken;
+    this.#returnedAt = host.clock.now();
     if (taken.isCut) return await taken.giveBack().then(() => true);
     const isWhole = !(this.#hasSignal && taken.signal.aborted);
     taken.abortIfLate();
@@ -216,8 +245,9 @@ export class JobRun {
       reports.onSetback(thrown, taken, "is delayed, and keeps its attempt");
       return await taken.retryAfter(fullStoreDelayMs);
     }
-    const { failures, attempts = settings.attempts } = taken.record;
-    if (failures + 1 >= attempts || isPermanent(thrown)) return await this.#fail(thrown);
+    const { failures } = taken.record;
+    if (taken.isLastAttempt(settings.attempts) || isPermanent(thrown))
+      return await this.#fail(thrown);
     const delayMs = this.#backoffMs(failures + 1, thrown);
     if (delayMs === null) return await this.#fail(thrown);
     reports.onRetried(thrown, taken);

@@ -93,11 +93,19 @@ export class TakenJob {
     return `job ${JSON.stringify(this.record.id)} of the queue ${JSON.stringify(this.#keys.name)}`;
   }
 
+  isLastAttempt(workerAttempts: number): boolean {
+    const { failures, attempts = workerAttempts } = this.record;
+    return failures + 1 >= attempts;
+  }
+
   /** What a handler gets. Each call copies the data, because a handler can change it. */
-  toJob(): Job {
+  toJob(workerAttempts: number): Job {
     const { id, failures, group } = this.record;
     const job = { id, data: this.#copyOfData(), attempt: failures + 1 };
-    return group === undefined ? job : { ...job, group };
+    // Not enumerable: programs compare a job with `{ id, data, attempt }`.
+    return Object.defineProperty(group === undefined ? job : { ...job, group }, "isLastAttempt", {
+      value: this.isLastAttempt(workerAttempts),
+    });
   }
 
   #copyOfData(): unknown {

@@ -13,8 +13,18 @@ import type { Job } from "../job-types.ts";
 /** At most `jobs` start in any `windowMs`. */
 export type JobLimit = { readonly jobs: number; readonly windowMs: number };
 
+/** What `onCompleted` gets besides the job. */
+export type JobCompletion<Result = unknown> = {
+  /** What the handler has returned. */
+  readonly result: Result;
+  /** From when the job was due, after its delay or backoff, to the start of this attempt. */
+  readonly waitedMs: number;
+  /** From the start of the attempt until the handler has returned. */
+  readonly ranMs: number;
+};
+
 /** Options of `work`. `timeoutMs` applies to the start; `signal` also stops the worker, without waiting for its jobs. */
-export type WorkOptions<Data = unknown> = CallOptions & {
+export type WorkOptions<Data = unknown, Result = unknown> = CallOptions & {
   /** Jobs that run at the same time. Default: 1. */
   readonly concurrency?: number;
   /** A job whose handler has thrown this often is failed, unless it has its own `attempts`. Default: 3. */
@@ -39,9 +49,11 @@ export type WorkOptions<Data = unknown> = CallOptions & {
    * Default: a warning of the process, except for an error after which the job has another attempt.
    */
   readonly onError?: (error: unknown, job?: Job<Data>) => void;
+  /** Called after the commit of each job that this worker has completed. */
+  readonly onCompleted?: (job: Job<Data>, completion: JobCompletion<Result>) => void;
 };
 
-type WithoutDefault = "limit" | "keepFailedMs" | "onError";
+type WithoutDefault = "limit" | "keepFailedMs" | "onError" | "onCompleted";
 
 /** @internal */
 export type Settings = Required<Omit<WorkOptions, keyof CallOptions | WithoutDefault>> & {
@@ -61,6 +73,7 @@ const workOptions: readonly (keyof Settings)[] = [
   "ttlMs",
   "prefetch",
   "onError",
+  "onCompleted",
 ];
 
 /** @internal */
@@ -80,6 +93,7 @@ export function checkWorkOptions(options: WorkOptions): {
     ttlMs = 10_000,
     prefetch = 500,
     onError,
+    onCompleted,
     ...limits
   } = options;
   checkCount(concurrency, { call, name: "concurrency" }, 10_000);
@@ -91,11 +105,10 @@ export function checkWorkOptions(options: WorkOptions): {
     checkCount(limit.jobs ?? 0, { call, name: "limit.jobs" }, 2 ** 32);
   }
   if (prefetch !== 0) checkCount(prefetch, { call, name: "prefetch" }, 10_000);
-  checkArgument(
-    onError === undefined || typeof onError === "function",
-    "`onError` must be a function",
-    call,
-  );
+  for (const [name, listener] of Object.entries({ onError, onCompleted })) {
+    const isValid = listener === undefined || typeof listener === "function";
+    checkArgument(isValid, `\`${name}\` must be a function`, call);
+  }
   // A job that is taken ahead would be counted before it starts.
   const ahead = limit === undefined ? prefetch : 0;
   return {
@@ -112,6 +125,7 @@ export function checkWorkOptions(options: WorkOptions): {
       ttlMs: checkTtl(ttlMs, { call, name: "ttlMs" })!,
       prefetch: ahead,
       onError,
+      onCompleted,
     },
     limits,
   };

@@ -78,7 +78,7 @@ export class Worker {
     this.#settings = settings;
     this.#state = createWorkerState(settings);
     const { signal } = this.#stopping;
-    const reports = new Reports(host, keys, settings.onError);
+    const reports = new Reports(host, keys, settings);
     const { onError } = reports;
     this.#runner = this.#createRunner({ handler, reports, fullStore: new FullStore(host, signal) });
     this.#alarm = new Alarm(host, signal);

@@ -1,0 +1,129 @@
+/** Turns the messages of the tracing channels (library/tracing.ts) into spans of OpenTelemetry. */
+import { tracingChannel } from "node:diagnostics_channel";
+import {
+  type Context,
+  context,
+  createContextKey,
+  createTraceState,
+  isSpanContextValid,
+  ROOT_CONTEXT,
+  type SpanContext,
+  SpanKind,
+  type SpanOptions,
+  SpanStatusCode,
+  trace,
+} from "@opentelemetry/api";
+import type { CallMessage, JobMessage, JobTrace } from "../library/tracing.ts";
+
+type Message = (CallMessage | JobMessage) & { readonly error?: unknown };
+
+/** Is set in the context of a handler. */
+const inJobKey = createContextKey("rusty-boat job");
+
+/**
+ * Makes spans for new jobs, for their runs, and for the calls within a span, in all clients of
+ * this process. They go to the global provider. Returns a function that ends this.
+ */
+export function instrument(): () => void {
+  const stops = [
+    subscribe("call", startCall),
+    subscribe("add", startAdd),
+    subscribe("run", startRun),
+  ];
+  return () => {
+    for (const stop of stops) stop();
+  };
+}
+
+/** `start` returns a context with the new span, or null if the message gets no span. */
+function subscribe<Own extends Message>(
+  name: string,
+  start: (message: Own) => Context | null,
+): () => void {
+  const contexts = new WeakMap<Own, Context>();
+  const ignore = (): void => undefined;
+  const subscribers = {
+    start(message: Own): void {
+      // An earlier call of `instrument` has made the span.
+      if (message.within !== undefined) return;
+      const started = start(message);
+      if (started === null) return;
+      contexts.set(message, started);
+      message.within = (work) => context.with(started, work);
+    },
+    asyncEnd(message: Own): void {
+      const started = contexts.get(message);
+      if (started !== undefined) endSpan(started, message);
+    },
+    end: ignore,
+    asyncStart: ignore,
+    error: ignore,
+  };
+  const channel = tracingChannel<Own, Own>(`rusty-boat:${name}`);
+  channel.subscribe(subscribers);
+  return () => void channel.unsubscribe(subscribers);
+}
+
+const startSpan = (name: string, options: SpanOptions, parent: Context): Context =>
+  trace.setSpan(parent, trace.getTracer("rusty-boat").startSpan(name, options, parent));
+
+function endSpan(started: Context, { attributes, error }: Message): void {
+  const span = trace.getSpan(started)!;
+  const type = attributes["error.type"];
+  if (type !== undefined) {
+    const message = error instanceof Error ? error.message : type;
+    span.setAttribute("error.type", type).setStatus({ code: SpanStatusCode.ERROR, message });
+    if (error instanceof Error) span.recordException(error);
+  }
+  span.end();
+}
+
+/** The requests of a worker follow its call of `work`, whose span has ended. So they get none. */
+function startCall({ attributes }: CallMessage): Context | null {
+  if (trace.getActiveSpan()?.isRecording() !== true) return null;
+  const options = { kind: SpanKind.CLIENT, attributes };
+  return startSpan(attributes["db.operation.name"], options, context.active());
+}
+
+function startAdd(message: JobMessage): Context {
+  const options = { kind: SpanKind.PRODUCER, attributes: message.attributes };
+  const started = startSpan(spanName(message), options, context.active());
+  const own = trace.getSpanContext(started)!;
+  // A job that adds itself again would otherwise make an endless trace.
+  const isLinked = started.getValue(inJobKey) === true;
+  if (isSpanContextValid(own)) message.trace = { ...formatTrace(own), isLinked };
+  return started;
+}
+
+function startRun(message: JobMessage): Context {
+  const producer = message.trace === undefined ? null : parseTrace(message.trace);
+  const root = ROOT_CONTEXT.setValue(inJobKey, true);
+  const continues = producer !== null && message.trace?.isLinked !== true;
+  const options = {
+    kind: SpanKind.CONSUMER,
+    attributes: message.attributes,
+    links: producer === null ? [] : [{ context: producer }],
+  };
+  const parent = continues ? trace.setSpanContext(root, producer) : root;
+  return startSpan(spanName(message), options, parent);
+}
+
+const spanName = ({ attributes }: JobMessage): string =>
+  `${attributes["messaging.operation.name"]} ${attributes["messaging.destination.name"]}`;
+
+const formatTrace = ({ traceId, spanId, traceFlags, traceState }: SpanContext): JobTrace => ({
+  traceparent: `00-${traceId}-${spanId}-${traceFlags.toString(16).padStart(2, "0")}`,
+  tracestate: traceState?.serialize() || undefined,
+});
+
+function parseTrace({ traceparent, tracestate }: JobTrace): SpanContext | null {
+  const [, traceId = "", spanId = "", flags = ""] = traceparent.split("-");
+  const parsed = {
+    traceId,
+    spanId,
+    traceFlags: Number.parseInt(flags, 16),
+    traceState: createTraceState(tracestate),
+    isRemote: true,
+  };
+  return isSpanContextValid(parsed) ? parsed : null;
+}
