@@ -15,8 +15,8 @@ const checkMs = {
   /** For a turn that completes no disk operation. */
   idle: 1000,
   /**
-   * For the other turns of a node that has copies elsewhere. To the cluster, this is as if the files
-   * were lost that much later. The only voter checks every such turn.
+   * For the other turns of a node that has copies elsewhere. To the cluster, this is as if the
+   * files were lost that much later. The only voter checks every such turn.
    */
   replicated: 20,
 } as const;

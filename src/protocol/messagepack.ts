@@ -2,10 +2,10 @@
  * Encodes and decodes message bodies in MessagePack. Most messages are declared in schema.ts. The
  * frequent ones (puts, gets, appends, heartbeats) use `packer` and `unpacker` directly.
  *
- * Only these types are accepted: nil, booleans, integers of up to 32 bits, float 64 (also for larger
- * integers), strings, binary values and arrays. `msgpackr` gets only the rare ones, strings and signed
- * integers, after their length is checked. So decoding never throws, and allocates in proportion to
- * the message.
+ * Only these types are accepted: nil, booleans, integers of up to 32 bits, float 64 (also for
+ * larger integers), strings, binary values and arrays. `msgpackr` gets only the rare ones, strings
+ * and signed integers, after their length is checked. So decoding never throws, and allocates in
+ * proportion to the message.
  */
 import { Packr, RESET_BUFFER_MODE } from "msgpackr/pack";
 import { assert } from "../base/assert.ts";
@@ -305,7 +305,7 @@ function readUint(width: 1 | 2 | 4): number {
   return value;
 }
 
-/** Returns `undefined` if the value is truncated, nested too deeply, or has a type that no message contains. */
+/** Returns `undefined` if the value is truncated, too deep, or of a type that no message has. */
 function readValue(depth: number): unknown {
   const from = offset;
   const token = source[offset++];

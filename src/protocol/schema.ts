@@ -264,7 +264,7 @@ const membersOf = (shape: object): Members =>
 
 function pushFields(members: Members, value: object, fields: unknown[]): unknown[] {
   let missing = 0;
-  // Here and in `readFields`, indexes are several times as fast as iterators in code that is not compiled yet.
+  // Here and in `readFields`, indexes avoid iterators, which are slow before optimization.
   for (let at = 0; at < members.length; at++) {
     const { 0: name, 1: schema } = members[at]!;
     const field = schema.toField((value as Record<string, unknown>)[name]);

@@ -60,8 +60,8 @@ export class QueueFollowers {
   }
 
   /**
-   * Call it right after submitting a new entry. The leader answers this list together with the entry,
-   * which saves a round trip. If the list lacks the entry, the queue is read again.
+   * Call it right after submitting a new entry. The leader answers this list together with the
+   * entry, which saves a round trip. If the list lacks the entry, the queue is read again.
    */
   readAhead(prefix: string, limit: number): void {
     if (!this.#followers.has(`${limit} ${prefix}`)) this.#followerOf(prefix, limit).list();
