@@ -7,7 +7,9 @@ const [first, last] = (process.env["ACCESS_SEEDS"] ?? "9..20").split("..").map(N
 test(`keys that are created and revoked under faults keep their rights, for the seeds ${first} to ${last}`, () => {
   const totals: Record<string, number> = {};
   const failures: string[] = [];
-  for (let seed = first; seed <= last; seed++) {
+  // Any change of the code changes the runs, so further seeds are added until each case has occurred.
+  const lacksCase = () => Object.values(totals).includes(0);
+  for (let seed = first; seed <= last || (lacksCase() && seed <= last + 50); seed++) {
     const { failure, counts } = runAccess(seed);
     if (failure !== null) failures.push(`seed ${seed}: ${failure.description} ${failure.stack}`);
     for (const [name, count] of Object.entries(counts)) totals[name] = (totals[name] ?? 0) + count;

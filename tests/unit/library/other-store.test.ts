@@ -290,3 +290,13 @@ describe("a client", () => {
     expect(run(second, put("k")).reply.revision).toBe(successor.revision + 1);
   });
 });
+
+test("a worker starts although its client has not noticed the other store yet", async () => {
+  await using cluster = await testCluster({ nodes: 1 });
+  const boat = await cluster.connect();
+  await boat.put("k", "1");
+  const young = await reinstall(cluster);
+  await boat.queue("q").work(({ data }) => data);
+  const { id } = await young.queue("q").add(7);
+  expect(await young.queue("q").result(id)).toBe(7);
+});

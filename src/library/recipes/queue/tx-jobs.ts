@@ -41,6 +41,9 @@ type Part = { readonly keys: QueueKeys; readonly id: string; steps: AnyTxnStep[]
   | { readonly kind: "cancel"; isRunning?: boolean }
 );
 
+/** What a cancellation has found in the store. "ended": a completed or failed job keeps the id. */
+type Cancellation = "cancelled" | "absent" | "ended";
+
 /** @internal */
 export class TxJobs {
   readonly conditions: TxnCondition[] = [];
@@ -49,7 +52,7 @@ export class TxJobs {
   readonly #parts: Part[] = [];
   /** By the key of their id. */
   readonly #added = new Map<string, Part[]>();
-  readonly #cancelled = new Map<string, Promise<boolean>>();
+  readonly #cancelled = new Map<string, Promise<Cancellation>>();
 
   constructor(host: Host, transaction: Transaction) {
     this.#host = host;
@@ -91,28 +94,33 @@ export class TxJobs {
     this.#added.delete(idKey);
     const earlier = this.#cancelled.get(idKey);
     const stored =
-      earlier?.then(() => false) ?? this.#cancelStored({ kind: "cancel", keys, id, steps: [] });
-    const result = stored.then((isCancelled) => isCancelled || added.length > 0);
-    this.#cancelled.set(idKey, result);
+      earlier?.then((found): Cancellation => (found === "ended" ? found : "absent")) ??
+      this.#cancelStored({ kind: "cancel", keys, id, steps: [] });
+    this.#cancelled.set(idKey, stored);
+    // An earlier `add` of this run has added a job only if the id was free.
+    const result = stored.then(
+      (found) => found === "cancelled" || (found === "absent" && added.length > 0),
+    );
     // If the caller does not await it, `after` throws its error.
     result.catch(() => undefined);
     return result;
   }
 
-  async #cancelStored(part: Extract<Part, { kind: "cancel" }>): Promise<boolean> {
+  async #cancelStored(part: Extract<Part, { kind: "cancel" }>): Promise<Cancellation> {
     const { keys, id } = part;
     this.#parts.push(part);
     const job = await this.#transaction.find(keys, id);
-    if (job === null || job.place === "completed") return false;
+    if (job === null) return "absent";
+    if (job.place === "completed") return "ended";
     // The progress of a running job changes only its revision.
     const { key, revision } = job.entry;
     part.isRunning = job.place === "running";
     this.conditions.push(markAbsolute(part.isRunning ? { key, exists: true } : { key, revision }));
     const steps = cancelSteps(keys, job);
-    if (steps === null) return false;
+    if (steps === null) return "ended";
     this.#transaction.reserve(steps, "tx.cancel");
     part.steps = steps;
-    return true;
+    return "cancelled";
   }
 
   /** Waits for the result of the transaction's function, and for the cancellations that it has not awaited. */

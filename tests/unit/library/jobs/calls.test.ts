@@ -405,3 +405,23 @@ test("the jobs of a long backlog are kept, also if they are short and have no re
     1500,
   ]);
 });
+
+test("`tx.cancel` after `tx.add` returns true only if the id was free", async () => {
+  const queue = t.boat.queue("ids");
+  await queue.add("", { id: "ended" });
+  const worker = await queue.work(() => undefined);
+  await queue.result("ended");
+  await worker.stop();
+  await queue.add("", { id: "waiting" });
+  const twice = (id) =>
+    t.boat.transact(async (tx) => {
+      const addAndCancel = () => {
+        tx.add(queue, "", { id });
+        return tx.cancel(queue, id);
+      };
+      return [await addAndCancel(), await addAndCancel(), await tx.cancel(queue, id)];
+    });
+  expect(await twice("ended")).toEqual([false, false, false]);
+  expect(await twice("waiting")).toEqual([true, true, false]);
+  expect(await twice("free")).toEqual([true, true, false]);
+});

@@ -113,10 +113,17 @@ export class Worker {
     const { settings, limits } = checkWorkOptions(options);
     // This request writes nothing. It fails if the cluster does not answer, has too low a level,
     // or permits this client only to read.
-    const { revision } = await host.root.txn(
-      { do: [], else: [{ take: keys.waiting, clock: keys.clock, into: keys.running, limit: 0 }] },
-      { ...limits, timeoutMs: limits.timeoutMs ?? host.startTimeoutMs() },
-    );
+    const probe = () =>
+      host.root.txn(
+        { do: [], else: [{ take: keys.waiting, clock: keys.clock, into: keys.running, limit: 0 }] },
+        { ...limits, timeoutMs: limits.timeoutMs ?? host.startTimeoutMs() },
+      );
+    // The first write of an idle client after a restore fails, because its session is gone.
+    let isStoreReplaced = false;
+    const stopListening = host.onStoreReplaced(() => (isStoreReplaced = true));
+    const { revision } = await probe()
+      .catch((error: unknown) => (isStoreReplaced ? probe() : Promise.reject(error)))
+      .finally(stopListening);
     if (host.workers.isDisposing) throw closedError();
     const worker = new Worker(host, keys, handler, settings);
     worker.#begin(revision, limits.signal);
