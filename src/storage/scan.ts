@@ -121,19 +121,29 @@ export type ScanOptions = {
 };
 
 export function scanJournal(files: readonly SegmentFile[], options: ScanOptions): ScanResult {
+  const step = scanRecords(files, { ...options, yieldsRecords: false }).next();
+  return must(step.done === true ? step.value : null, "a scan without records has one step");
+}
+
+type ScannedRecord<File> = { readonly file: File; readonly located: LocatedRecord };
+type ScannerOptions = ScanOptions & { readonly yieldsRecords: boolean };
+
+/** `scanJournal` that can yield each valid record as soon as it is read. */
+export function* scanRecords<File extends SegmentFile>(
+  files: readonly File[],
+  options: ScannerOptions,
+): Generator<ScannedRecord<File>, ScanResult> {
   const scanner = new JournalScanner(options);
-  const problem = scanFiles(files, scanner);
+  let problem: JournalProblem | null = null;
+  for (const file of files) {
+    const found = yield* scanner.readFile(file);
+    if (found === null) continue;
+    problem = { file: file.name, ...found };
+    break;
+  }
   const result = scanner.result(problem);
   if (problem !== null && problem.kind !== "torn-write") return result;
   return { ...result, problem: findMissingBeginning(files, result, options) ?? problem };
-}
-
-function scanFiles(files: readonly SegmentFile[], scanner: JournalScanner): JournalProblem | null {
-  for (const file of files) {
-    const problem = scanner.readFile(file);
-    if (problem !== null) return { file: file.name, ...problem };
-  }
-  return null;
 }
 
 /** The first segments may be missing only if a snapshot covers them. */
@@ -163,7 +173,7 @@ type KnownState = Pick<HeaderFields, "hardState" | "commitIndex"> &
 const unknownCount = -1;
 
 class JournalScanner {
-  readonly #options: ScanOptions;
+  readonly #options: ScannerOptions;
   readonly #headers: SegmentHeader[] = [];
   readonly #damages: DamagedRange[] = [];
   readonly #configurations: Configuration[] = [];
@@ -180,7 +190,7 @@ class JournalScanner {
   /** Size of the entries in `#log`, and of those that they have replaced. */
   #logBytes = 0;
 
-  constructor(options: ScanOptions) {
+  constructor(options: ScannerOptions) {
     this.#options = options;
   }
 
@@ -205,10 +215,12 @@ class JournalScanner {
     };
   }
 
-  readFile(file: SegmentFile): SegmentProblem | null {
+  *readFile<File extends SegmentFile>(
+    file: File,
+  ): Generator<ScannedRecord<File>, SegmentProblem | null> {
     let reader = new RecordReader(file.source);
     for (;;) {
-      const problem = this.#readRecords(file, reader);
+      const problem = yield* this.#readRecords(file, reader);
       const { position } = reader;
       this.#end = { file: file.name, position };
       this.#previousChecksum = position.previousChecksum;
@@ -223,7 +235,10 @@ class JournalScanner {
   }
 
   /** Returns the first problem, or null at the end of the file. */
-  #readRecords(file: SegmentFile, reader: RecordReader): SegmentProblem | null {
+  *#readRecords<File extends SegmentFile>(
+    file: File,
+    reader: RecordReader,
+  ): Generator<ScannedRecord<File>, SegmentProblem | null> {
     for (;;) {
       const next = reader.next();
       if (next.kind === "end" && next.offset > 0) return null;
@@ -234,6 +249,7 @@ class JournalScanner {
       const problem = this.#applyRecord(file, next);
       if (problem !== null) return { offset: next.offset, ...problem };
       this.#recordCount += 1;
+      if (this.#options.yieldsRecords) yield { file, located: next };
     }
   }
 

@@ -4,11 +4,14 @@
  */
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { must } from "../../src/base/assert.ts";
+import { UserFolder } from "../harness/installation.ts";
 import {
   buildExecutable,
   eventually,
+  executable,
   RealCluster,
   runExecutable,
+  temporaryFolder,
 } from "../harness/real-cluster.ts";
 
 const options = { size: 5, basePort: 17_370 };
@@ -23,6 +26,11 @@ afterAll(() => cluster?.destroy());
 
 const client = (...args: readonly string[]) =>
   runExecutable(["client", ...args, "--data", cluster.folder]);
+
+test("the commands of the README print what it shows", async () => {
+  const user = new UserFolder(temporaryFolder(), { ...process.env, RUSTY_BOAT_BASE_PORT: "17385" });
+  expect(await user.followCommands("README.md", [executable])).toBe(5);
+});
 
 test("five nodes start and elect a leader", async () => {
   await eventually("five nodes respond, and one is the leader", async () => {

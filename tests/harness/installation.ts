@@ -25,6 +25,18 @@ function printed(child: Child, text: string): Promise<void> {
 const firstProgramIn = async (page: string): Promise<string> =>
   /```js\n(.*?)```/s.exec(await Bun.file(join(root, page)).text())![1]!;
 
+/**
+ * Removes what differs between two runs: ids, numbers and their padding, and the entries and terms
+ * that a busy machine adds.
+ */
+const withoutVariations = (output: string): string =>
+  output
+    .replace(/"[0-9a-f]{12}"|\d[\d.]*(?:[MG]iB)?/g, "0")
+    .replace(/(?<=\S) +/g, " ")
+    .replace(/^ *\(0 .*\((?:time|register)\)\)\n/gm, "")
+    .replace(/^(\(term 0 .*\n)+(?=\(term 0 \()/gm, "")
+    .replace(/(?<=^\(term 0 \(voted-for )none(?=\)\)\n.*first entry)/m, "0");
+
 export class UserFolder {
   readonly path: string;
   readonly #env: Record<string, string | undefined>;
@@ -82,23 +94,43 @@ export class UserFolder {
     const tutorial = await Bun.file(join(root, "docs", "tutorial.md")).text();
     for (const [, code, file] of tutorial.matchAll(/```js\n(\/\/ (\S+)\n.*?)```/gs))
       await Bun.write(join(this.path, file!), code!);
-    const steps = [...tutorial.matchAll(/^\$ (.*)\n((?:(?!\$ |```).*\n)*)/gm)];
-    expect(steps.length).toBeGreaterThan(10);
+    expect(await this.followCommands("docs/tutorial.md", command)).toBeGreaterThan(20);
+  }
+
+  /** Runs the commands of a page, compares their output, and returns their number. */
+  async followCommands(page: string, command: Words): Promise<number> {
+    const text = await Bun.file(join(root, page)).text();
+    const steps = [...text.matchAll(/^\$ (.*)\n((?:(?!\$ |```).*\n)*)/gm)];
     try {
-      for (const [, line = "", shown = ""] of steps) {
-        const words = line.split(" ");
-        const output = await this.call(
-          ...(words[0] === "npx" ? [...command, ...words.slice(2)] : words),
-        );
-        const parts = shown.trimEnd().split("…").map(RegExp.escape);
-        expect(`${line}\n${output.trimEnd()}`).toMatch(
-          new RegExp(`^[^\n]*\n${parts.join(".*")}$`, "s"),
-        );
-      }
+      for (const [, line = "", shown = ""] of steps) await this.#followStep(line, shown, command);
     } catch (error) {
       await this.attempt(...command, "cluster", "down");
       throw error;
     }
+    return steps.length;
+  }
+
+  async #followStep(line: string, shown: string, command: Words): Promise<void> {
+    const [, subcommand] = /^(?:npx )?rusty-boat (.*)/.exec(line) ?? [];
+    // A terminal gets the brief view without the flag.
+    const flags = subcommand?.startsWith("inspect") ? ["--brief"] : [];
+    const words =
+      subcommand === undefined ? line.split(" ") : [...command, ...subcommand.split(" "), ...flags];
+    const looksAtRaft = /^(inspect|cluster show)/.test(subcommand ?? "");
+    const hasNumbers = looksAtRaft || /^(cluster up|client put)/.test(subcommand ?? "");
+    const normalize = hasNumbers ? withoutVariations : (output: string) => output;
+    const parts = normalize(shown)
+      .trimEnd()
+      .replaceAll("\n…\n", "\n…")
+      .split("…")
+      .map(RegExp.escape);
+    const pattern = new RegExp(`^[^\n]*\n${parts.join(".*")}$`, "s");
+    // A reader types more slowly than the nodes elect a leader and write their commit index.
+    const deadline = performance.now() + (looksAtRaft ? 15_000 : 0);
+    let output: string;
+    do output = `${line}\n${normalize(await this.call(...words)).trimEnd()}`;
+    while (!pattern.test(output) && performance.now() < deadline);
+    expect(output).toMatch(pattern);
   }
 
   /** `detached` starts a new process group, which gets SIGINT as from a terminal. */

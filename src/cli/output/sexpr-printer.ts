@@ -5,16 +5,21 @@
 import { formatSexp, headSymbol, type Sexp } from "../../base/sexpr.ts";
 import type { CommandContext } from "../command.ts";
 import { shorten } from "./format-values.ts";
+import { columnsOf } from "./layout.ts";
 import type { Colors } from "./output.ts";
 
 export type Screen = { readonly columns: number; readonly colors: Colors };
 
 export const defaultColumns = 80;
 
-export const screenOf = ({ environment, columns, output }: CommandContext): Screen => ({
-  columns: Number(environment["COLUMNS"]) || columns?.() || defaultColumns,
-  colors: output.colors,
-});
+/** In `--brief | less`, the width is still that of the terminal. */
+export function screenOf(context: CommandContext): Screen {
+  const columns = columnsOf(context, { isTerminal: true });
+  return {
+    columns: Number.isFinite(columns) ? columns : defaultColumns,
+    colors: context.output.colors,
+  };
+}
 
 /** `09:20:01.630`, in UTC. It is valid as a symbol. */
 export const formatTimeOfDay = (at: Date): string => at.toISOString().slice(-13, -1);

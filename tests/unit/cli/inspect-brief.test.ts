@@ -3,6 +3,8 @@ import { describe, expect, test } from "bun:test";
 import { stripVTControlCharacters } from "node:util";
 import { toBinaryString } from "../../../src/base/bytes.ts";
 import { formatSexp, parseSexp } from "../../../src/base/sexpr.ts";
+import { openLogs } from "../../../src/cli/commands/inspect/log-files.ts";
+import { LogStream } from "../../../src/cli/commands/inspect/log-reader.ts";
 import { chooseColors } from "../../../src/cli/output/output.ts";
 import { SimDisk } from "../../../src/simulator/disk.ts";
 import { encodeCommand } from "../../../src/store/operations/encoding.ts";
@@ -176,6 +178,30 @@ describe("the brief log", () => {
     expect(stdout).toEndWith("  (5 t2              (noop) uncommitted)\n(committed 4)\n");
     expect([exit, stderr]).toEqual([6, expect.stringContaining("is damaged at byte 912")]);
   });
+});
+
+test("the first record is there before the rest of the log is read", () => {
+  using folder = Folder.of(segmentedLog());
+  const [log] = openLogs([folder.file("node1.log")], "log");
+  const read = new Set<string>();
+  const files = log!.files.map((file) => {
+    const source = {
+      size: file.source.size,
+      read: (offset: number, length: number) => {
+        read.add(file.name);
+        return file.source.read(offset, length);
+      },
+    };
+    return { ...file, source };
+  });
+  const stream = new LogStream({ ...log!, files });
+  const records = stream.records();
+  expect(records.next().value?.located.record.kind).toBe("header");
+  expect([...read]).toEqual([files[0]!.name]);
+  const rest = [...records];
+  expect(rest).toHaveLength(stream.scan.result.recordCount - 1);
+  expect(stream.scan.last.index).toBe(42 as never);
+  log!.close();
 });
 
 describe("long commands", () => {

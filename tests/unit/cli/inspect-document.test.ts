@@ -3,29 +3,37 @@
  * `REWRITE=1 bun test inspect-document`, then review the diff.
  */
 import { expect, test } from "bun:test";
-import { readFileSync, writeFileSync } from "node:fs";
+import { readFileSync, symlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { SimDisk } from "../../../src/simulator/disk.ts";
-import { Folder, inspect, sampleLog, sampleLogWithTail } from "./inspect-support.ts";
+import { rootCommand } from "../../../src/cli/commands/root.ts";
+import { Folder, sampleLog, sampleLogWithTail } from "./inspect-support.ts";
+import { type RunResult, runArgv } from "./support.ts";
 
 const path = join(import.meta.dir, "../../../docs/reference/inspect.md");
 
-/** Logs of node1, of node2, which is shorter, and of node3, which has a flipped bit. */
-function exampleFolder(): Folder {
-  const damaged = sampleLogWithTail(3);
-  if (damaged.disk instanceof SimDisk) damaged.disk.flipBit("node3.log", 8 * 932);
-  return Folder.of(sampleLogWithTail(1), sampleLog(2), damaged);
+const terminal = { stdout: "terminal", environment: { NO_COLOR: "1" } } as const;
+
+/** The paths are as short as in the document, because they decide where lines break. */
+async function inspectIn(folder: Folder, words: readonly string[]): Promise<RunResult> {
+  const before = process.cwd();
+  process.chdir(folder.path);
+  try {
+    return await runArgv(rootCommand, ["inspect", ...words], terminal);
+  } finally {
+    process.chdir(before);
+  }
 }
 
 test("every example in the document is the real output", async () => {
-  using folder = exampleFolder();
+  using folder = Folder.of(sampleLogWithTail(1), sampleLog(2));
+  symlinkSync(".", folder.file("data"));
   const document = readFileSync(path, "utf8");
   let actual = "";
   let end = 0;
   let count = 0;
   const block = /```console\n\$ rusty-boat inspect ([^\n]*)\n[\s\S]*?```/g;
   for (const match of document.matchAll(block)) {
-    const { stdout, stderr } = await inspect(folder, (match[1] ?? "").split(" "));
+    const { stdout, stderr } = await inspectIn(folder, (match[1] ?? "").split(" "));
     actual += document.slice(end, match.index);
     actual += `\`\`\`console\n$ rusty-boat inspect ${match[1]}\n${stdout}${stderr}\`\`\``;
     end = match.index + match[0].length;

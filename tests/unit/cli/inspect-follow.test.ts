@@ -112,6 +112,27 @@ describe("following a log", () => {
     expect(following.stderr.text).toBe("");
   });
 
+  test("--brief shows an entry that waits for a majority, and later its outcome", async () => {
+    using folder = new Folder();
+    const log = logIn(folder)
+      .enterTerm(1)
+      .write(["leader", put("k", "1"), put("k", "2")]);
+    const following = new Following(folder, ["--brief", "--from", "2"]);
+    await following.stdout.until('"2") uncommitted)');
+    log.enterTerm(2).write(["leader"], 3).advanceCommit();
+    await following.stdout.until("(3 t2");
+    await following.interrupt();
+    expect(following.stdout.text.slice(following.stdout.text.indexOf("  (2 t1"))).toBe(
+      `  (2 t1      +1.002s (put "k" "1") uncommitted)
+  (3 t1      +1.003s (put "k" "2") uncommitted)
+  (2 t1      +1.002s (put "k" "1") committed)
+  (3 t1      +1.003s (put "k" "2") replaced)
+  (3 t2              (noop)) ; a new leader's first entry
+(committed 3)
+`,
+    );
+  });
+
   test("exits with 143 on SIGTERM", async () => {
     using folder = new Folder();
     logIn(folder).enterTerm(1).write(["leader"]);

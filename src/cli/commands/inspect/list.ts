@@ -27,6 +27,7 @@ import {
   LogReader,
   type LogRecord,
   type LogScan,
+  LogStream,
   type Replay,
   readRecords,
   scanLog,
@@ -34,7 +35,6 @@ import {
   type UnreadablePart,
   unfinishedWriteText,
 } from "./log-reader.ts";
-import { LogStream } from "./log-stream.ts";
 import { hasFilter, involvesKey, isSelected, type ListOptions } from "./selection.ts";
 
 /** "brief": what happened (brief.ts). "records": every record of the files. */

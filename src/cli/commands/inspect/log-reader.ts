@@ -1,13 +1,13 @@
 /**
  * Reads a log: its records, the outcome of each entry, and the store that the entries produce.
  *
- * `scanLog` reads the whole log first, with the same code as a starting node, so that both find the same end of the log
- * and the same damage. Then `readRecords` streams the records before the damage, so that memory use does not depend on
- * the size of the log.
+ * A log is scanned with the same code as by a starting node, so both find the same end and the same
+ * damage. `LogStream` yields the records during the scan, and `readRecords` after `scanLog`. The
+ * memory that they use does not depend on the size of the log.
  */
 
 import { dirname, join } from "node:path";
-import { unreachable } from "../../../base/assert.ts";
+import { must, unreachable } from "../../../base/assert.ts";
 import type { OperatorError } from "../../../base/error.ts";
 import {
   indexAfter,
@@ -42,6 +42,7 @@ import {
   type ScanResult,
   type SegmentEnd,
   scanJournal,
+  scanRecords,
 } from "../../../storage/scan.ts";
 import {
   type LoadedSnapshot,
@@ -100,8 +101,34 @@ export type UnreadablePart = {
   readonly description: string;
 };
 
-export function scanLog(opened: LogFiles, from: ScanOptions["from"] = "any-segment"): LogScan {
-  const result = scanJournal(opened.files, { from, keep: "nothing" });
+export const scanLog = (log: LogFiles, from: ScanOptions["from"] = "any-segment"): LogScan =>
+  toLogScan(log, scanJournal(log.files, { from, keep: "nothing" }));
+
+/** Yields the records while it scans the log, so the first ones are there at once. */
+export class LogStream {
+  readonly #log: LogFiles;
+  #scan: LogScan | null = null;
+
+  constructor(log: LogFiles) {
+    this.#log = log;
+  }
+
+  get scan(): LogScan {
+    return must(this.#scan, "all records were read");
+  }
+
+  *records(): Generator<LogRecord> {
+    const options = { from: "any-segment", keep: "nothing", yieldsRecords: true } as const;
+    const steps = scanRecords(this.#log.files, options);
+    const reader = new LogReader();
+    let step = steps.next();
+    for (; step.done !== true; step = steps.next())
+      yield reader.addReplaced(step.value.file, step.value.located);
+    this.#scan = toLogScan(this.#log, step.value);
+  }
+}
+
+function toLogScan(opened: LogFiles, result: ScanResult): LogScan {
   const log = { ...opened, files: opened.files.map((file) => withoutZeros(file, result)) };
   const { state, first, problem } = result;
   const unreadable = problem === null ? null : unreadablePart(log, problem);
@@ -206,11 +233,11 @@ export class LogReader {
         this.end = next.value;
         return;
       }
-      yield this.#addReplaced(file, next.value);
+      yield this.addReplaced(file, next.value);
     }
   }
 
-  #addReplaced({ path, source }: LogFile, located: LocatedRecord): LogRecord {
+  addReplaced({ path, source }: LogFile, located: LocatedRecord): LogRecord {
     const { record } = located;
     if (record.kind === "header") this.#lastIndex = record.previous.index;
     if (record.kind === "snapshot" && record.log === "discarded") {

@@ -28,9 +28,9 @@ import {
   type EntryOutcome,
   EntryTracker,
   type LoggedEntry,
+  LogStream,
   unfinishedWriteText,
 } from "./log-reader.ts";
-import { LogStream } from "./log-stream.ts";
 import { isEntrySelected, type ListOptions } from "./selection.ts";
 
 /** The entries of one log by index. An index has the replaced entries too. */
