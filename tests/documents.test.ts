@@ -72,6 +72,21 @@ test("a guide has at most 1,500 words, and all of them with README and tutorial 
   expect(wordsIn(all)).toBeLessThanOrEqual(22_000);
 });
 
+test("the whole manual has fewer than 85,000 words, as `wc -w` counts them", () => {
+  const all = filesOf("README.md", "docs/**/*.md").map(read).join("\n");
+  expect(all.trim().split(/\s+/).length).toBeLessThan(85_000);
+});
+
+test("every source file that a page on the internals names exists", () => {
+  const files = filesOf("{src,scripts,tests}/**/*.ts").map((file) => `/${file}`);
+  const missing = filesOf("docs/internals/*.md", "docs/verification.md").flatMap((page) =>
+    [...proseOf(page).matchAll(/`([\w/.-]+\.ts)`/g)]
+      .filter(([, name]) => !files.some((file) => file.endsWith(`/${name}`)))
+      .map(([, name]) => `${page}: ${name}`),
+  );
+  expect(missing).toEqual([]);
+});
+
 test("the index links to every page", () => {
   const index = read("docs/README.md");
   // operations.md only forwards the link in the systemd units of earlier releases.
