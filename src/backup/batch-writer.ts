@@ -17,6 +17,7 @@ import type { SavedLease } from "./export-format.ts";
 import { JobKeys } from "./job-keys.ts";
 import type { LiveKeys } from "./live-keys.ts";
 import { NewLeases } from "./new-leases.ts";
+import { tryJump } from "./older-levels.ts";
 import { expiryOf, SavedExpiry } from "./saved-expiry.ts";
 
 /** `value` null: the key is deleted, and `lease` is its present one. */
@@ -140,9 +141,8 @@ export class BatchWriter {
     const destination = this.#destination;
     const operation = chooseJump({ unixMs: destination.unixMs(), knownRevision });
     this.#jumpedOver = Math.max(knownRevision, operation.revision - 1);
-    const jump = () => destination.expect(operation, "jumped");
     try {
-      this.#isLevelTooLow = (await destination.connection.using("jump", jump)) === null;
+      this.#isLevelTooLow = !(await tryJump(destination, operation));
     } catch (error) {
       // A jump concerns all keys. If the key may not write at all, the first batch says so.
       if (!(error instanceof OperatorError && error.details.code === "not-permitted")) throw error;

@@ -25,6 +25,7 @@ import {
 import { realTimeMin } from "../store/operations/time.ts";
 import { formatDue } from "../store/operations/timed-command.ts";
 import type { Destination } from "./destination.ts";
+import { canRunLimits, canWakeWorkers } from "./older-levels.ts";
 
 /** A worker watches only the jobs that wait. */
 const unwatchedKinds: readonly QueueKeyKind[] = [
@@ -99,29 +100,12 @@ export class JobKeys {
   /** Finds out whether the cluster can run the queues that were written. It writes nothing. */
   async checkLevel(): Promise<void> {
     if (this.#withLimits === undefined) return;
-    const { waiting: prefix, clock, running: into, ranked } = queueKeysOf(this.#withLimits);
-    const take: TxnOperation = {
-      kind: "take",
-      prefix,
-      clock,
-      into,
-      ranked,
-      delayMs: 0,
-      limit: 0,
-      withGroups: true,
-    };
-    const reply = await this.#destination.connection.using("queue-limits", () =>
-      this.#destination.expect(
-        { kind: "txn", compare: { kind: "and", operands: [] }, success: [], failure: [take] },
-        "transacted",
-      ),
-    );
-    this.#isLevelTooLow = reply === null;
+    this.#isLevelTooLow = !(await canRunLimits(this.#destination, this.#withLimits));
   }
 
   /** Tells idle workers that their queue has got schedules or running jobs. The key does not stay, so the store equals its input. */
   async wakeWorkers(): Promise<void> {
-    if (!this.#destination.connection.supports("ranked-jobs")) return;
+    if (!canWakeWorkers(this.#destination)) return;
     const send = (success: TxnOperation[]) =>
       this.#destination.expect(
         { kind: "txn", compare: { kind: "and", operands: [] }, success, failure: [] },

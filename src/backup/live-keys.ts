@@ -26,6 +26,7 @@ import { splitLeaseId } from "../store/operations/lease-tags.ts";
 import { parseQueueKey, queueKeysOf, queuesPrefix } from "../store/operations/queue-keys.ts";
 import type { Destination } from "./destination.ts";
 import type { SavedLease } from "./export-format.ts";
+import { tryGuardedWrite } from "./older-levels.ts";
 import { expiryOf } from "./saved-expiry.ts";
 
 /** `value` null: the key is deleted, and `lease` is its present one. */
@@ -188,11 +189,8 @@ export class LiveKeys<Item extends Change = Change> {
       always,
       steps.map((step) => step.operation),
     );
-    const reply = await destination.connection.using("timed-steps", () =>
-      destination.expect(operation, "transacted"),
-    );
+    const reply = await tryGuardedWrite(destination, operation);
     if (reply === null) {
-      // Queues and rate limits cannot run at this level.
       for (const { group } of steps) sorted.rest.push(...group.changes);
       return [];
     }

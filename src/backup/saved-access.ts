@@ -2,10 +2,15 @@
  * Who may use a store, as a backup saves it: the users and roles of etcd's API, whether these must authenticate, and the named keys.
  * It has the hashes of passwords, but nothing that is needed to use a named key.
  */
+
 import { assert } from "../base/assert.ts";
 import { concat } from "../base/bytes.ts";
-import { ifSupported } from "../connection/features.ts";
-import { readPrincipals, readSelf, readUsers, type SendAccess } from "../connection/named-keys.ts";
+import {
+  readPrincipals,
+  readSelfIfKnown,
+  readUsers,
+  type SendAccess,
+} from "../connection/named-keys.ts";
 import { array, boolean, struct, type ValueOf } from "../protocol/schema.ts";
 import { principalFields } from "../store/operations/access-commands.ts";
 import {
@@ -17,6 +22,7 @@ import {
   userName,
 } from "../store/operations/user-commands.ts";
 import { DamagedBackupError } from "./backup-file.ts";
+import { orNoHash } from "./older-levels.ts";
 import type { StoredFile } from "./storage.ts";
 import type { BackupTarget } from "./target.ts";
 
@@ -89,7 +95,7 @@ export class AccessReader {
 
   /** Returns null if the nodes are of a release without users and named keys. */
   async read(): Promise<SavedAccess | null> {
-    const self = await ifSupported(readSelf(this.#send));
+    const self = await readSelfIfKnown(this.#send);
     if (self === null) return null;
     for (;;) {
       const { isEnabled: isAuthEnabled, revision } = await this.#status();
@@ -140,9 +146,7 @@ export class AccessReader {
 
   async #users(isAuthEnabled: boolean): Promise<readonly SavedUser[]> {
     return mapInGroups(await readUsers(this.#send), async ({ name, roles, hasPassword }) => {
-      const answer = await ifSupported(
-        this.#ask({ kind: isAuthEnabled ? "password" : "hash", name }),
-      );
+      const answer = await orNoHash(this.#ask({ kind: isAuthEnabled ? "password" : "hash", name }));
       if (answer?.kind === "password")
         return { name, roles, passwordHash: answer.hash, isPasswordLost: false };
       const hasNone = answer?.kind === "refused" && answer.refusal === "noPasswordUser";

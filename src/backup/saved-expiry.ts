@@ -2,15 +2,16 @@
  * The expiry of saved keys in an import or a restore. A key keeps the moment at which it expires. If that has passed, the key is
  * left out: a session or a token that has ended must not come back.
  */
+
 import { noStore } from "../base/ids.ts";
 import { pluralize } from "../base/plural.ts";
-import { ifSupported } from "../connection/features.ts";
 import { noLease, type OwnExpiry } from "../store/operations/command.ts";
 import { rateLimitPrefix, storeLimits } from "../store/operations/limits.ts";
 import type { Destination } from "./destination.ts";
 import type { SavedLease } from "./export-format.ts";
 import { KeyExamples } from "./key-copy.ts";
 import type { NewLeases } from "./new-leases.ts";
+import { orNoTime } from "./older-levels.ts";
 
 export function expiryOf({ id, ttlMs, expiresAt }: SavedLease): OwnExpiry {
   if (expiresAt === undefined) return { kind: "ttl", ttlMs };
@@ -79,7 +80,7 @@ export class SavedExpiry {
     const destination = this.#destination;
     const { id } = await destination.source.identity();
     const reply =
-      id === noStore ? null : await ifSupported(destination.expect({ kind: "time" }, "time"));
+      id === noStore ? null : await orNoTime(destination.expect({ kind: "time" }, "time"));
     const unixMs = reply?.unixMs ?? destination.unixMs();
     return { offsetMs: unixMs - destination.connection.client.now, knowsMoments: reply !== null };
   }

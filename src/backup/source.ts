@@ -10,7 +10,7 @@ import type { NodeQuery, NodeResponse } from "../client/request.ts";
 import { denialIn } from "../client/request.ts";
 import { restoreIncompleteError } from "../client/restore-mark.ts";
 import type { Client } from "../connection/client.ts";
-import { ifSupported } from "../connection/features.ts";
+import { orNoNamedKeys } from "../connection/older-levels.ts";
 import { readPages } from "../connection/pages.ts";
 import {
   type BackupAnswer,
@@ -32,10 +32,11 @@ import {
   readRevisionOperation,
   storeLimits,
 } from "../store/operations/command.ts";
-import { noIdentity, type StoreIdentity } from "../store/operations/identity.ts";
+import type { StoreIdentity } from "../store/operations/identity.ts";
 import { type ChangePage, changePageSchema } from "../store/operations/watch-messages.ts";
 import { type SectionVisitor, visitSections } from "../store/snapshot-sections.ts";
 import { KeyCopy } from "./key-copy.ts";
+import { knowsEndedLeases, orNoIdentity, orNoTime, servesBackups } from "./older-levels.ts";
 import { TemporaryFileError } from "./spool.ts";
 
 export type NodeAccess = Pick<Client, "now" | "clock" | "submitToNode" | "report">;
@@ -69,11 +70,6 @@ const sourceLimits = {
   /** Attempts to fetch a snapshot, at different nodes. */
   attemptsMax: 5,
 } as const;
-
-/** Nodes that support this feature level answer backup requests, whatever the level of the cluster is. */
-const servingLevel = 2;
-/** Those that support this one also know the TTLs of ended leases. */
-const endedLeasesLevel = 3;
 
 /** The revision of a list is compacted, and no node has supplied a snapshot instead. */
 export class CompactedError extends OperatorError {
@@ -116,10 +112,8 @@ export class BackupSource {
     return must(page, "the current revision can be read").revision;
   }
 
-  /** Below feature level 3, a store has no id and no mark. */
-  async identity(): Promise<StoreIdentity> {
-    const reply = await ifSupported(this.read({ kind: "identity" }, "identity"));
-    return reply?.identity ?? noIdentity;
+  identity(): Promise<StoreIdentity> {
+    return orNoIdentity(this.read({ kind: "identity" }, "identity"));
   }
 
   /**
@@ -127,7 +121,7 @@ export class BackupSource {
    * than a second, and below feature level 3.
    */
   async leadMs(): Promise<number> {
-    const reply = await ifSupported(this.read({ kind: "time" }, "time"));
+    const reply = await orNoTime(this.read({ kind: "time" }, "time"));
     const leadMs = reply === null ? 0 : reply.realTime - reply.unixMs;
     return Math.abs(leadMs) > 1000 ? leadMs : 0;
   }
@@ -138,7 +132,7 @@ export class BackupSource {
       kind: "users",
       query: { kind: "status", needsRoot: false, reads: [] },
     } as const;
-    const reply = await ifSupported(this.read({ kind: "access-read", query }, "access")).catch(
+    const reply = await orNoNamedKeys(this.read({ kind: "access-read", query }, "access")).catch(
       (error) => {
         if (error instanceof OperatorError && error.details.code === "not-permitted") return null;
         throw error;
@@ -181,7 +175,7 @@ export class BackupSource {
     if (unknown().length === 0) return;
     if (this.#serving.length === 0) this.#serving = await this.servingNodes();
     for (const node of this.#serving) {
-      if (node.status.supportedLevel < endedLeasesLevel || unknown().length === 0) continue;
+      if (!knowsEndedLeases(node.status) || unknown().length === 0) continue;
       const query = { kind: "ttls", leases: unknown() } as const;
       const answer = await this.#query(node, query, sourceLimits.statusMs);
       const page = answer?.kind === "data" ? changePageSchema.decode(answer.bytes) : null;
@@ -388,7 +382,7 @@ export class BackupSource {
   async reportStored(revision: Revision, timeMs: number): Promise<void> {
     const reports = this.#askAll().map(async (asked) => {
       const node = await asked;
-      if (node === null || node.status.supportedLevel < servingLevel) return;
+      if (node === null || !servesBackups(node.status)) return;
       const ageMs = Math.max(0, Math.ceil((this.#options.unixMs ?? Date.now)() - timeMs));
       await this.#query(node, { kind: "stored", revision, ageMs }, sourceLimits.statusMs);
     });
@@ -399,7 +393,7 @@ export class BackupSource {
   async servingNodes(): Promise<Node[]> {
     const nodes = await Promise.all(this.#askAll());
     this.throwIfAborted();
-    return nodes.filter((node): node is Node => (node?.status.supportedLevel ?? 0) >= servingLevel);
+    return nodes.filter((node): node is Node => node !== null && servesBackups(node.status));
   }
 
   #askAll(): Promise<Node | null>[] {

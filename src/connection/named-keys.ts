@@ -2,6 +2,7 @@
  * Creates, lists and revokes named keys, and makes child keys: for the library, the command line and the page. Each of them passes
  * its own function that sends an operation, and throws its own error if the request fails or is denied.
  */
+
 import { assert, must } from "../base/assert.ts";
 import type { Random } from "../base/random.ts";
 import { formatSecret } from "../platform/secret-text.ts";
@@ -16,7 +17,7 @@ import {
 import type { Operation, Reply } from "../store/operations/command.ts";
 import type { Grant } from "../store/operations/rights.ts";
 import type { ListedUser } from "../store/operations/user-commands.ts";
-import { ifSupported } from "./features.ts";
+import { askForPrincipals, orNoNamedKeys } from "./older-levels.ts";
 
 export type SendAccess = (
   operation: Extract<Operation, { kind: "access" | "access-read" }>,
@@ -37,16 +38,16 @@ function expect<Kind extends AccessAnswer["kind"]>(reply: Reply, ...kinds: reado
 export const readSelf = async (send: SendAccess): Promise<Self> =>
   expect(await send({ kind: "access-read", query: { kind: "self" } }), "self");
 
-/** The principals whose names are greater than `after`. Nodes below feature level 3 know no quotas. For operators. */
+/** Returns null if the node is of a release without named keys. */
+export const readSelfIfKnown = (send: SendAccess): Promise<Self | null> =>
+  orNoNamedKeys(readSelf(send));
+
+/** The principals whose names are greater than `after`. For operators. */
 export async function readPrincipalsPage(
   send: (operation: Extract<Operation, { kind: "access-read" }>) => Promise<Reply>,
   after: string,
 ): Promise<Extract<AccessAnswer, { kind: "principals" }>> {
-  const query = { kind: "principals", after } as const;
-  const reply = await ifSupported(
-    send({ kind: "access-read", query: { ...query, withQuotas: true } }),
-  );
-  return expect(reply ?? (await send({ kind: "access-read", query })), "principals");
+  return expect(await askForPrincipals(send, after), "principals");
 }
 
 /** All principals, by name. Those with a `key` are the named keys. For operators. */

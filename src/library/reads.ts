@@ -2,7 +2,8 @@
 
 import { idLimits } from "../base/ids.ts";
 import type { StorePin } from "../client/known-store.ts";
-import { countPages, joinPages, type Page, readHistory, readPages } from "../connection/pages.ts";
+import { countPages, readPagesInOrder } from "../connection/older-levels.ts";
+import { joinPages, type Page, readHistory } from "../connection/pages.ts";
 import {
   getOperation,
   type KeyRange,
@@ -119,7 +120,7 @@ function prepareList(
   const isReversed = checkFlag(options.reverse, { call, name: "reverse" });
   const includeValues = checkFlag(options.keysOnly, { call, name: "keysOnly" }) !== true;
   const first = { ...listAllKeys, ...keys, includeValues, revision };
-  return () => readPages(reader(calls, options, "listed"), first, { keysMax, isReversed });
+  return () => readPagesInOrder(reader(calls, options, "listed"), first, { keysMax, isReversed });
 }
 
 /** @internal */

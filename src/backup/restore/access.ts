@@ -1,4 +1,5 @@
 /** Gives a cluster the users, roles and named keys of a backup, before it gets a key. It can be repeated after an interruption. */
+
 import { exitCodes, OperatorError } from "../../base/error.ts";
 import { pluralize } from "../../base/plural.ts";
 import type { Relation } from "../../client/restore-mark.ts";
@@ -6,6 +7,7 @@ import { formatKeyId } from "../../protocol/encryption.ts";
 import type { AccessChange } from "../../store/operations/access-commands.ts";
 import type { Permission, UserChange } from "../../store/operations/user-commands.ts";
 import type { Destination } from "../destination.ts";
+import { canAddPrincipals, hasKeyQuotas } from "../older-levels.ts";
 import { AccessReader, mapInGroups, type SavedAccess } from "../saved-access.ts";
 
 /** Each group of changes needs those before it. */
@@ -58,7 +60,7 @@ export async function planAccess(
       ...ifOpened,
     );
   const lost = `${formatAccess(summaryOf(saved))} of the backup are not restored`;
-  if (current?.isComplete !== true || !destination.connection.supports("principals")) {
+  if (current?.isComplete !== true || !canAddPrincipals(destination)) {
     const isPermitted = current === null || current.isComplete;
     const reason = isPermitted ? "that needs feature level 2" : "that needs an operator's key";
     if (isOpened) throw unprotectedError(reason, isPermitted);
@@ -67,7 +69,7 @@ export async function planAccess(
   if (relation === "other" && !isEmpty(current))
     return nothing(`${lost}, because the cluster has its own`, ...ifOpened);
   const secrets = (await destination.source.statuses()).flatMap((status) => status.secrets);
-  const hasQuotas = destination.connection.supports("key-quotas");
+  const hasQuotas = hasKeyQuotas(destination);
   return planChanges(saved, current, {
     secrets,
     hasQuotas,

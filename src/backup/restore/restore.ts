@@ -5,6 +5,7 @@
  * clients and backups away, writes the users and named keys, then the keys, and removes the mark. The mark says what is being
  * restored, so a repetition finishes the same revision.
  */
+
 import { formatBytes } from "../../base/byte-size.ts";
 import { appliedState, exitCodes, OperatorError } from "../../base/error.ts";
 import { noRevision, noStore, type Revision, type StoreId } from "../../base/ids.ts";
@@ -20,7 +21,6 @@ import {
   shortenForMark,
 } from "../../client/restore-mark.ts";
 import { readPages } from "../../connection/pages.ts";
-import { firstLevel } from "../../machine/feature-level.ts";
 import { systemRandom } from "../../platform/system.ts";
 import {
   type KeyVersion,
@@ -39,6 +39,7 @@ import { UnknownTtls } from "../key-copy.ts";
 import { isQueueKey, LiveKeys } from "../live-keys.ts";
 import { type Loaded, loadAccess, loadBackup } from "../load.ts";
 import type { Moment } from "../moment.ts";
+import { enforcesQuota, tryBecomeSuccessor, tryMark } from "../older-levels.ts";
 import { storeWord } from "../stores.ts";
 import type { BackupTarget } from "../target.ts";
 import { type AccessPlan, type AccessSummary, planAccess, writeAccess } from "./access.ts";
@@ -308,8 +309,7 @@ class Restore {
     // A store above its quota still takes writes that do not grow it.
     if (neededBytes <= space.quotaBytes || saved.bytes <= replaced.bytes) return;
     const reason = `the store would have ${formatBytes(neededBytes)}, and the ${space.resource} of the nodes allows ${formatBytes(space.quotaBytes)}`;
-    // Feature level 1 has no quota.
-    if (this.#options.dryRun !== undefined || statuses.every(({ level }) => level === firstLevel))
+    if (this.#options.dryRun !== undefined || !enforcesQuota(statuses))
       return this.#warn(`the restore does not fit: ${reason}`);
     throw new OperatorError({
       code: "store-full",
@@ -408,17 +408,16 @@ class Restore {
         : chooseSuccessor({ ...source, random, parent: loaded.store });
     const replaces = identity.restoreMark ?? undefined;
     const begin = () => this.#step({ kind: "restore-begin", mark, successor, replaces });
-    destination.isRestoring = (await destination.connection.using("restore-mark", begin)) !== null;
+    destination.isRestoring = await tryMark(destination, begin);
     return destination.isRestoring;
   }
 
   /** Removes the mark. The store becomes the successor of `parent`, so that its backup continues on the target. */
   async #end(mark: string, parent: StoreId | null): Promise<void> {
-    const { source, connection } = this.#destination;
-    const identity = await source.identity();
+    const identity = await this.#destination.source.identity();
     if (parent !== null && !isSuccessorOf(identity, parent)) {
       const end = () => this.#step({ kind: "restore-end", mark, parent });
-      if ((await connection.using("restored-parent", end)) !== null) return;
+      if (await tryBecomeSuccessor(this.#destination, end)) return;
       await this.#warn(
         "the cluster had keys, so its backup cannot continue on this target below feature level 4; use an empty target, or run `cluster upgrade` and restore again",
       );

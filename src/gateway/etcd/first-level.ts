@@ -1,6 +1,7 @@
 /** What the gateway does in several requests if the cluster has feature level 1, whose store lacks the operation. */
 
 import { emptyBytes } from "../../base/bytes.ts";
+import type { NodeStatus } from "../../client/cluster-status.ts";
 import { ifSupported } from "../../connection/features.ts";
 import { readPages } from "../../connection/pages.ts";
 import { firstLevel } from "../../machine/feature-level.ts";
@@ -22,8 +23,9 @@ import {
 } from "../../store/operations/command.ts";
 import { encodeInteger } from "../../store/operations/increment.ts";
 import { levelOfOperation } from "../../store/operations/levels.ts";
-import type { UserAnswer, UserQuery } from "../../store/operations/user-commands.ts";
+import type { UserAnswer, UserChange, UserQuery } from "../../store/operations/user-commands.ts";
 import { validateOperation } from "../../store/operations/validation.ts";
+import { EtcdError } from "./errors.ts";
 import { type EtcdStore, unexpected } from "./store.ts";
 
 type Transaction = Extract<Operation, { readonly kind: "txn" }>;
@@ -58,6 +60,25 @@ export const orWithoutUsers = async (
   query: UserQuery,
 ): Promise<UserAnswer> =>
   (await ifSupported(answer)) ?? answerUserQuery(new UserTable(), query, null);
+
+/** Level 1 has no users, so every change fails, except "disable-auth": that returns null. */
+export async function orUnimplemented(
+  answer: Promise<UserAnswer>,
+  change: UserChange,
+): Promise<UserAnswer | null> {
+  const given = await ifSupported(answer);
+  if (given !== null || change.kind === "disable-auth") return given;
+  const text = 'users and roles need feature level 2; see "rusty-boat cluster status"';
+  throw new EtcdError("unimplemented", text);
+}
+
+export const namesClientUrls = ({ supportedLevel }: NodeStatus): boolean =>
+  supportedLevel > firstLevel;
+
+/** Throws if the caller may not list the keys of the lease. The first release has no rights. */
+export async function checkLeaseRight(store: EtcdStore, lease: LeaseId): Promise<void> {
+  await ifSupported(store.request({ kind: "lease-keys", lease, after: "" }));
+}
 
 const always: Compare = { kind: "and", operands: [] };
 

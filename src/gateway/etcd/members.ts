@@ -4,6 +4,7 @@
  *
  * Clients replace their endpoints by the client URLs of the voters, so the list must contain the server that they have asked.
  */
+
 import {
   type Address,
   formatAddress,
@@ -14,8 +15,8 @@ import {
 import { addMs } from "../../base/ids.ts";
 import { mostUpToDate, type NodeStatus, parseNodeStatus } from "../../client/cluster-status.ts";
 import type { NodeAddress } from "../../client/nodes.ts";
-import { firstLevel } from "../../machine/feature-level.ts";
 import { EtcdError, etcdError } from "./errors.ts";
+import { namesClientUrls } from "./first-level.ts";
 import type { Member } from "./messages.ts";
 import type { EtcdStore } from "./store.ts";
 
@@ -97,7 +98,7 @@ export class MemberView {
       own !== null && (node === null || (!isLinearizable && memberIds(own).length > 0));
     const status = isSufficient ? own : await this.leading();
     // A node of an earlier release names no URLs, and the own node may have heard an announcement first.
-    const isInformed = own !== null && own.supportedLevel > firstLevel;
+    const isInformed = own !== null && namesClientUrls(own);
     const sources = isInformed ? [status, own] : await Promise.all(this.#askAll());
     const clientUrls = new Map(sources.flatMap((source) => [...(source?.clientUrls ?? [])]));
     const server = { id: this.#store.memberId, isNode: node !== null, urls };

@@ -1,14 +1,13 @@
 /** A rate limit for all processes: one step of a transaction, on the key `rate-limit/NAME`, which ends with its windows. */
-import { ifSupported } from "../../connection/features.ts";
+
 import type { AdmitMode } from "../../store/operations/timed-command.ts";
 import { argumentError, checkOptions } from "../arguments.ts";
 import { type CallOptions, callOptions } from "../calls.ts";
 import { checkedKey } from "../entry.ts";
-import { quote } from "../errors.ts";
 import { checkNameType } from "../holdings.ts";
 import { type Admission, checkRate, type Rate } from "../transaction.ts";
 import type { Host } from "./host.ts";
-import { warn } from "./warnings.ts";
+import { countAtAnyLevel, shorterWindows } from "./older-levels.ts";
 
 /** Options of `rateLimit`. */
 export type RateLimitOptions = Rate & CallOptions;
@@ -56,9 +55,7 @@ export async function rateLimit(
   );
   if (isLook) return await send({ mode: "look" });
   const { windowMs } = options;
-  const result = host.supports("rate-windows") ? await ifSupported(send({ mode: "count" })) : null;
-  const { resetMs = windowMs, ...admission } =
-    result ?? (await send({ admit: keyBelowLevel3(host, key, windowMs) }));
+  const { resetMs = windowMs, ...admission } = await countAtAnyLevel(host, { key, windowMs }, send);
   // Not enumerable: programs compare the result with its three other fields.
   return Object.defineProperty(admission as RateLimitResult, "resetMs", { value: resetMs });
 }
@@ -83,32 +80,4 @@ export async function resetRateLimit(
   checkOptions(options, callOptions, call);
   const steps = [{ delete: key }, { delete: { prefix: key + shorterWindows } }];
   return (await host.root.txn({ do: steps }, options)).results.some(Boolean);
-}
-
-const shorterWindows = "/:window/";
-const rememberedNamesMax = 10_000;
-/** By client: the longest window of each recent name, and whether the client has warned. */
-const seen = new WeakMap<object, { readonly longest: Map<string, number>; hasWarned: boolean }>();
-
-/**
- * Below feature level 3, a key has one window. The longest one keeps the key, which earlier releases share; a shorter one gets its own.
- * A client knows only the windows of its own calls, so its first call can still cut the count of another process.
- */
-function keyBelowLevel3(host: Host, key: string, windowMs: number): string {
-  const known = seen.get(host.closed) ?? { longest: new Map<string, number>(), hasWarned: false };
-  seen.set(host.closed, known);
-  const { longest } = known;
-  const earlierMs = longest.get(key) ?? windowMs;
-  longest.delete(key);
-  longest.set(key, Math.max(earlierMs, windowMs));
-  if (longest.size > rememberedNamesMax) longest.delete(longest.keys().next().value!);
-  if (earlierMs !== windowMs && !known.hasWarned) {
-    known.hasWarned = true;
-    warn(
-      "rate-windows",
-      `${quote(key)} is used with windows of ${earlierMs} and ${windowMs} ms. Below feature level 3, the longer one can ` +
-        "allow too many calls: give each window its own name, or upgrade all nodes",
-    );
-  }
-  return windowMs < earlierMs ? key + shorterWindows + windowMs : key;
 }

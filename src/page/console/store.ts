@@ -1,6 +1,6 @@
 /** The cluster of the console, and the writes of its views. A write never replaces a change that the user has not seen. */
 import { noRevision, type Revision } from "../../base/ids.ts";
-import { putKeepingLease } from "../../connection/pages.ts";
+import { putKeepingLease } from "../../connection/older-levels.ts";
 import {
   type KeyExpiry,
   type LeaseId,

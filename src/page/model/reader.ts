@@ -1,5 +1,5 @@
 /** How the views read the store: one operation at a time, with the reply that it should have. */
-import { countAtOnce } from "../../connection/pages.ts";
+import { countAtOnce } from "../../connection/older-levels.ts";
 import { BoatError, replyError } from "../../library/errors.ts";
 import {
   type KeyRange,

@@ -1,8 +1,7 @@
 /** `client du`: which prefixes take the room of the store. */
 import { formatBytes } from "../../../base/byte-size.ts";
 import { keyJson } from "../../../base/bytes.ts";
-import { ifSupported } from "../../../connection/features.ts";
-import { readSelf } from "../../../connection/named-keys.ts";
+import { readSelfIfKnown } from "../../../connection/named-keys.ts";
 import { type PrefixSizes, readPrefixSizes } from "../../../connection/prefix-sizes.ts";
 import type { Operation } from "../../../store/operations/command.ts";
 import { rightsOf } from "../../../store/operations/rights.ts";
@@ -32,8 +31,8 @@ export const duCommand = command({
     withConnection(call, async (scope) => {
       const { prefix = "", limit: count } = call.args;
       const { output, messages } = scope.context;
-      const self = await ifSupported(
-        readSelf(async (operation) => (await execute(scope, { operation })).reply),
+      const self = await readSelfIfKnown(
+        async (operation) => (await execute(scope, { operation })).reply,
       );
       const source = {
         sizes: async (operation: Operation) =>

@@ -6,6 +6,11 @@
 import { keyJson } from "../../../base/bytes.ts";
 import { noRevision, type Revision } from "../../../base/ids.ts";
 import type { ReadConsistency } from "../../../client/request.ts";
+import {
+  countPages,
+  type OrderedPageOptions,
+  readPagesInOrder,
+} from "../../../connection/older-levels.ts";
 import * as pages from "../../../connection/pages.ts";
 import {
   getOperation,
@@ -168,7 +173,7 @@ export const listOperation = (args: {
   includeValues: args.values === true,
 });
 
-export type ListRequest = ReadOptions & pages.PageOptions & { readonly operation: ListOperation };
+export type ListRequest = ReadOptions & OrderedPageOptions & { readonly operation: ListOperation };
 
 /**
  * `revision`: that of all pages; null if each page has its own. `ageMs`: staleness of a stale read.
@@ -194,7 +199,7 @@ async function* readPages(
     );
     return { ...reply, ageMs };
   };
-  for await (const page of pages.readPages(read, first, {
+  for await (const page of readPagesInOrder(read, first, {
     isLatest,
     isReversed,
     keysMax,
@@ -251,7 +256,7 @@ async function printCount(
     list: async (operation: Operation) =>
       (await executeExpecting(scope, { ...options, operation }, "listed", reads.execute)).reply,
   };
-  const { keys: count, revision } = await pages.countPages(source, range, range.revision);
+  const { keys: count, revision } = await countPages(source, range, range.revision);
   await scope.context.output.print({
     text: () => `${count}`,
     json: () => ({

@@ -1,6 +1,5 @@
 /** Sends the operations on users and roles (store/operations/user-commands.ts), and turns their refusals into etcd's errors. */
 
-import { ifSupported } from "../../../connection/features.ts";
 import { accessLimits } from "../../../store/operations/access-commands.ts";
 import type { Operation } from "../../../store/operations/command.ts";
 import type { KeyInterval } from "../../../store/operations/rights.ts";
@@ -13,7 +12,7 @@ import {
 } from "../../../store/operations/user-commands.ts";
 import { validateOperation } from "../../../store/operations/validation.ts";
 import { DeniedError, EtcdError, etcdError } from "../errors.ts";
-import { orWithoutUsers } from "../first-level.ts";
+import { orUnimplemented, orWithoutUsers } from "../first-level.ts";
 import { type EtcdStore, unexpected } from "../store.ts";
 
 const tooMany = (limit: string): EtcdError => new EtcdError("resourceExhausted", limit);
@@ -47,13 +46,9 @@ async function send(store: EtcdStore, operation: Operation, isStale = false): Pr
 }
 
 export async function changeUsers(store: EtcdStore, change: UserChange): Promise<void> {
-  const answer = await ifSupported(
-    send(store, { kind: "access", change: { kind: "users", change } }),
-  );
+  const operation = { kind: "access", change: { kind: "users", change } } as const;
+  const answer = await orUnimplemented(send(store, operation), change);
   if (answer?.kind === "refused") throw refusalError(answer.refusal);
-  if (answer !== null || change.kind === "disable-auth") return;
-  const text = 'users and roles need feature level 2; see "rusty-boat cluster status"';
-  throw new EtcdError("unimplemented", text);
 }
 
 export async function queryUsers<Query extends UserQuery>(

@@ -1,9 +1,11 @@
 /** Reads the keys of a range at one revision, page by page, and their number. */
+
 import { setImmediate as nextTurn } from "node:timers/promises";
 import type { KeyCopy } from "../../../backup/key-copy.ts";
 import { BackupSource, CompactedError } from "../../../backup/source.ts";
 import { noRevision, type Revision } from "../../../base/ids.ts";
-import { countPages, type Page, readPages } from "../../../connection/pages.ts";
+import { countPages, readPagesInOrder } from "../../../connection/older-levels.ts";
+import type { Page } from "../../../connection/pages.ts";
 import {
   type CountOperation,
   type KeyRange,
@@ -77,7 +79,7 @@ export function listedSource(
       // In the same message as the first page, so a node nearly always answers both at one revision.
       if (Number.isFinite(keysMax)) early = countAt(revision).catch(() => null);
       const first = { ...listAllKeys, ...range, includeValues, revision };
-      for await (const page of readAhead(readPages(read, first, { keysMax, isReversed }))) {
+      for await (const page of readAhead(readPagesInOrder(read, first, { keysMax, isReversed }))) {
         listed.keys += page.items.length;
         listed.revision = page.revision;
         listed.lastKey = page.items.at(-1)?.key ?? listed.lastKey;

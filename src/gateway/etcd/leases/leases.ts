@@ -1,9 +1,8 @@
 /** etcd's Lease service. TTLs are in seconds. */
 
-import { ifSupported } from "../../../connection/features.ts";
 import { type LeaseId, type ListedLease, storeLimits } from "../../../store/operations/command.ts";
 import { etcdError } from "../errors.ts";
-import { keysOfLease } from "../first-level.ts";
+import { checkLeaseRight, keysOfLease } from "../first-level.ts";
 import type { MessageOf } from "../grpc/protobuf.ts";
 import type {
   Header,
@@ -97,8 +96,7 @@ export async function timeToLive(
   const [lease] = items;
   if (lease?.lease !== id) {
     // The list omits the leases of other users. As in etcd, the question for their keys is refused.
-    if (keys && id > 0 && store.caller !== null)
-      await ifSupported(store.request({ kind: "lease-keys", lease: id, after: "" }));
+    if (keys && id > 0 && store.caller !== null) await checkLeaseRight(store, id);
     return { header, ID, TTL: -1, grantedTTL: 0, keys: [] };
   }
   const { deadline, ttlMs } = lease;
