@@ -2,7 +2,7 @@
  * What backups, restores and imports do if the cluster has an older feature level. No other file of
  * this folder looks at the level. A function that returns null or false has changed nothing.
  */
-import type { NodeStatus } from "../client/cluster-status.ts";
+import type { NodeStatus } from "../client/status/node-status.ts";
 import type { Connection } from "../connection/connection.ts";
 import { ifSupported } from "../connection/features.ts";
 import { firstLevel } from "../machine/feature-level.ts";

@@ -14,23 +14,19 @@ import { must, unreachable } from "../base/assert.ts";
 import { exponentialBackoff } from "../base/duration.ts";
 import { addMs, type Millis, millis, minTime, noDeadline, noStore } from "../base/ids.ts";
 import type { Random } from "../base/random.ts";
-import { firstLevel } from "../machine/feature-level.ts";
 import type { DatagramToSend, ReceivedDatagram } from "../protocol/datagram.ts";
 import { entryLimits } from "../protocol/entry.ts";
-import type { RequestRefusalReason } from "../protocol/requests.ts";
 import { RoundTrip } from "../protocol/round-trip.ts";
 import { membersRequestId } from "../protocol/status-messages.ts";
 import { smallBatchBytes } from "../protocol/stream/status.ts";
 import { isReadOperation, storeLimits } from "../store/operations/command.ts";
 import { isCoordination } from "../store/operations/coordination.ts";
 import type { Denial } from "../store/operations/denial.ts";
-import { levelOfOperation } from "../store/operations/levels.ts";
 import type {
   ClientResponse,
   OutgoingRequest,
   RequestOutcome,
 } from "../store/operations/messages.ts";
-import { isEtcdCaller } from "../store/operations/rights.ts";
 import { validateOperation } from "../store/operations/validation.ts";
 import { BusyLeader } from "./busy-leader.ts";
 import { type KnownStore, type NodeStore, StoreTracker } from "./known-store.ts";
@@ -42,6 +38,7 @@ import {
   type NodeAddress,
   Nodes,
 } from "./nodes.ts";
+import { checkLargeCommand, checkRequest, rejectionOf, unreadableStatus } from "./older-levels.ts";
 import {
   type Attempt,
   bodyOf,
@@ -66,7 +63,7 @@ import type {
 } from "./request.ts";
 import { ClientSession, type ClientSessionLimits } from "./session.ts";
 import { Stalls } from "./stalls.ts";
-import { isOutdated, StoreChanges } from "./store-changes.ts";
+import { StoreChanges } from "./store-changes.ts";
 import { timeoutReason } from "./timeout-reason.ts";
 import { clientLimits, clientTiming, responseTimeoutBounds } from "./timing.ts";
 import {
@@ -164,9 +161,19 @@ export class ClientCore {
       transport: this.#transport,
       watches: this.watches,
       mayFollow: options.mayFollow,
-      probe: () =>
-        this.#waitForInternal("probe", { deadline: addMs(this.#now, clientTiming.replacedMs) }),
-      onReplaced: (change) => this.#endSessions(change),
+      requests: this.#requests,
+      core: {
+        probe: (deadline) => this.#waitForInternal("probe", { deadline }),
+        wakeAt: (time) => this.#hasPassed(time),
+        hasSession: () => this.#session !== null,
+        endSessions: () => {
+          this.#session = null;
+          this.#spareSession = null;
+        },
+        restart: (pending) => this.#restart(pending),
+        reject: (pending, reason) => this.#reject(pending, reason),
+        onReplyLost: (pending) => this.#onReplyLost(pending, "store-replaced"),
+      },
     });
     this.#sessionLimits = {
       window: options.sessionWindow ?? storeLimits.sessionWindow,
@@ -214,30 +221,6 @@ export class ClientCore {
   /** null until a node has said which store it has. */
   get store(): KnownStore | null {
     return this.#stores.current;
-  }
-
-  /** Another store has replaced the one of the sessions. */
-  #endSessions({ sharesSessionIds }: { readonly sharesSessionIds: boolean }): void {
-    this.#session = null;
-    this.#spareSession = null;
-    // Otherwise the new store knows none of the sessions, and says so.
-    if (!sharesSessionIds) return;
-    for (const pending of this.#requests.active) {
-      if (pending.requestId === null) continue;
-      if (!isWrite(pending.spec) || !hasUnknownOutcome(pending)) this.#restart(pending);
-      else {
-        // In the new store, the id can be that of another client's request.
-        pending.requestId = null;
-        this.#completeUnknown(pending, "store-replaced");
-      }
-    }
-  }
-
-  /** Rejects a request that has had no effect, and that belongs to an earlier store. Returns whether it did. */
-  #rejectIfOutdated(pending: PendingRequest): boolean {
-    if (!isOutdated(pending)) return false;
-    this.#reject(pending, { kind: "store-replaced" });
-    return true;
   }
 
   /**
@@ -385,7 +368,7 @@ export class ClientCore {
     const blocked: PendingRequest[] = [];
     // #nextNode can append an internal request to `queue`. This loop then sends that request too.
     for (const pending of queue) {
-      if (pending.state !== "queued" || this.#rejectIfOutdated(pending)) continue;
+      if (pending.state !== "queued" || this.#storeChanges.rejectIfOutdated(pending)) continue;
       const node = this.#nextNode(pending, batch);
       if (node === null) blocked.push(pending);
       else this.#send(node, pending, batch);
@@ -423,7 +406,11 @@ export class ClientCore {
    * unsent, and can be reported as rejected instead of unknown.
    */
   #prepareCommand(pending: PendingRequest, batch: SendBatch): boolean {
-    if (pending.takesToken && pending.requestId === null && !this.#canTakeToken(pending))
+    if (
+      pending.takesToken &&
+      pending.requestId === null &&
+      !this.#storeChanges.canTakeToken(pending, this.#now)
+    )
       return false;
     const own = pending.requestId === null ? this.#sessionFor(pending) : null;
     if (pending.requestId === null) {
@@ -453,13 +440,6 @@ export class ClientCore {
     return true;
   }
 
-  #canTakeToken(pending: PendingRequest): boolean {
-    const token = this.#storeChanges.checkToken(pending, this.#now);
-    if (token === "checking") return this.#hasPassed(addMs(this.#now, clientTiming.timeoutMsMin));
-    if (token === "falls") this.#reject(pending, { kind: "store-replaced", wouldTokenFall: true });
-    return token === "grows";
-  }
-
   #sessionFor({ spec }: PendingRequest): ClientSession | null {
     const session = this.#session;
     if (!this.#busyLeader.isBusy(this.#now)) return session;
@@ -469,13 +449,12 @@ export class ClientCore {
       : session;
   }
 
-  /** A node of the first releases drops a command that is too large for it, without a response. So this asks for its level first. */
   #canLeaderDecode(pending: PendingRequest): boolean {
     const { target } = this.#leaderFinder;
-    if ((target.supportedLevel ?? firstLevel) > firstLevel) return true;
-    if (target.statusAt >= pending.submittedAt) {
-      if (hasUnknownOutcome(pending)) return true;
-      this.#reject(pending, rejectionOf(pending.spec, "level-too-low"));
+    const verdict = checkLargeCommand(target, pending);
+    if (verdict === "send") return true;
+    if (verdict !== "ask-status") {
+      this.#reject(pending, verdict);
       return false;
     }
     this.#transport.requestMembers(target);
@@ -494,11 +473,8 @@ export class ClientCore {
 
   #send(node: Node, pending: PendingRequest, batch: SendBatch): void {
     const { spec } = pending;
-    // An old release drops a batch that contains a read of a later level. So the node must have reported that level.
-    const level = spec.kind === "read" ? levelOfOperation(spec.operation) : firstLevel;
-    const isKnown = level <= (node.supportedLevel ?? firstLevel);
-    if (!isKnown && node.statusAt >= pending.submittedAt)
-      return this.#reject(pending, { kind: "level-too-low", level });
+    const verdict = checkRequest(node, pending, this.#now);
+    if (typeof verdict !== "string") return this.#reject(pending, verdict);
     const body = spec.kind === "node-query" ? null : bodyOf(pending, this.#random);
     this.#counters.attempts++;
     if (pending.attemptCount > 0) this.#counters.retries++;
@@ -524,15 +500,12 @@ export class ClientCore {
     });
     if (spec.kind === "node-query") this.#transport.sendNodeQuery(node, id, spec.query);
     if (body === null) return;
-    // An old release has no users, and cannot decode their names. But it can have been replaced since its last status.
-    const lacksUsers =
-      (node.supportedLevel ?? firstLevel) === firstLevel && isEtcdCaller(pending.onBehalfOf);
-    if (!isKnown || (lacksUsers && this.#now - node.statusAt > clientTiming.oldReleaseMs)) {
+    if (verdict === "ask-status") {
       this.#waitingForLevel.add(pending);
       return this.#transport.requestMembers(node);
     }
     const requests = batch.requests.get(node);
-    const onBehalfOf = lacksUsers ? undefined : pending.onBehalfOf;
+    const onBehalfOf = verdict === "send-without-user" ? undefined : pending.onBehalfOf;
     const request = onBehalfOf === undefined ? { id, body } : { id, body, onBehalfOf };
     if (requests === undefined) batch.requests.set(node, [request]);
     else requests.push(request);
@@ -545,11 +518,12 @@ export class ClientCore {
         return;
       case "node-response":
         this.#onNodeResponse(message.id, message.response);
+        if (message.status === null) return this.#onUnreadableStatus(node);
         for (const pending of this.#waitingForLevel)
           if (pending.state === "waiting") this.#requests.enqueue(pending);
         this.#waitingForLevel.clear();
-        if (message.response.kind === "status")
-          this.#onStoreReported(node, store, message.response.text);
+        if (message.status !== undefined)
+          this.#storeChanges.onStatus(node, store, message.status, this.#now);
         return this.watches.onMessage(node, message, this.#now);
       case "chunk":
         node.lastChunkAt = this.#now;
@@ -568,12 +542,14 @@ export class ClientCore {
     }
   }
 
-  #onStoreReported(node: Node, store: NodeStore, status: string): void {
-    if (!this.#storeChanges.onStatus(node, store, status, this.#now)) return;
-    // The status may have named further nodes.
-    if (this.#session !== null && this.#stores.needsSecondNode)
-      for (const other of this.#nodes.all)
-        if (other !== node) this.#transport.requestMembers(other);
+  /** The requests that have waited for the status are not sent on a guess. */
+  #onUnreadableStatus(node: Node): void {
+    for (const pending of this.#waitingForLevel) {
+      // After an earlier attempt, a write may have been applied. It continues until its deadline.
+      const hasNoEffect = !isWrite(pending.spec) || pending.attemptCount === 1;
+      if (pending.state === "waiting" && pending.lastAttempt?.node === node && hasNoEffect)
+        this.#reject(pending, unreadableStatus);
+    }
   }
 
   #onNodeResponse(attemptId: number, response: NodeResponse): void {
@@ -754,13 +730,13 @@ export class ClientCore {
         if (outcome.reply.kind === "denied") return this.#onRefused(pending, outcome.reply, true);
         if (outcome.reply.kind !== "registered") return;
         this.#addSession(new ClientSession(outcome.reply.session, this.#now, this.#sessionLimits));
-        if (this.#stores.needsSecondNode) this.#storeChanges.askAllNodes();
+        this.#storeChanges.onSession();
         return this.#completeInternal(pending, "register");
       case "command":
         return this.#onCommandReply(attempt, outcome);
       case "read":
         if (outcome.reply.kind === "denied") return this.#reject(pending, outcome.reply);
-        if (this.#rejectIfOutdated(pending)) return;
+        if (this.#storeChanges.rejectIfOutdated(pending)) return;
         pending.store = this.#stores.current;
         return this.#completeWithReply(pending, outcome);
       case "probe":
@@ -785,13 +761,8 @@ export class ClientCore {
       this.#spareSession = null;
     // If the request got a new request id after this attempt was sent, the reply belongs to the old one.
     if (requestId !== pending.requestId) return;
-    const isReplaced = pending.session !== null && pending.store?.isReplaced === true;
-    if (reply.kind === "session-unknown" && isReplaced) {
-      // The new store has applied nothing of this session, and the earlier one can have got only other copies.
-      if (hasUnknownOutcome(pending) || attempt.mayArriveTwice)
-        this.#onReplyLost(pending, "store-replaced");
-      else this.#restart(pending);
-    } else if (reply.kind === "session-unknown") this.#onReplyLost(pending, "session-expired");
+    if (reply.kind === "session-unknown" && this.#storeChanges.onSessionUnknown(attempt)) return;
+    if (reply.kind === "session-unknown") this.#onReplyLost(pending, "session-expired");
     else if (reply.kind === "already-acknowledged") this.#onReplyLost(pending, "reply-deleted");
     else if (reply.kind === "window-exceeded") {
       // The sequence number is beyond the session window. This happens only with `retryOf`. The request is repeated
@@ -994,14 +965,6 @@ export class ClientCore {
       ...{ stage: stageOf(), wasBusy, submittedAt, now: this.#now },
     });
   }
-}
-
-/** A release without feature levels calls every command of a later level malformed. */
-function rejectionOf(spec: RequestSpec, refusal: RequestRefusalReason): Rejection {
-  const level = "operation" in spec ? levelOfOperation(spec.operation) : firstLevel;
-  return refusal === "level-too-low" || (refusal === "malformed" && level > firstLevel)
-    ? { kind: "level-too-low", level }
-    : { kind: "refused", refusal };
 }
 
 /** A read goes through the log, as a command, only if it is "logged" or reuses a request id. */

@@ -166,6 +166,11 @@ export function classifyResult(result: FailedResult, operation?: Operation): Req
     case "denied":
       return refusal(reason.kind, explainDenial(reason.denial));
     case "refused":
+      if (reason.refusal === "unreadable-status")
+        return refusal(
+          "refused",
+          "the status of a node cannot be read; client and node versions probably differ",
+        );
       return reason.refusal === "not-permitted"
         ? refusal(reason.refusal, "the key of this client permits only reads")
         : refusal(

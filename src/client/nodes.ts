@@ -49,7 +49,9 @@ export type Node = {
   /** The highest feature level of its release, according to the status that arrived at `statusAt`. */
   supportedLevel: number | null;
   statusAt: Millis;
-  /** According to that status, a restore into the store has not finished. */
+  /** When a status last arrived that this client cannot read. It has changed no other field. */
+  unreadableStatusAt: Millis;
+  /** According to its last status, a restore into the store has not finished. */
   isRestoring: boolean;
   /** Why it slows writes, by its last status. */
   slowdown: Slowdown | null;
@@ -83,6 +85,7 @@ const initialNodeState: Omit<Node, "index" | "address" | "id"> = {
   membersRequestedAt: null,
   supportedLevel: null,
   statusAt: distantPast,
+  unreadableStatusAt: distantPast,
   isRestoring: false,
   slowdown: null,
   otherCluster: null,

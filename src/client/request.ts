@@ -93,8 +93,14 @@ export type Request = {
 export type Rejection =
   /** The operation exceeds a limit. It was not sent. */
   | { readonly kind: "invalid"; readonly problem: InvalidOperationReason }
-  /** A node cannot decode the request, or the role of the client does not permit it. */
-  | { readonly kind: "refused"; readonly refusal: Exclude<RequestRefusalReason, "level-too-low"> }
+  /**
+   * A node cannot decode the request, or the role of the client does not permit it.
+   * "unreadable-status": the request depends on the node's release, which its status does not tell.
+   */
+  | {
+      readonly kind: "refused";
+      readonly refusal: Exclude<RequestRefusalReason, "level-too-low"> | "unreadable-status";
+    }
   /** The key is not valid, or lacks a right. */
   | { readonly kind: "denied"; readonly denial: Denial }
   /** The operation needs this feature level, and the cluster has a lower one. */

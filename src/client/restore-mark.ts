@@ -3,7 +3,8 @@ import { encodeUtf8 } from "../base/bytes.ts";
 import { exitCodes, OperatorError, type SuggestedCommand } from "../base/error.ts";
 import { isUint48, type Revision, type StoreId } from "../base/ids.ts";
 import { parseJson } from "../base/json-text.ts";
-import { mostUpToDate, type NodeStatus } from "./cluster-status.ts";
+import { mostUpToDate } from "./status/cluster-status.ts";
+import type { NodeStatus } from "./status/node-status.ts";
 
 /**
  * What the store was to the backup when the restore began. "own": the saved store, or its successor. Another one is "blank" without

@@ -5,10 +5,17 @@
  */
 import { addMs, distantPast, type Millis, noStore } from "../base/ids.ts";
 import type { Reply } from "../store/operations/command.ts";
-import { revisionIn } from "./cluster-status.ts";
 import { type NodeStore, refersToStore, type StoreTracker } from "./known-store.ts";
 import type { Node, Nodes } from "./nodes.ts";
-import { type Attempt, isWrite, type PendingRequest } from "./pending-requests.ts";
+import {
+  type Attempt,
+  hasUnknownOutcome,
+  isWrite,
+  type PendingRequest,
+  type PendingRequests,
+} from "./pending-requests.ts";
+import type { Rejection } from "./request.ts";
+import type { StoreStatus } from "./status/node-status.ts";
 import { clientTiming } from "./timing.ts";
 import type { ClientTransport, ServerMessage } from "./transport.ts";
 import type { Watches } from "./watches/watches.ts";
@@ -19,10 +26,22 @@ type StoreChangesOptions = {
   readonly transport: ClientTransport;
   readonly watches: Watches;
   readonly mayFollow: ((cluster: number) => boolean) | undefined;
-  /** A node lags, or has another store. The reply to a linearizable read tells which. */
-  readonly probe: () => void;
-  /** `sharesSessionIds`: the new store can take a session of the earlier one for its own. */
-  readonly onReplaced: (change: { readonly sharesSessionIds: boolean }) => void;
+  readonly requests: PendingRequests;
+  readonly core: CoreActions;
+};
+
+/** What client-core.ts does on behalf of this file. */
+type CoreActions = {
+  /** Sends a linearizable read. Its reply tells whether a node lags, or has another store. */
+  probe(deadline: Millis): void;
+  wakeAt(time: Millis): void;
+  hasSession(): boolean;
+  endSessions(): void;
+  /** Gives the request a new id. */
+  restart(pending: PendingRequest): void;
+  reject(pending: PendingRequest, reason: Rejection): void;
+  /** Completes a write with an unknown outcome, and restarts a read. */
+  onReplyLost(pending: PendingRequest): void;
 };
 
 /** As many as a node has in flight for a subscription. It repeats the others. */
@@ -55,7 +74,7 @@ export class StoreChanges {
     now: Millis,
   ): void {
     const { nodes, transport, watches, mayFollow } = this.#options;
-    if (this.#otherClusterSince === null) this.askAllNodes();
+    if (this.#otherClusterSince === null) this.#askAllNodes();
     this.#otherClusterSince ??= now;
     const isSuccessor = parent !== noStore && parent === this.#stores.current?.id;
     const waitMs = isSuccessor ? clientTiming.succeededMs : clientTiming.replacedMs;
@@ -68,21 +87,46 @@ export class StoreChanges {
     this.#otherClusterSince = null;
     transport.changeCluster(cluster);
     this.#replace(null);
-    this.askAllNodes();
+    this.#askAllNodes();
   }
 
-  /** Returns whether the node has the current store. */
-  onStatus(node: Node, store: NodeStore, status: string, now: Millis): boolean {
+  onStatus(node: Node, store: NodeStore, status: StoreStatus, now: Millis): void {
+    const { nodes, transport, core } = this.#options;
     const held = this.#held.get(store) ?? [];
     this.#held.delete(store);
-    if (!this.#stores.isCurrent(store)) {
-      this.#options.probe();
-      return false;
-    }
-    this.#stores.onRevision(revisionIn(status));
+    if (!this.#stores.isCurrent(store)) return this.#probe(now);
+    this.#stores.onRevision(status.revision ?? 0);
     this.#reportedAt = now;
     for (const message of held) this.onWatchMessage(node, store, message, now);
+    // The status may have named further nodes.
+    if (core.hasSession() && this.#stores.needsSecondNode)
+      for (const other of nodes.all) if (other !== node) transport.requestMembers(other);
+  }
+
+  /** The client has registered a session. */
+  onSession(): void {
+    if (this.#stores.needsSecondNode) this.#askAllNodes();
+  }
+
+  /** Returns false if the session belongs to the current store. Then it has expired. */
+  onSessionUnknown({ pending, mayArriveTwice }: Attempt): boolean {
+    if (pending.session === null || pending.store?.isReplaced !== true) return false;
+    const { core } = this.#options;
+    // The new store has applied nothing of this session. The earlier store can have got only other copies.
+    if (hasUnknownOutcome(pending) || mayArriveTwice) core.onReplyLost(pending);
+    else core.restart(pending);
     return true;
+  }
+
+  /** Rejects a request that has had no effect, and that belongs to an earlier store. Returns whether it did. */
+  rejectIfOutdated(pending: PendingRequest): boolean {
+    if (!isOutdated(pending)) return false;
+    this.#options.core.reject(pending, { kind: "store-replaced" });
+    return true;
+  }
+
+  #probe(now: Millis): void {
+    this.#options.core.probe(addMs(now, clientTiming.replacedMs));
   }
 
   /**
@@ -126,47 +170,67 @@ export class StoreChanges {
       return spec.kind !== "command" || isOwnReply ? "counts" : "ignored";
     }
     if (isLate && isOwnReply) return "counts";
-    if (store.isInDoubt) this.askAllNodes();
-    if (isStale) this.#options.probe();
+    if (store.isInDoubt) this.#askAllNodes();
+    if (isStale) this.#probe(now);
     return "ask-another-node";
   }
 
   /**
    * For a request that takes a fencing token. A restore can have ended since the last response, so
-   * only a status that is newer than the request refuses it. "checking": ask again soon.
+   * only a status that is newer than the request rejects it. Until then, the request waits.
    */
-  checkToken({ submittedAt }: PendingRequest, now: Millis): "grows" | "falls" | "checking" {
-    if (!this.#stores.isBehindEarlierStores) return "grows";
+  canTakeToken(pending: PendingRequest, now: Millis): boolean {
+    if (!this.#stores.isBehindEarlierStores) return true;
+    const { core } = this.#options;
     // The first status can be that of a node that lags.
-    const haveAllAnswered = now >= addMs(submittedAt, clientTiming.timeoutMsMin);
-    if (haveAllAnswered && this.#reportedAt >= submittedAt) return "falls";
+    const haveAllAnswered = now >= addMs(pending.submittedAt, clientTiming.timeoutMsMin);
+    if (haveAllAnswered && this.#reportedAt >= pending.submittedAt) {
+      core.reject(pending, { kind: "store-replaced", wouldTokenFall: true });
+      return false;
+    }
     if (now >= addMs(this.#askedAt, clientTiming.timeoutMsMin)) {
       this.#askedAt = now;
-      this.askAllNodes();
+      this.#askAllNodes();
     }
-    return "checking";
+    core.wakeAt(addMs(now, clientTiming.timeoutMsMin));
+    return false;
   }
 
-  askAllNodes(): void {
+  #askAllNodes(): void {
     for (const node of this.#options.nodes.all) this.#options.transport.requestMembers(node);
   }
 
   #replace(by: NodeStore | null): void {
-    const { nodes, watches, onReplaced } = this.#options;
+    const { nodes, watches, core } = this.#options;
     const wasUnnamed = this.#stores.current?.id === noStore;
     this.#stores.replace(by);
     this.#reportedAt = distantPast;
     nodes.levelMax = Number.POSITIVE_INFINITY;
     watches.onStoreReplaced();
     const isUnnamed = (this.#stores.current?.id ?? noStore) === noStore;
-    onReplaced({ sharesSessionIds: wasUnnamed && isUnnamed });
+    core.endSessions();
+    // A store with an id knows none of the earlier sessions, and says so.
+    if (wasUnnamed && isUnnamed) this.#dropRequestIds();
+  }
+
+  /** Two stores without an id give out the same session ids, so a request id can now be that of another client. */
+  #dropRequestIds(): void {
+    const { requests, core } = this.#options;
+    for (const pending of requests.active) {
+      if (pending.requestId === null) continue;
+      if (!isWrite(pending.spec) || !hasUnknownOutcome(pending)) core.restart(pending);
+      else {
+        pending.requestId = null;
+        core.onReplyLost(pending);
+      }
+    }
   }
 }
 
 type ReplyVerdict = "counts" | "ignored" | "ask-another-node";
 
 /** Whether the request has had no effect, and belongs to an earlier store. */
-export const isOutdated = ({ pin, store, spec, requestId }: PendingRequest): boolean =>
+const isOutdated = ({ pin, store, spec, requestId }: PendingRequest): boolean =>
   requestId === null &&
   (pin?.store?.isReplaced === true ||
     (store?.isReplaced === true && "operation" in spec && refersToStore(spec.operation)));

@@ -9,7 +9,6 @@ import { type Address, addressesEqual, type ResolveHost } from "../base/address.
 import { must, unreachable } from "../base/assert.ts";
 import { addMs, type Millis, type NodeId, noStore, type StoreId } from "../base/ids.ts";
 import type { Random } from "../base/random.ts";
-import { slowdownIn } from "../machine/slowdown.ts";
 import { activityRequestSchema, activitySchema } from "../protocol/activity.ts";
 import { adminRequestSchema, adminResponseSchema } from "../protocol/admin-messages.ts";
 import { backupRequestSchema, backupResponseSchema } from "../protocol/backup-messages.ts";
@@ -28,7 +27,7 @@ import {
   stopNoticeSchema,
 } from "../protocol/status-messages.ts";
 import { type StreamTo, smallBatchBytes, smallFirst } from "../protocol/stream/status.ts";
-import { identityIn, type StoreTag } from "../store/operations/identity.ts";
+import { noIdentity, type StoreTag } from "../store/operations/identity.ts";
 import {
   type OutgoingRequest,
   packRequests,
@@ -48,9 +47,9 @@ import {
   watchPartSchema,
   watchRequestSchema,
 } from "../store/operations/watch-messages.ts";
-import { isRestoringIn, levelIn, memberAddressesIn, supportedLevelIn } from "./cluster-status.ts";
 import type { Node, Nodes } from "./nodes.ts";
 import type { NodeQuery, NodeResponse } from "./request.ts";
+import { parseStoreStatus, type StoreStatus } from "./status/node-status.ts";
 import { clientLimits, clientTiming } from "./timing.ts";
 
 export type ClientTransportOptions = {
@@ -73,7 +72,13 @@ export type ServerMessage =
   | ({ readonly kind: "responses" } & TaggedResponses)
   /** Anything from a node of another cluster. `parent`: that of its store, if the message says it. */
   | { readonly kind: "other-cluster"; readonly cluster: number; readonly parent: StoreId }
-  | { readonly kind: "node-response"; readonly id: number; readonly response: NodeResponse }
+  | {
+      readonly kind: "node-response";
+      readonly id: number;
+      readonly response: NodeResponse;
+      /** Only with a status. null: its text cannot be read. */
+      readonly status?: StoreStatus | null;
+    }
   | { readonly kind: "watch-events"; readonly batch: WatchEvents }
   | { readonly kind: "watch-part"; readonly part: WatchPart }
   | { readonly kind: "watch-end"; readonly end: WatchEnd }
@@ -203,8 +208,7 @@ export class ClientTransport {
     const message = this.#decodeMessage(node, { kind, body }, now);
     if (cluster !== this.#cluster) {
       node.otherCluster = cluster;
-      const status = statusIn(message);
-      const parent = status === null ? noStore : identityIn(status).parent;
+      const parent = statusIn(message)?.identity?.parent ?? noStore;
       return { node, message: { kind: "other-cluster", cluster, parent } };
     }
     this.#nodes.onDatagram(node, id, now);
@@ -214,17 +218,23 @@ export class ClientTransport {
       if (body.length > smallBatchBytes)
         node.lastLargeAttempt = Math.max(node.lastLargeAttempt, attempt);
     }
-    if (message.kind === "node-response" && message.response.kind === "status") {
-      const { text } = message.response;
-      node.supportedLevel = supportedLevelIn(text);
-      node.isRestoring = isRestoringIn(text);
-      node.slowdown = slowdownIn(text);
-      node.statusAt = now;
-      if (levelIn(text) > this.#nodes.levelMax) this.#nodes.levelMax = Number.POSITIVE_INFINITY;
-      this.#nodes.onMembers(memberAddressesIn(text), now);
-    }
+    if (message.kind === "node-response" && message.status !== undefined)
+      this.#onStatus(node, message.status, now);
     if (message.kind !== "stop-notice") this.#requestMembersIfDue(node, now);
     return { node, message };
+  }
+
+  #onStatus(node: Node, status: StoreStatus | null, now: Millis): void {
+    if (status === null) {
+      node.unreadableStatusAt = now;
+      return;
+    }
+    node.supportedLevel = status.supportedLevel;
+    node.isRestoring = (status.identity?.restoreMark ?? null) !== null;
+    node.slowdown = status.slowdown;
+    node.statusAt = now;
+    if (status.level > this.#nodes.levelMax) this.#nodes.levelMax = Number.POSITIVE_INFINITY;
+    this.#nodes.onMembers(status.addresses, now);
   }
 
   /**
@@ -290,16 +300,14 @@ function encodeNodeQuery(id: number, query: NodeQuery): Uint8Array {
   }
 }
 
-const statusIn = (message: ServerMessage): string | null =>
-  message.kind === "node-response" && message.response.kind === "status"
-    ? message.response.text
-    : null;
+const statusIn = (message: ServerMessage): StoreStatus | null =>
+  message.kind === "node-response" ? (message.status ?? null) : null;
 
 /** Which store the sender has; null if the message does not say it. */
 export function storeTagIn(message: ServerMessage): StoreTag | null {
   if (message.kind === "responses") return message.tag;
   const status = statusIn(message);
-  return status === null ? null : identityIn(status);
+  return status === null ? null : (status.identity ?? noIdentity);
 }
 
 const dropped: ServerMessage = { kind: "dropped" };
@@ -331,7 +339,9 @@ function decodeServerMessage({ kind, body }: TransferMessage, cluster: number): 
     case "status-response": {
       const status = statusResponseSchema.decode(body);
       if (status === null) return dropped;
-      return nodeResponse(status.id, { kind: "status", text: status.text, cluster });
+      const { id, text } = status;
+      const response: NodeResponse = { kind: "status", text, cluster };
+      return { kind: "node-response", id, response, status: parseStoreStatus(text) };
     }
     case "activity-response": {
       const activity = activitySchema.decode(body);

@@ -5,10 +5,15 @@
 
 import { formatAddress } from "../base/address.ts";
 import { idLimits, logIndex, type Millis, millis } from "../base/ids.ts";
-import { type FeedMessage, NodeActivityReader, statusOf } from "../client/cluster-activity.ts";
-import { combineStatuses, memberAddressesIn, parseNodeStatus } from "../client/cluster-status.ts";
 import type { NodeAddress } from "../client/nodes.ts";
 import { formatReachability } from "../client/request.ts";
+import {
+  type FeedMessage,
+  NodeActivityReader,
+  statusOf,
+} from "../client/status/cluster-activity.ts";
+import { combineStatuses } from "../client/status/cluster-status.ts";
+import { parseNodeStatus } from "../client/status/node-status.ts";
 import type { RoleKeys } from "../protocol/encryption.ts";
 import type { ClientMachine } from "./client.ts";
 import { askGateways } from "./cluster-search.ts";
@@ -82,7 +87,7 @@ export class ClusterObserver {
       const messages = await Promise.all(nodes.map((node) => node.ask()));
       if (!followsMembers) return this.messages;
       // Only now, because the responses show which members are observed at other addresses.
-      const named = messages.flatMap(({ activity }) => memberAddressesIn(activity?.status ?? ""));
+      const named = messages.flatMap((message) => statusOf(message)?.addresses ?? []);
       for (const member of [...named, ...learned]) this.#add(member);
     }
     this.#forgetRemoved();

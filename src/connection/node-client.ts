@@ -3,15 +3,6 @@
 import { type Address, formatAddress, parseAddress } from "../base/address.ts";
 import { addMs, type FeatureLevel, type LogIndex, type NodeId, type Term } from "../base/ids.ts";
 import { datagramBytesDefault } from "../base/network.ts";
-import {
-  type ClusterStatus,
-  clusterStatus,
-  type NodeStatusReport,
-  type NodeTarget,
-  type StatusResult,
-  toNodeStatusReport,
-  unaskedMembers,
-} from "../client/cluster-status.ts";
 import { explainDenial } from "../client/denial.ts";
 import {
   denialIn,
@@ -20,6 +11,15 @@ import {
   type NodeResponse,
   type Reachability,
 } from "../client/request.ts";
+import {
+  type ClusterStatus,
+  clusterStatus,
+  type NodeStatusReport,
+  type NodeTarget,
+  type StatusResult,
+  toNodeStatusReport,
+  unaskedMembers,
+} from "../client/status/cluster-status.ts";
 import { sleep } from "../platform/deferred.ts";
 import { resolveAddress } from "../platform/resolve-host.ts";
 import type {

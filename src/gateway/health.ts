@@ -1,6 +1,6 @@
 /** The responses of `/livez` and `/readyz`, in the form that Kubernetes and etcd use. */
-import type { FeedMessage } from "../client/cluster-activity.ts";
-import { reportHealth } from "../client/health-checks.ts";
+import type { FeedMessage } from "../client/status/cluster-activity.ts";
+import { reportHealth } from "../client/status/health-checks.ts";
 
 /** Returns 200 if all checks of all nodes pass, otherwise 503 with the list. */
 export function healthResponse(

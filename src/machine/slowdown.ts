@@ -1,5 +1,4 @@
 /** Why a leader slows writes (replica/snapshots/backlog.ts), as its status and its log say it, and as clients read it. */
-import { type Sexp, symbol, tagged } from "../base/sexpr.ts";
 
 export const slowedWrites = {
   /** For each kind of write, in the first and in the second step. In the third, only coordination goes on, as in the second. */
@@ -12,16 +11,6 @@ export type Slowdown = {
   readonly cause: "snapshot" | "lag";
   readonly node: number;
 };
-
-/** `(slows-writes lag 2)` */
-export const slowdownToSexp = ({ cause, node }: Slowdown): Sexp =>
-  tagged("slows-writes", symbol(cause), node);
-
-/** Reads it from the status of a node, without parsing all of that. */
-export function slowdownIn(status: string): Slowdown | null {
-  const [, cause, node] = /\(slows-writes\s+(snapshot|lag)\s+(\d+)\)/.exec(status) ?? [];
-  return cause === "snapshot" || cause === "lag" ? { cause, node: Number(node) } : null;
-}
 
 export function formatSlowdown({ cause, node }: Slowdown): string {
   const until = cause === "lag" ? "has caught up" : "has written its snapshot";

@@ -3,7 +3,7 @@
  * page and `cluster doctor` request it from every node repeatedly, each time with the cursor of the last response.
  *
  * All times are milliseconds of the node's monotonic clock. The response contains the node's current time, so that the
- * times of several nodes can be compared (client/cluster-activity.ts).
+ * times of several nodes can be compared (client/status/cluster-activity.ts).
  */
 import type { Millis } from "../base/ids.ts";
 import { nodeEventCodes } from "../base/node-event.ts";

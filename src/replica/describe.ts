@@ -1,10 +1,14 @@
-/** `(node 1 (role leader) (term 3) … (applied 42) … (journal …) (waiting …) (counters …))` */
+/**
+ * Writes the status of a node. client/status/node-status.ts reads it, and must learn a new field too.
+ *
+ *    (node 1 (role leader) (term 3) … (applied 42) … (journal …) (waiting …) (counters …))
+ */
 
 import { indexAfter, type NodeId } from "../base/ids.ts";
 import type { Sexp } from "../base/sexpr.ts";
 import { formatSexp, list, type SexpList, symbol, symbolOrString, tagged } from "../base/sexpr.ts";
-import { latestLevel } from "../machine/feature-level.ts";
-import { type Slowdown, slowdownToSexp } from "../machine/slowdown.ts";
+import { firstLevel, latestLevel } from "../machine/feature-level.ts";
+import { formatShortStatus, type ShortStatus } from "../protocol/short-status.ts";
 import { describeState } from "../raft/describe.ts";
 import type { RaftState } from "../raft/state.ts";
 import type { Journal } from "../storage/journal.ts";
@@ -17,6 +21,7 @@ import type { SnapshotManager } from "./snapshots/manager.ts";
 import type { ReplicaTransportSettings } from "./transport.ts";
 
 export function describeReplica(options: {
+  short: ShortStatus;
   state: RaftState;
   applier: Applier;
   journal: Journal;
@@ -30,28 +35,26 @@ export function describeReplica(options: {
   isRemoved: boolean;
   /** Peers that have not confirmed this server's incarnation yet. */
   unconfirmed: readonly NodeId[];
-  /** Whether a write to the journal takes longer than an election timeout. */
-  disk: "stalled" | "full" | null;
-  /** Those of them that know a different incarnation of this server. */
+  /** The unconfirmed peers that know a different incarnation of this server. */
   rejecting: readonly NodeId[];
-  addresses: ReadonlyMap<NodeId, string>;
+  /** "stalled": a write to the journal takes longer than an election timeout. */
+  disk: "stalled" | "full" | null;
   secrets: readonly string[];
   gatewayProblems: readonly string[];
-  software: Software;
 }): string {
   const { state, applier, journal, snapshots, waiting, service } = options;
   const { counters, unconfirmed, rejecting, gatewayProblems } = options;
-  const { slowdown } = snapshots.backlog;
+  const short = formatShortStatus(options.short);
   const counts = counters.sorted().map(([name, count]) => list(symbolOrString(name), count));
   return formatSexp(
     tagged(
       "node",
       state.settings.me,
       ...describeState(state),
-      describeAddresses(options.addresses),
+      ...short.addresses,
       tagged("secrets", ...options.secrets),
-      ...describeSoftware(options.software),
-      tagged("level", applier.level),
+      ...short.software,
+      ...short.level,
       tagged("applied", applier.applied),
       ...options.machine,
       tagged("journal", tagged("position", journal.position), tagged("durable", journal.durable)),
@@ -67,7 +70,7 @@ export function describeReplica(options: {
       ...(options.disk === null ? [] : [tagged("disk", symbol(options.disk))]),
       ...(options.isRemoved ? [tagged("removed")] : []),
       ...(options.isCatchingUp ? [tagged("catching-up")] : []),
-      ...(slowdown === null ? [] : [slowdownToSexp(slowdown)]),
+      ...short.slowdown,
       ...(unconfirmed.length === 0 ? [] : [tagged("unconfirmed-by", ...unconfirmed)]),
       ...(rejecting.length === 0 ? [] : [tagged("rejected-by", ...rejecting)]),
       ...(gatewayProblems.length === 0 ? [] : [tagged("gateway-problems", ...gatewayProblems)]),
@@ -75,43 +78,23 @@ export function describeReplica(options: {
   );
 }
 
-/** What every client asks for once a second. The whole status takes several times as long, and does not fit a datagram. */
-export function describeForClients(options: {
-  me: NodeId;
-  addresses: ReadonlyMap<NodeId, string>;
-  software: Software;
-  level: number;
-  machine: readonly Sexp[];
-  slowdown: Slowdown | null;
-}): string {
-  const { me, addresses, software, level, machine, slowdown } = options;
+/** What every client asks for once a second. The full status does not fit a datagram. */
+export function describeForClients(status: ShortStatus, machine: readonly Sexp[]): string {
+  const { addresses, software, level, slowdown } = formatShortStatus(status);
   return formatSexp(
-    tagged(
-      "node",
-      me,
-      describeAddresses(addresses),
-      ...describeSoftware(software),
-      tagged("level", level),
-      ...machine,
-      ...(slowdown === null ? [] : [slowdownToSexp(slowdown)]),
-    ),
+    tagged("node", status.id, ...addresses, ...software, ...level, ...machine, ...slowdown),
   );
 }
 
 type Software = Pick<ReplicaTransportSettings, "release" | "supportedLevel">;
 
-/** `(release "1.2.0") (supported-level 2)` */
-const describeSoftware = ({
+export const softwareOf = ({
   release,
-  supportedLevel = latestLevel,
-}: Software): readonly SexpList[] => [
-  ...(release === undefined ? [] : [tagged("release", release)]),
-  tagged("supported-level", supportedLevel),
-];
-
-/** `(addresses (1 "10.0.0.1:7101") …)`: clients learn the members from it. */
-const describeAddresses = (addresses: ReadonlyMap<NodeId, string>): SexpList =>
-  tagged("addresses", ...[...addresses].map(([id, address]) => list(id, address)));
+  supportedLevel,
+}: Software): Pick<ShortStatus, "release" | "supportedLevel"> => ({
+  release: release ?? null,
+  supportedLevel: supportedLevel ?? latestLevel,
+});
 
 /** The current snapshot, `(snapshot (last 40 2) (bytes 4096))`, and the snapshots being taken, received, loaded and sent. */
 function describeSnapshots({ current, inProgress, senders }: SnapshotManager): readonly SexpList[] {
@@ -149,6 +132,14 @@ export function describeRepair(
   }: { readonly addresses: ReadonlyMap<NodeId, string>; readonly software: Software },
 ): string {
   const counts = counters.sorted().map(([name, count]) => list(symbolOrString(name), count));
+  // Its level is unknown until it applies the log, so the status leaves that field out.
+  const short = formatShortStatus({
+    id: identity.node,
+    addresses,
+    ...softwareOf(software),
+    level: firstLevel,
+    slowdown: null,
+  });
   return formatSexp(
     tagged(
       "node",
@@ -157,8 +148,8 @@ export function describeRepair(
       tagged("term", state.hardState.term),
       tagged("commit", log.commitIndex),
       tagged("log", tagged("first", indexAfter(log.base.index)), tagged("last", log.last.index)),
-      describeAddresses(addresses),
-      ...describeSoftware(software),
+      ...short.addresses,
+      ...short.software,
       tagged("applied", log.base.index),
       tagged("missing", log.missingCount),
       tagged("counters", ...counts),

@@ -37,6 +37,7 @@ import { isChangesQuery } from "../protocol/backup-messages.ts";
 import type { DatagramToSend, ReceivedDatagram } from "../protocol/datagram.ts";
 import type { LevelMessage, LinkProbe, RepairRequest } from "../protocol/peer-messages.ts";
 import type { TransferMessage } from "../protocol/reliable-transfer.ts";
+import type { ShortStatus } from "../protocol/short-status.ts";
 import { membersRequestId } from "../protocol/status-messages.ts";
 import { bestTransferTarget } from "../raft/leadership-transfer.ts";
 import { estimatedEntryBytes, type PackingOptions } from "../raft/log.ts";
@@ -63,7 +64,7 @@ import { Applier, recoveredState } from "./applier.ts";
 import { BackupServer } from "./backup-server.ts";
 import { ClientService } from "./client-service.ts";
 import { Counters } from "./counters.ts";
-import { describeForClients, describeReplica } from "./describe.ts";
+import { describeForClients, describeReplica, softwareOf } from "./describe.ts";
 import { DivergenceCheck } from "./divergence-check.ts";
 import {
   diskFailedError,
@@ -519,6 +520,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       messages: this.persister.durabilityGate.waitingCount,
     };
     return describeReplica({
+      short: this.#shortStatus(),
       state,
       applier,
       journal: this.#journal,
@@ -537,8 +539,6 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       isRemoved: this.#removal.isRemoved,
       unconfirmed: this.#identityHandshake.unconfirmed,
       rejecting: this.#identityHandshake.rejectingPeers,
-      addresses: this.#transport.peers.memberAddresses(),
-      software: this.#settings,
       secrets: this.#settings.secretIds?.() ?? [],
       gatewayProblems: this.#settings.gatewayProblems?.() ?? [],
     });
@@ -549,15 +549,14 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     return isLoading ? [] : (this.#definition.describe?.(machine) ?? []);
   }
 
-  #describeForClients(): string {
-    return describeForClients({
-      me: this.#settings.me,
+  #shortStatus(): ShortStatus {
+    return {
+      id: this.#settings.me,
       addresses: this.#transport.peers.memberAddresses(),
-      software: this.#settings,
+      ...softwareOf(this.#settings),
       level: this.applier.level,
-      machine: this.#describeMachine(),
       slowdown: this.snapshots.backlog.slowdown,
-    });
+    };
   }
 
   /** For the web page that shows the cluster: the events and entries since the page's previous request. */
@@ -703,7 +702,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       case "status-request": {
         const text =
           message.id === membersRequestId
-            ? this.#describeForClients()
+            ? describeForClients(this.#shortStatus(), this.#describeMachine())
             : this.describe({ showsUsers: !isRestricted(caller) });
         return this.#transport.sendStatus({ to: from, id: message.id, text });
       }

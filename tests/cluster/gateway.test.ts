@@ -1,7 +1,7 @@
 /** The HTTP server of a real cluster, and of a single node: its answers, the required keys, and that a crash does not disturb the nodes. */
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { decodeUtf8, encodeUtf8 } from "../../src/base/bytes.ts";
-import type { FeedMessage } from "../../src/client/cluster-activity.ts";
+import type { FeedMessage } from "../../src/client/status/cluster-activity.ts";
 import { readClusterFile } from "../../src/devcluster/cluster-file.ts";
 import { getOperation, type Operation, putOperation } from "../../src/store/operations/command.ts";
 import { operationSchema, replySchema } from "../../src/store/operations/encoding.ts";

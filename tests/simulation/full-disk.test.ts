@@ -2,8 +2,8 @@
 import { expect, test } from "bun:test";
 import { emptyBytes } from "../../src/base/bytes.ts";
 import { noIndex } from "../../src/base/ids.ts";
-import { diagnoseCluster } from "../../src/client/diagnosis.ts";
 import { enqueueOperation, waiterKey } from "../../src/client/locks/lock-queue.ts";
+import { diagnoseCluster } from "../../src/client/status/diagnosis.ts";
 import { SimCluster } from "../../src/simulator/cluster.ts";
 import { type SimServer, storeOf } from "../../src/simulator/server.ts";
 import { type Operation, putOperation } from "../../src/store/operations/command.ts";

@@ -11,7 +11,6 @@ import { appliedState, exitCodes, OperatorError } from "../../base/error.ts";
 import { noRevision, noStore, type Revision, type StoreId } from "../../base/ids.ts";
 import { pluralize } from "../../base/plural.ts";
 import type { Random } from "../../base/random.ts";
-import { clusterSpace } from "../../client/cluster-space.ts";
 import {
   formatRestoreMark,
   parseRestoreMark,
@@ -20,6 +19,7 @@ import {
   restoreIncompleteError,
   shortenForMark,
 } from "../../client/restore-mark.ts";
+import { clusterSpace } from "../../client/status/cluster-space.ts";
 import { readPages } from "../../connection/pages.ts";
 import { systemRandom } from "../../platform/system.ts";
 import {

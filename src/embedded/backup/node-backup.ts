@@ -10,7 +10,7 @@ import { type BackupEvent, formatEvent, isWarning } from "../../backup/writing/e
 import { OlderStoreError, OtherStoreError } from "../../backup/writing/ownership.ts";
 import { errorMessage, OperatorError } from "../../base/error.ts";
 import { noStore } from "../../base/ids.ts";
-import type { NodeStatus } from "../../client/cluster-status.ts";
+import type { NodeStatus } from "../../client/status/node-status.ts";
 import type { EmbeddedNode } from "../../library/embedded-node.ts";
 import type { BackupStatus } from "../../library/status.ts";
 import { describeFailure } from "../failure.ts";

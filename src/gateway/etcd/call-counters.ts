@@ -1,6 +1,6 @@
 /** Counts the calls of each method, their results and durations, under the names of etcd's gRPC metrics. As there, JSON calls count too. */
 
-import { histogramLines, sampleLine } from "../../client/metrics.ts";
+import { histogramLines, sampleLine } from "../../client/status/metrics.ts";
 import { DurationCounter } from "../../replica/counters.ts";
 import { type GrpcCode, grpcCodes } from "./errors.ts";
 import { type Method, methodsByGrpcPath } from "./services.ts";

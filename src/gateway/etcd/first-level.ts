@@ -1,7 +1,7 @@
 /** What the gateway does in several requests if the cluster has feature level 1, whose store lacks the operation. */
 
 import { emptyBytes } from "../../base/bytes.ts";
-import type { NodeStatus } from "../../client/cluster-status.ts";
+import type { NodeStatus } from "../../client/status/node-status.ts";
 import { ifSupported } from "../../connection/features.ts";
 import { readPages } from "../../connection/pages.ts";
 import { firstLevel } from "../../machine/feature-level.ts";

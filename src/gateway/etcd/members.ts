@@ -13,8 +13,9 @@ import {
   parseAddress,
 } from "../../base/address.ts";
 import { addMs } from "../../base/ids.ts";
-import { mostUpToDate, type NodeStatus, parseNodeStatus } from "../../client/cluster-status.ts";
 import type { NodeAddress } from "../../client/nodes.ts";
+import { mostUpToDate } from "../../client/status/cluster-status.ts";
+import { type NodeStatus, parseNodeStatus } from "../../client/status/node-status.ts";
 import { EtcdError, etcdError } from "./errors.ts";
 import { namesClientUrls } from "./first-level.ts";
 import type { Member } from "./messages.ts";

@@ -4,9 +4,9 @@
  */
 import type { IncomingMessage, ServerResponse } from "node:http";
 import { errorMessage } from "../../base/error.ts";
-import type { NodeStatus } from "../../client/cluster-status.ts";
-import { readinessProblem } from "../../client/health-checks.ts";
-import { formatMetrics, metricsContentType } from "../../client/metrics.ts";
+import { readinessProblem } from "../../client/status/health-checks.ts";
+import { formatMetrics, metricsContentType } from "../../client/status/metrics.ts";
+import type { NodeStatus } from "../../client/status/node-status.ts";
 import type { CallCounters } from "./call-counters.ts";
 import { etcdClusterVersion, etcdVersion, readAlarms } from "./maintenance.ts";
 import type { EtcdServices } from "./services.ts";

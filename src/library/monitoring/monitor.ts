@@ -1,8 +1,8 @@
 /** The metrics and the health of an embedded node, as text for the application's HTTP server. */
 import { formatAddress } from "../../base/address.ts";
-import type { FeedMessage } from "../../client/cluster-activity.ts";
-import { reportHealth } from "../../client/health-checks.ts";
-import { formatBackupMetrics, formatMetrics } from "../../client/metrics.ts";
+import type { FeedMessage } from "../../client/status/cluster-activity.ts";
+import { reportHealth } from "../../client/status/health-checks.ts";
+import { formatBackupMetrics, formatMetrics } from "../../client/status/metrics.ts";
 import { ClusterObserver } from "../../connection/cluster-observer.ts";
 import { untilAborted } from "../abort.ts";
 import { checkOptions, describeValue, fieldError } from "../arguments.ts";

@@ -1,7 +1,7 @@
 /** The metrics of the library's queues. All scrapes share one reading, whose cost does not depend on the number of jobs. */
 import type { Clock } from "../../base/clock.ts";
 import { addMs } from "../../base/ids.ts";
-import { sampleLine } from "../../client/metrics.ts";
+import { sampleLine } from "../../client/status/metrics.ts";
 import { deferred } from "../../platform/deferred.ts";
 import type { KeyCalls } from "../key-calls.ts";
 import { jobStates } from "../recipes/queue/job-types.ts";

@@ -1,6 +1,6 @@
 /** The nodes at work: the view "Cluster" of a real cluster, and the whole page of the simulator. */
 import type { ComponentChildren } from "preact";
-import { type Diagnosis, diagnoseCluster } from "../../client/diagnosis.ts";
+import { type Diagnosis, diagnoseCluster } from "../../client/status/diagnosis.ts";
 import type { ClusterView } from "../model/cluster-view.ts";
 import { messagesAt, type Recording } from "../model/recording.ts";
 import { currentSource, lastCommand, view } from "../state.ts";

@@ -1,8 +1,8 @@
 /** The nodes with their logs side by side, aligned by log index, and what can be done to each node. */
 
 import { useEffect, useRef, useState } from "preact/hooks";
-import { statusOf } from "../../client/cluster-activity.ts";
-import { clusterLevel, formatLevelNote } from "../../client/cluster-level.ts";
+import { statusOf } from "../../client/status/cluster-activity.ts";
+import { clusterLevel, formatLevelNote } from "../../client/status/cluster-level.ts";
 import { formatCount, formatNodes, formatNumber } from "../format.ts";
 import type { NodeView } from "../model/cluster-view.ts";
 import {

@@ -1,6 +1,6 @@
 /** The controls that inject failures. On a real cluster, the page asks before one that costs the quorum, and before it kills the leader. */
-import { statusOf } from "../../client/cluster-activity.ts";
-import { mostUpToDate } from "../../client/cluster-status.ts";
+import { statusOf } from "../../client/status/cluster-activity.ts";
+import { mostUpToDate } from "../../client/status/cluster-status.ts";
 import { clusterAt, majorityOf } from "../model/cluster-view.ts";
 import { hasQuorum, linkState } from "../model/link-state.ts";
 import { messagesAt } from "../model/recording.ts";

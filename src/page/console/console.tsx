@@ -1,6 +1,6 @@
 /** The page of a real cluster: its views, the state of the cluster, and the key in use. */
 import { useEffect } from "preact/hooks";
-import type { Diagnosis } from "../../client/diagnosis.ts";
+import type { Diagnosis } from "../../client/status/diagnosis.ts";
 import { App, diagnose, StateBadge } from "../components/app.tsx";
 import { Confirmation } from "../components/confirmation.tsx";
 import { Keys } from "../components/keys.tsx";

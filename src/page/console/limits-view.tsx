@@ -1,8 +1,8 @@
 /** The panels of the view "Operation" that say what uses the cluster's room: the shared limits, and the sizes by prefix. */
 import { useState } from "preact/hooks";
 import { formatBytes } from "../../base/byte-size.ts";
-import type { NodeStatus } from "../../client/cluster-status.ts";
-import { clusterLimits } from "../../client/limit-warnings.ts";
+import { clusterLimits } from "../../client/status/limit-warnings.ts";
+import type { NodeStatus } from "../../client/status/node-status.ts";
 import { type PrefixSizes, readPrefixSizes } from "../../connection/prefix-sizes.ts";
 import {
   formatAmount,

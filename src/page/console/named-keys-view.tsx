@@ -1,8 +1,8 @@
 /** The named keys of the cluster, for an operator; for every other key, its own rights. */
 import { useEffect, useRef, useState } from "preact/hooks";
 import { formatBytes } from "../../base/byte-size.ts";
-import { statusOf } from "../../client/cluster-activity.ts";
 import { formatInterval } from "../../client/denial.ts";
+import { statusOf } from "../../client/status/cluster-activity.ts";
 import {
   findPrefixMistake,
   readPrincipalsPage,

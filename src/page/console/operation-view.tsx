@@ -1,11 +1,12 @@
 /** The view "Operation": the members, the room that is left, the last backup, and the named keys. */
 import { formatAddress } from "../../base/address.ts";
 import { formatBytes } from "../../base/byte-size.ts";
-import { type FeedMessage, statusOf } from "../../client/cluster-activity.ts";
-import { clusterLevel, formatLevelNote } from "../../client/cluster-level.ts";
-import { clusterSpace, formatLargest, formatUsage } from "../../client/cluster-space.ts";
-import { mostUpToDate, type NodeStatus } from "../../client/cluster-status.ts";
-import { formatSpaceAdvice } from "../../client/diagnosis.ts";
+import { type FeedMessage, statusOf } from "../../client/status/cluster-activity.ts";
+import { clusterLevel, formatLevelNote } from "../../client/status/cluster-level.ts";
+import { clusterSpace, formatLargest, formatUsage } from "../../client/status/cluster-space.ts";
+import { mostUpToDate } from "../../client/status/cluster-status.ts";
+import { formatSpaceAdvice } from "../../client/status/diagnosis.ts";
+import type { NodeStatus } from "../../client/status/node-status.ts";
 import { WithCommands } from "../components/stored-text.tsx";
 import { formatCount, formatNodes, formatNumber, formatSpan } from "../format.ts";
 import { messagesAt } from "../model/recording.ts";

@@ -2,7 +2,7 @@
 
 import { errorMessage } from "../../base/error.ts";
 import { noStore } from "../../base/ids.ts";
-import type { FeedMessage } from "../../client/cluster-activity.ts";
+import { type FeedMessage, statusOf } from "../../client/status/cluster-activity.ts";
 import type { ClientTarget } from "../../connection/client.ts";
 import { ClusterObserver } from "../../connection/cluster-observer.ts";
 import { withinRights } from "../../connection/visible-keys.ts";
@@ -10,7 +10,6 @@ import type { Requests } from "../../library/calls.ts";
 import { BoatError } from "../../library/errors.ts";
 import { activityLimits } from "../../protocol/activity.ts";
 import { putOperation, type ReadOperation, type Reply } from "../../store/operations/command.ts";
-import { identityIn } from "../../store/operations/identity.ts";
 import { type Rights, rightsOf } from "../../store/operations/rights.ts";
 import { toKey } from "../format.ts";
 import { expectReply, hasCode } from "../model/reader.ts";
@@ -86,8 +85,8 @@ export class LiveCluster implements ClusterSource {
   #add(message: FeedMessage): void {
     this.#clockOffsetMs = Math.max(this.#clockOffsetMs, message.at - performance.now());
     this.recording.add(message);
-    const status = message.activity?.status ?? "";
-    const { id } = identityIn(status.includes("(role leader)") ? status : "");
+    const status = statusOf(message);
+    const id = (status?.role === "leader" ? status.identity?.id : null) ?? noStore;
     this.#storeId ||= id;
     // The revisions in all views, and in the recording, are those of the earlier store.
     if (id !== noStore && id !== this.#storeId) location.reload();

@@ -1,5 +1,5 @@
 /** Whether a link between two nodes works in one direction, and whether the nodes have a quorum over such links. */
-import { diagnosisLimits } from "../../client/diagnosis.ts";
+import { diagnosisLimits } from "../../client/status/diagnosis.ts";
 import { majorityOf } from "./cluster-view.ts";
 import { lastAt } from "./recording.ts";
 import { type ClusterSource, linkName } from "./source.ts";

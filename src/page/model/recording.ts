@@ -3,8 +3,8 @@
  * recording and a time, so the present and the past are shown by the same code.
  */
 import { type Revision, revision } from "../../base/ids.ts";
-import type { FeedMessage } from "../../client/cluster-activity.ts";
-import { parseNodeStatus } from "../../client/cluster-status.ts";
+import type { FeedMessage } from "../../client/status/cluster-activity.ts";
+import { parseNodeStatus } from "../../client/status/node-status.ts";
 import type { ActivityEvent, RecentEntry } from "../../protocol/activity.ts";
 
 export type StateEvent = Extract<ActivityEvent, { kind: "state" }>;

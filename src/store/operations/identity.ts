@@ -5,7 +5,6 @@ import { formatStoreId, noRevision, noStore, type Revision, type StoreId } from 
 import {
   getIntegerField,
   getTextField,
-  parseSexp,
   type Sexp,
   type SexpInput,
   tagged,
@@ -123,12 +122,6 @@ export function identityOfSexp(list: Sexp): StoreIdentity | null {
     unnamedUntil: (getIntegerField(list, "unnamed-until") ?? noRevision) as Revision,
     restoreMark: getTextField(list, "restore"),
   };
-}
-
-/** The identity in the status of a node, without its mark. Parses nothing else, because every client does this once a second. */
-export function identityIn(status: string): StoreIdentity {
-  const [fields] = /\(identity\s.*?\(unnamed-until\s+\d+\)/s.exec(status) ?? [];
-  return (fields === undefined ? null : identityOfSexp(parseSexp(`${fields})`))) ?? noIdentity;
 }
 
 /** For `--json`. */

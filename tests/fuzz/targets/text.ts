@@ -11,11 +11,7 @@ import type { Random } from "../../../src/base/random.ts";
 import { formatSexp, listFrom, parseSexp, type Sexp, SexpError } from "../../../src/base/sexpr.ts";
 import { EncodingError, TextFileDecoder } from "../../../src/base/text-file.ts";
 import { endsWithBracket, parseLine, toOneLine } from "../../../src/cli/repl/parse-line.ts";
-import {
-  memberAddressesIn,
-  parseNodeStatus,
-  supportedLevelIn,
-} from "../../../src/client/cluster-status.ts";
+import { parseNodeStatus, parseStoreStatus } from "../../../src/client/status/node-status.ts";
 import { putOperation } from "../../../src/store/operations/command.ts";
 import { operationSchema } from "../../../src/store/operations/encoding.ts";
 import { operationToSexp, parseOperation } from "../../../src/store/operations/sexpr.ts";
@@ -114,8 +110,7 @@ export const sexpr: Target = {
       input: [text],
       check(note) {
         if (parseNodeStatus(text) !== null) note("status");
-        memberAddressesIn(text);
-        supportedLevelIn(text);
+        parseStoreStatus(text);
         let value: Sexp;
         try {
           value = parseSexp(text);

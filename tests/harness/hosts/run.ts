@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { must } from "../../../src/base/assert.ts";
 import { nodeId } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
-import type { ClusterStatus } from "../../../src/client/cluster-status.ts";
+import type { ClusterStatus } from "../../../src/client/status/cluster-status.ts";
 import { Client } from "../../../src/connection/client.ts";
 import { queryCluster } from "../../../src/connection/node-client.ts";
 import { ensureSecretFile, followSecretFile } from "../../../src/platform/secret-file.ts";

@@ -1,5 +1,5 @@
 /** Records the activity of a simulated cluster, as the feed of a real cluster does. */
-import { NodeActivityReader } from "../../../src/client/cluster-activity.ts";
+import { NodeActivityReader } from "../../../src/client/status/cluster-activity.ts";
 import type { Recording } from "../../../src/page/model/recording.ts";
 import type { SimCluster } from "../../../src/simulator/cluster.ts";
 import type { SimServer } from "../../../src/simulator/server.ts";

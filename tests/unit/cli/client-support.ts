@@ -11,8 +11,8 @@ import type {
 import { rootCommand } from "../../../src/cli/commands/root.ts";
 import { runCommandLine } from "../../../src/cli/run.ts";
 import type { SignalName } from "../../../src/cli/signals.ts";
-import type { StatusResult } from "../../../src/client/cluster-status.ts";
 import type { NodeReport, Request, RequestId, RequestResult } from "../../../src/client/request.ts";
+import type { StatusResult } from "../../../src/client/status/cluster-status.ts";
 import { Connection } from "../../../src/connection/connection.ts";
 import type { WatchUpdate } from "../../../src/connection/watch-stream.ts";
 import {

@@ -23,7 +23,7 @@ import {
 import { createEventPrinter, formatEvent } from "../../../src/cli/commands/cluster/events.ts";
 import { rootCommand } from "../../../src/cli/commands/root.ts";
 import { noColors, Output } from "../../../src/cli/output/output.ts";
-import { clusterStatus } from "../../../src/client/cluster-status.ts";
+import { clusterStatus } from "../../../src/client/status/cluster-status.ts";
 import {
   type ClusterFile,
   clusterFilePath,

@@ -3,7 +3,7 @@ import { describe, expect, spyOn, test } from "bun:test";
 import { formatBytes } from "../../../src/base/byte-size.ts";
 import { rootCommand } from "../../../src/cli/commands/root.ts";
 import { noColors, toPrintable } from "../../../src/cli/output/output.ts";
-import { sampleLine } from "../../../src/client/metrics.ts";
+import { sampleLine } from "../../../src/client/status/metrics.ts";
 import { Client } from "../../../src/connection/client.ts";
 import { connect } from "../../../src/index.ts";
 import { warn } from "../../../src/library/recipes/warnings.ts";

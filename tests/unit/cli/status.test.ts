@@ -6,11 +6,10 @@ import { statusResult, throwWithoutQuorum } from "../../../src/cli/commands/clus
 import { noColors } from "../../../src/cli/output/output.ts";
 import {
   clusterStatus,
-  memberAddressesIn,
-  parseNodeStatus,
   type StatusResult,
   toNodeStatusReport,
-} from "../../../src/client/cluster-status.ts";
+} from "../../../src/client/status/cluster-status.ts";
+import { parseNodeStatus, parseStoreStatus } from "../../../src/client/status/node-status.ts";
 import { queryCluster } from "../../../src/connection/node-client.ts";
 import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
 
@@ -96,9 +95,9 @@ describe("a node's description", () => {
   test("contains the known addresses of the members", () => {
     const text = '(node 1 (role leader) (addresses (2 "10.0.0.2:7101") (3 none)))';
     const address = { host: "10.0.0.2", port: 7101 };
-    expect(memberAddressesIn(text)).toEqual([{ id: nodeId(2), address }]);
-    expect(memberAddressesIn("(node 1 (members (voters 1)))")).toEqual([]);
-    expect(memberAddressesIn("(")).toEqual([]);
+    expect(parseStoreStatus(text)?.addresses).toEqual([{ id: nodeId(2), address }]);
+    expect(parseStoreStatus("(node 1 (members (voters 1)))")?.addresses).toEqual([]);
+    expect(parseStoreStatus("(")).toBeNull();
   });
 
   test.each(["", "(", "(node)", "(node 0)", '(node 1 (role leader) (term "x"))', "(cat 1)", "7"])(

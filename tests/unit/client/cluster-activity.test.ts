@@ -1,7 +1,7 @@
 /** The activity of a node in the time of the observer, over restarts and replaced entries. */
 import { expect, test } from "bun:test";
 import { logIndex, millis } from "../../../src/base/ids.ts";
-import { NodeActivityReader } from "../../../src/client/cluster-activity.ts";
+import { NodeActivityReader } from "../../../src/client/status/cluster-activity.ts";
 import type { NodeActivity } from "../../../src/protocol/activity.ts";
 import { activity as sample } from "../protocol/samples.ts";
 

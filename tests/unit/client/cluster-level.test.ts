@@ -1,7 +1,11 @@
 /** What `status`, `doctor` and the page say about the feature level. */
 import { expect, test } from "bun:test";
-import { clusterLevel, formatLevelNote, heldBackBy } from "../../../src/client/cluster-level.ts";
-import { parseNodeStatus } from "../../../src/client/cluster-status.ts";
+import {
+  clusterLevel,
+  formatLevelNote,
+  heldBackBy,
+} from "../../../src/client/status/cluster-level.ts";
+import { parseNodeStatus } from "../../../src/client/status/node-status.ts";
 import { latestLevel } from "../../../src/machine/feature-level.ts";
 
 const latest: number = latestLevel;

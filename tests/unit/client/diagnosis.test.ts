@@ -1,9 +1,9 @@
 /** The sentence about a cluster, from written statuses: each fault alone, at its threshold, and before all less serious ones. */
 import { describe, expect, test } from "bun:test";
-import { clusterSpace, formatUsage } from "../../../src/client/cluster-space.ts";
-import { parseNodeStatus } from "../../../src/client/cluster-status.ts";
-import { diagnoseCluster, formatSpaceAdvice } from "../../../src/client/diagnosis.ts";
-import { failedChecks, formatFailedCheck } from "../../../src/client/health-checks.ts";
+import { clusterSpace, formatUsage } from "../../../src/client/status/cluster-space.ts";
+import { diagnoseCluster, formatSpaceAdvice } from "../../../src/client/status/diagnosis.ts";
+import { failedChecks, formatFailedCheck } from "../../../src/client/status/health-checks.ts";
+import { parseNodeStatus } from "../../../src/client/status/node-status.ts";
 
 /** A fault changes the nodes, which are given by their ids. Without one, node 1 leads. */
 function messagesOf(size: number, ...faults) {

@@ -1,20 +1,68 @@
 /** The status of a node as a client reads it: every field, absent fields, foreign text, and what several statuses say together. */
+
 import { expect, test } from "bun:test";
+import { parseSexp } from "../../../src/base/sexpr.ts";
 import {
   combineStatuses,
-  levelIn,
-  memberAddressesIn,
   mostUpToDate,
-  parseNodeStatus,
-  supportedLevelIn,
   toNodeStatusReport,
   unaskedMembers,
-} from "../../../src/client/cluster-status.ts";
+} from "../../../src/client/status/cluster-status.ts";
+import { parseNodeStatus, parseStoreStatus } from "../../../src/client/status/node-status.ts";
+import { parseShortStatus } from "../../../src/protocol/short-status.ts";
+import { describeForClients } from "../../../src/replica/describe.ts";
+import recorded from "../../fixtures/statuses.json";
 
 const needed = ["(role leader)", "(term 3)", "(commit 40)", "(log (last 42))"];
 const textWith = (...fields: string[]) => `(node 2 ${[...needed, ...fields].join(" ")})`;
 const noMembers = { voters: [], outgoing: [], learners: [], isChanging: false };
 const at = (id: number | null, port: number) => ({ id, address: { host: "db", port } });
+
+function shortPartOf(text: string) {
+  const { slowdown, ...fields } = parseStoreStatus(text)!;
+  return slowdown === null ? fields : { ...fields, slowdown };
+}
+
+test.each([
+  ["f6f3598a", "0.1.0", 1, null],
+  ["10694993", "0.2.0", 2, null],
+  ["8616dc7d", "0.3.0", 3, { id: 0x1f11447a4c82, parent: 0, unnamedUntil: 1, restoreMark: null }],
+])("the recorded statuses of %s are read", (commit, release, level, identity) => {
+  const { short, full } = recorded[commit];
+  const addresses = [{ id: 1, address: { host: "127.0.0.1", port: expect.any(Number) } }];
+  const expected = {
+    id: 1,
+    addresses,
+    release,
+    level,
+    supportedLevel: level,
+    revision: 2,
+    identity,
+  };
+  expect(parseStoreStatus(short)).toEqual({ ...expected, slowdown: null });
+  expect(parseNodeStatus(full)).toMatchObject({ ...expected, role: "leader" });
+});
+
+test("the reader of the short status gets what the writer has", () => {
+  const addresses = new Map([[3, "db:3"]]);
+  for (const slowdown of [null, { cause: "lag", node: 3 }, { cause: "snapshot", node: 2 }]) {
+    for (const release of [null, "1.2.3"]) {
+      const status = { id: 2, addresses, release, supportedLevel: 5, level: 1, slowdown };
+      expect(parseShortStatus(parseSexp(describeForClients(status, [])))).toEqual(status);
+    }
+  }
+});
+
+test.each([
+  "(level)",
+  "(level 0)",
+  "(level two)",
+  '(supported-level "2")',
+  "(supported-level 2 3)",
+])("a status with %s cannot be read, and is not one of level 1", (field) => {
+  expect(parseStoreStatus(textWith(field))).toBeNull();
+  expect(parseNodeStatus(textWith(field))).toBeNull();
+});
 
 test("a status with only the needed fields is one of release 0.1.0", () => {
   expect(parseNodeStatus(textWith())).toMatchObject({
@@ -24,11 +72,6 @@ test("a status with only the needed fields is one of release 0.1.0", () => {
     ...{ isDiskStalled: false, isLoading: false, isCatchingUp: false, space: null, backup: null },
     ...{ release: "0.1.0", level: 1, supportedLevel: 1 },
   });
-  expect([
-    levelIn(textWith()),
-    supportedLevelIn(textWith()),
-    memberAddressesIn(textWith()),
-  ]).toEqual([1, 1, []]);
 });
 
 const room = { memoryBytes: 8, diskBytes: 7 };
@@ -61,6 +104,10 @@ test.each([
   ["(followers (1 (match 7)) (3) (x (match 1)) () 4)", { matches: new Map([[1, 7]]) }],
   ["(disk stalled)", { isDiskStalled: true }],
   ["(disk fine)", {}],
+  ["(slows-writes lag 3)", { slowdown: { cause: "lag", node: 3 } }],
+  ["(slows-writes weather 3)", {}],
+  ["(slows-writes lag x)", {}],
+  ['(gateway-problems "(level 9)")', { gatewayProblems: ["(level 9)"] }],
   ["(loading-snapshot (last 1 1))", { isLoading: true }],
   ["(receiving-snapshot (last 1 1))", { isCatchingUp: true }],
   ["(catching-up)", { isCatchingUp: true }],
@@ -81,12 +128,11 @@ test.each([
   ["(backup (revision 6) (age-ms 70))", { backup: { revision: 6, ageMs: 70 } }],
   ["(backup (revision 6))", {}],
   ["(backup (age-ms 70))", {}],
-])("the field %j changes only its part, also for the quick readers", (field, changed) => {
+])("the field %j changes only its part, also in the short status", (field, changed) => {
   const text = textWith(field);
   const expected = { ...parseNodeStatus(textWith()), ...changed };
   expect(parseNodeStatus(text)).toEqual(expected);
-  const quick = [levelIn(text), supportedLevelIn(text), memberAddressesIn(text)];
-  expect(quick).toEqual([expected.level, expected.supportedLevel, expected.addresses]);
+  expect(expected).toMatchObject(shortPartOf(text));
 });
 
 test("other text is no status", () => {
@@ -96,8 +142,6 @@ test("other text is no status", () => {
     ...needed.map((field) => textWith().replace(field, "")),
   ];
   expect(others.filter((text) => parseNodeStatus(text) !== null)).toEqual([]);
-  expect(memberAddressesIn('(addresses (1 "db:1))')).toEqual([]);
-  expect(memberAddressesIn('(addresses\n  (1 "db:1")\n )')).toEqual([at(1, 1)]);
 });
 
 const answered = { kind: "answered", text: textWith(), cluster: 0xab };
@@ -115,7 +159,7 @@ test.each([
   [answered, null, 0, null],
 ])("the result %j of node %p in cluster %p", (result, id, cluster, error) => {
   const target = { ...at(id, 1), pid: 9 };
-  const found = error === null ? { id: 2, status: parseNodeStatus(textWith()) } : { status: null };
+  const found = error === null ? { id: 2, status: parseNodeStatus(textWith()), snapshot: textWith() } : { status: null };
   expect(toNodeStatusReport(target, result, cluster)).toEqual({ ...target, ...found, error });
 });
 

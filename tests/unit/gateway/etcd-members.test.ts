@@ -5,7 +5,7 @@ import {
   clientUrlsType,
   defaultClientUrls,
 } from "../../../src/cli/commands/cluster/client-urls.ts";
-import { parseNodeStatus } from "../../../src/client/cluster-status.ts";
+import { parseNodeStatus } from "../../../src/client/status/node-status.ts";
 import { listMembers } from "../../../src/gateway/etcd/members.ts";
 
 const remote = '(1 "10.0.0.1:7101") (2 "10.0.0.2:7101") (3 "10.0.0.3:7101")';

@@ -2,7 +2,7 @@
 
 import { expect, test } from "bun:test";
 import type { ServerResponse } from "node:http";
-import { parseNodeStatus } from "../../../src/client/cluster-status.ts";
+import { parseNodeStatus } from "../../../src/client/status/node-status.ts";
 import { Client, machineOf } from "../../../src/connection/client.ts";
 import { findKeyProblem, watchServerKey } from "../../../src/gateway/etcd/auth/server-key.ts";
 import { OpenCalls } from "../../../src/gateway/etcd/calls.ts";

@@ -1,7 +1,7 @@
 /** Maintenance.Snapshot. tests/cluster/etcd-compared.test.ts saves a file with etcdctl and restores it. */
 import { expect, test } from "bun:test";
 import { concat, decodeUtf8, encodeUtf8 } from "../../../src/base/bytes.ts";
-import { parseNodeStatus } from "../../../src/client/cluster-status.ts";
+import { parseNodeStatus } from "../../../src/client/status/node-status.ts";
 import {
   describeStatus,
   sendSnapshot,

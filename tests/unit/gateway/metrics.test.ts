@@ -1,8 +1,8 @@
 /** The text format of Prometheus, and the health checks. */
 import { expect, test } from "bun:test";
 import { millis } from "../../../src/base/ids.ts";
-import type { FeedMessage } from "../../../src/client/cluster-activity.ts";
-import { formatMetrics } from "../../../src/client/metrics.ts";
+import type { FeedMessage } from "../../../src/client/status/cluster-activity.ts";
+import { formatMetrics } from "../../../src/client/status/metrics.ts";
 import { healthResponse } from "../../../src/gateway/health.ts";
 import { activity } from "../protocol/samples.ts";
 

@@ -2,9 +2,9 @@
 
 import { describe, expect, test } from "bun:test";
 import { featureLevel } from "../../../src/base/ids.ts";
-import { statusOf } from "../../../src/client/cluster-activity.ts";
-import { explainClockJump, latestClockJump } from "../../../src/client/cluster-clocks.ts";
-import { diagnoseCluster } from "../../../src/client/diagnosis.ts";
+import { statusOf } from "../../../src/client/status/cluster-activity.ts";
+import { explainClockJump, latestClockJump } from "../../../src/client/status/cluster-clocks.ts";
+import { diagnoseCluster } from "../../../src/client/status/diagnosis.ts";
 import type { Scheduled } from "../../../src/index.ts";
 import type { SimServer } from "../../../src/simulator/server.ts";
 import { errorOf, requestsOf, useBench } from "./recipe-support.ts";

@@ -1,9 +1,9 @@
 /** While a snapshot is written or a follower lags, the log and the old versions of each server stay within their room, and locks go on. */
 import { expect, spyOn, test } from "bun:test";
 import { must } from "../../../src/base/assert.ts";
-import { parseNodeStatus } from "../../../src/client/cluster-status.ts";
 import { classifyResult } from "../../../src/client/failure.ts";
 import { enqueueOperation } from "../../../src/client/locks/lock-queue.ts";
+import { parseNodeStatus } from "../../../src/client/status/node-status.ts";
 import { estimatedEntryBytes } from "../../../src/raft/log.ts";
 import type { SnapshotSettings } from "../../../src/replica/snapshots/snapshot-file.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";

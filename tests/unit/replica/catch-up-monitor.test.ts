@@ -1,7 +1,7 @@
 /** A rolling restart: when a node is ready again, and what the leader says if the next one stops too early. */
 import { expect, test } from "bun:test";
-import { parseNodeStatus } from "../../../src/client/cluster-status.ts";
-import { readinessProblem } from "../../../src/client/health-checks.ts";
+import { readinessProblem } from "../../../src/client/status/health-checks.ts";
+import { parseNodeStatus } from "../../../src/client/status/node-status.ts";
 import { defaultRaftTiming } from "../../../src/raft/state.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
 import { putOperation } from "../../../src/store/operations/command.ts";

@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import { must } from "../../../src/base/assert.ts";
 import { nodeId } from "../../../src/base/ids.ts";
-import { parseNodeStatus } from "../../../src/client/cluster-status.ts";
+import { parseNodeStatus } from "../../../src/client/status/node-status.ts";
 import { firstLevel, latestLevel } from "../../../src/machine/feature-level.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
 import { type SimServer, storeOf } from "../../../src/simulator/server.ts";

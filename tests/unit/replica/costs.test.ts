@@ -5,12 +5,7 @@
 
 import { describe, expect, test } from "bun:test";
 import { must } from "../../../src/base/assert.ts";
-import {
-  levelIn,
-  memberAddressesIn,
-  revisionIn,
-  supportedLevelIn,
-} from "../../../src/client/cluster-status.ts";
+import { parseStoreStatus } from "../../../src/client/status/node-status.ts";
 import {
   membersRequestId,
   statusRequestSchema,
@@ -19,7 +14,6 @@ import {
 import type { ConfigurationChange } from "../../../src/raft/configuration-change.ts";
 import { snapshotLimits } from "../../../src/replica/snapshots/snapshot-file.ts";
 import { putOperation } from "../../../src/store/operations/command.ts";
-import { identityIn } from "../../../src/store/operations/identity.ts";
 import { watcherLimits } from "../../../src/store/operations/watch-messages.ts";
 import { CountedCluster } from "../../harness/counted-cluster.ts";
 import { fromClient } from "../../harness/lone-replica.ts";
@@ -303,11 +297,7 @@ describe("the steps of a call", () => {
     const { body } = datagrams.find(({ kind }) => kind === "status-response")!;
     expect(body.length).toBeLessThan(300);
     const { text } = statusResponseSchema.decode(body)!;
-    const readAll = (status: string) =>
-      [memberAddressesIn, supportedLevelIn, levelIn, revisionIn, identityIn].map((read) =>
-        read(status),
-      );
-    expect(readAll(text)).toEqual(readAll(replica!.describe()));
-    expect(memberAddressesIn(text)).toHaveLength(3);
+    expect(parseStoreStatus(text)).toEqual(parseStoreStatus(replica!.describe()));
+    expect(parseStoreStatus(text)?.addresses).toHaveLength(3);
   });
 });

@@ -2,7 +2,7 @@
 
 import { describe, expect, test } from "bun:test";
 import { featureLevel, logIndex, millis, nodeId, term } from "../../../src/base/ids.ts";
-import { parseNodeStatus } from "../../../src/client/cluster-status.ts";
+import { parseNodeStatus } from "../../../src/client/status/node-status.ts";
 import { latestLevel } from "../../../src/machine/feature-level.ts";
 import { adminResponseSchema } from "../../../src/protocol/admin-messages.ts";
 import { packValue } from "../../../src/protocol/messagepack.ts";

@@ -1,8 +1,8 @@
 /** The leader keeps the quota at the memory of the smallest member, and at the disks of a majority. */
 import { expect, test } from "bun:test";
 import { must } from "../../../src/base/assert.ts";
-import { clusterSpace } from "../../../src/client/cluster-space.ts";
-import { parseNodeStatus } from "../../../src/client/cluster-status.ts";
+import { clusterSpace } from "../../../src/client/status/cluster-space.ts";
+import { parseNodeStatus } from "../../../src/client/status/node-status.ts";
 import { firstLevel } from "../../../src/machine/feature-level.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
 import { type SimServer, storeOf } from "../../../src/simulator/server.ts";

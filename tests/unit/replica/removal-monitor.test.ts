@@ -1,8 +1,8 @@
 /** A removed server says so, serves none of its frozen data, and sends its clients to the members. */
 import { expect, spyOn, test } from "bun:test";
 import { decodeUtf8, encodeUtf8 } from "../../../src/base/bytes.ts";
-import { parseNodeStatus } from "../../../src/client/cluster-status.ts";
-import { readinessProblem } from "../../../src/client/health-checks.ts";
+import { readinessProblem } from "../../../src/client/status/health-checks.ts";
+import { parseNodeStatus } from "../../../src/client/status/node-status.ts";
 import { backupRequestSchema } from "../../../src/protocol/backup-messages.ts";
 import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
 import { levelMessageSchema, linkProbeSchema } from "../../../src/protocol/peer-messages.ts";

@@ -4,7 +4,7 @@ import { expect, test } from "bun:test";
 import { must } from "../../../src/base/assert.ts";
 import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
 import { logIndex, millis, nodeId, term } from "../../../src/base/ids.ts";
-import { parseNodeStatus } from "../../../src/client/cluster-status.ts";
+import { parseNodeStatus } from "../../../src/client/status/node-status.ts";
 import { streamBudgets } from "../../../src/protocol/stream/streams.ts";
 import type { SnapshotRequest } from "../../../src/raft/message.ts";
 import type { Entry } from "../../../src/raft/types.ts";

@@ -10,7 +10,7 @@ import { backupLimits } from "../../../backup/writing/store-backup.ts";
 import { type Address, formatAddress } from "../../../base/address.ts";
 import { errorMessage, exitCodes, OperatorError } from "../../../base/error.ts";
 import type { StoreId } from "../../../base/ids.ts";
-import { formatBackupMetrics, metricsContentType } from "../../../client/metrics.ts";
+import { formatBackupMetrics, metricsContentType } from "../../../client/status/metrics.ts";
 import { NoClusterInFolderError } from "../../../connection/cluster-search.ts";
 import { sleep } from "../../../platform/deferred.ts";
 import { hostToBind } from "../../../platform/local-hosts.ts";

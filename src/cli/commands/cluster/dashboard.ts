@@ -7,7 +7,7 @@ import { formatAddress } from "../../../base/address.ts";
 import { must } from "../../../base/assert.ts";
 import { OperatorError } from "../../../base/error.ts";
 import type { NodeId } from "../../../base/ids.ts";
-import type { ClusterStatus } from "../../../client/cluster-status.ts";
+import type { ClusterStatus } from "../../../client/status/cluster-status.ts";
 import type { ControlRequest } from "../../../devcluster/control.ts";
 import type { LocalCluster } from "../../../devcluster/local-cluster.ts";
 import { lastLines, nodeLogPath } from "../../../devcluster/node-process.ts";

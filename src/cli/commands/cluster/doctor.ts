@@ -7,15 +7,19 @@ import { join, resolve } from "node:path";
 import { must } from "../../../base/assert.ts";
 import { type ExitCode, exitCodes, type OperatorError } from "../../../base/error.ts";
 import type { NodeId } from "../../../base/ids.ts";
-import { type FeedMessage, statusOf } from "../../../client/cluster-activity.ts";
-import { explainClockJump, explainSkews, latestClockJump } from "../../../client/cluster-clocks.ts";
-import { clusterLevel } from "../../../client/cluster-level.ts";
-import { clusterSpace } from "../../../client/cluster-space.ts";
-import { mostUpToDate } from "../../../client/cluster-status.ts";
-import { type Diagnosis, diagnoseCluster } from "../../../client/diagnosis.ts";
-import { failedChecks, formatFailedCheck } from "../../../client/health-checks.ts";
-import { clusterLimits } from "../../../client/limit-warnings.ts";
 import { restoreMarkOf } from "../../../client/restore-mark.ts";
+import { type FeedMessage, statusOf } from "../../../client/status/cluster-activity.ts";
+import {
+  explainClockJump,
+  explainSkews,
+  latestClockJump,
+} from "../../../client/status/cluster-clocks.ts";
+import { clusterLevel } from "../../../client/status/cluster-level.ts";
+import { clusterSpace } from "../../../client/status/cluster-space.ts";
+import { mostUpToDate } from "../../../client/status/cluster-status.ts";
+import { type Diagnosis, diagnoseCluster } from "../../../client/status/diagnosis.ts";
+import { failedChecks, formatFailedCheck } from "../../../client/status/health-checks.ts";
+import { clusterLimits } from "../../../client/status/limit-warnings.ts";
 import { ClusterObserver } from "../../../connection/cluster-observer.ts";
 import { queryCluster } from "../../../connection/node-client.ts";
 import { nodesWithJournal } from "../../../devcluster/cluster-file.ts";

@@ -7,7 +7,8 @@ import { resolve } from "node:path";
 import { must } from "../../../base/assert.ts";
 import { exitCodes, OperatorError } from "../../../base/error.ts";
 import type { NodeId } from "../../../base/ids.ts";
-import type { ClusterStatus, ReportedMembers } from "../../../client/cluster-status.ts";
+import type { ClusterStatus } from "../../../client/status/cluster-status.ts";
+import type { ReportedMembers } from "../../../client/status/node-status.ts";
 import {
   type AdminAction,
   queryCluster,

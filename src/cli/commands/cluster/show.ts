@@ -11,7 +11,7 @@ import {
   symbol,
   tagged,
 } from "../../../base/sexpr.ts";
-import type { ClusterStatus, NodeStatusReport } from "../../../client/cluster-status.ts";
+import type { ClusterStatus, NodeStatusReport } from "../../../client/status/cluster-status.ts";
 import { queryCluster, StatusPoller } from "../../../connection/node-client.ts";
 import { flag, nodeOrLeader, optionalArgument } from "../../args/flag-values.ts";
 import { resolveTarget, type Target, targetArgs } from "../../args/target.ts";

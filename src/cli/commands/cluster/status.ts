@@ -3,33 +3,30 @@
 import { formatAddress } from "../../../base/address.ts";
 import { exitCodes, OperatorError } from "../../../base/error.ts";
 import { formatClusterId, type NodeId } from "../../../base/ids.ts";
+import { explainRestore, parseRestoreMark, restoreMarkOf } from "../../../client/restore-mark.ts";
 import {
   type ClusterLevel,
   clusterLevel,
   formatLevelNote,
   heldBackBy,
-} from "../../../client/cluster-level.ts";
+} from "../../../client/status/cluster-level.ts";
 import {
   type ClusterSpace,
   clusterSpace,
   formatLargest,
   formatUsage,
-} from "../../../client/cluster-space.ts";
-import type {
-  ClusterStatus,
-  NodeStatusReport,
-  ReportedMembers,
-} from "../../../client/cluster-status.ts";
-import { unreachedLeader } from "../../../client/cluster-status.ts";
-import { formatSpaceAdvice } from "../../../client/diagnosis.ts";
-import { formatRemovedNode } from "../../../client/health-checks.ts";
+} from "../../../client/status/cluster-space.ts";
+import type { ClusterStatus, NodeStatusReport } from "../../../client/status/cluster-status.ts";
+import { unreachedLeader } from "../../../client/status/cluster-status.ts";
+import { formatSpaceAdvice } from "../../../client/status/diagnosis.ts";
+import { formatRemovedNode } from "../../../client/status/health-checks.ts";
 import {
   type ClusterLimit,
   clusterLimits,
   formatClusterLimit,
   nearLimits,
-} from "../../../client/limit-warnings.ts";
-import { explainRestore, parseRestoreMark, restoreMarkOf } from "../../../client/restore-mark.ts";
+} from "../../../client/status/limit-warnings.ts";
+import type { ReportedMembers } from "../../../client/status/node-status.ts";
 import { hasDenied, queryCluster } from "../../../connection/node-client.ts";
 import { isNearLimit, limitKind } from "../../../machine/shared-limits.ts";
 import { duration, option } from "../../args/flag-values.ts";

@@ -1,7 +1,7 @@
 /** `cluster upgrade`: raises the feature level to the highest one that all members support (docs/compatibility.md). */
 import { must } from "../../../base/assert.ts";
 import { exitCodes, OperatorError } from "../../../base/error.ts";
-import { type ClusterLevel, formatHeldBack } from "../../../client/cluster-level.ts";
+import { type ClusterLevel, formatHeldBack } from "../../../client/status/cluster-level.ts";
 import { queryCluster } from "../../../connection/node-client.ts";
 import { resolveTarget } from "../../args/target.ts";
 import { command } from "../../command.ts";

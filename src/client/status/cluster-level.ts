@@ -1,8 +1,9 @@
 /** The feature level of a cluster, and what keeps it from being raised. `status`, `doctor`, `upgrade` and the page show it. */
-import { type FeatureLevel, featureLevel } from "../base/ids.ts";
-import { latestLevel } from "../machine/feature-level.ts";
-import { mostUpToDate, type NodeStatus } from "./cluster-status.ts";
+import { type FeatureLevel, featureLevel } from "../../base/ids.ts";
+import { latestLevel } from "../../machine/feature-level.ts";
+import { mostUpToDate } from "./cluster-status.ts";
 import { formatNodes } from "./diagnosis.ts";
+import type { NodeStatus } from "./node-status.ts";
 
 export type ClusterLevel = {
   readonly level: FeatureLevel;

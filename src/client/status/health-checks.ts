@@ -3,7 +3,7 @@
  * ready should get no requests. A missing leader is no reason for a restart, so `/livez` does not depend on it.
  */
 import { type FeedMessage, statusOf } from "./cluster-activity.ts";
-import type { NodeStatus } from "./cluster-status.ts";
+import type { NodeStatus } from "./node-status.ts";
 
 const removedProblem = "it was removed from the cluster";
 

@@ -1,6 +1,12 @@
 /** The shared limits of a cluster, from the statuses of its nodes. `status`, `doctor` and the page warn of those that are near. */
-import { formatLimitUse, isNearLimit, type LimitUse, limitKind } from "../machine/shared-limits.ts";
-import { mostUpToDate, type NodeStatus } from "./cluster-status.ts";
+import {
+  formatLimitUse,
+  isNearLimit,
+  type LimitUse,
+  limitKind,
+} from "../../machine/shared-limits.ts";
+import { mostUpToDate } from "./cluster-status.ts";
+import type { NodeStatus } from "./node-status.ts";
 
 /** `node`: the one that has reported it. */
 export type ClusterLimit = LimitUse & { readonly node: number };

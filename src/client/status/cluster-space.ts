@@ -1,13 +1,14 @@
 /** How much of its quota the store uses, and which nodes set the quota. `status`, `doctor`, the page and etcd's alarms show it. */
-import { formatBytes } from "../base/byte-size.ts";
+import { formatBytes } from "../../base/byte-size.ts";
 import {
   quotaBytesOf,
   quotaWarningShare,
   type Resource,
   scarceResource,
-} from "../machine/quota.ts";
-import type { TopUser } from "../machine/shared-limits.ts";
-import { mostUpToDate, type NodeStatus } from "./cluster-status.ts";
+} from "../../machine/quota.ts";
+import type { TopUser } from "../../machine/shared-limits.ts";
+import { mostUpToDate } from "./cluster-status.ts";
+import type { NodeStatus } from "./node-status.ts";
 
 export type ClusterSpace = {
   readonly usedBytes: number;

@@ -11,9 +11,9 @@ import {
   type Millis,
   minIndex,
   noIndex,
-} from "../base/ids.ts";
-import type { ActivityEvent, ActivityRequest, NodeActivity } from "../protocol/activity.ts";
-import { type NodeStatus, parseNodeStatus } from "./cluster-status.ts";
+} from "../../base/ids.ts";
+import type { ActivityEvent, ActivityRequest, NodeActivity } from "../../protocol/activity.ts";
+import { type NodeStatus, parseNodeStatus } from "./node-status.ts";
 
 /** What one node has answered, or that it does not answer. All times are those of the observer's clock. */
 export type FeedMessage = {

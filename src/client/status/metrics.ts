@@ -3,7 +3,7 @@
  * process; these values are counted by the nodes. Names that begin with `etcd_` have the same meaning as in etcd
  * (docs/reference/etcd-api.md, "Alerts").
  */
-import { escapeTerminalControls } from "../base/safe-message.ts";
+import { escapeTerminalControls } from "../../base/safe-message.ts";
 import {
   getField,
   getIntegerField,
@@ -11,18 +11,18 @@ import {
   headSymbol,
   parseSexp,
   type Sexp,
-} from "../base/sexpr.ts";
-import { quotaBytesOf } from "../machine/quota.ts";
-import { isNearLimit, type LimitUse } from "../machine/shared-limits.ts";
+} from "../../base/sexpr.ts";
+import { quotaBytesOf } from "../../machine/quota.ts";
+import { isNearLimit, type LimitUse } from "../../machine/shared-limits.ts";
 import {
   type Durations,
   durationBucketsMs,
   type LinkReport,
   type NodeActivity,
-} from "../protocol/activity.ts";
+} from "../../protocol/activity.ts";
 import type { FeedMessage } from "./cluster-activity.ts";
 import { clusterSpace } from "./cluster-space.ts";
-import { type NodeStatus, parseNodeStatus } from "./cluster-status.ts";
+import { type NodeStatus, parseNodeStatus } from "./node-status.ts";
 
 type Labels = Readonly<Record<string, string | number>>;
 type Sample = { readonly labels?: Labels; readonly value: number };

@@ -3,15 +3,16 @@
  * `cluster doctor` and the page show it.
  */
 
-import { formatSlowdown } from "../machine/slowdown.ts";
-import type { Durations, LinkReport } from "../protocol/activity.ts";
+import { formatSlowdown } from "../../machine/slowdown.ts";
+import type { Durations, LinkReport } from "../../protocol/activity.ts";
+import { explainRestore } from "../restore-mark.ts";
 import { type FeedMessage, statusOf } from "./cluster-activity.ts";
 import { explainSkews } from "./cluster-clocks.ts";
 import { type ClusterSpace, clusterSpace, formatUsage } from "./cluster-space.ts";
-import { combineStatuses, type NodeStatus, unreachedLeader } from "./cluster-status.ts";
+import { combineStatuses, unreachedLeader } from "./cluster-status.ts";
 import { failedChecks, formatFailedCheck, formatRemovedNode } from "./health-checks.ts";
 import { clusterLimits, formatClusterLimit, nearLimits } from "./limit-warnings.ts";
-import { explainRestore } from "./restore-mark.ts";
+import type { NodeStatus } from "./node-status.ts";
 
 export type Diagnosis = {
   /** `degraded`: the cluster accepts writes, but a node or a link needs attention. */

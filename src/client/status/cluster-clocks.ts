@@ -1,7 +1,7 @@
 /** Which clocks differ from the time of day of the store, as the leader has measured them (store/facts/time-of-day.ts). */
-import { formatRoughly } from "../base/duration.ts";
-import { getField, type Sexp } from "../base/sexpr.ts";
-import { type ClockStep, describeClockJump } from "../store/operations/time.ts";
+import { formatRoughly } from "../../base/duration.ts";
+import { getField, type Sexp } from "../../base/sexpr.ts";
+import { type ClockStep, describeClockJump } from "../../store/operations/time.ts";
 
 /** `skewMs`: by how much the clock of the node is ahead; negative if it is behind. */
 export type ClockSkew = { readonly node: number; readonly skewMs: number };

@@ -1,0 +1,97 @@
+/**
+ * The fields of a node's status that every client reads, once a second. replica/describe.ts writes
+ * a status, and client/status/node-status.ts reads it; both use this type and these two functions.
+ *
+ *    (node 1 (addresses (1 "10.0.0.1:7101") …) (release "0.4.0") (supported-level 4) (level 4)
+ *      … (slows-writes lag 2))
+ */
+import { isNodeId, type NodeId } from "../base/ids.ts";
+import {
+  getField,
+  getIntegerField,
+  getTextField,
+  headSymbol,
+  list,
+  type Sexp,
+  symbol,
+  tagged,
+} from "../base/sexpr.ts";
+import { firstLevel } from "../machine/feature-level.ts";
+import type { Slowdown } from "../machine/slowdown.ts";
+
+export type ShortStatus = {
+  readonly id: NodeId;
+  /** The addresses of the members, as far as the node knows them. */
+  readonly addresses: ReadonlyMap<NodeId, string>;
+  /** The version of the node's program; null for a simulated node. */
+  readonly release: string | null;
+  /** The highest feature level that the release supports. */
+  readonly supportedLevel: number;
+  /** The feature level of the cluster, as far as the node has applied the log. */
+  readonly level: number;
+  /** Null unless the node is a leader that slows writes. */
+  readonly slowdown: Slowdown | null;
+};
+
+/** The fields in groups, because the full status has other fields between them. */
+export function formatShortStatus(
+  status: ShortStatus,
+): Record<"addresses" | "software" | "level" | "slowdown", readonly Sexp[]> {
+  const { addresses, release, supportedLevel, level, slowdown } = status;
+  return {
+    addresses: [tagged("addresses", ...[...addresses].map(([id, address]) => list(id, address)))],
+    software: [
+      ...(release === null ? [] : [tagged("release", release)]),
+      tagged("supported-level", supportedLevel),
+    ],
+    level: [tagged("level", level)],
+    slowdown:
+      slowdown === null ? [] : [tagged("slows-writes", symbol(slowdown.cause), slowdown.node)],
+  };
+}
+
+/** The only version whose status contains neither the version nor a feature level. */
+const releaseWithoutLevels = "0.1.0";
+
+/** Reads a short or a full status. Returns null if the value is none, or if a level is malformed. */
+export function parseShortStatus(value: Sexp): ShortStatus | null {
+  if (value.kind !== "list" || headSymbol(value) !== "node") return null;
+  const id = value.items[1];
+  if (id?.kind !== "integer" || !isNodeId(id.value)) return null;
+  const supportedLevel = parseLevel(value, "supported-level");
+  const level = parseLevel(value, "level");
+  if (supportedLevel === null || level === null) return null;
+  const hasLevels = getField(value, "supported-level") !== null;
+  return {
+    id: id.value,
+    addresses: parseAddresses(value),
+    release: hasLevels ? getTextField(value, "release") : releaseWithoutLevels,
+    supportedLevel,
+    level,
+    slowdown: parseSlowdown(value),
+  };
+}
+
+/** Release 0.1.0 has neither field. A node that repairs its journal has no `level`. */
+function parseLevel(status: Sexp, name: "level" | "supported-level"): number | null {
+  if (getField(status, name) === null) return firstLevel;
+  const level = getIntegerField(status, name);
+  return level !== null && level >= firstLevel ? level : null;
+}
+
+function parseAddresses(status: Sexp): ReadonlyMap<NodeId, string> {
+  const addresses = new Map<NodeId, string>();
+  for (const member of getField(status, "addresses") ?? []) {
+    const [id, address] = member.kind === "list" ? member.items : [];
+    if (id?.kind === "integer" && isNodeId(id.value) && address?.kind === "string")
+      addresses.set(id.value, address.text);
+  }
+  return addresses;
+}
+
+function parseSlowdown(status: Sexp): Slowdown | null {
+  const [cause, node] = getField(status, "slows-writes") ?? [];
+  if (cause?.kind !== "symbol" || node?.kind !== "integer") return null;
+  const { name } = cause;
+  return name === "snapshot" || name === "lag" ? { cause: name, node: node.value } : null;
+}
