@@ -428,7 +428,7 @@ const deniedError = (reason: string): OperatorError =>
     message: "cannot fetch a snapshot or the changes from a node",
     reason,
     suggestions: [{ purpose: "use this key", command: "cluster client-secret --role reader" }],
-    exitCode: exitCodes.notApplied,
+    exitCode: exitCodes.negative,
   });
 
 /** The node has failed, or its file is damaged. */

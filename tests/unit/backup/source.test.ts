@@ -206,7 +206,7 @@ test("a key without the right to the data is an error, and one without the right
   await createSource().reportStored(revision, 0);
   await expect(createSource().changes({ from: 2, to: revision })).rejects.toMatchObject({
     details: {
-      ...{ code: "not-permitted", exitCode: exitCodes.notApplied },
+      ...{ code: "not-permitted", exitCode: exitCodes.negative },
       suggestions: [{ command: "cluster client-secret --role reader" }],
     },
   });
