@@ -272,7 +272,7 @@ export class Boat {
 
   /**
    * Counts a call, unless there have been `limit` calls with this name in the last `windowMs`. Needs feature level 2.
-   * With `cost: 0`, it only looks whether a call would be allowed; that needs level 3.
+   * With `cost: 0`, it only looks whether a call would be allowed.
    */
   rateLimit(name: string, options: RateLimitOptions): Promise<RateLimitResult> {
     return rateLimit(this.#host, name, options);

@@ -70,7 +70,7 @@ export type TxnCondition = ({ readonly key: string } | Range) &
     | { readonly count: number }
   );
 
-/** A step of a transaction. `ttlMs` needs feature level 2, and `expiresAt` level 3. */
+/** A step of a transaction. */
 export type TxnStep =
   | {
       readonly put: string;
@@ -134,7 +134,7 @@ export type TxnTimedStep =
       /** @internal */
       readonly rate?: { readonly jobs: number; readonly windowMs: number } | undefined;
     }
-  /** Counts a call in the key `admit`, unless it exceeds the rate. With a `mode`, the result has `resetMs`; that needs feature level 3. */
+  /** Counts a call in the key `admit`, unless it exceeds the rate. With a `mode`, the result has `resetMs`. */
   | ({ readonly admit: string; readonly mode?: "count" | "look" | "refund" } & Rate);
 
 /** The result of `schedule` and `take`. */

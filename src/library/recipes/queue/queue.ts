@@ -51,7 +51,7 @@ import type { JobContext, JobHandler } from "./worker/run-job.ts";
 import type { WorkOptions } from "./worker/work-options.ts";
 import { Worker } from "./worker/worker.ts";
 
-/** A queue of jobs whose data and results are JSON, from `queue`. Adding and working need feature level 2. */
+/** A queue of jobs whose data and results are JSON, from `queue`. Needs feature level 2. */
 export class Queue<Data = unknown, Result = unknown> {
   /** The name, with the prefix of its namespace. */
   readonly name: string;

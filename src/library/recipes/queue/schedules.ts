@@ -62,7 +62,7 @@ export type Overlap = "allow" | "skip" | "wait";
 export type RepeatOptions = ScheduleTiming &
   JobRules &
   CallOptions & {
-    /** Default: "allow". The others need feature level 4, and exclude `group`. */
+    /** Default: "allow". The others exclude `group`. Needs feature level 4. */
     readonly overlap?: Overlap;
   };
 
