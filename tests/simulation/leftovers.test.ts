@@ -5,7 +5,7 @@ import type { World } from "../simulator/world.ts";
 import { findLeftovers } from "./leftovers/find.ts";
 
 const { runSeed } =
-  await importWithFields<typeof import("../simulator/run.ts")>("simulator/run.ts");
+  await importWithFields<typeof import("../simulator/run.ts")>("../tests/simulator/run.ts");
 
 /** Returns null if the faults of the seed allow no idle cluster. */
 function idleWorld(seed: number): World | null {

@@ -47,7 +47,8 @@ const lasting = names(
   // Sizes.
   "CongestionControl.#initialWindowBytes RepairServer.#chunkBytes RepairServer.#datagramBytes SnapshotManager.#writtenStateBytes",
   "Routes.#toFirstRelease.windowBytes Routes.#withoutChannel.windowBytes Stream.windowBytes",
-  "StreamReceiver.currentBytes StreamSender.#baseDatagramBytes",
+  "StreamReceiver.currentBytes StreamSender.#baseDatagramBytes Journal.#extensionBytes",
+  "SecureChannels.#channels[].idleRoute.windowBytes SecureChannels.#channels[].link.channel.idleRoute.windowBytes",
 );
 
 const counterName = /(?:Bytes|Count)$|^#?(?:bytes|count|size)$/;
