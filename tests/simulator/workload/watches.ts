@@ -5,7 +5,12 @@
  */
 
 import { must } from "../../../src/base/assert.ts";
-import { nextRevision, type Revision, revision as toRevision } from "../../../src/base/ids.ts";
+import {
+  nextRevision,
+  noStore,
+  type Revision,
+  revision as toRevision,
+} from "../../../src/base/ids.ts";
 import { between, type Random } from "../../../src/base/random.ts";
 import { nextPage } from "../../../src/client/pages.ts";
 import type { WatchEnded } from "../../../src/client/watches/watch.ts";
@@ -170,6 +175,11 @@ export class WatchWorkload {
     const { name, start } = consumer;
     if (ended.kind !== "compacted") {
       if (ended.kind === "replaced" && consumer.startsLater) return this.#open(consumer);
+      // A store without an id passes for another one once all nodes that the client has heard from
+      // have new data folders (docs/internals/protocol.md). That takes at least two nodes.
+      const isUnnamed =
+        ended.kind === "replaced" && ended.by.kind === "other-store" && ended.by.id === noStore;
+      if (isUnnamed && this.#world.coverage.get("disks-wiped") >= 2) return this.#open(consumer);
       throw new Violation(
         "I25",
         `${name} at revision ${start.from} ended: ${JSON.stringify(ended)}`,

@@ -23,4 +23,8 @@ export class LongLeases {
     this.#ttlMs.set(nameOf(job), 2 * (times.blockedMs + times.ttlMs));
     if (this.#ttlMs.size > jobsMax) this.#ttlMs.delete(this.#ttlMs.keys().next().value!);
   }
+
+  clear(): void {
+    this.#ttlMs.clear();
+  }
 }

@@ -231,6 +231,7 @@ export class Worker {
 
   #end(): void {
     this.#ended.abort();
+    this.#longLeases.clear();
     this.#host.workers.running.delete(this);
   }
 
