@@ -17,6 +17,7 @@ const longUnitTests = [
   "tests/unit/library/beyond-one-page.test.ts",
   "tests/unit/library/transact-limits.test.ts",
   "tests/unit/replica/backlog.test.ts",
+  "tests/unit/measure/function-calls.test.ts",
   "tests/unit/embedded/shared.test.ts",
   "tests/unit/embedded/busy-application.test.ts",
   "tests/unit/gateway/etcd-ranges.test.ts",
