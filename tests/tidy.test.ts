@@ -265,3 +265,14 @@ test("no test or hook sets a time limit", async () => {
   }
   expect(limited).toEqual([]);
 });
+
+/** `...{ a, b }` and `const [a, b] = [x, y]` only save lines. */
+const packedCode = /\.\.\.\{|\b(const|let) \[[^\]]*\] = \[(?![^;]*\.\.\.)[^;]*\]( as const)?;/;
+
+test("each field and each variable has its own line", () => {
+  expect("const [a, b] = [x, y];").toMatch(packedCode);
+  expect("return { ...{ a, b }, c };").toMatch(packedCode);
+  const isPacked = (file: string): boolean =>
+    packedCode.test(withoutComments(readFileSync(join(root, file), "utf8")));
+  expect(files.filter(isPacked)).toEqual([]);
+});

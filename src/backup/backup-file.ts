@@ -94,7 +94,8 @@ const namePattern =
 export function parseBackupFileName(name: string): BackupFileId | null {
   const [, first, last = first, year, month, hour, minute, second, owner, kind] =
     namePattern.exec(name) ?? [];
-  const [from, to] = [Number(first), Number(last)];
+  const from = Number(first);
+  const to = Number(last);
   const timeMs = Date.parse(`${year}-${month}-${hour}:${minute}:${second}`);
   if (!isUint48(from) || !isUint48(to) || from > to || Number.isNaN(timeMs)) return null;
   const id: BackupFileId = {
@@ -187,7 +188,9 @@ export async function* decodeBackupFile(
   file: { readonly path: string; readonly name?: string },
 ): AsyncGenerator<BackupBlock> {
   let data = emptyBytes;
-  let [offset, checksum, isEnded] = [0, 0, false];
+  let offset = 0;
+  let checksum = 0;
+  let isEnded = false;
   const damaged = (problem: string): DamagedBackupError =>
     new DamagedBackupError(`${file.path} is damaged`, `at byte ${offset}, ${problem}`);
   for await (const chunk of chunks) {
@@ -222,7 +225,8 @@ function decodeHeader(payload: Uint8Array, path: string): BackupBlock | null {
   const version = readU16(payload, 8);
   if (version !== formatVersion) throw laterVersionError(path, version);
   if (payload.length < nameAt) return null;
-  const [cluster, previous] = [readU48(payload, 10), readU48(payload, 16) as Revision];
+  const cluster = readU48(payload, 10);
+  const previous = readU48(payload, 16) as Revision;
   const [, name = "", lead] = /^(.*?)(?: (-?\d{1,15}))?$/s.exec(toBinaryString(payload, nameAt))!;
   const header = { kind: "header", name, cluster, previous } as const;
   return lead === undefined ? header : { ...header, leadMs: Number(lead) };
@@ -232,7 +236,8 @@ function decodeContent(kind: number | undefined, payload: Uint8Array): BackupBlo
   if (kind === blockKinds.part) return { kind: "part", bytes: payload };
   const page = changePageSchema.decode(payload.subarray(timesBytes));
   if (page === null) return null;
-  const [notBeforeMs, notAfterMs] = [readU48(payload, 0), readU48(payload, 6)];
+  const notBeforeMs = readU48(payload, 0);
+  const notAfterMs = readU48(payload, 6);
   return { kind: "page", notBeforeMs, notAfterMs, ...page };
 }
 

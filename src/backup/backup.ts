@@ -174,7 +174,8 @@ export class Backup {
   /** Returns the error that has ended them. */
   async #runLoops(backup: StoreBackup): Promise<unknown> {
     const { source, clock, unixMs, limits } = this.#context;
-    let [storedAt, reportedAt] = [Number.NEGATIVE_INFINITY, Number.NEGATIVE_INFINITY];
+    let storedAt = Number.NEGATIVE_INFINITY;
+    let reportedAt = Number.NEGATIVE_INFINITY;
     const store = async (target: BackupTarget): Promise<void> => {
       const startedAt = clock.now();
       await backup.store(target).catch((error) => {
@@ -189,7 +190,8 @@ export class Backup {
       // A node that does not respond must not delay the next file.
       void source.reportStored(revision, unixMs() - lagMs).catch(() => undefined);
     };
-    let [accessDueAt, hasTriedAccess] = [Number.NEGATIVE_INFINITY, false];
+    let accessDueAt = Number.NEGATIVE_INFINITY;
+    let hasTriedAccess = false;
     const saveAccess = async (target: BackupTarget): Promise<void> => {
       const startedAt = clock.now();
       await backup.saveAccess(target).finally(() => {
@@ -198,7 +200,8 @@ export class Backup {
       accessDueAt =
         startedAt + Math.min(limits.checkMsMax, (clock.now() - startedAt) / accessShare);
     };
-    let [isRemovalDue, hasMadeRoom] = [true, false];
+    let isRemovalDue = true;
+    let hasMadeRoom = false;
     const list = async (target: BackupTarget): Promise<void> => {
       const startedAt = clock.now();
       await backup.list(target);
@@ -209,7 +212,8 @@ export class Backup {
     };
     const remove = (target: BackupTarget): Promise<void> =>
       backup.removeObsolete(target).finally(() => {
-        [isRemovalDue, hasMadeRoom] = [false, true];
+        isRemovalDue = false;
+        hasMadeRoom = true;
       });
     // In this order: the files that were there are read, obsolete ones make room, and a copy is written.
     const unverified = new Set(backup.neededFiles().map(({ name }) => name));

@@ -54,7 +54,8 @@ export class Batches {
 
   take(): readonly KeyChange[] {
     const changes = this.#changes;
-    [this.#changes, this.#bytes] = [[], 0];
+    this.#changes = [];
+    this.#bytes = 0;
     return changes;
   }
 }

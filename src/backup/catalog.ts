@@ -53,7 +53,8 @@ export class Catalog {
       .map(({ owner = unnamedOwner }) => owner)
       .filter(({ id }) => id !== noStore);
     this.owner = owners.find(({ isUpgraded }) => isUpgraded) ?? owners[0] ?? unnamedOwner;
-    const [changes, merged]: [BackupFile[], BackupFile[]] = [[], []];
+    const changes: BackupFile[] = [];
+    const merged: BackupFile[] = [];
     for (const file of files.filter(({ kind }) => kind === "changes"))
       (file.to > (changes.at(-1)?.to ?? 0) ? changes : merged).push(file);
     this.fulls = files.filter(({ kind }) => kind === "full");
@@ -68,7 +69,8 @@ export class Catalog {
 
   /** The file with the highest revision. */
   get newest(): BackupFile | undefined {
-    const [full, changes] = [this.fulls.at(-1), this.changes.at(-1)];
+    const full = this.fulls.at(-1);
+    const changes = this.changes.at(-1);
     return (full?.to ?? 0) > (changes?.to ?? 0) ? full : changes;
   }
 
@@ -78,7 +80,8 @@ export class Catalog {
   }
 
   changesAt(revision: number): BackupFile | undefined {
-    let [low, high] = [0, this.changes.length];
+    let low = 0;
+    let high = this.changes.length;
     while (low < high) {
       const middle = (low + high) >>> 1;
       if (this.changes[middle]!.from <= revision) low = middle + 1;

@@ -38,7 +38,8 @@ export async function* compareKeys(
   };
   const take = (): readonly Difference[] => {
     const taken = group;
-    [group, bytes] = [[], 0];
+    group = [];
+    bytes = 0;
     return taken;
   };
   for await (const { items } of current) {

@@ -63,7 +63,8 @@ export class JobKeys {
     given: readonly Item[],
     savedLeadMs: number,
   ): Promise<{ readonly changes: readonly Item[]; readonly names: ReadonlyMap<string, string> }> {
-    const [changes, names] = [[...given], new Map<string, string>()];
+    const changes = [...given];
+    const names = new Map<string, string>();
     for (const [at, change] of given.entries()) {
       const { key, value } = change;
       const parsed = parseQueueKey(key);

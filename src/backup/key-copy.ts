@@ -102,7 +102,8 @@ export class KeyCopy implements Disposable {
       bytes += version.key.length + version.value.length;
       if (bytes < pageLimits.bytesMax && page.length < pageLimits.keysMax) continue;
       yield page;
-      [page, bytes] = [[], 0];
+      page = [];
+      bytes = 0;
     }
     if (page.length > 0) yield page;
   }
@@ -112,7 +113,8 @@ export class KeyCopy implements Disposable {
   }
 
   *#versions(): Generator<KeyVersion> {
-    const [readRun, readLater] = [this.#reader(pageLimits.bytesMax), this.#reader(8 << 10)];
+    const readRun = this.#reader(pageLimits.bytesMax);
+    const readLater = this.#reader(8 << 10);
     const keys = [...this.#later.keys()].sort();
     const later = (at: number): KeyVersion => readLater(this.#later.get(keys[at]!)!).version;
     let at = 0;

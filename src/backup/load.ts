@@ -219,7 +219,8 @@ async function loadRevision(
       }
     };
     await add(full, target.read(full));
-    [reached, found.timeMs] = [full.to, full.timeMs];
+    reached = full.to;
+    found.timeMs = full.timeMs;
     noteRevision(full.to);
     for (let relistedAt = 0; reached < revision; ) {
       const files = changesBetween(catalog, reached, revision);
@@ -228,7 +229,8 @@ async function loadRevision(
         await addChanges(readAhead(target, files));
       } catch (error) {
         if (!isVanished(error) || relistedAt === reached) throw error;
-        [catalog, relistedAt] = [await target.list(), reached];
+        catalog = await target.list();
+        relistedAt = reached;
       }
     }
     if (near.after - near.before > unchangedRevisionsMax) throw skippedError(revision, near);

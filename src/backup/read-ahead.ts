@@ -21,7 +21,8 @@ export function* readAhead<File extends StoredFile>(
 ): Generator<OpenFile<File>> {
   const { filesMax, bytesMax } = readAheadLimits;
   const started = new Map<File, Promise<Content>>();
-  let [next, bytes] = [0, 0];
+  let next = 0;
+  let bytes = 0;
   for (const file of files) {
     for (; next < files.length && started.size < filesMax; next++) {
       const ahead = files[next]!;

@@ -165,7 +165,8 @@ export class BackupSource {
       const operation = { kind: "leases", after, limit: storeLimits.listKeysMax } as const;
       const page = must(await this.read(operation, "leases-listed"), "leases can be listed");
       yield page.items;
-      [after, hasMore] = [page.items.at(-1)?.lease ?? after, page.hasMore];
+      after = page.items.at(-1)?.lease ?? after;
+      hasMore = page.hasMore;
     }
   }
 
@@ -212,7 +213,8 @@ export class BackupSource {
    */
   async copy(first: ListOperation): Promise<KeyCopy> {
     const isAnyRevision = first.revision === noRevision;
-    let [listed, lacksTtl] = [noRevision, false];
+    let listed = noRevision;
+    let lacksTtl = false;
     const copy = await collect(async (copy) => {
       for await (const { revision, items } of this.#list(first, copy.ttls)) {
         listed = revision;
@@ -301,7 +303,8 @@ export class BackupSource {
       onVersion: (version) => (isInRange(range, version.key) ? copy.add(version) : undefined),
     };
     const { index, bytes: totalBytes } = await this.#awaitSnapshot(node);
-    const [decoder, visit] = [new SnapshotDecoder(), visitSections(visitor)];
+    const decoder = new SnapshotDecoder();
+    const visit = visitSections(visitor);
     const inFlight: Promise<BackupAnswer | null>[] = [];
     for (let offset = 0; offset < totalBytes || inFlight.length > 0; ) {
       while (offset < totalBytes && inFlight.length < sourceLimits.chunksInFlight) {

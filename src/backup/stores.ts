@@ -142,7 +142,8 @@ export function parseStoreWord(word: string): StoreId | null {
 export function formatCatalog(catalog: Catalog): string {
   const { id, parent } = catalog.owner;
   const spans = catalog.spans();
-  const [first, last] = [spans[0], spans.at(-1)];
+  const first = spans[0];
+  const last = spans.at(-1);
   const origin = parent === null ? "" : `, successor of ${storeWord(parent)}`;
   const range =
     first && last ? formatSpan({ ...first, to: last.to, toMs: last.toMs }) : "no full copy";

@@ -67,7 +67,8 @@ export class OperatorError extends Error {
   readonly details: OperatorErrorDetails;
 
   constructor(details: OperatorErrorDetails) {
-    const [message, reason] = [hideKeys(details.message), hideKeys(details.reason)];
+    const message = hideKeys(details.message);
+    const reason = hideKeys(details.reason);
     const suggestions = details.suggestions.map((one) =>
       typeof one === "string" ? hideKeys(one) : one,
     );

@@ -51,7 +51,9 @@ export function jsonAt(text: string, from: number): JsonSpan {
 export function fieldText(object: string, name: string): string {
   const nesting = new JsonNesting();
   const prefix = `${JSON.stringify(name)}:`;
-  let [field, found, stringStart] = ["", "", 0];
+  let field = "";
+  let found = "";
+  let stringStart = 0;
   for (let at = object.indexOf("{"); at < object.length; at++) {
     const character = object.charAt(at);
     const { isInString, depth } = nesting;

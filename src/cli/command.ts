@@ -159,7 +159,11 @@ export const group = (
       readonly args?: ArgsDef;
     },
 ): Command => ({
-  ...{ defaultCommand: null, args: {}, ...options, rest: null, start: null },
+  defaultCommand: null,
+  args: {},
+  ...options,
+  rest: null,
+  start: null,
   commands: "tasks" in options ? commandsOf(options.tasks) : options.commands,
 });
 

@@ -962,7 +962,10 @@ export class ClientCore {
       blockedMs: this.stalls.blockedMsSince(submittedAt, this.#now),
       confirmedLeader: isConfirmed ? target : null,
       needsLeader: spec.kind !== "read" || spec.consistency !== "stale" || spec.ageMsMax !== null,
-      ...{ stage: stageOf(), wasBusy, submittedAt, now: this.#now },
+      stage: stageOf(),
+      wasBusy,
+      submittedAt,
+      now: this.#now,
     });
   }
 }

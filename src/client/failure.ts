@@ -225,7 +225,10 @@ type ListedKind = RequestFailure["kind"] & keyof typeof errorTable;
 
 const refusal = (kind: ListedKind, reason: string): RequestFailure => ({
   ...errorTable[kind],
-  ...{ kind, reason, applied: "no", isTimeout: false },
+  kind,
+  reason,
+  applied: "no",
+  isTimeout: false,
 });
 
 const timeout = (kind: ListedKind, reason: string): RequestFailure => ({

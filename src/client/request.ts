@@ -38,7 +38,8 @@ export const formatRequestId = (id: RequestId): string => `${id.session}-${id.se
 /** Parses `12-3`. Returns null for anything else. */
 export function parseRequestId(text: string): RequestId | null {
   const match = /^([1-9]\d{0,14})-([1-9]\d{0,14})$/.exec(text);
-  const [session, sequence] = [Number(match?.[1]), Number(match?.[2])];
+  const session = Number(match?.[1]);
+  const sequence = Number(match?.[2]);
   return isUint48(session) && isUint48(sequence) ? { session, sequence } : null;
 }
 

@@ -187,7 +187,9 @@ export async function askGateways(gateways: readonly string[]): Promise<{
   }
   const { gateway, greeting } = await readGreeting(gateways).catch((cause: AggregateError) => {
     const error = new OperatorError({
-      ...{ ...failure, code: errorTable.unreachable.commandLine, message },
+      ...failure,
+      code: errorTable.unreachable.commandLine,
+      message,
       reason: [...new Set(cause.errors.map(errorMessage))].join("; "),
       suggestions: ["check that a node serves HTTP at this address: node --http HOST:PORT"],
     });

@@ -138,7 +138,8 @@ async function measureByList(
 ): Promise<SizesReply> {
   const page = await list({ ...listAllKeys, ...operation, kind: "list", includeValues: true });
   const items = page.items.map(({ key, value }) => ({
-    ...{ prefix: groupOf(operation.prefix, key), keys: 1 },
+    prefix: groupOf(operation.prefix, key),
+    keys: 1,
     bytes: itemBytes(key.length, value?.length ?? 0),
   }));
   return { kind: "sizes-listed", items, continueAfter: page.continueAfter };

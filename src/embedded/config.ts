@@ -51,8 +51,15 @@ const id: Rule = [
 const duration = integer(nodeLimits.heartbeatMsMin, nodeLimits.electionMsMax);
 
 const rules: Readonly<Record<Exclude<keyof Settings, "data" | "secretFile">, Rule>> = {
-  ...{ id, replaces: id, listen: address, advertise: address },
-  ...{ learner: flag, insecure: flag, repair: flag, heartbeatMs: duration, electionMs: duration },
+  id,
+  replaces: id,
+  listen: address,
+  advertise: address,
+  learner: flag,
+  insecure: flag,
+  repair: flag,
+  heartbeatMs: duration,
+  electionMs: duration,
   peers: text(
     `"1=host:port,2=host:port,…" with different ids, for at most ${nodeLimits.nodesMax} nodes`,
     (value) => parsePeers(value) !== null,
@@ -133,7 +140,11 @@ function configOf(options: Settings, refuse: Refuse): NodeConfig {
   const replaces = options.replaces === undefined ? null : nodeId(options.replaces);
   const memoryBytes = options.memoryBytes ?? defaultMemoryBytes(memoryLimitBytes());
   return {
-    ...{ ...nodeDefaults, id, advertise, peers, dataFolder },
+    ...nodeDefaults,
+    id,
+    advertise,
+    peers,
+    dataFolder,
     listen: listen.host === "localhost" ? { ...listen, host: loopbackHost() } : listen,
     join: addresses === null ? null : { addresses, as, replaces },
     clusterId:
@@ -145,7 +156,10 @@ function configOf(options: Settings, refuse: Refuse): NodeConfig {
     memoryBytesMax: memoryBytes,
     isEmbedded: true,
     datagramBytesMax: defaultDatagramBytes([listen, ...peers.values(), ...(addresses ?? [])]),
-    ...{ isMtuFixed: false, advertiseClient: null, http: null, etcd: null },
+    isMtuFixed: false,
+    advertiseClient: null,
+    http: null,
+    etcd: null,
   };
 }
 

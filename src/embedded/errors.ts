@@ -6,16 +6,29 @@ import { BoatError } from "../index.ts";
 import type { Failure } from "./messages.ts";
 
 const optionsByFlag: Readonly<Record<string, string>> = {
-  ...{ data: "data", id: "id", peers: "peers", join: "join", replaces: "replaces" },
-  ...{ listen: "listen", advertise: "advertise", repair: "repair", "cluster-id": "clusterId" },
-  ...{ "secret-file": "secretFile", "memory-max": "memoryBytes" },
-  ...{ election: "electionMs", heartbeat: "heartbeatMs", keep: "backupKeepMs" },
+  data: "data",
+  id: "id",
+  peers: "peers",
+  join: "join",
+  replaces: "replaces",
+  listen: "listen",
+  advertise: "advertise",
+  repair: "repair",
+  "cluster-id": "clusterId",
+  "secret-file": "secretFile",
+  "memory-max": "memoryBytes",
+  election: "electionMs",
+  heartbeat: "heartbeatMs",
+  keep: "backupKeepMs",
 };
 
 /** What `open` has no option for is named with the command that can do it. */
 const commandsByFlag: Readonly<Record<string, string>> = {
-  ...{ at: "cluster restore", prefix: "cluster restore", overwrite: "cluster restore" },
-  ...{ store: "cluster restore", follow: "cluster backup" },
+  at: "cluster restore",
+  prefix: "cluster restore",
+  overwrite: "cluster restore",
+  store: "cluster restore",
+  follow: "cluster backup",
 };
 
 function replaceFlag(flag: string, name: string): string {

@@ -109,7 +109,8 @@ const isOriginOf = (origin: string, host: string | null): boolean =>
  * the listed sites. The proxy of one of them may pass on its name without the port.
  */
 export function isOwnOrigin(headers: Headers, origins: readonly string[] = []): boolean {
-  const [origin, host] = [headers.get("origin"), headers.get("host")];
+  const origin = headers.get("origin");
+  const host = headers.get("host");
   if (origin === null || isOriginOf(origin, host)) return true;
   return origins.includes(origin) && isListed(host, [new URL(origin).host]);
 }

@@ -245,7 +245,8 @@ export class Gateway {
 
   async #respond(request: Request, server: Server<RelayedClient>): Promise<Response | undefined> {
     const { origins, path } = this.#options;
-    const [host, origin] = [request.headers.get("host"), request.headers.get("origin")];
+    const host = request.headers.get("host");
+    const origin = request.headers.get("origin");
     // Health checks in HTTP/1.0 have no host. Requests of browsers always have one.
     if (host !== null && !isOwnHost(host, this.#isLocal, this.#hostNames))
       return errorResponse(

@@ -100,16 +100,22 @@ export class Boat {
       this.#monitor = new Monitor(calls, this);
       const { machine, timeoutMs, closed } = calls;
       this.#host = {
-        ...{ boat: this, root: this, prefix: "", timeoutMs, closed, inOneStore },
+        boat: this,
+        root: this,
+        prefix: "",
+        timeoutMs,
+        closed,
+        inOneStore,
         startTimeoutMs: calls.startTimeoutMs,
         onStoreReplaced: calls.connection.onStoreReplaced,
         onTimeSkipped: machine.onTimeSkipped ?? (() => () => undefined),
-        ...{ clock: machine.clock, random: machine.random(), wait: machine.wait },
-        ...{ holder: holderOf(machine), writablePrefixes: namedKeys.writablePrefixes(calls) },
-        ...{
-          supports: (feature) => calls.connection.supports(feature),
-          unixMs: machine.unixMs ?? Date.now,
-        },
+        clock: machine.clock,
+        random: machine.random(),
+        wait: machine.wait,
+        holder: holderOf(machine),
+        writablePrefixes: namedKeys.writablePrefixes(calls),
+        supports: (feature) => calls.connection.supports(feature),
+        unixMs: machine.unixMs ?? Date.now,
         turns: new Turns(),
         workers: { running: new Set(), isDisposing: false },
       };

@@ -51,7 +51,8 @@ export function observe(
     () => calls.throwIfFailed(),
   );
   // A generator runs `return` and `throw` only after a pending `next`, which waits for a change.
-  const [finish, fail] = [generator.return.bind(generator), generator.throw.bind(generator)];
+  const finish = generator.return.bind(generator);
+  const fail = generator.throw.bind(generator);
   generator.return = (value) => {
     end.abort();
     return finish(value);

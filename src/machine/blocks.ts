@@ -10,7 +10,8 @@ export function* joinItems(items: Iterable<Uint8Array>, bytesMin: number): Gener
     length += item.length;
     if (length < bytesMin) continue;
     yield concat(parts);
-    [parts, length] = [[], 0];
+    parts = [];
+    length = 0;
   }
   if (length > 0) yield concat(parts);
 }

@@ -163,7 +163,8 @@ const withoutLists = (name: string): string => name.replaceAll("(", "\\x28");
 /** Returns null for a limit of a later release. */
 export function limitUseOfSexp(list: Sexp): LimitUse | null {
   const limit = headSymbol(list) ?? "";
-  const [used, max] = [getIntegerField(list, "used"), getIntegerField(list, "max")];
+  const used = getIntegerField(list, "used");
+  const max = getIntegerField(list, "max");
   if (!Object.hasOwn(sharedLimits, limit) || used === null || max === null) return null;
   const user = getListField(list, "top");
   const name = getTextField(user, "name");

@@ -68,8 +68,12 @@ export function budgetsFor(machine: {
   // Locks and jobs have a reserve above the quota.
   const storeBytes = wholeMib(roomBytes - reserveBytesOf(roomBytes));
   return {
-    ...{ logBytes, keptLogBytes, pendingBytes, historyBytes },
-    ...{ watchBytes, backlogBytes },
+    logBytes,
+    keptLogBytes,
+    pendingBytes,
+    historyBytes,
+    watchBytes,
+    backlogBytes,
     sliceBytes: Math.min(defaultSnapshotSettings.sliceBytesMax, backlogBytes / 8),
     // In memory, tiny keys take eight times their size in a snapshot.
     secondStateBytes: Math.min(defaultSnapshotSettings.secondStateBytesMax, backlogBytes / 8),

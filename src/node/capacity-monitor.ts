@@ -50,7 +50,8 @@ export async function startCapacityMonitor(config: NodeConfig): Promise<Capacity
     isBun: process.versions.bun !== undefined,
   });
   let isMeasuring = false;
-  let [measuredAt, busyAt] = [distantPast, distantPast];
+  let measuredAt = distantPast;
+  let busyAt = distantPast;
   const beforeTurn: CapacityMonitor["beforeTurn"] = (now, { isBusy, isWaking }) => {
     if (isBusy) busyAt = now;
     const intervalMs = now - busyAt < timing.busyForMs ? timing.busyMs : timing.idleMs;
@@ -77,7 +78,8 @@ export async function startCapacityMonitor(config: NodeConfig): Promise<Capacity
 }
 
 function diskUseOf({ freeBytes, fileBytes }: FolderSpace): DiskUse {
-  let [roomBytes, snapshotBytes] = [freeBytes, 0];
+  let roomBytes = freeBytes;
+  let snapshotBytes = 0;
   for (const [name, bytes] of fileBytes) {
     roomBytes += bytes;
     if (parseSnapshotName(name) !== null) snapshotBytes = Math.max(snapshotBytes, bytes);

@@ -4,7 +4,9 @@
  */
 import { type Ffi, loadFfi } from "./bun-modules.ts";
 
-const [i32, ptr, u32] = ["i32", "ptr", "u32"] as const;
+const i32 = "i32";
+const ptr = "ptr";
+const u32 = "u32";
 
 const signatures = {
   flock: { args: [i32, i32], returns: i32 },

@@ -733,7 +733,8 @@ export class SecureChannels {
     if (link.receiver !== 0 && responder.node !== link.receiver) return "wrong-receiver";
     const cookie = bytes.slice(cookieAt, cookieAt + macBytes);
     const hasStream = this.#options.streams !== undefined && bytes[3] === codes.challengeWithStream;
-    const [role, { claim }] = [roleInHandshake(this.#role), roleKey];
+    const role = roleInHandshake(this.#role);
+    const { claim } = roleKey;
     const proof = { role, nonce, cookie, hasStream, knowsTimes: hasStream && me.node === 0 };
     const keys = deriveKeys(roleKey, proof, { initiator: me, responder });
     const channel = this.#addChannel(keys, {

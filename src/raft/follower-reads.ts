@@ -73,7 +73,8 @@ function sendReadIndexRequest(state: RaftState, inflight: InflightRequests): voi
   inflight.lastId = id;
   for (const readId of followerReads.pending) inflight.reads.push({ readId, requestId: id });
   followerReads.pending = [];
-  const [from, to] = [settings.me, inflight.leader];
+  const from = settings.me;
+  const to = inflight.leader;
   send(state, { kind: "read-index-request", from, to, term, id });
 }
 

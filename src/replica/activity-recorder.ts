@@ -54,7 +54,8 @@ class RecentEvents {
   after(number: number, countMax: number) {
     const { length } = this.#events;
     const at = (position: number) => this.#events[(this.#oldest + position) % length]!;
-    let [from, to] = [0, length];
+    let from = 0;
+    let to = length;
     while (from < to) {
       const middle = (from + to) >> 1;
       if (at(middle).number > number) to = middle;

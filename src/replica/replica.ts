@@ -304,12 +304,18 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     });
     this.#levels = levels;
     this.#gate = new AccessGate({
-      ...{ settings, applier, transport, counters },
+      settings,
+      applier,
+      transport,
+      counters,
       upToDateAt: () => this.clientService.upToDateAt,
       refresh: () => this.clientService.requestReadIndexIfOlder(this.#now, -1),
     });
     this.#leaderMonitor = new LeaderMonitor({
-      ...{ state, counters, step: this.#step, probePort: settings.probePort },
+      state,
+      counters,
+      step: this.#step,
+      probePort: settings.probePort,
       addressOf: (peer) => transport.peers.addresses.streamTargetOf(peer),
     });
     this.#plannedStop = new PlannedStop({ state, transport, step: this.#step });

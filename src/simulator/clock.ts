@@ -41,7 +41,8 @@ export class SimClock implements Clock {
 
   /** Number of alarms that are later than this time. */
   #countAfter(time: Millis): number {
-    let [low, high] = [0, this.#alarms.length];
+    let low = 0;
+    let high = this.#alarms.length;
     while (low < high) {
       const middle = (low + high) >> 1;
       if (this.#alarms[middle]!.at > time) low = middle + 1;

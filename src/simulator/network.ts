@@ -165,7 +165,8 @@ export class SimNetwork {
 
   /** A probe and its refusal can be lost, delayed and duplicated like other datagrams. */
   #probe(from: Address, to: Address, onRefused: () => void): void {
-    const [prober, target] = [formatAddress(from), formatAddress(to)];
+    const prober = formatAddress(from);
+    const target = formatAddress(to);
     const pass = (link: { from: string; to: string }, onArrival: () => void): void => {
       if ([...this.rules].some((isBlocked) => isBlocked(link, null))) return;
       const sent = { ...link, bytes: new Uint8Array(portProbeBytes) };

@@ -175,7 +175,8 @@ function arrivalAfter(
 
 /** Moves a page of the ranked keys that have become due. Returns whether these were all. */
 export function sortDue(view: WritableView, ranked: string, now: Now): boolean {
-  const [later, into] = [ranked + rankedLater, ranked + rankedReady];
+  const later = ranked + rankedLater;
+  const into = ranked + rankedReady;
   const limit = view.limits.listKeysMax;
   const page = firstPage(view, dueBelow(view, later, now), { limit, into });
   for (const { key, stamp, value, due } of page) {

@@ -195,7 +195,8 @@ function serializeQuota({ quota }: Store): Iterator<Uint8Array> {
 
 function deserializeQuota(store: Store, block: Uint8Array): boolean {
   if (block.length !== quotaBlockBytes || store.quota !== null) return false;
-  const [memoryBytes, diskBytes] = [readU48(block, 0), readU48(block, 6)];
+  const memoryBytes = readU48(block, 0);
+  const diskBytes = readU48(block, 6);
   setQuota(store, { memoryBytes, diskBytes, historyBytes: readU48(block, 12) });
   return true;
 }
@@ -358,7 +359,9 @@ function serializeKeys(
       }
       const block = buffer.subarray(0, length);
       const written = expiries;
-      [length, contentBytes, expiries] = [0, 0, []];
+      length = 0;
+      contentBytes = 0;
+      expiries = [];
       if (written.every((expiresAt) => expiresAt === 0)) return { done: false, value: block };
       waiting = block;
       return { done: false, value: { kind: expiriesKind, bytes: encodeExpiries(written) } };
@@ -599,11 +602,9 @@ export type SectionVisitor = {
  * that the visitor has no call for. A version whose TTL exists has its present `expiresAt`.
  */
 export function visitSections(visitor: SectionVisitor): (block: SectionBlock) => boolean {
-  const [expiries, moments, time] = [
-    new PendingExpiries(),
-    new Map<LeaseId, number>(),
-    { clock: unsetClock },
-  ];
+  const expiries = new PendingExpiries();
+  const moments = new Map<LeaseId, number>();
+  const time = { clock: unsetClock };
   return (block) => {
     const { kind, bytes } = block;
     const name = sectionName(kind);

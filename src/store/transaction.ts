@@ -423,7 +423,8 @@ function isCompareTrue(view: TransactionView, compare: Compare): boolean {
       const orderOf = (stored: KeyMetadata): number =>
         field === "lease" ? compareLeases(stored, compare) : stored[field] - operand;
       // A bounded transaction passes all keys, because their number decides whether it is too large.
-      let [isEmpty, isTrue] = [true, true];
+      let isEmpty = true;
+      let isTrue = true;
       for (const stored of valuesIn(view, compare.keys)) {
         isEmpty = false;
         isTrue &&= satisfies(orderOf(stored), relation);

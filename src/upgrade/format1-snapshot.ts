@@ -205,7 +205,8 @@ class SectionReader {
     const id = readU48(bytes, at + 1);
     const end = at + 9 + readU16(bytes, at + 7);
     const key = toBinaryString(bytes.subarray(at + 9, end));
-    const [item, lease] = [keys.get(key), leases.get(id)];
+    const item = keys.get(key);
+    const lease = leases.get(id);
     if (item === undefined || lease === undefined) return null;
     keys.set(key, { ...item, lease: id });
     lease.keys.add(key);

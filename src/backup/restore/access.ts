@@ -122,11 +122,9 @@ function planChanges(
     readonly relation: Relation;
   },
 ): AccessPlan {
-  const [savedRoles, savedUsers, savedKeys] = [
-    byName(saved.roles),
-    byName(saved.users),
-    byName(saved.keys),
-  ];
+  const savedRoles = byName(saved.roles);
+  const savedUsers = byName(saved.users);
+  const savedKeys = byName(saved.keys);
   const isBlank = relation === "blank";
   const revoked = {
     keys: current.keys.filter(
@@ -135,7 +133,9 @@ function planChanges(
     users: current.users.filter(({ name }) => isBlank && !savedUsers.has(name)),
     roles: current.roles.filter(({ name }) => isBlank && !savedRoles.has(name)),
   };
-  const [roles, users, keys] = [byName(current.roles), byName(current.users), byName(current.keys)];
+  const roles = byName(current.roles);
+  const users = byName(current.users);
+  const keys = byName(current.keys);
   for (const { name } of revoked.keys) keys.delete(name);
   for (const { name } of revoked.users) users.delete(name);
   const disabling: UserChange[] =
@@ -205,7 +205,10 @@ function planChanges(
       ),
       newKeys.map(
         ({ name, grants, key, quotaBytes }): AccessChange => ({
-          ...{ kind: "create-key", name, grants, key: key! },
+          kind: "create-key",
+          name,
+          grants,
+          key: key!,
           quotaBytes: hasQuotas ? quotaBytes : undefined,
         }),
       ),

@@ -185,7 +185,8 @@ class Restore {
       await this.#write(work, { mark, access });
     }
     const { timeMs } = loaded;
-    const [counts, warnings] = [this.#counts, this.#warnings];
+    const counts = this.#counts;
+    const warnings = this.#warnings;
     return { revision: copy.revision, timeMs, counts, access: access?.restored ?? null, warnings };
   }
 
@@ -294,7 +295,8 @@ class Restore {
   /** Throws if the result would exceed the quota, and warns of TTLs that the backup lacks. */
   async #checkFit(work: Work): Promise<void> {
     const { copy } = work.loaded;
-    const [saved, unknownTtls] = [new Size(work.store.identity.id !== noStore), new UnknownTtls()];
+    const saved = new Size(work.store.identity.id !== noStore);
+    const unknownTtls = new UnknownTtls();
     for (const page of copy.pages()) {
       saved.add(page);
       for (const item of page) unknownTtls.check(copy, item);
@@ -458,7 +460,8 @@ class Restore {
     counts.added -= writer.keptKeys;
     writer.keptKeys += counts.changed + counts.deleted;
     counts.unchanged += writer.keptKeys;
-    [counts.changed, counts.deleted] = [0, 0];
+    counts.changed = 0;
+    counts.deleted = 0;
   }
 }
 

@@ -133,15 +133,18 @@ function* equalParts(
   blocks: Iterable<Uint8Array>,
   partBytes: number,
 ): Generator<Uint8Array, undefined> {
-  let [pieces, length]: [Uint8Array[], number] = [[], 0];
+  let pieces: Uint8Array[] = [];
+  let length: number = 0;
   for (const block of blocks) {
     for (let at = 0; at < block.length; ) {
       const piece = block.subarray(at, at + partBytes - length);
       pieces.push(piece);
-      [at, length] = [at + piece.length, length + piece.length];
+      at = at + piece.length;
+      length = length + piece.length;
       if (length < partBytes) break;
       yield Buffer.concat(pieces);
-      [pieces, length] = [[], 0];
+      pieces = [];
+      length = 0;
     }
   }
   if (length > 0) yield Buffer.concat(pieces);

@@ -74,7 +74,8 @@ export class BucketRequests {
     accept: (response: S3Response) => T,
   ): Promise<T> {
     const { attemptsMax, silencesMax, backoffMs, backoffMsMax } = this.#limits;
-    let [silences, hasNewKeys] = [0, false];
+    let silences = 0;
+    let hasNewKeys = false;
     for (let attempt = 1; ; attempt++) {
       let keys: Keys | null = null;
       const url = this.#url;

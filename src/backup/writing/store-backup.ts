@@ -485,7 +485,8 @@ const sizeOf = (pages: readonly QueuedPage[]): number =>
 
 /** The first pages, up to a gap or until they have `bytesMin`. */
 function takeFile(queue: readonly QueuedPage[], bytesMin: number): readonly QueuedPage[] {
-  let [count, bytes] = [1, sizeOf([queue[0]!])];
+  let count = 1;
+  let bytes = sizeOf([queue[0]!]);
   while (bytes < bytesMin && queue[count]?.from === queue[count - 1]!.to + 1)
     bytes += sizeOf([queue[count++]!]);
   return queue.slice(0, count);

@@ -89,7 +89,9 @@ export async function resolveTarget(
     findSecretFile,
     invalidAddress: (value, source) =>
       invalidValue({
-        ...{ source, value, expected: addressForms },
+        source,
+        value,
+        expected: addressForms,
         example: `${source}${source === "--nodes" ? " " : "="}127.0.0.1:7101`,
       }),
   });
@@ -103,7 +105,10 @@ export async function resolveTarget(
   const { machine } = embedded;
   const secretFile = args["secret-file"] ?? embedded.secretFile;
   return {
-    ...{ ...found, secretFile, keys: keysIn(secretFile), isDefaultAddress: false },
+    ...found,
+    secretFile,
+    keys: keysIn(secretFile),
+    isDefaultAddress: false,
     nodes: embedded.nodes.map((node) => ({ ...node, pid: null })),
     clusterId: id === undefined ? embedded.cluster : found.clusterId,
     source: embedded.source,

@@ -100,7 +100,10 @@ type Word = { readonly text: string | null; readonly end: number };
 
 function readWord(line: string, from: number, budget: SearchBudget): Word | PromptLine {
   let text: string | null = null;
-  let [at, depth, wasQuoted, losesQuotes] = [from, 0, false, false];
+  let at = from;
+  let depth = 0;
+  let wasQuoted = false;
+  let losesQuotes = false;
   while (at < line.length && !/\s/.test(line.charAt(at))) {
     continuation.lastIndex = at;
     const lineEnd = continuation.exec(line)?.[0];
@@ -117,7 +120,8 @@ function readWord(line: string, from: number, budget: SearchBudget): Word | Prom
     for (const [bracket] of json === null ? part.text.matchAll(/[{}[\]]/g) : [])
       depth = "{[".includes(bracket) ? depth + 1 : Math.max(0, depth - 1);
     text = (text ?? "") + part.text;
-    [at, wasQuoted] = [part.end, part.isQuoted];
+    at = part.end;
+    wasQuoted = part.isQuoted;
   }
   // In `{'"port"':80}`, the quotes are meant to be removed.
   if (losesQuotes && !(text?.includes('"') && parseJson(text) !== undefined)) return notJson(from);

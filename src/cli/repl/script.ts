@@ -45,12 +45,14 @@ async function* joinBrackets(lines: AsyncIterable<string>): AsyncGenerator<strin
 
 /** Takes the pieces of `readText`. A line ends with LF or CRLF. CR alone ends lines only in a text without LF. */
 export async function* splitLines(pieces: AsyncIterable<string>): AsyncGenerator<string> {
-  let [pending, lines] = ["", 0];
+  let pending = "";
+  let lines = 0;
   for await (const piece of pieces) {
     pending += piece;
     if (piece.endsWith("\n")) {
       yield pending.slice(0, pending.endsWith("\r\n") ? -2 : -1);
-      [pending, lines] = ["", lines + 1];
+      pending = "";
+      lines = lines + 1;
     } else if (pending.length > lineCharactersMax) {
       throw invalidLineError(`it has more than ${lineCharactersMax} characters`, lines + 1);
     }

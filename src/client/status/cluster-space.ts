@@ -39,7 +39,8 @@ export function clusterSpace(statuses: readonly NodeStatus[]): ClusterSpace | nu
   );
   const [smallest] = members.toSorted((a, b) => quotaBytesOf(a) - quotaBytesOf(b));
   const quota = newest.space.quota ?? smallest ?? newest.space.capacity;
-  const [quotaBytes, resource] = [quotaBytesOf(quota), scarceResource(quota)];
+  const quotaBytes = quotaBytesOf(quota);
+  const resource = scarceResource(quota);
   const limiting = members.filter(({ memoryBytes, diskBytes }) =>
     resource === "memory" ? memoryBytes <= quotaBytes : diskBytes <= diskSpread * quotaBytes,
   );
@@ -47,7 +48,9 @@ export function clusterSpace(statuses: readonly NodeStatus[]): ClusterSpace | nu
   const top = newest.limits.find(({ limit }) => limit === "bytes")?.top;
   return {
     ...(top && { top }),
-    ...{ usedBytes, quotaBytes, resource },
+    usedBytes,
+    quotaBytes,
+    resource,
     limitedBy: limiting.map(({ id }) => id),
     isEnforced: newest.space.quota !== null,
     isNearlyFull: usedBytes >= quotaWarningShare * quotaBytes,

@@ -112,7 +112,8 @@ export function unreachedLeader(
 export const mostUpToDate = (statuses: readonly NodeStatus[]): NodeStatus | null =>
   statuses.reduce<NodeStatus | null>((best, next) => {
     if (best === null) return next;
-    const [isLeader, isBestLeader] = [next.role === "leader", best.role === "leader"];
+    const isLeader = next.role === "leader";
+    const isBestLeader = best.role === "leader";
     if (isLeader !== isBestLeader) return isLeader ? next : best;
     return (isLeader ? next.term > best.term : next.commit > best.commit) ? next : best;
   }, null);

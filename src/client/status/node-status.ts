@@ -187,10 +187,8 @@ export function parseNodeStatus(text: string): NodeStatus | null {
 }
 
 function backupOf(backup: Sexp): NodeStatus["backup"] {
-  const [revision, ageMs] = [
-    getIntegerField(backup, "revision"),
-    getIntegerField(backup, "age-ms"),
-  ];
+  const revision = getIntegerField(backup, "revision");
+  const ageMs = getIntegerField(backup, "age-ms");
   return revision === null || ageMs === null ? null : { revision, ageMs };
 }
 
@@ -200,7 +198,8 @@ function spaceOf(space: Sexp): NodeSpace | null {
     const diskBytes = getIntegerField(getListField(space, name), "disk");
     return memoryBytes === null || diskBytes === null ? null : { memoryBytes, diskBytes };
   };
-  const [usedBytes, capacity] = [getIntegerField(space, "used"), roomOf("capacity")];
+  const usedBytes = getIntegerField(space, "used");
+  const capacity = roomOf("capacity");
   if (usedBytes === null || capacity === null) return null;
   return { usedBytes, quota: roomOf("quota"), capacity };
 }

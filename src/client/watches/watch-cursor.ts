@@ -52,7 +52,8 @@ export function toRevisions(
   const suffix = cursorSuffix(store);
   const revisions: CursorChange[][] = [];
   let changes: CursorChange[] = [];
-  let [count, checksum] = [0, 0];
+  let count = 0;
+  let checksum = 0;
   for (const [at, event] of events.entries()) {
     const { revision, key } = event;
     const isLast = events[at + 1]?.revision !== revision;
@@ -64,7 +65,9 @@ export function toRevisions(
     if (inner === seen) changes = [];
     if (!isLast) continue;
     if (changes.length > 0) revisions.push(changes);
-    [changes, count, checksum] = [[], 0, 0];
+    changes = [];
+    count = 0;
+    checksum = 0;
   }
   return revisions;
 }

@@ -207,7 +207,8 @@ export class Watches {
       const isApart = group.length > 0 && isRecent(group[0]!) && !isRecent(watch);
       if (isApart || bytes + watch.filterBytes > filterBytesMax) {
         this.#subscribe(group, now);
-        [group, bytes] = [[], 0];
+        group = [];
+        bytes = 0;
       }
       group.push(watch);
       bytes += watch.filterBytes;
@@ -266,7 +267,8 @@ function partsToMerge(all: readonly Subscription[]): readonly Subscription[] {
   const current = all
     .filter(({ isCurrent, isStalled }) => isCurrent && !isStalled)
     .sort((a, b) => a.filterBytes - b.filterBytes);
-  let [bytes, count] = [0, 0];
+  let bytes = 0;
+  let count = 0;
   for (const [at, { filterBytes }] of current.entries()) {
     if (bytes + filterBytes > filterBytesMax) break;
     if (filterBytes <= Math.max(smallBytes, 2 * bytes)) count = at + 1;

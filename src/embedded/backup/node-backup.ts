@@ -177,7 +177,8 @@ export class NodeBackup {
   }
 
   #follow(): Run {
-    const [reading, writing] = [new AbortController(), new AbortController()];
+    const reading = new AbortController();
+    const writing = new AbortController();
     const backup = this.#create(
       this.#node.access(reading.signal),
       this.#target.with({ signal: writing.signal }),

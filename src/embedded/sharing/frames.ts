@@ -83,7 +83,8 @@ export class Frames {
   }
 
   #onHeader(): void {
-    const [length, kind] = [readU32(this.#header, 0), this.#header[4]];
+    const length = readU32(this.#header, 0);
+    const kind = this.#header[4];
     const isExpected =
       kind === kinds.message
         ? length <= frameLimits.messageBytesMax

@@ -8,7 +8,8 @@ const valueBytesMax = 3 << 20;
 /** A repeated field adds a level. */
 const jsonDepthMax = 2 * depthMax;
 
-const [quote, backslash] = [0x22, 0x5c];
+const quote = 0x22;
+const backslash = 0x5c;
 
 export class JsonValueReader {
   /** The length of the value that was returned last. */

@@ -115,7 +115,10 @@ class Shared {
   constructor(connection: Pick<Connection, "onStoreReplaced">) {
     connection.onStoreReplaced(() => {
       this.remainingKeys = new RemainingKeys();
-      [this.revision, this.term, this.compacted, this.recent] = [noRevision, 0, noRevision, null];
+      this.revision = noRevision;
+      this.term = 0;
+      this.compacted = noRevision;
+      this.recent = null;
     });
   }
 }
@@ -293,7 +296,8 @@ export class EtcdStore {
     readonly revision: number;
     readonly isStale: boolean;
   }): PageReader {
-    const [reported, compacted] = [this.#shared.revision, this.#shared.compacted];
+    const reported = this.#shared.revision;
+    const compacted = this.#shared.compacted;
     const pin = {};
     return async (operation) => {
       const reply = await this.request(operation, isStale, pin);
@@ -356,7 +360,8 @@ export type Keys = { readonly key: string; readonly rangeEnd: string };
 export function toKeyRange({ key, rangeEnd }: Keys): KeyRange {
   const to = rangeEnd === "" ? `${key}\0` : rangeEnd === "\0" ? "" : rangeEnd;
   // Nothing is stored after the last key of this length.
-  const [from, end] = [toBound(key), toBound(to)];
+  const from = toBound(key);
+  const end = toBound(to);
   if (from === null) return noKeys;
   return { prefix: "", from, to: end ?? "" };
 }

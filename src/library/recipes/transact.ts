@@ -195,7 +195,8 @@ class Runs<T> {
   }
 
   #checkGoesOn(): void {
-    const [{ closed, clock }, { signal }] = [this.#host, this.#options];
+    const { closed, clock } = this.#host;
+    const { signal } = this.#options;
     if (closed.aborted) throw closedError(closed);
     if (signal?.aborted === true) throw abortError(signal);
     if (clock.now() >= this.#deadline) throw timeoutError(this.#obstacle, this.#conflicts);
@@ -269,7 +270,9 @@ class Runs<T> {
   }
 
   async #commit(tx: Tx): Promise<Pick<Conflict, "key"> | null> {
-    const [host, { commit, reservedSteps }, { reads }] = [this.#host, this.#parts, tx];
+    const host = this.#host;
+    const { commit, reservedSteps } = this.#parts;
+    const { reads } = tx;
     const { options } = this.#patience;
     const steps = tx.steps();
     // Reads of one revision are serializable as they are.
@@ -312,7 +315,9 @@ class Runs<T> {
     { reads }: Tx,
     { key, ms }: { readonly key: string | null; readonly ms: number },
   ): void {
-    const [{ prefix }, lost, contended] = [this.#host, this.#lost, this.#contended];
+    const { prefix } = this.#host;
+    const lost = this.#lost;
+    const contended = this.#contended;
     lost.count += 1;
     lost.ms += ms;
     lost.longestMs = Math.max(lost.longestMs, ms);

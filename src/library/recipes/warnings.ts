@@ -4,7 +4,8 @@ import { toSafeMessage } from "../../base/safe-message.ts";
 
 /** @internal `detail` is printed below the text. A browser has only its console. */
 export function warn(code: string, message: string, more?: string): void {
-  const [text, detail] = [toSafeMessage(message), more && toSafeMessage(more)];
+  const text = toSafeMessage(message);
+  const detail = more && toSafeMessage(more);
   const emitWarning = globalThis.process?.emitWarning;
   if (emitWarning === undefined) console.warn(`rusty-boat: ${text}`, detail ?? "");
   else emitWarning(text, { type: "RustyBoatWarning", code, ...(detail ? { detail } : {}) });

@@ -49,7 +49,10 @@ export function KeysView() {
     navigate(folderRoute(place.find === "" ? parentOf(place.folder) : place.folder));
   const create = liveCluster().permissions.writes ? () => setIsNew(true) : undefined;
   useShortcuts({
-    ...{ j: () => move(1), k: () => move(-1), Backspace: up, n: create },
+    j: () => move(1),
+    k: () => move(-1),
+    Backspace: up,
+    n: create,
     "/": () => browser.current!.querySelector("input")?.select(),
   });
   const onKeyDown = (event: KeyboardEvent): void => {

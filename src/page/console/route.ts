@@ -17,16 +17,14 @@ export type Route = Readonly<Record<(typeof fields)[number], string>> & {
 };
 
 export const routeTo = (place: Partial<Route>): Route => ({
-  ...{
-    view: "cluster",
-    folder: "",
-    find: "",
-    from: "",
-    name: "",
-    queue: "",
-    state: "",
-    earlier: [],
-  },
+  view: "cluster",
+  folder: "",
+  find: "",
+  from: "",
+  name: "",
+  queue: "",
+  state: "",
+  earlier: [],
   ...place,
 });
 

@@ -142,7 +142,8 @@ function Line({ line, other }: { readonly line: DifferenceLine; readonly other: 
       </Tag>
     );
   const shorter = Math.min(text.length, other.length);
-  let [head, tail] = [0, 0];
+  let head = 0;
+  let tail = 0;
   while (head < shorter && text[head] === other[head]) head += 1;
   while (head + tail < shorter && text.at(-1 - tail) === other.at(-1 - tail)) tail += 1;
   // Not between the halves of a surrogate pair.

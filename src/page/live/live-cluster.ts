@@ -104,8 +104,13 @@ export class LiveCluster implements ClusterSource {
       this.#onUpdate();
     };
     const observer = new ClusterObserver({
-      ...{ nodes, clusterId: cluster, keys, ...(machine && { machine }) },
-      ...{ timeoutMs: observing.responseMs, wantsEvents: true, onMessage },
+      nodes,
+      clusterId: cluster,
+      keys,
+      ...(machine && { machine }),
+      timeoutMs: observing.responseMs,
+      wantsEvents: true,
+      onMessage,
     });
     const ask = (): void => void observer.observe();
     const timer = setInterval(ask, observing.pauseMs);

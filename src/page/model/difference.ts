@@ -30,10 +30,12 @@ type Line = Extract<DifferenceLine, { text: string }>;
 
 function compareLines(old: readonly string[], next: readonly string[]): readonly Line[] {
   const shorter = Math.min(old.length, next.length);
-  let [head, tail] = [0, 0];
+  let head = 0;
+  let tail = 0;
   while (head < shorter && old[head] === next[head]) head += 1;
   while (head + tail < shorter && old.at(-1 - tail) === next.at(-1 - tail)) tail += 1;
-  const [a, b] = [old.slice(head, old.length - tail), next.slice(head, next.length - tail)];
+  const a = old.slice(head, old.length - tail);
+  const b = next.slice(head, next.length - tail);
   const as = (kind: Line["kind"], lines: readonly string[]): Line[] =>
     lines.map((text) => ({ kind, text }));
   const middle =
@@ -57,7 +59,7 @@ function alignLines(a: readonly string[], b: readonly string[]): readonly Line[]
       lengths[i * width + j] =
         a[i] === b[j] ? common(i + 1, j + 1) + 1 : Math.max(common(i + 1, j), common(i, j + 1));
   const lines: Line[] = [];
-  for (let [i, j] = [0, 0]; i < a.length || j < b.length; ) {
+  for (let i = 0, j = 0; i < a.length || j < b.length; ) {
     if (a[i] === b[j]) {
       lines.push({ kind: "same", text: a[i++]! });
       j += 1;

@@ -67,7 +67,10 @@ function subfolderOf(key: string, prefix: string): string | null {
 export const endOfFolder = (folder: string): string => `${folder.slice(0, -1)}0`;
 
 export const keyRow = ({ key, revision, lease }: KeyVersion): KeyRow => ({
-  ...{ kind: "key", name: key, revision, lease },
+  kind: "key",
+  name: key,
+  revision,
+  lease,
   preview: null,
 });
 

@@ -96,7 +96,8 @@ export function inCausalOrder(
 ): Pick<Journey, "nodes" | "quorum"> {
   const leader = recorded.find(({ isLeader }) => isLeader);
   if (leader?.committed == null) return { nodes: recorded, quorum: [] };
-  const [sentAt, committedAt] = [leader.received ?? Number.NEGATIVE_INFINITY, leader.committed];
+  const sentAt = leader.received ?? Number.NEGATIVE_INFINITY;
+  const committedAt = leader.committed;
   const within = (time: number | null, min: number, max = Number.POSITIVE_INFINITY) =>
     time === null ? null : Math.min(Math.max(time, min), max);
   const nodes = recorded.map((steps): NodeSteps => {

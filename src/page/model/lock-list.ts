@@ -97,7 +97,7 @@ async function readQueue(
   range: Pick<KeyVersion, "revision"> & { readonly prefix: string },
 ): Promise<readonly KeyVersion[] | null> {
   const entries: KeyVersion[] = [];
-  for (let [lists, after] = [0, ""]; lists < lockLimits.listsMax; lists++) {
+  for (let lists = 0, after = ""; lists < lockLimits.listsMax; lists++) {
     const { items, continueAfter } = await listPage(read, { ...range, after, includeValues: true });
     entries.push(...items.filter(({ key }) => isWaiterKey(range.prefix, key)));
     if (continueAfter === null) return entries;

@@ -124,7 +124,8 @@ const countBefore = (events: readonly Timed[], time: number): number =>
 
 /** `isEarly` is true for the first events and false for the others. */
 function countWhile(events: readonly Timed[], isEarly: (event: Timed) => boolean): number {
-  let [from, to] = [0, events.length];
+  let from = 0;
+  let to = events.length;
   while (from < to) {
     const middle = (from + to) >> 1;
     if (isEarly(events[middle]!)) from = middle + 1;

@@ -281,9 +281,18 @@ function bootId(): string {
 
 /** The numbers by which Linux names file systems that several machines can mount. */
 const sharedFileSystems: Readonly<Record<string, number>> = {
-  ...{ nfs: 0x6969, smb: 0x517b, smb2: 0xfe534d42, cifs: 0xff534d42, afs: 0x6b414653 },
-  ...{ ceph: 0x00c36400, lustre: 0x0bd00bd0, gpfs: 0x47504653, gfs2: 0x01161970 },
-  ...{ ocfs2: 0x7461636f, plan9: 0x01021997, fuse: 0x65735546 },
+  nfs: 0x6969,
+  smb: 0x517b,
+  smb2: 0xfe534d42,
+  cifs: 0xff534d42,
+  afs: 0x6b414653,
+  ceph: 0x00c36400,
+  lustre: 0x0bd00bd0,
+  gpfs: 0x47504653,
+  gfs2: 0x01161970,
+  ocfs2: 0x7461636f,
+  plan9: 0x01021997,
+  fuse: 0x65735546,
 };
 
 export const isOnSharedFileSystem = (folder: string): boolean =>

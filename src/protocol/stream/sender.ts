@@ -330,7 +330,8 @@ export class StreamSender {
 
   /** The index of the message that contains this offset. */
   #indexOf(offset: number): number {
-    let [low, high] = [0, this.#messages.length - 1];
+    let low = 0;
+    let high = this.#messages.length - 1;
     while (low < high) {
       const middle = (low + high + 1) >> 1;
       if (this.#messages[middle]!.start <= offset) low = middle;

@@ -483,9 +483,10 @@ export class SnapshotManager {
         index >= log.base.index &&
         this.#isResponsive(id) &&
         backlog.holdsLog(id, { index, last })
-      )
-        [compactIndex, lagging] = [index, id];
-      else if (target !== undefined) {
+      ) {
+        compactIndex = index;
+        lagging = id;
+      } else if (target !== undefined) {
         senders.stop(id);
         this.#waitingFollowers.add(id);
         this.#isCleanupDue = true;

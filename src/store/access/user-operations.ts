@@ -50,7 +50,8 @@ function apply(table: AccessTable, index: LogIndex, change: UserChange): Result 
     }
     case "disable-auth":
       if (!users.isEnabled) return "kept";
-      [users.isEnabled, users.disabledIndex] = [false, index];
+      users.isEnabled = false;
+      users.disabledIndex = index;
       return "changed";
     case "add-user": {
       const { name, passwordHash } = change;

@@ -61,7 +61,8 @@ export function capacityFact(
     },
     /** `(space (used 100) (quota (memory 900) (disk 900)) (capacity (memory 1200) (disk 1200)))` */
     describe() {
-      const [capacity, store] = [ownCapacity(), host.machine()?.store];
+      const capacity = ownCapacity();
+      const store = host.machine()?.store;
       if (capacity === null || store === undefined) return [];
       const quota = store.quota === null ? [] : [describeCapacity("quota", store.quota)];
       const used = tagged("used", usedBytes(store));

@@ -75,7 +75,9 @@ export class StoreUses {
       ...this.#sizes(store, capacity),
       ...fullestKeyQuota(store),
       {
-        ...{ limit: "leases", used: leases.byId.size, max: leases.limits.leasesMax },
+        limit: "leases",
+        used: leases.byId.size,
+        max: leases.limits.leasesMax,
         findTop: () => findTopUser(leases.byId.values(), nameOfLease),
       },
       this.#sessions(store, now),
@@ -86,7 +88,8 @@ export class StoreUses {
     const { quota, keys } = store;
     const room = quota ?? capacity;
     if (room === null) return [];
-    const [used, max] = [usedBytes(store), quotaBytesOf(room)];
+    const used = usedBytes(store);
+    const max = quotaBytesOf(room);
     const uses: MeasuredUse[] = [
       { limit: "bytes", used, max, findTop: () => this.#allKeys.advance(store) },
     ];
@@ -96,11 +99,9 @@ export class StoreUses {
     const rateLimitBytes = keys.sizes.bytesIn(rateLimitIntervals);
     if (store.level >= reserveLevel && rateLimitBytes > 0)
       uses.push({
-        ...{
-          limit: "rate-limits",
-          used: rateLimitBytes,
-          max: Math.floor(rateLimitShares.newNames * max),
-        },
+        limit: "rate-limits",
+        used: rateLimitBytes,
+        max: Math.floor(rateLimitShares.newNames * max),
         findTop: () => this.#rateLimits.advance(store),
       });
     return uses;
@@ -112,7 +113,9 @@ export class StoreUses {
     const since = store.time + (now - this.#seen.at) - recentSessionMs;
     const recent = [...byId.values()].filter(({ lastUsed }) => lastUsed > since);
     return {
-      ...{ limit: "sessions", used: recent.length, max: limits.sessionsMax },
+      limit: "sessions",
+      used: recent.length,
+      max: limits.sessionsMax,
       findTop: () => findTopUser(recent, ({ owner }) => nameOfOwner(store, owner)),
     };
   }
@@ -129,7 +132,8 @@ function fullestKeyQuota({ access, keys }: Store): readonly MeasuredUse[] {
   let fullest: MeasuredUse | null = null;
   for (const { name, quota } of access.byName.values()) {
     if (quota === null) continue;
-    const [used, max] = [keys.sizes.bytesIn(quota.intervals), quota.bytes];
+    const used = keys.sizes.bytesIn(quota.intervals);
+    const max = quota.bytes;
     if (fullest === null || used / max > fullest.used / fullest.max)
       fullest = { limit: "named-key", used, max, findTop: () => ({ name: nameOfKey(name), used }) };
   }

@@ -85,7 +85,8 @@ export function timeOfDayFact(
 
   /** Returns the range of the true time, relative to this machine's clock; null while the leader waits for further answers. */
   function rangeOf(heard: Heard<Message>, now: Millis): Skew | null {
-    const [voters, skews] = [host.voters(), skewsOf(heard, now)];
+    const voters = host.voters();
+    const skews = skewsOf(heard, now);
     const known = voters.flatMap((id) => skews.get(id) ?? []);
     const range = majorityRange(known, (voters.length >> 1) + 1);
     if (!isWaiting) return range;
@@ -119,7 +120,10 @@ export function timeOfDayFact(
         const offset = readClock() - now;
         if (own?.term === term && Math.abs(offset - own.offset) <= clockLimits.driftMsMax) return;
         // A clock that jumps all the time must not keep the requests waiting.
-        if (own?.term !== term || !isWaiting) [validFrom, askedAt] = [now, distantPast];
+        if (own?.term !== term || !isWaiting) {
+          validFrom = now;
+          askedAt = distantPast;
+        }
         own = { term, offset };
         isWaiting = true;
       },
@@ -131,7 +135,8 @@ export function timeOfDayFact(
           clockLimits.lostMsMax,
     },
     command(heard, now) {
-      const [leadership, clock] = [host.leadership(), host.machine()?.store.clock];
+      const leadership = host.leadership();
+      const clock = host.machine()?.store.clock;
       if (leadership === null || clock === undefined || own?.term !== leadership.term) return null;
       const range = rangeOf(heard, now);
       if (range === null) return null;
@@ -141,7 +146,8 @@ export function timeOfDayFact(
       const current =
         last !== null ? now + last.unixOffset : clock.isSet ? timeOfDay(clock, clusterTime) : 0;
       const ownMs = now + own.offset;
-      const [earliest, latest] = [ownMs + range.min, ownMs + range.max];
+      const earliest = ownMs + range.min;
+      const latest = ownMs + range.max;
       const target = Math.min(Math.max(current, earliest), latest);
       const isDrifted = Math.abs(target - current) > clockLimits.driftMsMax;
       const unixMs = last === null || isDrifted ? target : current;

@@ -28,7 +28,8 @@ function addedSince(
   range: KeyRange,
   lookupsMax: number,
 ): number | null {
-  const [first, end] = [table.findChange(revision), table.changesEnd];
+  const first = table.findChange(revision);
+  const end = table.changesEnd;
   let lookups = (end - first) / changesPerKey;
   let added = 0;
   for (let at = first; at < end && lookups <= lookupsMax; at++) {
@@ -42,7 +43,8 @@ function addedSince(
 
 function countPage(view: KeyView, range: KeyRange): Reply {
   const { revision } = view;
-  let [keys, passed] = [0, 0];
+  let keys = 0;
+  let passed = 0;
   for (const key of view.keysFrom(firstKey(range))) {
     if (!isInRange(range, key)) break;
     if (view.peek(key) !== undefined) keys += 1;

@@ -66,7 +66,8 @@ export class OrderedKeys {
   /** The number of keys >= `from` and < `end`. It takes one step for each block. */
   countBetween(from: string, end: string): number {
     if (this.isEmpty || from >= end) return 0;
-    const [first, last] = [this.#findBlock(from), this.#findBlock(end)];
+    const first = this.#findBlock(from);
+    const last = this.#findBlock(end);
     let count = this.#blocks[last]!.lowerBound(end) - this.#blocks[first]!.lowerBound(from);
     for (let blockAt = first; blockAt < last; blockAt++) count += this.#counts[blockAt]!;
     return count;

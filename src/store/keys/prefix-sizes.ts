@@ -13,7 +13,8 @@ export function measurePrefixes(table: KeyTable, operation: SizesOperation): Siz
   const { listKeysMax, listBytesMax } = table.limits;
   const groups = new Map<string, { prefix: string; keys: number; bytes: number }>();
   const first = firstKey(operation);
-  let [passed, keyBytes] = [0, 0];
+  let passed = 0;
+  let keyBytes = 0;
   let continueAfter: string | null = null;
   for (const key of table.keysFrom(after < first ? first : `${after}\0`)) {
     if (!isInRange(operation, key)) break;

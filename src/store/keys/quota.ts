@@ -165,7 +165,8 @@ export function refuseWrites(store: SizedKeys, writes: KeyWrites): StoreFull | n
 export function refuseAdmissions(store: SizedKeys, writes: KeyWrites): StoreFull | null {
   const { keys, quota, level } = store;
   if (quota === null || level < reserveLevel) return null;
-  let [growthBytes, hasNewName] = [0, false];
+  let growthBytes = 0;
+  let hasNewName = false;
   for (const [key, write] of writes) {
     const stored = keys.peek(key);
     hasNewName ||= stored === undefined;

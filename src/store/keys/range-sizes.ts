@@ -63,7 +63,8 @@ export class RangeSizes {
   /** `count` must follow before `bytesIn`. */
   track(intervals: Intervals): void {
     for (const { from, to } of intervals) {
-      const [first, end] = [this.#addBound(from), this.#addBound(to)];
+      const first = this.#addBound(from);
+      const end = this.#addBound(to);
       for (const segment of this.#segments.slice(first, end))
         if (segment.covers++ === 0) this.#uncounted.add(segment);
     }
@@ -71,7 +72,8 @@ export class RangeSizes {
 
   untrack(intervals: Intervals): void {
     for (const { from, to } of intervals) {
-      const [first, end] = [this.#find(from), this.#find(to)];
+      const first = this.#find(from);
+      const end = this.#find(to);
       for (const segment of this.#segments.slice(first, end)) segment.covers -= 1;
       this.#removeBound(end);
       this.#removeBound(first);

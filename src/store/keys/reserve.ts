@@ -52,8 +52,13 @@ export function reserveUseOf(
     isGranted(lease: LeaseId): boolean;
   },
 ): ReserveUse | null {
-  let [isLock, isSession, isInQueues, isControl, endsRun] = [true, true, true, true, false];
-  let [removedJobs, addedJobs] = [0, 0];
+  let isLock = true;
+  let isSession = true;
+  let isInQueues = true;
+  let isControl = true;
+  let endsRun = false;
+  let removedJobs = 0;
+  let addedJobs = 0;
   for (const [key, write] of writes) {
     const jobState = jobStateOfKey(key, store.level);
     if (write === null) {

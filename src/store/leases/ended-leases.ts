@@ -18,7 +18,9 @@ export class EndedLeases {
 
   /** Returns the TTLs of those of the leases that it knows. If an id was used several times, the last lease counts. */
   find(ids: readonly LeaseId[]): Map<LeaseId, number> {
-    const [pairs, wanted, found] = [this.#pairs, new Set(ids), new Map<LeaseId, number>()];
+    const pairs = this.#pairs;
+    const wanted = new Set(ids);
+    const found = new Map<LeaseId, number>();
     // Ids mostly ascend, so these bounds save most lookups.
     const lowest = ids.reduce((a, b) => Math.min(a, b), Number.POSITIVE_INFINITY);
     const highest = ids.reduce((a, b) => Math.max(a, b), 0);

@@ -34,7 +34,8 @@ export function ttlFor(
 
 /** Returns its length; null if it does not exist or has passed. A renewal never shortens it. */
 export function renewTtl({ ttls }: Leases, id: LeaseId, { clock, time }: Instant): number | null {
-  const [ttl, now] = [ttls.get(id), realTime(clock, time)];
+  const ttl = ttls.get(id);
+  const now = realTime(clock, time);
   if (ttl === undefined || ttl.deadline <= now) return null;
   if (now + ttl.ttlMs > ttl.deadline) ttls.setDeadline(id, now + ttl.ttlMs);
   return ttl.ttlMs;
@@ -89,7 +90,7 @@ function listTtls(
 ): readonly ListedLease[] {
   const { ttls } = store.leases;
   const ids: LeaseId[] = [];
-  for (let [id, hidden] = [ttls.after(after), 0]; id !== null && ids.length < count; ) {
+  for (let id = ttls.after(after), hidden = 0; id !== null && ids.length < count; ) {
     const isVisible = readable === undefined || hasKeyIn(ttls.keysOf(id), readable);
     if (isVisible) ids.push(id);
     hidden = isVisible ? 0 : hidden + 1;

@@ -38,7 +38,11 @@ export const unpackTtl = (deadline: number, length: number): Ttl =>
     ? { deadline, ttlMs: length }
     : { deadline, ttlMs: length - momentFlag, isMoment: true };
 
-const [atLease, atHash, atDeadline, atTtl, columns] = [0, 1, 2, 3, 4];
+const atLease = 0;
+const atHash = 1;
+const atDeadline = 2;
+const atTtl = 3;
+const columns = 4;
 /** Lower than every hash. It marks the row that holds a TTL until its key is written. */
 const noKey = -(2 ** 32);
 const blockRowsMax = 256;
@@ -188,7 +192,8 @@ export class TtlTable {
   /** The number of keys of a TTL. It takes one step for each block. */
   countOf(lease: LeaseId): number {
     this.#seek(lease, noKey + 1);
-    const [firstBlock, firstRow] = [this.#blockAt, this.#rowAt];
+    const firstBlock = this.#blockAt;
+    const firstRow = this.#rowAt;
     this.#seek(lease + 1, noKey);
     let count = this.#rowAt - firstRow;
     for (let at = firstBlock; at < this.#blockAt; at++) count += this.#blocks[at]!.count;
@@ -281,7 +286,8 @@ export class TtlTable {
       this.#blockAt = this.#blocks.push(blockOf(new Float64Array(0))) - 1;
       this.#rowAt = 0;
     } else if (this.#block.count === blockRowsMax) {
-      const [{ rows }, half] = [this.#block, (blockRowsMax / 2) * columns];
+      const { rows } = this.#block;
+      const half = (blockRowsMax / 2) * columns;
       this.#blocks.splice(
         this.#blockAt,
         1,
@@ -291,7 +297,8 @@ export class TtlTable {
       this.#seek(lease, hash);
     }
     const block = this.#block;
-    const [at, end] = [this.#rowAt * columns, block.count * columns];
+    const at = this.#rowAt * columns;
+    const end = block.count * columns;
     // Only one block is the last, so it can have any slack.
     if (end === block.rows.length)
       resize(block, isLast ? 4 * block.count + 4 : roomFor(block.count));
@@ -307,7 +314,9 @@ export class TtlTable {
   }
 
   #removeRow(): void {
-    const [blocks, block, at] = [this.#blocks, this.#block, this.#rowAt * columns];
+    const blocks = this.#blocks;
+    const block = this.#block;
+    const at = this.#rowAt * columns;
     const deadline = this.#cell(atDeadline);
     if (deadline === block.firstDeadline) block.firstDeadline = Number.NaN;
     if (deadline === this.#firstDeadline) this.#firstDeadline = Number.NaN;
@@ -323,7 +332,8 @@ export class TtlTable {
   /** Joins a block with the next one if both are small, so that blocks have more than 64 rows on average. */
   #merge(at: number): boolean {
     if (at < 0 || at + 1 >= this.#blocks.length) return false;
-    const [first, second] = [this.#blocks[at]!, this.#blocks[at + 1]!];
+    const first = this.#blocks[at]!;
+    const second = this.#blocks[at + 1]!;
     if (first.count + second.count > blockRowsMax / 2) return false;
     const rows = new Float64Array((first.count + second.count) * columns);
     rows.set(first.rows.subarray(0, first.count * columns));

@@ -78,7 +78,9 @@ const principal = struct(principalFields);
 export type PrincipalRecord = ValueOf<typeof principal>;
 
 const listedPrincipal = struct({
-  ...{ name, grants, key: nullable(namedKey) },
+  name,
+  grants,
+  key: nullable(namedKey),
   quota: optional(struct({ bytes: positive, usedBytes: uint })),
 });
 export type ListedPrincipal = ValueOf<typeof listedPrincipal>;

@@ -33,7 +33,8 @@ export const directSerial = (command: Uint8Array): number =>
   command[1] === 0 && readU16(command, 10) === 0 ? readU48(command, 2) : 0;
 
 export function encodeAuthor({ serial, name, child, isOnBehalf }: Author): Uint8Array {
-  const [fixed, nameBytes] = [new Uint8Array(fixedBytes), encodeUtf8(name)];
+  const fixed = new Uint8Array(fixedBytes);
+  const nameBytes = encodeUtf8(name);
   fixed[0] = marker;
   fixed[1] = isOnBehalf ? 1 : 0;
   writeU48(fixed, 2, serial);

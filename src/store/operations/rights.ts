@@ -86,7 +86,8 @@ function intervalsOf({ from, to, coversNames }: Grant): readonly KeyInterval[] {
 function merge(intervals: readonly KeyInterval[]): Intervals {
   const merged: { from: string; to: string }[] = [];
   for (const interval of intervals.toSorted((a, b) => (a.from < b.from ? -1 : 1))) {
-    const [last, to] = [merged.at(-1), endOf(interval)];
+    const last = merged.at(-1);
+    const to = endOf(interval);
     if (interval.from >= to) continue;
     if (last === undefined || interval.from > last.to) merged.push({ from: interval.from, to });
     else if (to > last.to) last.to = to;
@@ -107,7 +108,8 @@ export const intersect = (some: Intervals, others: Intervals): Intervals =>
 export function covers(intervals: Intervals, wanted: KeyInterval): boolean {
   const end = endOf(wanted);
   if (wanted.from >= end) return true;
-  let [low, high] = [0, intervals.length];
+  let low = 0;
+  let high = intervals.length;
   while (low < high) {
     const middle = (low + high) >>> 1;
     if (intervals[middle]!.to <= wanted.from) low = middle + 1;

@@ -72,5 +72,7 @@ export class LargestPrefixes {
 }
 
 const sumOf = (sum: PrefixSize, { keys, bytes }: PrefixSize): PrefixSize => ({
-  ...{ prefix: sum.prefix, keys: sum.keys + keys, bytes: sum.bytes + bytes },
+  prefix: sum.prefix,
+  keys: sum.keys + keys,
+  bytes: sum.bytes + bytes,
 });

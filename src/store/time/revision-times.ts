@@ -65,7 +65,8 @@ export function timeOfRevision(
 ): number | undefined {
   for (const { revisions, times } of revisionTimes) {
     if (revisions.length === 0 || revisions[0]! > revision) continue;
-    let [low, high] = [0, revisions.length - 1];
+    let low = 0;
+    let high = revisions.length - 1;
     while (low < high) {
       const middle = (low + high + 1) >> 1;
       if (revisions[middle]! <= revision) low = middle;

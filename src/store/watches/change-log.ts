@@ -165,7 +165,8 @@ export class ChangeLog {
 
   /** The position of the first copy from this revision on. */
   #findKept(revision: Revision): number {
-    let [low, high] = [this.#keptBegin, this.#kept.length];
+    let low = this.#keptBegin;
+    let high = this.#kept.length;
     while (low < high) {
       const middle = (low + high) >>> 1;
       if (this.#kept[middle]!.revision < revision) low = middle + 1;

@@ -42,14 +42,19 @@ export const duCommand = command({
       };
       const progress = createProgress(messages);
       const sizes = await readPrefixSizes(source, {
-        ...{ prefix, count, readable: self && rightsOf(self.grants).read },
+        prefix,
+        count,
+        readable: self && rightsOf(self.grants).read,
         onProgress: ({ keys }) => progress(() => `measured ${pluralize(keys, "key")}`),
       });
       const { items, total, isPartial } = sizes;
       await output.print({
         text: () => formatSizes(sizes).join("\n"),
         json: () => ({
-          ...{ ok: true, ...total, prefix: keyJson(prefix), partial: isPartial },
+          ok: true,
+          ...total,
+          prefix: keyJson(prefix),
+          partial: isPartial,
           prefixes: items.map((item) => ({ ...item, prefix: keyJson(item.prefix) })),
         }),
       });

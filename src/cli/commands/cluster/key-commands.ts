@@ -283,7 +283,8 @@ const quotaCommand = command({
       await call.context.output.print({
         text: () => formatQuota(name, quota),
         json: () => ({
-          ...{ ok: true, name },
+          ok: true,
+          name,
           ...(quota && { quotaBytes: quota.bytes, usedBytes: quota.usedBytes }),
         }),
       });

@@ -36,7 +36,8 @@ export async function diffLogs(
   context: CommandContext,
 ): Promise<CommandExit> {
   const { output, messages } = context;
-  const [a, b] = [scanLog(logs.a), scanLog(logs.b)];
+  const a = scanLog(logs.a);
+  const b = scanLog(logs.b);
   const comparison = compareLogs(a, b);
   const { agree, difference } = comparison;
   // The unreadable part may differ, so damaged logs are never reported as equal.

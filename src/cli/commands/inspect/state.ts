@@ -104,7 +104,8 @@ function* sectionsOf(
 function* leaseItems({ leases: { byId, ttls }, keys }: Store): Generator<object> {
   yield* byId.values().map(leaseJson);
   for (let id = ttls.after(noLease); id !== null; id = ttls.after(id)) {
-    const [{ ttlMs }, expiresAt] = [ttls.get(id)!, new Date(keys.expiryOf(id)!).toISOString()];
+    const { ttlMs } = ttls.get(id)!;
+    const expiresAt = new Date(keys.expiryOf(id)!).toISOString();
     yield { id, origin: "put", ttlMs, expiresAt, keys: [...ttls.keysOf(id)].sort().map(keyJson) };
   }
 }

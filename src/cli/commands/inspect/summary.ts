@@ -74,7 +74,8 @@ function countRecords(scan: LogScan, start: Replay | null) {
   const entries = new Map<Term, number>();
   const votes = new Map<Term, NodeId | null>();
   const countEntry = (term: Term): unknown => entries.set(term, (entries.get(term) ?? 0) + 1);
-  let [replaced, bytes] = [0, 0];
+  let replaced = 0;
+  let bytes = 0;
   for (const logRecord of readRecords(scan)) {
     const { record, length } = logRecord.located;
     const { kind } = record;

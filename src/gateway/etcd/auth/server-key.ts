@@ -17,8 +17,11 @@ const needsOperatorKey =
 export async function findKeyProblem({ client, target }: KeyHolder): Promise<string | null> {
   if (target.keys.of("operator").length > 0) return null;
   const result = await client.request({
-    ...{ operation: { ...listAllKeys, ...noKeys }, consistency: "linearizable", retryOf: null },
-    ...{ deadline: addMs(client.now, requestMs), onBehalfOf: anonymousCaller },
+    operation: { ...listAllKeys, ...noKeys },
+    consistency: "linearizable",
+    retryOf: null,
+    deadline: addMs(client.now, requestMs),
+    onBehalfOf: anonymousCaller,
   });
   if (result.kind !== "rejected") return null;
   const { reason } = result;

@@ -101,7 +101,8 @@ export class RangeBuffer implements Disposable {
   [Symbol.dispose](): void {
     this.#shared.memoryBytes -= this.#memoryBytes;
     this.#shared.fileBytes -= this.#fileBytes;
-    [this.#memoryBytes, this.#fileBytes] = [0, 0];
+    this.#memoryBytes = 0;
+    this.#fileBytes = 0;
     this.#spool?.[Symbol.dispose]();
   }
 

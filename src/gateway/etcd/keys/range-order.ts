@@ -50,7 +50,8 @@ export async function* sortPages(
     runs.push(
       readRun(Array.from(toPages(items, pieceBytes), (part) => buffer.add(versions.encode(part)))),
     );
-    [items, bytes] = [[], 0];
+    items = [];
+    bytes = 0;
   }
   let isFirst = true;
   for (const page of toPages(
@@ -92,7 +93,8 @@ function* toPages(items: Iterable<KeyVersion>, bytesMin: number): Generator<read
     bytes += sizeOf(item);
     if (bytes < bytesMin) continue;
     yield page;
-    [page, bytes] = [[], 0];
+    page = [];
+    bytes = 0;
   }
   if (page.length > 0) yield page;
 }

@@ -149,8 +149,12 @@ export class TxnResponder {
 const allOf = ({ key, rangeEnd }: Keys): RangeRequest => rangeRequest.create({ key, rangeEnd });
 
 const toKeyVersion = ({ key, value, version, ...rest }: KeyValue): KeyVersion => ({
-  ...{ key, value, version, ...toStoreLease(rest.lease) },
-  ...{ revision: rest.modRevision as Revision, created: rest.createRevision as Revision },
+  key,
+  value,
+  version,
+  ...toStoreLease(rest.lease),
+  revision: rest.modRevision as Revision,
+  created: rest.createRevision as Revision,
 });
 
 /** The transaction was applied, so the error of a later read must not say that it was not. */

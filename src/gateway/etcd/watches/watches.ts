@@ -248,7 +248,8 @@ export class WatchSession {
     // Under constant writes, the watches are never at the same revision unless those that are ahead wait.
     const revision = maxRevision(responses.revision, current);
     const hold = Promise.withResolvers<void>();
-    [responses.revision, responses.hold] = [revision, hold];
+    responses.revision = revision;
+    responses.hold = hold;
     await feed.waitFor(readers(), revision, limits.holdMsMax);
     const watches = this.#openWatches;
     const isCommon = watches.length > 0 && watches.every((watch) => watch.canReport(revision));

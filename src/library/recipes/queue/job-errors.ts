@@ -93,7 +93,9 @@ export function describeThrown(thrown: unknown, attempt: number, at: number): Jo
   const stack = stackOf(thrown)?.slice(0, stackLengthMax);
   const cause = causesOf(thrown).join("\ncaused by: ").slice(0, stackLengthMax);
   return {
-    ...{ attempt, at, name: textOf(thrown, "name")?.slice(0, 100) ?? "Error" },
+    attempt,
+    at,
+    name: textOf(thrown, "name")?.slice(0, 100) ?? "Error",
     message: messageOf(thrown).slice(0, messageLengthMax),
     ...(ownCode === undefined ? {} : { code: ownCode }),
     ...(stack === undefined ? {} : { stack }),

@@ -66,7 +66,8 @@ export async function listJobs(
   keys: QueueKeys,
   options: JobListOptions,
 ): Promise<JobList> {
-  const [call, boat] = ["list", calls.root];
+  const call = "list";
+  const boat = calls.root;
   checkOptions(options, ["state", "limit", "after", ...callOptions], call);
   const { state, limit = 100, after = "", ...limits } = options;
   checkArgument(
@@ -153,7 +154,8 @@ async function sourcesOf(
 /** Programs of feature level 2 do not keep the keys below `failure/`. The jobs that they have failed come last. */
 async function failedSources({ boat, keys, at }: Reader): Promise<Source[]> {
   const byTime: Source = {
-    ...{ prefix: keys.failure, section: "t" },
+    prefix: keys.failure,
+    section: "t",
     read: async ({ key }) => {
       const entry = await boat.get(keys.failed + parseTimedName(keys.failure, key).name, at);
       const job = entry && failedJob(keys, entry);
@@ -161,7 +163,8 @@ async function failedSources({ boat, keys, at }: Reader): Promise<Source[]> {
     },
   };
   const others: Source = {
-    ...{ prefix: keys.failed, section: "i" },
+    prefix: keys.failed,
+    section: "i",
     read: (entry) => {
       const job = failedJob(keys, entry);
       return job.record.end === undefined ? job : null;

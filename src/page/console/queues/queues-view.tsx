@@ -129,7 +129,8 @@ function Row({ queue }: { readonly queue: Queue }) {
 }
 
 function Sparkline({ samples }: { readonly samples: readonly CountSample[] }) {
-  const [start, end] = [samples[0]?.at ?? 0, samples.at(-1)?.at ?? 0];
+  const start = samples[0]?.at ?? 0;
+  const end = samples.at(-1)?.at ?? 0;
   const most = Math.max(1, ...samples.map(({ waiting }) => waiting));
   const points = samples.map(
     ({ at, waiting }) =>

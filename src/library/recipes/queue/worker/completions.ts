@@ -95,10 +95,14 @@ export class Completions {
 
   /** No key is written twice: a revision has one version of it, so watches and the history would miss a write. Increments add up. */
   #nextBatch(): Waiting[] {
-    const [keys, counters] = [new Set<unknown>(), new Set<unknown>()];
-    let [count, steps, bytes] = [0, 0, 0];
+    const keys = new Set<unknown>();
+    const counters = new Set<unknown>();
+    let count = 0;
+    let steps = 0;
+    let bytes = 0;
     for (const { change } of this.#waiting) {
-      const [written, raised]: [unknown[], unknown[]] = [[], []];
+      const written: unknown[] = [];
+      const raised: unknown[] = [];
       steps += change.do.length;
       for (const step of change.do) {
         if ("put" in step) written.push(step.put);

@@ -83,7 +83,9 @@ export function joinCompletions(
   keys: QueueKeys,
   completions: readonly (readonly AnyTxnStep[])[],
 ): { readonly steps: AnyTxnStep[]; readonly at: number[] } {
-  const [steps, at, ids]: [AnyTxnStep[], number[], string[]] = [[], [], []];
+  const steps: AnyTxnStep[] = [];
+  const at: number[] = [];
+  const ids: string[] = [];
   let note: AnyTxnStep | undefined;
   for (const completion of completions) {
     at.push(steps.length);

@@ -83,7 +83,8 @@ export class JobRun {
   }
 
   async run(): Promise<void> {
-    const [{ host, completions }, taken] = [this.#runner, this.#taken];
+    const { host, completions } = this.#runner;
+    const taken = this.#taken;
     const { error } = taken.record;
     if (error !== undefined) return await this.#fail(new Error(error));
     taken.abortIfLate();
@@ -116,7 +117,8 @@ export class JobRun {
   }
 
   async #work(tx: Tx): Promise<void> {
-    const [{ host, handler, settings, reports }, taken] = [this.#runner, this.#taken];
+    const { host, handler, settings, reports } = this.#runner;
+    const taken = this.#taken;
     const getSignal = (): AbortSignal => {
       this.#hasSignal = true;
       return taken.signal;
@@ -152,7 +154,8 @@ export class JobRun {
 
   /** Returns false after a conflict. */
   async #commit(conditions: TxnCondition[], steps: AnyTxnStep[]): Promise<boolean> {
-    const [{ host, keys, completions, fullStore, reports }, taken] = [this.#runner, this.#taken];
+    const { host, keys, completions, fullStore, reports } = this.#runner;
+    const taken = this.#taken;
     const { record } = taken;
     this.#returnedAt = host.clock.now();
     if (taken.isCut) return await taken.giveBack().then(() => true);
@@ -219,7 +222,8 @@ export class JobRun {
   }
 
   async #onConflict({ count, error }: Conflict): Promise<void> {
-    const [{ host, reports }, taken] = [this.#runner, this.#taken];
+    const { host, reports } = this.#runner;
+    const taken = this.#taken;
     if (count >= conflictsMax)
       throw new BoatError(`${count} runs could not commit; in the last one, ${error.message}`, {
         code: error.code,
@@ -233,7 +237,8 @@ export class JobRun {
   }
 
   async #onThrown(thrown: unknown): Promise<void> {
-    const [{ host, settings, reports }, taken] = [this.#runner, this.#taken];
+    const { host, settings, reports } = this.#runner;
+    const taken = this.#taken;
     if (taken.loss === "cancelled") return;
     if (taken.isCut) return await taken.giveBack();
     if (taken.loss === "lost") {
@@ -255,7 +260,8 @@ export class JobRun {
   }
 
   async #fail(thrown: unknown): Promise<void> {
-    const [{ host, settings, reports }, taken] = [this.#runner, this.#taken];
+    const { host, settings, reports } = this.#runner;
+    const taken = this.#taken;
     const described = describeThrown(thrown, taken.record.failures + 1, host.unixMs());
     reports.onFailed(thrown, taken, described);
     await taken.fail(described, settings.keepFailedMs);

@@ -163,7 +163,8 @@ export class Upkeep {
   async #deleteCompleted(notes: readonly Entry[]): Promise<boolean> {
     const keys = this.#keys;
     for (let next = 0; next < notes.length; ) {
-      const [conditions, steps]: [TxnCondition[], AnyTxnStep[]] = [[], []];
+      const conditions: TxnCondition[] = [];
+      const steps: AnyTxnStep[] = [];
       while (next < notes.length && steps.length < deletedKeysMax) {
         const note = notes[next++]!;
         conditions.push({ key: note.key, revision: note.revision });
@@ -180,7 +181,9 @@ export class Upkeep {
 
   /** The latest jobs tell how many fit. */
   async #trimRecent(): Promise<void> {
-    const [{ root }, keys, { jobs, bytes }] = [this.#host, this.#keys, this.#recent];
+    const { root } = this.#host;
+    const keys = this.#keys;
+    const { jobs, bytes } = this.#recent;
     this.#recent = { jobs: 0, bytes: 0 };
     const [completed, done] = await atOneRevision({}, async () => {
       const { revision: at } = await root.list({ prefix: keys.clock }, { limit: 1 });
