@@ -370,7 +370,7 @@ class SimulatedTime implements Clock {
     nextTurn(this.#run);
   };
 
-  /** Those with a loop over a watch that has not reached the last revision. */
+  /** The machines with a loop over a watch that has not reached the last revision. */
   machinesWithUnreportedChanges(): Set<SimulatedMachine | null> {
     const machines = new Set<SimulatedMachine | null>();
     for (const { machine, nextChange } of this.#waits)
@@ -431,7 +431,7 @@ class SimulatedMachine implements ClientMachine {
     return () => void this.#skipListeners.delete(listener);
   };
 
-  /** The first client is that of the Boat. `status` opens others for a moment. */
+  /** The first client belongs to the Boat. `status` opens further clients for a moment. */
   readonly onOpened = (client: Client): void => {
     this.client ??= client;
   };

@@ -37,7 +37,7 @@ export type BackupStatus = {
 type BackupOptions = Pick<BackupContext, "source" | "keepMs" | "report" | "onWritten"> & {
   readonly target: BackupTarget;
   readonly limits?: Partial<BackupLimits>;
-  /** Default: those of this machine. */
+  /** Default: the clocks of this machine. */
   readonly clock?: Clock;
   readonly unixMs?: () => number;
 };
@@ -312,7 +312,7 @@ const awayCodes: readonly string[] = (["no-leader", "no-quorum", "no-answer", "b
 export const isClusterAway = ({ details }: OperatorError): boolean =>
   details.exitCode === exitCodes.unreachable || awayCodes.includes(details.code);
 
-/** At the start, the backup waits only for what is away. Wrong settings or rights end it, while someone still looks. */
+/** At its start, the backup waits only for a cluster or target that does not respond. Wrong settings or rights end it at once, while the operator is still watching. */
 function canPass(error: OperatorError, work: Work): boolean {
   if (error instanceof OtherStoreError || error instanceof StoreChangedError) return false;
   if (work !== "start" || error instanceof RestoreMarkError || error instanceof NewStoreError)

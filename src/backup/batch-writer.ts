@@ -60,7 +60,7 @@ export class Batches {
   }
 }
 
-/** `entries` counts the log entries that it has needed, and `revision` is that of the last one. */
+/** `entries` counts the log entries of the batch. `revision` is the revision of its last entry. */
 type Batch = {
   readonly cluster: number | null;
   readonly timeouts: number;
@@ -71,7 +71,7 @@ type Batch = {
 type InFlight = { readonly keys: ReadonlySet<string>; readonly counted: Promise<void> };
 
 export class BatchWriter {
-  /** Counts a batch when it and all before it are written. `line` is that of the last one. */
+  /** Counts a batch when it and all earlier batches are written. `line` is the input line of the last such batch. */
   readonly done = { keys: 0, entries: 0, line: 0, revision: 0 };
   /** Keys that were not written, because they exist and `onlyAdds` is set. */
   keptKeys = 0;
@@ -151,7 +151,7 @@ export class BatchWriter {
     }
   }
 
-  /** Resolves when the batch is sent. Throws if an earlier one has failed. `cluster` is the one that was saved, if known, and `revision` that of the keys. */
+  /** Resolves when the batch is sent. Throws if an earlier batch has failed. `cluster` is the id of the saved cluster, if known, and `revision` the saved revision. */
   async write(
     given: readonly KeyChange[],
     from: {
@@ -223,7 +223,7 @@ export class BatchWriter {
     await this.#jobKeys.checkLevel();
   }
 
-  /** Writes the keys that create a lease one by one, and then the others together. */
+  /** Writes the keys that create a lease one by one, and then all other keys together. */
   async #send(changes: readonly KeyChange[], batch: Batch): Promise<void> {
     // A key can stand twice in an import, and its last value must win.
     const distinct = [...new Map(changes.map((change) => [change.key, change])).values()];

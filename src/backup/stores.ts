@@ -111,7 +111,7 @@ export function obsoleteEarlierFiles(
   return [...removed.flatMap(oldestFirst), ...(base === own ? [] : base.obsoleteFiles(cutoffMs))];
 }
 
-/** The stores that have a latest moment. Of a chain of successors, that is only the last one. */
+/** The stores that no successor has replaced. Only these have a latest moment. */
 function unreplacedStores(withKeys: readonly Catalog[]): readonly Catalog[] {
   // A store that was lost before its first full copy cannot be restored, but its parent can.
   const candidates = withKeys.filter(

@@ -10,7 +10,7 @@ type Time = { readonly kind: "time"; readonly timeMs: number };
 /** `problem` null: the text is no moment at all. */
 type Refusal = { readonly kind: "invalid"; readonly problem: string | null };
 
-/** `timeZone`: that of a time without one, as an IANA name. Default: that of the process. */
+/** `timeZone`: the IANA name of the zone for a time that names no zone. Default: the zone of the process. */
 export type Present = { readonly unixMs: number; readonly timeZone?: string };
 
 const invalid = (problem: string | null = null): Refusal => ({ kind: "invalid", problem });
@@ -107,7 +107,7 @@ function parseDate(words: readonly string[]): ParsedDate | Refusal {
   return { kind: "date", dayMs, zone: zone.join(" ") };
 }
 
-/** An abbreviation with several meanings counts only if the local zone has one of them. */
+/** An abbreviation with several meanings counts only if one meaning fits the local zone. */
 const abbreviationsByOffset: readonly (readonly [hours: number, names: readonly string[]])[] = [
   [-10, ["HST"]],
   [-9, ["AKST", "HDT"]],

@@ -187,7 +187,7 @@ export type CommandLine = {
   readonly command: NamedCommand;
   /** The value of each flag that the command line or the environment sets. Booleans are `true` or `false`. */
   readonly flags: ReadonlyMap<string, string>;
-  /** Those that are on the command line. */
+  /** The flags that are on the command line. */
   readonly commandLineFlags: ReadonlyMap<string, string>;
   readonly positionals: readonly string[];
   /** What citty makes of the flags and arguments, with defaults. If the line has an error, only the global flags are valid. */

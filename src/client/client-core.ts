@@ -659,7 +659,7 @@ export class ClientCore {
     }
   }
 
-  /** This attempt had no effect, and the store has not looked for the reply to an earlier one. */
+  /** This attempt had no effect, and the store has not looked for the reply to an earlier attempt. */
   #onDenied(pending: PendingRequest, denial: Denial, isLastAttempt: boolean): void {
     const isForOtherKey = denial.kind === "session" && pending.session !== null;
     // The key file has changed since the session began.
@@ -769,7 +769,7 @@ export class ClientCore {
       // until the session's owner has acknowledged enough replies.
       if (pending.state === "waiting") this.#retryLater(pending);
     } else if (reply.kind === "denied") {
-      // The store caches the denial of a right like any reply, so that one is final.
+      // The store caches the denial of a right like any reply, so such a denial is final.
       const { kind } = reply.denial;
       if (kind !== "unknown" && kind !== "session") this.#reject(pending, reply);
       else this.#onDenied(pending, reply.denial, pending.lastAttempt === attempt);

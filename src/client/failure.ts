@@ -46,7 +46,7 @@ type ErrorRow = {
 
 const { negative, notApplied, outcomeUnknown } = exitCodes;
 
-/** The codes of each front end. Programs compare them, so none may change. A code that is not listed is the same in both. */
+/** The error codes of library and command line. Programs compare them, so no code may change. A code that is not listed is the same in both. */
 export const errorTable = {
   unreachable: {
     library: "unreachable",

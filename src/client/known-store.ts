@@ -12,7 +12,7 @@ import { jumpedRevisionMin } from "../store/operations/jump.ts";
 import { operandsOf } from "../store/operations/validation.ts";
 import { clientTiming } from "./timing.ts";
 
-/** One object for as long as the client talks to the same store. `id` changes once, if an upgrade gives the store one. */
+/** One object for as long as the client talks to the same store. `id` changes once, if an upgrade gives the store an id. */
 export type KnownStore = {
   id: StoreId;
   isReplaced: boolean;
@@ -26,7 +26,7 @@ const knownStoreOf = ({ id, unnamedUntil }: StoreTag): KnownStore => ({
   isRestored: id !== noStore && unnamedUntil === noRevision,
 });
 
-/** Keeps requests and watches in one store: that of the first reply. Start with `{}`. */
+/** Keeps requests and watches in the store that has sent the first reply. Start with `{}`. */
 export type StorePin = { store?: KnownStore | undefined };
 
 /** What the client knows about the store of one node. */
@@ -43,7 +43,7 @@ export class StoreTracker {
   readonly #byNode = new Map<number, NodeStore>();
   /** The highest revision that the current store has shown. */
   #revision = 0;
-  /** From this revision on, its fencing tokens are above those of the earlier stores. */
+  /** From this revision on, the store's fencing tokens are above the tokens of the earlier stores. */
   #revisionMin = 0;
   #doubtSince: Millis | null = null;
 

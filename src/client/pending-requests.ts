@@ -73,7 +73,7 @@ export type PendingRequest = {
   readonly onBehalfOf: string | undefined;
   readonly pin: StorePin | undefined;
   readonly takesToken: boolean;
-  /** The store that the client knew when the request was submitted; later, that of its session. */
+  /** The store that the client knew when the request was submitted; later, the store of its session. */
   store: KnownStore | null;
   readonly submittedAt: Millis;
   deadline: Millis;

@@ -106,7 +106,7 @@ export type Rejection =
   | { readonly kind: "denied"; readonly denial: Denial }
   /** The operation needs this feature level, and the cluster has a lower one. */
   | { readonly kind: "level-too-low"; readonly level: FeatureLevel }
-  /** The request belongs to a store that another one has replaced, or `takesToken` in one that is not restored. */
+  /** The request belongs to a store that was replaced, or it `takesToken` in a store that is not restored. */
   | { readonly kind: "store-replaced"; readonly wouldTokenFall?: true }
   /** No node has responded since the request was submitted. */
   | { readonly kind: "unreachable" }

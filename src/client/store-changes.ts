@@ -44,7 +44,7 @@ type CoreActions = {
   onReplyLost(pending: PendingRequest): void;
 };
 
-/** As many as a node has in flight for a subscription. It repeats the others. */
+/** As many messages as a node has in flight for a subscription. The node repeats any further message. */
 const heldMessagesMax = 64;
 
 export class StoreChanges {
@@ -68,7 +68,7 @@ export class StoreChanges {
     this.#otherClusterSince = null;
   }
 
-  /** One stray node must not take the client away from its cluster, so the others get time to respond. */
+  /** One stray node must not take the client away from its cluster, so the other nodes get time to respond. */
   onOtherCluster(
     { cluster, parent }: Extract<ServerMessage, { kind: "other-cluster" }>,
     now: Millis,
@@ -182,7 +182,7 @@ export class StoreChanges {
   canTakeToken(pending: PendingRequest, now: Millis): boolean {
     if (!this.#stores.isBehindEarlierStores) return true;
     const { core } = this.#options;
-    // The first status can be that of a node that lags.
+    // The first status can come from a node that lags.
     const haveAllAnswered = now >= addMs(pending.submittedAt, clientTiming.timeoutMsMin);
     if (haveAllAnswered && this.#reportedAt >= pending.submittedAt) {
       core.reject(pending, { kind: "store-replaced", wouldTokenFall: true });

@@ -88,7 +88,7 @@ export class Client {
   readonly #loop: EventLoop;
   /** Callbacks by request handle. */
   readonly #waiting = new SequentialMap<OnResult>();
-  /** Those of `#waiting` that ask one node. */
+  /** The number of requests in `#waiting` that ask a single node. */
   #nodeRequestCount = 0;
   readonly #streams = new Map<Watch, WatchStream>();
   /** The value of `now` while results are delivered; otherwise null. */
@@ -143,7 +143,7 @@ export class Client {
     return this.#core.store;
   }
 
-  /** Calls the listener when another store has taken over, before any result of that one is delivered. The result removes it. */
+  /** Calls the listener when another store has taken over, before any result of the new store is delivered. Returns a function that removes the listener. */
   onStoreReplaced(listener: () => void): () => void {
     this.#storeListeners.add(listener);
     return () => void this.#storeListeners.delete(listener);

@@ -74,7 +74,7 @@ export function readVariable(
 export function findCluster(search: ClusterSearch): FoundCluster {
   const { dataFolder } = search;
   const given = search.lists.find(({ list }) => list !== undefined);
-  // Nodes that are named may belong to another cluster than that of the file.
+  // Nodes that the user names may belong to another cluster than cluster.json describes.
   const file = given === undefined ? search.readClusterFile(dataFolder) : null;
   const found = {
     clusterId: search.clusterId ?? file?.clusterId ?? 0,

@@ -32,7 +32,7 @@ export const withinRights =
     const isReversed = operation.kind === "list" && operation.isReversed === true;
     const parts = intersect(readable, [wanted])
       .filter(({ from, to }) => after === "" || (isReversed ? from < after : to > after))
-      // The end of an interval that has none is no byte.
+      // An unbounded interval ends with a character above 0xff. A request writes that end as "".
       .map(({ from, to }) => ({ from, to: to.charCodeAt(0) > 0xff ? "" : to }));
     // The reply for an empty range still has the revision.
     if (parts.length === 0) return read({ ...operation, prefix: "", from: "0", to: "0" });

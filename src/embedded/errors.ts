@@ -54,7 +54,7 @@ export const withOptionNames = (text: string): string =>
 function formatSuggestion(suggestion: Suggestion, folder: string): readonly string[] {
   if (typeof suggestion === "string") return [withOptionNames(suggestion)];
   const { purpose, command, dataFiles = [], args = [], flags = [] } = suggestion;
-  // These need the supervisor of a local cluster.
+  // These commands need the supervisor of a local cluster.
   if (command === "cluster down") return [];
   if (command.startsWith("cluster replace "))
     return ["open an empty folder with a new `id`, `join`, and this node's id as `replaces`"];

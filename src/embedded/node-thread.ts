@@ -14,7 +14,7 @@ import type { LogEntry, OpenOptions } from "./options.ts";
 
 export type Listeners = Pick<OpenOptions, "log" | "signal">;
 
-/** The node of a client: its own thread, or that of the folder's holder (sharing/shared-node.ts). */
+/** The node of a client: a thread of this process, or of the process that serves the folder (sharing/shared-node.ts). */
 export type RunningNode = {
   /** Resolves with the cause if the node fails after it was ready. The folder is free by then. */
   readonly failed: Promise<BoatError>;

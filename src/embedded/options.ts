@@ -18,9 +18,9 @@ export type OpenOptions = {
    * process ends or closes it. Default: `open` fails with `folder-locked`.
    */
   readonly shared?: boolean;
-  /** From 1 to 65535, and another one for each member. Required with `peers` or `join`. Default: that of the node in the folder, or 1. */
+  /** From 1 to 65535, and different for each member. Required with `peers` or `join`. Default: the id of the node in the folder, or 1. */
   readonly id?: number;
-  /** All initial members, this one too, and the same on each of them: `1=a:7101,2=b:7101,3=c:7101`. */
+  /** All initial members, including this node. Each member gets the same list: `1=a:7101,2=b:7101,3=c:7101`. */
   readonly peers?: string;
   /** Instead of `peers`: the addresses of some members of a running cluster, which this node joins. */
   readonly join?: string | readonly string[];
@@ -30,7 +30,7 @@ export type OpenOptions = {
   readonly replaces?: number;
   /** The UDP address to bind to. Default: the node's own address, or all interfaces if that is a name. */
   readonly listen?: string;
-  /** Where the others reach the node. Default: its address in `peers`, or `listen`. */
+  /** Where the other nodes reach this node. Default: its address in `peers`, or `listen`. */
   readonly advertise?: string;
   /** File with the secret of the cluster. A node with a port needs it. Default: the file `secret` in the folder. */
   readonly secretFile?: string;

@@ -71,7 +71,7 @@ export type GatewayOptions = {
   readonly keys: RoleKeys;
   /** If false, the keys are the published ones of clusters without a secret. */
   readonly hasSecret: boolean;
-  /** Other sites whose pages may use `/client`, and those of reverse proxies. */
+  /** The origins of other sites whose pages may use `/client`, and of reverse proxies. */
   readonly origins: readonly string[];
   /** Requests may begin with this path, such as "/boat". "": none. */
   readonly path: string;
@@ -106,7 +106,7 @@ export class Gateway {
   readonly #queueMetrics: QueueMetrics;
   readonly #page = readPage();
   readonly #hostNames: readonly string[];
-  /** The first one listens. The others have earlier certificates, and finish their requests. */
+  /** The first server listens. The other servers have earlier certificates, and finish their requests. */
   #servers: readonly Server<RelayedClient>[];
   #tls: Certificates | null;
   /** Its client also finds the members for all other parts of the server. */
@@ -181,7 +181,7 @@ export class Gateway {
     });
   }
 
-  /** For new connections. A server of Bun keeps its certificate, so another one takes its port. */
+  /** For new connections. A server of Bun keeps its certificate, so a new server takes over the port. */
   useCertificates(certificates: Certificates): void {
     const { port } = this;
     const [previous, ...earlier] = this.#servers;

@@ -81,9 +81,9 @@ export class Boat {
   readonly #holdings: Holdings;
   readonly #watches: Watches;
   readonly #monitor: Monitor;
-  /** The client of which this is a namespace, or this one. */
+  /** The client without a namespace; `this` if there is no namespace. */
   readonly #root: Boat;
-  /** Those of `#calls`, below the prefix. */
+  /** The requests of `#calls`, with the prefix of the namespace. */
   readonly #requests: Requests;
   readonly #host: Host;
   readonly #pin: StorePin | undefined;

@@ -27,7 +27,7 @@ import { describeOperation, isTraced, traced } from "./tracing.ts";
 export type CallOptions = {
   /** Ends the call. A write that was sent before may still take effect. */
   readonly signal?: AbortSignal;
-  /** Time after which a call without a conclusive response fails. Default: that of `connect`. */
+  /** Time after which a call without a conclusive response fails. Default: `timeoutMs` of `connect`. */
   readonly timeoutMs?: number;
 };
 
@@ -100,7 +100,7 @@ export class Calls {
     return this.#closed.signal;
   }
 
-  /** `failure`: that of the embedded node. */
+  /** `failure`: the error with which the embedded node has failed. */
   close(failure?: BoatError): void {
     if (this.#closed.signal.aborted) return;
     this.#closed.abort(failure);
@@ -143,7 +143,7 @@ export class Calls {
     this.#startingWatch = starting;
   }
 
-  /** The nodes that the client knows now. Those that it was given may have left the cluster. */
+  /** The nodes that the client knows now. The nodes that it was given may have left the cluster. */
   currentTarget(): ClientTarget {
     return { ...this.#target, nodes: this.client.report() };
   }

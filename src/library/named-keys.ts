@@ -62,7 +62,7 @@ export type Identity = KeyRights & {
   readonly name: string | null;
 };
 
-/** `prefix` is that of the namespace. */
+/** `prefix` is the prefix of the namespace. */
 type Scope = { readonly calls: Calls; readonly prefix: string };
 
 const sender =

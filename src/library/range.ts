@@ -27,7 +27,7 @@ export function encodeRange(range: Range, call: string, path = ""): KeyRange {
   };
 }
 
-/** @internal The range must have a bound, and none that is undefined by mistake. Otherwise it would select too many keys. */
+/** @internal The range must have a bound, and no bound may be undefined. Such a mistake would select too many keys. */
 export function encodeExplicitRange(range: Range, call: string, path = ""): KeyRange {
   const hasBound = range?.prefix !== undefined || range?.to !== undefined || Boolean(range?.from);
   checkArgument(

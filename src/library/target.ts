@@ -119,7 +119,7 @@ function search(options: ConnectOptions, dataFolder: string): FoundCluster {
   });
 }
 
-/** A program that names its nodes may use another cluster than that of its environment. */
+/** A program that names its nodes may use another cluster than its environment names. */
 function clusterIdOf({ nodes }: ConnectOptions): number | undefined {
   const text = (nodes ?? null) === null ? variable("RUSTY_BOAT_CLUSTER_ID") : undefined;
   if (text === undefined) return undefined;

@@ -99,7 +99,7 @@ export type Rate = { readonly limit: number; readonly windowMs: number; readonly
  * real time, downtime included. With one, they count cluster time, which that key carries through a restore.
  */
 export type TxnTimedStep =
-  /** Creates a key with the prefix `schedule` that is due after `delayMs` or at `runAt`, and the key `unique`; nothing if that one exists. */
+  /** Creates a key with the prefix `schedule` that is due after `delayMs` or at `runAt`, and the key `unique`; nothing if `unique` exists. */
   | {
       readonly schedule: string;
       readonly clock?: string;

@@ -155,7 +155,7 @@ function startAfter(after: number | string): WatchStart {
   return start;
 }
 
-/** A generator finishes its pending `next` before `return` or `throw`. This one stops the reader first, so that they do not wait for a change. */
+/** A generator finishes its pending `next` before `return` or `throw`. This wrapper stops the reader first, so that they do not wait for a change. */
 function stoppable<T>(
   generator: AsyncGenerator<T, void>,
   { stop }: WatchReader,
@@ -201,7 +201,7 @@ class WatchReader {
     this.#previous = options.previous
       ? new PreviousValues((get) => this.#readPatiently(get))
       : null;
-    // The error is for whoever uses the watch.
+    // The caller gets the error when it uses the watch.
     options.start.catch(() => undefined);
   }
 

@@ -7,7 +7,7 @@
  */
 import { type FeatureLevel, featureLevel } from "../base/ids.ts";
 
-/** The level before the first "level" entry, and the only one of servers that announce none. */
+/** The level before the first "level" entry. A server that announces no level supports only this level. */
 export const firstLevel: FeatureLevel = featureLevel(1);
 
 /** From this level on, a store has an id. */

@@ -86,7 +86,7 @@ export type MachineExpiry<Command = unknown, Query = unknown> = {
   readonly timeSetAt: LogIndex | null;
   /** Whether the query would see what has expired, also by this machine's time of day if that is given. */
   delaysQuery(query: Query, time: Millis, unixMs?: number): boolean;
-  /** On the leader: a command that must precede this one. `time` null: an entry that is not applied yet changes the time. */
+  /** On the leader: a command that must precede `command`. `time` null: an entry that is not applied yet changes the time. */
   commandBefore(command: Command, time: Millis | null): Uint8Array | "wait" | null;
 };
 

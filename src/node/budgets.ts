@@ -15,7 +15,7 @@ const mib = 2 ** 20;
 const runtimeBytes = { process: 152 * mib, thread: 57 * mib, bunThread: 69 * mib } as const;
 /** Memory for each byte of the quota: slabs have unused space, and garbage grows with the heap. */
 const memoryPerStoreByte = 1.25;
-/** The snapshot, the next one, the log between them, and the log while the next one is written. Older snapshots give way to these. */
+/** The snapshot, the next snapshot, the log between them, and the log while the next snapshot is written. Older snapshots are deleted to make room. */
 const diskCopies = 4;
 /** A node with less memory than it needs can still serve locks and configuration. */
 const quotaBytesMin = 4 * mib;

@@ -44,7 +44,7 @@ export async function convertClusterFiles(
   await convertLocked(folder, { nodes, scope: "folder", report });
 }
 
-/** If a majority is converted and the state for the others is gone, the cluster starts without them. */
+/** If a majority is converted and the state for the other nodes is gone, the cluster starts without those nodes. */
 function needsConversion(folder: string, members: readonly NodeId[]): boolean {
   if (findFormat(1, folder, members).length === 0) return false;
   if (existsSync(join(folder, convertedStateName))) return true;

@@ -26,7 +26,7 @@ export type Purpose =
   /** Deletes the data of all nodes, and then supervises new ones. */
   | "delete"
   | "convert"
-  /** Reads the journals of a lost cluster, or writes those of its replacement. */
+  /** Reads the journals of a lost cluster, or writes the journals of its replacement. */
   | "recover"
   | "accept-copy";
 
@@ -115,7 +115,7 @@ export class FolderClaim {
     return this.#open(this.#folder, onSynced, policy);
   }
 
-  /** For a node after which another one starts: its end closes the disk, and keeps the locks. */
+  /** A claim for a node that another node will follow: its end closes the disk, and keeps the locks. */
   lend(): NodeClaim {
     return { openDisk: this.openDisk.bind(this), [Symbol.dispose]: () => this.#closeDisks() };
   }
@@ -196,7 +196,7 @@ function nodesToLock(folder: string, request: ClaimRequest): readonly NodeId[] {
   return request.nodes;
 }
 
-/** Also for locks: a node that starts has no other file yet. */
+/** Lock files count too, because a node that starts has no other file yet. */
 function nodeOfFile(name: string): NodeId | null {
   const id = Number(/^\.?node(\d+)\./.exec(name)?.[1]);
   return isNodeId(id) ? id : null;

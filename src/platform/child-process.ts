@@ -57,7 +57,7 @@ const applicationSignals: readonly string[] = ["SIGUSR1", "SIGUSR2"];
 /** These signals are also sent to the descendants of the command. */
 const treeSignals: readonly string[] = ["SIGTERM", "SIGHUP", "SIGKILL"];
 
-/** These also reach descendants that have left the group of the command, such as the command of an inner lock. */
+/** These signals also reach descendants that have left the group of the command, such as the command of an inner lock. */
 const enforcedSignals: readonly string[] = ["SIGKILL", "SIGSTOP", "SIGCONT"];
 /** Interval at which the descendants of an ended command are looked up. */
 const pollMs = 50;

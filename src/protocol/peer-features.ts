@@ -12,8 +12,8 @@ export type PeerFeatures = {
 
 export const firstReleaseFeatures: PeerFeatures = { isFirstRelease: true, knowsTimes: false };
 
-/** Those of a node, and of a process to which no channel is open. */
+/** The features of a node, and of a process to which no channel is open. */
 export const basicFeatures: PeerFeatures = { isFirstRelease: false, knowsTimes: false };
 
-/** Those of a client of this release. */
+/** The features of a client of this release. */
 export const ownFeatures: PeerFeatures = { isFirstRelease: false, knowsTimes: true };

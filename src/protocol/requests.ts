@@ -81,7 +81,7 @@ const outcomeSchema = <Reply, Denial>(reply: Schema<Reply>, denial: Schema<Denia
   union({
     /** The entry of a write was committed, or a read was answered, at this log position. `reply` says whether the write had an effect. */
     replied: [0, { reply, index, term }],
-    /** Nothing was appended. `address` is that of the leader, if known. */
+    /** Nothing was appended. `address` is the leader's address, if known. */
     "not-leader": [1, { leader: nullable(node), address: nullable(addressText) }],
     /** The node is overloaded, or is transferring leadership. Nothing was appended; the client can retry later. */
     busy: [2, {}],

@@ -174,7 +174,7 @@ type Channel = {
   /** Channels are numbered in the order in which they began. */
   readonly order: number;
   readonly remote: Sender;
-  /** The channel ends with this key. At the responder, that of a named key is the key of the peers from which it was derived. */
+  /** The channel ends with this key. At the responder, the `roleKey` of a named key is the peer key from which it was derived. */
   readonly roleKey: RoleKey;
   /** On a server, for the channel of a client: `Address.holder`, and the last source of its datagrams with it. */
   readonly holder: string | null;

@@ -78,7 +78,8 @@ export class LevelKeeper {
       peer.level ??= level;
       return transport.sendLevelMessage(from, { kind: "response", level: supportedLevel, askedAt });
     }
-    // An answer to a later time than that of the last question was meant for an earlier process of this server.
+    // An answer with a later time than the last question was meant for an earlier process of this
+    // server.
     if (askedAt < peer.confirmedAt || askedAt > peer.askedAt) return;
     peer.level = level;
     peer.confirmedAt = askedAt as Millis;

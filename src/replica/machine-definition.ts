@@ -49,7 +49,7 @@ export type FactHost<Machine> = {
   readonly now: () => Millis;
   readonly members: () => readonly NodeId[];
   readonly voters: () => readonly NodeId[];
-  /** null unless this server leads. `clusterTime` is that of the entries of this turn. */
+  /** null unless this server leads. `clusterTime` is the time of the entries of this turn. */
   readonly leadership: () => { readonly term: Term; readonly clusterTime: Millis } | null;
   readonly configuration: () => Configuration;
   /** null while a snapshot is loaded. */
@@ -62,7 +62,7 @@ export type ServerCodec = {
   packResponses(
     responses: readonly ResponseOf<unknown>[],
     bodyBytes: number,
-    /** Those of the client. A function, because few responses depend on them. */
+    /** The features of the client. A function, because few responses depend on them. */
     features: () => PeerFeatures,
     trailer: Uint8Array | null,
   ): readonly Uint8Array[];

@@ -33,7 +33,7 @@ export const clientAddressIntervalMs = 3000;
 const limits = {
   /** A server that has sent nothing for this time may have moved. */
   silentMs: 500,
-  /** Sources per server. Further ones are ignored until one of them is silent. */
+  /** Sources per server. Further sources are ignored until a known source is silent. */
   sourcesMax: 4,
   /** Servers whose sources are remembered. The oldest is dropped. */
   serversMax: 64,

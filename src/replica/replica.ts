@@ -181,7 +181,7 @@ export type ReplicaSettings = ReplicaTransportSettings &
     readonly preVote: boolean;
     /** Default: `defaultSnapshotSettings`. */
     readonly snapshots?: Partial<SnapshotSettings>;
-    /** Size of the writes that may wait for their commit. Default: that of `requestLimits`. */
+    /** Size of the writes that may wait for their commit. Default: the value in `requestLimits`. */
     readonly pendingBytesMax?: number;
     /** The free space of the disk that a snapshot may use. Default: unlimited. */
     readonly spareDiskBytes?: () => number;
@@ -236,7 +236,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   #failure: OperatorError | null = null;
   /** Set by "prepare-stop". Datagrams are then ignored, because they could cause further writes to the journal. */
   #isStopping = false;
-  /** The server then ignores Raft, so the others treat it as one that is down: they keep no log for it, and do not slow writes. */
+  /** The server then ignores Raft, so the other servers treat it as down: they keep no log for it, and do not slow writes. */
   #isDiskFull = false;
   readonly #events: NodeEvent[] = [];
   /** Number of consecutive turns that ended with committed entries not applied. */

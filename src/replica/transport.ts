@@ -131,7 +131,7 @@ const kindsWhileRepairing: readonly DatagramKind[] = [
  */
 const chunkedMessagesMax = 4;
 
-/** These are sent in order whatever their size is, because their order matters, or their loss costs a timeout. */
+/** These kinds are sent in order whatever their size is, because their order matters, or their loss costs a timeout. */
 const orderedKinds: ReadonlySet<DatagramKind> = new Set([
   "append-request",
   "snapshot-request",

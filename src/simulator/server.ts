@@ -148,13 +148,13 @@ export class SimServer {
   overflowed = 0;
   /** The size of the store for which the server has room; null: any. */
   capacity: Capacity | null = null;
-  /** Those that it announces after its next start. */
+  /** The URLs that the server announces after its next start. */
   clientUrls: readonly string[] = [];
   isPaused = false;
   /** By how much the time of day of its machine is ahead. */
   skewMs = 0;
   readonly unixMs = (): number => this.#clock.unixMs() + this.skewMs;
-  /** That of the running process. */
+  /** The disk queue of the running process. */
   #diskQueue: DiskQueue | null = null;
   #settings: SimServerSettings;
   readonly #clock: SimClock;
@@ -212,7 +212,7 @@ export class SimServer {
     return this.#running?.kind === "repairer" ? this.#running.repairer : null;
   }
 
-  /** The server is started with other flags the next time. Its own address is one of them. */
+  /** The server is started with other flags the next time, which include its own address. */
   changeAddresses(flags: AddressFlags): void {
     this.#settings = { ...this.#settings, ...flags };
   }

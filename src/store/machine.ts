@@ -65,7 +65,7 @@ type StoreOptions = {
   readonly limitsAt?: (level: FeatureLevel) => StoreLimits;
   /** Only tests invent other levels. */
   readonly levels?: LevelTable;
-  /** Size of the compacted changes that are kept for watchers. Default: that of `watcherLimits`. */
+  /** Size of the compacted changes that are kept for watchers. Default: the value in `watcherLimits`. */
   readonly watchBytesMax?: number;
   /** Keys in a slice of a command, and in a part of a revision for a watcher. The simulator uses few. */
   readonly sliceKeys?: number | undefined;
@@ -174,7 +174,7 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
     const level = levelOfCommand(decoded, this.#levels);
     // A new client needs a session before it can delete anything.
     if (decoded.kind === "register") {
-      // The id of a session follows from that of the store.
+      // The id of a session follows from the id of the store.
       const waitsAtLevel = this.store.identity.id === noStore ? identityLevel : undefined;
       const { nonce } = decoded;
       return { session: null, sequence: 0, nonce, level, decoded, isUpkeep: true, waitsAtLevel };

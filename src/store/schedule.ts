@@ -49,7 +49,7 @@ type Schedule = Extract<TimedStep, { kind: "schedule" }>;
 export type Take = Extract<TimedStep, { kind: "take" }>;
 export type Item = { readonly key: string; readonly value: Uint8Array | null };
 export type Outcome = Omit<Extract<TimedReply, { kind: "scheduled" }>, "kind" | "revision">;
-/** The time on both scales. `cluster` is that of the clock key. */
+/** The time on both scales. `cluster` is the time of the clock key. */
 export type Now = { readonly cluster: number; readonly real: number; readonly clock: StoreClock };
 /** `stamp` is the part of the key that begins with its time. */
 export type Scheduled = {

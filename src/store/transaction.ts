@@ -110,7 +110,7 @@ class TransactionView implements QueueView {
   readonly isUnbounded: boolean;
   /** null: the key is deleted. */
   readonly writes = new Map<string, StoredValue | null>();
-  /** Those of the steps "admit". */
+  /** The writes of the steps "admit". */
   readonly admissions = new Map<string, KeyWrite>();
   /** Written keys that do not exist in the store. They are sorted when a range is first read. */
   readonly #unorderedNewKeys: string[] = [];
@@ -502,7 +502,7 @@ function satisfies(comparison: number, relation: ComparisonOperator): boolean {
   }
 }
 
-/** Lexicographic order, the same as that of keys. */
+/** Lexicographic order, as for keys. */
 function compareBytes(a: Uint8Array, b: Uint8Array): number {
   if (bytesEqual(a, b)) return 0;
   const shorter = Math.min(a.length, b.length);

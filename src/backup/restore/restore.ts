@@ -221,7 +221,7 @@ class Restore {
     return { identity, revision, hasKeys: items.length > 0 };
   }
 
-  /** The mark of the store, if it is that of a restore from this backup. Files without a store id are known by their location. */
+  /** The restore mark of the store, if a restore from this backup has set it. Files without a store id are known by their location. */
   #markOf({ restoreMark }: StoreIdentity, saved: StoreId): RestoreMark | null {
     const mark = restoreMark === null ? null : parseRestoreMark(restoreMark);
     const isSamePlace = mark?.target === shortenForMark(this.#options.target.location);
@@ -279,7 +279,8 @@ class Restore {
     const { id, unnamedUntil } = identity;
     if (isSuccessorOf(identity, loaded.store) || (id !== noStore && id === loaded.store))
       return "own";
-    // Files without a store id have only that of the cluster, which a new installation has too, at a lower revision.
+    // Files without a store id have only a cluster id. A new installation has the same cluster id,
+    // but a lower revision.
     const wasUnnamed = loaded.store === noStore && (id === noStore || unnamedUntil > 1);
     if (wasUnnamed && revision > 1 && revision >= loaded.lastRevision)
       if ((await this.#destination.source.clusterId()) === loaded.cluster) return "own";

@@ -54,7 +54,7 @@ export class BucketStorage implements Storage {
     }
   }
 
-  /** In ranges, so that a retry repeats only one of them. */
+  /** Reads the file in ranges, so that a retry repeats only one range. */
   async *read({ name, bytes }: StoredFile, attempts: Attempts): AsyncGenerator<Uint8Array> {
     const { partBytes } = this.#limits;
     for (let at = 0; at < bytes; at += partBytes) {

@@ -45,7 +45,7 @@ function addressingStyleOf(variables: Variables): AddressingStyle {
   throw new RefusedError(`${setting?.name} is not auto, path or virtual`);
 }
 
-/** A host name that begins with the name of the bucket can also be that of a server for all buckets. */
+/** A host name that begins with the name of the bucket can also name a server for all buckets. */
 function urlsAt(
   { protocol, host, hostname, pathname }: URL,
   bucket: string,

@@ -14,7 +14,7 @@ type Issued = { readonly keys: Keys; readonly expiresAtMs: number };
 const credentialLimits = {
   /** Keys are renewed this long before they expire, or after half of their time if that is later. */
   renewBeforeMs: 5 * 60_000,
-  /** After a failed renewal, keys that are still valid are used for this time before the next one. */
+  /** After a failed renewal, keys that are still valid are used for this time before the next renewal. */
   retryMs: 10_000,
   commandMs: 60_000,
 } as const;

@@ -57,7 +57,7 @@ export class BucketRequests {
   readonly bucket: Bucket;
   readonly #credentials: Credentials;
   readonly #limits: S3Limits;
-  /** That of the bucket. It becomes `hostedUrl` when the server asks for that. */
+  /** The URL of the bucket. It becomes `hostedUrl` when the server asks for that form. */
   #url: string;
 
   constructor(bucket: Bucket, credentials: Credentials, limits: S3Limits) {

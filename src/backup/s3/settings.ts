@@ -41,7 +41,7 @@ function hasTwoAccounts(variables: Variables): boolean {
   return hasCredentials(variables, "S3_") && hasCredentials(variables, "AWS_") && !isSame;
 }
 
-/** null: Amazon. Throws if the variables show that the credentials are those of another server. */
+/** null: Amazon. Throws if the variables show that the credentials belong to another server. */
 export function findEndpoint(variables: Variables): URL | null {
   const own = firstSetting(variables, "S3_ENDPOINT");
   const aws = firstSetting(variables, ...awsEndpointNames);

@@ -88,7 +88,7 @@ export async function findOwnFiles(
   return { owner: { id, parent: null, isUpgraded: true }, catalog: unnamed };
 }
 
-/** Throws `OtherStoreError` unless the history of the store continues that of the files. */
+/** Throws `OtherStoreError` unless the store's history continues the history in the files. */
 export async function checkContinues(candidate: Candidate, catalog: Catalog): Promise<void> {
   const { source, target } = candidate;
   const { newest, owner } = catalog;
@@ -120,7 +120,7 @@ async function compareKeys(
   const { source, target, identity } = candidate;
   const operation = { ...listAllKeys, limit: 1, revision: newest.to };
   const page = await source.read(operation, "listed");
-  // A store that has always had an id is most likely another one.
+  // A store that has always had an id has most likely not written files without an id.
   const wasUnnamed = identity.id === noStore || identity.unnamedUntil > 1;
   const revision = page === null ? noRevision : newest.to;
   const saved = { hasKeys: false, isComplete: catalog.spans().at(-1)?.to === newest.to };

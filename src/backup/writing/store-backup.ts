@@ -109,7 +109,7 @@ export class StoreBackup {
   readonly #store: Pick<Candidate, "identity" | "cluster">;
   readonly #files: KnownFiles;
   #owner: FileOwner;
-  /** The last revision that is fetched, and the last one in a file of changes. */
+  /** The last revision that is fetched, and the last revision that a file of changes has. */
   #fetched: Revision;
   #stored: Revision;
   /** All changes before this time are fetched. */
@@ -119,7 +119,7 @@ export class StoreBackup {
   #leadMs = 0;
   #wasMarked = false;
   readonly #accessReader: AccessReader;
-  /** As last listed or written, and the content of one of them. */
+  /** The files of users and named keys, as last listed or written, and the content of one such file. */
   #accessFiles: readonly BackupFile[];
   #savedAccess: { readonly name: string; readonly access: SavedAccess } | null = null;
   /** The other stores on the target, as last listed. */
@@ -263,7 +263,7 @@ export class StoreBackup {
     this.#fetchedAtMs = askedAtMs;
   }
 
-  /** The first of these revisions, up to the size of a file. None if they are compacted. */
+  /** Reads the changes of these revisions, up to the size of a file. Returns no page if the revisions are compacted. */
   async #readPages(
     revisions: { readonly from: Revision; readonly to: Revision },
     times: PageTimes,
@@ -333,7 +333,8 @@ export class StoreBackup {
       newest !== undefined && newest.name === backupFileName({ ...newest, owner: this.#owner });
     const saved = isOwn ? await this.#readAccess(target, newest) : undefined;
     const bytes = savedAccessSchema.encode(access);
-    // Otherwise it would take turns with a second backup that can read more.
+    // A backup without an operator's key must not replace the file of a second backup that can read
+    // more.
     const knowsLess =
       !isFirst && !access.isComplete && saved?.isAuthEnabled === access.isAuthEnabled;
     if (knowsLess || (saved !== undefined && bytesEqual(savedAccessSchema.encode(saved), bytes)))

@@ -23,7 +23,7 @@ import { duplicateSignalMs } from "../signals.ts";
 export async function runNode(config: NodeConfig, colors: Colors): Promise<ExitCode> {
   const log = createLogger(config.logLevel);
   let gateways: readonly GatewayProcess[] = [];
-  /** Those of the gateways of `cluster up`. */
+  /** The problems of the gateways of `cluster up`. */
   let sharedProblems: readonly string[] = [];
   let stoppingSince: number | null = null;
   // The gateways finish their open calls first, while the node still votes and leads. A second signal ends that wait.

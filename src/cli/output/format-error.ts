@@ -130,7 +130,7 @@ export const withClusterFlags = (text: string, target: TargetFlags): string =>
 /** The flags of the failed command that a suggested one gets. The first row that matches counts. */
 const inheritedFlags = [
   [/^client\b|^cluster (restore|status|doctor)\b/, ["data", ...targetFlagNames]],
-  // These need the key of an operator.
+  // These commands need the key of an operator.
   [/^cluster (key|upgrade)\b/, ["data", "nodes", "cluster-id"]],
   [/^cluster\b/, ["data"]],
 ] as const;

@@ -73,7 +73,7 @@ export class Output {
     format: Format;
     isTerminal: boolean;
     colors: Colors;
-    /** Those of the command. */
+    /** The output aliases of the command. */
     aliases?: readonly OutputAlias[];
   }) {
     const { format, aliases = [] } = options;
@@ -185,7 +185,7 @@ export const noColors = createColors((_, text) => text);
 /** What `ansiColors` writes. */
 const colorCodes = new RegExp(`(${"\x1b"}\\[(?:1|2|22|31|32|33|35|36|39)m)`);
 
-/** Escapes all control characters but those of our colours. Commands escape users' text themselves; this catches what one has missed. */
+/** Escapes all control characters except our colour codes. Commands escape users' text themselves; this function catches what a command has missed. */
 export const toPrintable = (text: string, colors: Colors): string =>
   colors === noColors
     ? escapeTerminalControls(text)

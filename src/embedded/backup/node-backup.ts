@@ -56,7 +56,7 @@ export class LagAlarm {
     this.#coveredUntil = startedAt;
   }
 
-  /** Returns true if the backup has become late. `ageMs` is that of the node's report, if any. */
+  /** Returns true if the backup has become late. `ageMs` is the age of the backup that the node reports, if any. */
   update(now: number, ageMs: number = Number.POSITIVE_INFINITY): boolean {
     const wasLate = this.#isLate;
     this.#coveredUntil = Math.max(this.#coveredUntil, now - ageMs);

@@ -55,7 +55,7 @@ type Context = {
 };
 
 type StoreState =
-  /** It has the data of the backup, or the target has none. */
+  /** The store has the data of the backup, or the target has no backup. */
   | { readonly kind: "ready" }
   | { readonly kind: "unknown"; readonly reason: string }
   /** Another store without keys. `isUsed`: it has had some. */
@@ -161,7 +161,7 @@ class Examiner {
     return { kind: "empty", source: lastSuccessor(saved, target.location)?.owner.id, isUsed };
   }
 
-  /** An instance that has its data starts before the others. It can be behind the backup then. */
+  /** An instance that has its data may start before the other instances, although its store can be behind the backup. */
   async #isReadyWithoutLeader(status: NodeStatus | null): Promise<boolean> {
     const identity = status?.identity ?? noIdentity;
     const revision = status?.revision ?? 0;
@@ -173,7 +173,7 @@ class Examiner {
     });
     if (saved === null) return false;
     if (saved.length === 0) return this.#withoutBackup(identity, isUsed).kind === "ready";
-    // Files of a store that has got its id by an upgrade have none.
+    // If the store has got its id by an upgrade, its earlier files have no id.
     const ids = [identity.id, ...(identity.unnamedUntil > 1 ? [noStore] : [])];
     const isSaved = saved.some(({ owner }) => ids.includes(owner.id));
     return isUsed && isSaved && findReplacement(identity, revision, saved) === undefined;

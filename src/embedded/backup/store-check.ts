@@ -28,7 +28,7 @@ export async function findLack(
   return `the folder has store ${store}, and the backup has continued with ${formatCatalog(later)}`;
 }
 
-/** The store that a later restore has made in place of this one, as when an old disk returns. */
+/** The store that a later restore has made in place of the store `identity`, as when an old disk returns. */
 export function findReplacement(
   identity: StoreIdentity,
   revision: number,

@@ -76,7 +76,7 @@ export type Holder = {
 /** "unshared": the executable has the folder, or a release that accepts no guests. */
 type NoHolder = { readonly kind: "free" | "unshared" };
 
-/** A holder that accepts no guests closes each connection. One that ends does so once. */
+/** A process that accepts no guests closes every connection. A process that is ending closes only one, so a guest tries again. */
 const attemptsMax = 3;
 
 /** Waits for the holder's `hello`, also while that process is suspended. After `signal`, the folder counts as free. */
@@ -107,7 +107,7 @@ async function connectWhenReady(place: Place, signal: AbortSignal) {
   return "free";
 }
 
-/** Also under the fake timers of a test runner. */
+/** Waits in real time, also under the fake timers of a test runner. */
 export const pause = (ms: number): Promise<void> =>
   new Promise((resolve) => systemClock.scheduleAt(addMs(systemClock.now(), ms), resolve));
 

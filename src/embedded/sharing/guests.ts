@@ -7,7 +7,7 @@ import type { NodeNetwork } from "../thread-network.ts";
 import { Frames } from "./frames.ts";
 import { type Place, receiveGuest } from "./greeting.ts";
 
-/** Of a guest, beside that of the node. "unknown": the guest has not entered yet. */
+/** The release of a guest, compared with the node's release. "unknown": the guest has not entered yet. */
 type Release = "current" | "earlier" | "unknown";
 
 /** The node, once it serves. */

@@ -220,7 +220,7 @@ export class SharedNode implements RunningNode {
     }
   }
 
-  /** Throws if the clients cannot use this node as the options say, or as they have used the last one. */
+  /** Throws if the clients cannot use this node as the options say, or as they have used the previous node. */
   #adopt(role: Role): void {
     const { data } = this.#settings;
     if (this.#access !== null && this.#access.cluster !== role.access.cluster)

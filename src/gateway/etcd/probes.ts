@@ -111,7 +111,7 @@ async function checkHealth(services: ProbedServices, query: URLSearchParams): Pr
   return reason === "" ? { status: 200, body, type } : { status: 503, body: `${body}\n`, type };
 }
 
-/** Returns "" if there is none. */
+/** Returns "" if there is no problem. */
 async function findHealthProblem(
   services: ProbedServices,
   query: URLSearchParams,

@@ -56,7 +56,7 @@ export class EtcdServer {
   readonly #calls = new OpenCalls();
   /** null: HTTP/1.1, or nothing has arrived yet. */
   readonly #sockets = new Map<net.Socket, Http2Connection | null>();
-  /** Those over HTTP/1.1 that are not sent completely, and their sockets. */
+  /** The responses over HTTP/1.1 that are not sent completely, and their sockets. */
   readonly #responses = new Map<http.ServerResponse, net.Socket>();
   readonly #stopped = Promise.withResolvers<void>();
   #isStopping = false;

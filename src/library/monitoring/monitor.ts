@@ -60,7 +60,7 @@ export class Monitor {
     return reportHealth(await this.#wait(this.#observe(options), options), check);
   }
 
-  /** Each instance of an application reports only its own node: it is ready while a minority of the others is down. */
+  /** Each instance of an application reports only its own node, so it stays ready while a minority of the nodes is down. */
   async #observe({
     timeoutMs = this.#calls.timeoutMs,
   }: CallOptions): Promise<readonly FeedMessage[]> {

@@ -34,7 +34,7 @@ export class ExpiredReads {
     const name = JSON.stringify(range);
     if ((this.#checkedIn.get(name) ?? run) !== run) return null;
     const listed = await calls.list(range, { ...options(), limit, keysOnly: true });
-    // Otherwise the next run may have its revision already.
+    // If this run has ended, the next run may have chosen its revision already.
     if (!run.hasEnded) this.#checkedIn.set(name, run);
     const present = new Map(listed.map((item) => [item.key, item]));
     const expired = expiring.find(({ key, revision, expiresAt }) => {

@@ -19,7 +19,7 @@ export type Host = {
   /** The calls in the namespace, and those for the whole store. */
   readonly boat: PublicCalls;
   readonly root: PublicCalls;
-  /** A host whose calls stay with the store of the first reply. In another one, they fail with the code "replaced". */
+  /** A host whose calls stay with the store of the first reply. In another store, they fail with the code "replaced". */
   readonly inOneStore: (pin: StorePin) => Host;
   /** See `Client.onStoreReplaced`. */
   readonly onStoreReplaced: (listener: () => void) => () => void;
@@ -38,7 +38,7 @@ export type Host = {
   readonly closed: AbortSignal;
   /** The host and the process, as locks and jobs name their holder. */
   readonly holder: string;
-  /** Prefixes of the keys of the whole store that the key of the client may write; none while that is unknown. */
+  /** Prefixes of the keys of the whole store that the client may write; empty while they are unknown. */
   readonly writablePrefixes: () => Promise<readonly string[]>;
   /** Whether the cluster has the feature, as far as the client knows. */
   readonly supports: (feature: Feature) => boolean;

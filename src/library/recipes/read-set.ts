@@ -13,7 +13,7 @@ type ReadRange = {
   readonly entries: readonly Entry[];
 };
 
-/** @internal Those that every feature level accepts. One more is the "and" of all. */
+/** @internal The number of conditions that every feature level accepts. The "and" around them counts as one more. */
 export const conditionsMax = firstLevelLimits.compareNodesMax - 1;
 
 /** The search for a changed key sends this many reads at a time. */
@@ -80,7 +80,7 @@ export class ReadSet {
     return conditions;
   }
 
-  /** Reads all again, until a key differs. Returns it with the prefix of the namespace; null if none does. */
+  /** Repeats all reads until a key differs. Returns that key with the prefix of the namespace; null if no key differs. */
   async findChange(
     { boat, root, prefix }: Host,
     options: () => CallOptions,

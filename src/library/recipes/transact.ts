@@ -70,7 +70,7 @@ const failsAfter = { losses: 100, ms: 10_000 };
 const conflictWarningMs = 60_000;
 /** By the `closed` of a client: when it has last warned of conflicts. */
 const conflictWarnings = new WeakMap<AbortSignal, number>();
-/** A function that hangs keeps the others waiting for this time, or for two timeouts of the client if that is longer. */
+/** A function that hangs keeps other transactions waiting for this time, or for two timeouts of the client if that is longer. */
 const turnMsMax = 10_000;
 /** A read that fails at the deadline tells why the cluster does not answer. So a function is abandoned only this much later. */
 const graceMs = 20;
@@ -164,7 +164,8 @@ class Runs<T> {
         await this.#report(conflict.key);
       }
     } catch (error) {
-      // If the cluster does not answer, the others would wait for one timeout after the other.
+      // If the cluster does not answer, the waiting transactions would time out one after the
+      // other.
       if (error instanceof TimeoutError && this.#options.timeoutMs === undefined)
         this.#turn?.end(true);
       throw error;
@@ -331,7 +332,7 @@ class Runs<T> {
     this.#obstacle = describeConflict(key);
     const { onConflict } = this.#parts;
     if (onConflict === undefined) return this.#limitConflicts(this.#obstacle);
-    // Its pause must not keep the others waiting.
+    // The pause of this transaction must not keep other transactions waiting.
     this.#endTurn();
     const error = new BoatError(this.#obstacle, { code: "conflict", applied: "no" });
     await onConflict({ key, count: this.#conflicts, error });

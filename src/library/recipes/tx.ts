@@ -52,14 +52,14 @@ export type TxContext = {
   readonly reservedSteps: number;
 };
 
-/** @internal Names for turns begin with one of these. */
+/** @internal The name of a turn begins with one of these prefixes. */
 export const turnKinds = { key: "key ", range: "range " } as const;
 
 /** Of one run. They apply also if it only reads, and so has no commit. */
 const readLimits = { reads: 100_000, cancels: 10_000, keyLength: 32 << 20 } as const;
 /** Further calls of `get` let the caller's loop end first, which may exceed the limit. */
 const eagerReadsMax = 1000;
-/** Each read is a comparison of the commit. One more is the "and" of all. */
+/** Each read is a comparison of the commit. The "and" around them counts as one more. */
 const comparedReadsMax = storeLimits.compareNodesMax - 1;
 
 const tooLargeError = (limit: string, call: string): BoatError =>

@@ -30,7 +30,7 @@ async function readNamedKeys(
   read: Read,
   { prefix, from }: { readonly prefix: string; readonly from: string },
 ) {
-  // The nodes list the names after a given one. Those of keys have only characters below "~".
+  // The nodes list the names after a given name. Names of keys have only characters below "~".
   const before =
     prefix === ""
       ? ""

@@ -56,7 +56,7 @@ export class LiveCluster implements ClusterSource {
   /** For links to this page; null: a visitor needs a key. */
   readonly #linkKey: string | null;
   readonly #onUpdate: () => void;
-  /** The time of the server minus that of this page. Messages that were delayed least count. */
+  /** The server's time minus the time of this page, from the messages that were delayed least. */
   #clockOffsetMs = Number.NEGATIVE_INFINITY;
   /** Links that were cut through this page. */
   readonly #cuts: { readonly at: number; readonly links: ReadonlySet<string> }[] = [];
@@ -88,7 +88,7 @@ export class LiveCluster implements ClusterSource {
     const status = statusOf(message);
     const id = (status?.role === "leader" ? status.identity?.id : null) ?? noStore;
     this.#storeId ||= id;
-    // The revisions in all views, and in the recording, are those of the earlier store.
+    // The revisions in all views, and in the recording, belong to the earlier store.
     if (id !== noStore && id !== this.#storeId) location.reload();
   }
 

@@ -17,7 +17,7 @@ import type { SocketEvents, UdpSocket } from "../udp-socket.ts";
 
 /** Port 0 selects any free port. */
 export async function openUdpSocket(listen: Address, events: SocketEvents): Promise<UdpSocket> {
-  // The family of a name is that of its address.
+  // A host name has the family of its address.
   const local = (await resolveAddress({ ...listen, host: hostToBind(listen.host) })) ?? listen;
   const isIpv6 = local.host.includes(":");
   const socket = createSocket({ type: isIpv6 ? "udp6" : "udp4", lookup: lookupName });

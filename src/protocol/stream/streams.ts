@@ -31,7 +31,7 @@ export const streamBudgets = {
 
 export type StreamHost<Channel> = {
   readonly sizes: DatagramSizes;
-  /** Default: that of `streamBudgets`. */
+  /** Default: the value in `streamBudgets`. */
   readonly clientBytesMax?: number | undefined;
   /** `packet` is valid only during the call. */
   readonly sendPacket: (
@@ -145,7 +145,7 @@ export class Streams<Channel> {
   ): boolean {
     const { kind, body, at } = message;
     const { group, sender } = stream;
-    // Clients that read slowly must not stop the small responses and events of the others.
+    // Clients that read slowly must not stop the small responses and events of other clients.
     const isShared = group === "client" && sender.heldBytes + body.length > smallBatchBytes;
     const isFull =
       body.length > streamLimits.messageBytesMax ||
@@ -188,7 +188,7 @@ export class Streams<Channel> {
     return hasRoom();
   }
 
-  /** Before the process ends. Otherwise the senders would keep their last messages, and probe. */
+  /** Call this before the process ends, or the senders keep their last messages and probe. */
   hurryAcks(now: Millis): void {
     for (const stream of this.#waiting) {
       stream.receiver.hurry(now);

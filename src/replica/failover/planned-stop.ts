@@ -67,7 +67,7 @@ export class PlannedStop {
     if (target !== null) step(state, now, { kind: "transfer-leadership", target });
   }
 
-  /** Whether the others need this server no longer, or there is no leader to wait for. */
+  /** Whether the other servers need this server no longer, or there is no leader to wait for. */
   get hasHandedOver(): boolean {
     const { state } = this.#options;
     const { role, membership, settings } = state;

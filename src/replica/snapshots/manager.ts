@@ -80,7 +80,7 @@ type SnapshotManagerOptions = {
   readonly recovered: SnapshotFile | null;
   /** Size of the log entries after the snapshot. */
   readonly bytesAfterSnapshot: number;
-  /** The state machine was replaced by that of a received snapshot. */
+  /** The state machine was replaced by the state of a received snapshot. */
   readonly onInstalled: (upTo: LogIndex) => void;
   /** The file of an installed snapshot cannot be loaded. */
   readonly onUnreadable: (file: string, failure: SnapshotLoadFailure) => void;
@@ -467,7 +467,7 @@ export class SnapshotManager {
     backlog.measure(journal.bytesWritten, this.#work);
   }
 
-  /** Lowers `compactIndex` for the followers that are worth waiting for. The others start again with a newer snapshot. */
+  /** Lowers `compactIndex` for the followers that are worth waiting for. Other followers start again with a newer snapshot. */
   #holdForFollowers(compactIndex: LogIndex, last: LogIndex): LogIndex {
     const { role, log } = this.#options.state;
     const { backlog, senders } = this;

@@ -30,7 +30,7 @@ export const clockLimits = {
   /** Requests wait this long for a further answer if the clocks differ by more than `skewMsMax`. */
   waitMsMax: 500,
   skewMsMax: 1000,
-  /** Later times of day (from the year 4199 on) count as this one, so that every deadline has 48 bits. */
+  /** Later times of day (from the year 4199 on) count as this time, so that every deadline has 48 bits. */
   unixMsMax: 2 ** 46,
 } as const;
 
@@ -74,7 +74,7 @@ export function timeOfDayFact(
     );
     for (const [id, { message, at }] of heard) {
       if (own === null || message.wantsAnswer || message.askedAt < oldest) continue;
-      // Otherwise the answer was meant for an earlier process of this server.
+      // An answer with a later time was meant for an earlier process of this server.
       if (message.askedAt > at) continue;
       const ahead = message.unixMs - own.offset;
       // Both clocks were rounded down.

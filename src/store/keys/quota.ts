@@ -45,7 +45,7 @@ export type SizedKeys = {
   quota: Capacity | null;
   /** The size above which the reserve was last used: the quota, or more if that was lowered below the store. null: never. */
   reserveBase: number | null;
-  /** That of the author of the command. It is set for each command. */
+  /** The quota of the command's author. It is set for each command. */
   keyQuota: KeyQuota | null;
 };
 

@@ -171,7 +171,7 @@ export function expireLeases(
   return { kind: "expired", leases: leases.sort((a, b) => a - b), keys: deleted.length };
 }
 
-/** Ends a lease after the deletion of its keys, unless it has ended with the last one. */
+/** Ends a lease after the deletion of its keys, unless it has ended with its last key. */
 function removeWhenEmpty({ leases, slices }: Keyspace, id: LeaseId): void {
   slices.add(1, () => {
     const lease = leases.byId.get(id);

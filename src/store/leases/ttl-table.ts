@@ -68,7 +68,7 @@ export class TtlTable {
   readonly #blocks: Block[] = [];
   #heldRows = 0;
   #firstDeadline = Number.POSITIVE_INFINITY;
-  /** The result of `#seek`: the position of a block, and that of a row in it. */
+  /** The result of `#seek`: the position of a block, and the position of a row in that block. */
   #blockAt = 0;
   #rowAt = 0;
 
@@ -243,7 +243,7 @@ export class TtlTable {
     const last = blocks.at(-1);
     this.#blockAt = Math.max(0, blocks.length - 1);
     this.#rowAt = last?.count ?? 0;
-    // Ids mostly ascend, so a new one is found at once.
+    // Ids mostly ascend, so the place of a new id is found at once.
     if (last === undefined || isLess(last.rows, last.count - 1, lease, hash)) return false;
     let low = 0;
     for (let high = blocks.length - 1, middle = high - 1; low < high; middle = (low + high) >>> 1) {

@@ -157,7 +157,7 @@ export type Operation =
   | { readonly kind: "access"; readonly change: AccessChange }
   | { readonly kind: "access-read"; readonly query: AccessQuery }
   | { readonly kind: "noop" }
-  /** Deletes the versions that only earlier revisions than this one show. */
+  /** Deletes the versions that only revisions before `revision` show. */
   | { readonly kind: "compact"; readonly revision: Revision }
   /**
    * Raises the revision of the store to at least `revision`, and the ids of later leases above it. No key changes.
@@ -171,7 +171,7 @@ export type Operation =
   | { readonly kind: "lease-revoke"; readonly lease: LeaseId }
   /** Restarts the TTL of the lease. */
   | { readonly kind: "lease-keep-alive"; readonly lease: LeaseId }
-  /** Restarts the TTLs of those of the leases that exist. The ids can have any order. */
+  /** Restarts the TTL of each listed lease that exists. The ids can have any order. */
   | { readonly kind: "leases-keep-alive"; readonly leases: readonly LeaseId[] }
   /** Lists the keys of a lease that are greater than `after`. */
   | { readonly kind: "lease-keys"; readonly lease: LeaseId; readonly after: string }
@@ -442,7 +442,7 @@ export type HistoryItem = KeyVersion & { readonly author?: string | undefined };
  */
 export type Reply =
   | { readonly kind: "registered"; readonly session: SessionId }
-  /** `lease` is that of the key, 0: none. */
+  /** `lease` is the lease of the key; 0: none. */
   | { readonly kind: "written"; readonly revision: Revision; readonly lease: LeaseId }
   | { readonly kind: "deleted"; readonly revision: Revision }
   | { readonly kind: "range-deleted"; readonly revision: Revision; readonly keys: number }
@@ -463,7 +463,7 @@ export type Reply =
       readonly items: readonly KeyVersion[];
       readonly continueAfter: string | null;
     }
-  /** The number of keys in one page, which continues like that of a list. */
+  /** The number of keys in one page. The next page begins as in a list. */
   | {
       readonly kind: "counted";
       readonly revision: Revision;
@@ -512,7 +512,7 @@ export type Reply =
   /** A lease with the requested id exists. Nothing was changed. */
   | { readonly kind: "lease-exists"; readonly lease: LeaseId }
   | { readonly kind: "lease-renewed"; readonly lease: LeaseId; readonly ttlMs: number }
-  /** All leases were renewed, except those in `unknown`, which do not exist or have ended. `ttlsMs`: of the others, in order. */
+  /** All leases were renewed, except those in `unknown`, which do not exist or have ended. `ttlsMs`: the TTLs of the renewed leases, in order. */
   | {
       readonly kind: "leases-renewed";
       readonly unknown: readonly LeaseId[];

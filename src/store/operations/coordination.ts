@@ -1,4 +1,4 @@
-/** The writes that must go on while a leader slows the others: those of locks, elections, leases and running jobs. */
+/** The writes that must go on while a leader slows other writes: for locks, elections, leases and running jobs. */
 
 import { canChangeStore, type Operation } from "./command.ts";
 import { isRunningKey } from "./queue-keys.ts";

@@ -250,7 +250,8 @@ export const operationSchema: Schema<Operation> = union({
   (decoded) => {
     if (decoded.kind === "schedule-3" || decoded.kind === "take-3") {
       const step = withoutNulls(decoded, decoded.kind === "take-3" ? "take" : "schedule");
-      // Otherwise a command of level 2 would have bytes that its releases cannot decode.
+      // Without this check, a command of level 2 could have bytes that releases of level 2 cannot
+      // decode.
       return hasThirdLevelField(step) && validateOperation(step) === null ? step : undefined;
     }
     const operation: Operation =

@@ -14,7 +14,7 @@ import { integer, nullable, revision, struct, text, uint } from "../../protocol/
 export type StoreIdentity = {
   /** Random. `noStore` below feature level 3, and for a moment after the level was raised. */
   readonly id: StoreId;
-  /** The store from which this one was restored or recovered; `noStore` if there is none, or if that one had no id. */
+  /** The store from which this store was restored or recovered; `noStore` if there is none, or if that store had no id. */
   readonly parent: StoreId;
   /**
    * The revisions up to this one were given out before the store had an id: 1 in a new cluster, more after an upgrade. 0 after a

@@ -114,7 +114,7 @@ export function queueKeysOf(name: string): QueueKeys {
   return keys as QueueKeys;
 }
 
-/** The first key after those of the queue: ";" follows the ":" of `nameEnd`. */
+/** The first key after the keys of the queue: ";" follows the ":" of `nameEnd`. */
 export const keyAfterQueue = (name: string): string => `${queuesPrefix}${name}/;`;
 
 // Which queue a key belongs to
@@ -282,7 +282,7 @@ export const waitingKey = (
   part: "later" | "ready",
 ): string => waitingPrefix(keys, position) + formatWaiting(position, part);
 
-/** Returns null if the key is not that of a waiting or delayed job. */
+/** Returns null unless the key belongs to a waiting or delayed job. */
 export function parseWaiting(keys: QueueKeys, key: string): JobPosition | null {
   if (key.startsWith(keys.waiting)) return { stamp: key.slice(keys.waiting.length) };
   const prefix = key.startsWith(keys.grouped) ? keys.grouped : keys.ranked;
@@ -391,7 +391,7 @@ export type KeyTimes = {
   readonly head: string;
   readonly due: string;
   readonly middle: string;
-  /** "" unless the key is that of a running job with a label. */
+  /** "" unless the key belongs to a running job with a label. */
   readonly earlierDue: string;
   readonly tail: string;
 };

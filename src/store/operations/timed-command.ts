@@ -49,12 +49,12 @@ export type TimedStep =
       readonly into: string;
       readonly delayMs: number;
       readonly limit: number;
-      /** Level 3: also takes the ranked keys with this prefix. Those below `prefix` have `plainRank`. */
+      /** Level 3: also takes the ranked keys with this prefix. The keys below `prefix` have `plainRank`. */
       readonly ranked?: string | undefined;
-      /** Level 3: a key keeps its label. If it has none, it gets this one, unless that is "". */
+      /** Level 3: a key keeps its label. A key without a label gets `label`, unless that is "". */
       readonly label?: string | undefined;
       readonly time?: TimeScale | undefined;
-      /** Level 4, for the waiting jobs of a queue: also takes those of its groups. Only then can the reply have `blockedBy` and `rateRoom`. */
+      /** Level 4, for the waiting jobs of a queue: also takes the jobs of its groups. Only then can the reply have `blockedBy` and `rateRoom`. */
       readonly withGroups?: true | undefined;
       /** With `withGroups`: at most so many jobs start in this window, by all steps that name it. */
       readonly rateJobs?: number | undefined;
@@ -75,7 +75,7 @@ export type TimedStep =
 export const admitModes = ["count", "look", "refund"] as const;
 export type AdmitMode = (typeof admitModes)[number];
 
-/** Why jobs that are due do not start. "running": the limit of the queue, or those of their groups. */
+/** Why jobs that are due do not start. "running": the limit of the queue, or the limits of the jobs' groups. */
 export type Blocker = "pause" | "rate" | "running";
 
 export type TimedReply =

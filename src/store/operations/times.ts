@@ -13,7 +13,7 @@ export function withoutTimes<Item extends KeyTimes>(item: Item): Item {
   return rest as Item;
 }
 
-/** Few keys expire. The others keep their shape. */
+/** Few keys expire. An item without an expiry keeps its object shape. */
 export const withExpiry = <Item extends object>(
   item: Item,
   expiresAt: number | undefined,

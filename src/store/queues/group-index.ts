@@ -31,7 +31,7 @@ import type { WritableView } from "../schedule.ts";
 export type QueueView = WritableView & {
   /** What the quota had left before the transaction; negative if the reserve is in use. */
   readonly roomBytes: number;
-  /** The number of keys with the prefix. It passes none of them. */
+  /** The number of keys with the prefix, found without visiting them. */
   countBelow(prefix: string): number;
   /** The same before the transaction. */
   countCommitted(prefix: string): number;
@@ -131,7 +131,7 @@ export class GroupIndex {
       this.#deleteIfPresent(key);
   }
 
-  /** `changed`: keys of this queue. `newTurns`: those of the groups that have started a job. */
+  /** `changed`: keys of this queue. `newTurns`: the turns of the groups that have started a job. */
   onJobsChanged(changed: readonly string[], newTurns?: ReadonlyMap<string, number>): void {
     const view = this.#view;
     const { keys } = this;

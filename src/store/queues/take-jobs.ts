@@ -105,7 +105,7 @@ function takeWithinLimits({ view, queue, admit }: QueueTake, step: Take, now: No
   return { ...outcome, nextMs: waitMs, blockedBy: "rate" };
 }
 
-/** The steps that look at the rate of the queue, and at that of the worker. */
+/** The steps that look at the rate limit of the queue, and at the worker's rate limit. */
 function windowsOf({ keys, limits }: GroupIndex, { rateJobs, rateWindowMs }: Take): Admit[] {
   const look = { kind: "admit", cost: 1, mode: "look" } as const;
   const windows: Admit[] = [];
@@ -191,7 +191,7 @@ function* keysBelow(view: QueueView, prefix: string): Generator<string, undefine
   }
 }
 
-/** A job, and the turns after its start. The last one is that of its group. */
+/** A job, and the turns after its start. The last turn belongs to the job's group. */
 type Start = { readonly key: string; readonly value: Uint8Array; readonly turns: LastTurns } & (
   | { readonly kind: "plain"; readonly entry: Scheduled }
   | { readonly kind: "grouped"; readonly job: ReadyJob }
@@ -253,7 +253,7 @@ function* openGroups(
   return undefined;
 }
 
-/** The jobs in the order of their start. A group that starts one goes behind the others of its rank. */
+/** The jobs in the order of their start. A group that starts a job goes behind the other groups of its rank. */
 function* inTurns(
   index: GroupIndex,
   plainJobs: Iterator<Scheduled, undefined>,

@@ -145,7 +145,7 @@ export class WatcherScans {
     this.#log.releaseBefore(first === null ? null : minRevision(first, this.#head));
   }
 
-  /** Continues both scans for one turn. Returns whether one of them has work left. */
+  /** Continues both scans for one turn. Returns whether a scan has work left. */
   advance(): boolean {
     const end = nextRevision(this.#log.table.revision);
     if (this.#head < end) this.#head = this.#scan(this.#current, this.#head, end);

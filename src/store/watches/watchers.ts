@@ -47,7 +47,7 @@ import { decodeWatchFilters, type FilterList } from "./filter-list.ts";
 import { Watcher } from "./watcher.ts";
 import { WatcherScans } from "./watcher-scans.ts";
 
-/** `count`: revisions of the watcher's queue. `isFull`: the batch ended at its own limit, not at that of the watcher. */
+/** `count`: revisions of the watcher's queue. `isFull`: the batch ended at its own limit, not at the watcher's limit. */
 type Batch = { events: KeyVersion[]; bytes: number; count: number; isFull: boolean };
 
 type Host = ServiceHost<{ readonly store: Store; readonly access: StoreAccess }>;
@@ -158,7 +158,7 @@ export class WatcherGroup implements MachineService {
     if (now >= this.#checkAt) this.#checkAll(now, scans);
     const hasScanLeft = scans.advance();
     this.#used = { changes: 0, bytes: 0, batches: 0 };
-    // A watcher that is added again is visited again, after the others.
+    // A watcher that is added again is visited again, after the other watchers.
     for (const watcher of this.#due) {
       if (this.#isLimitReached()) break;
       this.#due.delete(watcher);
@@ -170,7 +170,7 @@ export class WatcherGroup implements MachineService {
   nextDeadline(): Millis {
     if (this.#scans === null) return noDeadline;
     const now = this.#host.now();
-    // The next turn begins at once, which shows how long this one took.
+    // The next turn begins at once, which shows how long this turn took.
     if (this.#limitReachedAt !== null) return now;
     return this.#resumeAt > now ? this.#resumeAt : this.#checkAt;
   }
@@ -223,7 +223,7 @@ export class WatcherGroup implements MachineService {
     );
   }
 
-  /** Otherwise the watcher is removed. If the server cannot tell, the client's next request creates it again. */
+  /** A watcher that may not read is removed. If the server cannot tell, the client's next request creates it again. */
   #mayRead(watcher: Watcher, filters: Iterable<KeyFilter>): boolean {
     const { caller, id, address } = watcher;
     if (!isRestricted(caller)) return true;
@@ -283,7 +283,7 @@ export class WatcherGroup implements MachineService {
       this.#end(watcher, "compacted", nextRevision(watcher.unsent(0)!));
       return false;
     }
-    // The client answers each part, which is the occasion for the next one.
+    // The client answers each part, and the answer causes the next part.
     const isInParts = batch === "large" && !route.features.isFirstRelease;
     if (isInParts && clients.pendingBytesTo(watcher.address) < watcherLimits.windowBytesMax) {
       this.#sendPart(now, scans, watcher);

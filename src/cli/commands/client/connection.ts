@@ -40,7 +40,7 @@ export type CommandConnection = {
 export type ClientContext = {
   readonly connect: (flags: TargetFlags) => Promise<CommandConnection>;
   readonly queryStatus: QueryStatus;
-  /** At the prompt: those of the connection that all lines share. */
+  /** At the prompt: the members of the connection that all lines share. */
   readonly members?: CommandConnection["members"];
   /** null if commands are read from standard input. */
   readonly stdin: (() => AsyncIterable<Uint8Array>) | null;

@@ -237,7 +237,7 @@ function formatPrefix(prefix: string): string {
   return isAmbiguous ? formatSexp(keyToSexp(prefix)) : formatKey(prefix);
 }
 
-/** That of a user or a role can have any characters. */
+/** The name of a user or a role can have any characters. */
 const formatName = (name: string): string => formatKey(toBinaryString(encodeUtf8(name)));
 
 const formatTime = (unixMs: number): string => `${new Date(unixMs).toISOString().slice(0, 16)}Z`;

@@ -188,8 +188,10 @@ export class FeedReader implements Disposable {
       const update = await this.#stream.next(Number.POSITIVE_INFINITY);
       if (this.isClosed || update.kind === "closed") return { kind: "closed" };
       if (update.kind === "refused") throw etcdError("tooManyRequests");
-      // After any other error, a client of etcd would continue at its revision. After this one, it lists the keys again.
-      // Some continue at the revision in the error instead. One of the old store would skip the changes of the new one up to there.
+      // After any other error, a client of etcd would continue at its revision. After this error,
+      // it lists the keys again.
+      // Some clients continue at the revision in the error instead. A revision of the old store
+      // would make them skip changes of the new store.
       if (update.kind === "replaced" && update.by.kind === "other-store") {
         this.close();
         return { kind: "compacted", first: nextRevision(noRevision) };

@@ -61,7 +61,7 @@ export async function cancelJob(
   });
 }
 
-/** A prefetched job begins or goes back within one pause. The others are for the requests. */
+/** A prefetched job begins or goes back within one pause. The further pauses leave time for the requests. */
 const pausesForPrefetched = 3;
 
 type ReschedulingCalls = QueueCalls & { readonly sleep?: (ms: number) => Promise<unknown> };

@@ -2,7 +2,7 @@
 import { describeValue } from "../../arguments.ts";
 import { previewJson } from "../../json-value.ts";
 
-/** Also holds across copies of the library. */
+/** Marks a PermanentError. Unlike `instanceof`, this works across copies of the library. */
 const permanent = Symbol.for("rusty-boat.PermanentError");
 
 /** A handler throws it if another attempt is useless. The job is failed at once. */

@@ -29,7 +29,7 @@ export const jobStates: readonly JobState[] = [
   "completed",
 ];
 
-/** Milliseconds since 1970. `runAt` is by the clock of the cluster, the others by those of the producer and the worker. */
+/** Milliseconds since 1970. `runAt` is by the cluster's clock, the other times by the clocks of the producer and the worker. */
 export type JobTimes = {
   readonly addedAt?: number;
   /** Of a waiting or delayed job: when it was or will be due. */
@@ -62,7 +62,7 @@ export type JobInfo<Data = unknown, Result = unknown> = {
   readonly schedule?: string;
 };
 
-/** @internal A job with its key. That of a completed job is `id/ID`. */
+/** @internal A job with its key. The key of a completed job is `id/ID`. */
 export type StoredJob = {
   readonly place: "queued" | Exclude<JobState, "waiting" | "delayed">;
   readonly entry: Entry;

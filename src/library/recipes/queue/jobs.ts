@@ -61,7 +61,7 @@ export type JobRules = {
    * completed after it.
    */
   readonly keepIdMs?: number;
-  /** The time after which the job is deleted if it has failed. Default: that of the worker. Needs feature level 3. */
+  /** The time after which the job is deleted if it has failed. Default: the worker's option. Needs feature level 3. */
   readonly keepFailedMs?: number;
 };
 
@@ -109,7 +109,7 @@ export type JobRecord = {
   readonly keepFailedMs?: number | undefined;
   readonly group?: string | undefined;
   readonly schedule?: string | undefined;
-  /** That of its schedule, unless it allows overlaps. The jobs of the schedule are then a group with one place. */
+  /** The `overlap` of the job's schedule, unless that is "allow". The jobs of the schedule are then a group with one place. */
   readonly overlap?: "skip" | "wait" | undefined;
   readonly errors?: readonly JobError[] | undefined;
   readonly progress?: unknown;
@@ -418,7 +418,7 @@ export function idsOfNote(keys: QueueKeys, note: Entry): string[] {
   }
 }
 
-/** @internal The ids that are those of no other job. Jobs without `id/ID` make it too low. */
+/** @internal Counts the id keys that belong to no open or failed job. The count is too low if jobs have no `id/ID`. */
 export async function countCompleted(
   root: KeyCalls,
   keys: QueueKeys,

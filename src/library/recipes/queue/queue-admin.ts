@@ -39,7 +39,7 @@ export type QueueCounts = {
   readonly waiting: number;
   /** Jobs whose delay or backoff has not passed. */
   readonly delayed: number;
-  /** Jobs that a worker has taken. Those of a dead worker count until another one returns them. */
+  /** Jobs that a worker has taken. The jobs of a dead worker count until another worker returns them. */
   readonly running: number;
   readonly failed: number;
 };

@@ -378,7 +378,8 @@ export async function runTick(
     return isSettled(added);
   }
   if (added.succeeded || !isSettled(added)) return added.succeeded;
-  // If another worker has moved the schedule on, this fails too. Otherwise a run was open.
+  // The first transaction has failed because a run was open, or because another worker has moved
+  // the schedule on. In the second case, this transaction fails too.
   const after = { ...record, nextAt, skipped: (before.skipped ?? 0) + 1 };
   return isSettled(await commit(replaceSteps(keys, name, { before, after })));
 }

@@ -271,7 +271,7 @@ export class TakenJob {
     await this.#replace(() => [{ put: this.#returnedKey, value }]);
   }
 
-  /** `error`: that of an attempt which has failed. */
+  /** `error`: why the attempt has failed. */
   async retryAfter(delayMs: number, error?: JobError): Promise<void> {
     const record = {
       ...this.record,

@@ -159,7 +159,7 @@ export class Upkeep {
     if (job.loss === null) this.#options.reports.onFailed(error, job, described);
   }
 
-  /** `notes`: keys below `done/` or `recent/`. Returns false if another worker has changed one of them. */
+  /** `notes`: keys below `done/` or `recent/`. Returns false if another worker has changed such a key. */
   async #deleteCompleted(notes: readonly Entry[]): Promise<boolean> {
     const keys = this.#keys;
     for (let next = 0; next < notes.length; ) {

@@ -199,7 +199,7 @@ export class Worker {
     ];
   }
 
-  /** Aborts the jobs in these states, once. Returns those of them whose handlers have begun. */
+  /** Aborts the jobs in these states, once. Returns the aborted jobs whose handlers have begun. */
   #cut(kinds: readonly JobState["kind"][]): HeldJob[] {
     const cut: HeldJob[] = [];
     for (const [job, { kind }] of this.#state.jobs) {
@@ -307,7 +307,7 @@ export class Worker {
     const late: TakenJob[] = [];
     for (const { taken } of this.#state.jobs.keys()) if (taken.isLate(now)) late.push(taken);
     if (late.length === 0) return;
-    // The timers of the renewals are due, and run before this one.
+    // The timers of the lease renewals are due, and run before the timer of this sleep.
     await this.#host.wait(sleep(this.#host, 0, {}));
     await Promise.all(late.map(({ settled }) => settled));
   }
