@@ -36,7 +36,7 @@ export class HeldNode {
   readonly #log: Logger;
   readonly #ended = deferred<void>();
   #state: "starting" | "serving" | "restarting" | "stopping" = "starting";
-  /** What the holder and its guests have given. */
+  /** What the serving process and its guests have given. */
   #tuning: Tuning;
   #node: NodeHandle | null = null;
   #run: Run | null = null;

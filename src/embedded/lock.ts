@@ -22,7 +22,7 @@ import {
   type LockOptions,
 } from "../platform/locks/socket-lock.ts";
 import { detectFormat, filesOf, hasRaisedLevel, nodesInFolder } from "../upgrade/detect-format.ts";
-import { findHolder, isThisProcess, type Place } from "./sharing/greeting.ts";
+import { findServingProcess, isThisProcess, type Place } from "./sharing/greeting.ts";
 
 /** A process of this machine has the folder. */
 export class FolderHeldError extends OperatorError {}
@@ -60,22 +60,22 @@ export async function lockEmbeddedJournal(
   }
 }
 
-/** A holder that does not answer within this time is named by its lock alone. */
+/** A serving process that does not answer within this time is named by its lock alone. */
 const helloMs = 2000;
 
 /** For a caller without `shared`. Another folder would split the data, so that is no advice for it. */
 export async function explainHeld(error: FolderHeldError, place: Place): Promise<OperatorError> {
   const signal = AbortSignal.timeout(helloMs);
-  const holder = await findHolder(place, signal);
-  if (holder.kind === "unshared") return error;
+  const serving = await findServingProcess(place, signal);
+  if (serving.kind === "unshared") return error;
   const share = "pass `shared: true` to `open`: then all callers use the one node of the folder";
-  if (holder.kind !== "holder")
+  if (serving.kind !== "serving")
     return new OperatorError({ ...error.details, suggestions: [share] });
-  holder.frames.close();
-  const reason = isThisProcess(holder)
+  serving.frames.close();
+  const reason = isThisProcess(serving)
     ? "this process has opened it before, as happens when a module is reloaded or is in two bundles"
-    : `process ${holder.hello.pid} has it open, and that is not this one`;
-  const end = isThisProcess(holder) ? "dispose of the first client before" : "stop that process";
+    : `process ${serving.hello.pid} has it open, and that is not this one`;
+  const end = isThisProcess(serving) ? "dispose of the first client before" : "stop that process";
   return new OperatorError({ ...error.details, reason, suggestions: [share, end] });
 }
 

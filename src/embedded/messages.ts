@@ -16,9 +16,9 @@ export type Task = {
   readonly backup?: string | null;
   /** At a take-over: the cluster whose journal the folder must still have. */
   readonly cluster?: number | null;
-  /** At a take-over: what the node had under the last holder. */
+  /** At a take-over: what the node had under the last serving process. */
   readonly lastTuning?: Tuning;
-  /** The holder checks or restores the store first. Other openers wait for "admit-openers". */
+  /** The serving process checks or restores the store first. Other openers wait for "admit-openers". */
   readonly awaitsRestore?: boolean;
 };
 
@@ -32,14 +32,14 @@ export type Access = {
   readonly datagramBytesMax: number;
 };
 
-/** The options that a caller of `open` has given, for the holder of the folder. */
+/** The options that a caller of `open` has given, for the serving process. */
 export type Opener = {
   readonly tuning: Tuning;
   readonly network: NetworkSettings;
   readonly backup: string | null;
 };
 
-/** What the holder of a folder tells a guest (sharing/greeting.ts). It is JSON, and the two can be of different releases. */
+/** What the serving process tells a guest (sharing/greeting.ts). It is JSON, and the two can be of different releases. */
 export type Welcome = {
   readonly access: Access;
   /** Its options for addresses and the secret. */

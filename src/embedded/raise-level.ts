@@ -13,7 +13,7 @@ import { pause } from "./sharing/greeting.ts";
 import type { Guests } from "./sharing/guests.ts";
 
 const timing = {
-  /** The guests of a holder that has just ended connect within this time: they retry at least once a second. */
+  /** The guests of a serving process that has just ended connect within this time: they retry at least once a second. */
   reconnectMs: 1500,
   /** After this time, a guest that has not named its level counts as one of an earlier release. */
   silentMs: 4000,

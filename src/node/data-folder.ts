@@ -180,7 +180,7 @@ export class FolderClaim {
 
 const isSupervisor = (purpose: Purpose): boolean => purpose === "supervise" || purpose === "delete";
 
-/** Between two holders of a shared folder, its journal is not locked, but it is in use. */
+/** Between two serving processes of a shared folder, its journal is not locked, but it is in use. */
 async function refuseDuringTakeOver(folder: string, nodes: readonly NodeId[]): Promise<void> {
   for (const node of nodes) {
     const guest = await findTakeOver(folder, node);

@@ -8,10 +8,6 @@ export const randomFraction = (random: Random): number => (random.below(2 ** 30)
 export const exponential = (random: Random, mean: number): number =>
   -Math.log(randomFraction(random)) * mean;
 
-/** Returns true with the given probability. */
-export const bernoulli = (random: Random, probability: number): boolean =>
-  probability > 0 && randomFraction(random) <= probability;
-
 export const pick = <T>(random: Random, choices: readonly T[]): T =>
   must(choices[random.below(choices.length)], "a choice is one of the choices");
 
@@ -22,26 +18,5 @@ export function sample<T>(random: Random, choices: readonly T[], count: number):
   return choices.filter((_, at) => !rest.has(at));
 }
 
-/** Returns a random choice; its probability is proportional to its weight. */
-export function pickWeighted<T extends string | number>(
-  random: Random,
-  weights: readonly (readonly [T, number])[],
-): T {
-  let sum = 0;
-  for (const [, weight] of weights) sum += weight;
-  let left = randomFraction(random) * sum;
-  for (const [choice, weight] of weights) {
-    left -= weight;
-    if (left <= 0 && weight > 0) return choice;
-  }
-  return must(weights.at(-1), "there is a choice")[0];
-}
-
 export const randomBytes = (length: number, random: Random): Uint8Array =>
   new Uint8Array(length).map(() => random.below(256));
-
-/** Returns a copy in which one random bit differs. */
-export function withFlippedBit(bytes: Uint8Array, random: Random): Uint8Array {
-  const bit = random.below(bytes.length * 8);
-  return bytes.with(bit >>> 3, bytes[bit >>> 3]! ^ (1 << (bit & 7)));
-}

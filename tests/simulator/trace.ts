@@ -6,7 +6,7 @@ import type { Millis, NodeId } from "../../src/base/ids.ts";
 import { formatSexp, list, type SexpList, symbol, tagged } from "../../src/base/sexpr.ts";
 import type { DatagramToSend, ReceivedDatagram } from "../../src/protocol/datagram.ts";
 import { decodeMessage } from "../../src/protocol/peer-messages.ts";
-import { describeMessage } from "../../src/raft/describe.ts";
+import { describeMessage } from "./describe-message.ts";
 
 type TraceEvent = { readonly at: Millis; readonly render: () => SexpList };
 

@@ -10,9 +10,21 @@ import type { Request, RequestResult } from "../../../src/client/request.ts";
 import { Client, type ClientMachine, type ClientTarget } from "../../../src/connection/client.ts";
 import { SecureChannels } from "../../../src/protocol/secure-channels.ts";
 import { LocalClock, simulatedEpochMs } from "../../../src/simulator/clock.ts";
-import { bernoulli, pick } from "../../../src/simulator/distributions.ts";
+import { pick } from "../../../src/simulator/distributions.ts";
+import { bernoulli } from "../../../tests/simulator/chance.ts";
 import type { Operation } from "../../../src/store/operations/command.ts";
-import type { Run } from "./run.ts";
+import type { Site } from "./site.ts";
+
+/** What a process uses of its run (run.ts). */
+type Run = {
+  readonly site: Site;
+  readonly processes: Process[];
+  readonly bugs: unknown[];
+  readonly isFinishing: boolean;
+  readonly stallMsMax: number;
+  newId(): string;
+  count(name: "pauses" | "delays" | "parts" | "lostParts"): void;
+};
 
 type OnResult = (result: RequestResult) => void;
 

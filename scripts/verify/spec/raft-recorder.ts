@@ -7,7 +7,7 @@
  */
 import { type NodeId, noIndex } from "../../../src/base/ids.ts";
 import { formatSexp } from "../../../src/base/sexpr.ts";
-import { describeMessage } from "../../../src/raft/describe.ts";
+import { describeMessage } from "../../../tests/simulator/describe-message.ts";
 import { memberIds } from "../../../src/raft/membership.ts";
 import type { AppendAnswer, Heartbeat, Message } from "../../../src/raft/message.ts";
 import type { RaftInput } from "../../../src/raft/raft.ts";

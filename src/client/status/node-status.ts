@@ -1,7 +1,8 @@
 /**
- * The status of one node, and the only code in a client that reads its text. replica/describe.ts
- * writes that text. To add a field, write it there, then add it to `NodeStatus` and
- * `parseNodeStatus`, with a value for released nodes, which lack it.
+ * The status of one node, as the type on which a client decides. replica/describe.ts writes its
+ * text, which metrics.ts and `cluster show` also print field by field.
+ * To add a field, write it in describe.ts, then add it to `NodeStatus` and `parseNodeStatus`, with
+ * a value for released nodes, which lack it.
  */
 
 import { parseAddress } from "../../base/address.ts";

@@ -7,7 +7,7 @@ import { nodesInFolder } from "../../upgrade/detect-format.ts";
 import type { Access } from "../messages.ts";
 import { ClientNetwork } from "../thread-network.ts";
 import type { Frames } from "./frames.ts";
-import { enter, findHolder, type Place } from "./greeting.ts";
+import { enter, findServingProcess, type Place } from "./greeting.ts";
 
 export type FolderNode = Pick<Access, "nodes" | "cluster" | "secretFile"> & {
   readonly id: Place["node"];
@@ -30,11 +30,11 @@ export async function findFolderNode(folder: string): Promise<FolderNode | null>
   const signal = AbortSignal.timeout(greetingMs);
   for (const node of nodes) {
     const place = { folder, node };
-    const holder = await findHolder(place, signal);
-    if (holder.kind === "unshared") return null;
-    if (holder.kind !== "holder") continue;
-    const welcome = await enter(holder, place, signal);
-    holder.frames.close();
+    const serving = await findServingProcess(place, signal);
+    if (serving.kind === "unshared") return null;
+    if (serving.kind !== "serving") continue;
+    const welcome = await enter(serving, place, signal);
+    serving.frames.close();
     if (welcome === null) continue;
     const machine = welcome.access.hasPort ? null : folderMachine(place);
     return {
@@ -97,10 +97,10 @@ const folderMachine = (place: Place): ClientMachine => ({
 });
 
 async function openConnection(place: Place, signal: AbortSignal): Promise<Frames | null> {
-  const holder = await findHolder(place, signal);
-  if (holder.kind !== "holder") return null;
-  const welcome = await enter(holder, place, signal);
-  if (welcome?.access.hasPort === false) return holder.frames;
-  holder.frames.close();
+  const serving = await findServingProcess(place, signal);
+  if (serving.kind !== "serving") return null;
+  const welcome = await enter(serving, place, signal);
+  if (welcome?.access.hasPort === false) return serving.frames;
+  serving.frames.close();
   return null;
 }

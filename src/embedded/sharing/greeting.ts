@@ -1,16 +1,16 @@
 /**
- * How a guest (another opener of a folder, or the command line) begins to use the node of the folder's holder. It connects to the
+ * How a guest (another opener of a folder, or the command line) begins to use the node of the serving process. It connects to the
  * socket that is the folder's lock (platform/locks/socket-lock.ts):
  *
- *    holder ──▶ hello     version, its process, a random number
- *    holder ◀── enter     the highest feature level that the guest supports, and its options
- *    holder ──▶ welcome   when its node serves: how a client reaches it
+ *    server ──▶ hello     version, its process, a random number
+ *    server ◀── enter     the highest feature level that the guest supports, and its options
+ *    server ──▶ welcome   when its node serves: how a client reaches it
  *
  * Then both send datagrams, unless the node has a port. The connection lasts as long as the node, so its end calls for a take-over.
  *
  * Only the owner of the node's files can enter the folder that has the socket. Other users can open a named pipe of Windows, or
  * take its name. So there, both sides prove that they may write the folder: the guest creates a file that is named by the random
- * number before `enter`, and the holder removes it before `welcome`.
+ * number before `enter`, and the serving process removes it before `welcome`.
  */
 import { randomBytes } from "node:crypto";
 import { existsSync, rmSync, unlinkSync, writeFileSync } from "node:fs";
@@ -51,7 +51,7 @@ const proofFile = ({ folder, node, needsProof }: Place, { challenge }: Hello): s
 /** Releases up to feature level 3 send neither field. The command line is no opener. */
 type Enter = { readonly supportedLevel?: number; readonly opener?: Opener | undefined };
 
-/** The holder's side. Resolves when the guest has entered; with null if it has left, or has no right to enter. */
+/** The side of the serving process. Resolves when the guest has entered; with null if it has left, or has no right to enter. */
 export async function receiveGuest(frames: Frames, place: Place): Promise<Enter | null> {
   const challenge = randomBytes(16).toString("hex");
   const hello: Hello = { version, pid: process.pid, identity: ownIdentity(), challenge };
@@ -67,26 +67,26 @@ export async function receiveGuest(frames: Frames, place: Place): Promise<Enter 
   }
 }
 
-export type Holder = {
-  readonly kind: "holder";
+export type ServingProcess = {
+  readonly kind: "serving";
   readonly frames: Frames;
   readonly hello: Hello;
 };
 
 /** "unshared": the executable has the folder, or a release that accepts no guests. */
-type NoHolder = { readonly kind: "free" | "unshared" };
+type NoServingProcess = { readonly kind: "free" | "unshared" };
 
 /** A process that accepts no guests closes every connection. A process that is ending closes only one, so a guest tries again. */
 const attemptsMax = 3;
 
-/** Waits for the holder's `hello`, also while that process is suspended. After `signal`, the folder counts as free. */
-export async function findHolder(place: Place, signal: AbortSignal): Promise<Holder | NoHolder> {
+/** Waits for the `hello` of the serving process, also while that process is suspended. After `signal`, the folder counts as free. */
+export async function findServingProcess(place: Place, signal: AbortSignal): Promise<ServingProcess | NoServingProcess> {
   for (let attempt = 0; attempt < attemptsMax; attempt++) {
     const socket = await connectWhenReady(place, signal);
     if (typeof socket === "string") return { kind: socket === "free" ? "free" : "unshared" };
     const frames = new Frames(socket);
     const hello = await nextMessage(frames, signal);
-    if (isHello(hello)) return { kind: "holder", frames, hello };
+    if (isHello(hello)) return { kind: "serving", frames, hello };
     frames.close();
     if (signal.aborted) return { kind: "free" };
   }
@@ -114,12 +114,12 @@ export const pause = (ms: number): Promise<void> =>
 const isHello = (message: unknown): message is Hello =>
   /^[0-9a-f]{32}$/.test(String(Object(message).challenge));
 
-export const isThisProcess = ({ hello }: Holder): boolean =>
+export const isThisProcess = ({ hello }: ServingProcess): boolean =>
   hello.pid === process.pid && hello.identity === ownIdentity();
 
-/** The guest's side. Waits until the node serves. Returns null if the holder ends first, or after `signal`. Throws an OperatorError. */
+/** The guest's side. Waits until the node serves. Returns null if the serving process ends first, or after `signal`. Throws an OperatorError. */
 export async function enter(
-  { frames, hello }: Holder,
+  { frames, hello }: ServingProcess,
   place: Place,
   signal: AbortSignal,
   opener?: Opener,

@@ -1,4 +1,4 @@
-/** The connections to the folder's socket. They end in the node's thread, so a holder whose event loop is blocked still serves them. */
+/** The connections to the folder's socket. They end in the node's thread, so a serving process whose event loop is blocked still serves them. */
 import type { Socket } from "node:net";
 import { latestLevel } from "../../machine/feature-level.ts";
 import { deferred } from "../../platform/deferred.ts";
@@ -25,7 +25,7 @@ export class Guests {
   readonly #restored = deferred<void>();
   /** The guests that have got a welcome. null: the command line, or an earlier release. */
   readonly #welcomed = new Map<Frames, Opener | null>();
-  /** For each target that the holder does not have, the guest that makes its backup. */
+  /** For each target that the serving process does not have, the guest that makes its backup. */
   readonly #backupMakers = new Map<string, Frames>();
   /** A guest can restart the node, so one is welcomed at a time. */
   #lastWelcome = Promise.resolve();

@@ -1,6 +1,6 @@
 /**
  * `open({ shared: true })`: runs the node if the folder is free, and otherwise is a guest of its
- * holder. When the holder ends, the guest that gets the lock for the take-over starts the node. For
+ * serving process. When the serving process ends, the guest that gets the lock for the take-over starts the node. For
  * the clients, that is a restart of the node: their sessions and leases are in its journal.
  */
 import { formatAddress } from "../../base/address.ts";
@@ -26,16 +26,16 @@ import type { Settings } from "../options.ts";
 import type { ClientNetwork } from "../thread-network.ts";
 import { hasNetworkSettings, networkSettings, type Tuning, tuningOf } from "./folder-settings.ts";
 import type { Frames } from "./frames.ts";
-import { enter, findHolder, type Place, pause } from "./greeting.ts";
+import { enter, findServingProcess, type Place, pause } from "./greeting.ts";
 
 const timing = {
-  /** Pause after the folder was held, but its holder accepted no connection. Doubles up to the maximum. */
+  /** Pause after the folder was held, but its serving process accepted no connection. Doubles up to the maximum. */
   retryMsMin: 10,
   retryMsMax: 1000,
   /** While another guest takes over: the interval of checks, and a limit if it is suspended. */
   takeOverPollMs: 15,
   takeOverMsMax: 3000,
-  /** A longer wait for the holder is logged. */
+  /** A longer wait for the serving process is logged. */
   warningMs: 5000,
 } as const;
 
@@ -43,7 +43,7 @@ const timing = {
 export type ClientWays = { readonly network: ClientNetwork; readonly direct: DirectClients };
 
 type Role =
-  | { readonly kind: "holder"; readonly thread: NodeThread; readonly access: Access }
+  | { readonly kind: "serving"; readonly thread: NodeThread; readonly access: Access }
   | ({ readonly kind: "guest"; readonly frames: Frames } & Welcome);
 
 export class SharedNode implements RunningNode {
@@ -98,18 +98,18 @@ export class SharedNode implements RunningNode {
     return this.#failed.promise;
   }
 
-  /** A holder without the same `backup` leaves it to one of its guests. */
+  /** A serving process without the same `backup` leaves it to one of its guests. */
   readonly makesBackup = (): boolean =>
-    this.#role?.kind === "holder" || (this.#role !== null && this.#role.backup !== this.#backup);
+    this.#role?.kind === "serving" || (this.#role !== null && this.#role.backup !== this.#backup);
 
   admitOpeners(): void {
     this.#awaitsRestore = false;
-    if (this.#role?.kind === "holder") this.#role.thread.admitOpeners();
+    if (this.#role?.kind === "serving") this.#role.thread.admitOpeners();
   }
 
   async stop(lastWork?: Promise<void>): Promise<void> {
     // Before the first `await`, so that the next `open` waits for the thread.
-    if (this.#role?.kind === "holder") await this.#role.thread.stop(lastWork);
+    if (this.#role?.kind === "serving") await this.#role.thread.stop(lastWork);
     else await lastWork;
     this.#stopping.abort();
     await this.#leave();
@@ -121,7 +121,7 @@ export class SharedNode implements RunningNode {
     else await this.#role?.thread.stop();
   }
 
-  /** Ends when this opener stops or fails, or has become the holder. */
+  /** Ends when this opener stops or fails, or has become the serving process. */
   async #follow(first: Role): Promise<void> {
     const { signal } = this.#stopping;
     try {
@@ -131,7 +131,7 @@ export class SharedNode implements RunningNode {
         this.#role = null;
         this.#network.link(null);
         role = await this.#attach();
-        if (role.kind === "holder") this.#log("info", "this process has taken over the node");
+        if (role.kind === "serving") this.#log("info", "this process has taken over the node");
       }
       void role.thread.failed.then(this.#failed.resolve);
     } catch (error) {
@@ -179,7 +179,7 @@ export class SharedNode implements RunningNode {
     }
   }
 
-  /** Returns null if the folder was held, and its holder has ended since. */
+  /** Returns null if the folder was held, and its serving process has ended since. */
   async #hold(): Promise<Role | null> {
     const task = {
       call: "open",
@@ -192,7 +192,7 @@ export class SharedNode implements RunningNode {
     } as const;
     const listeners = { ...this.#listeners, signal: this.#stopping.signal };
     const { thread, result } = await NodeThread.start(task, listeners, this.#direct);
-    if (result.kind === "serving") return { kind: "holder", thread, access: result.access };
+    if (result.kind === "serving") return { kind: "serving", thread, access: result.access };
     await thread.stop();
     this.#own = result;
     return this.#visit(true);
@@ -210,11 +210,11 @@ export class SharedNode implements RunningNode {
       ),
     );
     try {
-      const holder = await findHolder(place, signal);
-      if (holder.kind === "unshared" && isHeld) throw unsharedError(place);
-      if (holder.kind !== "holder") return null;
-      const welcome = await enter(holder, place, signal, this.#opener);
-      return welcome && { ...welcome, kind: "guest", frames: holder.frames };
+      const serving = await findServingProcess(place, signal);
+      if (serving.kind === "unshared" && isHeld) throw unsharedError(place);
+      if (serving.kind !== "serving") return null;
+      const welcome = await enter(serving, place, signal, this.#opener);
+      return welcome && { ...welcome, kind: "guest", frames: serving.frames };
     } finally {
       cancelWarning();
     }
@@ -233,7 +233,7 @@ export class SharedNode implements RunningNode {
         this.#settings = { ...this.#settings, ...role.settings, id: this.#own?.node ?? 1 };
       const expected = inherits ? role.access : (this.#access ?? this.#own?.access ?? role.access);
       if (describeWay(expected) !== describeWay(role.access))
-        throw otherOptionsError(data, { own: expected, holder: role.access });
+        throw otherOptionsError(data, { own: expected, serving: role.access });
       role.frames.onDatagrams = this.#network.receive;
       this.#network.link(role.frames.sendDatagrams);
     }
@@ -252,11 +252,11 @@ type Way = Pick<Access, "nodes" | "hasPort" | "secretFile">;
 const describeWay = ({ nodes: [own], hasPort, secretFile }: Way): string =>
   `${hasPort && own !== undefined ? `the address ${formatAddress(own.address)}` : "no port"} and ${secretFile === null ? "no" : "a"} secret`;
 
-const otherOptionsError = (folder: string, ways: Record<"own" | "holder", Way>): OperatorError =>
+const otherOptionsError = (folder: string, ways: Record<"own" | "serving", Way>): OperatorError =>
   new OperatorError({
     code: "folder-locked",
     message: `${folder} is open with other options`,
-    reason: `its node has ${describeWay(ways.holder)}, but this caller expects ${describeWay(ways.own)}`,
+    reason: `its node has ${describeWay(ways.serving)}, but this caller expects ${describeWay(ways.own)}`,
     suggestions: [
       "give the address and the secret in each program that opens the folder",
       "to change the address or the secret, first stop all processes that use the folder",

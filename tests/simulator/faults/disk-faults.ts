@@ -14,13 +14,8 @@ import { addMs, type Millis, millis, type NodeId } from "../../../src/base/ids.t
 import type { Random } from "../../../src/base/random.ts";
 import { majority } from "../../../src/raft/quorum.ts";
 import { type DiskFault, sectorBytes } from "../../../src/simulator/disk.ts";
-import {
-  exponential,
-  pick,
-  randomBytes,
-  sample,
-  withFlippedBit,
-} from "../../../src/simulator/distributions.ts";
+import { exponential, pick, randomBytes, sample } from "../../../src/simulator/distributions.ts";
+import { withFlippedBit } from "../chance.ts";
 import type { CrashPoint, SimServer } from "../../../src/simulator/server.ts";
 import { activeSegmentName, closedSegmentNames } from "../../../src/storage/file-names.ts";
 import { batchHeaderRecordBytes } from "../../../src/storage/record.ts";

@@ -12,14 +12,8 @@ import { concat } from "../../../src/base/bytes.ts";
 import type { Millis } from "../../../src/base/ids.ts";
 import { between, type Random } from "../../../src/base/random.ts";
 import { datagramLimits } from "../../../src/protocol/datagram.ts";
-import {
-  bernoulli,
-  exponential,
-  pick,
-  randomBytes,
-  sample,
-  withFlippedBit,
-} from "../../../src/simulator/distributions.ts";
+import { exponential, pick, randomBytes, sample } from "../../../src/simulator/distributions.ts";
+import { bernoulli, withFlippedBit } from "../chance.ts";
 import {
   type DatagramDelivery,
   type DeliveryModel,

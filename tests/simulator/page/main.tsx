@@ -3,7 +3,7 @@ import { signal } from "@preact/signals";
 import { render } from "preact";
 import { App } from "../../../src/page/components/app.tsx";
 import { Keys } from "../../../src/page/components/keys.tsx";
-import { Locks } from "../../../src/page/components/locks.tsx";
+import { Locks } from "./locks.tsx";
 import { isRunning, startFrames } from "../../../src/page/playback.ts";
 import {
   chosenTime,

@@ -4,12 +4,8 @@ import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { noRevision, type Revision, revision as toRevision } from "../../../src/base/ids.ts";
 import { between, type Random } from "../../../src/base/random.ts";
 import type { ReadConsistency } from "../../../src/client/request.ts";
-import {
-  bernoulli,
-  pick,
-  pickWeighted,
-  randomFraction,
-} from "../../../src/simulator/distributions.ts";
+import { pick, randomFraction } from "../../../src/simulator/distributions.ts";
+import { bernoulli, pickWeighted } from "../chance.ts";
 import {
   type Compare,
   comparedFields,

@@ -7,7 +7,7 @@ import { withDataFlag } from "../../../src/base/data-flag.ts";
 import { exitCodes } from "../../../src/base/error.ts";
 import { nodeId } from "../../../src/base/ids.ts";
 import { toBoatError } from "../../../src/embedded/errors.ts";
-import { findHolder } from "../../../src/embedded/sharing/greeting.ts";
+import { findServingProcess } from "../../../src/embedded/sharing/greeting.ts";
 import { acceptCopiedData, type LogEntry, open } from "../../../src/embedded.ts";
 import { latestLevel } from "../../../src/machine/feature-level.ts";
 import { type Recording, recordings } from "../../harness/application-data.ts";
@@ -47,8 +47,8 @@ test("a guest of an earlier release holds the level back until it leaves", async
   const opening = open(options);
   const guest = await eventually("the folder has a holder", async () => {
     const place = { folder: options.data, node: nodeId(1) };
-    const holder = await findHolder(place, AbortSignal.timeout(60_000));
-    return holder.kind === "holder" ? holder.frames : null;
+    const holder = await findServingProcess(place, AbortSignal.timeout(60_000));
+    return holder.kind === "serving" ? holder.frames : null;
   });
   guest.sendMessage({});
   await using boat = await opening;

@@ -10,7 +10,7 @@ import { DirectClients } from "../../../src/embedded/direct-route.ts";
 import { NodeThread } from "../../../src/embedded/node-thread.ts";
 import { inheritTuning, mergeTuning } from "../../../src/embedded/sharing/folder-settings.ts";
 import { Frames } from "../../../src/embedded/sharing/frames.ts";
-import { enter, findHolder, receiveGuest } from "../../../src/embedded/sharing/greeting.ts";
+import { enter, findServingProcess, receiveGuest } from "../../../src/embedded/sharing/greeting.ts";
 import { SharedNode } from "../../../src/embedded/sharing/shared-node.ts";
 import { ClientNetwork } from "../../../src/embedded/thread-network.ts";
 import { type LogEntry, open } from "../../../src/embedded.ts";
@@ -222,8 +222,8 @@ test.each([
       frames.sendMessage({ text: "welcome" });
     else frames.close();
   });
-  const holder = await findHolder(place, signal);
-  if (holder.kind !== "holder") throw new Error(holder.kind);
+  const holder = await findServingProcess(place, signal);
+  if (holder.kind !== "serving") throw new Error(holder.kind);
   const result = await enter(holder, { ...place, needsProof: guestProves }, signal).then(
     (welcome) => (welcome as { text?: string } | null)?.text ?? null,
     () => "refused",

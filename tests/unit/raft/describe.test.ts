@@ -2,11 +2,8 @@
 import { expect, test } from "bun:test";
 import { logIndex, nodeId } from "../../../src/base/ids.ts";
 import { formatSexp } from "../../../src/base/sexpr.ts";
-import {
-  describeConfiguration,
-  describeMessage,
-  describeState,
-} from "../../../src/raft/describe.ts";
+import { describeConfiguration, describeState } from "../../../src/raft/describe.ts";
+import { describeMessage } from "../../simulator/describe-message.ts";
 import type { Message } from "../../../src/raft/message.ts";
 import {
   appendAccepted,

@@ -325,7 +325,10 @@ export function groupOf({ group, schedule = "", overlap }: Partial<JobRecord>): 
   return group === undefined ? undefined : formatGroup(group);
 }
 
-/** @internal undefined: the job waits below `waiting/`. */
+/**
+ * @internal undefined: the job waits below `waiting/`. A job with rules that workers of level 2
+ * would ignore gets a rank, because those workers take no ranked job.
+ */
 export function rankOf(record: Omit<JobRecord, "data">): number | undefined {
   const { priority, attempts, keepFailedMs, group, overlap } = record;
   const isPlain = (priority ?? attempts ?? keepFailedMs ?? group ?? overlap) === undefined;
