@@ -4,8 +4,9 @@ import { fieldsOf, importWithFields } from "../../scripts/shared/private-fields.
 import type { World } from "../simulator/world.ts";
 import { findLeftovers } from "./leftovers/find.ts";
 
-const { runSeed } =
-  await importWithFields<typeof import("../simulator/run.ts")>("../tests/simulator/run.ts");
+const { runSeed } = await importWithFields<typeof import("../simulator/run.ts")>(
+  "../tests/simulator/run.ts",
+);
 
 /** Returns null if the faults of the seed allow no idle cluster. */
 function idleWorld(seed: number): World | null {

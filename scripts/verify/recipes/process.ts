@@ -11,8 +11,8 @@ import { Client, type ClientMachine, type ClientTarget } from "../../../src/conn
 import { SecureChannels } from "../../../src/protocol/secure-channels.ts";
 import { LocalClock, simulatedEpochMs } from "../../../src/simulator/clock.ts";
 import { pick } from "../../../src/simulator/distributions.ts";
-import { bernoulli } from "../../../tests/simulator/chance.ts";
 import type { Operation } from "../../../src/store/operations/command.ts";
+import { bernoulli } from "../../../tests/simulator/chance.ts";
 import type { Site } from "./site.ts";
 
 /** What a process uses of its run (run.ts). */

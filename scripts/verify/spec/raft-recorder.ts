@@ -7,13 +7,13 @@
  */
 import { type NodeId, noIndex } from "../../../src/base/ids.ts";
 import { formatSexp } from "../../../src/base/sexpr.ts";
-import { describeMessage } from "../../../tests/simulator/describe-message.ts";
 import { memberIds } from "../../../src/raft/membership.ts";
 import type { AppendAnswer, Heartbeat, Message } from "../../../src/raft/message.ts";
 import type { RaftInput } from "../../../src/raft/raft.ts";
 import type { RaftEffects, RaftState, ReadRequest } from "../../../src/raft/state.ts";
 import type { Configuration, EntryId, HardState } from "../../../src/raft/types.ts";
 import type { SimServer } from "../../../src/simulator/server.ts";
+import { describeMessage } from "../../../tests/simulator/describe-message.ts";
 import type { World } from "../../../tests/simulator/world.ts";
 
 /** What the recorder uses of a simulated server. */

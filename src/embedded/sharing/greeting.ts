@@ -80,7 +80,10 @@ type NoServingProcess = { readonly kind: "free" | "unshared" };
 const attemptsMax = 3;
 
 /** Waits for the `hello` of the serving process, also while that process is suspended. After `signal`, the folder counts as free. */
-export async function findServingProcess(place: Place, signal: AbortSignal): Promise<ServingProcess | NoServingProcess> {
+export async function findServingProcess(
+  place: Place,
+  signal: AbortSignal,
+): Promise<ServingProcess | NoServingProcess> {
   for (let attempt = 0; attempt < attemptsMax; attempt++) {
     const socket = await connectWhenReady(place, signal);
     if (typeof socket === "string") return { kind: socket === "free" ? "free" : "unshared" };

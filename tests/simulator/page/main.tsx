@@ -3,7 +3,6 @@ import { signal } from "@preact/signals";
 import { render } from "preact";
 import { App } from "../../../src/page/components/app.tsx";
 import { Keys } from "../../../src/page/components/keys.tsx";
-import { Locks } from "./locks.tsx";
 import { isRunning, startFrames } from "../../../src/page/playback.ts";
 import {
   chosenTime,
@@ -13,6 +12,7 @@ import {
   source,
 } from "../../../src/page/state.ts";
 import { faultKinds, stepsDefault } from "../plan.ts";
+import { Locks } from "./locks.tsx";
 import { Replay } from "./replay.ts";
 import { defaultScenario, parseAction, type Scenario, Simulation } from "./simulation.ts";
 

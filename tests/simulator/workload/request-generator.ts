@@ -5,7 +5,6 @@ import { noRevision, type Revision, revision as toRevision } from "../../../src/
 import { between, type Random } from "../../../src/base/random.ts";
 import type { ReadConsistency } from "../../../src/client/request.ts";
 import { pick, randomFraction } from "../../../src/simulator/distributions.ts";
-import { bernoulli, pickWeighted } from "../chance.ts";
 import {
   type Compare,
   comparedFields,
@@ -23,6 +22,7 @@ import {
   putOperation,
   type TxnOperation,
 } from "../../../src/store/operations/command.ts";
+import { bernoulli, pickWeighted } from "../chance.ts";
 import type { RequestRecord } from "../checkers/oracle.ts";
 import type { StoreWorld } from "../store-world.ts";
 

@@ -159,7 +159,10 @@ test.each([
   [answered, null, 0, null],
 ])("the result %j of node %p in cluster %p", (result, id, cluster, error) => {
   const target = { ...at(id, 1), pid: 9 };
-  const found = error === null ? { id: 2, status: parseNodeStatus(textWith()), snapshot: textWith() } : { status: null };
+  const found =
+    error === null
+      ? { id: 2, status: parseNodeStatus(textWith()), snapshot: textWith() }
+      : { status: null };
   expect(toNodeStatusReport(target, result, cluster)).toEqual({ ...target, ...found, error });
 });
 

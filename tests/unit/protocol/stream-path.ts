@@ -5,9 +5,9 @@ import { splitSegments } from "../../../src/base/network.ts";
 import { seededRandom } from "../../../src/base/random.ts";
 import { SecureChannels } from "../../../src/protocol/secure-channels.ts";
 import { SimClock } from "../../../src/simulator/clock.ts";
-import { bernoulli } from "../../simulator/chance.ts";
 import { SimNetwork } from "../../../src/simulator/network.ts";
 import { type Bottleneck, LinkQueues } from "../../simulator/bottleneck.ts";
+import { bernoulli } from "../../simulator/chance.ts";
 import { addressOf, cluster, keys } from "./wire.ts";
 
 export type PathOptions = {

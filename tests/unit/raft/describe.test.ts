@@ -3,7 +3,6 @@ import { expect, test } from "bun:test";
 import { logIndex, nodeId } from "../../../src/base/ids.ts";
 import { formatSexp } from "../../../src/base/sexpr.ts";
 import { describeConfiguration, describeState } from "../../../src/raft/describe.ts";
-import { describeMessage } from "../../simulator/describe-message.ts";
 import type { Message } from "../../../src/raft/message.ts";
 import {
   appendAccepted,
@@ -17,6 +16,7 @@ import {
   voteGranted,
   voteRequest,
 } from "../../harness/solo.ts";
+import { describeMessage } from "../../simulator/describe-message.ts";
 
 const text = (solo: Solo): string => describeState(solo.state).map(formatSexp).join(" ");
 
