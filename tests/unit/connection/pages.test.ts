@@ -3,11 +3,10 @@ import { describe, expect, test } from "bun:test";
 import { readPrincipals, readUsers } from "../../../src/connection/named-keys.ts";
 import {
   countAtOnce,
-  deleteInParts,
   putKeepingLease,
-  readHistory,
-  readPages,
-} from "../../../src/connection/pages.ts";
+  readPagesInOrder,
+} from "../../../src/connection/older-levels.ts";
+import { deleteInParts, readHistory } from "../../../src/connection/pages.ts";
 import { readPrefixSizes } from "../../../src/connection/prefix-sizes.ts";
 import { PreviousValues } from "../../../src/connection/previous-values.ts";
 import { listAllKeys } from "../../../src/store/operations/command.ts";
@@ -38,7 +37,7 @@ describe("a reversed list on nodes that list only forwards", () => {
     const node = oldNode([...keys]);
     const operation = { ...listAllKeys, limit: 2, includeValues: true, ...first };
     const pages = await Array.fromAsync(
-      readPages(node.list, operation, { isReversed: true, ...options }),
+      readPagesInOrder(node.list, operation, { isReversed: true, ...options }),
     );
     const texts = pages.map(
       ({ items, hasMore }) =>

@@ -76,8 +76,8 @@ onLinux("Windows (needs Linux)", () => {
         setImmediate(() => code ? socket.emit("error", Object.assign(new Error(), { code })) : stop.abort());
         return socket;
       });
-      const { findHolder } = await load("embedded/sharing/greeting.ts");
-      const { kind } = await findHolder({ folder: ".", node: 1 }, stop.signal);
+      const { findServingProcess } = await load("embedded/sharing/greeting.ts");
+      const { kind } = await findServingProcess({ folder: ".", node: 1 }, stop.signal);
       console.log(kind, stop.signal.aborted);`;
     expect(await runAs("windows", folder, code)).toBe("free true");
   });

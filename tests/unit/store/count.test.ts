@@ -2,7 +2,8 @@
 import { expect, test } from "bun:test";
 import { millis, noRevision, revision } from "../../../src/base/ids.ts";
 import type { ListedReply } from "../../../src/client/pages.ts";
-import { countPages, joinPages, readPages } from "../../../src/connection/pages.ts";
+import { countPages, readPagesInOrder } from "../../../src/connection/older-levels.ts";
+import { joinPages } from "../../../src/connection/pages.ts";
 import { deleteKey, putValue } from "../../../src/store/keys/keyspace.ts";
 import { createLease } from "../../../src/store/leases/leases.ts";
 import {
@@ -101,7 +102,9 @@ test.each([true, false])(
       includeValues: true,
       revision: revision(2),
     };
-    const { items } = await joinPages(readPages(read, first, { isReversed: true, keysMax: 500 }));
+    const { items } = await joinPages(
+      readPagesInOrder(read, first, { isReversed: true, keysMax: 500 }),
+    );
     expect(items.map(({ key }) => key)).toEqual(keys.toReversed().slice(0, 500));
     expect(requests).toBe(isKnown ? 3 : 5 + 3);
   },

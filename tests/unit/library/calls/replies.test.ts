@@ -122,7 +122,7 @@ test("an error without a request settles only if nothing was applied", async () 
 });
 
 test("a namespace prefixes each key of a timed step, and leaves absent ones absent", async () => {
-  const calls = answering({ kind: "transacted", branch: "then", replies: [], revision: 1 });
+  const calls = answering({ kind: "transacted", branch: "else", replies: [], revision: 1 });
   const steps = [
     { schedule: "s/", value: "" },
     { take: "s/", into: "t/" },
