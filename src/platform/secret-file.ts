@@ -218,7 +218,7 @@ const exposedError = (path: string): OperatorError =>
   new OperatorError({
     code: "secret-exposed",
     message: `every user of this machine can read or write the secret file ${path}`,
-    reason: "the secret permits all operations on the cluster",
+    reason: "each of them could use the cluster with the rights of this secret",
     suggestions: [
       ...(canChangeMode(path)
         ? [`chmod 600 ${path}`]

@@ -52,7 +52,10 @@ beforeAll(async () => {
 
 afterAll(() => rmSync(folder, { recursive: true, force: true }));
 
-const specifiers = Object.keys(entryPoints).map((entry) => `rusty-boat${entry.slice(1)}`);
+// That entry point needs its optional peer. adapters.test.ts loads both.
+const specifiers = Object.keys(entryPoints)
+  .filter((entry) => entry !== "./opentelemetry")
+  .map((entry) => `rusty-boat${entry.slice(1)}`);
 const loadAll = `for (const name of ${JSON.stringify(specifiers)}) { require(name); import(name); }`;
 
 test("the lockfile has a checksum of each package, and no address of a registry", () => {

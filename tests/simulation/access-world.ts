@@ -37,6 +37,9 @@ type Life = {
   revokedTime: number;
 };
 
+/** A key expires by the time of day of the node that gets the request (docs/reference/security.md). */
+const hasWrongClocks = (plan): boolean => plan.faultRates["wrong-time"] > 0;
+
 class AccessModel {
   now = (): number => 0;
   /** By the id of the key. */
@@ -238,7 +241,8 @@ class AccessClients implements SimulatedClients {
       const what = `${consistency} ${operation.kind} of ${key} with a key for ${holder.prefix}`;
       check(key.startsWith(holder.prefix), `a ${what} was answered`);
       check(result.index < revokedAt, `a ${what} was answered after its revocation`);
-      check(startedAt < holder.expiresAt, `a ${what} was answered after its expiry`);
+      const isValid = startedAt < holder.expiresAt || hasWrongClocks(plan);
+      check(isValid, `a ${what} was answered after its expiry`);
       const staleMs =
         consistency === "stale" ? accessTiming.staleMsMax * maxClockSlowdown(plan) : 0;
       check(startedAt <= revokedTime + staleMs, `a ${what} was answered long after its revocation`);
@@ -251,7 +255,9 @@ class AccessClients implements SimulatedClients {
     const isTrue = {
       keys: !key.startsWith(holder.prefix),
       unknown: this.#world.model.lives.get(holder.id)!.revokedAt < Infinity,
-      expired: this.#world.now >= holder.expiresAt,
+      expired:
+        this.#world.now >= holder.expiresAt ||
+        (holder.expiresAt < Infinity && hasWrongClocks(this.#world.plan)),
     }[kind];
     check(isTrue === true, `a valid key for ${holder.prefix} was denied "${key}": ${kind}`);
     this.counts[kind === "keys" ? "outside" : "ended"] += 1;

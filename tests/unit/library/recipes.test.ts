@@ -263,5 +263,6 @@ test("bad arguments are refused before anything is sent", async () => {
         message: expect.stringContaining(text),
       });
   });
-  expect(requests).toEqual([]);
+  // "work" is the span around the start of a worker, and no request.
+  expect(requests.filter((name) => name !== "work")).toEqual([]);
 });

@@ -11,7 +11,7 @@ export type Job<Data = unknown> = {
   readonly data: Data;
   /** 1, and one more for each earlier attempt that has failed. */
   readonly attempt: number;
-  /** Whether the job is failed if this attempt throws. A worker always sets it. Not enumerable. */
+  /** Whether the job is failed if this attempt throws; in `onError`, whether it is failed now. A worker always sets it. Not enumerable. */
   readonly isLastAttempt?: boolean;
   /** Only if the job has one. */
   readonly group?: string;

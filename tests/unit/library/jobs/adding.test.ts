@@ -2,7 +2,13 @@
 import { expect, test } from "bun:test";
 import { tracingChannel } from "node:diagnostics_channel";
 import { featureLevel } from "../../../../src/base/ids.ts";
-import { AbortError, AddManyError, BoatError, TimeoutError } from "../../../../src/index.ts";
+import {
+  AbortError,
+  AddManyError,
+  BoatError,
+  PermanentError,
+  TimeoutError,
+} from "../../../../src/index.ts";
 import { errorOf, gate, requestsOf, times, useBench } from "../recipe-support.ts";
 import { collect, none, useWarnings } from "./support.ts";
 
@@ -283,4 +289,25 @@ test("reports cost one request a second, and a worker without `onCompleted` none
   };
   const without = await timeRequests("a", {});
   expect(await timeRequests("b", { onCompleted() {} })).toBe(without + 2);
+});
+
+test("in `onError`, `isLastAttempt` says whether the job is failed now", async () => {
+  const queue = t.boat.queue("final");
+  const seen = {};
+  const hanging = Promise.withResolvers();
+  const worker = await queue.work(
+    ({ id }) => {
+      if (id === "permanent") throw new PermanentError("no");
+      hanging.resolve();
+      return new Promise(() => {});
+    },
+    { onError: (_, job) => (seen[job.id] = job.isLastAttempt) },
+  );
+  await queue.add("", { id: "permanent" });
+  await queue.add("", { id: "cut", attempts: 1 });
+  await queue.result("permanent").catch(() => {});
+  await t.cluster.advance("100ms");
+  await hanging.promise;
+  await worker.stop({ timeoutMs: 100 });
+  expect(seen).toEqual({ permanent: true, cut: false });
 });

@@ -13,6 +13,9 @@ import type { Settings } from "./work-options.ts";
 /** @internal `endedAt`: when the handler has returned, by the clock of the host. */
 export type OnCompleted = (result: unknown, endedAt: number) => Promise<void>;
 
+/** `isLastAttempt`: the job is failed, and does not run again. */
+type ReportedRun = { readonly taken: TakenJob; readonly isLastAttempt: boolean };
+
 /** @internal */
 export class Reports {
   readonly #host: Host;
@@ -48,17 +51,18 @@ export class Reports {
     const waiting = this.#waitingTimes.of(taken);
     return async (result, endedAt) => {
       const completion = { result, waitedMs: await waiting, ranMs: endedAt - startedAt };
-      notify(() => onCompleted(taken.toJob(attempts), completion));
+      const job = taken.toJob({ isLastAttempt: taken.isLastAttempt(attempts) });
+      notify(() => onCompleted(job, completion));
     };
   }
 
   /** The job keeps the error, and has another attempt. */
   onRetried(error: unknown, job: TakenJob): void {
-    this.#report(error, job, () => undefined);
+    this.#report(error, { taken: job, isLastAttempt: false }, () => undefined);
   }
 
   onFailed(error: unknown, job: TakenJob, described: JobError): void {
-    this.#report(error, job, () =>
+    this.#report(error, { taken: job, isLastAttempt: true }, () =>
       this.#warn(
         "job-failed",
         `${job.name} has failed: ${described.message}`,
@@ -69,16 +73,16 @@ export class Reports {
 
   /** The job is repeated or held up, and that is no attempt. */
   onSetback(error: Error & { readonly code: string }, job: TakenJob, consequence: string): void {
-    this.#report(error, job, () =>
+    this.#report(error, { taken: job, isLastAttempt: false }, () =>
       this.#warn(error.code, `${job.name} ${consequence}: ${error.message}`),
     );
   }
 
-  #report(error: unknown, taken: TakenJob | undefined, warn: () => void): void {
-    const { onError, attempts } = this.#settings;
+  #report(error: unknown, run: ReportedRun | undefined, warn: () => void): void {
+    const { onError } = this.#settings;
     if (this.#host.closed.aborted) return;
     if (onError === undefined) return warn();
-    const job = taken?.toJob(attempts);
+    const job = run?.taken.toJob(run);
     notify(() => onError(error, job));
   }
 }

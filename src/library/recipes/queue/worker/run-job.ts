@@ -133,7 +133,7 @@ export class JobRun {
       tx,
       progress,
     };
-    const job = taken.toJob(settings.attempts);
+    const job = taken.toJob({ isLastAttempt: taken.isLastAttempt(settings.attempts) });
     const running = within(this.#message, () => handler(job, context));
     const { runTimeoutMs } = settings;
     if (runTimeoutMs === Number.POSITIVE_INFINITY) {

@@ -99,12 +99,12 @@ export class TakenJob {
   }
 
   /** What a handler gets. Each call copies the data, because a handler can change it. */
-  toJob(workerAttempts: number): Job {
+  toJob({ isLastAttempt }: { readonly isLastAttempt: boolean }): Job {
     const { id, failures, group } = this.record;
     const job = { id, data: this.#copyOfData(), attempt: failures + 1 };
     // Not enumerable: programs compare a job with `{ id, data, attempt }`.
     return Object.defineProperty(group === undefined ? job : { ...job, group }, "isLastAttempt", {
-      value: this.isLastAttempt(workerAttempts),
+      value: isLastAttempt,
     });
   }
 
