@@ -1,0 +1,300 @@
+/** The decisions of a restore: its mark, the order of its writes, the quota, and what it says after a failure. */
+import { expect, spyOn, test } from "bun:test";
+import { KeyCopy } from "../../../src/backup/key-copy.ts";
+import * as load from "../../../src/backup/load.ts";
+import { abandonRestore, restoreBackup } from "../../../src/backup/restore/restore.ts";
+import { AccessReader } from "../../../src/backup/saved-access.ts";
+import { BackupSource } from "../../../src/backup/source.ts";
+import { formatBytes } from "../../../src/base/byte-size.ts";
+import { encodeUtf8 } from "../../../src/base/bytes.ts";
+import * as spaces from "../../../src/client/status/cluster-space.ts";
+import { itemBytes } from "../../../src/store/operations/limits.ts";
+
+const version = (key, value = "v", fields = {}) => ({
+  key,
+  value: encodeUtf8(value),
+  revision: 5,
+  created: 5,
+  version: 1,
+  lease: 0,
+  ...fields,
+});
+const markOf = (fields = {}) => ({
+  target: "place",
+  store: 7,
+  revision: 10,
+  at: null,
+  overwrites: false,
+  relation: "other",
+  ...fields,
+});
+const marked = (fields = {}) => ({ restoreMark: JSON.stringify(markOf(fields)) });
+
+/** The backup has store 7 of cluster 3 up to revision 10. `on` may answer in place of the store. */
+async function restore(given = {}, options = {}) {
+  const { saved = [version("a")], current = [], lacks = [], space = null, level = 4 } = given;
+  const identity = { id: 9, parent: null, unnamedUntil: 0, restoreMark: null, ...given.identity };
+  const { store = 7, revision = 20 } = given;
+  const seen = { writes: [], warned: [], progress: {}, begin: null, end: null, moment: null };
+  using _load = spyOn(load, "loadBackup").mockImplementation(async (_, { moment, onProgress }) => {
+    const copy = new KeyCopy();
+    copy.revision = 10;
+    copy.ttls.set(4, 1000);
+    for (const item of saved) copy.add(item);
+    seen.moment = moment;
+    onProgress(1, 2);
+    const fields = { cluster: 3, leadMs: 0, timeMs: 99, lastRevision: 10, warning: null };
+    return { copy, store, ...fields, ...given.loaded };
+  });
+  const access = { isAuthEnabled: false, isComplete: true, roles: [], users: [], keys: [] };
+  using _access = spyOn(load, "loadAccess").mockResolvedValue(access);
+  using _read = spyOn(AccessReader.prototype, "read").mockResolvedValue(access);
+  using _space = spyOn(spaces, "clusterSpace").mockReturnValue(space);
+  using _statuses = spyOn(BackupSource.prototype, "statuses").mockResolvedValue([{ level }]);
+  using _id = spyOn(BackupSource.prototype, "clusterId").mockResolvedValue(given.cluster ?? 3);
+  function answer(operation) {
+    const { kind } = operation;
+    if (kind === "list") return { kind: "listed", items: current, revision, continueAfter: null };
+    if (kind === "leases") return { kind: "leases-listed", items: [], hasMore: false };
+    if (kind === "time") return { kind, unixMs: 5000, realTime: 5000 };
+    if (kind === "jump") return { kind: "jumped" };
+    if (kind === "restore-begin") seen.begin = operation;
+    if (kind === "restore-end") seen.end = operation;
+    if (kind === "identity" || kind.startsWith("restore-")) return { kind: "identity", identity };
+    seen.writes.push((operation.success ?? [operation]).map((one) => `${one.kind} ${one.key}`));
+    return { kind: "transacted", branch: "then", revision: 30 };
+  }
+  const connection = {
+    client: { now: 0 },
+    supports: (feature) => !lacks.includes(feature),
+    using: async (feature, work) => (lacks.includes(feature) ? null : work()),
+    send: async ({ operation }) => ({
+      kind: "committed",
+      reply: given.on?.(operation) ?? answer(operation),
+    }),
+  };
+  const outcome = await (given.call ?? restoreBackup)({
+    connection,
+    target: { location: "place", list: async () => ({ owner: { id: store } }) },
+    onWarning: (warning) => seen.warned.push(warning),
+    onProgress: ({ stage, bytes }) => Object.assign(seen.progress, { [stage]: bytes }),
+    ...options,
+  }).then(
+    (result) => ({ result }),
+    (error) => ({ error: error.details ?? error }),
+  );
+  return { ...seen, ...outcome, mark: seen.begin && JSON.parse(seen.begin.mark) };
+}
+
+const overwrites = { overwrites: true };
+const counts = (added, changed, deleted, unchanged) => ({ added, changed, deleted, unchanged });
+const both = {
+  saved: [version("a"), version("b", "long"), version("d")],
+  current: [version("b"), version("c"), version("d")],
+};
+
+test("an empty store becomes the successor of the saved one", async () => {
+  expect(await restore({ loaded: { warning: "older" } })).toMatchObject({
+    result: { revision: 10, timeMs: 99, counts: counts(1, 0, 0, 0), warnings: ["older"] },
+    begin: { successor: { parent: 7 }, replaces: undefined },
+    mark: { target: "place", store: 7, revision: 10, at: null, overwrites: false },
+    writes: [["put a"]],
+    warned: ["older"],
+    progress: { read: 1, restored: 2 },
+  });
+});
+
+test("a store with keys needs --overwrite, and shrinks before it grows", async () => {
+  expect((await restore(both, { choiceFlags: ["--at=4"] })).error).toEqual({
+    code: "cluster-not-empty",
+    message: "cannot restore all keys into a cluster that has keys",
+    reason: "the restore would delete every key that the backup lacks",
+    suggestions: [
+      {
+        purpose: "see the difference",
+        command: "cluster restore",
+        args: ["place"],
+        flags: ["--at=4", "--dry-run"],
+      },
+      "restore a part with --prefix, or all keys with --overwrite",
+    ],
+    exitCode: 1,
+    effect: "nothing was written",
+  });
+  expect(await restore(both, overwrites)).toMatchObject({
+    result: { counts: counts(1, 1, 1, 1), warnings: [] },
+    begin: { successor: null },
+    end: { parent: 7 },
+    mark: markOf(overwrites),
+    writes: [["delete c"], ["put a", "put b"]],
+    progress: { read: 1, compared: 9, restored: 9 },
+  });
+  const old = await restore({ ...both, lacks: ["restored-parent"] }, overwrites);
+  expect(old.end).toEqual({ kind: "restore-end", mark: old.begin.mark });
+  expect(old.warned).toEqual([
+    "the cluster had keys, so its backup cannot continue on this target below feature level 4; use an empty target, or run `cluster upgrade` and restore again",
+  ]);
+});
+
+test("a dry run shows the differences without locks, even during another restore", async () => {
+  const shown = [];
+  const dryRun = ({ kind, version }) => shown.push(`${kind} ${version.key}`);
+  const current = [...both.current, version("lock/x/000000000001", "", { lease: 4 })];
+  const identity = marked({ store: 8 });
+  expect(await restore({ ...both, current, identity }, { dryRun })).toMatchObject({
+    result: { counts: counts(1, 1, 1, 1) },
+    begin: null,
+    writes: [],
+    warned: ['the restore leaves out 1 key of locks, which belong to running processes: lock "x"'],
+    progress: { read: 1, compared: 9 },
+  });
+  expect(shown).toEqual(["added a", "changed b", "deleted c"]);
+});
+
+test("a changed key whose saved TTL has passed is deleted", async () => {
+  const saved = [version("a", "old", { lease: 4, expiresAt: 5000 })];
+  expect(await restore({ saved, current: [version("a")] }, overwrites)).toMatchObject({
+    result: { counts: counts(0, 0, 1, 0) },
+    writes: [["delete a"]],
+    warned: [expect.stringMatching(/^the restore leaves out 1 key whose TTL has passed: .?a.?$/)],
+  });
+});
+
+test.each([
+  ["own", { identity: { id: 7 } }],
+  ["own", { identity: { parent: 7 } }],
+  ["other", { identity: { parent: 8 } }],
+  ["other", { identity: { parent: 7, unnamedUntil: 3 } }],
+  ["own", { store: 0, identity: { id: 0 }, revision: 10 }],
+  ["other", { store: 0, identity: { id: 0 }, revision: 9 }],
+  ["other", { store: 0, identity: { id: 0 }, cluster: 4 }],
+  ["other", { store: 0, identity: { id: 0 }, revision: 1, loaded: { lastRevision: 1 } }],
+  ["own", { store: 0, identity: { unnamedUntil: 2 } }],
+  ["other", { store: 0, identity: { unnamedUntil: 1 } }],
+  ["other", { identity: { id: 0 } }],
+])("the relation is %s for %j", async (relation, given) => {
+  const { mark, end } = await restore({ ...both, ...given }, overwrites);
+  expect([mark.relation, "parent" in end]).toEqual([relation, relation === "other"]);
+});
+
+test("a repetition finishes the marked revision, and keeps what clients have written", async () => {
+  const given = { ...both, identity: marked(), loaded: { lastRevision: 12 } };
+  expect(await restore(given)).toMatchObject({
+    moment: { kind: "revision", revision: 10 },
+    result: { counts: counts(1, 0, 0, 3) },
+    writes: [["put a"]],
+    begin: { mark: marked().restoreMark, replaces: marked().restoreMark, successor: null },
+    warned: [
+      "this finishes the restore of revision 10; the backup has grown to revision 12 since then, which --overwrite restores afterwards",
+      "the restore has left 2 keys as clients wrote them meanwhile",
+    ],
+  });
+  expect(await restore({ ...given, identity: marked({ ...overwrites, at: "10" }) })).toMatchObject({
+    moment: { kind: "revision", revision: 10 },
+    result: { counts: counts(1, 1, 1, 1), warnings: [] },
+  });
+  expect((await restore(given, overwrites)).moment).toEqual({ kind: "latest" });
+  const moment = { kind: "time", timeMs: 50 };
+  expect(await restore(given, { moment, ...overwrites })).toMatchObject({
+    moment,
+    mark: { at: "@50" },
+  });
+  const repeated = await restore({ identity: marked({ at: "@50" }) }, { moment });
+  expect(repeated).toMatchObject({ moment: { revision: 10 }, begin: { successor: null } });
+});
+
+test("the mark of another restore stops this one, unless it is replaced or abandoned", async () => {
+  const instead = "to restore all keys of another moment or backup instead: --overwrite";
+  const { error } = await restore({ identity: marked({ revision: 9 }) });
+  expect(error.message).toBe("cannot begin another restore");
+  expect(error.suggestions.slice(2)).toEqual([
+    "if the target has several stores, finish it with --store 000000000007",
+    instead,
+  ]);
+  const identity = { restoreMark: "foreign" };
+  expect((await restore({ identity })).error.suggestions.slice(2)).toEqual([instead]);
+  expect((await restore({ identity }, overwrites)).begin.replaces).toBe("foreign");
+  const codeOf = async (...given) => (await restore(...given)).error?.code;
+  expect([
+    await codeOf({ identity: marked() }, { prefix: "a" }),
+    await codeOf({ store: 0, identity: marked({ store: 0, target: "elsewhere" }) }),
+    await codeOf({ store: 0, identity: marked({ store: 0 }) }),
+    await codeOf({ identity: marked({ target: "elsewhere" }) }),
+  ]).toEqual(["restore-incomplete", "restore-incomplete", undefined, undefined]);
+  expect(await restore({ identity, call: abandonRestore })).toMatchObject({
+    result: "foreign",
+    end: { mark: "foreign" },
+  });
+  expect(await restore({ call: abandonRestore })).toMatchObject({ result: null, end: null });
+});
+
+test("a store that gets a key or a mark at the last moment refuses the restore", async () => {
+  const refusing = (restoreMark) => ({
+    loaded: { warning: "older" },
+    on: ({ successor }) =>
+      successor ? { kind: "restore-refused", identity: { restoreMark } } : null,
+  });
+  expect((await restore(refusing(null))).error.code).toBe("cluster-not-empty");
+  expect((await restore(refusing("x"), overwrites)).error.code).toBe("restore-incomplete");
+  expect(await restore(refusing(null), overwrites)).toMatchObject({
+    writes: [["put a"]],
+    warned: ["older"],
+  });
+});
+
+test("the quota counts keys, TTLs and leases, less the keys that are replaced", async () => {
+  const saved = [version("a", "v", { lease: 4 }), version("b", "v", { lease: 4 })];
+  const keys = 2 * itemBytes(1, 1);
+  const within = (quotaBytes, given = {}, options = overwrites) =>
+    restore({ saved, space: { usedBytes: 900, quotaBytes, resource: "disk" }, ...given }, options);
+  for (const [needed, given] of [
+    [900 + keys + 80, {}],
+    [900 + keys + 512, { identity: { id: 0 } }],
+    [900 + keys / 2 + 80, { current: [version("c")] }],
+  ]) {
+    expect((await within(needed, given)).result.warnings).toEqual([]);
+    expect((await within(needed - 1, given)).error.code).toBe("store-full");
+  }
+  const same = { saved: [version("a")], current: [version("c")] };
+  expect((await within(1, same)).result.warnings).toEqual([]);
+  const reason = `the store would have ${formatBytes(980 + keys)}, and the disk of the nodes allows ${formatBytes(5)}`;
+  expect((await within(5)).error).toEqual({
+    code: "store-full",
+    message: "the restore does not fit into the quota",
+    reason,
+    suggestions: [
+      { purpose: "see which node sets the quota", command: "cluster doctor" },
+      "give the nodes more disk, or restore a part with --prefix",
+    ],
+    exitCode: 1,
+    effect: "nothing was written",
+  });
+  const warned = [`the restore does not fit: ${reason}`];
+  expect(await within(5, { level: 1 })).toMatchObject({ warned });
+  expect(await within(5, {}, { dryRun() {} })).toMatchObject({ warned });
+});
+
+test("a failure says what is written, and how to go on", async () => {
+  const failing = (failed, given, options) => {
+    const on = ({ key }) => (key === failed ? { kind: "compacted" } : null);
+    return restore({ saved: both.saved, on, ...given }, { batchKeysMax: 1, ...options });
+  };
+  const finish =
+    "repeat the command to finish it; until then, the store serves no other client and no backup";
+  const repeat = (flags) =>
+    `repeat the command with ${flags}; it writes only what differs, and deletes keys that the backup lacks`;
+  for (const [failed, given, options, written, advice, isApplied] of [
+    ["a", {}, {}, "0 keys", finish, true],
+    ["b", { lacks: ["restore-mark"] }, {}, "1 key", repeat("--at 10 --overwrite"), true],
+    ["a", {}, { prefix: "a" }, "0 keys", repeat("--at 10"), false],
+  ]) {
+    const { error, end } = await failing(failed, given, options);
+    expect(error).toMatchObject({
+      message: "the restore is incomplete: the restore has failed",
+      reason: `the reply "compacted" does not belong to this request; ${written} written, possibly some more`,
+      suggestions: [advice, { command: "cluster status" }],
+      effect: "the keys written so far remain",
+    });
+    expect([error.applied === "yes", end]).toEqual([isApplied, null]);
+  }
+});

@@ -1,0 +1,98 @@
+/** What `BackupSource` makes of the replies of a store and its nodes. */
+import { expect, spyOn, test } from "bun:test";
+import { KeyCopy } from "../../../src/backup/key-copy.ts";
+import { BackupSource } from "../../../src/backup/source.ts";
+import { TemporaryFileError } from "../../../src/backup/spool.ts";
+import { listAllKeys } from "../../../src/store/operations/command.ts";
+import { changePageSchema } from "../../../src/store/operations/watch-messages.ts";
+import { clusterError } from "../../harness/backup-world.ts";
+
+const sourceOf = (read, nodes = undefined) =>
+  new BackupSource({ read: async (operation) => read(operation), nodes, throwIfAborted() {} });
+const failing = (code) => sourceOf(() => Promise.reject(clusterError(code)));
+
+test("a lead of the clock counts above one second", async () => {
+  const leadOf = (ms) => sourceOf(() => ({ kind: "time", unixMs: 5, realTime: 5 + ms })).leadMs();
+  const leads = await Promise.all([1000, 1001, -1000, -1001].map(leadOf));
+  expect([...leads, await failing("level-too-low").leadMs()]).toEqual([0, 1001, 0, -1001, 0]);
+});
+
+test("authentication counts as disabled for a key that may not ask", async () => {
+  for (const isEnabled of [true, false]) {
+    const answer = { kind: "users", answer: { kind: "status", isEnabled } };
+    expect(await sourceOf(() => ({ kind: "access", answer })).hasEtcdAuth()).toBe(isEnabled);
+  }
+  expect(await failing("not-permitted").hasEtcdAuth()).toBe(false);
+  await expect(failing("no-leader").hasEtcdAuth()).rejects.toThrow("no-leader");
+});
+
+const item = { key: "a", value: new Uint8Array(1), revision: 2, created: 2, version: 1 };
+const listing = (lease) => (operation) =>
+  operation.kind === "list"
+    ? { kind: "listed", revision: 9, items: [{ ...item, lease }], continueAfter: null }
+    : { kind: "leases-listed", items: [], hasMore: false };
+
+test("without a temporary file, the keys are listed as the caller takes them", async () => {
+  const source = sourceOf(listing(0));
+  const [errors, failure] = [[], Object.create(TemporaryFileError.prototype)];
+  const pages = async () => {
+    const seen = [];
+    for await (const { copy, items } of source.stream(listAllKeys, (error) => errors.push(error)))
+      seen.push([copy.revision, items.length]);
+    return seen;
+  };
+  expect(await pages()).toEqual([
+    [9, 0],
+    [9, 1],
+  ]);
+  using _add = spyOn(KeyCopy.prototype, "add").mockImplementation(() => {
+    throw failure;
+  });
+  expect(await pages()).toEqual([[9, 1]]);
+  expect(errors.map((error) => error === failure)).toEqual([true]);
+});
+
+/** Nodes 1 to 4 answer with `answerOf`. Node 1 is of release 0.2.0. */
+function withNodes(read, answerOf) {
+  const asked = [];
+  const source = sourceOf(read, {
+    now: 0,
+    async submitToNode({ address, query: { query } }) {
+      asked.push([address, query]);
+      const response = { kind: "backup", answer: answerOf(address, query) };
+      return { kind: "node-response", response };
+    },
+  });
+  source.servingNodes = async () =>
+    [1, 2, 3, 4].map((id) => ({ address: id, status: { id, supportedLevel: id === 1 ? 2 : 3 } }));
+  return { source, asked };
+}
+const data = { kind: "data", bytes: new Uint8Array(1) };
+
+test("the TTL of an ended lease comes from the first node that knows it", async () => {
+  using _decode = spyOn(changePageSchema, "decode").mockReturnValue({
+    leases: [{ lease: 5, ttlMs: 700 }],
+  });
+  const { source, asked } = withNodes(listing(5), (id) => (id === 2 ? { kind: "gone" } : data));
+  using copy = await source.copy(listAllKeys);
+  expect([...copy.ttls]).toEqual([[5, 700]]);
+  expect(asked).toEqual([2, 3].map((id) => [id, { kind: "ttls", leases: [5] }]));
+});
+
+test("a copy without the TTL of a lease is kept if no node has a snapshot", async () => {
+  using copy = await sourceOf(listing(5)).copy(listAllKeys);
+  expect([copy.revision, copy.ttls.size, [...copy.pages()].flat().length]).toEqual([9, 0, 1]);
+});
+
+test("the changes of a large revision come in several pages", async () => {
+  const pages = [
+    [4, 2],
+    [4, 3],
+    [5, 1],
+  ].map(([to, length]) => ({ to, items: { length } }));
+  using _decode = spyOn(changePageSchema, "decode").mockImplementation(() => pages.shift());
+  const { source, asked } = withNodes(listing(0), () => data);
+  const read = await source.changes({ from: 5, to: 6 });
+  expect([read.to, read.pages.length]).toEqual([5, 3]);
+  expect(asked.map(([, { skip }]) => skip)).toEqual([0, 2, 5]);
+});

@@ -1,0 +1,113 @@
+/** The errors and files of a target, and which files a running backup counts on. */
+import { expect, test } from "bun:test";
+import { mkdtempSync, readdirSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { backupFileName } from "../../../src/backup/backup-file.ts";
+import { Catalog, parseFiles } from "../../../src/backup/catalog.ts";
+import { BackupTarget, folderStorage, TargetError } from "../../../src/backup/target.ts";
+import { KnownFiles } from "../../../src/backup/writing/known-files.ts";
+
+const file = (kind, from, to, timeMs = 1000, owner = undefined) => ({
+  name: backupFileName({ kind, from, to, timeMs, owner }),
+  bytes: 1,
+});
+const full = (at, ...rest) => file("full", at, at, ...rest);
+const changes = (from, to) => file("changes", from, to);
+const namesOf = (files) => files.map(({ name }) => name);
+const bucketAdvice = "check the bucket, S3_ENDPOINT, S3_REGION and the credentials";
+const folderAdvice = "check the path, its permissions and the free space";
+
+test.each([
+  ["s3://b", "NoSuchKey", "gone", "NoSuchKey: gone", bucketAdvice, true],
+  ["b", "ENOENT", "ENOENT: gone", "ENOENT: gone", folderAdvice, true],
+  ["b", undefined, "down", "down", folderAdvice, false],
+])("the error of %s with the code %s", (location, code, text, reason, advice, isMissing) => {
+  const error = new TargetError("read", location, Object.assign(new Error(text), { code }));
+  expect(error).toMatchObject({
+    isMissing,
+    isRefused: false,
+    details: { message: `cannot read ${location}`, reason, suggestions: [advice] },
+  });
+});
+
+test("each failure and retry names its action and its path", async () => {
+  const retried = [];
+  const fail = async (...given) => {
+    given.at(-1)?.onRetry?.(new Error("slow"));
+    throw new Error("down");
+  };
+  const storage = { prepare: fail, list: fail, write: fail, remove: fail, removeUnfinished: fail };
+  const onRetry = ({ details }) => retried.push(details.message);
+  const target = new BackupTarget("b//", storage).with({ onRetry }).with({ store: 1 });
+  const calls = [
+    target.stores(),
+    target.write("f", []),
+    target.remove("f"),
+    target.prepare(),
+    target.removeUnfinished(1),
+  ];
+  const messages = await Promise.all(calls.map((call) => call.catch((e) => e.details.message)));
+  expect(retried).toEqual(["cannot list b//", "cannot write b/f", "cannot remove b/f"]);
+  expect(messages).toEqual([...retried, "cannot write to b//", "cannot write to b//"]);
+});
+
+test("a store without an id finds its files after an upgrade", async () => {
+  const count = async (store, isUpgraded) => {
+    const list = async () => [full(1, 1000, { id: 7, parent: null, isUpgraded })];
+    return (await new BackupTarget("b", { list }, { store }).list()).files.length;
+  };
+  const counts = [count(0, true), count(0, false), count(8, true), count(7, false)];
+  expect(await Promise.all(counts)).toEqual([1, 0, 0, 1]);
+});
+
+test("a folder lists only complete backup files, and keeps nothing of a failed one", async () => {
+  const folder = mkdtempSync(join(tmpdir(), "target-"));
+  using _ = { [Symbol.dispose]: () => rmSync(folder, { recursive: true }) };
+  const target = new BackupTarget(folder);
+  const failure = new Error("no more blocks");
+  function* failing() {
+    yield new Uint8Array(1);
+    throw failure;
+  }
+  await expect(target.write(full(1).name, failing())).rejects.toBe(failure);
+  expect(readdirSync(folder)).toEqual([]);
+  const written = await target.write(full(1).name, [new Uint8Array(2), new Uint8Array(3)]);
+  expect(written).toEqual({ name: full(1).name, bytes: 5 });
+  writeFileSync(join(folder, "notes"), "");
+  symlinkSync("gone", join(folder, full(2).name));
+  expect(await folderStorage(folder).list()).toEqual([written]);
+  await target.remove(written.name);
+  await target.remove(written.name);
+  expect(await folderStorage(folder).list()).toEqual([]);
+});
+
+test("a damaged file makes what follows it useless, until a later full copy replaces it", () => {
+  for (const [damaged, usable, useless] of [
+    [changes(4, 5), [full(1), changes(2, 3)], [changes(6, 7)]],
+    [changes(4, 5), [full(5), changes(6, 7)], []],
+    [changes(4, 5), [full(6), changes(7, 8)], []],
+    [changes(4, 5), [full(4)], [changes(6, 7)]],
+    [full(5), [full(5, 1001), changes(6, 7)], []],
+    [full(5), [full(1)], [full(5, 999), changes(2, 5), changes(6, 7)]],
+    [full(5), [], [changes(6, 7)]],
+  ]) {
+    const known = new KnownFiles(new Catalog([damaged, ...usable, ...useless]));
+    expect(namesOf(known.catalog.files)).toContain(damaged.name);
+    known.onDamaged(damaged.name);
+    expect(namesOf(known.catalog.files)).toEqual(namesOf(usable));
+    known.onWritten(damaged);
+    expect(namesOf(known.catalog.files)).toContain(damaged.name);
+  }
+});
+
+test("a listing does not undo what happens meanwhile, and a file of another size is damaged", async () => {
+  const known = new KnownFiles(new Catalog([full(1), full(2), full(3)]));
+  known.onWritten(full(4));
+  await known.refresh(async () => {
+    known.onRemoved(full(1).name);
+    known.onWritten(full(6));
+    return parseFiles([full(1), full(2), { ...full(3), bytes: 2 }, full(5)]);
+  });
+  expect(known.catalog.files.map(({ to }) => to)).toEqual([2, 5, 6]);
+});
