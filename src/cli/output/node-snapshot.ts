@@ -82,7 +82,8 @@ export function arrangeSnapshot(snapshot: Sexp, isFull: boolean): SexpList {
   );
 }
 
-const isDetail = (field: Sexp): boolean => detailFields.includes(headSymbol(field) ?? "");
+const isDetail = (field: Sexp): boolean =>
+  detailFields.includes(headSymbol(field) ?? "") || formatSexp(field) === "(followers)";
 
 const withoutDetails = (fields: readonly Sexp[]): readonly Sexp[] =>
   fields.filter((field) => !isDetail(field));

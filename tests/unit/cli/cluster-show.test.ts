@@ -176,3 +176,20 @@ describe("--follow", () => {
     expect(parseSexp(`(${stdout})`).kind).toBe("list");
   });
 });
+
+test("`leader --follow` goes on with the next leader", async () => {
+  const elected = (id, role) =>
+    follower(id)
+      .replace("follower", role)
+      .replace("(term 2)", "(term 3)")
+      .replace("(leader 1)", "(leader 2)");
+  const next: Round = [null, elected(2, "leader"), elected(3, "follower")];
+  const { stdout } = await show(["leader", "--follow"], [leader(), follower(2), follower(3)], next);
+  expect(stdout).toStartWith(`${shownLeader}(node 2 (role leader) (term 3)`);
+});
+
+test("a leader without followers does not list them", async () => {
+  const alone = `(node 1 (role leader) ${raft} (followers) ${common})`;
+  const { stdout } = await show(["1"], [alone]);
+  expect([stdout.includes("(role leader)"), stdout.includes("followers")]).toEqual([true, false]);
+});

@@ -52,7 +52,7 @@ export const showCommand = command({
     const ask = (nodes: Target["nodes"]): Promise<ClusterStatus> =>
       queryCluster({ ...target, nodes }, args.timeout, context.client?.queryStatus ?? poller.query);
     let status = await ask(target.nodes);
-    const node = selectNode(args.node, status, target);
+    let node = selectNode(args.node, status, target);
     const selected = (): readonly NodeStatusReport[] =>
       status.nodes.filter(({ id }) => node === null || id === node);
     const isRunning = (report: NodeStatusReport): boolean => report.status !== null;
@@ -64,6 +64,7 @@ export const showCommand = command({
     const signal = await pollUntilSignal(pollMs, async () => {
       // The members that were found remain known if the node that named them fails.
       status = await ask(status.nodes.map(({ id, address, pid }) => ({ id, address, pid })));
+      if (args.node === "leader") node = status.leader ?? node;
       await printer.print(selected());
     });
     return signalExitCode(signal);

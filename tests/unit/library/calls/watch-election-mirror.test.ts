@@ -1,0 +1,281 @@
+/** Watches, observers and mirrors on scripted streams: each way in which a stream ends or is silent. */
+import { expect, test } from "bun:test";
+import { queuePrefix, waiterKey } from "../../../../src/client/locks/lock-queue.ts";
+import { BoatError, TimeoutError } from "../../../../src/index.ts";
+import { leader, observe } from "../../../../src/library/election.ts";
+import { Mirror } from "../../../../src/library/recipes/mirror.ts";
+import { endError, Watches } from "../../../../src/library/watch.ts";
+import { watcherLimits } from "../../../../src/store/operations/watch-messages.ts";
+import { errorOf, gate } from "../recipe-support.ts";
+
+const bytes = (text: string) => new TextEncoder().encode(text);
+const failure = (code: string) => new BoatError(code, { code, applied: "no" });
+const whole = ({ message, code, applied }) => [message, code, applied];
+const settled = () => new Promise((resolve) => setImmediate(resolve));
+
+/** Calls whose streams give `updates`, and whose reads give `replies`. An error is thrown. */
+function scripted(updates: object[], replies: object[] = []) {
+  const seen = { watches: [], waits: [], reads: [], closes: 0 };
+  const next = async (ms: number) => {
+    seen.waits.push(ms);
+    return updates.shift() ?? { kind: "closed" };
+  };
+  const calls = {
+    timeoutMs: 70,
+    closed: new AbortController().signal,
+    machine: { wait: (promise) => promise },
+    throwIfFailed: () => undefined,
+    holdWritesUntil: () => undefined,
+    async read(_operation, options) {
+      seen.reads.push(options);
+      const reply = replies.shift() ?? expect.unreachable();
+      if (reply instanceof Error) throw reply;
+      return { reply };
+    },
+    client: {
+      watch(options) {
+        seen.watches.push(options);
+        return { next, accepted: next, close: () => seen.closes++ };
+      },
+    },
+  };
+  const watch = (options = {}) => new Watches(calls).watch({ after: 4, ...options }, "");
+  return { calls, seen, watch };
+}
+
+const silence = (...kinds: string[]) => ({
+  kind: "silence",
+  hasAnswered: false,
+  nodes: kinds.map((kind, at) => ({ address: `node${at}:1`, reachability: { kind, cluster: 1 } })),
+});
+const put = (revision: number) => ({
+  kind: "events",
+  events: [{ key: "k", value: bytes("v"), revision }],
+});
+
+test("the errors with which a watch ends", async () => {
+  const { filtersMax, watchersMax } = watcherLimits;
+  const ends = ["compacted", "replaced", "full"].map((kind) => ({ kind, next: 5 }));
+  const errors = [
+    ["the changes after revision 4 are not available any more", "compacted", "no"],
+    [
+      "the nodes have another store than that of revision 4: list the keys, and watch again",
+      "replaced",
+      "no",
+    ],
+    [
+      `every node that answers has reached its limit of ${filtersMax} watched keys and prefixes, of the memory for their names, or of ${watchersMax} subscriptions`,
+      "too-many-watches",
+      "no",
+    ],
+  ];
+  expect(ends.map(endError).map(whole)).toEqual(errors);
+  expect(whole(await errorOf(scripted([ends[0]]).watch().ready))).toEqual(errors[0]);
+  expect(whole(await errorOf(scripted([ends[1]]).watch().next()))).toEqual(errors[1]);
+  await scripted([{ kind: "closed" }]).watch().ready;
+});
+
+test("the arguments of a watch", async () => {
+  for (const [options, rule] of [
+    [{ key: null }, "`key` must be a string"],
+    [{ prefix: null }, "`prefix` must be a string"],
+    [{ key: "a", prefix: "" }, "`prefix` and `key` exclude each other"],
+    [{ previous: 1 }, "`previous` must be true or false"],
+    [{ atLeader: 1 }, "`atLeader` must be true or false, not 1"],
+    [{ signal: 1 }, "`signal` must be an AbortSignal"],
+    [{ after: null }, "`after` must be a revision, or the cursor of a change"],
+  ])
+    expect((await errorOf(() => scripted([]).watch(options))).message).toBe(`watch: ${rule}`);
+  expect((await errorOf(() => scripted([]).watch({ key: "" }))).code).toBe("key-empty");
+  const { seen, watch } = scripted([]);
+  await watch({ key: "k", atLeader: true }).ready;
+  await watch().ready;
+  expect(seen.watches).toEqual([
+    { prefix: "k", isExact: true, atLeader: true, from: 5, seen: null },
+    { prefix: "", isExact: false, atLeader: false, from: 5, seen: null },
+  ]);
+});
+
+test("a silent watch goes on, unless a node refuses the client and none answers", async () => {
+  const answered = { ...silence("other-secret"), hasAnswered: true };
+  const { seen, watch } = scripted([
+    silence("refused"),
+    silence("other-secret", "answered"),
+    answered,
+  ]);
+  expect(await Array.fromAsync(watch())).toEqual([]);
+  expect([seen.waits, seen.closes]).toEqual([[70, 70, 70, Number.POSITIVE_INFINITY], 1]);
+  const served = scripted([put(5)]);
+  expect(await Array.fromAsync(served.watch())).toMatchObject([{ type: "put", revision: 5 }]);
+  expect(served.seen.waits).toEqual([70, Number.POSITIVE_INFINITY]);
+  for (const kind of ["other-secret", "other-cluster"]) {
+    const refused = scripted([silence(kind, "refused")]).watch();
+    expect(await errorOf(refused.next())).toBeInstanceOf(BoatError);
+  }
+});
+
+test("a watch that has ended opens no stream, and `ready` can be awaited again", async () => {
+  const { seen, watch } = scripted([silence("refused"), { kind: "accepted" }]);
+  const aborted = watch({ signal: AbortSignal.abort() });
+  await aborted.ready;
+  expect([aborted.connected, await aborted.next(), seen.watches]).toEqual([
+    false,
+    { done: true, value: undefined },
+    [],
+  ]);
+  const slow = watch();
+  expect(await errorOf(slow.ready)).toBeInstanceOf(TimeoutError);
+  await slow.ready;
+  await slow.ready;
+  expect([seen.waits, seen.watches.length]).toEqual([[70, 70], 1]);
+});
+
+test("the read of a previous value is repeated only after a timeout", async () => {
+  const late = new TimeoutError("late", { code: "no-answer", applied: "no" });
+  const denied = failure("denied");
+  const { seen, watch } = scripted([put(5)], [late, late, denied]);
+  expect(await errorOf(watch({ previous: true }).next())).toBe(denied);
+  expect(seen.reads).toHaveLength(3);
+  const unavailable = { kind: "revision-unavailable", revision: 4 };
+  const compacted = scripted([put(5)], [unavailable]).watch({ previous: true });
+  expect((await errorOf(compacted.next())).message).toBe(
+    "the changes after revision 4 are not available any more",
+  );
+});
+
+/** The list of an election with one candidate, who has entered at this revision. */
+const led = (candidate: string, revision: number) => ({
+  kind: "listed",
+  revision: 9,
+  continueAfter: null,
+  items: [
+    {
+      key: waiterKey(queuePrefix({ kind: "elect", name: "e" }), 1),
+      value: bytes(candidate),
+      revision,
+    },
+  ],
+});
+
+test("an observer reads the leader again after a gap, and reports only another one", async () => {
+  const replaced = (kind: string) => ({ kind: "replaced", next: 10, by: { kind } });
+  const compacted = { kind: "compacted", next: 10 };
+  const { calls, seen } = scripted(
+    [silence(), compacted, replaced("other-store"), compacted, replaced("older-store")],
+    [
+      led("a", 1),
+      failure("revision-unavailable"),
+      failure("replaced"),
+      led("a", 1),
+      led("b", 1),
+      led("b", 2),
+    ],
+  );
+  const leaders = [];
+  const error = await errorOf(async () => {
+    for await (const one of observe(calls, "e", {})) leaders.push(one);
+  });
+  expect([leaders, error.code, seen.closes]).toEqual([["a", "b", "b"], "replaced", 4]);
+  expect(seen.watches.map(({ from }) => from)).toEqual([10, 10, 10, 10]);
+  expect(seen.reads.slice(0, 2).map(({ timeoutMs }) => timeoutMs)).toEqual([
+    undefined,
+    Number.POSITIVE_INFINITY,
+  ]);
+});
+
+test("other errors of a read end an observer, and an abort hides its result", async () => {
+  const denied = failure("denied");
+  const { calls } = scripted([], [led("a", 1), denied, led("a", 1)]);
+  expect(await errorOf(Array.fromAsync(observe(calls, "e", {})))).toBe(denied);
+  const abort = new AbortController();
+  const first = observe(calls, "e", { signal: abort.signal }).next();
+  abort.abort();
+  expect(await first).toEqual({ done: true, value: undefined });
+  const refused = scripted([], [{ kind: "revision-unavailable", revision: 4 }]);
+  expect((await errorOf(leader(refused.calls, "e", {}))).code).toBe("revision-unavailable");
+});
+
+/** A host whose lists give `lists`, whose watches fail on demand, and whose timers the test fires. */
+function mirrorHost(lists: (Error | Record<string, string>)[], ready = Promise.resolve()) {
+  const [timers, watches] = [[], []];
+  const boat = {
+    async list() {
+      const values = lists.shift();
+      if (values instanceof Error) throw values;
+      const entries = Object.entries(values).map(([key, text]) => ({
+        key,
+        revision: 1,
+        bytes: bytes(text),
+      }));
+      return Object.assign(entries, { revision: 1 });
+    },
+    watch() {
+      const next = Promise.withResolvers();
+      watches.push(next);
+      const batches = () => ({ [Symbol.asyncIterator]: () => ({ next: () => next.promise }) });
+      return { ready, connected: true, batches };
+    },
+  };
+  const scheduleAt = (at: number, fire: () => void) => {
+    timers.push({ at, fire });
+    return () => undefined;
+  };
+  const host = {
+    closed: new AbortController().signal,
+    clock: { now: () => 0, scheduleAt },
+    startTimeoutMs: () => 70,
+    inOneStore: () => ({ boat }),
+  };
+  return { host, timers, watches };
+}
+
+test("a mirror lists again at once after a gap, and a second after any other error", async () => {
+  const [denied, gap] = [failure("denied"), failure("compacted")];
+  const same = { a: "1", b: "2" };
+  const { host, timers, watches } = mirrorHost([{ a: "1", b: "1" }, same, same, gap, same]);
+  const mirror = await Mirror.open(host, {});
+  const updates = [];
+  mirror.onChange(({ changes }) => updates.push(changes.map(({ type, key }) => `${type} ${key}`)));
+  const after = async (action: () => void) => {
+    action();
+    await settled();
+    return [mirror.error, mirror.isCurrent, timers.map(({ at }) => at)];
+  };
+  expect(await after(() => watches[0].reject(failure("replaced")))).toEqual([null, true, []]);
+  expect(await after(() => watches[1].reject(gap))).toEqual([null, true, []]);
+  expect(await after(() => watches[2].reject(denied))).toEqual([denied, false, [1000]]);
+  expect(await after(timers.pop().fire)).toEqual([gap, false, [1000]]);
+  expect(await after(timers.pop().fire)).toEqual([null, true, []]);
+  mirror.close();
+  expect(await after(() => watches[3].reject(denied))).toEqual([null, false, [1000]]);
+  expect(updates).toEqual([["put b"]]);
+});
+
+test("a mirror opens although its watch has a gap, but not if the watch is denied", async () => {
+  const open = (code: string) => {
+    const ready = Promise.reject(failure(code));
+    ready.catch(() => undefined);
+    return Mirror.open(mirrorHost([{ a: "1" }], ready).host, {});
+  };
+  await using mirror = await open("compacted");
+  expect(mirror.size).toBe(1);
+  expect((await errorOf(open("denied"))).code).toBe("denied");
+});
+
+test("a closed mirror applies no change that was on its way", async () => {
+  const { host, watches } = mirrorHost([{ a: "1" }]);
+  const mirror = await Mirror.open(host, {});
+  const ended = gate();
+  const update = { revision: 2, changes: [{ type: "delete", key: "a" }] };
+  let steps = 0;
+  mirror.close();
+  watches[0].resolve({
+    value: update,
+    get done() {
+      if (steps++ > 0) ended.open();
+      return steps > 1;
+    },
+  });
+  await ended.opened;
+  expect([mirror.size, mirror.revision]).toEqual([1, 1]);
+});
