@@ -39,7 +39,7 @@ test("every command says that a queue does not exist, and creates none", async (
   for (const line of others.split(","))
     expect(await run(line)).toMatchObject({
       exit: 1,
-      stderr: expect.stringContaining("error[no-such-queue]"),
+      stderr: expect.stringMatching(/error\[no-such-queue\].*client queue ls/s),
     });
   expect(await t.boat.queues()).toEqual(["mail"]);
 });
