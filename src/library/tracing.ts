@@ -11,7 +11,7 @@ import { BoatError } from "./errors.ts";
 export type TracingMessage<Attributes> = {
   /** `error.type` is added after a failure: the code of a BoatError, or the name of another error. */
   readonly attributes: Attributes & { "error.type"?: string };
-  /** A subscriber can set it at `start`, to run the call or the handler in a context of its own. */
+  /** A subscriber can set it at `start`, to run the call or the handler in a separate context. */
   within?: <T>(work: () => T) => T;
 };
 

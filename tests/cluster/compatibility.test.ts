@@ -79,9 +79,6 @@ const lostFields: Readonly<Record<ReleaseName, readonly string[]>> = {
   "8616dc7d": [],
 };
 
-/** Lines of the listing whose exit code contradicted docs/reference/cli.md, with their replacement. */
-const correctedExits = new Map([["error no-such-file, exit 2", "error no-such-file, exit 7"]]);
-
 /** The old fields that are missing or have another type. */
 const changedFields = (old: ResultShape, current: ResultShape): readonly string[] =>
   Object.entries(old.fields).flatMap(([path, types]) => {
@@ -201,10 +198,7 @@ describe("the listing of the public surface", () => {
   test.skipIf(!hasRelease(last))(
     `has each line that it had in ${last}${skippedWithout(last)}`,
     () => {
-      const lines = readReleasedFile(last, "tests/cluster/public-surface.txt")
-        .trim()
-        .split("\n")
-        .map((line) => correctedExits.get(line) ?? line);
+      const lines = readReleasedFile(last, "tests/cluster/public-surface.txt").trim().split("\n");
       expect(lines.length).toBeGreaterThan(1000);
       expect([...new Set(lines).difference(new Set(readListing()))]).toEqual([]);
     },

@@ -18,8 +18,6 @@ export type CommandLine = {
   readonly only?: ReleaseName | "unreleased";
   /** Default: 0. */
   readonly exit?: number;
-  /** What the releases have exited with, if `exit` is a correction (`correctedExits` of the test). */
-  readonly releasedExit?: number;
   /** On a busy machine, the exit code can be 1 instead. */
   readonly mayBeDegraded?: true;
   readonly stdin?: string;
@@ -238,7 +236,7 @@ const fileSteps: readonly Step[] = [
   "inspect {snapshotFile}",
   "inspect {snapshotFile} --summary",
   "inspect {snapshotFile} --verify",
-  { line: "inspect missing.log", exit: 7, releasedExit: 2 },
+  fails(2, "inspect missing.log"),
   fails(1, "inspect data/node1.log --at 99999"),
   "cluster recover --dry-run",
   ...only(
@@ -351,7 +349,7 @@ export async function runCommandLines(options: {
       }
       const line = lineOf(step);
       if (release !== null && !hasLine(release, line)) continue;
-      const exit = (release === null ? undefined : line.releasedExit) ?? line.exit ?? 0;
+      const exit = line.exit ?? 0;
       const result = { ...line, exit, ...(await start(line).ended) };
       results.push(result);
       for (const object of objectsIn(result.stdout)) Object.assign(values, object);

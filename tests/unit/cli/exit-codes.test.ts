@@ -17,7 +17,6 @@ async function errorOf(line: string) {
 }
 
 test.each([
-  "inspect FOLDER/missing",
   "client import FOLDER/missing",
   "client put k --file FOLDER/missing",
   "cluster restore FOLDER/missing --verify",

@@ -273,12 +273,12 @@ describe("files that are not logs", () => {
     return error;
   };
 
-  test("a missing file: exit 7, with the existing log files as suggestion", async () => {
+  test("a missing file: exit 2, with the existing log files as suggestion", async () => {
     using folder = Folder.of(sampleLogWithTail());
     const error = await problem(folder, "data/node7.log");
-    expect(error).toMatchObject({ code: "no-such-file", exitCode: 7 });
+    expect(error).toMatchObject({ code: "no-such-file", exitCode: 2 });
     expect(error.suggestions[0]).toBe("rusty-boat inspect data/node1.log");
-    expect(await problem(folder, "data/none/node1.log")).toMatchObject({ exitCode: 7 });
+    expect(await problem(folder, "data/none/node1.log")).toMatchObject({ exitCode: 2 });
   });
 
   test("a folder: exit 2, with its log files as suggestion", async () => {

@@ -4,6 +4,7 @@ import { featureLevel } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
 import { Client, machineOf } from "../../../src/connection/client.ts";
 import { Connection } from "../../../src/connection/connection.ts";
+import { Calls } from "../../../src/library/calls.ts";
 import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
 import { SimClient } from "../../../src/simulator/client.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
@@ -299,4 +300,26 @@ test("a worker starts although its client has not noticed the other store yet", 
   await boat.queue("q").work(({ data }) => data);
   const { id } = await young.queue("q").add(7);
   expect(await young.queue("q").result(id)).toBe(7);
+});
+
+test("`addMany` fails if another store takes over between its commits", async () => {
+  await using cluster = await testCluster({ nodes: 1 });
+  const boat = await cluster.connect();
+  const { send } = Calls.prototype;
+  let commits = 0;
+  let young = boat;
+  using _send = spyOn(Calls.prototype, "send").mockImplementation(async function (...args) {
+    if (args[0].kind === "txn" && ++commits === 2) {
+      young = await reinstall(cluster);
+      await boat.get("young/0");
+    }
+    return send.apply(this, args);
+  });
+  const jobs = [1, 2].map(() => ({ data: "x".repeat(600_000) }));
+  const error = await boat
+    .queue("q")
+    .addMany(jobs)
+    .catch((thrown) => thrown);
+  expect(error).toMatchObject({ name: "AddManyError", code: "replaced" });
+  expect(await young.queues()).toEqual([]);
 });

@@ -20,7 +20,7 @@ export const fileNotFoundError = (path: string, existing: readonly string[]): Op
       existing.length === 0
         ? [{ purpose: "pass a log file", command: "inspect data/node1.log" }]
         : [{ command: "inspect", args: existing.slice(0, 1) }],
-    exitCode: exitCodes.environment,
+    exitCode: exitCodes.usage,
   });
 
 /** `logs`: the log files in the folder. */

@@ -86,9 +86,11 @@ export async function addJobs(
   const addition = { keys: producer.keys, operation: "send", count: jobs.length } as const;
   return await traceAdd(addition, async (trace) => {
     const results: AddedJob[] = [];
+    // A restore between two commits can drop the earlier jobs, so the call must not succeed then.
+    const pinned = { ...producer, host: producer.host.inOneStore({}) };
     for (const commit of commits) {
       try {
-        results.push(...(await commitJobs(producer, { jobs: commit, trace }, options)));
+        results.push(...(await commitJobs(pinned, { jobs: commit, trace }, options)));
       } catch (error) {
         if (!(error instanceof BoatError)) throw error;
         const ids = commits.flat().map(({ id }) => id);
