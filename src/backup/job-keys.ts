@@ -31,15 +31,15 @@ import { canRunLimits, canWakeWorkers } from "./older-levels.ts";
 const unwatchedKinds: readonly QueueKeyKind[] = [
   "running",
   "groupedRunning",
-  "tick",
-  "groupedTick",
+  "trigger",
+  "groupedTrigger",
 ];
 
 const fourthLevelKinds: readonly QueueKeyKind[] = [
   "limits",
   "grouped",
   "groupedRunning",
-  "groupedTick",
+  "groupedTrigger",
 ];
 
 type Change = { readonly key: string; readonly value: Uint8Array | null };

@@ -173,7 +173,7 @@ export type Alias = OutputAlias & {
   readonly subcommands?: CommandLoaders;
   /** The current name of each old flag. The old environment variable works too. */
   readonly flags?: Readonly<Record<string, string>>;
-  /** For flags without a successor: a command that has them. It runs instead if one of them is given. */
+  /** For flags without a replacement: the command that runs instead if such a flag is given. */
   readonly variant?: () => Promise<Command>;
   /** The flags of the variant are not read from the environment. */
   readonly ignoresVariables?: true;

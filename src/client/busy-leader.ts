@@ -26,7 +26,7 @@ export class BusyLeader {
   }
 
   /** Returns `now` if the write may be sent, and counts it. Otherwise returns when to ask again. `isSlowed`: by the leader's status. */
-  takeTurn(pending: PendingRequest, isSlowed: boolean, now: Millis): Millis {
+  pace(pending: PendingRequest, isSlowed: boolean, now: Millis): Millis {
     const bytes = commandBytes(pending);
     this.#inflight = this.#inflight.filter(
       ({ state, openAttempts }) => state === "waiting" && openAttempts.length > 0,

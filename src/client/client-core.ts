@@ -259,7 +259,7 @@ export class ClientCore {
   #onStopNotice(node: Node, notice: Extract<ServerMessage, { kind: "stop-notice" }>): void {
     const leader = this.#nodes.addFromHint(notice, this.#now);
     this.#nodes.markSuspect(node, this.#now);
-    if (leader !== null && leader !== node) this.#leaderFinder.onSuccessor(node, leader);
+    if (leader !== null && leader !== node) this.#leaderFinder.onNextLeader(node, leader);
     this.watches.onConnectionRefused(node, this.#now);
     this.#abandonNode(node);
     this.#resendTo(node);
@@ -435,7 +435,7 @@ export class ClientCore {
       // The acknowledgements of a stream do not wake the client.
       return this.#hasPassed(addMs(this.#now, clientTiming.timeoutCheckMsMin));
     const isSlowed = target.slowdown !== null;
-    if (!this.#hasPassed(this.#busyLeader.takeTurn(pending, isSlowed, this.#now))) return false;
+    if (!this.#hasPassed(this.#busyLeader.pace(pending, isSlowed, this.#now))) return false;
     batch.largeBytes += bytes;
     return true;
   }

@@ -355,7 +355,7 @@ export class LeaderFinder {
   }
 
   /** A node that stops has named the leader. */
-  onSuccessor(stopping: Node, leader: Node): void {
+  onNextLeader(stopping: Node, leader: Node): void {
     if (this.isConfirmed && this.target !== stopping) return;
     this.resumeAt = distantPast;
     if (this.target !== leader) this.#setTarget(leader);

@@ -2,36 +2,36 @@
  * Adds to a failure what only the client knows: which named key it has. A node knows a child key by the name of its parent, and a
  * node with another secret knows nothing about the key.
  */
-import type { KeyClaim } from "../machine/access.ts";
+import type { KeyInfo } from "../machine/access.ts";
 import type { OwnDenial } from "./denial.ts";
 import type { NodeReport, RequestResult } from "./request.ts";
 
-export const ownDenial = (denial: OwnDenial, claim: KeyClaim | undefined): OwnDenial =>
-  claim === undefined || claim.child === null ? denial : { ...denial, isOfChild: true };
+export const ownDenial = (denial: OwnDenial, keyInfo: KeyInfo | undefined): OwnDenial =>
+  keyInfo === undefined || keyInfo.child === null ? denial : { ...denial, isOfChild: true };
 
 export const ownReports = (
   nodes: readonly NodeReport[],
-  claim: KeyClaim | undefined,
+  keyInfo: KeyInfo | undefined,
 ): readonly NodeReport[] =>
   nodes.map((node) =>
-    claim !== undefined && node.reachability.kind === "other-secret"
-      ? { ...node, rejectedKey: { name: claim.name, isChild: claim.child !== null } }
+    keyInfo !== undefined && node.reachability.kind === "other-secret"
+      ? { ...node, rejectedKey: { name: keyInfo.name, isChild: keyInfo.child !== null } }
       : node,
   );
 
 export function ownFailure(
   result: Extract<RequestResult, { kind: "rejected" | "unknown" }>,
-  claim: KeyClaim | undefined,
+  keyInfo: KeyInfo | undefined,
 ): RequestResult {
-  if (claim === undefined) return result;
-  const named = { ...result, nodes: ownReports(result.nodes, claim) };
+  if (keyInfo === undefined) return result;
+  const named = { ...result, nodes: ownReports(result.nodes, keyInfo) };
   if (named.kind === "unknown")
     return named.denial === undefined
       ? named
-      : { ...named, denial: ownDenial(named.denial, claim) };
+      : { ...named, denial: ownDenial(named.denial, keyInfo) };
   const { reason } = named;
   if (reason.kind !== "denied") return named;
-  return { ...named, reason: { ...reason, denial: ownDenial(reason.denial, claim) } };
+  return { ...named, reason: { ...reason, denial: ownDenial(reason.denial, keyInfo) } };
 }
 
 /** The named key that the nodes do not accept, because they have another secret than the one from which it was issued. */

@@ -19,7 +19,7 @@ import type {
   RequestResult,
 } from "../client/request.ts";
 import type { Watch, WatchOptions } from "../client/watches/watch.ts";
-import type { KeyClaim } from "../machine/access.ts";
+import type { KeyInfo } from "../machine/access.ts";
 import { EventLoop } from "../platform/event-loop.ts";
 import { HostResolver } from "../platform/resolve-host.ts";
 import {
@@ -130,8 +130,8 @@ export class Client {
   }
 
   /** Only for a named key. It can change with the key file. */
-  get #claim(): KeyClaim | undefined {
-    return this.#keys.of("named")[0]?.claim;
+  get #keyInfo(): KeyInfo | undefined {
+    return this.#keys.of("named")[0]?.keyInfo;
   }
 
   get levelMax(): number {
@@ -195,8 +195,8 @@ export class Client {
     const watch = watches.add(options, this.now);
     const stream = new WatchStream(watch, {
       clock: this.clock,
-      report: () => ownReports(this.report(), this.#claim),
-      ownDenial: (denial) => ownDenial(denial, this.#claim),
+      report: () => ownReports(this.report(), this.#keyInfo),
+      ownDenial: (denial) => ownDenial(denial, this.#keyInfo),
       drainEvents: () => {
         this.#loop.schedule();
         return watches.drainEvents(watch, this.now);
@@ -295,7 +295,7 @@ export class Client {
       for (const { handle, result } of completed)
         this.#waiting.remove(handle)?.(
           result.kind === "rejected" || result.kind === "unknown"
-            ? ownFailure(result, this.#claim)
+            ? ownFailure(result, this.#keyInfo)
             : result,
         );
     } finally {

@@ -111,7 +111,7 @@ export async function createNamedKey(
   const reply = await send({ kind: "access", change });
   const { kind } = expect(reply, "changed", "exists", "full");
   if (kind !== "changed") return { kind };
-  const text = formatSecret({ kind: "named", bytes, claim: { id, name, child: null } });
+  const text = formatSecret({ kind: "named", bytes, keyInfo: { id, name, child: null } });
   return { kind: "created", text };
 }
 
@@ -132,10 +132,10 @@ export function makeChildKey(
   const expiresAt = Math.floor(unixMs) + ttlMs;
   const child = childSchema.encode({ nonce: random.below(2 ** 48), expiresAt, grants });
   if (!isChildSize(child)) return null;
-  const toChild = ({ bytes, claim }: RoleKey): NamedSecret => ({
+  const toChild = ({ bytes, keyInfo }: RoleKey): NamedSecret => ({
     kind: "named",
     bytes: deriveChildKey(bytes, child),
-    claim: { ...must(claim, "the parent is a named key"), child },
+    keyInfo: { ...must(keyInfo, "the parent is a named key"), child },
   });
   return parents.map(toChild).map(formatSecret).join("\n");
 }

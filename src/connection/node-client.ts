@@ -121,7 +121,7 @@ export class StatusPoller {
     if (reachability.kind === "other-secret")
       return reachability.lacksNamedKeys === true
         ? { kind: "denied", reason: `it ${formatReachability(reachability)}` }
-        : { kind: reachability.kind, keyName: keys.of("named")[0]?.claim?.name };
+        : { kind: reachability.kind, keyName: keys.of("named")[0]?.keyInfo?.name };
     return { kind: "silent", ms: timeoutMs };
   }
 }

@@ -37,6 +37,7 @@ import type { HistoryOptions, ListOptions, Version } from "./reads.ts";
 import * as reads from "./reads.ts";
 import { type CutJob, type DisposeOptions, windDown } from "./recipes/disposal.ts";
 import type { Host } from "./recipes/host.ts";
+import { Latches } from "./recipes/latches.ts";
 import { Mirror, type MirrorOptions } from "./recipes/mirror.ts";
 import type { QueueOptions } from "./recipes/queue/add-jobs.ts";
 import { Queue } from "./recipes/queue/queue.ts";
@@ -49,7 +50,6 @@ import {
   resetRateLimit,
 } from "./recipes/rate-limit.ts";
 import { transact as runTransaction } from "./recipes/transact.ts";
-import { Turns } from "./recipes/turns.ts";
 import type { Tx } from "./recipes/tx.ts";
 import { warn } from "./recipes/warnings.ts";
 import { type ClusterStatus, queryStatus } from "./status.ts";
@@ -116,7 +116,7 @@ export class Boat {
         writablePrefixes: namedKeys.writablePrefixes(calls),
         supports: (feature) => calls.connection.supports(feature),
         unixMs: machine.unixMs ?? Date.now,
-        turns: new Turns(),
+        latches: new Latches(),
         workers: { running: new Set(), isDisposing: false },
       };
       return;

@@ -195,7 +195,7 @@ export async function childKey(scope: Scope, options: KeyOptions): Promise<strin
   const { ttlMs, ...child } = checkKeyOptions(scope, options, call);
   checkArgument(ttlMs !== null, "`ttlMs` is required", call);
   const parents = scope.calls.currentTarget().keys.of("named");
-  if (parents[0]?.claim?.child !== null) {
+  if (parents[0]?.keyInfo?.child !== null) {
     const rule = "only a named key has children: connect with one from `cluster key create`";
     throw argumentError(rule, call, "not-permitted");
   }

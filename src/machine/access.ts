@@ -2,7 +2,7 @@
 import type { Millis } from "../base/ids.ts";
 
 /** What the holder of a named key has proven in the handshake (protocol/named-keys.ts). Whether the key exists is not part of it. */
-export type KeyClaim = {
+export type KeyInfo = {
   /** 32 hex digits. */
   readonly id: string;
   /** As the key file states it. It is not proven, and only names a key that the cluster does not know. */
@@ -17,7 +17,7 @@ export type Caller =
       /** An operator can send a request with the rights, and as the author, of the principal with this name. */
       readonly onBehalfOf?: string;
     }
-  | { readonly role: "named"; readonly claim: KeyClaim };
+  | { readonly role: "named"; readonly keyInfo: KeyInfo };
 
 /** Whether the caller has only the rights of a principal. */
 export const isRestricted = (caller: Caller): boolean =>

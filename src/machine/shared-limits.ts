@@ -121,9 +121,9 @@ export const nameOfKey = (name: string): string => `key "${name}"`;
 
 /** A role key says nothing about the program, so its host stands for it. */
 export const nameOfClient = (
-  caller: { readonly role: string; readonly claim?: { readonly name: string } },
+  caller: { readonly role: string; readonly keyInfo?: { readonly name: string } },
   { host }: { readonly host: string },
-): string => (caller.claim === undefined ? `host ${host}` : nameOfKey(caller.claim.name));
+): string => (caller.keyInfo === undefined ? `host ${host}` : nameOfKey(caller.keyInfo.name));
 
 /** `toLocaleString` would load 5 MiB of locale data into a node that is near a limit. */
 export const formatAmount = (limit: SharedLimit, amount: number): string =>

@@ -15,17 +15,17 @@ const modes = { sticky: 0o1000, writableByOthers: 0o022, anyForOthers: 0o077 } a
 const entriesMax = 32;
 
 /**
- * Call it right after `path` is created, and before a rename publishes it. A file that will replace `successorOf` gets the owner
+ * Call it right after `path` is created, and before a rename publishes it. With `replaced`, the new file gets the owner
  * of that file. Never throws a system error: some file systems have no owners, and a container can forbid root to change them.
  */
 export function inheritOwner(
   path: string,
-  { successorOf }: { readonly successorOf?: string } = {},
+  { replaced }: { readonly replaced?: string } = {},
 ): void {
   if (process.geteuid?.() !== rootUid) return;
   try {
-    const isSuccessor = successorOf !== undefined && existsSync(successorOf);
-    const owner = isSuccessor ? lstatSync(successorOf) : ownerOfFolder(dirname(path));
+    const isReplacement = replaced !== undefined && existsSync(replaced);
+    const owner = isReplacement ? lstatSync(replaced) : ownerOfFolder(dirname(path));
     if (owner === null || owner.uid === rootUid) return;
     // The owner of the folder can put a link to any file at this name. The target of a link must keep its owner.
     const created = lstatSync(path);

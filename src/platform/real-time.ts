@@ -3,10 +3,10 @@
  * clock would never repeat a request, nor renew its locks.
  *
  * Most runners replace the global functions, so it is enough to keep the originals. That fails if they are replaced before this
- * module is loaded, and on Bun, which fakes them in place. Then `Atomics.waitAsync`, which no runner fakes, is the timer, and its ticks are the clock.
+ * module is loaded, and on Bun, which fakes them in place. Then `Atomics.waitAsync`, which no runner fakes, is the timer, and the clock counts its waits.
  */
 
-const tickMs = 10;
+const clockStepMs = 10;
 
 /** The marks of Jest, Vitest, Sinon and Bun, and the name that `node:test` gives its function. */
 const isFake = (timer: object & { readonly name: string }): boolean =>
@@ -24,13 +24,13 @@ const globalTimers = () => ({
 export class RealTime {
   #timers = globalTimers();
   #now = 0;
-  #isTicking = false;
+  #isCounting = false;
   #deferred: (() => void)[] = [];
 
   /** Milliseconds since the process started. It lags after fake timers, until they are removed. */
   readonly now = (): number => {
     if (!this.#isFaked()) this.#now = this.#timers.now();
-    else if (!this.#isTicking) this.#tick();
+    else if (!this.#isCounting) this.#countTime();
     return this.#now;
   };
 
@@ -69,13 +69,13 @@ export class RealTime {
     return this.#timers.wereFake || "clock" in this.#timers.setTimeout;
   }
 
-  #tick(): void {
-    this.#isTicking = true;
-    afterWait(tickMs, () => {
-      this.#isTicking = false;
+  #countTime(): void {
+    this.#isCounting = true;
+    afterWait(clockStepMs, () => {
+      this.#isCounting = false;
       if (!this.#isFaked()) return;
-      this.#now += tickMs;
-      this.#tick();
+      this.#now += clockStepMs;
+      this.#countTime();
     });
   }
 }

@@ -59,7 +59,7 @@ export function writeSecrets(path: string, secrets: readonly Secret[]): void {
   try {
     rmSync(temporary, { force: true });
     writeFileSync(temporary, text, { mode: 0o600, flag: "wx", flush: true });
-    inheritOwner(temporary, { successorOf: path });
+    inheritOwner(temporary, { replaced: path });
     replaceFile({ from: temporary, to: path });
   } catch (error) {
     throw new OperatorError({

@@ -13,7 +13,7 @@ export const formatSecret = (secret: Secret): string =>
 
 function holderOf(secret: Secret): string {
   if (secret.kind !== "named") return secret.kind;
-  const { name, id, child } = secret.claim;
+  const { name, id, child } = secret.keyInfo;
   return child === null ? `named:${name}:${id}` : `child:${name}:${id}:${toHex(child)}`;
 }
 
@@ -27,7 +27,7 @@ export function parseSecret(text: string): Secret | null {
     /^(named|child):([^:]+):([0-9a-f]{32})(?::([0-9a-f]+))?$/.exec(holder) ?? [];
   const child = rights === undefined ? null : fromHex(rights);
   const isValid = form === "named" ? rights === undefined : child !== null && isChildSize(child);
-  return isValid && isKeyName(name) ? { kind: "named", bytes, claim: { id, name, child } } : null;
+  return isValid && isKeyName(name) ? { kind: "named", bytes, keyInfo: { id, name, child } } : null;
 }
 
 /** Parses the content of a secret file, one secret per line. Returns null if it is not valid. */

@@ -19,7 +19,7 @@ import type { Address } from "../base/address.ts";
 import { assert } from "../base/assert.ts";
 import type { Millis, NodeId } from "../base/ids.ts";
 import { readU16, writeU16, writeU32, writeU48 } from "../base/little-endian.ts";
-import type { KeyClaim } from "../machine/access.ts";
+import type { KeyInfo } from "../machine/access.ts";
 import { cipherNonceBytes, cipherTagBytes, type Role } from "./encryption.ts";
 
 export const datagramVersion = 1;
@@ -151,7 +151,7 @@ export type Sender = Endpoint &
   (
     | { readonly role: "peer" }
     | { readonly role: Exclude<Role, "peer"> }
-    | { readonly role: "named"; readonly claim: KeyClaim }
+    | { readonly role: "named"; readonly keyInfo: KeyInfo }
   );
 
 /** A decrypted datagram, or a message of a stream. The channel proves who has sent it. */

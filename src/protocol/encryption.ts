@@ -20,7 +20,7 @@ import {
 import { assert } from "../base/assert.ts";
 import { encodeUtf8 } from "../base/bytes.ts";
 import { readU32, readU48 } from "../base/little-endian.ts";
-import type { KeyClaim } from "../machine/access.ts";
+import type { KeyInfo } from "../machine/access.ts";
 import { asUint8Array } from "./messagepack.ts";
 
 /** What the holder of a key may do. An operator may do all that a client may do, and a client all that a reader may do. */
@@ -40,7 +40,7 @@ export type Secret = { readonly kind: Role; readonly bytes: Uint8Array } | Named
 export type NamedSecret = {
   readonly kind: "named";
   readonly bytes: Uint8Array;
-  readonly claim: KeyClaim;
+  readonly keyInfo: KeyInfo;
 };
 
 export type RoleKey = {
@@ -48,7 +48,7 @@ export type RoleKey = {
   /** Names the key in a handshake without revealing it. */
   readonly id: number;
   /** Only of a named key. */
-  readonly claim?: KeyClaim;
+  readonly keyInfo?: KeyInfo;
 };
 
 /** While the secret of a cluster is replaced, its processes accept the new one and the old one. */
@@ -90,7 +90,7 @@ export function keysOf(...secrets: readonly Secret[]): RoleKeys {
 function keysForRole(secret: Secret, role: Secret["kind"]): readonly RoleKey[] {
   const { kind, bytes } = secret;
   if (role === "named")
-    return kind === "named" ? [{ ...toRoleKey(bytes), claim: secret.claim }] : [];
+    return kind === "named" ? [{ ...toRoleKey(bytes), keyInfo: secret.keyInfo }] : [];
   if (kind !== "peer" && kind !== role) return [];
   return [toRoleKey(kind === "peer" ? deriveRoleKey(bytes, role) : bytes)];
 }

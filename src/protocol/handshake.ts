@@ -23,7 +23,7 @@ import { type Address, formatAddress } from "../base/address.ts";
 import { bytesEqual, emptyBytes, encodeUtf8, toBinaryString } from "../base/bytes.ts";
 import type { NodeId } from "../base/ids.ts";
 import { readU16, readU32, readU48, writeU16, writeU48 } from "../base/little-endian.ts";
-import type { KeyClaim } from "../machine/access.ts";
+import type { KeyInfo } from "../machine/access.ts";
 import {
   datagramLimits,
   datagramMagic,
@@ -75,10 +75,10 @@ export const helloBytes = challengeBytes + 2;
 export const openBytes = headerBytes + 1 + nonceBytes + macBytes + 8 + tagBytes;
 /** Where the fields end that every `open` has. */
 const openFieldsEnd = openBytes - tagBytes;
-const claimNameAt = 3;
-const claimChildAt = claimNameAt + namedKeyLimits.nameBytesMax;
-const claimBytes = claimChildAt + namedKeyLimits.childBytesMax;
-export const openNamedBytes = openBytes + ticketBytes + claimBytes;
+const keyInfoNameAt = 3;
+const keyInfoChildAt = keyInfoNameAt + namedKeyLimits.nameBytesMax;
+const keyInfoBytes = keyInfoChildAt + namedKeyLimits.childBytesMax;
+export const openNamedBytes = openBytes + ticketBytes + keyInfoBytes;
 export const unknownBytes = handshakeAt + 6;
 
 /** The length of the handshake message with this code; undefined for a datagram of a channel. */
@@ -154,30 +154,30 @@ export function encodeOpen(
   { id, toResponder }: ChannelKeys,
   { role, nonce, cookie, hasStream, knowsTimes = false }: OpenProof,
   { node, incarnation }: Endpoint,
-  claim?: KeyClaim,
+  keyInfo?: KeyInfo,
 ): Uint8Array {
-  const bytes = new Uint8Array(claim === undefined ? openBytes : openNamedBytes);
-  const code = claim === undefined ? codes.open : codes.openNamed;
+  const bytes = new Uint8Array(keyInfo === undefined ? openBytes : openNamedBytes);
+  const code = keyInfo === undefined ? codes.open : codes.openNamed;
   writeHeader(bytes, code, id, (hasStream ? streamFeature : 0) | (knowsTimes ? timesFeature : 0));
   bytes[headerBytes] = roles.indexOf(role);
   bytes.set(nonce, headerBytes + 1);
   bytes.set(cookie, headerBytes + 1 + nonceBytes);
   writeU16(bytes, openBytes - tagBytes - 8, node);
   writeU48(bytes, openBytes - tagBytes - 6, incarnation);
-  const body = claim === undefined ? emptyBytes : encodeClaim(claim);
+  const body = keyInfo === undefined ? emptyBytes : encodeKeyInfo(keyInfo);
   const { ciphertext, tag } = encrypt(toResponder, nonceIn(bytes), body);
-  if (claim !== undefined) bytes.set(ticketOf(claim), openFieldsEnd);
+  if (keyInfo !== undefined) bytes.set(ticketOf(keyInfo), openFieldsEnd);
   bytes.set(ciphertext, bytes.length - tagBytes - body.length);
   bytes.set(tag, bytes.length - tagBytes);
   return bytes;
 }
 
-function encodeClaim({ name, child }: KeyClaim): Uint8Array {
-  const bytes = new Uint8Array(claimBytes);
+function encodeKeyInfo({ name, child }: KeyInfo): Uint8Array {
+  const bytes = new Uint8Array(keyInfoBytes);
   bytes[0] = name.length;
   writeU16(bytes, 1, child?.length ?? 0);
-  bytes.set(encodeUtf8(name), claimNameAt);
-  bytes.set(child ?? emptyBytes, claimChildAt);
+  bytes.set(encodeUtf8(name), keyInfoNameAt);
+  bytes.set(child ?? emptyBytes, keyInfoChildAt);
   return bytes;
 }
 
@@ -185,22 +185,22 @@ function encodeClaim({ name, child }: KeyClaim): Uint8Array {
 export const ticketInOpen = (bytes: Uint8Array): Uint8Array | null =>
   bytes[3] === codes.openNamed ? bytes.subarray(openFieldsEnd, openFieldsEnd + ticketBytes) : null;
 
-/** Returns null unless the sender has these keys, and its claim is the one from whose ticket they were derived. */
+/** Returns null unless the sender has these keys, and its `KeyInfo` matches the ticket from which the keys were derived. */
 export function verifyOpen(
   { id, toResponder }: ChannelKeys,
   bytes: Uint8Array,
-): { readonly claim: KeyClaim | null } | null {
+): { readonly keyInfo: KeyInfo | null } | null {
   if (id !== readU48(bytes, 4)) return null;
   const ticket = ticketInOpen(bytes);
   const tagAt = bytes.length - tagBytes;
   const ciphertext = bytes.subarray(openFieldsEnd + (ticket?.length ?? 0), tagAt);
   const body = decrypt(toResponder, nonceIn(bytes), { ciphertext, tag: bytes.subarray(tagAt) });
-  if (body === null || ticket === null) return body && { claim: null };
-  const name = toBinaryString(body, claimNameAt, claimNameAt + body[0]!);
+  if (body === null || ticket === null) return body && { keyInfo: null };
+  const name = toBinaryString(body, keyInfoNameAt, keyInfoNameAt + body[0]!);
   const childBytes = readU16(body, 1);
-  const child = childBytes === 0 ? null : body.slice(claimChildAt, claimChildAt + childBytes);
-  const claim = { id: idInTicket(ticket), name, child };
-  return isKeyName(name) && bytesEqual(ticketOf(claim), ticket) ? { claim } : null;
+  const child = childBytes === 0 ? null : body.slice(keyInfoChildAt, keyInfoChildAt + childBytes);
+  const keyInfo = { id: idInTicket(ticket), name, child };
+  return isKeyName(name) && bytesEqual(ticketOf(keyInfo), ticket) ? { keyInfo } : null;
 }
 
 export function decodeOpen(bytes: Uint8Array, cluster: number) {

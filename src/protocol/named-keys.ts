@@ -10,7 +10,7 @@
  * derives the key from the ticket, so a handshake needs no replicated state. Rights are checked afterwards (replica/access-gate.ts).
  */
 import { concat, encodeUtf8, fromHex, toHex } from "../base/bytes.ts";
-import type { IssuedKey, KeyClaim } from "../machine/access.ts";
+import type { IssuedKey, KeyInfo } from "../machine/access.ts";
 import { computeMac, deriveSubkey, macBytes, type RoleKey, toRoleKey } from "./encryption.ts";
 
 export const namedKeyLimits = {
@@ -50,7 +50,7 @@ export const deriveChildKey = (namedKey: Uint8Array, child: Uint8Array): Uint8Ar
   deriveSubkey(namedKey, labels.child, childDigest(child));
 
 /** The id, and the digest or zeros. */
-export const ticketOf = ({ id, child }: KeyClaim): Uint8Array =>
+export const ticketOf = ({ id, child }: KeyInfo): Uint8Array =>
   concat([fromHex(id)!, child === null ? new Uint8Array(macBytes) : childDigest(child)]);
 
 export const idInTicket = (ticket: Uint8Array): string => toHex(ticket.subarray(0, macBytes));

@@ -506,10 +506,10 @@ export class SecureChannels {
     const keys = this.#options.keys.of(this.#role).slice(0, acceptedSecretsMax);
     for (const [at, { id }] of keys.entries()) writeU32(bytes, keyIdsAt + 4 * at, id);
     if (this.#options.streams !== undefined) bytes[helloFeaturesAt] = streamFeature;
-    const claim = keys[0]?.claim;
-    if (claim !== undefined) {
+    const keyInfo = keys[0]?.keyInfo;
+    if (keyInfo !== undefined) {
       bytes[helloFeaturesAt]! |= namedKeyFeature;
-      bytes.set(ticketOf(claim), helloTicketAt);
+      bytes.set(ticketOf(keyInfo), helloTicketAt);
     }
     this.#outgoing.push({ to: link.to, bytes });
   }
@@ -734,16 +734,17 @@ export class SecureChannels {
     const cookie = bytes.slice(cookieAt, cookieAt + macBytes);
     const hasStream = this.#options.streams !== undefined && bytes[3] === codes.challengeWithStream;
     const role = roleInHandshake(this.#role);
-    const { claim } = roleKey;
+    const { keyInfo } = roleKey;
     const proof = { role, nonce, cookie, hasStream, knowsTimes: hasStream && me.node === 0 };
     const keys = deriveKeys(roleKey, proof, { initiator: me, responder });
     const channel = this.#addChannel(keys, {
-      remote: claim === undefined ? { ...responder, role } : { ...responder, role: "named", claim },
+      remote:
+        keyInfo === undefined ? { ...responder, role } : { ...responder, role: "named", keyInfo },
       roleKey,
       holder: null,
       sendKey: keys.toResponder,
       receiveKey: keys.toInitiator,
-      openMessage: encodeOpen(keys, proof, me, claim),
+      openMessage: encodeOpen(keys, proof, me, keyInfo),
       address: link.to,
       alias: addressesEqual(from, link.to) ? null : { source: from, asked: link.to },
       hasStream,
@@ -768,15 +769,16 @@ export class SecureChannels {
     const [proven] = acceptedKeys(roleKeys, role, ticket).flatMap(({ key, roleKey }) => {
       const keys = deriveKeys(key, { nonce, cookie }, { initiator, responder: me });
       const verified = verifyOpen(keys, bytes);
-      return verified === null ? [] : [{ roleKey, keys, claim: verified.claim }];
+      return verified === null ? [] : [{ roleKey, keys, keyInfo: verified.keyInfo }];
     });
     if (proven === undefined) return "wrong-key";
-    const { roleKey, keys, claim } = proven;
+    const { roleKey, keys, keyInfo } = proven;
     let channel = this.#channels.get(keys.id);
     if (channel === undefined) {
       if (role !== "peer" && !this.#makeRoom()) return "too-many-channels";
       channel = this.#addChannel(keys, {
-        remote: claim === null ? { ...initiator, role } : { ...initiator, role: "named", claim },
+        remote:
+          keyInfo === null ? { ...initiator, role } : { ...initiator, role: "named", keyInfo },
         roleKey,
         holder: isServer ? null : ticket === null ? role : toHex(ticket),
         sendKey: keys.toInitiator,

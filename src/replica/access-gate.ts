@@ -71,8 +71,8 @@ export class AccessGate {
 
   callerOf(sender: Exclude<Sender, { role: "peer" }>): Caller {
     if (sender.role !== "named") return roleCallers[sender.role];
-    const { role, claim } = sender;
-    const caller = this.#callers.get(sender) ?? { role, claim, firstSeenAt: this.#now };
+    const { role, keyInfo } = sender;
+    const caller = this.#callers.get(sender) ?? { role, keyInfo, firstSeenAt: this.#now };
     this.#callers.set(sender, caller);
     return caller;
   }
@@ -99,7 +99,7 @@ export class AccessGate {
         return null;
       case "backup-request": {
         if (caller.role !== "named") return message;
-        const { name } = caller.claim;
+        const { name } = caller.keyInfo;
         const denial = { kind: "role", name, action: "make a backup", needs: "reader" } as const;
         return this.#unlessRefused(from, message.request.id, denial, message);
       }
@@ -214,6 +214,6 @@ export class AccessGate {
 
 /** For a machine without principals. */
 function unknownHere(caller: Caller) {
-  const name = caller.role === "named" ? caller.claim.name : caller.onBehalfOf;
+  const name = caller.role === "named" ? caller.keyInfo.name : caller.onBehalfOf;
   return name === undefined ? null : { kind: "unknown", name };
 }

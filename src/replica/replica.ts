@@ -115,7 +115,7 @@ export type ReplicaInput =
   | { readonly kind: "transfer-leadership"; readonly target: NodeId | null }
   /** The answer to `probePort`: no process listens at the address. */
   | { readonly kind: "port-refused"; readonly address: Address }
-  /** The process will stop. A leader looks for a successor until `hasHandedOver`. */
+  /** The process will stop. A leader tries to transfer its leadership until `hasHandedOver`. */
   | { readonly kind: "hand-over" }
   /** If the server is the only member and can do so now, it raises the feature level to the highest one that it supports. */
   | { readonly kind: "raise-level" }
@@ -815,9 +815,9 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   }
 
   #transferLeadership(target: NodeId | null): void {
-    const successor = target ?? bestTransferTarget(this.state);
-    if (successor === null) return;
-    this.#step(this.state, this.#now, { kind: "transfer-leadership", target: successor });
+    const transferee = target ?? bestTransferTarget(this.state);
+    if (transferee === null) return;
+    this.#step(this.state, this.#now, { kind: "transfer-leadership", target: transferee });
   }
 
   #onSynced(operationId: number): void {
@@ -887,7 +887,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       if (message.term < this.state.term || !this.#identityHandshake.maySend(message)) continue;
       this.#transport.sendMessage(message);
     }
-    if (this.persister.durabilityGate.waitingCount === 0) this.#plannedStop.announceSuccessor();
+    if (this.persister.durabilityGate.waitingCount === 0) this.#plannedStop.announceNextLeader();
     this.#identityHandshake.sendDue(this.#now);
     const request = snapshots.backlog.drainRequest();
     if (request !== null)

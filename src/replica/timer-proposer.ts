@@ -100,5 +100,5 @@ export class TimerProposer {
   }
 }
 
-/** Rounded as in the time stamp of an entry. */
+/** Rounded as in the timestamp of an entry. */
 export const clusterTime = (leader: Leader): Millis => Math.floor(leader.clusterTime) as Millis;

@@ -70,7 +70,7 @@ export class SimClock implements Clock {
 }
 
 /** Alarm times are rounded up to this resolution, so that no alarm is early because of rounding. */
-const ticksPerMs = 1024;
+const unitsPerMs = 1024;
 
 /**
  * The clock of one simulated machine. It can run faster or slower than the simulation clock and can
@@ -121,8 +121,8 @@ export class LocalClock implements Clock {
   #toSimulationTime(localTime: Millis): Millis {
     if (localTime === noDeadline) return noDeadline;
     const exact = this.#simulationStart + (localTime - this.#localStart) / this.#currentRate;
-    const rounded = Math.ceil(exact * ticksPerMs) / ticksPerMs;
+    const rounded = Math.ceil(exact * unitsPerMs) / unitsPerMs;
     const roundedLocal = this.#localStart + (rounded - this.#simulationStart) * this.#currentRate;
-    return millis(roundedLocal < localTime ? rounded + 1 / ticksPerMs : rounded);
+    return millis(roundedLocal < localTime ? rounded + 1 / unitsPerMs : rounded);
   }
 }

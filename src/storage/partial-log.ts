@@ -21,7 +21,7 @@ import {
 import { type TermRange, termRangesMax } from "../raft/log.ts";
 import type { Entry, EntryId } from "../raft/types.ts";
 
-/** Each missing entry takes memory, and a wrong header can claim any number of them. */
+/** Each missing entry takes memory, and a wrong header can state any number of entries. */
 export const gapEntriesMax = 2 ** 24;
 
 /** `term` is null if it is unknown. Then a snapshot must cover the entry. */

@@ -106,7 +106,7 @@ export const rightsMutants: readonly Mutant[] = [
     name: "user-token-stamp-unchecked",
     why: "A token outlives its password.",
     file: "store/access/user-table.ts",
-    before: "end === 1 || caller.slice(1, end) === this.stampOf(name)",
+    before: "end === 1 || caller.slice(1, end) === this.digestOf(name)",
     after: "true",
   },
   {

@@ -165,7 +165,7 @@ class AccessClients implements SimulatedClients {
     this.#submit(this.#operator, { kind: "access", change }, {}, ({ reply }) => {
       this.#later(4, () => this.#manage());
       if (change.kind !== "create-key" || reply?.answer?.kind !== "changed") return;
-      const named = keysOf({ kind: "named", bytes, claim: { id, name, child: null } });
+      const named = keysOf({ kind: "named", bytes, keyInfo: { id, name, child: null } });
       const holder = { id, prefix, expiresAt: (expiresAt ?? Infinity) - simulatedEpochMs };
       if (random.below(3) > 0) return this.#addHolder(named, holder);
       const own = prefixGrants({ read: [], write: [`${prefix}1`] });

@@ -6,7 +6,7 @@
 export type JsonObject = Readonly<Record<string, unknown>>;
 
 /**
- * The value of an old field: the name of its successor in the same object, or a function of that object and of the whole
+ * The value of an old field: the name of its replacement in the same object, or a function of that object and of the whole
  * result. If the value is undefined, the field is not printed.
  */
 type FieldSource = string | ((object: JsonObject, result: JsonObject) => unknown);

@@ -100,7 +100,7 @@ type ParsedCommand = NamedCommand & {
 
 type OldFlag = {
   readonly oldName: string;
-  /** The name of its successor, or the old name if it is a flag of the variant. */
+  /** The name of its replacement, or the old name if it is a flag of the variant. */
   readonly name: string;
   readonly definition: ArgDef;
   readonly hasVariable: boolean;

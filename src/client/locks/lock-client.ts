@@ -76,7 +76,7 @@ export class LockClient {
   #nextRequestAt: Millis = 0 as Millis;
   #isInflight = false;
   #releaseReason: "released" | "busy" = "released";
-  /** Whether its turn has come. */
+  /** Whether the entry has reached the front of the queue. */
   #isFirst = false;
   #stopFollowing: (() => void) | null = null;
   #stopWatchingEntry: (() => void) | null = null;

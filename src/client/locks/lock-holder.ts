@@ -1,6 +1,6 @@
 /**
  * Holds a lock for a caller: waits for it within a time limit, enters the queue again if its entry is
- * lost before its turn, reports the loss of the lock, and releases it. Deterministic and without I/O.
+ * lost while waiting, reports the loss of the lock, and releases it. Deterministic and without I/O.
  *
  * What runs under the lock is the caller's concern: a function in the library, a process on the command line.
  */

@@ -2,8 +2,8 @@
  * Tells the waiters of one client where they are in the queue of a lock. They share one list of the
  * queue, and the watches that follow it.
  *
- * If the turn of one of them is near, a watch of the whole queue keeps the copy current, and a hand-over
- * needs no request. Otherwise only `limit` entries before the first of them are watched: while those
+ * If a waiter is near the front, a watch of the whole queue keeps the copy current, and a hand-over
+ * needs no request. Otherwise only `limit` entries before the first waiter are watched: while those
  * exist, it cannot hold the lock. So a hand-over wakes the next client, and not all that wait.
  *
  * Positions come only from a copy of the queue at one revision. A watch that fails delays a waiter, but
@@ -239,7 +239,7 @@ class QueueFollower {
     this.#closeWatches.push(close);
   }
 
-  /** How often the lock must change hands before the turn of a waiter. */
+  /** How often the lock must change hands before a waiter holds it. */
   #rounds(ahead: number): number {
     return Math.floor(ahead / this.#limit);
   }

@@ -48,7 +48,7 @@ export class OwnNode {
     return { connection, nodes: client, throwIfAborted };
   }
 
-  /** Whether it is this instance's turn to back up or to restore. */
+  /** Whether this instance is responsible for backups and restores. */
   isInCharge(status: NodeStatus | null): boolean {
     return status?.role === "leader" && this.#makesBackup();
   }

@@ -20,7 +20,7 @@ export class Frames {
   onDatagrams: ((batch: Uint8Array) => void) | null = null;
   readonly #socket: Socket;
   readonly #closed = deferred<null>();
-  /** The two sides take turns, so at most one message waits. */
+  /** The two sides alternate, so at most one message waits. */
   #message = deferred<unknown>();
   readonly #header = new Uint8Array(headerBytes);
   /** What is being received: the header, or a body. */

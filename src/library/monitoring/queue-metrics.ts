@@ -153,13 +153,13 @@ export class QueueMetrics {
     const calls = { root: this.#boat, unixMs: Date.now };
     const summarize = async (name: string): Promise<Queue> => {
       const keys = keysOfQueue(name);
-      const [summary, tickCount] = await Promise.all([
+      const [summary, triggerCount] = await Promise.all([
         summarizeQueue(calls, keys, {}),
-        this.#boat.count({ prefix: keys.groupedTick }),
+        this.#boat.count({ prefix: keys.groupedTrigger }),
       ]);
       // The records of schedules contain their data, so they are read only if one can skip.
       const page = { from: "", limit: queueMetricLimits.schedulesMax };
-      const schedules = tickCount === 0 ? [] : await listSchedules(calls, keys, {}, page);
+      const schedules = triggerCount === 0 ? [] : await listSchedules(calls, keys, {}, page);
       return { name, schedules, ...summary };
     };
     const queues: Queue[] = [];

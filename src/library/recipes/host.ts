@@ -9,7 +9,7 @@ import { addAbortListener } from "../abort.ts";
 import type { KeyCalls } from "../key-calls.ts";
 import type { Watch, WatchOptions } from "../watch.ts";
 import type { Workers } from "./disposal.ts";
-import type { Turns } from "./turns.ts";
+import type { Latches } from "./latches.ts";
 
 /** @internal */
 export type PublicCalls = KeyCalls & { watch(options: WatchOptions): Watch };
@@ -44,7 +44,7 @@ export type Host = {
   readonly supports: (feature: Feature) => boolean;
   /** The time of day of this machine. */
   readonly unixMs: () => number;
-  readonly turns: Turns;
+  readonly latches: Latches;
   /** `dispose` of the client stops them. */
   readonly workers: Workers;
 };

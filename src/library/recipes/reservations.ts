@@ -1,6 +1,6 @@
 /**
- * Turns between processes. A slow transaction that has lost to quicker ones reserves what it reads, and their commits require that
- * what they write is not reserved. Like turns, reservations only decide who goes first: a lost one costs a conflict, no more.
+ * Fairness between processes. A slow transaction that has lost to quicker ones reserves what it reads, and their commits require that
+ * what they write is not reserved. Like latches, reservations only decide who goes first: a lost one costs a conflict, no more.
  *
  * A reservation is the only entry of a lock, so rights, backups and the lists of locks treat it as one:
  *

@@ -1,6 +1,6 @@
 /**
  * Serializable transactions: runs a function, and commits its writes if what it has read is unchanged (tx.ts). Otherwise it runs the
- * function again. Transactions of one client that would conflict take turns (turns.ts); a slow one gets its turn against other
+ * function again. Transactions of one client that would conflict wait for latches (latches.ts); a slow one holds off other
  * processes by a reservation (reservations.ts).
  */
 import { checkArgument, checkOptions } from "../arguments.ts";
@@ -16,6 +16,7 @@ import {
 import type { AnyTxnStep, TxnCondition } from "../transaction.ts";
 import { ExpiredReads } from "./expired-reads.ts";
 import { callAfter, type Host, sleep } from "./host.ts";
+import type { Latch } from "./latches.ts";
 import { conditionsMax } from "./read-set.ts";
 import {
   awaitReservations,
@@ -25,8 +26,7 @@ import {
   reservablesOfWrites,
   reserve,
 } from "./reservations.ts";
-import type { Turn } from "./turns.ts";
-import { Tx, turnKinds } from "./tx.ts";
+import { latchKinds, Tx } from "./tx.ts";
 import { warn } from "./warnings.ts";
 
 /** @internal Executes the steps if the conditions hold, and returns whether they did. */
@@ -71,7 +71,7 @@ const conflictWarningMs = 60_000;
 /** By the `closed` of a client: when it has last warned of conflicts. */
 const conflictWarnings = new WeakMap<AbortSignal, number>();
 /** A function that hangs keeps other transactions waiting for this time, or for two timeouts of the client if that is longer. */
-const turnMsMax = 10_000;
+const latchMsMax = 10_000;
 /** A read that fails at the deadline tells why the cluster does not answer. So a function is abandoned only this much later. */
 const graceMs = 20;
 
@@ -128,8 +128,8 @@ class Runs<T> {
   /** What the last conflict was about, as an error says it. */
   #obstacle: string | null = null;
   /** What a run after a conflict waits for, at its first read. What the function does before that cannot conflict. */
-  #turnNames: ReadonlySet<string> = new Set();
-  #turn: Turn | null = null;
+  #latchNames: ReadonlySet<string> = new Set();
+  #latch: Latch | null = null;
   /** The commits that other processes have won, and the time from their first reads on. */
   readonly #lost = { count: 0, ms: 0, longestMs: 0 };
   /** The keys of the last lost run, and keys in the ranges that lost runs have listed. */
@@ -158,7 +158,7 @@ class Runs<T> {
         });
         const outcome = await run(tx, () => this.#work(tx));
         if (outcome === null) this.#outdatedRuns += 1;
-        const conflict = outcome === null ? tx.outdated! : await this.#commitInTurn(tx);
+        const conflict = outcome === null ? tx.outdated! : await this.#commitLatched(tx);
         if (conflict === null) return outcome!.result;
         await this.#endReservation();
         await this.#report(conflict.key);
@@ -167,11 +167,11 @@ class Runs<T> {
       // If the cluster does not answer, the waiting transactions would time out one after the
       // other.
       if (error instanceof TimeoutError && this.#options.timeoutMs === undefined)
-        this.#turn?.end(true);
+        this.#latch?.end(true);
       throw error;
     } finally {
       if (this.#release !== null) await this.#endReservation();
-      this.#endTurn();
+      this.#endLatch();
     }
   }
 
@@ -208,8 +208,8 @@ class Runs<T> {
     // In a later microtask, so that a function that aborts the signal is noticed.
     const running = Promise.resolve().then(() => {
       const result = this.#parts.work(tx);
-      // Only a function that reads at once keeps the turn of its last run.
-      if (!tx.hasRead) this.#endTurn();
+      // Only a function that reads at once keeps the latch of its last run.
+      if (!tx.hasRead) this.#endLatch();
       return tx.jobs.after(result);
     });
     if (signal === undefined && timeoutMs === undefined) return await running;
@@ -220,9 +220,9 @@ class Runs<T> {
 
   async #beforeReads(tx: Tx): Promise<void> {
     const host = this.#host;
-    if (this.#turnNames.size > 0) this.#turn ??= takeTurn(host, this.#turnNames);
+    if (this.#latchNames.size > 0) this.#latch ??= takeLatch(host, this.#latchNames);
     await this.#parts.readsAfter;
-    await this.#turn?.ready;
+    await this.#latch?.ready;
     const { count, ms, longestMs: runMs } = this.#lost;
     if (count >= reservesAfter.losses && ms >= reservesAfter.ms) {
       const reservables = await reservablesOfReads(host, this.#contended);
@@ -233,9 +233,9 @@ class Runs<T> {
     this.#firstReadAt = host.clock.now();
   }
 
-  #endTurn(): void {
-    this.#turn?.end();
-    this.#turn = null;
+  #endLatch(): void {
+    this.#latch?.end();
+    this.#latch = null;
   }
 
   async #endReservation(): Promise<void> {
@@ -244,17 +244,17 @@ class Runs<T> {
     await release?.();
   }
 
-  /** Returns null after the commit. No commit is sent while another transaction of this client has the turn. */
-  async #commitInTurn(tx: Tx): Promise<Pick<Conflict, "key"> | null> {
-    const { turns } = this.#host;
-    const missing = tx.readNames("written").filter((name) => !this.#turn?.names.has(name));
-    const taken = missing.findLast((name) => turns.isTaken(name));
+  /** Returns null after the commit. No commit is sent while another transaction of this client has the latch. */
+  async #commitLatched(tx: Tx): Promise<Pick<Conflict, "key"> | null> {
+    const { latches } = this.#host;
+    const missing = tx.readNames("written").filter((name) => !this.#latch?.names.has(name));
+    const taken = missing.findLast((name) => latches.isTaken(name));
     if (taken !== undefined) {
       this.#waitsFor(tx.readNames("written"));
-      const isKey = taken.startsWith(turnKinds.key);
-      return { key: isKey ? taken.slice(turnKinds.key.length) : (tx.writtenKeys()[0] ?? null) };
+      const isKey = taken.startsWith(latchKinds.key);
+      return { key: isKey ? taken.slice(latchKinds.key.length) : (tx.writtenKeys()[0] ?? null) };
     }
-    const committing = turns.join(new Set(missing));
+    const committing = latches.join(new Set(missing));
     const conflict = await this.#commit(tx).catch((error: unknown) => {
       committing.end(error instanceof TimeoutError);
       throw error;
@@ -265,9 +265,9 @@ class Runs<T> {
   }
 
   #waitsFor(names: readonly string[]): void {
-    if (names.every((name) => this.#turnNames.has(name))) return;
-    this.#endTurn();
-    this.#turnNames = new Set([...this.#turnNames, ...names]);
+    if (names.every((name) => this.#latchNames.has(name))) return;
+    this.#endLatch();
+    this.#latchNames = new Set([...this.#latchNames, ...names]);
   }
 
   async #commit(tx: Tx): Promise<Pick<Conflict, "key"> | null> {
@@ -333,7 +333,7 @@ class Runs<T> {
     const { onConflict } = this.#parts;
     if (onConflict === undefined) return this.#limitConflicts(this.#obstacle);
     // The pause of this transaction must not keep other transactions waiting.
-    this.#endTurn();
+    this.#endLatch();
     const error = new BoatError(this.#obstacle, { code: "conflict", applied: "no" });
     await onConflict({ key, count: this.#conflicts, error });
   }
@@ -365,19 +365,19 @@ const describeConflict = (key: string | null): string =>
     ? "what the transaction has read has changed before its commit"
     : `the key ${quote(key)} has changed between its read and the commit`;
 
-/** The turn ends by itself after `turnMsMax`. */
-function takeTurn(host: Host, names: ReadonlySet<string>): Turn {
-  const turn = host.turns.join(names);
+/** The latch ends by itself after `latchMsMax`. */
+function takeLatch(host: Host, names: ReadonlySet<string>): Latch {
+  const latch = host.latches.join(names);
   let hasEnded = false;
   let cancelLimit = (): void => undefined;
-  const ready = turn.ready.then(() => {
+  const ready = latch.ready.then(() => {
     if (!hasEnded)
-      cancelLimit = callAfter(host, Math.max(turnMsMax, 2 * host.timeoutMs), () => turn.end());
+      cancelLimit = callAfter(host, Math.max(latchMsMax, 2 * host.timeoutMs), () => latch.end());
   });
   const end = (releasesAll?: boolean): void => {
     hasEnded = true;
     cancelLimit();
-    turn.end(releasesAll);
+    latch.end(releasesAll);
   };
   return { names, ready, end };
 }

@@ -52,8 +52,8 @@ export type TxContext = {
   readonly reservedSteps: number;
 };
 
-/** @internal The name of a turn begins with one of these prefixes. */
-export const turnKinds = { key: "key ", range: "range " } as const;
+/** @internal The name of a latch begins with one of these prefixes. */
+export const latchKinds = { key: "key ", range: "range " } as const;
 
 /** Of one run. They apply also if it only reads, and so has no commit. */
 const readLimits = { reads: 100_000, cancels: 10_000, keyLength: 32 << 20 } as const;
@@ -291,7 +291,7 @@ export class Tx {
     return Array.from(this.#writes.keys(), (key) => this.#host.prefix + key);
   }
 
-  /** @internal Names for turns: of all that was read, or only of what this transaction also changes. */
+  /** @internal Names for latches: of all that was read, or only of what this transaction also changes. */
   readNames(which: "all" | "written"): string[] {
     const { prefix } = this.#host;
     const keys = [...this.reads.keys.keys()];
@@ -300,10 +300,10 @@ export class Tx {
       for (const { key } of entries) keys.push(key);
       const encoded = encodeRange(range, "tx.list");
       const isWritten = [...this.#writes.keys()].some((key) => isInRange(encoded, encodeKey(key)));
-      if (which === "all" || isWritten) names.push(turnKinds.range + prefix + name);
+      if (which === "all" || isWritten) names.push(latchKinds.range + prefix + name);
     }
     for (const key of keys)
-      if (which === "all" || this.#writes.has(key)) names.push(turnKinds.key + prefix + key);
+      if (which === "all" || this.#writes.has(key)) names.push(latchKinds.key + prefix + key);
     return names;
   }
 

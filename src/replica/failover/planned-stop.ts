@@ -1,6 +1,6 @@
 /**
- * What a server does for the others before it stops in order. A leader transfers its leadership, and stays until it knows its
- * successor. The requests that arrive meanwhile wait, and are then redirected. At last, every server tells its recent clients that it
+ * What a server does for the others before it stops in order. A leader transfers its leadership, and stays until it knows the
+ * next leader. The requests that arrive meanwhile wait, and are then redirected. At last, every server tells its recent clients that it
  * stops, and who leads. So no client waits for a timeout. If its vote decides the election, it tells them as soon as it has voted.
  */
 import type { Address } from "../../base/address.ts";
@@ -52,7 +52,7 @@ export class PlannedStop {
       this.#handOver ??= { holdUntil: addMs(now, failoverTiming.holdMs), term, ledAt: now };
   }
 
-  /** Called once per turn. If a successor does not take over, Raft cancels the transfer, and another one is chosen here. */
+  /** Called once per turn. If the target does not take over, Raft cancels the transfer, and another target is chosen here. */
   advance(now: Millis): void {
     const { state, step } = this.#options;
     if (now >= this.#periodEndsAt) {
@@ -79,7 +79,7 @@ export class PlannedStop {
     return state.now >= addMs(handOver.ledAt, settings.timing.electionMsMin);
   }
 
-  /** Whether requests for the leader should wait for the successor. */
+  /** Whether requests for the leader should wait for the next leader. */
   awaitsLeader(now: Millis): boolean {
     if (this.#handOver === null || now >= this.#handOver.holdUntil) return false;
     const { state } = this.#options;
@@ -95,10 +95,10 @@ export class PlannedStop {
   }
 
   /**
-   * Called when no message waits for the disk, so a vote has been sent. The clients then reach the successor while it commits its
+   * Called when no message waits for the disk, so a vote has been sent. The clients then reach the next leader while it commits its
    * first entry, and not a round trip and a sync later.
    */
-  announceSuccessor(): void {
+  announceNextLeader(): void {
     const { state } = this.#options;
     const { role, term, votedFor, membership, settings } = state;
     if (this.#handOver === null || term === this.#announcedTerm) return;

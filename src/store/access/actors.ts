@@ -27,7 +27,7 @@ export function actorOfCaller(
   unixMs: number,
 ): Actor | Denial | null {
   if (caller.role === "named") {
-    const { id, name, child } = caller.claim;
+    const { id, name, child } = caller.keyInfo;
     return unlessExpired(actorOf(table.byKeyId.get(id), name, child), unixMs);
   }
   const { role, onBehalfOf } = caller;

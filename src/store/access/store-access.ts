@@ -77,7 +77,7 @@ export class StoreAccess implements MachineAccess<StoreCommand, ReadOperation, R
       return encodeAuthor({ serial, name, child: null, isOnBehalf: true });
     const known = this.#headers.get(actor);
     if (known !== undefined) return known;
-    const header = encodeAuthor({ serial, name, child: caller.claim.child, isOnBehalf: false });
+    const header = encodeAuthor({ serial, name, child: caller.keyInfo.child, isOnBehalf: false });
     this.#headers.set(actor, header);
     return header;
   }
@@ -127,7 +127,7 @@ function needsKeys(operation: Operation): boolean {
 }
 
 const describeActor = (caller: Caller, { name, grants, expiresAt }: Actor): AccessAnswer => {
-  const isChild = caller.role === "named" && caller.claim.child !== null;
+  const isChild = caller.role === "named" && caller.keyInfo.child !== null;
   return { kind: "self", role: isChild ? "child" : "named", name, grants, expiresAt };
 };
 

@@ -170,7 +170,7 @@ export function answerUserQuery(
       const hash = users.byName.get(query.name)?.passwordHash;
       if (hash === undefined) return refused("authFailed");
       if (hash === null) return refused("noPasswordUser");
-      return { kind: "password", hash, stamp: users.stampOf(query.name) };
+      return { kind: "password", hash, digest: users.digestOf(query.name) };
     }
     case "user": {
       const roles = users.byName.get(query.name)?.roles;

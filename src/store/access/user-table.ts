@@ -6,7 +6,7 @@
  *
  *     /              no credentials
  *     //NAME         the common name of a certificate
- *     /STAMP/NAME    a token. The stamp changes with the password, and when authentication is disabled.
+ *     /DIGEST/NAME   a token. The digest changes with the password, and when authentication is disabled.
  */
 import { encodeUtf8, toHex } from "../../base/bytes.ts";
 import { computeMac } from "../../protocol/encryption.ts";
@@ -52,12 +52,12 @@ export class UserTable {
   permissionBytes = 0;
   /** Computed at the first use after a change, so that a change of a role takes no time for each of its users. */
   readonly #rights = new Map<string, UserRights>();
-  readonly #stamps = new Map<string, string>();
+  readonly #digests = new Map<string, string>();
 
   onChanged(): void {
     this.revision += 1;
     this.#rights.clear();
-    this.#stamps.clear();
+    this.#digests.clear();
   }
 
   /** null: deletes the role. */
@@ -83,14 +83,14 @@ export class UserTable {
   }
 
   /** For a user that exists. The salt in the hash makes it unpredictable. */
-  stampOf(name: string): string {
-    const known = this.#stamps.get(name);
+  digestOf(name: string): string {
+    const known = this.#digests.get(name);
     if (known !== undefined) return known;
     const { passwordHash, passwordIndex } = this.byName.get(name)!;
     const state = encodeUtf8(`${passwordIndex} ${this.disabledIndex} ${passwordHash}`);
-    const stamp = toHex(computeMac(stampLabel, state));
-    this.#stamps.set(name, stamp);
-    return stamp;
+    const digest = toHex(computeMac(digestLabel, state));
+    this.#digests.set(name, digest);
+    return digest;
   }
 
   /** Returns the name of the user for whom an etcd caller stands, or null. */
@@ -98,11 +98,11 @@ export class UserTable {
     const end = caller.indexOf("/", 1);
     const name = caller.slice(end + 1);
     if (end < 0 || !this.byName.has(name)) return null;
-    return end === 1 || caller.slice(1, end) === this.stampOf(name) ? name : null;
+    return end === 1 || caller.slice(1, end) === this.digestOf(name) ? name : null;
   }
 }
 
-const stampLabel = encodeUtf8("rusty-boat password stamp, version 1");
+const digestLabel = encodeUtf8("rusty-boat password stamp, version 1");
 
 const toGrant = ({ access, key, rangeEnd }: Permission): Grant => ({
   access,

@@ -42,7 +42,7 @@ type Skew = { readonly min: number; readonly max: number };
 const unbounded: Skew = { min: Number.NEGATIVE_INFINITY, max: Number.POSITIVE_INFINITY };
 
 /** What the leader has last put into the log. The offsets are to its monotonic clock. */
-type Stamp = {
+type LoggedTime = {
   readonly term: Term;
   readonly unixOffset: number;
   readonly clusterOffset: number;
@@ -62,7 +62,7 @@ export function timeOfDayFact(
   let validFrom: Millis = distantPast;
   let askedAt: Millis = distantPast;
   let isWaiting = false;
-  let stamp: Stamp | null = null;
+  let logged: LoggedTime | null = null;
   /** The last jump that this server has put into the log. */
   let jump: (ClockStep & { readonly at: Millis }) | null = null;
 
@@ -131,7 +131,7 @@ export function timeOfDayFact(
       needsRound: (now) => isWaiting && now >= addMs(askedAt, clockLimits.askMs),
       needsCheck: (now) =>
         isWaiting ||
-        now - (host.leadership()?.clusterTime ?? now) + (stamp?.clusterOffset ?? 0) >
+        now - (host.leadership()?.clusterTime ?? now) + (logged?.clusterOffset ?? 0) >
           clockLimits.lostMsMax,
     },
     command(heard, now) {
@@ -142,7 +142,7 @@ export function timeOfDayFact(
       if (range === null) return null;
       isWaiting = false;
       const { term, clusterTime } = leadership;
-      const last = stamp?.term === term ? stamp : null;
+      const last = logged?.term === term ? logged : null;
       const current =
         last !== null ? now + last.unixOffset : clock.isSet ? timeOfDay(clock, clusterTime) : 0;
       const ownMs = now + own.offset;
@@ -158,7 +158,7 @@ export function timeOfDayFact(
         const isResolved = last.doubtMs > 0 && doubtMs === 0;
         if (!isLost && !isResolved) return null;
       }
-      stamp = { term, unixOffset: unixMs - now, clusterOffset: clusterTime - now, doubtMs };
+      logged = { term, unixOffset: unixMs - now, clusterOffset: clusterTime - now, doubtMs };
       const command = { kind: "time", unixMs: Math.max(0, Math.floor(unixMs)), doubtMs } as const;
       const stepMs = Math.round(unixMs - current);
       const undoneMs = clock.setBackMs - setClock(clock, clusterTime, command).setBackMs;
@@ -187,8 +187,8 @@ export function timeOfDayFact(
                 Number(jump.isCorrection),
               ),
             ];
-      if (own === null || stamp === null || stamp.term !== host.leadership()?.term) return jumps;
-      const ownAheadMs = own.offset - stamp.unixOffset;
+      if (own === null || logged === null || logged.term !== host.leadership()?.term) return jumps;
+      const ownAheadMs = own.offset - logged.unixOffset;
       const skews = [...skewsOf(heard, host.now())].sort(([a], [b]) => a - b);
       const items = skews.map(([id, { min, max }]) =>
         list(id, Math.round(Math.min(Math.max(0, ownAheadMs + min), ownAheadMs + max)) || 0),

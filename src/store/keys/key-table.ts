@@ -4,7 +4,7 @@
  *
  * Every write creates a version that links to the previous one; a deletion creates a version without a value (a tombstone).
  * So the table can be read at each revision from `compactRevision` on. A version that was replaced at or before
- * `compactRevision` is freed; each write frees a few, and `reclaim` the rest. Its successor keeps a dangling pointer. That is safe, because readers stop at the
+ * `compactRevision` is freed; each write frees a few, and `reclaim` the rest. The next version keeps a dangling pointer. That is safe, because readers stop at the
  * first version at or below `compactRevision`.
  *
  * If a small version is replaced by one of a similar size, the old one is copied away (`SlabAllocator.append`), and the new one
@@ -633,11 +633,11 @@ export class KeyTable {
     this.#slabs.copy({ from: record, to: moved, length });
     if (this.#isAfterCompaction(record))
       this.#changes.set(this.#changeOf(record), columns.written, moved);
-    const successor = newer.at(-1);
-    if (successor === undefined) this.#newest.set(hash, { previous: record, record: moved });
+    const nextVersion = newer.at(-1);
+    if (nextVersion === undefined) this.#newest.set(hash, { previous: record, record: moved });
     else {
-      this.#setWord(successor, atPrevious, moved + 1);
-      this.#changes.set(this.#changeOf(successor), columns.replaced, moved);
+      this.#setWord(nextVersion, atPrevious, moved + 1);
+      this.#changes.set(this.#changeOf(nextVersion), columns.replaced, moved);
     }
     for (const version of newer) {
       if (this.#wordOf(version, atMilestone) === ((record + 1) | 0))

@@ -1,6 +1,6 @@
 /**
  * Leases: keys that are deleted unless a client renews their lease. A lease ends by a log entry: a revocation by a
- * client, or an expiry that the leader proposes when the TTL has passed. Time is cluster time, which is stamped on
+ * client, or an expiry that the leader proposes when the TTL has passed. Time is cluster time, which is recorded in
  * entries; no replica uses its own clock. Whether a lease has expired is decided when the expiry entry is applied: a
  * renewal earlier in the log wins, and a late or duplicated expiry has no effect (P30).
  *

@@ -137,7 +137,7 @@ export const accessAnswerSchema = union({
 });
 export type AccessAnswer = ValueOf<typeof accessAnswerSchema>;
 
-/** `KeyClaim.child`. The nonce distinguishes children with the same rights, which must not share sessions and leases. */
+/** `KeyInfo.child`. The nonce distinguishes children with the same rights, which must not share sessions and leases. */
 export const childSchema = struct({ nonce: uint, expiresAt: uint, grants });
 
 export const isChildSize = (child: Uint8Array): boolean =>

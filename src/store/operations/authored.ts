@@ -3,7 +3,7 @@
  *
  *    0  u8   0xc1, which begins no MessagePack value     1  u8  1: an operator has sent it on behalf of the principal; otherwise 0
  *    2  u48  serial of the principal (access-table.ts)
- *    8  u16  length of its name     10  u16  length of `KeyClaim.child`; 0: none
+ *    8  u16  length of its name     10  u16  length of `KeyInfo.child`; 0: none
  *   12       name as UTF-8, child, and the command as the client has encoded it
  */
 import { concat, decodeUtf8, emptyBytes, encodeUtf8 } from "../../base/bytes.ts";

@@ -16,7 +16,7 @@ export const denialSchema = union({
   ...callerDenials,
   expired: [1, { name: text }],
   keys: [2, missingRight],
-  /** A child key claims this right, which its parent lacks, so it has none. */
+  /** A child key lists this right, which its parent lacks, so the child has no rights. */
   child: [6, missingRight],
   lease: [3, { name: text, lease: uint }],
   /** The request id belongs to a session of another key. */

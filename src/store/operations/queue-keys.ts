@@ -21,7 +21,7 @@
  *    recent/STAMP                     the same for an array of ids that are kept only while few jobs
  *                                     are completed after them
  *    repeat/NAME                      a schedule
- *    tick/TIME-NAME                   empty; orders the schedules by their next run
+ *    tick/TIME-NAME                   empty; a trigger, which orders the schedules by their next run
  *    reserved/NAME                    exists while a slow `repeat` changes the schedule
  *    limit/WINDOW                     the starts in the window of a worker's `limit`
  *    signal                           tells the workers of a cancellation, a pause, or a new schedule
@@ -38,7 +38,7 @@
  *    waiting_grouped/later/STAMP-RANK~GROUP  a job of a group
  *    waiting_grouped/ready/GROUP~RANK-STAMP  the same once it is due
  *    running_grouped/STAMP~DUE~GROUP~LABEL   the same while it runs
- *    tick_grouped/TIME-NAME                  a tick of a schedule whose jobs have a group
+ *    tick_grouped/TIME-NAME                  a trigger of a schedule whose jobs have a group
  *    place/GROUP~STAMP                       empty; a job that holds a place of its group
  *    turn/open/RANK-TURN-GROUP               empty; a group with a due job and a free place
  *    turn/full/LIMIT-TURN-GROUP              empty; a group with a due job and LIMIT places in use
@@ -80,7 +80,7 @@ const paths = {
   done: "done/",
   recent: "recent/",
   repeat: "repeat/",
-  tick: "tick/",
+  trigger: "tick/",
   reserved: "reserved/",
   limit: "limit/",
   limits: "limits",
@@ -88,7 +88,7 @@ const paths = {
   wake: "waiting_wake",
   grouped: "waiting_grouped/",
   groupedRunning: "running_grouped/",
-  groupedTick: "tick_grouped/",
+  groupedTrigger: "tick_grouped/",
   place: "place/",
   turns: "turn/",
   group: "group/",
@@ -363,7 +363,7 @@ export function returnedKey(keys: QueueKeys, key: string, rank: number | undefin
 
 // Other keys
 
-/** A key below `keys.tick`, `groupedTick` or `failure`. */
+/** A key below `keys.trigger`, `groupedTrigger` or `failure`. */
 export const timedNameKey = (prefix: string, at: number, name: string): string =>
   `${prefix}${formatDue(at)}-${name}`;
 
@@ -374,8 +374,8 @@ export function parseTimedName(prefix: string, key: string): TimedName {
   return { at: timeOfStamp(rest), name: rest.slice(digits + 1) };
 }
 
-export const parseTick = (keys: QueueKeys, key: string): TimedName =>
-  parseTimedName(key.startsWith(keys.groupedTick) ? keys.groupedTick : keys.tick, key);
+export const parseTrigger = (keys: QueueKeys, key: string): TimedName =>
+  parseTimedName(key.startsWith(keys.groupedTrigger) ? keys.groupedTrigger : keys.trigger, key);
 
 /** The window of a worker's `limit`. */
 export const limitKey = (keys: QueueKeys, windowMs: number): string => keys.limit + windowMs;

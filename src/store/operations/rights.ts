@@ -155,5 +155,5 @@ export function findExcess(
 
 export const anonymousCaller = etcdCallerPrefix;
 
-export const etcdCaller = (name: string, stamp = ""): string =>
-  `${etcdCallerPrefix}${stamp}/${name}`;
+export const etcdCaller = (name: string, digest = ""): string =>
+  `${etcdCallerPrefix}${digest}/${name}`;

@@ -116,8 +116,8 @@ export const userAnswerSchema = union({
     2,
     { isEnabled: boolean, revision: uint, mayRead: array(boolean, userLimits.pageLength) },
   ],
-  /** See user-table.ts for the stamp. */
-  password: [3, { hash: text, stamp: text }],
+  /** See user-table.ts for the digest. */
+  password: [3, { hash: text, digest: text }],
   user: [4, { roles: roleNames }],
   role: [5, { permissions: array(permissionSchema, Number.POSITIVE_INFINITY) }],
   users: [6, { items: array(listedUser, userLimits.pageLength), hasMore: boolean }],

@@ -14,7 +14,7 @@ const write = (bytes = command.length) =>
 test("after a refusal, 2 MiB of large writes are in flight, for a second", () => {
   const leader = new BusyLeader();
   const sent = (now: number, writes: PendingRequest[]) =>
-    writes.filter((one) => leader.takeTurn(one, false, millis(now)) === now).length;
+    writes.filter((one) => leader.pace(one, false, millis(now)) === now).length;
   const writes = Array.from({ length: 8 }, () => write());
   expect(sent(0, writes)).toBe(8);
   leader.onBusy(millis(0));
@@ -26,7 +26,7 @@ test("after a refusal, 2 MiB of large writes are in flight, for a second", () =>
 test("while the leader slows writes, they are sent at its rate, and a timeout has that reason", () => {
   const leader = new BusyLeader();
   const second = write();
-  expect(leader.takeTurn(write(), true, millis(0))).toBe(millis(0));
-  expect([leader.takeTurn(second, true, millis(1)), second.wasBusy]).toEqual([millis(512), true]);
-  expect(leader.takeTurn(second, false, millis(2))).toBe(millis(2));
+  expect(leader.pace(write(), true, millis(0))).toBe(millis(0));
+  expect([leader.pace(second, true, millis(1)), second.wasBusy]).toEqual([millis(512), true]);
+  expect(leader.pace(second, false, millis(2))).toBe(millis(2));
 });

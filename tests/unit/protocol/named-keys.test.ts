@@ -20,13 +20,13 @@ const rights = encodeUtf8("the rights of a child");
 
 function named(seed: number, keys = nodeKeys) {
   const { id, bytes } = issueKey(keys.of("peer")[0], new Uint8Array(32).fill(seed));
-  return { kind: "named", bytes, claim: { id, name: `key${seed}`, child: null } } as const;
+  return { kind: "named", bytes, keyInfo: { id, name: `key${seed}`, child: null } } as const;
 }
 
-const childOf = ({ bytes, claim }, child = rights) => ({
+const childOf = ({ bytes, keyInfo }, child = rights) => ({
   kind: "named",
   bytes: deriveChildKey(bytes, child),
-  claim: { ...claim, child },
+  keyInfo: { ...keyInfo, child },
 });
 
 const [nodeAddress, clientAddress] = [7101, 5000].map((port) => ({ host: "10.0.0.1", port }));
@@ -71,10 +71,10 @@ function setUp(keys = nodeKeys, nodeOptions = { streams }) {
   return { wire, connect };
 }
 
-test("the node learns the claim, and the network neither the name nor the rights", () => {
+test("the node learns the key info, and the network neither the name nor the rights", () => {
   for (const secret of [named(1), childOf(named(1))]) {
     const { wire, connect } = setUp();
-    expect(connect(secret).send().sender).toMatchObject({ role: "named", claim: secret.claim });
+    expect(connect(secret).send().sender).toMatchObject({ role: "named", keyInfo: secret.keyInfo });
     expect(wire.sent.map((bytes) => toBinaryString(bytes)).join()).not.toMatch(/key1|rights/);
     expect(Math.max(...wire.sent.map(({ length }) => length))).toBeLessThan(1200);
     expect(parseSecret(formatSecret(secret))).toEqual(secret);
@@ -93,20 +93,20 @@ test("no key opens the channel of a role, a sibling or its parent, and no role k
     ...clientRoles.map((kind) => ({ kind, bytes: one.bytes })),
     ...clientRoles.map((role) => ({
       ...one,
-      bytes: deriveNamedKey(nodeKeys.of(role)[0], one.claim.id),
+      bytes: deriveNamedKey(nodeKeys.of(role)[0], one.keyInfo.id),
     })),
   ];
   for (const secret of forged) expect(setUp().connect(secret).send()).toBeUndefined();
 });
 
-test("an open whose claim differs from its ticket is refused", () => {
+test("an open whose key info differs from its ticket is refused", () => {
   const keys = deriveChannelKeys(new Uint8Array(32), new Uint8Array(32));
   const proof = { role: "reader", nonce: new Uint8Array(16), cookie: new Uint8Array(16) };
-  const { claim } = named(1);
-  const open = encodeOpen(keys, proof, { node: 0, incarnation: 1 }, claim);
-  expect(verifyOpen(keys, open)).toEqual({ claim });
-  const at = toBinaryString(open).indexOf(toBinaryString(ticketOf(claim)));
-  open.set(ticketOf({ ...claim, child: rights }), at);
+  const { keyInfo } = named(1);
+  const open = encodeOpen(keys, proof, { node: 0, incarnation: 1 }, keyInfo);
+  expect(verifyOpen(keys, open)).toEqual({ keyInfo });
+  const at = toBinaryString(open).indexOf(toBinaryString(ticketOf(keyInfo)));
+  open.set(ticketOf({ ...keyInfo, child: rights }), at);
   expect([open[3], verifyOpen(keys, open)]).toEqual([codes.openNamed, null]);
 });
 

@@ -255,8 +255,8 @@ scenario(
 
 scenario("a key of another cluster with the same secret is not valid", async ({ open }) => {
   const issued = issueKey(keysOf(secret).of("peer")[0], new Uint8Array(32));
-  const claim = { id: issued.id, name: "a", child: null };
-  const client = await open(keysOf({ kind: "named", bytes: issued.bytes, claim }));
+  const keyInfo = { id: issued.id, name: "a", child: null };
+  const client = await open(keysOf({ kind: "named", bytes: issued.bytes, keyInfo }));
   expect(denialOf(await request(client, put("a/1")))).toEqual({ kind: "unknown", name: "a" });
 });
 

@@ -153,7 +153,7 @@ function* answersOf({ users, roles: all, isEnabled, revision }) {
       : !roles
         ? "authFailed"
         : hash === null && "noPasswordUser";
-    const password = { kind: "password", hash, stamp: expect.any(String) };
+    const password = { kind: "password", hash, digest: expect.any(String) };
     yield [{ kind: "password", name }, refusal ? refused(refusal) : password];
   }
   for (const role of roles) {

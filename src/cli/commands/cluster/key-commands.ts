@@ -331,9 +331,9 @@ const reissueCommand = command({
       const change = { kind: "reissue-key", id, secret: peerKeys[0]!.id } as const;
       const reply = await send({ kind: "access", change });
       if (reply.kind !== "access" || reply.answer.kind !== "changed") throw missingError(name);
-      const claim = { id, name, child: null };
+      const keyInfo = { id, name, child: null };
       const lines = peerKeys.map((key) =>
-        formatSecret({ kind: "named", bytes: deriveNamedKey(key, id), claim }),
+        formatSecret({ kind: "named", bytes: deriveNamedKey(key, id), keyInfo }),
       );
       await printKey(scope, name, lines.join("\n"));
     });

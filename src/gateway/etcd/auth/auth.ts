@@ -26,7 +26,7 @@ type Authenticator = {
   readonly passwords: Passwords;
 };
 
-/** It writes nothing. If the password is changed meanwhile, the token has the old stamp, and is not valid. */
+/** It writes nothing. If the password is changed meanwhile, the token has the old digest, and is not valid. */
 export async function authenticate(
   { store, tokens, passwords }: Authenticator,
   { name, password }: MessageOf<typeof m.authenticateRequest>,
@@ -38,9 +38,9 @@ export async function authenticate(
     throw new EtcdError("permissionDenied", "this server needs an operator key to serve users");
   }
   const query = { kind: "password", name: isUserName(name) ? name : "" } as const;
-  const { hash, stamp } = await queryUsers(store.own, query);
+  const { hash, digest } = await queryUsers(store.own, query);
   if (!(await passwords.matches(password, hash, caller))) throw etcdError("authFailed");
-  return { header: store.header(), token: tokens.issue(etcdCaller(name, stamp)) };
+  return { header: store.header(), token: tokens.issue(etcdCaller(name, digest)) };
 }
 
 export async function toNewUser(

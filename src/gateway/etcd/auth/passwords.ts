@@ -1,7 +1,7 @@
 /** Hashes and checks passwords with bcrypt, as etcd does. That takes about 50 ms on another thread, so only a few run at a time. */
 import { encodeUtf8 } from "../../../base/bytes.ts";
 import { EtcdError, etcdError } from "../errors.ts";
-import { Turns } from "../keys/range-buffers.ts";
+import { Semaphore } from "../keys/range-buffers.ts";
 import { type Caller, throwIfCancelled } from "../keys/range-source.ts";
 
 export const passwordLimits = {
@@ -18,7 +18,7 @@ export const passwordLimits = {
 export type NewPassword = { readonly password: string; readonly hashedPassword: string };
 
 export class Passwords {
-  readonly #turns = new Turns(passwordLimits.runningMax);
+  readonly #semaphore = new Semaphore(passwordLimits.runningMax);
 
   /** Returns "" for an empty password, which matches nothing. */
   async hash({ password, hashedPassword }: NewPassword, caller: Caller): Promise<string> {
@@ -26,24 +26,27 @@ export class Passwords {
     if (encodeUtf8(password).length > passwordLimits.bytesMax)
       throw new EtcdError("unknown", "bcrypt: password length exceeds 72 bytes");
     const { cost } = passwordLimits;
-    return this.#inTurn(caller, () => Bun.password.hash(password, { algorithm: "bcrypt", cost }));
+    return this.#runLimited(caller, () =>
+      Bun.password.hash(password, { algorithm: "bcrypt", cost }),
+    );
   }
 
   async matches(password: string, hash: string, caller: Caller): Promise<boolean> {
     if (password === "" || hash === "") return false;
     // As in Go. Bun would hash a longer one first.
     const bytes = encodeUtf8(password).subarray(0, passwordLimits.bytesMax);
-    return this.#inTurn(caller, () => Bun.password.verify(bytes, hash).catch(() => false));
+    return this.#runLimited(caller, () => Bun.password.verify(bytes, hash).catch(() => false));
   }
 
-  async #inTurn<Result>(caller: Caller, work: () => Promise<Result>): Promise<Result> {
-    if (this.#turns.waitingCount >= passwordLimits.waitingMax) throw etcdError("tooManyRequests");
-    await this.#turns.begin();
+  async #runLimited<Result>(caller: Caller, work: () => Promise<Result>): Promise<Result> {
+    if (this.#semaphore.waitingCount >= passwordLimits.waitingMax)
+      throw etcdError("tooManyRequests");
+    await this.#semaphore.begin();
     try {
       throwIfCancelled(caller);
       return await work();
     } finally {
-      this.#turns.end();
+      this.#semaphore.end();
     }
   }
 }

@@ -1,7 +1,7 @@
 /**
  * The tokens of etcd's Auth API: `CALLER.ISSUED.MAC`, with the etcd caller (store/access/user-table.ts) in base64url and the time of day in
  * seconds. The MAC is from the operator key, so every gateway of the cluster can verify it, and neither the log nor a backup is enough
- * to make one. The node checks the stamp in the caller, so a token ends with its password.
+ * to make one. The node checks the digest in the caller, so a token ends with its password.
  */
 import { encodeUtf8, toHex } from "../../../base/bytes.ts";
 import {

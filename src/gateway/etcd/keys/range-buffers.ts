@@ -21,8 +21,8 @@ export type RangeLimits = { readonly [Name in keyof typeof rangeLimits]: number 
 
 const writeBufferBytes = 64 << 10;
 
-/** A limited number of turns at a time, in the order in which they were asked for. */
-export class Turns {
+/** Limits how many tasks run at a time. Waiting tasks begin in the order of their calls. */
+export class Semaphore {
   readonly #waiting: (() => void)[] = [];
   #free: number;
 
@@ -34,7 +34,7 @@ export class Turns {
     return this.#waiting.length;
   }
 
-  /** Returns false if none is free. Otherwise call `end` afterwards. */
+  /** Returns false at the limit. Otherwise call `end` afterwards. */
   tryBegin(): boolean {
     if (this.#free === 0) return false;
     this.#free -= 1;
@@ -55,15 +55,15 @@ export class Turns {
 /** What the ranges of a server share. */
 export class RangeResources {
   readonly limits: RangeLimits;
-  readonly readers: Turns;
-  readonly pages: Turns;
+  readonly readers: Semaphore;
+  readonly pages: Semaphore;
   memoryBytes = 0;
   fileBytes = 0;
 
   constructor(limits: RangeLimits = rangeLimits) {
     this.limits = limits;
-    this.readers = new Turns(limits.readersMax);
-    this.pages = new Turns(limits.pagesMax);
+    this.readers = new Semaphore(limits.readersMax);
+    this.pages = new Semaphore(limits.pagesMax);
   }
 }
 

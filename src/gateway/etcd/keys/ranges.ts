@@ -166,7 +166,7 @@ async function collect(
   let options = toSourceOptions(request, caller);
   let isReader = false;
   let hasEnded = false;
-  // A range that waits for its turn holds no page.
+  // A range that waits for the semaphore holds no page.
   const onFurtherPage = (): void => {
     isReader ||= !hasEnded && store.ranges.readers.tryBegin();
     if (!isReader || hasEnded) throw new MustWait();

@@ -113,7 +113,7 @@ export class ChangeFeed {
     for (const reader of this.readers) reader.close();
   }
 
-  /** Readers are also silent while they wait for their turn, or after a pause of this process. So only failed reads count. */
+  /** Readers are also silent while they wait behind other readers, or after a pause of this process. So only failed reads count. */
   async #checkLeader(): Promise<void> {
     this.#isCheckingLeader = true;
     for (let failures = 0; this.#leaderListeners.size > 0; ) {

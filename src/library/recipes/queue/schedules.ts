@@ -1,12 +1,12 @@
 /**
  * Schedules. `repeat/NAME` has the definition and the next moment, and `tick/TIME-NAME` orders these moments. Any worker adds the job of a
- * moment that has come (ticker.ts), in a transaction that also moves the schedule on. So each moment has one job.
+ * moment that has come (scheduler.ts), in a transaction that also moves the schedule on. So each moment has one job.
  * That changes `repeat/NAME`, perhaps faster than a distant client can read and write it. So `repeat` reserves it (reservations.ts).
  */
 
 import {
   groupOfSchedule,
-  parseTick,
+  parseTrigger,
   placePrefix,
   readyPrefix,
   timedNameKey,
@@ -88,7 +88,7 @@ type ScheduleRecord = {
   readonly nextAt: number | null;
   readonly lastAt?: number | undefined;
   readonly skipped?: number | undefined;
-  /** What `nextAt` was before clocks were set back. The next tick clears it. */
+  /** What `nextAt` was before clocks were set back. The next trigger clears it. */
   readonly rewoundFrom?: number | undefined;
   /** Of the call of `repeat` that has last changed the schedule. Its jobs link to it. */
   readonly trace?: JobTrace | undefined;
@@ -106,9 +106,9 @@ const lossesBeforeReservation = 2;
 
 /** The id of the job of a moment. */
 const jobIdOf = (name: string, at: number): string => `${name}@${new Date(at).toISOString()}`;
-/** Workers of earlier releases would add the job without its group, so they do not get its tick. */
-const tickPrefix = (keys: QueueKeys, { rules }: ScheduleRecord): string =>
-  groupOf(rules) === undefined ? keys.tick : keys.groupedTick;
+/** Workers of earlier releases would add the job without its group, so they do not get its trigger. */
+const triggerPrefix = (keys: QueueKeys, { rules }: ScheduleRecord): string =>
+  groupOf(rules) === undefined ? keys.trigger : keys.groupedTrigger;
 /** Its key is in the queue, so the rights for the queue cover it. */
 const reservableOf = (keys: QueueKeys, name: string): Reservable => ({
   key: keys.reserved + name,
@@ -131,13 +131,13 @@ function replaceSteps(
   name: string,
   { before, after }: Readonly<Record<"before" | "after", ScheduleRecord | null>>,
 ): AnyTxnStep[] {
-  const tickOf = (record: ScheduleRecord | null): string[] =>
+  const triggerOf = (record: ScheduleRecord | null): string[] =>
     typeof record?.nextAt === "number"
-      ? [timedNameKey(tickPrefix(keys, record), record.nextAt, name)]
+      ? [timedNameKey(triggerPrefix(keys, record), record.nextAt, name)]
       : [];
   return [
-    ...tickOf(before).map((key) => ({ delete: key })),
-    ...tickOf(after).map((key) => ({ put: key, value: "" })),
+    ...triggerOf(before).map((key) => ({ delete: key })),
+    ...triggerOf(after).map((key) => ({ put: key, value: "" })),
     after === null ? { delete: keys.repeat + name } : { put: keys.repeat + name, value: after },
   ];
 }
@@ -187,11 +187,11 @@ export async function setSchedule(
     call,
   );
   return await traceAdd({ keys, operation: "create" }, (trace) =>
-    writeInTurn(host, keys, { name, timing, rules, json, trace }, limits),
+    writeWithRetries(host, keys, { name, timing, rules, json, trace }, limits),
   );
 }
 
-async function writeInTurn(
+async function writeWithRetries(
   host: Host,
   keys: QueueKeys,
   definition: Definition,
@@ -297,7 +297,7 @@ export async function removeSchedule(
   const entry = await root.get(keys.repeat + name, options);
   if (entry === null) return false;
   const steps = replaceSteps(keys, name, { before: parseSchedule(entry), after: null });
-  // If a worker has moved the schedule on meanwhile, `runTick` deletes the new key below `tick/`, and adds no job.
+  // If a worker has moved the schedule on meanwhile, `runTrigger` deletes the new key below `tick/`, and adds no job.
   return (await root.txn({ if: [{ key: entry.key, exists: true }], do: steps }, options)).succeeded;
 }
 
@@ -325,12 +325,12 @@ export async function rewindSchedules(root: KeyCalls, keys: QueueKeys): Promise<
  * @internal Adds the job of a moment that has come, unless another worker does. Moments between it and `now` get no job.
  * Returns false if the schedule is reserved.
  */
-export async function runTick(
+export async function runTrigger(
   root: KeyCalls,
   keys: QueueKeys,
   { key, now }: { readonly key: string; readonly now: number },
 ): Promise<boolean> {
-  const { at, name } = parseTick(keys, key);
+  const { at, name } = parseTrigger(keys, key);
   const entry = await root.get(keys.repeat + name);
   const before = parseSchedule(entry);
   const isUnchanged = { key: keys.repeat + name, revision: entry?.revision ?? 0 };

@@ -1,13 +1,13 @@
 /** The parts of `transact` that decide who goes first, and whether its reads still hold. */
 import { describe, expect, test } from "bun:test";
 import { BoatError } from "../../../../src/library/errors.ts";
+import { Latches } from "../../../../src/library/recipes/latches.ts";
 import { conditionsMax, ReadSet, rangeOfKey } from "../../../../src/library/recipes/read-set.ts";
 import {
   reservablesOfReads,
   reservablesOfWrites,
   reserve,
 } from "../../../../src/library/recipes/reservations.ts";
-import { Turns } from "../../../../src/library/recipes/turns.ts";
 import { storeLimits } from "../../../../src/store/operations/command.ts";
 import { times } from "../recipe-support.ts";
 
@@ -85,30 +85,30 @@ describe("a reservation", () => {
   });
 });
 
-describe("a turn", () => {
-  const states = async (turns) => {
+describe("a latch", () => {
+  const states = async (latches) => {
     await new Promise(setImmediate);
-    return turns.map(({ ready }) => Bun.peek.status(ready) === "fulfilled");
+    return latches.map(({ ready }) => Bun.peek.status(ready) === "fulfilled");
   };
 
   test("that ends before it has begun keeps the later ones waiting", async () => {
-    const lines = new Turns();
-    const turns = times(4, () => lines.join(new Set(["k"])));
-    turns[1].end();
-    expect(await states(turns)).toEqual([true, false, false, false]);
-    turns[0].end();
-    expect(await states(turns)).toEqual([true, true, true, false]);
-    turns[2].end();
-    expect([await states(turns), lines.isTaken("k")]).toEqual([[true, true, true, true], true]);
-    turns[3].end();
+    const lines = new Latches();
+    const latches = times(4, () => lines.join(new Set(["k"])));
+    latches[1].end();
+    expect(await states(latches)).toEqual([true, false, false, false]);
+    latches[0].end();
+    expect(await states(latches)).toEqual([true, true, true, false]);
+    latches[2].end();
+    expect([await states(latches), lines.isTaken("k")]).toEqual([[true, true, true, true], true]);
+    latches[3].end();
     expect(lines.isTaken("k")).toBe(false);
   });
 
   test("can release its whole line", async () => {
-    const lines = new Turns();
-    const turns = times(3, () => lines.join(new Set(["k"])));
-    turns[0].end(true);
-    expect([await states(turns), lines.isTaken("k")]).toEqual([[true, true, true], false]);
+    const lines = new Latches();
+    const latches = times(3, () => lines.join(new Set(["k"])));
+    latches[0].end(true);
+    expect([await states(latches), lines.isTaken("k")]).toEqual([[true, true, true], false]);
   });
 });
 

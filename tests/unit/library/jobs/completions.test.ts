@@ -1,7 +1,7 @@
-/** Which completions share a transaction; and the tick of a schedule, between whose read and write another process acts. */
+/** Which completions share a transaction; and the trigger of a schedule, between whose read and write another process acts. */
 import { expect, test } from "bun:test";
 import { keysOfQueue } from "../../../../src/library/recipes/queue/jobs.ts";
-import { runTick } from "../../../../src/library/recipes/queue/schedules.ts";
+import { runTrigger } from "../../../../src/library/recipes/queue/schedules.ts";
 import { Completions } from "../../../../src/library/recipes/queue/worker/completions.ts";
 import { times, useBench } from "../recipe-support.ts";
 
@@ -38,17 +38,17 @@ test.each([
 test.each([
   ["another worker runs it", 1, 1],
   ["the schedule is removed", 0, 0],
-])("if %s after a worker has read a tick, it has %d jobs", async (_, jobs, schedules) => {
+])("if %s after a worker has read a trigger, it has %d jobs", async (_, jobs, schedules) => {
   const queue = t.boat.queue("q");
   const { nextAt } = await queue.repeat("r", "", { everyMs: 1000 });
-  const [{ key }] = await t.boat.list({ prefix: keys.tick });
-  const tick = { key, now: nextAt };
+  const [{ key }] = await t.boat.list({ prefix: keys.trigger });
+  const trigger = { key, now: nextAt };
   const get = async (name: string) => {
     const entry = await t.boat.get(name);
-    await (jobs === 1 ? runTick(t.other, keys, tick) : queue.removeSchedule("r"));
+    await (jobs === 1 ? runTrigger(t.other, keys, trigger) : queue.removeSchedule("r"));
     return entry;
   };
-  await runTick({ get, txn: (change) => t.boat.txn(change) }, keys, tick);
+  await runTrigger({ get, txn: (change) => t.boat.txn(change) }, keys, trigger);
   expect(await queue.list({ state: "waiting" })).toHaveLength(jobs);
   expect(await queue.schedules()).toHaveLength(schedules);
 });

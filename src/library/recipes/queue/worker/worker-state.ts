@@ -84,7 +84,7 @@ export const createWorkerState = <Job extends JobFacts>(settings: {
 
 type KindOrAbsent = JobState["kind"] | "absent";
 
-const successors: Record<KindOrAbsent, readonly KindOrAbsent[]> = {
+const nextStates: Record<KindOrAbsent, readonly KindOrAbsent[]> = {
   absent: ["prefetched"],
   prefetched: ["isolating", "running", "returning"],
   isolating: ["running"],
@@ -102,7 +102,7 @@ export function setJobState<Job extends JobFacts>(
 ): void {
   const from = jobs.get(job)?.kind ?? "absent";
   const to = next?.kind ?? "absent";
-  assert(successors[from].includes(to), "a job moves to a successor of its state");
+  assert(nextStates[from].includes(to), "a job moves to a successor of its state");
   if (from !== "absent") counts[from] -= 1;
   if (to !== "absent") counts[to] += 1;
   if (from === "prefetched") {

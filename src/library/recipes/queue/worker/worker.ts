@@ -1,7 +1,7 @@
 /**
  * A worker of a queue: the I/O around the decisions of worker-steps.ts. One step of a transaction
  * takes the first jobs that are due, so workers never conflict. due-jobs.ts wakes the worker,
- * run-job.ts runs a job, upkeep.ts returns the jobs of dead workers, and ticker.ts adds the jobs
+ * run-job.ts runs a job, upkeep.ts returns the jobs of dead workers, and scheduler.ts adds the jobs
  * of schedules.
  */
 import { unreachable } from "../../../../base/assert.ts";
@@ -21,9 +21,9 @@ import { Reports } from "./job-reports.ts";
 import { LongLeases } from "./long-leases.ts";
 import { takeAtAnyLevel } from "./older-levels.ts";
 import { type JobHandler, JobRun, type Runner } from "./run-job.ts";
+import { Scheduler } from "./scheduler.ts";
 import { followSignals } from "./signals.ts";
 import { TakenJob } from "./taken-job.ts";
-import { Ticker } from "./ticker.ts";
 import { Upkeep } from "./upkeep.ts";
 import { checkWorkOptions, type Settings, type WorkOptions } from "./work-options.ts";
 import {
@@ -66,7 +66,7 @@ export class Worker {
   readonly #alarm: Alarm;
   readonly #due: DueJobs;
   readonly #upkeep: Upkeep;
-  readonly #ticker: Ticker;
+  readonly #scheduler: Scheduler;
   readonly #longLeases = new LongLeases();
   #hasBacklog = false;
   #cancelPrefetchTimer = (): void => undefined;
@@ -86,7 +86,7 @@ export class Worker {
     const { ttlMs, keepFailedMs } = settings;
     const awaitLateJobs = (): Promise<void> => this.#awaitLateJobs();
     this.#upkeep = new Upkeep(host, keys, { ttlMs, keepFailedMs, signal, reports, awaitLateJobs });
-    this.#ticker = new Ticker(host, keys, { signal, onError });
+    this.#scheduler = new Scheduler(host, keys, { signal, onError });
   }
 
   #createRunner(shared: Pick<Runner, "handler" | "reports" | "fullStore">): Runner {
@@ -135,11 +135,11 @@ export class Worker {
     host.workers.running.add(this);
     const stopListening = host.onStoreReplaced(() => {
       this.#dispatch({ kind: "store-replaced" });
-      this.#ticker.wake();
+      this.#scheduler.wake();
     });
     this.#taking = this.#takeJobs();
     void this.#upkeep.run();
-    void this.#ticker.run();
+    void this.#scheduler.run();
     const stopFollowingTime = host.onTimeSkipped(() => this.#onTimeSkipped());
     // The jobs of a worker that stops can still be cancelled.
     void followSignals(host, this.#keys, {
@@ -237,12 +237,12 @@ export class Worker {
 
   #onSignal(signal: Signal, revision: number): void {
     if (signal.cancelled === undefined)
-      for (const part of [this.#ticker, this.#upkeep]) part.wake();
+      for (const part of [this.#scheduler, this.#upkeep]) part.wake();
     this.#dispatch({ kind: "signal", signal, revision });
   }
 
   #onTimeSkipped(): void {
-    for (const part of [this.#due, this.#upkeep, this.#ticker]) part.wake();
+    for (const part of [this.#due, this.#upkeep, this.#scheduler]) part.wake();
   }
 
   #dispatch(event: WorkerEvent<HeldJob>): void {

@@ -1,28 +1,31 @@
 /** Waits for the next moment of a queue's schedules, and adds its job (schedules.ts). A queue without schedules costs two reads. */
-import { parseTick } from "../../../../store/operations/queue-keys.ts";
+import { parseTrigger } from "../../../../store/operations/queue-keys.ts";
 import { Alarm } from "../../alarm.ts";
 import { type Host, retryMs } from "../../host.ts";
 import type { QueueKeys } from "../jobs.ts";
 import { setBackMsMax } from "../schedule-times.ts";
-import { rewindSchedules, runTick } from "../schedules.ts";
+import { rewindSchedules, runTrigger } from "../schedules.ts";
 import { waitMsMax } from "./due-jobs.ts";
 
-const ticksMax = 100;
+const triggersMax = 100;
 
-type TickerOptions = { readonly signal: AbortSignal; readonly onError: (error: unknown) => void };
+type SchedulerOptions = {
+  readonly signal: AbortSignal;
+  readonly onError: (error: unknown) => void;
+};
 
 /** @internal */
-export class Ticker {
+export class Scheduler {
   readonly #host: Host;
   readonly #keys: QueueKeys;
-  readonly #options: TickerOptions;
+  readonly #options: SchedulerOptions;
   readonly #alarm: Alarm;
   /** By the local clock. */
   #dueAt = 0;
   /** Real time minus the time of day, when no schedule was ahead. Setting clocks back raises it. */
   #checkedOffsetMs: number | null = null;
 
-  constructor(host: Host, keys: QueueKeys, options: TickerOptions) {
+  constructor(host: Host, keys: QueueKeys, options: SchedulerOptions) {
     this.#host = host;
     this.#keys = keys;
     this.#options = options;
@@ -44,7 +47,7 @@ export class Ticker {
         continue;
       }
       this.#dueAt = Number.POSITIVE_INFINITY;
-      const waitMs = await this.#runDueTicks().catch((error: unknown) => {
+      const waitMs = await this.#runDueTriggers().catch((error: unknown) => {
         onError(error);
         return retryMs;
       });
@@ -53,24 +56,24 @@ export class Ticker {
   }
 
   /** Returns the time until the next look. */
-  async #runDueTicks(): Promise<number> {
+  async #runDueTriggers(): Promise<number> {
     const { root } = this.#host.inOneStore({});
     const keys = this.#keys;
-    const list = (prefix: string) => root.list({ prefix }, { limit: ticksMax, keysOnly: true });
-    const ticks = (await Promise.all([list(keys.tick), list(keys.groupedTick)])).flat();
-    if (ticks.length === 0) return Number.POSITIVE_INFINITY;
+    const list = (prefix: string) => root.list({ prefix }, { limit: triggersMax, keysOnly: true });
+    const triggers = (await Promise.all([list(keys.trigger), list(keys.groupedTrigger)])).flat();
+    if (triggers.length === 0) return Number.POSITIVE_INFINITY;
     const { unixMs: now, realTime } = await root.readTime();
     const offsetMs = realTime - now;
     if (Math.abs(offsetMs - (this.#checkedOffsetMs ?? Infinity)) > setBackMsMax) {
       if (await rewindSchedules(root, keys)) return 0;
       this.#checkedOffsetMs = offsetMs;
     }
-    const waitMsOf = ({ key }: { key: string }): number => parseTick(keys, key).at - now;
+    const waitMsOf = ({ key }: { key: string }): number => parseTrigger(keys, key).at - now;
     const outcomes = await Promise.allSettled(
-      ticks.map(async (tick) => {
-        if (waitMsOf(tick) > 0) return waitMsOf(tick);
+      triggers.map(async (trigger) => {
+        if (waitMsOf(trigger) > 0) return waitMsOf(trigger);
         // The holder of a reservation sends a signal with its change, unless it dies.
-        return (await runTick(root, keys, { key: tick.key, now })) ? 0 : retryMs;
+        return (await runTrigger(root, keys, { key: trigger.key, now })) ? 0 : retryMs;
       }),
     );
     let waitMs = waitMsMax;

@@ -1,28 +1,28 @@
 /**
- * Lines in which the transactions of one client wait for the keys that they would conflict over. Turns only save work: whether a
+ * Latches: local locks on the keys over which the transactions of one client would conflict. Latches only save work: whether a
  * transaction commits is decided by the store.
  */
 
 /** @internal */
-export type Turn = {
+export type Latch = {
   readonly names: ReadonlySet<string>;
-  /** Resolves when all earlier turns on these names have ended. */
+  /** Resolves when all earlier latches on these names have ended. */
   readonly ready: Promise<void>;
-  /** Can be called before the turn has begun, and several times. `releasesAll`: those behind it stop waiting for each other. */
+  /** Can be called before `ready`, and several times. `releasesAll`: the later waiters stop waiting for each other. */
   end(releasesAll?: boolean): void;
 };
 
 /** @internal */
-export class Turns {
-  /** For each name, the end of the last turn in its line. */
+export class Latches {
+  /** For each name, the end of the last latch in its line. */
   readonly #lasts = new Map<string, Promise<boolean>>();
 
   isTaken(name: string): boolean {
     return this.#lasts.has(name);
   }
 
-  /** Joins all lines at one moment, so turns cannot wait for each other in a circle. */
-  join(names: ReadonlySet<string>): Turn {
+  /** Joins all lines at one moment, so latches cannot wait for each other in a circle. */
+  join(names: ReadonlySet<string>): Latch {
     const earlier = new Set([...names].flatMap((name) => this.#lasts.get(name) ?? []));
     let onEnded = (_releasesAll: boolean): void => undefined;
     const ended = new Promise<boolean>((resolve) => (onEnded = resolve));
