@@ -2,8 +2,6 @@
 
 import { emptyBytes } from "../base/bytes.ts";
 import { idLimits } from "../base/ids.ts";
-import type { Committed } from "../connection/connection.ts";
-import { ifSupported } from "../connection/features.ts";
 import {
   type Compare,
   getOperation,
@@ -49,9 +47,10 @@ import {
   toListed,
   type Value,
 } from "./entry.ts";
-import { BoatError, replyError } from "./errors.ts";
+import { type BoatError, replyError } from "./errors.ts";
 import type { Lease } from "./lease.ts";
 import { isAbsolute, markAbsolute } from "./namespace.ts";
+import { sendAtBestLevel, sendTraced } from "./older-levels.ts";
 import { encodeExplicitRange, encodeRange, type Range, rangeFields } from "./range.ts";
 import { checkOwnExpiry, encodeExpiry } from "./writes.ts";
 
@@ -196,7 +195,7 @@ export async function transact(
   checkOptions(options, callOptions, call);
   const operation = encodeTransaction(transaction);
   const traced = withTracedValues(transaction);
-  const committed = traced && (await sendTraced(calls, traced, options));
+  const committed = traced && (await sendTraced(calls, () => encodeTransaction(traced), options));
   const { reply } = committed ?? (await sendAtBestLevel(calls, operation, options));
   if (reply.kind !== "transacted") throw replyError(reply, operation);
   const succeeded = reply.branch === "then";
@@ -241,44 +240,6 @@ function withTracedValues(transaction: Transaction<TracedStep>): Transaction<Any
     return value === undefined ? step : { ...step, value };
   });
   return { ...transaction, do: steps, else: [...(transaction.else ?? []), markAbsolute(guard)] };
-}
-
-/** Returns null after a refusal that the traces or their guard can have caused. */
-async function sendTraced(
-  calls: Requests,
-  transaction: Transaction<AnyTxnStep>,
-  options: CallOptions,
-): Promise<Committed | null> {
-  if (calls.supports?.("job-traces") === false) return null;
-  try {
-    const committed = await calls.send(encodeTransaction(transaction), options);
-    return committed.reply.kind === "transacted" ? committed : null;
-  } catch (error) {
-    const codes = ["level-too-low", "transaction-too-large", "not-permitted"];
-    if (error instanceof BoatError && codes.includes(error.code)) return null;
-    throw error;
-  }
-}
-
-/** A step that schedules a key in real time, and also names a `clock`, counts the time of that key if the cluster has no other. */
-const hasFallback = (step: TxnOperation): step is Extract<TxnOperation, { kind: "schedule" }> =>
-  step.kind === "schedule" && step.time === "real" && step.clock !== "" && step.runAt === undefined;
-
-async function sendAtBestLevel(
-  calls: Requests,
-  operation: Extract<Operation, { kind: "txn" }>,
-  options: CallOptions,
-): Promise<Committed> {
-  if (!operation.success.some(hasFallback)) return await calls.send(operation, options);
-  const committed =
-    calls.supports?.("time-of-day") === false
-      ? null
-      : await ifSupported(calls.send(operation, options));
-  if (committed !== null) return committed;
-  const success = operation.success.map((step) =>
-    hasFallback(step) ? { ...step, time: undefined } : step,
-  );
-  return await calls.send({ ...operation, success }, options);
 }
 
 const invalidError = (problem: InvalidOperationReason): BoatError =>

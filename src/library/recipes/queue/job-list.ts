@@ -24,7 +24,8 @@ import {
   type QueueCalls,
   type QueueKeys,
 } from "./jobs.ts";
-import { type QueueTime, queuedRanges, readQueueTime } from "./queue-time.ts";
+import { readQueueTime } from "./older-levels.ts";
+import { type QueueTime, queuedRanges } from "./queue-time.ts";
 
 /** Options of `list` of a queue. */
 export type JobListOptions = CallOptions & {

@@ -29,7 +29,7 @@ import {
   type QueueKeys,
   randomIdPattern,
 } from "./jobs.ts";
-import { readQueueTime } from "./queue-time.ts";
+import { readQueueTime } from "./older-levels.ts";
 
 const searchedPageKeys = 1000;
 

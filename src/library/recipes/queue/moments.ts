@@ -3,12 +3,12 @@
  * key of a job is due in real time, which such a step shifts against the time of day
  * (store/time/clock.ts). So the record keeps the moment, and a worker schedules the job again.
  */
-import { ifSupported } from "../../../connection/features.ts";
 import { parseWaiting, timeOfStamp } from "../../../store/operations/queue-keys.ts";
 import type { TimeReply } from "../../../store/operations/time.ts";
 import type { Entry } from "../../entry.ts";
 import type { KeyCalls } from "../../key-calls.ts";
 import { enqueueAgain, parseJob, type QueueKeys, unlessFull } from "./jobs.ts";
+import { readTimeWithShifts } from "./older-levels.ts";
 import { queuedRanges } from "./queue-time.ts";
 
 /** A smaller shift is the drift of clocks. */
@@ -26,7 +26,7 @@ export async function moveMoments(
   keys: QueueKeys,
   checkedAt: number,
 ): Promise<number> {
-  const time = await ifSupported(root.readTime({}, { withShifts: true }));
+  const time = await readTimeWithShifts(root);
   const shiftedMs = time?.shiftedMs;
   if (time === null || shiftedMs === undefined || isNear(shiftedMs, checkedAt)) return checkedAt;
   const mark = await root.get(keys.moments);

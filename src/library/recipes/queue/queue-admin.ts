@@ -30,8 +30,9 @@ import {
   type QueueCalls,
   type QueueKeys,
 } from "./jobs.ts";
+import { readQueueTime } from "./older-levels.ts";
 import { type BlockedBy, findBlocker, type QueueLimits } from "./queue-limits.ts";
-import { msUntil, type QueueTime, queuedRanges, readQueueTime } from "./queue-time.ts";
+import { msUntil, type QueueTime, queuedRanges } from "./queue-time.ts";
 
 /** The jobs of a queue at one moment. */
 export type QueueCounts = {

@@ -1,25 +1,10 @@
 /** The time by which the keys of a queue are due. From feature level 3 on, a queue can have keys of two scales (store/schedule.ts). */
-import { ifSupported } from "../../../connection/features.ts";
 import { realTimeMin } from "../../../store/operations/time.ts";
 import { formatDue, rankedLater, rankedReady } from "../../../store/operations/timed-command.ts";
-import type { CallOptions } from "../../calls.ts";
-import type { QueueCalls, QueueKeys } from "./jobs.ts";
+import type { QueueKeys } from "./jobs.ts";
 
 /** @internal One moment: by the clock key, in real time, and as the time of day. */
 export type QueueTime = Readonly<Record<"cluster" | "realTime" | "unixMs", number>>;
-
-/** @internal Read it after the keys, so that no job without a delay is later. */
-export async function readQueueTime(
-  { root, unixMs }: QueueCalls,
-  keys: QueueKeys,
-  options: CallOptions,
-): Promise<QueueTime> {
-  const [cluster, time] = await Promise.all([
-    root.readClock(keys.clock, options),
-    ifSupported(root.readTime(options)),
-  ]);
-  return { cluster, ...(time ?? { realTime: realTimeMin, unixMs: unixMs() }) };
-}
 
 /** @internal Negative if the time has passed. */
 export const msUntil = (due: number, now: QueueTime): number =>

@@ -1,0 +1,45 @@
+/** How `txn` falls back: without traces below feature level 4, and to cluster time below level 3. */
+import type { Committed } from "../connection/connection.ts";
+import { ifSupported } from "../connection/features.ts";
+import type { Operation, TxnOperation } from "../store/operations/command.ts";
+import type { CallOptions, Requests } from "./calls.ts";
+import { BoatError } from "./errors.ts";
+
+/** @internal Returns null after a refusal that the traces or their guard can have caused. */
+export async function sendTraced(
+  calls: Requests,
+  encode: () => Operation,
+  options: CallOptions,
+): Promise<Committed | null> {
+  if (calls.supports?.("job-traces") === false) return null;
+  try {
+    const committed = await calls.send(encode(), options);
+    return committed.reply.kind === "transacted" ? committed : null;
+  } catch (error) {
+    const codes = ["level-too-low", "transaction-too-large", "not-permitted"];
+    if (error instanceof BoatError && codes.includes(error.code)) return null;
+    throw error;
+  }
+}
+
+/** Below level 3, a `schedule` step in real time falls back to its clock key, if it names one. */
+const hasFallback = (step: TxnOperation): step is Extract<TxnOperation, { kind: "schedule" }> =>
+  step.kind === "schedule" && step.time === "real" && step.clock !== "" && step.runAt === undefined;
+
+/** @internal */
+export async function sendAtBestLevel(
+  calls: Requests,
+  operation: Extract<Operation, { kind: "txn" }>,
+  options: CallOptions,
+): Promise<Committed> {
+  if (!operation.success.some(hasFallback)) return await calls.send(operation, options);
+  const committed =
+    calls.supports?.("time-of-day") === false
+      ? null
+      : await ifSupported(calls.send(operation, options));
+  if (committed !== null) return committed;
+  const success = operation.success.map((step) =>
+    hasFallback(step) ? { ...step, time: undefined } : step,
+  );
+  return await calls.send({ ...operation, success }, options);
+}
