@@ -78,7 +78,7 @@ function endSpan(started: Context, { attributes, error }: Message): void {
   span.end();
 }
 
-/** The requests of a worker follow its call of `work`, whose span has ended. So they get none. */
+/** A worker's requests get no span: their parent would be the span of `work`, which has ended. */
 function startCall({ attributes }: CallMessage): Context | null {
   if (trace.getActiveSpan()?.isRecording() !== true) return null;
   const options = { kind: SpanKind.CLIENT, attributes };

@@ -41,18 +41,17 @@ import {
 } from "../storage/record.ts";
 import { type ChangePage, changePageSchema } from "../store/operations/watch-messages.ts";
 
-/** The store that a file belongs to. */
 export type FileOwner = {
   readonly id: StoreId;
-  /** The store from which it was restored or recovered; `noStore` if that one had no id. */
+  /** The store from which this store was restored or recovered; `noStore` if the parent had no id. */
   readonly parent: StoreId | null;
-  /** The earlier files without an id are its own. The names say so up to its first full copy. */
+  /** The earlier files without an id belong to this store. File names say so up to its first full copy. */
   readonly isUpgraded: boolean;
 };
 
 export const unnamedOwner: FileOwner = { id: noStore, parent: null, isUpgraded: false };
 
-/** What the name of a file says. In a full copy, `from` equals `to`. */
+/** The fields of a file name. In a full copy, `from` equals `to`. */
 export type BackupFileId = {
   readonly kind: "full" | "changes" | "access";
   readonly from: Revision;
@@ -130,7 +129,6 @@ const nameAt = 22;
 const timesBytes = 12;
 const partBytesMax = 1 << 20;
 
-/** Yields the blocks of a file. */
 export function* encodeBackupFile(
   { name, cluster, previous, leadMs = 0 }: BackupHeader,
   pages: Iterable<EncodedPage>,

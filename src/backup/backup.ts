@@ -1,6 +1,6 @@
 /**
  * Runs a backup: one full copy, or with `follow` every change. Loops repeat the steps of writing/store-backup.ts side by side, so that a
- * slow one does not hold up the others. If the cluster gets another store, they begin again with that one.
+ * slow step does not hold up the others. If the cluster gets another store, the loops restart with the new store.
  */
 import type { Clock } from "../base/clock.ts";
 import { exitCodes, OperatorError } from "../base/error.ts";
@@ -22,7 +22,7 @@ import {
 export type { BackupEvent } from "./writing/events.ts";
 
 export type BackupStatus = {
-  /** Age of the latest moment that the target can restore. Infinite while it can restore none. */
+  /** Age of the latest moment that the target can restore. Infinite while nothing is restorable. */
   readonly lagMs: number;
   /** The revision of that moment. */
   readonly revision: Revision;
@@ -52,7 +52,7 @@ export class Backup {
   readonly #context: BackupContext;
   readonly #target: BackupTarget;
   #current: StoreBackup | null = null;
-  /** By the monotonic clock. After this time, it is not known what the target still has. */
+  /** When the last listing of the target becomes outdated, by the monotonic clock. */
   #listingDueAt = Number.POSITIVE_INFINITY;
   readonly #counts = { fullCopies: 0, gaps: 0, failures: 0 };
   readonly #errors = new Map<Work, OperatorError>();
@@ -92,14 +92,14 @@ export class Backup {
     await target.removeUnfinished(backup.id);
     await this.#makeRoom(backup);
     const startedAtMs = unixMs();
-    // Before the keys, so that they are never in the target without their protection.
+    // Save users and named keys first, so that the target never has data without its access rules.
     await backup.saveAccess(target);
     await source.reportStored(await backup.writeFull(target), startedAtMs);
     await backup.saveAccess(target);
     await backup.removeObsolete(target);
   }
 
-  /** Adds what the target lacks of the writes so far, and returns. */
+  /** Stores the writes that the target still lacks, and returns. */
   async catchUp(): Promise<void> {
     const target = this.#target;
     const backup = await this.#open(target);
@@ -126,7 +126,7 @@ export class Backup {
     return this.#current;
   }
 
-  /** Runs until the source is aborted, and throws its error. It first stores the changes that it has fetched. */
+  /** Runs until the source is aborted. Then stores the fetched changes, and throws the abort error. */
   async follow(): Promise<void> {
     for (let hasFollowed = false; ; hasFollowed = true) {
       const backup = await this.#start(hasFollowed);
@@ -171,7 +171,7 @@ export class Backup {
     return this.#current!;
   }
 
-  /** Returns the error that has ended them. */
+  /** Returns the error that has ended the loops. */
   async #runLoops(backup: StoreBackup): Promise<unknown> {
     const { source, clock, unixMs, limits } = this.#context;
     let storedAt = Number.NEGATIVE_INFINITY;
@@ -215,7 +215,7 @@ export class Backup {
         isRemovalDue = false;
         hasMadeRoom = true;
       });
-    // In this order: the files that were there are read, obsolete ones make room, and a copy is written.
+    // First verify the existing files, then remove obsolete files to make room, then write a copy.
     const unverified = new Set(backup.neededFiles().map(({ name }) => name));
     const full = async (target: BackupTarget): Promise<void> => {
       if (unverified.size > 0) {

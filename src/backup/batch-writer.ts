@@ -20,7 +20,7 @@ import { NewLeases } from "./new-leases.ts";
 import { tryJump } from "./older-levels.ts";
 import { expiryOf, SavedExpiry } from "./saved-expiry.ts";
 
-/** `value` null: the key is deleted, and `lease` is its present one. */
+/** `value` null: the key is deleted, and `lease` is its current lease. */
 export type KeyChange = {
   readonly key: string;
   readonly value: Uint8Array | null;
@@ -31,7 +31,6 @@ export type KeyChange = {
 const batchBytesMax = 256 * 1024;
 const inFlightMax = 4;
 
-/** Groups changes into batches. */
 export class Batches {
   #changes: KeyChange[] = [];
   #bytes = 0;
@@ -41,7 +40,7 @@ export class Batches {
     this.#keysMax = keysMax;
   }
 
-  /** If the change begins a new batch, returns the previous one. */
+  /** If the change begins a new batch, returns the previous batch. */
   add(change: KeyChange): readonly KeyChange[] | null {
     const bytes = change.key.length + (change.value?.length ?? 0);
     const { length } = this.#changes;
@@ -104,7 +103,7 @@ export class BatchWriter {
     this.expiry = new SavedExpiry(destination, this.leases);
   }
 
-  /** `onlyAdds` needs a comparison for each key, and one that joins them. */
+  /** `onlyAdds` needs a comparison for each key, and one more for the "and". */
   get batchKeysMax(): number {
     const { txnOperationsMax, compareNodesMax } = firstLevelLimits;
     const isLimited = this.#onlyAdds && this.#isLevelTooLow;
@@ -215,7 +214,6 @@ export class BatchWriter {
     if (!(await this.settle())) throw this.#failure?.error;
   }
 
-  /** Call it after the last batch. */
   async end(): Promise<void> {
     await this.finish();
     await this.#live?.finish();

@@ -1,6 +1,6 @@
 /**
- * What the names of its files say about the backup of one store: which revisions it can restore, and which files it no longer needs. A backup has
- * no index file, so there is none that could disagree with the files after a crash.
+ * The backup of one store, derived from its file names: the restorable revisions and the obsolete files. A backup has
+ * no index file, because an index could disagree with the files after a crash.
  */
 import { noStore, type Revision } from "../base/ids.ts";
 import {
@@ -22,7 +22,7 @@ export const parseFiles = (stored: readonly (StoredFile | BackupFile)[]): Backup
     return id === null ? [] : { ...file, ...id };
   });
 
-/** Each of these revisions can be restored. The times are those of the first and the last file. */
+/** A range of restorable revisions, with the times of its first and last file. */
 export type Span = {
   readonly from: Revision;
   readonly to: Revision;
@@ -37,7 +37,7 @@ export const formatSpan = ({ from, to, fromMs, toMs }: Span): string =>
 
 export class Catalog {
   readonly owner: FileOwner;
-  /** Both in the order of their revisions. */
+  /** Both lists are sorted by revision. */
   readonly fulls: readonly BackupFile[];
   readonly changes: readonly BackupFile[];
   /** Files of changes that another file contains. */

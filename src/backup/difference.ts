@@ -3,11 +3,11 @@ import { bytesEqual } from "../base/bytes.ts";
 import { type KeyVersion, noLease } from "../store/operations/command.ts";
 import { leaseBytes, ttlBytes } from "../store/operations/limits.ts";
 
-/** What a restore does with a key. `version` is that of the backup; for "deleted", that of the cluster. */
+/** What a restore does with a key. `version` is from the backup; for "deleted", from the cluster. */
 export type Difference = {
   readonly kind: "added" | "changed" | "deleted" | "unchanged";
   readonly version: KeyVersion;
-  /** Whether writing it can grow the store. */
+  /** Whether this change can grow the store. */
   readonly grows: boolean;
 };
 

@@ -180,7 +180,7 @@ export function parseExportLine(text: string, value = parseObject(text)): Export
   return { kind: "key", key: toBinaryString(key), value: bytes, lease };
 }
 
-/** Any other value differs from each checksum. */
+/** A checksum of the wrong type becomes a text that matches no checksum. */
 const textOf = (checksum: unknown): string | undefined =>
   checksum === undefined || typeof checksum === "string" ? checksum : "";
 

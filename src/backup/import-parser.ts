@@ -26,7 +26,7 @@ type ForeignFormat = Exclude<ImportFormat, "rusty-boat">;
 /** `response`: the object around the keys of etcd. */
 export type ImportRecord = ExportLine | { readonly kind: "response" };
 
-/** What the records have, and an import does not keep or cannot be sure about. Each is a number of records. */
+/** The number of records with each property that an import drops or cannot be sure about. */
 export type ImportRemarks = Record<
   | ForeignFormat
   | "leases"

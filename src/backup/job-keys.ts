@@ -46,10 +46,10 @@ type Change = { readonly key: string; readonly value: Uint8Array | null };
 
 export class JobKeys {
   readonly #destination: Destination;
-  /** Queues of feature level 2. Their clock key carries their cluster time into another store. */
+  /** Queues of feature level 2. The clock key carries cluster time into another store. */
   readonly #withClock = new Set<string>();
   readonly #unwatched = new Set<string>();
-  /** One of the written queues that have limits or groups. */
+  /** A written queue that has limits or groups, if any. */
   #withLimits: string | undefined;
   #isLevelTooLow = false;
   #leadMs: Promise<number> | null = null;
@@ -104,7 +104,7 @@ export class JobKeys {
     this.#isLevelTooLow = !(await canRunLimits(this.#destination, this.#withLimits));
   }
 
-  /** Tells idle workers that their queue has got schedules or running jobs. The key does not stay, so the store equals its input. */
+  /** Tells idle workers that their queue has got schedules or running jobs. The signal key is deleted again, so the store equals its input. */
   async wakeWorkers(): Promise<void> {
     if (!canWakeWorkers(this.#destination)) return;
     const send = (success: TxnOperation[]) =>
@@ -134,7 +134,7 @@ export class JobKeys {
     return head + newDue + middle + (await shifted(earlierDue)) + tail;
   }
 
-  /** Cluster time stays as it is. */
+  /** A deadline in cluster time is not shifted. */
   async #shift(due: number, savedLeadMs: number): Promise<number> {
     if (due < realTimeMin) return due;
     this.#leadMs ??= this.#destination.source.leadMs();

@@ -2,7 +2,7 @@
  * The keys of a store at one revision, outside of memory. Exports, backups and restores first collect such a copy, and use it when
  * it is complete and checked. So a slow reader keeps no node waiting, and a failed attempt has no effect.
  *
- * Versions are appended to a temporary file. Those that arrive in the order of their keys form a sorted run. The others are found
+ * Versions are appended to a temporary file. Versions that arrive in key order form a sorted run. Other versions are found
  * by an index in memory, and replace those of the run.
  */
 import { must } from "../base/assert.ts";

@@ -29,7 +29,7 @@ import type { SavedLease } from "./export-format.ts";
 import { tryGuardedWrite } from "./older-levels.ts";
 import { expiryOf } from "./saved-expiry.ts";
 
-/** `value` null: the key is deleted, and `lease` is its present one. */
+/** `value` null: the key is deleted, and `lease` is its current lease. */
 type Change = {
   readonly key: string;
   readonly value: Uint8Array | null;
@@ -41,7 +41,7 @@ export type Origin = {
   readonly revision: number;
   /** The name that a key gets in this store (job-keys.ts). */
   readonly nameOf?: (key: string) => string;
-  /** Whether that is the store itself. */
+  /** Whether the saved store is also the destination. */
   readonly isOwn: () => Promise<boolean>;
 };
 
@@ -50,7 +50,7 @@ export type Sorted<Item> = {
   readonly rest: Item[];
   /** Written by this call, or by an interrupted attempt. */
   readonly written: Item[];
-  /** The revisions of its log entries. */
+  /** The revisions of the log entries that this call has written. */
   readonly revisions: number[];
 };
 
@@ -155,7 +155,6 @@ export class LiveKeys<Item extends Change = Change> {
     return sorted;
   }
 
-  /** Call it after the last key. */
   async finish(): Promise<void> {
     if (this.#options.isDryRun === true) return;
     const names = [...this.#queues].flatMap(([name, own]) => (own === null ? [] : name));

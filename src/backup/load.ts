@@ -22,7 +22,7 @@ type ReadOptions = {
 };
 
 export type Loaded = {
-  /** The caller disposes of it. */
+  /** The caller disposes of the copy. */
   readonly copy: KeyCopy;
   readonly cluster: number;
   readonly store: StoreId;
@@ -54,7 +54,7 @@ export async function loadBackup(
   for (let attempt = 1; ; attempt++) {
     const catalog = await listBackup(target);
     try {
-      // The revision stays the same, because the files of later ones would vanish as well.
+      // The revision stays the same, because the files of later revisions would vanish as well.
       found ??= await findRevision(target, catalog, options.moment);
       const loaded = await loadRevision(target, catalog, { ...options, revision: found.revision });
       return {
@@ -258,7 +258,6 @@ export type Verified = {
   readonly problems: readonly OperatorError[];
 };
 
-/** Reads every file completely. */
 export async function verifyBackup(target: BackupTarget, options: ReadOptions): Promise<Verified> {
   const catalog = await listBackup(target);
   const totalBytes = catalog.files.reduce((sum, { bytes }) => sum + bytes, 0);

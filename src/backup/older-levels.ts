@@ -72,7 +72,7 @@ export const tryMark = async (
   begin: () => Promise<void>,
 ): Promise<boolean> => (await connection.using("restore-mark", begin)) !== null;
 
-/** Below level 4, a store that had keys cannot become the successor of the restored one. */
+/** Below level 4, a store that had keys cannot become the successor of the saved store. */
 export const tryBecomeSuccessor = async (
   { connection }: Cluster,
   end: () => Promise<void>,

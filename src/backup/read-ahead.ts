@@ -3,7 +3,7 @@ import type { BackupBlock } from "./backup-file.ts";
 import type { StoredFile } from "./storage.ts";
 import type { BackupTarget } from "./target.ts";
 
-/** What is read ahead and not used yet. A larger file is read when it is used, part by part. */
+/** Limits on prefetched files. A larger file is read when it is used, part by part. */
 export const readAheadLimits = { filesMax: 32, bytesMax: 20 << 20 } as const;
 
 /** The blocks before an error are valid. */

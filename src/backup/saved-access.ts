@@ -1,6 +1,6 @@
 /**
- * Who may use a store, as a backup saves it: the users and roles of etcd's API, whether these must authenticate, and the named keys.
- * It has the hashes of passwords, but nothing that is needed to use a named key.
+ * Who may use a store, as a backup saves it: the users and roles of etcd's API, whether users must authenticate, and the named keys.
+ * The file has the hashes of passwords, but nothing that is needed to use a named key.
  */
 
 import { assert } from "../base/assert.ts";
@@ -82,7 +82,7 @@ export async function mapInGroups<Item, Result>(
   return results;
 }
 
-/** Reads the access of a cluster, again and again. While the users and roles do not change, it reads them only once. */
+/** Polls the access of a cluster. Users and roles are read again only after they change. */
 export class AccessReader {
   readonly #send: SendAccess;
   #known:

@@ -44,7 +44,7 @@ export type NodeAccess = Pick<Client, "now" | "clock" | "submitToNode" | "report
 type SourceOptions = {
   /** Throws the caller's error if there is no reply. */
   readonly read: (operation: ReadOperation) => Promise<Reply>;
-  /** Without it, only the store is read. */
+  /** If undefined, only the store is read, and no node is asked directly. */
   readonly nodes: NodeAccess | undefined;
   readonly throwIfAborted: () => void;
   /** Default: `Date.now`. */
@@ -142,7 +142,7 @@ export class BackupSource {
     return status?.kind === "status" && status.isEnabled;
   }
 
-  /** Those of the nodes that respond. */
+  /** The statuses of the nodes that respond. */
   async statuses(): Promise<readonly NodeStatus[]> {
     return (await Promise.all(this.#askAll())).flatMap((node) => node?.status ?? []);
   }

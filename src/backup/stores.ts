@@ -1,4 +1,4 @@
-/** A target can have the files of several stores: a store and its successors. This tells them apart, and finds the one to restore. */
+/** A target can have the files of several stores: a store and its successors. This file chooses the store to restore. */
 import { exitCodes, OperatorError } from "../base/error.ts";
 import { formatStoreId, noStore, type StoreId } from "../base/ids.ts";
 import { type FileOwner, unnamedOwner } from "./backup-file.ts";
@@ -58,7 +58,7 @@ export function chooseCatalog(catalogs: readonly Catalog[], choice: StoreChoice)
   throw severalStoresError(location, candidates, "choose one with --store ID");
 }
 
-/** If no store has the moment, returns the nearest one. The restore then says what it lacks. */
+/** If no store has the moment, returns the nearest store. The restore then reports what is missing. */
 function storesWith(moment: Moment, catalogs: readonly Catalog[]): readonly Catalog[] {
   if (moment.kind === "latest") return unreplacedStores(catalogs);
   const at = moment.kind === "time" ? moment.timeMs : moment.revision;

@@ -78,7 +78,7 @@ export class BackupTarget {
     return catalogsOf(await this.#call("list", this.location, list));
   }
 
-  /** The files of one store. Throws if none was chosen, and several could be meant. */
+  /** The files of one store. Throws if the target has several stores and no store was chosen. */
   async list(): Promise<Catalog> {
     const { store } = this.#view;
     const catalogs = await this.stores();
@@ -129,7 +129,7 @@ export class BackupTarget {
     return this.#call("remove", this.pathOf(name), remove);
   }
 
-  /** Another store may be writing its files. */
+  /** Removes only the files of `store`: the backup of another store may still be writing. */
   removeUnfinished(store: StoreId): Promise<void> {
     const isOwn = (name: string): boolean => parseBackupFileName(name)?.owner?.id === store;
     return this.#call("write to", this.location, async () =>
@@ -149,7 +149,7 @@ export class BackupTarget {
   }
 }
 
-/** The files of the one store that is meant. Throws if several could be. */
+/** Returns the files of the chosen store. Throws if the choice is ambiguous. */
 export async function chooseStore(
   target: BackupTarget,
   choice: Omit<StoreChoice, "location">,

@@ -20,7 +20,6 @@ export class BusyLeader {
     this.#busyAt = now;
   }
 
-  /** Whether a request was refused recently. */
   isBusy(now: Millis): boolean {
     return now < addMs(this.#busyAt, clientTiming.retryMsMax);
   }

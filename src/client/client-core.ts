@@ -91,7 +91,6 @@ type ClientOutput = {
   readonly wakeAt: Millis;
 };
 
-/** Requests that are sent together. */
 type SendBatch = {
   readonly requests: Map<Node, OutgoingRequest[]>;
   /** Random factor for the response timeouts, so that clients do not retry together. */
@@ -105,9 +104,9 @@ type SendBatch = {
 type Replied = Extract<RequestOutcome, { kind: "replied" | "stale-read" }>;
 
 export class ClientCore {
-  /** After a call of it, call drainOutput(). Its updates are ready after that. */
+  /** After calling a method of `watches`, call drainOutput(). The updates are then ready. */
   readonly watches: Watches;
-  /** The caller reports its turns to it. */
+  /** The caller reports each turn to `stalls`. */
   readonly stalls = new Stalls();
   readonly #nodes: Nodes;
   readonly #leaderFinder: LeaderFinder;
@@ -265,7 +264,7 @@ export class ClientCore {
     this.#resendTo(node);
   }
 
-  /** The node will not answer the requests that it has got. They can have had an effect, so their attempts stay open. */
+  /** The node will not answer its pending requests. They may have had an effect, so their attempts stay open. */
   #resendTo(node: Node): void {
     for (const pending of this.#requests.active) {
       const { state, lastAttempt, openAttempts } = pending;
@@ -759,7 +758,7 @@ export class ClientCore {
       this.#session = null;
     if (reply.kind === "session-unknown" && this.#spareSession?.id === requestId?.session)
       this.#spareSession = null;
-    // If the request got a new request id after this attempt was sent, the reply belongs to the old one.
+    // If the request got a new request id after this attempt was sent, the reply belongs to the old id.
     if (requestId !== pending.requestId) return;
     if (reply.kind === "session-unknown" && this.#storeChanges.onSessionUnknown(attempt)) return;
     if (reply.kind === "session-unknown") this.#onReplyLost(pending, "session-expired");
@@ -789,7 +788,7 @@ export class ClientCore {
     this.#restart(pending);
   }
 
-  /** No attempt has had an effect, or can have one. The request gets a new id. */
+  /** No attempt has had an effect, and no attempt still can. The request gets a new id. */
   #restart(pending: PendingRequest): void {
     acknowledgeSequence(pending);
     pending.session = null;
@@ -932,7 +931,7 @@ export class ClientCore {
   }
 
   /**
-   * An internal request has reached its deadline. If another request is still queued, the internal one continues until
+   * An internal request has reached its deadline. If another request is still queued, the internal request continues until
    * that request's deadline.
    */
   #extendInternal(pending: PendingRequest, kind: "register" | "probe"): void {

@@ -37,7 +37,6 @@ import {
 type ErrorRow = {
   /** `BoatError.code`. */
   readonly library: string;
-  /** The code that the command line prints. */
   readonly commandLine: string;
   readonly exitCode: ExitCode;
   /** What the user can do, in words that fit every front end. */
@@ -249,11 +248,11 @@ const explainBlocked = (ms: number): string =>
 
 const hasAnswered = ({ reachability }: NodeReport): boolean => reachability.kind === "answered";
 
-/** Whether the client has seen one of the nodes fail. If not, the timeout was too short for that. */
+/** Whether the client has seen a node fail. If not, the timeout was too short to detect a failure. */
 export const hasFailedNode = (nodes: readonly NodeReport[]): boolean =>
   nodes.some(({ reachability: { kind } }) => kind !== "answered" && kind !== "not-asked");
 
-/** What a node has answered before the request does not count. */
+/** Responses from before the request do not count. */
 function explainSilence(nodes: readonly NodeReport[]): string {
   if (!hasFailedNode(nodes)) {
     const addresses = nodes

@@ -16,7 +16,7 @@ import { clientTiming } from "./timing.ts";
 export type KnownStore = {
   id: StoreId;
   isReplaced: boolean;
-  /** A restore or a recovery had made it when the client first saw it. */
+  /** Whether the store already came from a restore or a recovery when the client first saw it. */
   readonly isRestored: boolean;
 };
 
@@ -32,9 +32,9 @@ export type StorePin = { store?: KnownStore | undefined };
 /** What the client knows about the store of one node. */
 export type NodeStore = {
   readonly incarnation: number;
-  /** null: it has not said. */
+  /** null until the node reports its store. */
   tag: StoreTag | null;
-  /** The store has no id, the node has a new data folder, and no node with its earlier one has responded since. */
+  /** The store has no id, the node has a new data folder, and no node with an unchanged folder has responded since. */
   isInDoubt: boolean;
 };
 
@@ -75,7 +75,7 @@ export class StoreTracker {
     return this.current?.id === noStore && this.#byNode.size === 1;
   }
 
-  /** Whether the node has the current store. The first one that says which it has, decides. */
+  /** Whether the node has the current store. The first store that any node reports becomes current. */
   isCurrent({ tag, isInDoubt }: NodeStore): boolean {
     if (tag === null || isInDoubt) return false;
     this.current ??= knownStoreOf(tag);

@@ -16,7 +16,6 @@ import { clientLimits, clientTiming } from "./timing.ts";
 export type NodeAddress = { readonly id: NodeId | null; readonly address: Address };
 
 export type Node = {
-  /** Index in `Nodes.all`. */
   readonly index: number;
   address: Address;
   /** From the configuration, a list of members, or the node's datagrams; null while unknown. */
@@ -53,13 +52,13 @@ export type Node = {
   unreadableStatusAt: Millis;
   /** According to its last status, a restore into the store has not finished. */
   isRestoring: boolean;
-  /** Why it slows writes, by its last status. */
+  /** Why the node slows writes, according to its last status. */
   slowdown: Slowdown | null;
   /** If a node of another cluster responds at this address, the id of that cluster; otherwise null. */
   otherCluster: number | null;
   /** Whether the handshake failed because the node has a different cluster secret. */
   hasOtherSecret: boolean;
-  /** Because its release has no named keys. */
+  /** The handshake failed because the node's release has no named keys. */
   lacksNamedKeys: boolean;
   /**
    * Whether this address is missing from the last list of members. That list may be outdated, so the address is still
@@ -97,9 +96,8 @@ const initialNodeState: Omit<Node, "index" | "address" | "id"> = {
 export class Nodes {
   readonly all: Node[] = [];
   readonly #byAddress = new AddressMap<Node>();
-  /** When the last list of members arrived. */
   membersKnownAt = distantPast;
-  /** The highest feature level that the cluster can have: the leader has refused the next one, and no status has shown it since. */
+  /** The highest feature level that the cluster can have: the leader has refused the next level, and no status has shown it since. */
   levelMax = Number.POSITIVE_INFINITY;
 
   constructor(configured: readonly NodeAddress[]) {
@@ -162,7 +160,7 @@ export class Nodes {
     return this.#byAddress.get(address, 0) ?? null;
   }
 
-  /** After a node has moved, its id has several addresses. Returns the one that responded last. */
+  /** After a node has moved, its id has several addresses. Returns the address that responded last. */
   findById(id: NodeId): Node | null {
     const nodes = this.all.filter((node) => node.id === id);
     return nodes.sort((a, b) => b.lastResponseAt - a.lastResponseAt)[0] ?? null;
@@ -233,8 +231,8 @@ export class Nodes {
   }
 
   /**
-   * Returns the next node after `node` that is not suspected to be down. If all are, returns the
-   * one whose suspicion ends first.
+   * Returns the next node after `node` that is not suspected to be down. If all nodes are suspected,
+   * returns the node whose suspicion ends first.
    */
   nextAvailable(node: Node, now: Millis): Node {
     const start = node.index + 1;

@@ -31,7 +31,6 @@ import type {
 import type { ClientSession } from "./session.ts";
 import { clientLimits, clientTiming } from "./timing.ts";
 
-/** What a request asks for. */
 export type RequestSpec =
   /** Goes through the log, within a session. */
   | { readonly kind: "command"; readonly operation: Operation }
@@ -80,7 +79,7 @@ export type PendingRequest = {
   /** Set when a new write is first sent. Null for a retry by request id (`retryOf`): its session may belong to another client. */
   session: ClientSession | null;
   requestId: RequestId | null;
-  /** What is sent. It is built once and reused by retries. Always null for a "read" and a "node-query". */
+  /** Built once and reused by retries. Always null for a "read" and a "node-query". */
   body: OutgoingRequest["body"] | null;
   /** `queued`: ready to be sent. `waiting`: waits for a response, or until `retryAt`, when it is queued again. */
   state: "queued" | "waiting" | "completed";

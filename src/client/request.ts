@@ -24,7 +24,6 @@ import type { Denial } from "../store/operations/denial.ts";
 import type { InvalidOperationReason } from "../store/operations/validation.ts";
 import type { StorePin } from "./known-store.ts";
 
-/** Identifies a submitted request within this client. */
 export type RequestHandle = number;
 
 /**
@@ -86,7 +85,7 @@ export type Request = {
    * Any other request goes to the store that is there.
    */
   readonly pin?: StorePin | undefined;
-  /** The revision of this write is a fencing token. It is not sent to a store in which that would fall. */
+  /** The revision of this write is a fencing token. The write is not sent to a store that would issue a lower token. */
   readonly takesToken?: boolean | undefined;
 };
 
@@ -209,7 +208,7 @@ export type ReportedRole =
   | { readonly kind: "follows"; readonly leader: NodeId }
   | { readonly kind: "knows-no-leader" }
   | { readonly kind: "busy" }
-  /** It responded, but the response did not reveal its role. */
+  /** The node responded, but the response did not reveal its role. */
   | { readonly kind: "alive" };
 
 /** Whether a node responds, for error messages and `client status`. */
@@ -221,7 +220,7 @@ export type Reachability =
   | { readonly kind: "silent"; readonly forMs: number }
   /** A node of another cluster responds at its address. */
   | { readonly kind: "other-cluster"; readonly cluster: number }
-  /** A node responds, but its secret is not the one of this client. */
+  /** A node responds, but its secret differs from the client's. */
   | { readonly kind: "other-secret"; readonly lacksNamedKeys?: true };
 
 export type NodeReport = {
@@ -230,9 +229,9 @@ export type NodeReport = {
   readonly reachability: Reachability;
   /** The named key of this client, if the node has another secret. */
   readonly rejectedKey?: { readonly name: string; readonly isChild: boolean };
-  /** It is busy because a restore into the store has not finished. */
+  /** The node is busy because a restore into the store has not finished. */
   readonly isRestoring?: true;
-  /** It has reported that it slows writes. */
+  /** The node has reported that it slows writes. */
   readonly slowdown?: Slowdown;
 };
 

@@ -7,8 +7,8 @@ import { mostUpToDate } from "./status/cluster-status.ts";
 import type { NodeStatus } from "./status/node-status.ts";
 
 /**
- * What the store was to the backup when the restore began. "own": the saved store, or its successor. Another one is "blank" without
- * users and named keys, "new" with these but without keys, and otherwise "other".
+ * How the store was related to the backup when the restore began. "own": the saved store, or its successor. Another store is "blank" without
+ * users and named keys, "new" with principals but without keys, and otherwise "other".
  */
 export const relations = ["own", "blank", "new", "other"] as const;
 export type Relation = (typeof relations)[number];
@@ -54,7 +54,7 @@ export function explainRestore(text: string): string {
   return `a restore${what} has not finished`;
 }
 
-/** `statuses`: those of the nodes that have responded. */
+/** `statuses` are from the responding nodes. */
 export const restoreMarkOf = (statuses: readonly NodeStatus[]): string | null =>
   mostUpToDate(statuses)?.identity?.restoreMark ?? null;
 

@@ -37,7 +37,6 @@ type CoreActions = {
   wakeAt(time: Millis): void;
   hasSession(): boolean;
   endSessions(): void;
-  /** Gives the request a new id. */
   restart(pending: PendingRequest): void;
   reject(pending: PendingRequest, reason: Rejection): void;
   /** Completes a write with an unknown outcome, and restarts a read. */
@@ -103,7 +102,6 @@ export class StoreChanges {
       for (const other of nodes.all) if (other !== node) transport.requestMembers(other);
   }
 
-  /** The client has registered a session. */
   onSession(): void {
     if (this.#stores.needsSecondNode) this.#askAllNodes();
   }
@@ -131,8 +129,8 @@ export class StoreChanges {
 
   /**
    * These messages have no tag. A node's store changes only with its data folder, or by a restore,
-   * which ends its watchers. It can have got an id since the last tag, so their revisions are not
-   * for `onRevision`.
+   * which ends its watchers. The store may have got an id since the last tag, so these revisions must not
+   * go to `onRevision`.
    */
   onWatchMessage(node: Node, store: NodeStore, message: ServerMessage, now: Millis): void {
     const { watches, transport } = this.#options;
@@ -209,11 +207,11 @@ export class StoreChanges {
     watches.onStoreReplaced();
     const isUnnamed = (this.#stores.current?.id ?? noStore) === noStore;
     core.endSessions();
-    // A store with an id knows none of the earlier sessions, and says so.
+    // A store with an id rejects the earlier sessions by itself.
     if (wasUnnamed && isUnnamed) this.#dropRequestIds();
   }
 
-  /** Two stores without an id give out the same session ids, so a request id can now be that of another client. */
+  /** Two stores without an id give out the same session ids, so a request id can now belong to another client. */
   #dropRequestIds(): void {
     const { requests, core } = this.#options;
     for (const pending of requests.active) {

@@ -53,7 +53,7 @@ import { parseStoreStatus, type StoreStatus } from "./status/node-status.ts";
 import { clientLimits, clientTiming } from "./timing.ts";
 
 export type ClientTransportOptions = {
-  /** 0: that of the first node that responds. */
+  /** 0: use the cluster of the first node that responds. */
   readonly cluster: number;
   readonly datagramBytesMax: number;
   /** Default: no channel has a stream. */
@@ -61,7 +61,7 @@ export type ClientTransportOptions = {
   /** See `Network`. The refusal goes to `ClientCore.onConnectionRefused`. */
   readonly probePort?: ((address: Address) => void) | undefined;
   readonly random: Random;
-  /** Nodes whose hosts are names: when they move, their names have other addresses. */
+  /** Nodes given by host name. If such a node moves, its name resolves to a new address. */
   readonly namedNodes?: {
     readonly addresses: readonly Address[];
     readonly resolveHost: ResolveHost;
@@ -70,7 +70,7 @@ export type ClientTransportOptions = {
 
 export type ServerMessage =
   | ({ readonly kind: "responses" } & TaggedResponses)
-  /** Anything from a node of another cluster. `parent`: that of its store, if the message says it. */
+  /** Any message from a node of another cluster. `parent`: the parent of its store, if reported. */
   | { readonly kind: "other-cluster"; readonly cluster: number; readonly parent: StoreId }
   | {
       readonly kind: "node-response";
@@ -282,7 +282,7 @@ export class ClientTransport {
   }
 }
 
-/** Nodes of any cluster answer these, so the client can recognize another cluster. */
+/** Nodes of any cluster answer these kinds, so the client can recognize another cluster. */
 const kindsForAnyCluster: readonly DatagramKind[] = ["status-request", "client-chunk-ack"];
 
 function encodeNodeQuery(id: number, query: NodeQuery): Uint8Array {
@@ -315,7 +315,7 @@ const dropped: ServerMessage = { kind: "dropped" };
 function decodeServerMessage({ kind, body }: TransferMessage, cluster: number): ServerMessage {
   switch (kind) {
     case "response-batch": {
-      // A response of a later release is ignored like a lost one. The others of its batch count.
+      // A response that only a later release can decode counts as lost. The rest of its batch is used.
       const batch = storeCodec.decodeTagged(body, () => undefined);
       if (batch === null) return dropped;
       return { kind: "responses", responses: batch.responses, tag: batch.tag };

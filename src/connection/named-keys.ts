@@ -91,11 +91,11 @@ export type NewKey = {
   readonly quotaBytes?: number | undefined;
   /** The time of day. */
   readonly unixMs: number;
-  /** It must be unpredictable. */
+  /** Must be unpredictable. */
   readonly random: Random;
 };
 
-/** Returns the content of the key file, which nobody can ask for again; or why no key was created. For operators. */
+/** Returns the content of the key file, which cannot be retrieved later; or why no key was created. For operators. */
 export async function createNamedKey(
   send: SendAccess,
   { name, grants, ttlMs, quotaBytes, unixMs, random }: NewKey,

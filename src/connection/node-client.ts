@@ -159,7 +159,7 @@ export async function queryCluster(
   return clusterStatus(withoutRepetitions(reports));
 }
 
-/** One report for each node: from an address at which it has responded, or else from its first one. */
+/** One report for each node: from an address at which it has responded, or else from its first address. */
 function withoutRepetitions(reports: readonly NodeStatusReport[]): readonly NodeStatusReport[] {
   const answered = new Map(reports.flatMap((node) => (node.status ? [[node.id, node]] : [])));
   const reportOf = (id: NodeId) => answered.get(id) ?? reports.find((node) => node.id === id);

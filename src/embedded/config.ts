@@ -31,7 +31,6 @@ const memoryLimits = {
 export const defaultMemoryBytes = (limitBytes: number): number =>
   Math.max(memoryLimits.bytesMin, Math.floor((limitBytes * memoryLimits.share) / mib) * mib);
 
-/** Describes the values that an option accepts. */
 type Rule = readonly [expected: string, isValid: (value: unknown) => boolean];
 
 const text = (expected: string, isValid: (value: string) => boolean): Rule => [

@@ -4,7 +4,7 @@
  * operator, as the secret of the node gives them.
  *
  * A batch has a first byte, and the messages of one `send`, each as: number of the client (u32), kind (u8), length (u32), body. Each side counts the
- * bytes that it has received in shared memory, from which the other knows how many are on their way.
+ * bytes that it has received in shared memory, so the sender knows how many bytes are in flight.
  */
 
 import { type Address, addressesEqual } from "../base/address.ts";
@@ -25,7 +25,7 @@ import { ownFeatures } from "../protocol/peer-features.ts";
 import type { Route } from "../protocol/stream/status.ts";
 import { streamBudgets, unusedStreams } from "../protocol/stream/streams.ts";
 
-/** What the node's thread tells the application's, before the first batch. */
+/** Sent from the node's thread to the application's thread before the first batch. */
 export type DirectAccess = { readonly node: Endpoint; readonly counters: SharedArrayBuffer };
 
 /** A short batch is a string with a character per byte, which the runtimes pass on in half the time of an object with a buffer. */
@@ -51,7 +51,7 @@ const sides = { node: 0, clients: 1 } as const;
 class Link {
   readonly route: Route;
   readonly #port: Port;
-  /** By side. Like `#sentBytes`, they wrap around. */
+  /** Indexed by side. Like `#sentBytes`, the counters wrap around. */
   readonly #receivedBytes: Int32Array;
   readonly #side: number;
   #sentBytes = 0;
@@ -117,7 +117,6 @@ const ownHost = "localhost";
 const ownClient: Sender = { cluster: 0, node: 0, incarnation: 0, role: "operator" };
 const portOf = ({ port }: Address): number => port;
 
-/** The side of the node. */
 export class DirectServer {
   readonly #counters = new SharedArrayBuffer(2 * Int32Array.BYTES_PER_ELEMENT);
   readonly #link: Link;
@@ -167,7 +166,7 @@ type Receiver = {
   readonly onDatagram: (datagram: ReceivedDatagram) => void;
 };
 
-/** The side of the clients. While this process does not run the node, they use their sockets. */
+/** The side of the clients. While this process does not run the node, the clients use their sockets. */
 export class DirectClients {
   #connection: Connection | null = null;
   /** A client has a number for each address at which it has asked the node. */

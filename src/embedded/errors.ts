@@ -22,7 +22,7 @@ const optionsByFlag: Readonly<Record<string, string>> = {
   keep: "backupKeepMs",
 };
 
-/** What `open` has no option for is named with the command that can do it. */
+/** For a flag that has no option in `open`, the advice names the command with that flag. */
 const commandsByFlag: Readonly<Record<string, string>> = {
   at: "cluster restore",
   prefix: "cluster restore",

@@ -36,7 +36,7 @@ export class HeldNode {
   readonly #log: Logger;
   readonly #ended = deferred<void>();
   #state: "starting" | "serving" | "restarting" | "stopping" = "starting";
-  /** What the serving process and its guests have given. */
+  /** The combined options of the serving process and its guests. */
   #tuning: Tuning;
   #node: NodeHandle | null = null;
   #run: Run | null = null;
@@ -71,8 +71,8 @@ export class HeldNode {
   }
 
   /**
-   * Restarts the node if these options change it. If it does not start with them, it gets its
-   * former ones. Call it for one guest at a time. Returns whether its options have changed.
+   * Restarts the node if these options change it. If that start fails, the former options apply
+   * again. Call this for one guest at a time. Returns whether the options have changed.
    */
   async adopt(tuning: Tuning, network: NetworkSettings): Promise<boolean> {
     if (this.#state !== "serving") return false;

@@ -1,6 +1,6 @@
 /**
  * Locks the journal of an embedded node (platform/locks/journal-lock.ts). An earlier release does not see that lock, and may be running. So
- * the node takes only a journal that such a release refuses: one that is sealed, or has a raised feature level. It seals a new one.
+ * the node takes only a journal that such a release refuses: sealed, or with a raised feature level. The node seals each new journal.
  */
 
 import { dataFlag } from "../base/data-flag.ts";
@@ -63,7 +63,7 @@ export async function lockEmbeddedJournal(
 /** A serving process that does not answer within this time is named by its lock alone. */
 const helloMs = 2000;
 
-/** For a caller without `shared`. Another folder would split the data, so that is no advice for it. */
+/** For a caller without `shared`. Never suggests another folder, which would split the data. */
 export async function explainHeld(error: FolderHeldError, place: Place): Promise<OperatorError> {
   const signal = AbortSignal.timeout(helloMs);
   const serving = await findServingProcess(place, signal);

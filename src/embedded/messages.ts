@@ -1,4 +1,4 @@
-/** What the application's thread and the thread of its node tell each other. */
+/** The messages between the application's thread and the node's thread. */
 import type { OperatorErrorDetails } from "../base/error.ts";
 import type { NodeId } from "../base/ids.ts";
 import type { NodeAddress } from "../client/nodes.ts";
@@ -16,13 +16,12 @@ export type Task = {
   readonly backup?: string | null;
   /** At a take-over: the cluster whose journal the folder must still have. */
   readonly cluster?: number | null;
-  /** At a take-over: what the node had under the last serving process. */
+  /** At a take-over: the node's options under the last serving process. */
   readonly lastTuning?: Tuning;
   /** The serving process checks or restores the store first. Other openers wait for "admit-openers". */
   readonly awaitsRestore?: boolean;
 };
 
-/** How a client reaches the node. */
 export type Access = {
   readonly nodes: readonly NodeAddress[];
   readonly cluster: number;
@@ -39,10 +38,10 @@ export type Opener = {
   readonly backup: string | null;
 };
 
-/** What the serving process tells a guest (sharing/greeting.ts). It is JSON, and the two can be of different releases. */
+/** What the serving process tells a guest (sharing/greeting.ts). It is JSON, and the two processes can be of different releases. */
 export type Welcome = {
   readonly access: Access;
-  /** Its options for addresses and the secret. */
+  /** The serving process's options for addresses and the secret. */
   readonly settings: NetworkSettings;
   /** Missing up to release 0.3.0. */
   readonly tuning?: Tuning;
@@ -57,7 +56,7 @@ export type Held = {
   readonly access: Omit<Access, "cluster" | "hasPeers">;
 };
 
-/** What the thread answers to each call. */
+/** The result of each call to the node's thread. */
 export type Results = {
   readonly open:
     | { readonly kind: "serving"; readonly access: Access; readonly direct: DirectAccess }

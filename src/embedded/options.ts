@@ -1,5 +1,5 @@
 /**
- * The options of `open`. The application's thread checks those that it uses. The node's thread checks the others (config.ts), so
+ * The options of `open`. The application's thread checks the options that it uses. The node's thread checks the rest (config.ts), so
  * that the application does not load the code of a node.
  */
 import { resolve } from "node:path";

@@ -15,7 +15,7 @@ import type { Guests } from "./sharing/guests.ts";
 const timing = {
   /** The guests of a serving process that has just ended connect within this time: they retry at least once a second. */
   reconnectMs: 1500,
-  /** After this time, a guest that has not named its level counts as one of an earlier release. */
+  /** After this time, a guest that has not named its level is assumed to run an earlier release. */
   silentMs: 4000,
   pollMs: 50,
   /** The interval while a guest holds the level back. */
@@ -27,7 +27,6 @@ type Parts = {
   readonly guests: Pick<Guests, "releases">;
   readonly log: Logger;
   readonly folder: string;
-  /** The level of the journal. */
   readonly level: FeatureLevel;
 };
 

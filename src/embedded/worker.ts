@@ -59,7 +59,7 @@ async function runNode(
 ): Promise<void> {
   const { backup = null, cluster: expected = null } = task;
   const hasPort = config.listen.port !== 0;
-  // A take-over must not begin an empty store in the place of the one that its clients know.
+  // A take-over must not replace the store that its clients know with an empty store.
   if (expected !== null && !nodesInFolder(listFolder(config.dataFolder)).includes(config.id))
     throw folderLostError(config.dataFolder);
   const place = { folder: config.dataFolder, node: config.id };

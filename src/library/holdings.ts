@@ -144,7 +144,7 @@ export class Holdings {
     }
     if (this.#isDisposing) throw closedError();
     if (work === undefined) return lock;
-    // It starts in a later microtask, so that a function that disposes of the client is already registered.
+    // `work` starts in a later microtask, so that a function that disposes of the client is already registered.
     const running = Promise.resolve(lock).then(work);
     this.#works.set(lock, running);
     let wasHeld = false;

@@ -15,9 +15,9 @@ import { quotaWarningShare } from "./quota.ts";
 
 type LimitKind = {
   readonly title: string;
-  /** Each node has its own. */
+  /** The limit applies per node. */
   readonly isOfNode?: true;
-  /** Each user has its own. This is that of the user who is nearest to it. */
+  /** The limit applies per user. The figures are those of the user closest to the limit. */
   readonly isOfUser?: true;
   /** What it counts; missing for bytes. */
   readonly unit?: string;

@@ -59,13 +59,13 @@ export type Proposal<Command> = WriteId & {
   readonly decoded: Command | null;
   /** The command only keeps or frees what a client has, like a renewal or a delete. A leader that slows writes lets it pass. */
   readonly isUpkeep?: boolean;
-  /** Such a leader has a separate rate for these commands, such as new locks. */
+  /** A leader that slows writes has a separate rate for these commands, such as new locks. */
   readonly isCoordination?: boolean;
   /** The number of changes that it can make. Default: 1. */
   readonly steps?: number;
   /** If the cluster has this level, or may be about to get it, the command must wait for one of the timer. */
   readonly waitsAtLevel?: FeatureLevel | undefined;
-  /** Callers without a check get one. Their later commands must wait until it is applied, because `apply` cannot check those. */
+  /** The command restricts callers that were unchecked. Their later commands wait until it is applied, because `apply` cannot check them. */
   readonly restrictsCallers?: boolean;
 };
 

@@ -11,7 +11,7 @@ import { watcherLimits } from "../store/operations/watch-messages.ts";
 
 const mib = 2 ** 20;
 
-/** The runtime, its compiled code and its uncollected garbage. An application has loaded most of that anyway. */
+/** The runtime, its compiled code and its uncollected garbage. An application has loaded most of the runtime anyway. */
 const runtimeBytes = { process: 152 * mib, thread: 57 * mib, bunThread: 69 * mib } as const;
 /** Memory for each byte of the quota: slabs have unused space, and garbage grows with the heap. */
 const memoryPerStoreByte = 1.25;

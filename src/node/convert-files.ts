@@ -85,7 +85,7 @@ async function convertLocked(
     disk,
     nodes: request.nodes.filter((node) => isFormat1(disk, node)),
   });
-  // A lock creates files. So a node first finds out whether it can convert its journal at all.
+  // Locking creates files, so a node first checks that its journal can be converted.
   const check = (): void => {
     if (request.scope !== "node") return;
     readFolder(folder, (disk) =>

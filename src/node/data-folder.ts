@@ -23,7 +23,7 @@ export type Purpose =
   | "serve"
   /** Runs the nodes of `cluster up` as processes. */
   | "supervise"
-  /** Deletes the data of all nodes, and then supervises new ones. */
+  /** Deletes the data of all nodes, and then supervises new nodes. */
   | "delete"
   | "convert"
   /** Reads the journals of a lost cluster, or writes the journals of its replacement. */
@@ -49,7 +49,7 @@ export type ClaimRequest = {
 
 type ClaimState = "locking" | "held" | "supervising" | "released";
 
-/** What a node needs of a claim. It disposes of that when it has stopped. */
+/** The part of a claim that a node uses. The node disposes of the claim when it has stopped. */
 export type NodeClaim = Pick<FolderClaim, "openDisk"> & Disposable;
 
 type OnSynced = ConstructorParameters<typeof FileDisk>[1];
@@ -80,7 +80,7 @@ export class FolderClaim {
       claim.release();
       const isInUse = error instanceof OperatorError && error.details.code === "folder-locked";
       if (!isInUse || request.purpose !== "delete") throw error;
-      // The advice to end the holder or to remove its lock would lead to the loss of its data.
+      // Do not suggest ending the other process or removing its lock: its data would be deleted.
       throw new OperatorError({ ...error.details, suggestions: [useOtherFolder] });
     }
   }
@@ -180,7 +180,7 @@ export class FolderClaim {
 
 const isSupervisor = (purpose: Purpose): boolean => purpose === "supervise" || purpose === "delete";
 
-/** Between two serving processes of a shared folder, its journal is not locked, but it is in use. */
+/** During a take-over of a shared folder, the journal is unlocked but still in use. */
 async function refuseDuringTakeOver(folder: string, nodes: readonly NodeId[]): Promise<void> {
   for (const node of nodes) {
     const guest = await findTakeOver(folder, node);

@@ -39,7 +39,7 @@ export function guardFolder(
   };
 }
 
-/** Calls `onChange` when the folder or one of its files changes, until the result is called. Where that fails, the next turn notices. */
+/** Calls `onChange` when the folder or its files change. Returns a stop function. If watching fails, the next turn notices. */
 export function watchFolder(folder: string, onChange: () => void): () => void {
   try {
     const watcher = watch(folder, { persistent: false }, onChange).on("error", onChange);
@@ -49,12 +49,12 @@ export function watchFolder(folder: string, onChange: () => void): () => void {
   }
 }
 
-/** Tools that empty their folder, by its name. */
+/** Folders that build tools and package managers empty. */
 const toolFolders = [".next", ".nuxt", ".output", ".svelte-kit", ".vercel", "node_modules"];
 /** These names also have other uses, so they count only beside a package.json. */
 const outputFolders = ["dist", "build", "out"];
 
-/** Returns the folder of a build or an installation that contains this one, or null. */
+/** Returns the folder of a build or an installation that contains `folder`, or null. */
 export function findBuildOutput(folder: string): string | null {
   for (let path = resolve(folder); path !== dirname(path); path = dirname(path)) {
     const name = basename(path);

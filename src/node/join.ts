@@ -1,7 +1,7 @@
 /**
  * Membership requests that a node sends for itself. A node with `--join` asks the cluster to add it as a
  * learner, then to promote it once it has caught up. A restarted node announces its address if the log
- * contains another one.
+ * contains a different address.
  *
  * A node whose journal is not empty never asks to be added again: it may have been removed, and its `--join`
  * flag is still there.

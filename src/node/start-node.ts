@@ -77,7 +77,7 @@ export type Admission = {
 export type NodeHandle = {
   /** Resolves when the node listens: with its address, or with null if it has ended before. */
   readonly listening: Promise<Address | null>;
-  /** Resolves when the node listens and, if it is new, has been added. Never, if it ends before. */
+  /** Resolves when the node listens and, if it is new, has been added. Stays pending if the node ends first. */
   readonly admitted: Promise<Admission>;
   /** Resolves when the node has stopped and released its files and its socket. Rejects if it has failed. */
   readonly stopped: Promise<void>;
@@ -469,7 +469,7 @@ const replicaSettings = (
   ...addresses,
   cluster: identity.cluster,
   incarnation: identity.incarnation,
-  // After a snapshot the log keeps the entries since the previous one, for followers that lag.
+  // After a snapshot the log keeps the entries since the previous snapshot, for followers that lag.
   snapshots: {
     everyEntries: config.snapshotEntries,
     keptEntriesMax: config.snapshotEntries,

@@ -41,7 +41,7 @@ function ownerOfFolder(folder: string): Owner | null {
   const stats = statSync(folder);
   if ((stats.mode & modes.sticky) !== 0) return null;
   if (stats.uid !== rootUid || (stats.mode & modes.writableByOthers) === 0) return stats;
-  // A volume often belongs to root, and the application writes it as a member of its group. Then its private files name it.
+  // A volume often belongs to root, and the application writes it as a member of its group. Its private files then show its user.
   for (const name of readdirSync(folder).slice(0, entriesMax)) {
     const entry = lstatSync(join(folder, name), { throwIfNoEntry: false });
     if (entry?.isFile() && entry.uid !== rootUid && (entry.mode & modes.anyForOthers) === 0)

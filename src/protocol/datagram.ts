@@ -160,7 +160,7 @@ export type ReceivedDatagram = {
   readonly sender: Sender;
   readonly kind: DatagramKind;
   readonly body: Uint8Array;
-  /** It came through the stream of the channel. */
+  /** The message came through the stream of the channel. */
   readonly isStreamed?: true;
 };
 

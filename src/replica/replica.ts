@@ -166,7 +166,7 @@ const reclaimMs = 1;
 /** What is sent once a second may wait this long for the turn of a heartbeat. */
 const periodicSlackMs = 250;
 
-/** Their senders repeat these messages, or turn to another server. */
+/** The senders of these messages retry, or ask another server. */
 const needsMachine = (message: IncomingMessage): boolean =>
   message.kind === "service" ||
   message.kind === "store-hash" ||

@@ -457,7 +457,7 @@ export class ReplicaTransport {
     this.clients.send(status.to, "status-response", statusResponseSchema.encode(status));
   }
 
-  /** It follows the responses of this turn. */
+  /** The notice follows the responses of this turn. */
   sendStopNotice(clients: ReadonlySet<Address>, leader: NodeId | null): void {
     this.#sendResponses();
     const body = stopNoticeSchema.encode({ leader, address: this.addressText(leader) });

@@ -10,13 +10,13 @@ import type { Destination } from "../destination.ts";
 import { canAddPrincipals, hasKeyQuotas } from "../older-levels.ts";
 import { AccessReader, mapInGroups, type SavedAccess } from "../saved-access.ts";
 
-/** Each group of changes needs those before it. */
+/** Each group of changes depends on the earlier groups. */
 export type AccessPlan = {
   readonly relation: Relation;
   readonly groups: readonly (readonly AccessChange[])[];
   /** What is lost, or stays different from the backup. */
   readonly warnings: readonly string[];
-  /** What the cluster gets; null: nothing. */
+  /** The access that the cluster gets; null if nothing is restored. */
   readonly restored: AccessSummary | null;
 };
 
@@ -52,7 +52,7 @@ export async function planAccess(
   const current = await new AccessReader((operation) => destination.send(operation)).read();
   const isOpened = saved.isAuthEnabled && current?.isAuthEnabled !== true;
   const ifOpened = isOpened ? [open] : [];
-  // What such a store has is newer than the backup, which could bring back a user or a key that was revoked.
+  // The store's own access is newer. The backup could bring back a revoked user or key.
   if (relation === "own") return nothing(...ifOpened);
   if (!saved.isComplete)
     return nothing(
@@ -106,8 +106,9 @@ function without(permissions: readonly Permission[], others: readonly Permission
 }
 
 /**
- * Users and roles become equal to the saved ones with their names. What else the cluster has stays, unless it was blank: then an
- * earlier attempt has restored it, and it was revoked before the present end of the backup.
+ * Saved users and roles replace those of the same name. Other principals stay, unless the store was
+ * blank: then an earlier attempt has restored them, and they were revoked before the present end of
+ * the backup.
  */
 function planChanges(
   saved: SavedAccess,

@@ -53,7 +53,7 @@ export type RestoreProgress = {
 export type RestoreOptions = DestinationOptions & {
   /** The files of one store. */
   readonly target: BackupTarget;
-  /** Default: the latest one. `text` is what the user has typed for it. */
+  /** Default: the latest moment. `text` is the user's input. */
   readonly moment?: Moment & { readonly text?: string | undefined };
   /** The flags that have chosen the store and the moment. A suggested command repeats them. */
   readonly choiceFlags?: readonly string[];
@@ -61,7 +61,7 @@ export type RestoreOptions = DestinationOptions & {
   readonly prefix?: string | undefined;
   /** Restores all keys although the store has some, or although another restore has not finished. */
   readonly overwrites?: boolean | undefined;
-  /** If it is given, it gets the differences, and nothing is written. */
+  /** If given, this callback gets the differences, and nothing is written. */
   readonly dryRun?: ((difference: Difference) => unknown) | undefined;
   readonly batchKeysMax?: number | undefined;
   /** For the id of the new store. */
@@ -95,7 +95,7 @@ export async function abandonRestore(options: DestinationOptions): Promise<strin
 type StoreState = {
   readonly identity: StoreIdentity;
   readonly revision: Revision;
-  /** Whether it has keys with the prefix. */
+  /** Whether the store has keys with the prefix. */
   readonly hasKeys: boolean;
 };
 

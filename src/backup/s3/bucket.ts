@@ -3,7 +3,7 @@ import { RefusedError } from "../storage.ts";
 import { findEndpoint, firstSetting, type Variables, withoutOtherProvider } from "./settings.ts";
 
 export type Bucket = {
-  /** Without a slash at its end. */
+  /** Without a trailing slash. */
   readonly url: string;
   /** With the bucket in the host name, for a server that refuses `url`. null: there is no choice. */
   readonly hostedUrl: string | null;

@@ -12,7 +12,7 @@ export type Keys = {
 type Issued = { readonly keys: Keys; readonly expiresAtMs: number };
 
 const credentialLimits = {
-  /** Keys are renewed this long before they expire, or after half of their time if that is later. */
+  /** Keys are renewed this long before they expire, or after half of their lifetime if that is later. */
   renewBeforeMs: 5 * 60_000,
   /** After a failed renewal, keys that are still valid are used for this time before the next renewal. */
   retryMs: 10_000,
@@ -41,7 +41,7 @@ export class Credentials {
     return this.#renewal;
   }
 
-  /** The server has refused these keys. Returns true if the next `get` can have others. */
+  /** The server has refused these keys. Returns true if the next `get` can return new keys. */
   discard(keys: Keys): boolean {
     if (this.#issued?.keys === keys) this.#issued = null;
     return this.#command !== undefined;

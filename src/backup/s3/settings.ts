@@ -1,13 +1,12 @@
 /**
  * The settings of S3 in the environment. They have two sources: the variables with `S3_`, and those
- * with `AWS_`. A platform often sets the latter for its own services, so they can belong to another
- * provider than that of the backup.
+ * with `AWS_`. A platform often sets the `AWS_` variables for its own services, so they can belong to a different
+ * provider than the backup.
  */
 import { RefusedError } from "../storage.ts";
 
 export type Variables = Readonly<Record<string, string | undefined>>;
 
-/** The prefix of the variables. */
 export type Source = "S3_" | "AWS_";
 
 export type Setting = { readonly name: string; readonly value: string };

@@ -1,4 +1,4 @@
-/** What a backup reports, and its words for the log. */
+/** The events of a backup, and their log messages. */
 import { unreachable } from "../../base/assert.ts";
 import { formatBytes } from "../../base/byte-size.ts";
 import type { OperatorError } from "../../base/error.ts";

@@ -24,7 +24,7 @@ const restoreSuggestion = (location: string): Suggestion => ({
   flags: ["--overwrite"],
 });
 
-/** An unrelated store has replaced the one that the backup has followed. A restore into it helps. */
+/** An unrelated store has replaced the saved store. The remedy is a restore into the new store. */
 export class NewStoreError extends OperatorError {
   constructor({ location }: BackupTarget) {
     super({
@@ -109,8 +109,8 @@ const samplesMax = 32;
 
 /**
  * Files without an id only have the id of the cluster, which a new installation has too. So some
- * of their keys are compared at their last revision. If that is compacted, one key that the store
- * has created at the same revision must do.
+ * of their keys are compared at their last revision. If that revision is compacted, one key that the store
+ * has created at the same revision is enough.
  */
 async function compareKeys(
   candidate: Candidate,

@@ -41,7 +41,7 @@ export const backupLimits = {
   fileBytes: 8 << 20,
   /** Smaller files are merged when there are this many, or when they fill a file together. */
   partsMax: 256,
-  /** Changes that wait for the target. Further ones wait in the history of the nodes. */
+  /** Changes that wait for the target. Further changes wait in the history of the nodes. */
   queueBytesMax: 64 << 20,
   retryMs: 1000,
   /** Interval at which the nodes are told what is stored. */
@@ -53,7 +53,7 @@ export const backupLimits = {
   unobservedMs: 2000,
   /** A new full copy is due if the store has changed and the last one has this age, */
   fullMs: 24 * 60 * 60 * 1000,
-  /** or if the changes since then are larger than it, and than this. */
+  /** or if the changes since then exceed both the size of that copy and this size. */
   changeBytesMin: 64 << 20,
 } as const;
 
@@ -125,7 +125,7 @@ export class StoreBackup {
   /** The other stores on the target, as last listed. */
   #others: readonly Catalog[] = [];
   #queue: QueuedPage[] = [];
-  /** The small files since the last merge, and the `previous` of the first one. */
+  /** The small files since the last merge, and the `previous` of the first file. */
   #parts = { pages: [] as readonly QueuedPage[], files: 0, previous: noRevision };
 
   private constructor(
@@ -213,7 +213,7 @@ export class StoreBackup {
     return this.#queue.find(({ from, to }) => from <= revision + 1 && revision < to);
   }
 
-  /** Throws unless the cluster still has this store, and all of it. What was read before this call is then of this store. */
+  /** Throws if the store was replaced or is being restored. Otherwise all earlier reads are from this store. */
   async #confirmStore(): Promise<void> {
     const { source } = this.#context;
     const { id, restoreMark } = await source.identity();
@@ -319,7 +319,7 @@ export class StoreBackup {
 
   // Users and named keys
 
-  /** Writes them if they differ from the newest file, and then removes the older files. */
+  /** Writes users and named keys if they differ from the newest file, and then removes the older files. */
   async saveAccess(target: BackupTarget): Promise<void> {
     const { source, report, unixMs } = this.#context;
     const access = await this.#accessReader.read();
@@ -364,7 +364,7 @@ export class StoreBackup {
     }
   }
 
-  // What the target has
+  // The files in the target
 
   /** Lists the files. A folder that has gone is created again. */
   async list(target: BackupTarget): Promise<void> {
@@ -419,7 +419,7 @@ export class StoreBackup {
 
   // Full copies
 
-  /** A new copy shortens restores, and lets `keepMs` remove the files before it. After an upgrade, it names the store. */
+  /** A new copy shortens restores, and lets `keepMs` remove the files before it. After an upgrade, it records the store id. */
   get isFullDue(): boolean {
     const { limits, keepMs, unixMs } = this.#context;
     const [full, ...later] = this.neededFiles();
@@ -429,7 +429,7 @@ export class StoreBackup {
     return bytes > Math.max(limits.changeBytesMin, full.bytes) || (isOld && later.length > 0);
   }
 
-  /** Returns its revision. */
+  /** Returns the revision of the copy. */
   async writeFull(target: BackupTarget): Promise<Revision> {
     const { source, report, onWritten, unixMs } = this.#context;
     await this.#confirmStore();

@@ -25,7 +25,7 @@ import { keyToSexp } from "../../store/operations/sexpr.ts";
  */
 export const jsonToSexp = (value: unknown): Sexp => toSexp(value, { isOwn: true });
 
-/** JSON that a user's program has stored. Its fields keep their names, and `b64` is one of them. */
+/** JSON that a user's program has stored. Its fields keep their names, even a field named `b64`. */
 export class UserJson {
   readonly #value: unknown;
 

@@ -48,7 +48,7 @@ type Flag = readonly [name: string, definition: ArgDef];
 const selectsCluster = ([, definition]: Flag): boolean =>
   Object.values<ArgDef>(targetArgs).includes(definition);
 
-/** The descriptions begin in one column with those of `aligned`. A description is below its name if that is too long. */
+/** Descriptions start in the same column as in `aligned`. A long name gets its description on the next line. */
 function section(
   { colors, columns }: Layout,
   title: string,

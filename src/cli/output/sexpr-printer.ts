@@ -150,7 +150,7 @@ const startOf = (value: Quoted, count: number): Quoted =>
     ? { ...value, text: shorten(value.text, count).replace(/…$/, "") }
     : { ...value, bytes: value.bytes.subarray(0, count) };
 
-/** Their first argument follows the name, and each further one has its own line. */
+/** In these forms, the first argument follows the name, and each further argument has its own line. */
 const forms: ReadonlySet<string | null> = new Set(["if", "do", "and", "or", "not", "txn"]);
 
 type Place = {

@@ -56,7 +56,7 @@ export type LockClientOptions = {
   readonly value: Uint8Array;
   readonly ttlMs: number;
   readonly shouldWait: boolean;
-  /** In a store that is not restored yet, it tries again instead of ending. */
+  /** If the store is not restored yet, retry instead of failing. */
   readonly awaitsRestore?: boolean;
   /** Number of holders at the same time. Default: 1. */
   readonly limit?: number;
@@ -200,7 +200,7 @@ export class LockClient {
 
   #nextOperation(now: Millis): Operation | null {
     if (now < this.wakeAt) return null;
-    // Also while releasing: if the enqueue request has no conclusive result yet, a retry tells whether
+    // This also runs while releasing. If the enqueue request has no conclusive result yet, a retry tells whether
     // there is a queue entry to delete.
     if (this.#renewer !== null) return { kind: "lease-revoke", lease: this.#renewer.lease };
     this.#enqueuedAt ??= now;

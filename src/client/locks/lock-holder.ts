@@ -84,7 +84,7 @@ export class LockHolder {
   #reportedWaiting: LockClient | null = null;
   /** Whether a response has shown another client before this one in the queue. */
   #hasSeenPredecessor = false;
-  /** It has lost an entry that was waiting. Like that entry, it waits for the cluster, and for a restore. */
+  /** A waiting entry was lost. Its replacement also waits out an outage or a restore. */
   #isRequeued = false;
   /** The last request, if it failed. */
   #lastFailure: RequestResult | null = null;
@@ -103,7 +103,7 @@ export class LockHolder {
     return this.#phase.kind;
   }
 
-  /** Does what is due. Call it after every event and at `wakeAt`. */
+  /** Call this after every event and at `wakeAt`. */
   step(now: Millis): void {
     if (this.#phase.kind === "ended") return;
     this.#submitRequests(now);

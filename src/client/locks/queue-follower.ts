@@ -25,7 +25,7 @@ export type QueuePosition =
   | { readonly kind: "gone" };
 
 export type Waiter = {
-  /** The revision of its entry. */
+  /** The revision of the waiter's queue entry. */
   readonly token: number;
   /** Called when the position is known, and when it has changed. Never within `add`. */
   readonly onPosition: (position: QueuePosition) => void;
@@ -249,7 +249,7 @@ class QueueFollower {
     return false;
   }
 
-  /** Tells the waiters their new positions. Returns the entries before the first one that still waits, or null. */
+  /** Tells the waiters their new positions. Returns the entries before the first entry that still waits, or null. */
   #report(queue: LockQueue): readonly KeyVersion[] | null {
     const entries = queue.entries();
     const placeOf = new Map(entries.map(({ revision }, place) => [revision as number, place]));

@@ -15,14 +15,14 @@ import {
 import type { ActivityEvent, ActivityRequest, NodeActivity } from "../../protocol/activity.ts";
 import { type NodeStatus, parseNodeStatus } from "./node-status.ts";
 
-/** What one node has answered, or that it does not answer. All times are those of the observer's clock. */
+/** A node's response, or its failure to respond. All times are by the observer's clock. */
 export type FeedMessage = {
   readonly at: Millis;
   /** null: the node has never answered. */
   readonly node: number | null;
   readonly address: string;
   readonly activity: NodeActivity | null;
-  /** Why there is no activity; null if there is one. */
+  /** Why there is no activity; null on success. */
   readonly error: string | null;
 };
 
@@ -33,10 +33,10 @@ export const statusOf = ({ activity }: FeedMessage): NodeStatus | null =>
 /** Clocks differ in speed by less than this. */
 const driftPerMs = 0.0002;
 
-/** The difference of a node's clock to that of the observer, and how exact it is. */
+/** The offset of a node's clock from the observer's clock, with its error bound. */
 type ClockOffset = { readonly offsetMs: number; readonly errorMs: number; readonly at: Millis };
 
-/** The activity of one node, requested repeatedly. */
+/** Polls the activity of one node. */
 export class NodeActivityReader {
   /** null before the first response. */
   #startedAt: Millis | null = null;
@@ -45,7 +45,6 @@ export class NodeActivityReader {
   #clock: ClockOffset | null = null;
   #lastEventAt: Millis = distantPast;
 
-  /** The next request to the node. */
   get request(): Omit<ActivityRequest, "id"> {
     return { after: this.#after, entriesAfter: this.#entriesAfter };
   }

@@ -17,7 +17,7 @@ export type ClusterLevel = {
   readonly silent: readonly number[];
 };
 
-/** `statuses`: those of the nodes that have responded. Returns null if no member has. */
+/** `statuses` are from the responding nodes. Returns null if no member has responded. */
 export function clusterLevel(statuses: readonly NodeStatus[]): ClusterLevel | null {
   const { voters = [], outgoing = [], learners = [] } = mostUpToDate(statuses)?.members ?? {};
   const ids = [...new Set([...voters, ...outgoing, ...learners])];

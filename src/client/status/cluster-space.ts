@@ -23,10 +23,10 @@ export type ClusterSpace = {
   readonly top?: TopUser;
 };
 
-/** A disk counts as one of the smallest if it is within this factor of the quota, which follows it with a delay. */
+/** A disk within this factor of the quota counts as limiting, because the quota lags behind the disk. */
 const diskSpread = 1.1;
 
-/** `statuses`: those of the nodes that have responded. Returns null if none reports its space. */
+/** `statuses` are from the responding nodes. Returns null if no node reports its space. */
 export function clusterSpace(statuses: readonly NodeStatus[]): ClusterSpace | null {
   const reporting = statuses.filter(({ space }) => space !== null);
   const newest = mostUpToDate(reporting);

@@ -7,11 +7,11 @@ import { type NodeStatus, parseNodeStatus, type ReportedMembers } from "./node-s
 
 /** The result of a status request to one node. */
 export type StatusResult =
-  /** `cluster`: id of its cluster. */
+  /** `cluster`: id of the node's cluster. */
   | { readonly kind: "answered"; readonly text: string; readonly cluster: number }
   /** No process listens at the address. */
   | { readonly kind: "refused" }
-  /** `keyName`: that of the named key of the client. */
+  /** `keyName`: the name of the client's named key. */
   | { readonly kind: "other-secret"; readonly keyName?: string | undefined }
   /** The named key of the client is not valid. */
   | { readonly kind: "denied"; readonly reason: string }
@@ -27,11 +27,11 @@ export type NodeStatusReport = NodeTarget & {
   readonly status: NodeStatus | null;
   /** The s-expression from which `status` was parsed. */
   readonly snapshot?: string;
-  /** Why there is no status; null if there is one. */
+  /** Why there is no status; null on success. */
   readonly error: string | null;
 };
 
-/** `clusterId`: the expected one; 0 for any. */
+/** `clusterId`: the expected cluster; 0 for any. */
 export function toNodeStatusReport(
   target: NodeTarget,
   result: StatusResult | undefined,
@@ -78,7 +78,7 @@ export const clusterStatus = (nodes: readonly NodeStatusReport[]): ClusterStatus
   nodes,
 });
 
-/** `statuses`: those of the nodes that have responded. */
+/** `statuses` are from the responding nodes. */
 export function combineStatuses(statuses: readonly NodeStatus[]): Omit<ClusterStatus, "nodes"> {
   const upToDate = mostUpToDate(statuses);
   const unreached = unreachedLeader(statuses);

@@ -40,7 +40,7 @@ type ObservedNode = {
 };
 
 /**
- * `messages`: the newest one of each node. `earlier`: those of some seconds before; with them, a disk counts as slow only if it
+ * `messages`: the newest message of each node. `earlier`: messages from some seconds before. If given, a disk counts as slow only if it
  * has been slow since.
  */
 export function diagnoseCluster(
@@ -78,7 +78,7 @@ function observe(message: FeedMessage): ObservedNode {
 
 // Without a leader.
 
-/** These errors say that no process responds. After any other, perhaps only the observer cannot reach the node. */
+/** These errors say that no process responds. After any other error, perhaps only the observer cannot reach the node. */
 const errorsOfEndedNodes = ["stopped", "paused", "connection refused"];
 
 const mayRun = ({ message: { error } }: ObservedNode): boolean =>
@@ -100,7 +100,7 @@ function explainUnreachedLeader(
   return `Node ${id} does not respond (${why}), but ${follow}: perhaps only this machine cannot reach the leader.`;
 }
 
-/** Whether another node has received from this one since an earlier observation in which it did not respond either. */
+/** Whether a peer has heard from node `id` since an earlier observation in which `id` was already silent. */
 function hasSentSinceFailure(
   id: number,
   nodes: readonly ObservedNode[],

@@ -1,4 +1,4 @@
-/** The shared limits of a cluster, from the statuses of its nodes. `status`, `doctor` and the page warn of those that are near. */
+/** The shared limits of a cluster, from the statuses of its nodes. `status`, `doctor` and the page warn when a limit is near. */
 import {
   formatLimitUse,
   isNearLimit,
@@ -8,10 +8,10 @@ import {
 import { mostUpToDate } from "./cluster-status.ts";
 import type { NodeStatus } from "./node-status.ts";
 
-/** `node`: the one that has reported it. */
+/** `node`: the node that has reported this use. */
 export type ClusterLimit = LimitUse & { readonly node: number };
 
-/** A limit that each node has for itself is that of the fullest member. */
+/** For a limit that applies per node, the fullest member counts. */
 export function clusterLimits(statuses: readonly NodeStatus[]): readonly ClusterLimit[] {
   const newest = mostUpToDate(statuses);
   const { voters = [], outgoing = [], learners = [] } = newest?.members ?? {};

@@ -51,7 +51,7 @@ type Metric = {
     }
 );
 
-/** A node that repairs its journal or loads a snapshot has no store, which is not the same as an empty one. */
+/** A node that repairs its journal or loads a snapshot has no store, which is not the same as an empty store. */
 const storeNumber =
   (name: string) =>
   ({ status, number }: NodeValues): number | readonly Sample[] =>

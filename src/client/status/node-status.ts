@@ -26,7 +26,7 @@ import { type ClockJump, type ClockSkew, clockJumpOf, clockSkewsOf } from "./clu
 
 export type NodeStatus = {
   readonly id: NodeId;
-  /** Its role in Raft, or "repairing" or "removed". */
+  /** The node's role in Raft, or "repairing" or "removed". */
   readonly role: string;
   readonly term: number;
   readonly commit: number;
@@ -57,15 +57,15 @@ export type NodeStatus = {
   readonly clockJump: ClockJump | null;
   /** Whether a write to the journal takes longer than an election timeout. */
   readonly isDiskStalled: boolean;
-  /** Whether its writes wait for room on the disk. It takes no part in Raft meanwhile. */
+  /** Whether writes wait for room on the disk. The node takes no part in Raft meanwhile. */
   readonly isDiskFull: boolean;
-  /** Whether it loads a received snapshot. Until that ends, it has no store. */
+  /** Whether the node is loading a received snapshot. It has no store meanwhile. */
   readonly isLoading: boolean;
-  /** Whether it receives a snapshot, or still lacks entries that were committed before its start. */
+  /** Whether the node is receiving a snapshot, or still lacks entries that were committed before its start. */
   readonly isCatchingUp: boolean;
   /** Initial members that have not confirmed the identity of the node yet. Until then it does not vote. */
   readonly unconfirmedBy: readonly number[];
-  /** Those of them that know another data folder of the node. */
+  /** The members in `unconfirmedBy` that know the node with another data folder. */
   readonly rejectedBy: readonly number[];
   /** Why clients cannot use its HTTP server, or that for etcd. */
   readonly gatewayProblems: readonly string[];
@@ -73,10 +73,10 @@ export type NodeStatus = {
   readonly slowdown?: Slowdown;
   /** The version of the node's program; null for a simulated node. */
   readonly release: string | null;
-  /** The feature level of its store, and the highest one that its release supports. */
+  /** The feature level of the node's store, and the highest level that its release supports. */
   readonly level: number;
   readonly supportedLevel: number;
-  /** null: the node does not report it. */
+  /** null: the node does not report its space. */
   readonly space: NodeSpace | null;
   /** Empty if the node does not report them. */
   readonly limits: readonly LimitUse[];
@@ -87,7 +87,7 @@ export type NodeStatus = {
 export type NodeSpace = {
   /** The size of the store, as the quota counts it. */
   readonly usedBytes: number;
-  /** null: the cluster has none yet. */
+  /** null: the cluster has no quota yet. */
   readonly quota: Room | null;
   /** What this node has room for. */
   readonly capacity: Room;
@@ -101,7 +101,6 @@ export type ReportedMembers = {
   readonly voters: readonly number[];
   readonly outgoing: readonly number[];
   readonly learners: readonly number[];
-  /** Whether a membership change is in progress. */
   readonly isChanging: boolean;
 };
 

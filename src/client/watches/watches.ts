@@ -1,6 +1,6 @@
 /**
  * All watches of one client. They share its channel, and a few subscriptions: the watches that begin together get a new
- * one, and subscriptions that are current are merged. So a thousand idle watches cost the node as much as one.
+ * subscription, and subscriptions that are current are merged. So a thousand idle watches cost the node as much as one.
  */
 
 import { addMs, distantPast, type Millis, minTime, noDeadline, noStore } from "../../base/ids.ts";
@@ -15,7 +15,7 @@ import { type OtherStore, Watch, type WatchOptions, watchTiming } from "./watch.
 export const subscriptionLimits = {
   /** Approximate size of the filters of one subscription. They are sent in one message. */
   filterBytesMax: 512 << 10,
-  /** With more subscriptions, they are merged at once, and each further one waits a millisecond longer, so that more watches share it. */
+  /** Above this count, subscriptions merge at once, and each new subscription waits 1 ms longer to collect more watches. */
   usualCount: 8,
   /** A subscription with larger filters is merged only with half as many again. So a filter is sent a logarithmic number of times. */
   smallBytes: 4 << 10,
@@ -240,7 +240,7 @@ export class Watches {
       for (const watch of part.watches) if (merged.watches.has(watch)) part.remove(watch);
   }
 
-  /** A watch ends with its last subscription, unless that one was compacted before the position of the watch. */
+  /** A watch ends with its last subscription, unless that subscription was compacted before the position of the watch. */
   #end(subscription: Subscription, now: Millis): void {
     const { ended } = subscription;
     this.#subscriptions.delete(subscription.id);
@@ -261,7 +261,7 @@ export class Watches {
   }
 }
 
-/** The smallest current ones, up to the last one that is not much larger than those before it together. */
+/** The current subscriptions by size, up to the last that is not much larger than all smaller ones together. */
 function partsToMerge(all: readonly Subscription[]): readonly Subscription[] {
   const { smallBytes, filterBytesMax } = subscriptionLimits;
   const current = all

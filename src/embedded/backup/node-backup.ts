@@ -23,7 +23,7 @@ import { CheckedStores } from "./store-check.ts";
 const timing = {
   /** Interval at which the node is asked whether it leads. */
   pollMs: 500,
-  /** After an error that ends a backup. */
+  /** The delay before a failed backup restarts. */
   restartMs: 10_000,
   /** An instance that does not lead warns at this lag. */
   lagWarningMs: 60_000,
@@ -136,7 +136,7 @@ export class NodeBackup {
     this.#checked.add(id);
   }
 
-  /** An instance that does not lead knows what the leader's backup has reported to its node. */
+  /** On a follower, the status is what the leader's backup has reported to this node. */
   async status(): Promise<BackupStatus> {
     const own = this.#run?.backup.status();
     const error = own?.error?.message ?? this.#ended?.message ?? null;
@@ -238,7 +238,7 @@ export class NodeBackup {
       await this.#create(access, target).catchUp();
     } catch (error) {
       if (!(error instanceof OperatorError) || !isClusterAway(error)) throw error;
-      // The other instances have ended. What a node has applied is committed, and a target that is ahead of it lacks nothing.
+      // The other instances have ended. A stale read returns only committed writes; a target that is ahead has them all.
       await this.#create(this.#node.access(writing.signal, "stale"), target)
         .catchUp()
         .catch((failure) => {

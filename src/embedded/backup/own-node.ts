@@ -1,4 +1,4 @@
-/** The connection of the backup to the embedded node and its cluster. It is apart from the application's, which ends earlier. */
+/** The connection of the backup to the embedded node and its cluster. The application's connection closes too early for it. */
 import type { DestinationOptions } from "../../backup/destination.ts";
 import type { Address } from "../../base/address.ts";
 import { must } from "../../base/assert.ts";

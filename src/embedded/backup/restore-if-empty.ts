@@ -58,10 +58,10 @@ type StoreState =
   /** The store has the data of the backup, or the target has no backup. */
   | { readonly kind: "ready" }
   | { readonly kind: "unknown"; readonly reason: string }
-  /** Another store without keys. `isUsed`: it has had some. */
+  /** Another store without keys. `isUsed`: it has had keys before. */
   | { readonly kind: "empty"; readonly source: StoreId | undefined; readonly isUsed: boolean }
   | { readonly kind: "marked"; readonly source: StoreId | undefined }
-  /** Another store with keys, of which these are the first. */
+  /** Another store with keys. `keys` are its first keys. */
   | { readonly kind: "stray"; readonly lack: string; readonly keys: readonly string[] };
 
 export async function restoreIfEmpty(context: Context): Promise<void> {

@@ -9,7 +9,7 @@ import type { StoreId } from "../../base/ids.ts";
 import { inheritOwner } from "../../platform/file-owner.ts";
 import type { StoreIdentity } from "../../store/operations/identity.ts";
 
-/** Returns why the store lacks the data, or null if it has it. `saved`: the stores with keys. */
+/** Returns why the store lacks the data, or null if nothing is missing. `saved`: the stores with keys. */
 export async function findLack(
   candidate: Candidate,
   saved: readonly Catalog[],

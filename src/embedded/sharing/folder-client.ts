@@ -56,7 +56,7 @@ export async function findFolderNode(folder: string): Promise<FolderNode | null>
   };
 }
 
-/** A folder that this user cannot read has none: it is often only the default of the flag. */
+/** An unreadable folder counts as empty: the path is often only the flag's default. */
 function embeddedNodesIn(folder: string): readonly Place["node"][] {
   try {
     return nodesInFolder(listFolder(folder)).filter((node) => isSealed(folder, node));
@@ -65,7 +65,7 @@ function embeddedNodesIn(folder: string): readonly Place["node"][] {
   }
 }
 
-/** Each socket has a connection of its own. It is made when there is something to send. */
+/** Each socket has its own connection, which opens at the first send. */
 const folderMachine = (place: Place): ClientMachine => ({
   ...realMachine,
   async openSocket(address, events) {

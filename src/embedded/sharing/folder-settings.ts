@@ -40,7 +40,7 @@ export function mergeTuning(one: Tuning, other: Tuning): Tuning {
   return { ...timingOf(slower), ...given(larger, ["memoryBytes"]) };
 }
 
-/** What no present opener gives stays as it was under the last serving process. */
+/** An option that no current opener gives keeps its value from the last serving process. */
 export function inheritTuning(own: Tuning, { last }: { readonly last: Tuning }): Tuning {
   const hasTiming = Object.keys(timingOf(own)).length > 0;
   return { ...given(last, hasTiming ? ["memoryBytes"] : tuningNames), ...own };

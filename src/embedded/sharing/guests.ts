@@ -54,7 +54,7 @@ export class Guests {
     this.#restored.resolve();
   }
 
-  /** Call it after the lock is released, because the guests then try to take it. */
+  /** Call this after releasing the lock: disconnected guests try to take the lock. */
   close(): void {
     for (const frames of this.#connections.keys()) frames.close();
   }
@@ -78,7 +78,7 @@ export class Guests {
 
   async #welcome(frames: Frames, opener: Opener | null, host: Host): Promise<void> {
     if (!this.#connections.has(frames)) return;
-    // A guest that uses the node without a port or a secret cannot follow it to one.
+    // Connected guests cannot switch to a new port or secret, so only the first guest may set these.
     const network = this.#welcomed.size === 0 ? opener?.network : undefined;
     if (opener !== null && (await host.adopt({ ...opener, network: network ?? {} })))
       this.#greetAgain(() => true);

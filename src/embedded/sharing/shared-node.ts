@@ -57,11 +57,11 @@ export class SharedNode implements RunningNode {
   #awaitsRestore: boolean;
   readonly #stopping = new AbortController();
   readonly #failed = deferred<BoatError>();
-  /** null: the folder changes hands. */
+  /** null during a take-over of the folder. */
   #role: Role | null = null;
-  /** What the options say, once a thread has checked them. */
+  /** The result of this opener's options, once a thread has checked them. */
   #own: Held | null = null;
-  /** What the clients were told. Every later node must match it. */
+  /** The access that the clients were given. Every later node must match it. */
   #access: Access | null = null;
   #ended = Promise.resolve();
 
@@ -98,7 +98,7 @@ export class SharedNode implements RunningNode {
     return this.#failed.promise;
   }
 
-  /** A serving process without the same `backup` leaves it to one of its guests. */
+  /** If the serving process lacks this `backup` option, one of its guests makes the backup. */
   readonly makesBackup = (): boolean =>
     this.#role?.kind === "serving" || (this.#role !== null && this.#role.backup !== this.#backup);
 

@@ -19,7 +19,7 @@ import type { ResponseWriter } from "./watches/watches.ts";
 
 /** Clients choose the functions that they use by this version of etcd. */
 export const etcdVersion = "3.7.4";
-/** That of the stored data, and the lowest one in a cluster. */
+/** The version of the stored data, and the lowest version in a cluster. */
 export const etcdClusterVersion = "3.7.0";
 
 type Alarm = { readonly memberID: number; readonly alarm: "NOSPACE" };

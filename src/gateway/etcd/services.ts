@@ -24,7 +24,7 @@ import * as m from "./messages.ts";
 import type { WatchGuard } from "./watches/watch-guard.ts";
 import { type ResponseWriter, WatchSession, type WatchSource } from "./watches/watches.ts";
 
-/** What the methods use. Their `store` is that of the caller (callers.ts). */
+/** The dependencies of the methods. `store` has the rights of the caller (callers.ts). */
 export type EtcdServices = WatchSource & {
   readonly guard: WatchGuard;
   readonly tokens: Tokens;

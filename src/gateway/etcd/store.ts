@@ -35,7 +35,7 @@ import { toEtcdLease } from "./leases/lease-ids.ts";
 import type { Header, KeyValue } from "./messages.ts";
 import { RequestBatches, SharedReads } from "./request-batches.ts";
 
-/** That of etcd with its default settings: 5 s, and two election timeouts of 1 s. */
+/** etcd's default request timeout: 5 s, and two election timeouts of 1 s. */
 const requestMs = 7000;
 const recentMs = 100;
 const renewalsInFlightMax = 8;
@@ -123,7 +123,7 @@ class Shared {
   }
 }
 
-/** The server has one with its own rights, and one for each caller (`onBehalfOf`). */
+/** The server has one instance with its own rights, and one for each caller (`onBehalfOf`). */
 export class EtcdStore {
   readonly #client: Client;
   readonly #shared: Shared;
@@ -167,7 +167,7 @@ export class EtcdStore {
     return this.#shared.remainingKeys;
   }
 
-  /** The revision of responses that have none of their own is the last one known here. */
+  /** A response without its own revision gets the last revision known to this server. */
   header(revision: number = this.#shared.revision): Header {
     const { clusterId, memberId } = this.own;
     return { clusterId, memberId, revision, raftTerm: this.#shared.term };
@@ -254,7 +254,7 @@ export class EtcdStore {
     return write.finally(() => this.#shared.writesBeforeCompaction.delete(write));
   }
 
-  /** Call it before a compaction. Writes that start later get later revisions, so it does not wait for them. */
+  /** Call this before a compaction. Later writes get later revisions, so they are not awaited. */
   async waitForWrites(): Promise<void> {
     await Promise.allSettled(this.#shared.writesBeforeCompaction);
   }
@@ -349,7 +349,7 @@ export class EtcdStore {
   }
 }
 
-/** It is empty, so it needs no right. */
+/** An empty range, which needs no right. */
 export const noKeys: KeyRange = { prefix: "", from: "\0", to: "\0" };
 
 export const unexpected = (reply: Reply): Error => new Error(`unexpected reply: ${reply.kind}`);

@@ -13,13 +13,13 @@ import { pageOfQueues } from "../recipes/queue-names.ts";
 
 export const queueMetricLimits = {
   queuesMax: 200,
-  /** Of one queue. */
+  /** Per queue. */
   schedulesMax: 100,
   /** Queues that are read at the same time. */
   partQueuesMax: 20,
   /** A reading serves all scrapes of this time. */
   freshMs: 2000,
-  /** A scrape waits this long for a reading. It then gets the one before it, unless that is older than `staleMs`. */
+  /** A scrape waits this long for a reading. It then gets the previous reading, unless that is older than `staleMs`. */
   waitMs: 1000,
   staleMs: 60_000,
 } as const;
@@ -157,7 +157,7 @@ export class QueueMetrics {
         summarizeQueue(calls, keys, {}),
         this.#boat.count({ prefix: keys.groupedTrigger }),
       ]);
-      // The records of schedules contain their data, so they are read only if one can skip.
+      // Schedule records contain job data, so read them only if a schedule can skip a run.
       const page = { from: "", limit: queueMetricLimits.schedulesMax };
       const schedules = triggerCount === 0 ? [] : await listSchedules(calls, keys, {}, page);
       return { name, schedules, ...summary };

@@ -1,4 +1,4 @@
-/** What one run of a transaction has read: the conditions under which it still holds, and the key that has changed if it does not. */
+/** The reads of one run of a transaction: the conditions that validate them, and the key that caused a conflict. */
 import { firstLevelLimits, storeLimits } from "../../store/operations/command.ts";
 import type { CallOptions } from "../calls.ts";
 import type { Entry, Listed } from "../entry.ts";

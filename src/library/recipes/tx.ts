@@ -55,7 +55,7 @@ export type TxContext = {
 /** @internal The name of a latch begins with one of these prefixes. */
 export const latchKinds = { key: "key ", range: "range " } as const;
 
-/** Of one run. They apply also if it only reads, and so has no commit. */
+/** Per run. These limits also apply to a read-only run, which has no commit. */
 const readLimits = { reads: 100_000, cancels: 10_000, keyLength: 32 << 20 } as const;
 /** Further calls of `get` let the caller's loop end first, which may exceed the limit. */
 const eagerReadsMax = 1000;

@@ -1,4 +1,4 @@
-/** Warnings of the recipes, for what is no error but must not go unnoticed. They are those of the process, so its flags can silence them. */
+/** Warnings of the recipes. They are process warnings, so the runtime's flags can silence them. */
 import type { Clock } from "../../base/clock.ts";
 import { toSafeMessage } from "../../base/safe-message.ts";
 

@@ -121,7 +121,7 @@ export function Difference({
   );
 }
 
-/** If one line has replaced one line: the text of the other one. */
+/** If exactly one line has replaced another, returns the text of the other line. */
 function counterpartOf(lines: readonly DifferenceLine[], at: number): string | null {
   const first = lines[at]!.kind === "removed" ? at : at - 1;
   const [before, removed, added, after] = [-1, 0, 1, 2].map((step) => lines[first + step]);

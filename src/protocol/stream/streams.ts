@@ -117,7 +117,7 @@ export class Stream<Channel> implements Route {
 
 /** After any call, call `flush`. Call it also at `nextDeadline`. */
 export class Streams<Channel> {
-  /** It can be earlier than necessary. */
+  /** May be earlier than necessary. */
   nextDeadline: Millis = noDeadline;
   readonly #host: StreamHost<Channel>;
   /** The streams with a deadline. */

@@ -59,7 +59,7 @@ class PrefixSearch {
 export class StoreUses {
   readonly #allKeys = new PrefixSearch("");
   readonly #rateLimits = new PrefixSearch(rateLimitPrefix);
-  /** The time of the store stands still between its commands. This is when it was first seen. */
+  /** The store's time advances only with commands. `at` is when this server first saw `time`. */
   #seen = { time: distantPast, at: distantPast };
 
   /** `capacity`: that of this server. */

@@ -7,7 +7,7 @@
 import { assert, must } from "../../base/assert.ts";
 import { emptyBytes, toBinaryString } from "../../base/bytes.ts";
 
-/** A block is split if its keys are longer in total, unless it has only one. */
+/** A block is split if its keys are longer in total, unless it has only one key. */
 const blockBytesMax = 8192;
 
 export class OrderedKeys {

@@ -5,7 +5,7 @@ import { groupOf, type SizesOperation, type SizesReply } from "../operations/siz
 import type { KeyTable } from "./key-table.ts";
 import { firstKey } from "./keyspace.ts";
 
-/** They take about 10 ms. */
+/** Measuring this many keys takes about 10 ms. */
 export const measuredKeysMax = 10_000;
 
 export function measurePrefixes(table: KeyTable, operation: SizesOperation): SizesReply {

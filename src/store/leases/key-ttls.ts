@@ -32,7 +32,7 @@ export function ttlFor(
   return level < momentsLevel ? { deadline, ttlMs } : { deadline, ttlMs, isMoment: true };
 }
 
-/** Returns its length; null if it does not exist or has passed. A renewal never shortens it. */
+/** Returns the TTL's length; null if it does not exist or has passed. A renewal never shortens it. */
 export function renewTtl({ ttls }: Leases, id: LeaseId, { clock, time }: Instant): number | null {
   const ttl = ttls.get(id);
   const now = realTime(clock, time);
@@ -64,7 +64,7 @@ export function listLeasesAndTtls(
 ): { readonly items: readonly ListedLease[]; readonly hasMore: boolean } {
   const { after, limit } = page;
   const { leases, clock } = store;
-  // A client asks for one lease by the id before it. A reader with few keys must not pass all others for that.
+  // A client looks up one lease by listing after the previous id. Avoid a scan of all TTLs that the reader cannot see.
   const isLookup = limit === 1 && reader !== null && hasLease(leases, after + 1);
   const readable = reader?.readable;
   const ordinary = listLeases(leases, page, reader?.isVisible);

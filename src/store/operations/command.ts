@@ -269,7 +269,7 @@ export const listAllKeys: ListOperation = {
   revision: noRevision,
 };
 
-/** Its reply has the current revision. Its range is empty, so it needs no right. */
+/** Reads the current revision. The range is empty, so the read needs no right. */
 export const readRevisionOperation: ListOperation = {
   ...listAllKeys,
   from: "\0",

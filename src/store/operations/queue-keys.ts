@@ -154,8 +154,8 @@ export function parseQueueKey(key: string): QueueKey | null {
   return null;
 }
 
-// What a full or slowed store makes of a key. Logs are replayed with the patterns of their level, so
-// those of a released level never change, also for malformed keys.
+// How a full or slowed store classifies a key. Logs are replayed with the patterns of their level, so
+// the patterns of a released level never change, also for malformed keys.
 
 const jobPatterns = {
   third: /^queue\/.*?\/:(waiting|waiting_ranked|running|failed)\//s,
@@ -348,7 +348,7 @@ export function renewalOf(
   return { schedule: runningPrefix(keys, key), arrival: run.includes("~") ? run : undefined };
 }
 
-/** Where a running job has waited. Without a label, that is unknown, and its time is 0: the front. */
+/** The position at which a running job has waited. Without a label, the time is 0: the front. */
 export function positionOfRunning(keys: QueueKeys, key: string): JobPosition {
   const { arrival, due = formatDue(0), group } = parseRunning(keys, key);
   return { stamp: due + arrival, group };
@@ -377,7 +377,6 @@ export function parseTimedName(prefix: string, key: string): TimedName {
 export const parseTrigger = (keys: QueueKeys, key: string): TimedName =>
   parseTimedName(key.startsWith(keys.groupedTrigger) ? keys.groupedTrigger : keys.trigger, key);
 
-/** The window of a worker's `limit`. */
 export const limitKey = (keys: QueueKeys, windowMs: number): string => keys.limit + windowMs;
 
 export const windowOfKey = (keys: QueueKeys, key: string): number =>

@@ -13,7 +13,7 @@ export type KeyInterval = { readonly from: string; readonly to: string };
 /** A right to the keys of an interval, as in etcd. */
 export type Grant = KeyInterval & {
   readonly access: "read" | "write" | "readwrite";
-  /** It also covers the locks, elections, semaphores, queues and rate limits whose names are in the interval. */
+  /** The grant also covers the locks, elections, semaphores, queues and rate limits whose names are in the interval. */
   readonly coversNames: boolean;
 };
 

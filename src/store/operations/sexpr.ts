@@ -592,7 +592,7 @@ export function operationToSexp(operation: Operation): Sexp {
   return tagged(operation.kind, ...formatFields(operation, syntaxes[operation.kind]));
 }
 
-/** It cannot be parsed: only a restore chooses a mark and a store id. */
+/** The result cannot be parsed: only a restore chooses a mark and a store id. */
 function restoreStepToSexp(step: RestoreStep): Sexp {
   if (step.kind === "restore-end" && step.parent !== undefined)
     return tagged(step.kind, step.mark, tagged("parent", formatStoreId(step.parent)));

@@ -42,7 +42,7 @@ export const permissionSchema = struct({
 });
 export type Permission = ValueOf<typeof permissionSchema>;
 
-/** That of bcrypt. "": no password matches. null: the user was created without a password, and never gets one. */
+/** A bcrypt hash. "": no password matches. null: the user was created without a password, and never gets one. */
 export const passwordHash = nullable(text.where(({ length }) => length <= 60));
 export const roleNames = array(name, userLimits.userRolesMax);
 

@@ -58,14 +58,14 @@ type Admitted = Extract<TimedReply, { kind: "admitted" }>;
 export type QueueTake = {
   readonly view: QueueView;
   readonly queue: string;
-  /** Executes that step in the same transaction. */
+  /** Executes an "admit" step in the same transaction. */
   readonly admit: (step: Admit) => Admitted;
 };
 
 /** The keys of the index that one step repairs. If there are more, the reply says to ask again at once. */
 const repairedKeysMax = 1000;
 
-/** The jobs of groups that one step moves in a full store. Their index then uses its reserve. */
+/** Maximum grouped jobs that one step moves in a full store, where the group index uses the reserve. */
 const fullStorePageJobs = 16;
 
 export function takeJobs(context: QueueTake, step: Take, now: Now): Outcome {
@@ -131,7 +131,7 @@ function takeWithGroups(view: QueueView, index: GroupIndex, step: Take, now: Now
     if (!hasOpenGroup()) sortDueOfGroups(view, index, pageJobs, now);
     return true;
   };
-  // Until every job that may start is in its order, the first one is not known.
+  // The first job is known only when all jobs that may start are sorted.
   const isReady =
     step.limit > 0 && sortDue(view, keys.ranked, now) && sortGroups() && reopenGroups(view, index);
   const limit = step.limit > pageJobs && hasOpenGroup() ? pageJobs : step.limit;
@@ -144,7 +144,7 @@ function takeWithGroups(view: QueueView, index: GroupIndex, step: Take, now: Now
 const indexBytesMax = ({ all }: QueueKeys): number =>
   3 * itemBytes(all.length + groupedArrivalBytesMax, 0);
 
-/** Moves a page of the delayed jobs of groups that have become due. Returns whether these were all. */
+/** Moves a page of the delayed jobs of groups that have become due. Returns whether this was the last page. */
 function sortDueOfGroups(view: QueueView, index: GroupIndex, limit: number, now: Now): boolean {
   const { keys } = index;
   const due = (): Iterator<Scheduled> & Iterable<Scheduled> =>
@@ -168,7 +168,7 @@ function sortDueOfGroups(view: QueueView, index: GroupIndex, limit: number, now:
   return due().next().done === true;
 }
 
-/** Looks at a page of the groups that were full under a lower limit. Returns whether these were all. */
+/** Looks at a page of the groups that were full under a lower limit. Returns whether this was the last page. */
 function reopenGroups(view: QueueView, index: GroupIndex): boolean {
   const page = firstReopened(view, index, repairedKeysMax);
   for (const key of page) index.repair(key);

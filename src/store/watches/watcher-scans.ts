@@ -1,7 +1,7 @@
 /**
- * Finds the revisions that each watcher is to receive, by two scans of the changes that all watchers share. One follows
- * the store, for the watchers that are current. The other one serves those that lag: it begins at the one that is
- * furthest behind, and takes the others along as it passes them. A watcher costs nothing unless a key matches it.
+ * Finds the revisions that each watcher is to receive, by two scans of the changes that all watchers share. One scan follows
+ * the store, for the watchers that are current. The other scan serves lagging watchers: it begins at the lowest
+ * revision, and includes each watcher whose revision it reaches. A watcher costs nothing unless a key matches it.
  */
 import {
   maxRevision,
@@ -154,8 +154,8 @@ export class WatcherScans {
   }
 
   /**
-   * Like a lift, the scan finishes its way up before it returns for a watcher behind it. So each one gets its turn. Those that
-   * are nearly current, as most new ones are, do not wait for it.
+   * The scan reaches the newest revision before it restarts for a watcher behind it, so no watcher
+   * starves. Nearly current watchers, such as most new ones, do not wait for this scan.
    */
   #catchUp(): void {
     for (const watcher of this.#catchingUp) {

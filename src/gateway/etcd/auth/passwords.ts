@@ -7,7 +7,7 @@ import { type Caller, throwIfCancelled } from "../keys/range-source.ts";
 export const passwordLimits = {
   runningMax: 2,
   waitingMax: 1000,
-  /** That of bcrypt. */
+  /** The limit of bcrypt. */
   bytesMax: 72,
   /** etcd's default, and the highest one in a hash that a client has made. Each step doubles the time. */
   cost: 10,

@@ -64,7 +64,7 @@ export async function queryUsers<Query extends UserQuery>(
 
 export type AuthStatus = Extract<UserAnswer, { kind: "status" }>;
 
-/** The bounds of the ranges in one query, unless it has only one. */
+/** Maximum size of the range bounds in one query. A single range may exceed it. */
 const queryBytesMax = 64 << 10;
 
 /** Asks the leader whether the caller may read the ranges. The state is that of the first query. Throws if the caller is not valid. */

@@ -54,7 +54,7 @@ export async function keepAlive(store: EtcdStore, ID: EtcdLeaseId): Promise<Keep
   return { header: store.header(revision || undefined), ID, TTL: Math.ceil(ttlMs / 1000) };
 }
 
-/** Requests of one stream without a response. Go's client repeats those that have none after half a second. */
+/** Maximum unanswered requests per stream. Go's client repeats a request after half a second. */
 const unansweredMax = 2 * storeLimits.leasesMax;
 
 /** One keep-alive stream. Its renewals do not wait for each other; the responses have the order of the requests. */

@@ -40,7 +40,7 @@ export type AddedJob = { id: string; added: boolean };
 
 /** A call encodes all its jobs before it sends the first. */
 const callLimits = { jobs: 100_000, bytes: 64 << 20 } as const;
-/** Well below the limits of a transaction: a node answers no other request while it applies one. */
+/** Well below the limits of a transaction: a node answers no other request while it applies a transaction. */
 const commitLimits = { jobs: 2000, bytes: 1 << 20 } as const;
 const newJobFields = ["data", ...jobOptions];
 
@@ -75,7 +75,7 @@ export async function addJob(
   return result!;
 }
 
-/** @internal The commits follow each other, so a failure leaves the first jobs added, and no others. */
+/** @internal The commits are sequential, so after a failure only a prefix of the jobs is added. */
 export async function addJobs(
   producer: Producer,
   jobs: readonly NewJob[],

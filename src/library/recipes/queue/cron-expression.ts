@@ -1,6 +1,6 @@
 /**
  * Cron expressions as BullMQ reads them. `croner` parses them and knows the time zones; it runs no
- * timer here. What it would refuse or read differently is rewritten before it is stored, so workers
+ * timer here. Syntax that `croner` would refuse or read differently is rewritten before it is stored, so workers
  * of earlier releases can read the result too.
  */
 import { Cron, CronPattern } from "croner";
@@ -83,7 +83,7 @@ function withStandardDays(texts: readonly string[]): readonly string[] {
 
 /**
  * @internal When the clocks change, an expression with all 24 hours is an interval: it runs in both
- * hours of the same name. Any other one has each of its times once a day.
+ * passes of a repeated hour. Any other expression runs at each of its times once a day.
  */
 export function nextMoment(cron: string, timezone: string, after: number): number | null {
   const { second, minute, hour, pattern } = new CronPattern(cron);

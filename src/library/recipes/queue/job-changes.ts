@@ -33,7 +33,7 @@ type LocatedJob = Omit<StoredJob, "entry"> & {
   readonly entry: Pick<ListedKey, "key" | "revision">;
 };
 
-/** @internal Returns null if the job has ended. Every change by its worker requires its key, so that worker commits nothing afterwards. */
+/** @internal Returns null if the job has ended. Each commit of a worker requires the job's key, so the worker commits nothing afterwards. */
 export const cancelSteps = (
   keys: QueueKeys,
   { place, entry, record }: LocatedJob,
@@ -98,7 +98,7 @@ export async function rescheduleJob(
 const withIdKey = (record: JobRecord): JobRecord =>
   record.keepIdMs === undefined ? { ...record, keepIdMs: 0, isRecent: true } : record;
 
-/** Returns whether the job was changed. If it moves meanwhile, it is found again. */
+/** Returns whether the job was changed. If its key changes meanwhile, the lookup is repeated. */
 async function changeJob(
   calls: QueueCalls,
   keys: QueueKeys,

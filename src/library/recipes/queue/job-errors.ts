@@ -1,4 +1,4 @@
-/** What a handler throws, and how its job keeps that. */
+/** The errors that a handler throws, and their form in the job's record. */
 import { describeValue } from "../../arguments.ts";
 import { previewJson } from "../../json-value.ts";
 
@@ -60,7 +60,7 @@ function stackOf(thrown: unknown): string | undefined {
 
 function messageOf(thrown: unknown): string {
   try {
-    // `String` would convert all their items.
+    // `String` would convert every item of a large array.
     const isList = Array.isArray(thrown) || ArrayBuffer.isView(thrown);
     const text = textOf(thrown, "message") ?? (isList ? previewJson(thrown) : String(thrown));
     const message = text === "[object Object]" ? previewJson(thrown) : text;

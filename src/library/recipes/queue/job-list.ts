@@ -1,4 +1,4 @@
-/** `list`: a page of the jobs in one state. It merges the ranges that have them, and reads at most a page of each. */
+/** `list`: a page of the jobs in one state. Merges the key ranges of that state, and reads at most a page of each. */
 import { parseTimedName, timedNameKey } from "../../../store/operations/queue-keys.ts";
 import { formatRank, plainRank } from "../../../store/operations/timed-command.ts";
 import { checkArgument, checkCount, checkOptions } from "../../arguments.ts";
@@ -134,7 +134,7 @@ async function sourcesOf(
     return [
       ...plain.map((range) => jobsIn(range, "queued", `${formatRank(plainRank)}-`)),
       jobsIn(ready, "queued"),
-      // The order of the groups depends on which of their jobs end. So they are listed by name.
+      // The start order of groups depends on which jobs end first, so list the groups by name.
       jobsIn(groupedReady, "queued", "y"),
       jobsIn(unsorted, "queued", "z"),
       jobsIn(groupedUnsorted, "queued", "z"),

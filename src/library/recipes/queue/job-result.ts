@@ -71,7 +71,6 @@ export async function awaitResult(
   throw new TimeoutError(text, { code: "job-pending", applied: "no" });
 }
 
-/** A job at a revision. */
 type Found = { readonly job: StoredJob; readonly revision: number };
 
 /** null: the wait was aborted. */
@@ -80,7 +79,7 @@ type End = StoredJob | "gone" | null;
 const hasCode = (error: unknown, code: string): boolean =>
   error instanceof BoatError && error.code === code;
 
-/** The wait for one job. It lasts while the cluster does not answer. */
+/** Waits for one job, and keeps waiting while the cluster does not answer. */
 class JobWait {
   readonly #host: Host;
   readonly #keys: QueueKeys;
@@ -190,7 +189,7 @@ class JobWait {
   }
 }
 
-/** Repeats a read after each timeout. Its signal ends that. */
+/** Repeats a read after each timeout, until the read's signal is aborted. */
 async function patiently<Result>(read: () => Promise<Result>): Promise<Result> {
   for (;;) {
     try {

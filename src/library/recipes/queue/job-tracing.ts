@@ -38,7 +38,7 @@ const attributesOf = (keys: QueueKeys, operation: Operation): Attributes => ({
   "messaging.destination.name": keys.name,
 });
 
-/** @internal What is added: one job, a number of jobs, or with neither a schedule. */
+/** @internal With `id`, one job is added; with `count`, several jobs; with neither, a schedule. */
 export type Addition = {
   readonly keys: QueueKeys;
   readonly operation: "send" | "create";
@@ -46,7 +46,7 @@ export type Addition = {
   readonly count?: number;
 };
 
-/** @internal Calls `add` before it returns. */
+/** @internal Calls `add` synchronously. */
 export function traceAdd<T>(
   { keys, operation, id, count }: Addition,
   add: (trace: JobTrace | undefined) => Promise<T>,
@@ -77,7 +77,7 @@ export function withTrace(
   return withTracedValue(step, { value, guard: needsLevel4(keys) });
 }
 
-/** @internal Only the first run continues the trace, also if workers of 0.3.0 had the others. */
+/** @internal Only the first run continues the trace, also if workers of 0.3.0 made the earlier runs. */
 export const runMessage = (keys: QueueKeys, record: JobRecord): JobMessage => ({
   attributes: {
     ...attributesOf(keys, "process"),

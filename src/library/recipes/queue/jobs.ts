@@ -135,7 +135,7 @@ export type JobEnd = {
 /** @internal */
 export type QueueKeys = ReturnType<typeof queueKeysOf>;
 
-/** @internal What the calls of a queue need. `Host` has it, and the command line has its own. */
+/** @internal The dependencies of a queue's calls. `Host` and the command line each provide them. */
 export type QueueCalls = { readonly root: KeyCalls; readonly unixMs: () => number };
 
 /** @internal */
@@ -180,7 +180,7 @@ export function checkJobId(keys: QueueKeys, id: string, call: string, name = "id
   );
 }
 
-/** @internal Call it at the start of a call. The result says whether another attempt may follow this many lost ones. */
+/** @internal Starts the timeout of a call. The returned function says whether to retry after `attempts` lost races. */
 export function attemptLimit(
   { unixMs }: QueueCalls,
   { timeoutMs }: CallOptions,

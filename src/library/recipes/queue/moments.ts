@@ -35,7 +35,7 @@ export async function moveMoments(
   for (const range of queuedRanges(keys, { ...time, cluster: 0 }).delayed) {
     for (let from = range.from, hasMore = true; hasMore; ) {
       const page = await root.list({ ...range, from }, { limit: pageJobsMax });
-      // The client sends these together, so they share a commit.
+      // The client sends these transactions together, so they share a commit.
       await Promise.all(page.map((entry) => moveJob(root, keys, entry, time)));
       hasMore = page.hasMore;
       isLong ||= hasMore;

@@ -177,10 +177,9 @@ export async function summarizeQueue(
   });
 }
 
-/** Of the open groups and of the full ones, `oldestWaitingMs` sees so many. */
+/** `oldestWaitingMs` samples this many open groups, and as many full groups. */
 const sampledGroupsMax = 8;
 
-/** See `QueueSummary.oldestWaitingMs`. */
 async function oldestWaiting(
   root: KeyCalls,
   { keys, now }: { readonly keys: QueueKeys; readonly now: QueueTime },
@@ -205,7 +204,7 @@ async function oldestWaiting(
   return Math.max(0, ...dues.map((due) => -msUntil(due, now)));
 }
 
-/** @internal In the order of their ids. */
+/** @internal Sorted by id. */
 export async function failedJobs(
   boat: KeyCalls,
   keys: QueueKeys,
@@ -226,7 +225,7 @@ export async function failedJobs(
     });
 }
 
-/** @internal Takes one failed job or all from the list, and returns their number. A retry gives a job all its attempts again. */
+/** @internal Retries or discards one failed job or all, and returns their number. A retry gives a job all its attempts again. */
 export async function resolveFailed(
   boat: KeyCalls,
   keys: QueueKeys,

@@ -67,7 +67,7 @@ export class Queue<Data = unknown, Result = unknown> {
     this.#producer = { host, keys: this.#keys, defaults: checkDefaults(name, options) };
   }
 
-  /** @internal For `tx.add`, also that of another copy of the library. */
+  /** @internal For `tx.add`, even from another copy of the library. */
   get defaults(): JobDefaults {
     return this.#producer.defaults;
   }

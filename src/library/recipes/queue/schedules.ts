@@ -90,7 +90,7 @@ type ScheduleRecord = {
   readonly skipped?: number | undefined;
   /** What `nextAt` was before clocks were set back. The next trigger clears it. */
   readonly rewoundFrom?: number | undefined;
-  /** Of the call of `repeat` that has last changed the schedule. Its jobs link to it. */
+  /** The trace of the last `repeat` that changed the schedule. The schedule's jobs link to it. */
   readonly trace?: JobTrace | undefined;
   readonly data: unknown;
 };
@@ -109,7 +109,7 @@ const jobIdOf = (name: string, at: number): string => `${name}@${new Date(at).to
 /** Workers of earlier releases would add the job without its group, so they do not get its trigger. */
 const triggerPrefix = (keys: QueueKeys, { rules }: ScheduleRecord): string =>
   groupOf(rules) === undefined ? keys.trigger : keys.groupedTrigger;
-/** Its key is in the queue, so the rights for the queue cover it. */
+/** The reservation's key is inside the queue, so the rights for the queue cover it. */
 const reservableOf = (keys: QueueKeys, name: string): Reservable => ({
   key: keys.reserved + name,
   name,
@@ -257,7 +257,7 @@ async function writeSchedule(
   return (await root.txn(change, limits)).succeeded ? { changed: true, nextAt } : null;
 }
 
-/** @internal In the order of their names. */
+/** @internal Sorted by name. */
 export async function listSchedules(
   { root }: QueueCalls,
   keys: QueueKeys,
@@ -384,7 +384,7 @@ export async function runTrigger(
   return isSettled(await commit(replaceSteps(keys, name, { before, after })));
 }
 
-/** What must hold for a moment to get its job. A run that is delayed or running holds the place of its group. */
+/** The conditions for adding a scheduled job. A run that is delayed or running holds the place of its group. */
 function overlapConditions(keys: QueueKeys, job: JobRecord): TxnCondition[] {
   if (job.overlap === undefined) return [];
   const group = groupOf(job)!;

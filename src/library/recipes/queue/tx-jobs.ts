@@ -1,4 +1,4 @@
-/** The jobs that one run of a transaction adds and cancels. Their steps are the last ones of its commit, in the order of the calls. */
+/** The jobs that one run of a transaction adds and cancels. Their steps come last in the commit, in the order of the calls. */
 import { checkArgument, checkFields } from "../../arguments.ts";
 import { markAbsolute } from "../../namespace.ts";
 import type { AnyTxnResult, AnyTxnStep, Scheduled, TxnCondition } from "../../transaction.ts";
@@ -27,7 +27,6 @@ export type TxJobOptions = JobOptions & {
 /** What `tx.add` and `tx.cancel` need of the result of `boat.queue(name)`. */
 export type QueueOf<Data> = { readonly name: string; add(data: Data): unknown };
 
-/** What it needs of the transaction. */
 type Transaction = {
   /** Throws if the steps exceed a limit. */
   readonly reserve: (steps: readonly AnyTxnStep[], call: string) => void;
@@ -35,7 +34,7 @@ type Transaction = {
   readonly find: (keys: QueueKeys, id: string) => Promise<StoredJob | null>;
 };
 
-/** A call. A cancellation gets its steps when it has found the job. */
+/** One call of `add` or `cancel`. A cancellation gets its steps once the job is found. */
 type Part = { readonly keys: QueueKeys; readonly id: string; steps: AnyTxnStep[] } & (
   | { readonly kind: "add"; readonly onDuplicate: TxJobOptions["onDuplicate"] }
   | { readonly kind: "cancel"; isRunning?: boolean }
@@ -50,7 +49,7 @@ export class TxJobs {
   readonly #host: Host;
   readonly #transaction: Transaction;
   readonly #parts: Part[] = [];
-  /** By the key of their id. */
+  /** Keyed by the job's `id/ID` key. */
   readonly #added = new Map<string, Part[]>();
   readonly #cancelled = new Map<string, Promise<Cancellation>>();
 
@@ -101,7 +100,7 @@ export class TxJobs {
     const result = stored.then(
       (found) => found === "cancelled" || (found === "absent" && added.length > 0),
     );
-    // If the caller does not await it, `after` throws its error.
+    // If the caller does not await `result`, `after` throws the error.
     result.catch(() => undefined);
     return result;
   }
@@ -144,7 +143,7 @@ export class TxJobs {
     return [...first, ...this.#parts.flatMap(({ steps }) => steps)].map(markAbsolute);
   }
 
-  /** `results` end with those of `steps`. */
+  /** The results of `steps` are at the end of `results`. */
   onCommitted(results: AnyTxnResult["results"]): void {
     let at = results.length - this.#parts.reduce((sum, { steps }) => sum + steps.length, 0);
     for (const part of this.#parts) {

@@ -29,7 +29,7 @@ export const canChange = (queue: string): boolean => canWrite(toKey(queueKeysOf(
 
 const histories = new WeakMap<object, CountHistory>();
 
-/** It ends with the sign-in. */
+/** The history lasts as long as the sign-in. */
 export function countHistory(): CountHistory {
   if (!histories.has(liveCluster())) histories.set(liveCluster(), new CountHistory());
   return histories.get(liveCluster())!;

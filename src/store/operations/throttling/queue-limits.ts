@@ -12,7 +12,7 @@ export type QueueLimits = {
   readonly rate?: { readonly jobs: number; readonly windowMs: number };
 };
 
-/** Of each number of jobs. */
+/** The maximum of every job count in `QueueLimits`. */
 export const queueLimitMax = 1_000_000_000;
 
 const valueBytesMax = 1024;
@@ -22,7 +22,7 @@ const isBetween = (value: unknown, min: number, max: number): value is number =>
 
 const isCount = (value: unknown): value is number => isBetween(value, 1, queueLimitMax);
 
-/** What is malformed is no limit. */
+/** A malformed limit is ignored. */
 export function decodeLimits(value: Uint8Array | undefined): QueueLimits {
   if (value === undefined || value.length > valueBytesMax) return {};
   let fields: QueueLimits | null;

@@ -75,7 +75,7 @@ const noSuchJob = (
     effect: "nothing was written",
   });
 
-/** `states`: those in which the command changes a job. */
+/** `states`: the states in which the command changes a job. */
 async function explainUnchanged(
   calls: QueueCalls,
   keys: QueueKeys,

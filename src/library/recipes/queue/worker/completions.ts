@@ -1,6 +1,6 @@
 /**
- * The completions of a worker's jobs that have read nothing. One transaction is in flight at a time, and carries all that have
- * become ready meanwhile, in their order. If it fails, they are sent one by one.
+ * The completions of a worker's jobs that have read nothing. One transaction is in flight at a time, and carries all completions that have
+ * become ready meanwhile, in their order. If the transaction fails, its completions are sent one by one.
  */
 import { BoatError } from "../../../errors.ts";
 import type { KeyCalls } from "../../../key-calls.ts";

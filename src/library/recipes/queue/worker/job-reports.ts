@@ -32,7 +32,6 @@ export class Reports {
     this.#warn = limitedWarnings(host.clock);
   }
 
-  /** An error of the worker itself. */
   readonly onError = (error: unknown): void => {
     const { message } = describeThrown(error, 0, 0);
     this.#report(error, undefined, () =>

@@ -1,4 +1,4 @@
-/** What remains of a completed job: its record under `id/ID`, and a key that says when that is deleted. */
+/** What remains of a completed job: its record under `id/ID`, and a key that says when to delete the record. */
 import { type JsonLimit, toJson } from "../../../json-value.ts";
 import { markAbsolute } from "../../../namespace.ts";
 import type { AnyTxnStep } from "../../../transaction.ts";
@@ -43,7 +43,7 @@ export function encodeCompleted(
   return encoder.encode(`${JSON.stringify(fields).slice(0, -1)}${resultField(result)}}`);
 }
 
-/** A handler may return anything. */
+/** A handler may return any value, even one that is not JSON. */
 function resultField(result: unknown): string {
   if (result === undefined) return "";
   if (typeof result === "boolean" || result === null) return `,"result":${result}`;

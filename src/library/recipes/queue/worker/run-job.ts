@@ -59,7 +59,7 @@ const conflictsMax = 10;
 const conflictBackoff = { firstMs: 4, maxMs: 1000 };
 /** A handler that has met the full store itself runs again after this time. */
 const fullStoreDelayMs = 10_000;
-/** The deletion of the job, and what is kept of it. */
+/** Steps that delete the running job and write its completed record. */
 const reservedSteps = 4;
 
 /** @internal */
@@ -67,13 +67,13 @@ export class JobRun {
   readonly #runner: Runner;
   readonly #taken: TakenJob;
   readonly #onHandled: OnHandled;
-  /** Of the last run of the handler. */
+  /** The transaction of the handler's last run. */
   #tx!: Tx;
   #result: unknown;
   #returnedAt = 0;
   /** null: the run is not traced. */
   #message: JobMessage | null = null;
-  /** A handler that has taken its signal can return early when that is aborted. */
+  /** Whether the handler has read `signal`. If so, it may return early after an abort. */
   #hasSignal = false;
 
   constructor(runner: Runner, taken: TakenJob, onHandled: OnHandled) {
@@ -161,7 +161,7 @@ export class JobRun {
     if (taken.isCut) return await taken.giveBack().then(() => true);
     const isWhole = !(this.#hasSignal && taken.signal.aborted);
     taken.abortIfLate();
-    // A handler that adds its next run under its own id hands the id over.
+    // If the handler adds a job with its own id, the new job takes over the id.
     const isAddedAgain = steps.some(
       (step) => "unique" in step && step.unique === keys.id + record.id,
     );
@@ -194,7 +194,7 @@ export class JobRun {
       storedBytes: taken.original.bytes.length,
     };
     const value = encodeCompleted(record, kept);
-    // After a block, the job keeps its place in this worker, which would otherwise take it again.
+    // After a blocked event loop, commit alone. Otherwise this worker would take the job again.
     const isShared = conditions.length === 0 && taken.blockError === null;
     let outcome = await complete(value, isShared ? shared : alone).catch(async (error: unknown) => {
       if (!isFullError(error)) throw error;

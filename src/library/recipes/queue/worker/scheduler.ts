@@ -55,7 +55,7 @@ export class Scheduler {
     }
   }
 
-  /** Returns the time until the next look. */
+  /** Returns the time until the next check. */
   async #runDueTriggers(): Promise<number> {
     const { root } = this.#host.inOneStore({});
     const keys = this.#keys;

@@ -1,6 +1,6 @@
 /**
  * A job that a worker has taken: its key below `running/`, which is due when its lease ends. A
- * renewal replaces the key by a later one. Every change deletes the one key of the job, and
+ * renewal replaces the key by a later key. Every change deletes the one key of the job, and
  * requires that it is still there. So only one worker can complete the job, and only once.
  */
 import {
@@ -67,7 +67,7 @@ export class TakenJob {
   #entry: Pick<Entry, "key" | "revision"> | null;
   /** The value of the key, which a renewal copies. */
   #stored: Uint8Array | JobRecord;
-  /** The last change. They are sent one after the other, because each replaces the key. */
+  /** The last change. Changes are sent in sequence, because each replaces the job's key. */
   #change: Promise<unknown> = Promise.resolve();
   #unsentProgress: Promise<unknown> | null = null;
   /** By the local clock. */
@@ -98,7 +98,7 @@ export class TakenJob {
     return failures + 1 >= attempts;
   }
 
-  /** What a handler gets. Each call copies the data, because a handler can change it. */
+  /** Each call copies the data, because a handler can change it. */
   toJob({ isLastAttempt }: { readonly isLastAttempt: boolean }): Job {
     const { id, failures, group } = this.record;
     const job = { id, data: this.#copyOfData(), attempt: failures + 1 };
@@ -123,7 +123,7 @@ export class TakenJob {
     const ttlMs = longLeases.ttlMsOf(this.record) ?? workerTtlMs;
     const renewsFirst = ttlMs !== workerTtlMs || now >= since + ttlMs / 2;
     this.#lease = { ttlMs, longLeases };
-    // Only once: on a cluster that is slower than that, the job would never begin.
+    // Renew only once: if a request takes over half the lease, a loop would never start the job.
     if (renewsFirst) await this.#renew(ttlMs);
     this.#renewLater(ttlMs, renewsFirst ? now : since);
   }
@@ -205,7 +205,7 @@ export class TakenJob {
     this.#cancelTimer();
   }
 
-  /** Of the values that are given while a request is on its way, the last one is stored. */
+  /** While a request is in flight, only the latest value is kept for the next request. */
   setProgress(value: unknown): Promise<unknown> {
     const json = toJson(value, { call: "progress", name: "value" }, progressLimit);
     this.record = { ...this.record, progress: JSON.parse(json) };

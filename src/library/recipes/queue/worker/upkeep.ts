@@ -1,7 +1,7 @@
 /**
  * What every worker does besides its jobs: it returns jobs whose lease has ended, deletes completed
- * jobs after their time, and keeps delayed jobs at their moments. It looks at the queue when the
- * first of these is due, so an empty queue costs nothing.
+ * jobs after their time, and keeps delayed jobs at their moments. It reads the queue only when
+ * one of these tasks is due, so an empty queue costs nothing.
  */
 import { itemBytes } from "../../../../store/operations/limits.ts";
 import type { Entry } from "../../../entry.ts";
@@ -18,14 +18,14 @@ import type { Reports } from "./job-reports.ts";
 import { keepingLabels } from "./older-levels.ts";
 import { TakenJob } from "./taken-job.ts";
 
-/** A job whose lease has ended this often is failed: it may be what ends its workers. */
+/** A job fails after this many expired leases, because it may be crashing its workers. */
 const expiriesMax = 10;
 const takenKeysMax = 250;
 /** Ids wait this much longer, so that one transaction deletes many. */
 const idBatchMs = 1000;
 const momentsIntervalMs = 30_000;
 const waitMsMax = 3_600_000;
-/** The jobs below `recent/` take about this much of the store. A worker looks when it has added an eighth of that. */
+/** Approximate size limit of `recent/`. A worker checks it after adding an eighth of this size. */
 const recentBytesMax = 4 << 20;
 const trimmedNotesMax = 100;
 const deletedKeysMax = 1000;
@@ -47,7 +47,7 @@ export class Upkeep {
   readonly #alarm: Alarm;
   /** By the local clock. */
   #dueAt = 0;
-  /** What this worker has added below `recent/` since it last looked at their number. */
+  /** The jobs that this worker has added below `recent/` since its last size check. */
   #recent = { jobs: 0, bytes: 0 };
   /** The result of `moveMoments`, and when to call it again, by the local clock. */
   #shiftedMs = 0;
@@ -60,7 +60,7 @@ export class Upkeep {
     this.#alarm = new Alarm(host, options.signal);
   }
 
-  /** Each job wakes all idle workers. So a worker that has asked for one knows that some worker may have it now. */
+  /** A new job wakes all idle workers. So after any take, some worker may hold a lease that can expire. */
   onTake(): void {
     this.#lookAfter(this.#options.ttlMs);
   }
@@ -179,7 +179,7 @@ export class Upkeep {
     return true;
   }
 
-  /** The latest jobs tell how many fit. */
+  /** Estimates from the size of the latest jobs how many jobs fit below `recent/`. */
   async #trimRecent(): Promise<void> {
     const { root } = this.#host;
     const keys = this.#keys;

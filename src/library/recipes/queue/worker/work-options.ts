@@ -109,7 +109,7 @@ export function checkWorkOptions(options: WorkOptions): {
     const isValid = listener === undefined || typeof listener === "function";
     checkArgument(isValid, `\`${name}\` must be a function`, call);
   }
-  // A job that is taken ahead would be counted before it starts.
+  // With a rate limit, a prefetched job would be counted before it starts.
   const ahead = limit === undefined ? prefetch : 0;
   return {
     settings: {

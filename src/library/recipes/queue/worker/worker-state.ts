@@ -41,7 +41,7 @@ export type PendingTake = {
   readonly sentAt: number;
   /** A signal about a job can arrive before the reply that brings the job. */
   readonly signals: SeenSignal[];
-  /** Jobs were returned meanwhile. The jobs of the reply are later ones, and must not pass them. */
+  /** Jobs were returned during the request. The reply has later jobs, which must not overtake them. */
   isOutdated: boolean;
 };
 

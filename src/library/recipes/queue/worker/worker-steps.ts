@@ -40,9 +40,9 @@ type Taken<Job> = {
   readonly admittedCount: number;
   /** Whether the request has left jobs that may start. */
   readonly hasBacklog: boolean;
-  /** The starts that the rate of the queue still admits, if it has one. */
+  /** If the queue has a rate limit, the number of starts that it still admits. */
   readonly rateRoom?: number | undefined;
-  /** The completions that wait for earlier ones. */
+  /** The number of completions that are not sent yet. */
   readonly unsentCount: number;
 };
 
