@@ -8,6 +8,7 @@
  *    3  adds the id of the store, from which the ids of sessions follow, and the mark of a restore (identity.ts); ranks, labels, pauses and
  *       the value of `unique` in "schedule" and "take"; "sizes"; the reserve, the share of rate limits and the quotas of
  *       named keys (keys/quota.ts); the time of day (time.ts); TTLs in real time, and moments of expiry (leases/key-ttls.ts)
+ *    4  adds limits and groups of queues (queues/), moments that follow a corrected clock, and `parent` in "restore-end"
  */
 
 import { must } from "../../base/assert.ts";

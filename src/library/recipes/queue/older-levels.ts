@@ -19,6 +19,6 @@ export async function readQueueTime(
   return { cluster, ...(time ?? { realTime: realTimeMin, unixMs: unixMs() }) };
 }
 
-/** @internal An older cluster gives null, or a reply without `shiftedMs`. */
+/** @internal Returns null if the node's release or the cluster's level is too old for this read. */
 export const readTimeWithShifts = (root: KeyCalls): Promise<TimeReply | null> =>
   ifSupported(root.readTime({}, { withShifts: true }));
