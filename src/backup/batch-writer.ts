@@ -110,6 +110,10 @@ export class BatchWriter {
     return isLimited ? compareNodesMax - 2 : txnOperationsMax;
   }
 
+  get hasChangedGroups(): boolean {
+    return this.#jobKeys.hasChangedGroups;
+  }
+
   get warnings(): readonly string[] {
     const { name } = this.#destination;
     const expired = pluralize(this.#expiredKeys, "key");

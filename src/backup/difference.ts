@@ -11,7 +11,7 @@ export type Difference = {
   readonly grows: boolean;
 };
 
-type Page = { readonly items: readonly KeyVersion[] };
+export type Page = { readonly items: readonly KeyVersion[] };
 
 /**
  * Yields the keys in ascending order, in groups. It reads a page of `current` before it yields any later key, so the caller can

@@ -45,6 +45,8 @@ const fourthLevelKinds: readonly QueueKeyKind[] = [
 type Change = { readonly key: string; readonly value: Uint8Array | null };
 
 export class JobKeys {
+  /** Whether a job of a group was written or deleted. */
+  hasChangedGroups = false;
   readonly #destination: Destination;
   /** Queues of feature level 2. The clock key carries cluster time into another store. */
   readonly #withClock = new Set<string>();
@@ -90,11 +92,13 @@ export class JobKeys {
 
   onWritten(changes: readonly Change[]): void {
     for (const { key, value } of changes) {
-      const parsed = value === null ? null : parseQueueKey(key);
-      if (parsed !== null && unwatchedKinds.includes(parsed.kind))
-        this.#unwatched.add(parsed.queue);
-      if (parsed !== null && fourthLevelKinds.includes(parsed.kind))
-        this.#withLimits = parsed.queue;
+      const parsed = parseQueueKey(key);
+      if (parsed === null) continue;
+      const { kind, queue } = parsed;
+      if (kind === "grouped" || kind === "groupedRunning") this.hasChangedGroups = true;
+      if (value === null) continue;
+      if (unwatchedKinds.includes(kind)) this.#unwatched.add(queue);
+      if (fourthLevelKinds.includes(kind)) this.#withLimits = queue;
     }
   }
 

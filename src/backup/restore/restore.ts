@@ -31,9 +31,10 @@ import {
 import type { StoreIdentity } from "../../store/operations/identity.ts";
 import { chooseSuccessor } from "../../store/operations/jump.ts";
 import { itemBytes, leaseBytes, ttlBytes } from "../../store/operations/limits.ts";
+import { isTurnKey, queuesPrefix } from "../../store/operations/queue-keys.ts";
 import { Batches, BatchWriter, type KeyChange } from "../batch-writer.ts";
 import { Destination, type DestinationOptions } from "../destination.ts";
-import { compareKeys, type Difference } from "../difference.ts";
+import { compareKeys, type Difference, type Page } from "../difference.ts";
 import { savedLeaseOf } from "../export-format.ts";
 import { UnknownTtls } from "../key-copy.ts";
 import { isQueueKey, LiveKeys } from "../live-keys.ts";
@@ -287,9 +288,12 @@ class Restore {
     return hasKeys ? "other" : "new";
   }
 
-  #listCurrent({ store }: Work): AsyncIterable<{ readonly items: readonly KeyVersion[] }> | [] {
-    if (!store.hasKeys) return [];
-    const first = { ...listAllKeys, prefix: this.#prefix, includeValues: true };
+  #listCurrent({ store }: Work): AsyncIterable<Page> | [] {
+    return store.hasKeys ? this.#list(this.#prefix) : [];
+  }
+
+  #list(prefix: string): AsyncIterable<Page> {
+    const first = { ...listAllKeys, prefix, includeValues: true };
     return readPages((page) => this.#destination.expect(page, "listed"), first, { isLatest: true });
   }
 
@@ -455,6 +459,7 @@ class Restore {
       await writer.write(batches.take(), from);
       await writer.finish();
     }
+    if (this.#prefix === "" && !onlyAdds) await this.#restoreTurns(work, batches);
     await writer.end();
     if (!onlyAdds) return;
     const counts = this.#counts;
@@ -463,6 +468,24 @@ class Restore {
     counts.unchanged += writer.keptKeys;
     counts.changed = 0;
     counts.deleted = 0;
+  }
+
+  /**
+   * While jobs are written, the store gives their groups new turns. A group whose turn is above
+   * the restored counter would wait until the counter reaches it. So the saved turns come last.
+   */
+  async #restoreTurns({ loaded, writer, cluster }: Work, batches: Batches): Promise<void> {
+    if (!writer.hasChangedGroups) return;
+    for await (const compared of compareKeys(loaded.copy.pages(), this.#list(queuesPrefix))) {
+      this.#destination.throwIfAborted();
+      for (const difference of compared) {
+        if (difference.kind === "unchanged" || !isTurnKey(difference.version.key)) continue;
+        const full = batches.add(toChange(difference, loaded));
+        if (full !== null) await writer.write(full, { cluster });
+      }
+    }
+    await writer.write(batches.take(), { cluster });
+    await writer.finish();
   }
 }
 

@@ -189,6 +189,12 @@ const placesPattern = /^queue\/.+?\/:(?:running|waiting_grouped|waiting$)/s;
 /** Whether a change of this key, or of keys with this prefix, can take or free a place of a queue or a group. */
 export const affectsPlaces = (key: string): boolean => placesPattern.test(key);
 
+/** Whether the key belongs to the order in which the groups of a queue start their jobs. */
+export function isTurnKey(key: string): boolean {
+  const kind = parseQueueKey(key)?.kind;
+  return kind === "turns" || kind === "group" || kind === "lastTurns";
+}
+
 const scheduleMark = "%schedule:";
 
 /** The GROUP of a group that a user has named. It contains no "~". */

@@ -67,9 +67,11 @@ export function callSchedules(
   if (keepsTiming && !isAdrift(before, clock)) return { changed, nextAt: before.nextAt };
   const sinceMs = clock.real - clock.calledAt;
   const leastMs = (call.isCron || keepsTiming ? 0 : periodOf(schedule)) - sinceMs - slackMs;
+  // A moment can have run early, on clocks that were ahead. For up to a minute, `cron` waits for it.
+  const earlyMs = call.isCron ? Math.min((schedule.lastAt ?? 0) - clock.timeOfDay, 60_000) : 0;
   const isNext = (nextAt: number): boolean =>
     nextAt >= clock.timeOfDay + leastMs &&
-    isSoon(schedule, clock) &&
+    isSoon({ ...schedule, nextAt: nextAt - Math.max(0, earlyMs) }, clock) &&
     (!call.isCron || nextAt % periodOf(schedule) === 0);
   const next = new Any("the next moment", isNext);
   return keepsTiming ? { nextAt: new Any("any moment") } : { changed, nextAt: next };

@@ -25,7 +25,7 @@ import { Follower, Stuck, spanning, type Waiter } from "./follower.ts";
 import { checkClients, checkClosed, checkNodes } from "./leftovers.ts";
 import { pairsOf, perform, queueOf, replyOf } from "./library.ts";
 import type { Program, Setup, Step } from "./program.ts";
-import { type Machine, Testbed, upkeepMs } from "./testbed.ts";
+import { heartbeatMs, type Machine, Testbed, upkeepMs } from "./testbed.ts";
 
 export type Failure = { readonly check: Check | "crash"; readonly problem: string };
 
@@ -152,6 +152,8 @@ class Player {
     // A mirror learns with its next keep-alive that its node has restarted. That node then gets
     // its entries with the next heartbeat.
     if (step.kind === "readMirror" && this.#follower.isRecovering) this.#follower.wait(1250);
+    // A follower that serves a mirror learns of the last commit with the next heartbeat.
+    if (step.kind === "readMirror" && this.#setup.nodes > 1) this.#follower.wait(heartbeatMs);
     if (step.kind !== "wait") this.#follower.settle();
     this.#state.room = this.#follower.measureRoom();
     if (!this.#isPossible(step)) return;

@@ -31,6 +31,8 @@ import type { Setup } from "./program.ts";
 const callMsMax = 30_000;
 /** In this time, the store follows its clocks, or a worker that wakes has looked at its queue. */
 export const upkeepMs = 100;
+/** Longer than the default, because heartbeats take most of the time of a run. */
+export const heartbeatMs = 200;
 
 export class Machine {
   /** Those that are set, and have not run. */
@@ -102,8 +104,7 @@ export class Testbed {
   readonly servers: readonly SimServer[];
 
   constructor({ seed, nodes, syncMs }: Setup) {
-    // Heartbeats take most of the time of a run.
-    const timing = { ...defaultRaftTiming, heartbeatMs: 200 };
+    const timing = { ...defaultRaftTiming, heartbeatMs };
     this.cluster = new SimCluster({
       seed,
       servers: nodes,

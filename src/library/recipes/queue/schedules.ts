@@ -238,9 +238,9 @@ async function writeSchedule(
     return { changed: false, nextAt: before.nextAt };
   const { unixMs: now } = await root.readTime(limits);
   const { lastAt, skipped } = before ?? {};
-  const chosen = keepsTiming
-    ? before.nextAt
-    : nextRun(timing, { last: Math.max(now, lastAt ?? 0), now });
+  // After a small step back of the clocks, `cron` would name moments again that have had their jobs.
+  const last = timing.cron === undefined ? now : (lastAt ?? now);
+  const chosen = keepsTiming ? before.nextAt : nextRun(timing, { last, now });
   const nextAt = rewoundRun({ timing, nextAt: chosen, lastAt }, now) ?? chosen;
   const after = { timing, rules, nextAt, lastAt, skipped, data: JSON.parse(json) };
   const steps = replaceSteps(keys, name, { before, after });

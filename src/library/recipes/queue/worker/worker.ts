@@ -71,6 +71,7 @@ export class Worker {
   #hasBacklog = false;
   #cancelPrefetchTimer = (): void => undefined;
   #taking: Promise<void> = Promise.resolve();
+  #lastStart: Promise<void> = Promise.resolve();
 
   private constructor(host: Host, keys: QueueKeys, handler: JobHandler, settings: Settings) {
     this.#host = host;
@@ -282,7 +283,10 @@ export class Worker {
   }
 
   async #run(job: HeldJob): Promise<void> {
-    await this.#hold(job);
+    const holding = this.#hold(job);
+    // A job that renews its lease first must not be passed by later jobs.
+    this.#lastStart = this.#lastStart.then(() => holding);
+    await this.#lastStart;
     const onHandled = (waitsForSpace: boolean): void =>
       this.#dispatch({ kind: "handled", job, waitsForSpace });
     await new JobRun(job.runner, job.taken, onHandled).run();

@@ -1,0 +1,52 @@
+/** Programs that have shown a fault. A seed would draw another program after a change of draw.ts. */
+import { expect, test } from "bun:test";
+import { play } from "../../scripts/verify/recipes/programs/play.ts";
+
+const work = (worker, options) => ({
+  kind: "work",
+  worker,
+  concurrency: 4,
+  attempts: 2,
+  backoffMs: 4000,
+  ...options,
+});
+const add = (id, options = {}) => ({ kind: "add", id, data: { mark: 1 }, ...options });
+
+function expectToPass(setup, steps) {
+  const { failure, end } = play({ setup: { seed: 1, nodes: 1, syncMs: 4, ...setup }, steps });
+  expect({ failure, end }).toEqual({ failure: null, end: "complete" });
+}
+
+test("no job passes one whose lease is renewed before its handler starts", () => {
+  expectToPass({}, [
+    work(1),
+    add("blocked"),
+    { kind: "pauseWorker", nth: 0 },
+    { kind: "pause" },
+    { kind: "resumeWorkers" },
+    add("later"),
+    { kind: "resume" },
+  ]);
+});
+
+// The restore needs several batches to delete the running jobs.
+test("groups take turns after a restore over a later state", () => {
+  const jobs = [add("plain"), add("g", { group: "g" }), add("h", { group: "h" })];
+  expectToPass({}, [
+    { kind: "transact", steps: jobs, times: 12 },
+    { kind: "backup" },
+    work(1, { concurrency: 33 }),
+    { kind: "restore", isNew: false },
+  ]);
+});
+
+test("a new interval begins at `repeat`, although the last moment has run early", () => {
+  const repeat = (seconds) => ({ kind: "repeat", name: "s", data: { mark: 1 }, seconds });
+  expectToPass({}, [
+    repeat(10),
+    work(1),
+    { kind: "wrongClocks", ms: 3_600_000 },
+    { kind: "wrongClocks", ms: 0 },
+    repeat(5),
+  ]);
+});
