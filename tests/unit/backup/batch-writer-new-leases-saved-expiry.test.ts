@@ -3,7 +3,9 @@ import { expect, test } from "bun:test";
 import { Batches, BatchWriter } from "../../../src/backup/batch-writer.ts";
 import { NewLeases } from "../../../src/backup/new-leases.ts";
 import { expiryOf, SavedExpiry } from "../../../src/backup/saved-expiry.ts";
+import { queueKeysOf } from "../../../src/store/operations/queue-keys.ts";
 import { clusterError } from "../../harness/backup-world.ts";
+import { settle, track } from "../../harness/stubs.ts";
 
 /** Cluster 3, at revision 50 and the time 5000. `leases` has rows of id, TTL and origin. */
 function destinationOf({ leases = [], id = 1, lacks = "", reply = () => null } = {}) {
@@ -192,4 +194,100 @@ test("a key keeps its moment, or gets the remaining time in a store without mome
     [kept[0], change("a", saved(9, 100)), change("b", saved(9, 501))],
     [],
   ]);
+});
+
+test("a batch waits for an earlier one with one of its keys, and is counted after all earlier ones", async () => {
+  const slow = Promise.withResolvers();
+  const destination = destinationOf({ reply: ({ key }) => (key === "c" ? slow.promise : null) });
+  const writer = new BatchWriter(destination);
+  for (const key of "abcd") await writer.write([change(key)], from);
+  void writer.write([change("c"), change("e")], from);
+  await settle();
+  expect([destination.sent.length, writer.done.keys]).toEqual([4, 2]);
+  await settle(slow.resolve());
+  await writer.finish();
+  await writer.write([change("f"), change("f", undefined, 2)], from);
+  expect(destination.sent.slice(4)).toMatchObject([
+    { kind: "txn", compare: { kind: "and", operands: [] }, failure: [] },
+    { kind: "put", value: new Uint8Array(2), timeouts: 1 },
+  ]);
+});
+
+test("a batch that only adds is halved until the key that exists is alone", async () => {
+  function reply({ key, success, compare, condition }) {
+    if (key !== undefined)
+      return key === "b" && condition.kind === "absent" ? { kind: "condition-failed" } : null;
+    const operands = success.map(({ key }) => ({ kind: "exists", keys: key }));
+    expect(compare).toEqual({ kind: "not", operand: { kind: "or", operands } });
+    return { kind: "transacted", revision: 1, branch: success[1].key === "b" ? "else" : "then" };
+  }
+  const destination = destinationOf({ reply });
+  const writer = new BatchWriter(destination, { onlyAdds: true });
+  await writer.write(
+    [..."abcd"].map((key) => change(key)),
+    from,
+  );
+  await writer.end();
+  const keys = destination.sent.map((one) => (one.success ?? [one]).map(({ key }) => key).join(""));
+  expect(keys).toEqual(["abcd", "ab", "a", "b", "cd"]);
+  expect([writer.keptKeys, writer.done]).toMatchObject([1, { entries: 2, revision: 3 }]);
+});
+
+test.each([
+  ["deleted", 1],
+  ["absent", 0],
+])("a delete needs no lease; %s is %d log entries", async (kind, entries) => {
+  const destination = destinationOf({ reply: () => ({ kind, revision: 1 }) });
+  const writer = new BatchWriter(destination);
+  await writer.write([{ ...change("a", saved(9)), value: null }], from);
+  await writer.end();
+  expect([destination.sent, writer.done]).toMatchObject([
+    [{ kind: "delete", key: "a" }],
+    { entries },
+  ]);
+});
+
+test("the first key of a lease creates it, the others join it, and a failure waits for all such writes", async () => {
+  const slow = Promise.withResolvers();
+  const destination = destinationOf({
+    reply: ({ key }) => ({ c: { kind: "bad" }, d: slow.promise })[key],
+  });
+  const writer = new BatchWriter(destination);
+  await writer.write([change("a", saved(9)), change("b", saved(9))], from);
+  await writer.finish();
+  expect(destination.sent.map(({ expiry }) => expiry)).toEqual([
+    { kind: "ttl", ttlMs: 1000 },
+    { kind: "lease", lease: 70 },
+  ]);
+  await writer.write([change("c", saved(7)), change("d", saved(8))], from);
+  const ended = track(writer.end());
+  await settle();
+  expect(ended.isSettled).toBe(false);
+  await settle(slow.resolve());
+  expect(ended.error.message).toBe("bad");
+});
+
+test("keys of live queues are counted, jobs get their new names, and the end wakes the workers", async () => {
+  const { limits, running, restored } = queueKeysOf("q");
+  const destination = destinationOf({ lacks: "queue-limits" });
+  const live = {
+    warnings: ["live"],
+    finish: () => destination.send({ key: "finish" }),
+    async sort([first, ...rest], { revision, isOwn }) {
+      expect([revision, await isOwn()]).toEqual([8, true]);
+      return { written: [first], rest, revisions: [30, 40] };
+    },
+  };
+  const job = (due) => `${running}00000000000${due}-000000000001-0000`;
+  const writer = new BatchWriter(destination, { live });
+  await writer.write([change(limits), change(job(9))], { ...from, revision: 8 });
+  await writer.end();
+  expect(destination.sent.map(({ key, success }) => key ?? success[0].key)).toEqual([
+    job(0),
+    "finish",
+    restored,
+    restored,
+  ]);
+  expect(writer.done).toMatchObject({ keys: 2, entries: 3, revision: 40 });
+  expect(writer.warnings).toEqual(["live", expect.stringContaining("level 4")]);
 });

@@ -2,6 +2,7 @@
 import { expect, test } from "bun:test";
 import { LiveKeys } from "../../../src/backup/live-keys.ts";
 import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
+import { firstLevelLimits } from "../../../src/store/operations/command.ts";
 import { queueKeysOf } from "../../../src/store/operations/queue-keys.ts";
 
 const change = (key, lease = undefined, text = "1:2") => ({
@@ -16,7 +17,10 @@ const keysOf = (changes) => changes.map(({ key }) => key);
 /** `marks`: for each guarded write that is refused, the mark of the queue. Lease 5 was granted. */
 function create(options = {}, { marks = [], isOld = false } = {}) {
   const writes = [];
+  const steps = [];
+  const sizes = [];
   function step(operation) {
+    steps.push(operation);
     if (operation.kind === "delete") return writes.push(`delete ${operation.key}`);
     if (marks.length > 0)
       return { branch: "else", replies: [{ kind: "found", value: encodeUtf8(marks.shift()) }] };
@@ -27,13 +31,16 @@ function create(options = {}, { marks = [], isOld = false } = {}) {
   const destination = {
     name: "the import",
     connection: { using: async (_, work) => (isOld ? null : work()) },
-    expect: async ({ success }) => ({ revision: 30, replies: success.map(step) }),
+    expect: async ({ success }) => {
+      sizes.push(success.length);
+      return { revision: 30, replies: success.map(step) };
+    },
     source: { leases: async () => new Map([[5, { origin: "grant" }]]) },
   };
   const live = new LiveKeys(destination, options);
   const sort = (changes, isOwn = false) =>
     live.sort(changes, { revision: 8, isOwn: async () => isOwn });
-  return { live, sort, writes };
+  return { live, sort, writes, steps, sizes };
 }
 
 test("locks are left out, and keys that only look like one are not", async () => {
@@ -84,4 +91,47 @@ test("a queue with the mark of another revision is live", async () => {
     expect(await sort(changes)).toEqual({ rest: [], written: [], revisions: [] });
   await live.finish();
   expect([live.leftOutKeys, writes]).toEqual([3, []]);
+  expect(live.warnings).toEqual([
+    'the import leaves out 3 keys of queues that exist in this store: "q"; to replace a queue, first delete the prefix queue/NAME/:',
+  ]);
+});
+
+test("a queue and a rate limit are written if they are absent, and the entry of a lock if it has no lease", async () => {
+  const { live, sort, steps, sizes } = create();
+  const lock = "elect/name/000000000001";
+  await sort([job(1), change("rate-limit/q", 6, "12:3"), change(lock)]);
+  await sort([job(2)]);
+  await live.finish();
+  const absent = (keys) => ({ kind: "not", operand: { kind: "exists", keys } });
+  expect(steps).toMatchObject([
+    {
+      kind: "txn",
+      compare: absent({ prefix: queue.all, from: "", to: "" }),
+      failure: [{ key: queue.import }],
+    },
+    { compare: absent("rate-limit/q"), success: [{ expiry: { ttlMs: 1000 } }], failure: [] },
+    { compare: { kind: "number", field: "lease", keys: lock, relation: "=", operand: 0 } },
+    { compare: { kind: "and", operands: [] } },
+    { kind: "delete" },
+  ]);
+  expect(sizes).toEqual([3, 1, 1]);
+});
+
+test("many queues take several transactions, and a live one takes no second", async () => {
+  const most = firstLevelLimits.txnOperationsMax;
+  const { live, sort, sizes } = create({}, { marks: [""] });
+  const changes = Array.from({ length: most + 2 }, (_, at) => change(queueKeysOf(`${at}`).clock));
+  await sort(changes);
+  await sort(changes.slice(0, 1));
+  await live.finish();
+  expect(sizes).toEqual([most, 2, most, 1]);
+});
+
+test("only a whole key is the entry of a lock, and a warning has its name as text", async () => {
+  const { live, sort } = create();
+  const keys = ["xlock/a/000000000001", "lock/a/000000000001x", "a/5x", "plain"];
+  const others = [...keys.map((key) => change(key, 5)), change("rate-limit/r", 5, "x1:2")];
+  const locks = [change("\xc3\xbc/5", 5), change("lock/\xff/000000000001", 6)];
+  expect((await sort([...others, ...locks])).rest).toEqual(others);
+  expect(live.warnings[0]).toEndWith('lock "ü", lock "ÿ"');
 });

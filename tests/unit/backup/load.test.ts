@@ -194,6 +194,7 @@ test.each([
     code: "not-in-backup",
     reason: "a restore or an import has made its revision jump from 3 to 104",
     suggestions: ["for the keys before that jump: --at 3"],
+    effect: "nothing was written",
   });
   for (const revision of [3, 104, 105])
     expect((await load(atRevision(revision))).revision).toBe(revision);
@@ -230,9 +231,12 @@ const damages = {
   "is cut": [({ files }, name) => files.set(name, files.get(name).slice(0, -3)), "is damaged"],
   "is of another cluster": [
     ({ changes }) => changes(5, [6], { cluster: 8 }),
-    "does not belong to this backup",
+    /does not belong to this backup.*of another cluster than the full copy/,
   ],
-  "is missing": [({ files }, name) => files.delete(name), "a file is missing in memory"],
+  "is missing": [
+    ({ files }, name) => files.delete(name),
+    /a file is missing in memory.*follows the changes of revision 6/,
+  ],
 };
 
 test.each(Object.entries(damages))(
@@ -245,8 +249,8 @@ test.each(Object.entries(damages))(
     const name = changes(5, [6]);
     changes(7, [8]);
     damage(backup, name);
-    const message = expect.stringContaining(text);
-    expect(await refusal(load())).toMatchObject({ code: "backup-damaged", message });
+    const message = expect.stringMatching(text);
+    await expect(load()).rejects.toMatchObject({ details: { code: "backup-damaged" }, message });
     expect((await load(atRevision(4))).revision).toBe(4);
     expect(await verifyBackup(target, {})).toMatchObject({
       problems: [{ message }],
@@ -288,11 +292,14 @@ test.each([
   hooks.beforeRead = () => {
     throw systemError(code);
   };
+  const counts = [];
   for (const read of [load, () => loadAccess(target), () => verifyBackup(target, {})]) {
     hooks.lists = 0;
     expect(await refusal(read())).toMatchObject({ code: "backup-target-failed", reason: code });
-    if (read === load) expect(hooks.lists).toBe(attempts);
+    counts.push(hooks.lists);
   }
+  // The check skips a file of keys that has gone, and goes on to the file of access.
+  expect(counts).toEqual([attempts, attempts, code === "ENOENT" ? 1 + attempts : 1]);
 });
 
 test("progress counts the bytes of keys and values, and its callback can end the work", async () => {
@@ -310,4 +317,41 @@ test("progress counts the bytes of keys and values, and its callback can end the
   };
   expect((await refusal(load(undefined, { onProgress: stop }))).message).toBe("stopped");
   expect((await refusal(verifyBackup(target, { onProgress: stop }))).message).toBe("stopped");
+});
+
+test("a restore reads only the files that it needs, and has the time of the page with its revision", async () => {
+  const { full, changes, load, hooks, files } = compose();
+  const names = [full(2), changes(3, [4]), full(4), changes(5, [5, 6]), changes(7, [8])];
+  const needed = names.slice(2, 4);
+  for (const revision of [5, 6]) {
+    const read = [];
+    const totals = new Set();
+    hooks.beforeRead = (name) => read.push(name);
+    const { timeMs } = await load(atRevision(revision), {
+      onProgress: (_, total) => totals.add(total),
+    });
+    const bytes = files.get(needed[0]).length + files.get(needed[1]).length;
+    expect([read, timeMs, ...totals]).toEqual([needed, timeOf(revision), bytes]);
+  }
+});
+
+test.each([
+  ["is merged", 2, "no error"],
+  ["is removed", 2, "not-in-backup"],
+  ["ENOENT", 10, "backup-target-failed"],
+  ["EIO", 1, "backup-target-failed"],
+])("a file of changes: %s; after %d listings: %s", async (fault, lists, result) => {
+  const { full, changes, load, hooks, files } = compose();
+  full(2);
+  const name = changes(3, [4]);
+  let fullReads = 0;
+  hooks.beforeRead = (read) => {
+    if (read.endsWith("full")) fullReads += 1;
+    if (read !== name) return;
+    if (fault.startsWith("E")) throw systemError(fault);
+    files.delete(name);
+    if (fault === "is merged") changes(3, [4, 5]);
+  };
+  const end = await refusal(load());
+  expect([end.code ?? end, hooks.lists, fullReads]).toEqual([result, lists, Math.ceil(lists / 2)]);
 });

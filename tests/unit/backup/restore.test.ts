@@ -2,6 +2,7 @@
 import { expect, spyOn, test } from "bun:test";
 import { KeyCopy } from "../../../src/backup/key-copy.ts";
 import * as load from "../../../src/backup/load.ts";
+import * as plans from "../../../src/backup/restore/access.ts";
 import { abandonRestore, restoreBackup } from "../../../src/backup/restore/restore.ts";
 import { AccessReader } from "../../../src/backup/saved-access.ts";
 import { BackupSource } from "../../../src/backup/source.ts";
@@ -55,7 +56,8 @@ async function restore(given = {}, options = {}) {
   function answer(operation) {
     const { kind } = operation;
     if (kind === "list") return { kind: "listed", items: current, revision, continueAfter: null };
-    if (kind === "leases") return { kind: "leases-listed", items: [], hasMore: false };
+    if (kind === "leases")
+      return { kind: "leases-listed", items: given.leases ?? [], hasMore: false };
     if (kind === "time") return { kind, unixMs: 5000, realTime: 5000 };
     if (kind === "jump") return { kind: "jumped" };
     if (kind === "restore-begin") seen.begin = operation;
@@ -68,9 +70,9 @@ async function restore(given = {}, options = {}) {
     client: { now: 0 },
     supports: (feature) => !lacks.includes(feature),
     using: async (feature, work) => (lacks.includes(feature) ? null : work()),
-    send: async ({ operation }) => ({
+    send: async ({ operation, onBehalfOf }) => ({
       kind: "committed",
-      reply: given.on?.(operation) ?? answer(operation),
+      reply: given.on?.(operation, onBehalfOf) ?? answer(operation),
     }),
   };
   const outcome = await (given.call ?? restoreBackup)({
@@ -298,3 +300,158 @@ test("a failure says what is written, and how to go on", async () => {
     expect([error.applied === "yes", end]).toEqual([isApplied, null]);
   }
 });
+
+test.each([
+  [{}, ["list", "list", "restore-begin", "*access", "*jump", "*put", "*restore-end"]],
+  [{ lacks: ["restore-mark"] }, ["list", "list", "access", "jump", "put"]],
+  [
+    { identity: marked() },
+    ["*list", "*list", "*restore-begin", "*access", "*jump", "*put", "*restore-end"],
+  ],
+])(
+  "with %j, the users precede the keys, and requests (*) pass the mark",
+  async (given, expected) => {
+    const plan = { relation: "blank", groups: [[{}]], warnings: ["lost"], restored: "users" };
+    using planned = spyOn(plans, "planAccess").mockResolvedValue(plan);
+    const sent = [];
+    function on({ kind }, caller) {
+      if (kind !== "identity") sent.push(caller === undefined ? kind : `*${kind}`);
+      return kind === "access" ? { kind, answer: { kind: "changed" } } : null;
+    }
+    const { result, mark } = await restore(
+      { ...given, on },
+      { onWarning: undefined, onProgress: undefined },
+    );
+    expect([sent, result]).toMatchObject([expected, { access: "users", warnings: ["lost"] }]);
+    expect(planned.mock.calls[0][2]).toBe(given.identity ? "other" : "new");
+    if (mark !== null) expect(mark.relation).toBe(given.identity ? "other" : "blank");
+  },
+);
+
+test.each([
+  [{ identity: { id: 7 } }, false],
+  [{ store: 0, identity: { unnamedUntil: 2 } }, false],
+  [{ identity: { unnamedUntil: 2 } }, true],
+  [{ identity: { parent: 7 } }, true],
+])("an empty store with %j gets a new id: %p", async (given, isNew) => {
+  expect((await restore(given)).begin.successor !== null).toBe(isNew);
+});
+
+test.each([
+  [7, { lease: 4, expiresAt: 8000 }, { lease: 4, expiresAt: 9000 }, 1],
+  [9, { lease: 4 }, { lease: 4 }, 0],
+  [9, { lease: 4 }, {}, 0],
+  [9, {}, { lease: 6 }, 0],
+  [9, { lease: 4 }, { lease: 5, expiresAt: 9000 }, 1],
+  [9, { lease: 4, expiresAt: 8000 }, { lease: 5 }, 1],
+  [9, { lease: 4, expiresAt: 8000 }, { lease: 5, expiresAt: 9000 }, 0],
+  [9, { lease: 4, expiresAt: 1 }, { lease: 5, expiresAt: 1 }, 1],
+])(
+  "in store %d, a key with %j in place of %j counts as %d unchanged",
+  async (id, was, is, unchanged) => {
+    const leases = [
+      { lease: 5, ttlMs: 1000, origin: "put" },
+      { lease: 6, ttlMs: 10_000, origin: "put" },
+    ];
+    const given = {
+      saved: [version("a", "v", was)],
+      current: [version("a", "v", is)],
+      leases,
+      identity: { id },
+    };
+    expect((await restore(given, { dryRun() {} })).result.counts).toEqual(
+      counts(0, 1 - unchanged, 0, unchanged),
+    );
+  },
+);
+
+test("a key that has expired is not added but is deleted, and an unknown TTL is a warning", async () => {
+  const expired = { lease: 4, expiresAt: 1 };
+  const saved = [version("a", "v", expired), version("b", "v", { lease: 5 })];
+  for (const options of [overwrites, { dryRun() {} }])
+    expect(await restore({ saved, current: [version("c", "v", expired)] }, options)).toMatchObject({
+      result: { counts: counts(1, 0, 1, 0) },
+      writes: options.dryRun ? [] : [["delete c"], ["put b"]],
+      warned: [
+        expect.stringMatching(/is unknown.*"b"$/),
+        expect.stringMatching(/has passed: "a"$/),
+      ],
+    });
+});
+
+const jobKey = "queue/q/:waiting/1";
+
+test.each([
+  [{ prefix: "q" }, 9, [jobKey, "queue/q/:import", "rate-limit/r"], 2],
+  [{ prefix: "q", dryRun() {} }, 9, [], 2],
+  [{ prefix: "q", dryRun() {} }, 7, [], 1],
+  [overwrites, 9, [], 2],
+])(
+  "only a restore of a prefix guards queues and rate limits (%#)",
+  async (options, id, expected, count) => {
+    for (const current of [[], [version(jobKey, "long")]]) {
+      const guarded = [];
+      function on({ success }) {
+        if (success?.[0].kind !== "txn") return null;
+        guarded.push(success.flatMap((step) => step.success.map(({ key }) => key)));
+        return {
+          kind: "transacted",
+          revision: 30,
+          replies: success.map(() => ({ branch: "then" })),
+        };
+      }
+      const saved = [version(jobKey), version("rate-limit/r", "1:2", { lease: 4 })];
+      const { result, writes } = await restore({ saved, current, on, identity: { id } }, options);
+      expect([guarded.flat(), result.counts.added + result.counts.changed]).toEqual([
+        expected,
+        count,
+      ]);
+      expect(writes.flat().includes("delete queue/q/:import")).toBe(expected.length > 0);
+    }
+  },
+);
+
+test("a key that a client adds meanwhile counts as unchanged", async () => {
+  const on = ({ condition }) =>
+    condition?.kind === "absent" ? { kind: "condition-failed" } : null;
+  expect((await restore({ on })).result.counts).toEqual(counts(0, 0, 0, 1));
+});
+
+test.each([
+  [{ kind: "latest", text: "now" }, null],
+  [{ kind: "revision", revision: 10 }, "10"],
+  [{ kind: "time", timeMs: 5, text: "1h ago" }, "1h ago"],
+])("the mark has the moment %j as %p, and a repetition takes its revision", async (moment, at) => {
+  const { mark } = await restore({}, { moment, ...overwrites });
+  expect(mark.at).toBe(at);
+  const repeated = await restore({ identity: marked(mark) }, { moment, ...overwrites });
+  expect([repeated.moment, repeated.warned]).toEqual([{ kind: "revision", revision: 10 }, []]);
+  if (at !== null) expect((await restore({ identity: marked() }, { moment })).moment).toBe(moment);
+});
+
+test("an abort is passed on, with a warning once the restore has begun", async () => {
+  const stopping = new AbortController();
+  const on = ({ kind }) => (kind === "jump" ? stopping.abort("why") : null);
+  expect(
+    await restore({ on }, { throwIfAborted: () => stopping.signal.throwIfAborted() }),
+  ).toMatchObject({
+    error: "why",
+    progress: expect.not.objectContaining({ restored: 2 }),
+    warned: [
+      expect.stringMatching(
+        /^the restore is incomplete: 0 keys written, possibly some more; repeat/,
+      ),
+    ],
+  });
+});
+
+test.each([restoreBackup, abandonRestore])(
+  "a wrong reply to a change of the mark is final (%#)",
+  async (call) => {
+    let count = 0;
+    const on = ({ mark }) => (mark !== undefined && count++ === 0 ? { kind: "compacted" } : null);
+    expect((await restore({ on, call, identity: marked() }, overwrites)).error.message).toBe(
+      "the restore has failed",
+    );
+  },
+);

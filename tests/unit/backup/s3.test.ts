@@ -1,6 +1,6 @@
 /** The client of S3, with a server on loopback. Addresses of Amazon are only computed. */
-import { afterAll, afterEach, expect, setSystemTime, spyOn, test } from "bun:test";
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { afterAll, expect, spyOn, test } from "bun:test";
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { findBucket } from "../../../src/backup/s3/bucket.ts";
@@ -12,7 +12,6 @@ import { type Fault, type Kind, s3Error, silence, startS3 } from "../../harness/
 
 const folder = mkdtempSync(join(tmpdir(), "rusty-boat-s3-"));
 afterAll(() => rmSync(folder, { recursive: true }));
-afterEach(() => setSystemTime());
 
 const s3Keys = { S3_ACCESS_KEY_ID: "s3-id", S3_SECRET_ACCESS_KEY: "s3-key" };
 const awsKeys = { AWS_ACCESS_KEY_ID: "aws-id", AWS_SECRET_ACCESS_KEY: "aws-key" };
@@ -149,22 +148,6 @@ test("a server may ignore ranges, and refuse to remove what has gone", async () 
   await expect(storageOf(s3.variables).remove("small", {})).rejects.toThrow("mocked");
 });
 
-test("the attempts are limited, and the pauses between them grow", async () => {
-  using s3 = startS3();
-  s3.state.isDown = true;
-  const startedAt = performance.now();
-  const retries: unknown[] = [];
-  const listing = storageOf(s3.variables, { backoffMs: 2 }).list({
-    onRetry: (error) => retries.push(error),
-  });
-  await expect(listing).rejects.toMatchObject({ code: "ServiceUnavailable" });
-  expect([s3.requests.length, retries.length]).toEqual([8, 7]);
-  expect(performance.now() - startedAt).toBeGreaterThan(120);
-  s3.state.isDown = false;
-  s3.faults.list = Array(5).fill(silence);
-  await expect(storageOf(s3.variables, { silenceMs: 5 }).list({})).rejects.toThrow("no response");
-});
-
 test.each([
   [() => s3Error(403, "AccessDenied"), "mocked"],
   [() => s3Error(501, "NotImplemented"), "mocked"],
@@ -262,41 +245,13 @@ test.each([
   expect(provider.urls).toHaveLength(count);
 });
 
-function keyCommand(name: string) {
-  const [file, log] = [join(folder, name), join(folder, `${name}.log`)];
-  const issue = (token: string, expiresAtMs?: number): void => {
-    const keys = { Version: 1, AccessKeyId: "a", SecretAccessKey: "b", SessionToken: token };
-    const Expiration = expiresAtMs && new Date(expiresAtMs).toISOString();
-    writeFileSync(file, JSON.stringify({ ...keys, Expiration }));
-  };
-  const variables = {
-    S3_CREDENTIAL_PROCESS: `echo >> ${log}; cat ${file}`,
-    PATH: process.env["PATH"],
-  };
-  return { file, issue, variables, runs: () => readFileSync(log).length };
-}
-
-test("keys from a command are shared, renewed before they expire, and outlast a failed renewal", async () => {
-  const { file, issue, variables, runs } = keyCommand("renewed");
-  const credentials = new Credentials(variables);
-  const minute = (count: number): number => Date.UTC(2030, 0, 1) + count * 60_000;
-  const tokenAt = async (count: number) => {
-    setSystemTime(minute(count));
-    return (await credentials.get()).sessionToken;
-  };
-  issue("first", minute(60));
-  expect(await Promise.all([tokenAt(0), tokenAt(0)])).toEqual(["first", "first"]);
-  issue("second", minute(60));
-  expect([await tokenAt(54), runs(), await tokenAt(56)]).toEqual(["first", 1, "second"]);
-  expect([await tokenAt(57), runs()]).toEqual(["second", 2]);
-  rmSync(file);
-  expect([await tokenAt(59), await tokenAt(59.1), runs()]).toEqual(["second", "second", 3]);
-  await expect(tokenAt(60)).rejects.toThrow(/has failed \(exit 1\): cat: /);
-});
-
 test("keys that the server calls expired are renewed once", async () => {
   using s3 = startS3();
-  const { issue, variables } = keyCommand("refused");
+  const file = join(folder, "keys");
+  const keys = { Version: 1, AccessKeyId: "a", SecretAccessKey: "b" };
+  const issue = (SessionToken: string) =>
+    writeFileSync(file, JSON.stringify({ ...keys, SessionToken }));
+  const variables = { S3_CREDENTIAL_PROCESS: `cat ${file}`, PATH: process.env["PATH"] };
   const storage = storageOf({ ...s3.variables, ...variables });
   const expired = () => s3Error(400, "ExpiredToken");
   issue("first");

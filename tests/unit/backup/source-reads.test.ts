@@ -96,3 +96,48 @@ test("the changes of a large revision come in several pages", async () => {
   expect([read.to, read.pages.length]).toEqual([5, 3]);
   expect(asked.map(([, { skip }]) => skip)).toEqual([0, 2, 5]);
 });
+
+test("the leases of all pages are listed once for a copy, and only if a key has one", async () => {
+  const afters = [];
+  const source = (lease) =>
+    sourceOf(({ kind, after }) => {
+      if (kind === "list")
+        return { ...listing(lease)({ kind }), continueAfter: after ? null : "a" };
+      afters.push(after);
+      const items = [1, 2, 3].map((at) => ({ lease: after + at, ttlMs: 1 }));
+      return { kind: "leases-listed", items, hasMore: after === 0 };
+    });
+  for (const lease of [0, 5]) await source(lease).copy(listAllKeys);
+  expect(afters).toEqual([0, 3]);
+  expect([...(await source(0).leases()).keys()]).toEqual([1, 2, 3, 4, 5, 6]);
+});
+
+test("nodes are looked for once, and only for an unknown TTL, which they may deny", async () => {
+  const denial = { kind: "role", needed: "reader", action: "read" };
+  for (const lease of [0, 5]) {
+    const source = sourceOf(listing(lease), {
+      now: 0,
+      submitToNode: async () => ({ kind: "unknown", denial }),
+    });
+    using find = spyOn(source, "servingNodes").mockResolvedValue([
+      { status: { supportedLevel: 3 } },
+    ]);
+    for (const revision of [8, 9]) await source.copy({ ...listAllKeys, revision });
+    expect(find).toHaveBeenCalledTimes(Math.sign(lease));
+  }
+});
+
+test("an abort discards a reply, and a stream does not read again after it", async () => {
+  const queries = [];
+  const read = async ({ query }) => queries.push(query);
+  const source = new BackupSource({
+    read,
+    throwIfAborted: () => AbortSignal.abort("why").throwIfAborted(),
+  });
+  await expect(source.hasEtcdAuth()).rejects.toBe("why");
+  await expect(source.stream(listAllKeys).next()).rejects.toBe("why");
+  expect(queries).toStrictEqual([
+    { kind: "users", query: { kind: "status", needsRoot: false, reads: [] } },
+    undefined,
+  ]);
+});

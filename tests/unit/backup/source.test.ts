@@ -169,7 +169,12 @@ test("changes come from the first node that has them, which is asked first from 
   change = (_, kind) => (kind === "changes" ? answer({ kind: "pending" }) : undefined);
   await expect(source.changes({ from: 2, to: revision })).rejects.toMatchObject({
     message: expect.stringContaining("cannot read the changes from revision 2"),
-    details: { code: "no-changes", exitCode: exitCodes.unreachable },
+    details: {
+      code: "no-changes",
+      reason: "no node that has them responds",
+      suggestions: [{ command: "cluster status" }],
+      exitCode: exitCodes.unreachable,
+    },
   });
   // The known nodes, and then those that respond now.
   expect(nodesAsked("changes")).toEqual([3, 1, 2, 1, 2, 3]);
@@ -207,7 +212,8 @@ test("a key without the right to the data is an error, and one without the right
   await expect(createSource().changes({ from: 2, to: revision })).rejects.toMatchObject({
     details: {
       ...{ code: "not-permitted", exitCode: exitCodes.negative },
-      suggestions: [{ command: "cluster client-secret --role reader" }],
+      message: "cannot fetch a snapshot or the changes from a node",
+      suggestions: [{ purpose: "use this key", command: "cluster client-secret --role reader" }],
     },
   });
 });

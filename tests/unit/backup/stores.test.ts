@@ -56,6 +56,14 @@ test.each([
   ["1@10", {}, 1],
   ["1@1 2@10", {}, 2],
   ["1@1", {}, 1],
+  ["1@1 2@1 3@1", {}, 3],
+  ["1^@20 0@20", {}, 1],
+  ["1^@10 1^@30 1^@15 0@20", {}, 1],
+  ["2@10 1^@20", {}, "several-stores"],
+  ["3@30 1@10 2@20", { moment: { kind: "time", timeMs: 9 } }, 1],
+  ["1@10 2@20 2@40 3@30", { moment: { kind: "revision", revision: 40 } }, 2],
+  ["1@10 2@20 2@40 3@30", { moment: { kind: "revision", revision: 25 } }, 2],
+  ["1@10 2@20 2@40 3@30", { moment: { kind: "revision", revision: 30 } }, 3],
   ["0@10 1^@20 1@30", {}, 1],
   ["0@10 1^@20 0@30", {}, "several-stores"],
   ["0@10 1@20", {}, "several-stores"],
@@ -90,6 +98,9 @@ test.each([
   ["1@10 2<1@20+", 1],
   ["1@10 2<1@20+ 3<1@30", 3],
   ["1@10+", 1],
+  ["1@10 2<1@10", 2],
+  ["1@10 2<0@20", "several-stores"],
+  ["1^@10 2<3@20", "several-stores"],
   ["1@10 2<1@20 1@21+", "several-stores"],
   ["1@10 2<1@20 3<1@30", "several-stores"],
   ["1@10 2@20", "several-stores"],
@@ -111,6 +122,10 @@ test.each([
   ["0@10 1^@15 9<1@20", 20, "0@10 1@15"],
   ["0@10 9<0@20", 20, "0@10"],
   ["1@10 2<1@12 3<2@14+ 9<1@20", 20, "3@14 2@12 1@10"],
+  ["1@10 2<1@20 9<1@20 9<1@30", 20, "2@20 1@10"],
+  ["1@10 1@11+ 1@12 9<1@20 9<1@21", 30, "1@10 1@11 1@12"],
+  ["3@5 1@10 9<1@20", 20, "1@10"],
+  ["1<2@10 2<1@10 9<1@20", 20, "2@10 1@10"],
   // Stores that are unrelated, are later, or have gone on beside it.
   ["1@10 9@20", 30, ""],
   ["9@10 1<9@20", 30, ""],
@@ -142,4 +157,34 @@ test.each([
   const known = new KnownFiles(catalog!);
   known.onDamaged(catalog!.files[at]!.name);
   expect<unknown>(known.catalog.spans().at(-1)?.to).toBe(expected);
+});
+
+test("an error lists the stores of the target", async () => {
+  const all = catalogs("1@10 1@20 1@30 2<5@40+");
+  const reason =
+    "store 000000000001: revisions 10 to 30 (1970-01-01T00:00:00.010Z to 1970-01-01T00:00:00.030Z); store 000000000002, successor of 000000000005: no full copy";
+  const several = { message: "t has the backups of 2 stores", reason };
+  const unknown = {
+    message: "t has no backup of store unnamed",
+    suggestions: ["check the path and --store"],
+  };
+  for (const [choose, details] of [
+    [
+      () => chooseCatalog(all, { location: "t" }),
+      { ...several, suggestions: ["choose one with --store ID"] },
+    ],
+    [
+      () => lastSuccessor(all, "t"),
+      { ...several, suggestions: [expect.stringContaining("move away the files")] },
+    ],
+    [
+      () => chooseCatalog(all, { location: "t", store: 0 }),
+      { ...unknown, reason: `it has ${reason}` },
+    ],
+    [
+      () => chooseCatalog([], { location: "t", store: 0 }),
+      { reason: "it has no file of a backup" },
+    ],
+  ])
+    await expect(Promise.try(choose)).rejects.toMatchObject({ details });
 });

@@ -1,12 +1,16 @@
 /** The errors and files of a target, and which files a running backup counts on. */
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import { mkdtempSync, readdirSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
+import * as fs from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { backupFileName } from "../../../src/backup/backup-file.ts";
 import { Catalog, parseFiles } from "../../../src/backup/catalog.ts";
+import { isTargetLocation } from "../../../src/backup/location.ts";
+import { BucketStorage } from "../../../src/backup/s3/bucket-storage.ts";
 import { BackupTarget, folderStorage, TargetError } from "../../../src/backup/target.ts";
 import { KnownFiles } from "../../../src/backup/writing/known-files.ts";
+import * as owners from "../../../src/platform/file-owner.ts";
 
 const file = (kind, from, to, timeMs = 1000, owner = undefined) => ({
   name: backupFileName({ kind, from, to, timeMs, owner }),
@@ -110,4 +114,68 @@ test("a listing does not undo what happens meanwhile, and a file of another size
     return parseFiles([full(1), full(2), { ...full(3), bytes: 2 }, full(5)]);
   });
   expect(known.catalog.files.map(({ to }) => to)).toEqual([2, 5, 6]);
+});
+
+test("the order of a listing does not change a catalog", () => {
+  const owner = (isUpgraded) => ({ id: 7, parent: null, isUpgraded });
+  const expected = {
+    fulls: [full(1, 1), full(1, 2, owner(false)), full(5, 3, owner(true))],
+    changes: [changes(2, 5)],
+    merged: [changes(2, 3), changes(4, 5)],
+    access: [file("access", 9, 9, 1), file("access", 2, 2, 2)],
+  };
+  const files = Object.values(expected).flat();
+  for (const listed of [files, files.toReversed()]) {
+    const catalog = new Catalog(listed);
+    expect(catalog).toMatchObject({ ...expected, owner: owner(true) });
+    expect([catalog.newest.kind, catalog.spans().length]).toEqual(["changes", 1]);
+    expect(catalog.obsoleteFiles(0)).toMatchObject(expected.merged);
+    expect(catalog.obsoleteFiles(3).at(-1)).toMatchObject(changes(2, 5));
+  }
+  expect(new Catalog(files.slice(0, 2)).owner.id).toBe(7);
+  expect(new Catalog([]).isBlank).toBe(true);
+});
+
+test.if(process.platform === "linux")(
+  "a file is synced before it gets its name, and its folder after that",
+  async () => {
+    const steps = [];
+    const step = (name) => async () => void steps.push(name);
+    using _open = spyOn(fs, "open").mockImplementation(async (_, flags) => ({
+      appendFile: step("append"),
+      sync: step(`sync ${flags}`),
+      async [Symbol.asyncDispose]() {},
+    }));
+    using _rename = spyOn(fs, "rename").mockImplementation(step("rename"));
+    using _owner = spyOn(owners, "inheritOwner").mockImplementation(step("owner"));
+    await folderStorage("/no/folder").write("f", [new Uint8Array(1)]);
+    expect(steps).toEqual(["owner", "append", "sync wx", "rename", "sync r"]);
+  },
+);
+
+test("a file that cannot be examined or read is an error of the target", async () => {
+  using _names = spyOn(fs, "readdir").mockResolvedValue([full(1).name]);
+  using _stat = spyOn(fs, "stat").mockImplementation(() => Promise.reject(new Error("EIO")));
+  const target = new BackupTarget("/no/folder");
+  await expect(target.stores()).rejects.toThrow("EIO");
+  await expect(target.read({ name: "f" }).next()).rejects.toThrow("cannot read /no/folder/f");
+});
+
+test("a retry of a read names the file, and needs no listener", async () => {
+  const retried = [];
+  function* read(_, { onRetry }) {
+    onRetry(new Error("slow"));
+    yield new Uint8Array();
+  }
+  for (const view of [{}, { onRetry: ({ message }) => retried.push(message) }])
+    await expect(new BackupTarget("b", { read }, view).read({ name: "f" }).next()).rejects.toThrow(
+      "b/f is damaged",
+    );
+  expect(retried).toEqual(["cannot read b/f (slow)"]);
+});
+
+test("s3:// names a bucket only at the start", async () => {
+  expect(["s3://b", "xs3://b", "s3:///b"].filter(isTargetLocation)).toEqual(["s3://b"]);
+  using _list = spyOn(BucketStorage.prototype, "list").mockResolvedValue([full(2)]);
+  expect(await new BackupTarget("s3://b").stores()).toHaveLength(1);
 });

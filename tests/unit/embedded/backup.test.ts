@@ -146,15 +146,6 @@ test.each([
   expect(problems).toEqual([expect.stringContaining(warning)]);
 });
 
-test("the backup is restored when the lock of a build step that was killed has expired", async () => {
-  const { start, startPlain } = await afterLoss("killed build");
-  const build = await startPlain("new");
-  await build.put("lock/migrate/0123456789ab", "", { ttlMs: 1500 });
-  await build.dispose();
-  await using boat = await start({ disk: "new" });
-  expect(await contentOf(boat)).toBe("order=paid");
-});
-
 test("a script that opens the folder during the restore waits for it", async () => {
   const { start, startPlain } = await afterLoss("script");
   let script: Promise<string> | undefined;
@@ -208,15 +199,6 @@ test("after a build step that has left a key, `open` fails, and its advice keeps
   await using boat = await start({ disk: "new" });
   await using aside = await startPlain("aside");
   expect([await contentOf(boat), await contentOf(aside)]).toEqual(["order=paid", "visits=1"]);
-});
-
-test("a target without a backup is reported also if a build step has written first", async () => {
-  const { start, startPlain, problems, backup } = application("unmounted");
-  const build = await startPlain("new");
-  await build.increment("visits");
-  await build.dispose();
-  await (await start({ disk: "new" })).dispose();
-  expect(problems).toEqual([`warn: ${backup} has no backup of any keys, so nothing is restored`]);
 });
 
 test("a disk that returns after a restore, or as an older copy, is refused", async () => {

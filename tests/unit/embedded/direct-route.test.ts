@@ -9,6 +9,7 @@ import {
   isBatch,
 } from "../../../src/embedded/direct-route.ts";
 import type { DatagramToSend, ReceivedDatagram } from "../../../src/protocol/datagram.ts";
+import { ownFeatures } from "../../../src/protocol/peer-features.ts";
 
 const nodeAddress: Address = { host: "10.0.0.1", port: 7101 };
 const node = { cluster: 7, node: nodeId(1), incarnation: 9 };
@@ -31,7 +32,7 @@ function connect(addresses: readonly Address[] | null = [nodeAddress]) {
     for (const batch of posted.toNode.splice(0)) server.receive(batch);
     for (const batch of posted.toClients.splice(0)) clients.receive(batch);
   };
-  return { atNode, openClient: () => open(clients), deliver, posted };
+  return { server, atNode, openClient: () => open(clients), deliver, posted };
 }
 
 const bytesOf = (length: number): Uint8Array => Uint8Array.from({ length }, (_, at) => 255 - at);
@@ -93,4 +94,42 @@ test("what waits for a thread that does not read is counted, and large messages 
 
 test("messages of other tools in the thread are no batches", () => {
   expect(["ready", "", null, 1, { kind: "log" }].filter(isBatch)).toEqual([]);
+});
+
+test("a client has one source for each address, and both sides are operators", () => {
+  const other = { ...nodeAddress, port: 1 };
+  const { server, atNode, openClient, deliver } = connect([other, nodeAddress]);
+  const client = openClient();
+  expect(client.routeTo(nodeAddress, 0).features).toEqual(ownFeatures);
+  client.send([nodeAddress, nodeAddress, other].map((to) => message(to, bytesOf(1))));
+  deliver();
+  const sources = atNode.received.map(({ from }) => from);
+  expect(sources).toEqual([1, 1, 2].map((port) => ({ host: "localhost", port })));
+  expect(sources[1]).toBe(sources[0]);
+  atNode.send([message(sources[2], bytesOf(1))]);
+  expect(atNode.routeTo(sources[0], 0).pendingBytes).toBe(11);
+  atNode.close();
+  client.send([message(other, bytesOf(1))]);
+  deliver();
+  const sender = { role: "operator" };
+  expect([atNode.received, client.received]).toMatchObject([
+    sources.map(() => ({ sender })),
+    [{ from: other, sender }],
+  ]);
+  expect(() => server.access).toThrow("the node listens");
+});
+
+test("a batch is a string up to 4 KiB, and otherwise transferred; only streamed messages are dropped", () => {
+  const clients = new DirectClients();
+  const client = clients.open({});
+  const send = (batchBytes, isStreamed) =>
+    client.send([message(nodeAddress, new Uint8Array(batchBytes - 10), isStreamed)]);
+  send(10, false);
+  clients.receive("\x01");
+  const posted = [];
+  const postMessage = (batch, transfer) => posted.push([typeof batch, transfer.length]);
+  clients.connect({ node, counters: new SharedArrayBuffer(8) }, null, { postMessage });
+  for (const bytes of [4096, 4097, (8 << 20) - 8193, 10]) send(bytes, true);
+  send(10, false);
+  expect(posted.join(" ")).toBe("string,0 object,1 object,1 string,0");
 });

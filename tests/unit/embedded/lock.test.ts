@@ -1,6 +1,6 @@
 /** The lock that embedded nodes share with the executable, and the seal against earlier releases. */
 import { Database } from "bun:sqlite";
-import { afterEach, beforeEach, expect, test } from "bun:test";
+import { afterEach, beforeEach, expect, spyOn, test } from "bun:test";
 import {
   cpSync,
   mkdirSync,
@@ -13,9 +13,11 @@ import {
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { nodeId } from "../../../src/base/ids.ts";
-import { lockEmbeddedJournal } from "../../../src/embedded/lock.ts";
+import { FolderHeldError, lockEmbeddedJournal } from "../../../src/embedded/lock.ts";
 import { lockJournal } from "../../../src/platform/locks/file-lock.ts";
+import * as sockets from "../../../src/platform/locks/socket-lock.ts";
 import { acquireSocketLock, findHolder } from "../../../src/platform/locks/socket-lock.ts";
+import * as formats from "../../../src/upgrade/detect-format.ts";
 import { LogWriter, register } from "../cli/inspect-support.ts";
 
 const node = nodeId(1);
@@ -122,7 +124,14 @@ test("the executable and an earlier release exclude each other", async () => {
 
 test("an earlier release cannot lock a new folder of an embedded node, and the reverse", async () => {
   const database = lockAsRelease();
-  await expect(lockEmbeddedJournal(folder, node)).rejects.toMatchObject(locked);
+  await expect(lockEmbeddedJournal(folder, node)).rejects.toMatchObject({
+    details: {
+      code: "folder-locked",
+      message: `an earlier release may be starting node 1 on ${folder}`,
+      reason: "the folder has the lock file of the executable, but no journal yet",
+      suggestions: [`if no node runs there, remove the file: rm ${folder}/node1.lock.sqlite`],
+    },
+  });
   database.close();
   rmSync(join(folder, "node1.lock.sqlite"));
   (await lockEmbeddedJournal(folder, node)).release();
@@ -133,7 +142,15 @@ test("an embedded node refuses a journal of level 1, and leaves the folder as it
   new LogWriter(1).enterTerm(1, 1).write(["leader", register]).copyTo(folder);
   const names = readdirSync(folder);
   await expect(lockEmbeddedJournal(folder, node)).rejects.toMatchObject({
-    details: { code: "level-too-low" },
+    details: {
+      code: "level-too-low",
+      message: `an embedded node cannot open the files of node 1 in ${folder}`,
+      reason: expect.stringContaining("not of feature level 2"),
+      suggestions: [
+        expect.stringContaining(`cluster up --data ${folder}`),
+        expect.stringContaining("cluster upgrade"),
+      ],
+    },
   });
   expect(readdirSync(folder)).toEqual(names);
 });
@@ -170,4 +187,23 @@ test("the folder of a running executable can be copied, and its lock ends with i
   // Another process has the pid now.
   if (process.platform === "linux") expect(await holderWith(`${identity}0`)).toBeNull();
   lock.release();
+});
+
+test("only a process of this machine counts as a holder, and a failure names the lock", async () => {
+  using acquire = spyOn(sockets, "acquireSocketLock");
+  for (const kind of ["running", "elsewhere"]) {
+    acquire.mockResolvedValue({ kind, pid: 7 });
+    const error = await lockEmbeddedJournal(folder, node).catch((thrown) => thrown);
+    expect([error instanceof FolderHeldError, error]).toMatchObject([kind === "running", locked]);
+  }
+  acquire.mockRejectedValue(new Error("EIO"));
+  await expect(lockEmbeddedJournal(folder, node)).rejects.toThrow(`${folder}/${name}`);
+});
+
+test("beside a journal with a raised level, the seal replaces the lock file of the executable", async () => {
+  using _ = spyOn(formats, "hasRaisedLevel").mockReturnValue(true);
+  new LogWriter(1).enterTerm(1, 1).copyTo(folder);
+  lockAsRelease().close();
+  (await lockEmbeddedJournal(folder, node)).release();
+  expect(lockAsRelease).toThrow("not a database");
 });

@@ -94,7 +94,7 @@ test("bad options and an aborted signal create nothing", async () => {
   await expect(open({ data, signal: AbortSignal.abort() })).rejects.toMatchObject({
     name: "AbortError",
   });
-  expect(existsSync(data)).toBe(false);
+  expect([await acceptCopiedData({ data }), existsSync(data)]).toEqual([false, false]);
 });
 
 test("a single node grows by `join`, and hands over its leadership when it is disposed of", async () => {
@@ -116,7 +116,12 @@ test("a single node grows by `join`, and hands over its leadership when it is di
   expect((await second.get("k"))?.text()).toBe("v");
   await first.dispose();
   expect(lines).toContain("n1 transfers leadership to n2");
-  await expect(open({ data: at("one") })).rejects.toMatchObject({ code: "listen-required" });
+  await expect(open({ data: at("one") })).rejects.toMatchObject({
+    code: "listen-required",
+    message:
+      "node 1 cannot run without a port: it is not alone: its cluster has the members 1, 2\n  - pass its address as `listen`, and the secret as `secretFile`",
+  });
+  expect(lines.join()).not.toContain("does not join");
 });
 
 test("a node with data does not join, says so, and its client ignores the other cluster", async () => {

@@ -4,11 +4,13 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { formatAddress } from "../../../src/base/address.ts";
+import { datagramBytesDefault } from "../../../src/base/network.ts";
 import { defaultMemoryBytes, toNodeConfig } from "../../../src/embedded/config.ts";
 import { toBoatError, withOptionNames } from "../../../src/embedded/errors.ts";
 import { type OpenOptions, resolveLocation, toSettings } from "../../../src/embedded/options.ts";
 import { replyError } from "../../../src/library/errors.ts";
 import { budgetsFor } from "../../../src/node/budgets.ts";
+import { derivedClusterId, nodeLimits } from "../../../src/node/config.ts";
 import { ensureSecretFile } from "../../../src/platform/secret-file.ts";
 
 const folder = mkdtempSync(join(tmpdir(), "rusty-boat-options-"));
@@ -58,7 +60,9 @@ test.each([
   [{ id: 2, peers, secretFile }, "10.0.0.2:7102"],
   [{ id: 3, peers, insecure: true }, "127.0.0.1:7103"],
   [{ id: 2, peers, secretFile, listen: "[::]:9" }, "[::]:9"],
-  [{ advertise: "a:7101", secretFile }, "[::]:7101"],
+  ...["a", "1a", "a1"].map((host) => [{ advertise: `${host}:7101`, secretFile }, "[::]:7101"]),
+  [{ advertise: "[fd00::1]:7101", secretFile }, "[fd00::1]:7101"],
+  [{ id: 2, peers, secretFile, advertise: "10.0.0.9:1" }, "10.0.0.9:1"],
 ])("in case %#, the node binds to its address", (options, address) => {
   expect(formatAddress(configOf(options).listen)).toBe(address);
 });
@@ -139,6 +143,9 @@ test.each([
   ["replaces", 65_536, anId],
   ["advertise", "a", '"host:port"'],
   ["join", "a:1,b", '"host:port", or several of them'],
+  ["join", ["a:1", ["b:1"]], '"host:port", or several of them'],
+  ["peers", "a:1", '"1=host:port,2=host:port,…" with different ids, for at most 31 nodes'],
+  ["clusterId", 123456789012, "12 hex digits"],
   ["learner", 1, "true or false"],
   ["insecure", "yes", "true or false"],
   ["repair", {}, "true or false"],
@@ -263,4 +270,30 @@ test("the advice of a node names calls and commands that an application has", ()
     applied: "no",
     cause: { message: "m", stack: "s" },
   });
+});
+
+test("a port needs a secret and an address, and a secret in the folder excludes `insecure`", () => {
+  expect(refusalOf({ listen: "127.0.0.1:1" })).toStartWith("secret-required, ");
+  expect(refusalOf({ listen: "0.0.0.0:1", secretFile })).toStartWith("local-address, ");
+  const data = join(folder, "with-secret");
+  mkdirSync(data);
+  ensureSecretFile(join(data, "secret"));
+  expect(refusalOf({ data, insecure: true })).toEndWith(
+    `\`insecure\` cannot be used with ${data}/secret`,
+  );
+});
+
+test("the peers give the id of the cluster, and any remote address limits the datagrams", () => {
+  const config = configOf({ id: 3, peers, secretFile, electionMs: nodeLimits.electionMsMax });
+  expect([config.clusterId, config.join]).toEqual([derivedClusterId(config.peers), null]);
+  const { loopback, network } = datagramBytesDefault;
+  const all = [configOf({}), config, configOf(joins)];
+  expect(all.map(({ datagramBytesMax }) => datagramBytesMax)).toEqual([loopback, network, network]);
+});
+
+test("the thread gets absolute paths, and only values that can be copied", async () => {
+  const options = { data: "d", secretFile: "k", id: () => 1, join: ["a", () => 1], shared: true };
+  const [data, secretFile] = ["d", "k"].map((name) => join(process.cwd(), name));
+  expect(toSettings(options, "open")).toEqual({ data, secretFile, id: null, join: ["a", null] });
+  await expect(Promise.try(toSettings, {}, "open")).rejects.toMatchObject({ applied: "no" });
 });

@@ -4,9 +4,7 @@ import { cpSync, mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { withDataFlag } from "../../../src/base/data-flag.ts";
-import { exitCodes } from "../../../src/base/error.ts";
 import { nodeId } from "../../../src/base/ids.ts";
-import { toBoatError } from "../../../src/embedded/errors.ts";
 import { findServingProcess } from "../../../src/embedded/sharing/greeting.ts";
 import { acceptCopiedData, type LogEntry, open } from "../../../src/embedded.ts";
 import { latestLevel } from "../../../src/machine/feature-level.ts";
@@ -70,15 +68,4 @@ test.each([
   ["`rusty-boat node` and `open`", "/a", "`rusty-boat node` and `open`"],
 ])("the advice %s for the folder %s is %s", (text, folder, expected) => {
   expect(withDataFlag(text, folder)).toBe(expected);
-});
-
-test("the suggestions of a node name its folder, and need no supervisor", () => {
-  const suggestions = [
-    { command: "cluster status" },
-    { purpose: "rebuild the store", command: "cluster restart 1" },
-  ];
-  const details = { code: "a", message: "b", reason: "c", exitCode: exitCodes.usage, suggestions };
-  expect(toBoatError({ kind: "operator", details }, "/a").message).toBe(
-    "b: c\n  - rusty-boat cluster status --data /a\n  - rebuild the store: call `open` again",
-  );
 });

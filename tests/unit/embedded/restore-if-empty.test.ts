@@ -1,13 +1,18 @@
 /** The decisions of `restoreIfEmpty`, with a store, a target and a restore that the test plays. */
-import { expect, spyOn, test } from "bun:test";
+import { afterEach, expect, spyOn, test } from "bun:test";
 import { Destination } from "../../../src/backup/destination.ts";
 import * as restoring from "../../../src/backup/restore/restore.ts";
 import { BackupSource } from "../../../src/backup/source.ts";
 import * as stores from "../../../src/backup/stores.ts";
+import { TargetError } from "../../../src/backup/target.ts";
 import { exitCodes, OperatorError } from "../../../src/base/error.ts";
+import { formatRestoreMark } from "../../../src/client/restore-mark.ts";
 import { restoreIfEmpty } from "../../../src/embedded/backup/restore-if-empty.ts";
 import * as checks from "../../../src/embedded/backup/store-check.ts";
 import { noIdentity } from "../../../src/store/operations/identity.ts";
+import { restoreStubs, stub, stubTime } from "../../harness/stubs.ts";
+
+afterEach(restoreStubs);
 
 const failure = (code: string, exitCode: number = exitCodes.negative) =>
   new OperatorError({ code, message: "", reason: `it is ${code}`, suggestions: [], exitCode });
@@ -18,11 +23,13 @@ const restored = { revision: 7, timeMs: 0, counts: { added: 2, unchanged: 1 } };
 
 /**
  * Each look at the store takes `lookMs`, and finds the next of `looks`; the last one stays. A look
- * has the `keys` and the `revision` of the store, its `lack` of saved data, or an `error`.
+ * has the `keys` and the `revision` of the store, its `lack` of saved data, the next `identities`, or an `error`.
  */
 async function run(looks, { lookMs = 0, restores = [restored], ...options } = {}) {
   const { hasPeers = false, isInCharge = true, isChecked = false } = options;
   const { list = async () => [saved(9)], status = { identity, revision: 1 } } = options;
+  const { signal } = options.stopping ?? new AbortController();
+  const time = stubTime();
   let now = 0;
   let look = {};
   const seen = { looks: 0, lists: 0, log: [], restoredAt: [] };
@@ -40,12 +47,12 @@ async function run(looks, { lookMs = 0, restores = [restored], ...options } = {}
     with: (view) => ({ ...target, ...view }),
     stores() {
       seen.lists += 1;
-      return list();
+      return list(this);
     },
   };
-  using _now = spyOn(performance, "now").mockImplementation(() => now);
+  stub(performance, "now", () => now);
   using _identity = spyOn(BackupSource.prototype, "identity").mockImplementation(async () =>
-    look.error ? Promise.reject(look.error) : identity,
+    look.error ? Promise.reject(look.error) : { ...identity, ...look.identities?.shift() },
   );
   using _revision = spyOn(BackupSource.prototype, "currentRevision").mockImplementation(
     async () => look.revision ?? 1,
@@ -61,17 +68,21 @@ async function run(looks, { lookMs = 0, restores = [restored], ...options } = {}
     if (result instanceof Error) throw result;
     return typeof result === "function" ? result(given, (ms) => (now += ms)) : result;
   });
-  const error = await restoreIfEmpty({
-    node,
-    cluster: 1,
-    hasPeers,
-    folder: "/data",
-    checked: { has: () => isChecked },
-    target,
-    signal: new AbortController().signal,
-    log: ({ level, message }) => seen.log.push(`${level}: ${message}`),
-  }).catch((thrown) => thrown);
-  return { ...seen, error };
+  const error = await time.finish(
+    restoreIfEmpty({
+      node,
+      cluster: 1,
+      hasPeers,
+      folder: "/data",
+      checked: { has: () => isChecked },
+      target,
+      signal,
+      log: ({ level, message }) => seen.log.push(`${level}: ${message}`),
+    }),
+  );
+  restoreStubs();
+  expect(time.timerCount()).toBe(0);
+  return { ...seen, error, waitedMs: time.now() };
 }
 
 const source = `store ${stores.storeWord(9)} in /backup`;
@@ -133,6 +144,7 @@ test("fewer than 100 locks of another store get 20 s to end", async () => {
   const reason = waits("the folder has another store, whose locks are still held");
   expect(held).toMatchObject({ looks: 4, log: [reason, reason, reason], lists: 1 });
   expect(held.error.details.code).toBe("backup-of-other-store");
+  expect((await run([used(locks(1)), used([])])).restoredAt).toEqual([0]);
   expect((await run([used(locks(100))])).looks).toBe(1);
   expect((await run([used([...locks(1), "key"])])).looks).toBe(1);
 });
@@ -171,7 +183,7 @@ test("a store that cannot be read is waited for, with the reason", async () => {
 });
 
 test.each([
-  ["has files in the target", { identity, revision: 2 }, [saved(5)], true],
+  ["has files in the target", { identity, revision: 2 }, [saved(9), saved(5)], true],
   ["has no backup anywhere", { identity, revision: 2 }, [], true],
   ["had no id", { identity: { ...identity, unnamedUntil: 2 }, revision: 2 }, [saved(0)], true],
   [
@@ -205,4 +217,99 @@ test("only a store that was compared before opens without its target", async () 
   expect((await run([{ revision: 2 }], { list, isChecked: true })).error).toBeUndefined();
   expect((await run([{ revision: 2 }], { list })).error).toBe(error);
   expect((await run([{}], { list, isChecked: true })).error).toBe(error);
+});
+
+test.each([
+  [
+    formatRestoreMark({
+      target: "t",
+      store: 9,
+      revision: 7,
+      at: null,
+      overwrites: false,
+      relation: "new",
+    }),
+    { store: 9 },
+    source,
+  ],
+  ["foreign", {}, "the backup in /backup"],
+])("the restore with the mark %s is finished", async (restoreMark, view, from) => {
+  function restore({ target }) {
+    expect("store" in target ? { store: target.store } : {}).toStrictEqual(view);
+    return restored;
+  }
+  const seen = await run([{ identities: [{ restoreMark }] }], { restores: [restore] });
+  expect([seen.error, seen.lists, seen.log[0]]).toEqual([undefined, 0, `info: restoring ${from}`]);
+});
+
+test.each([{ id: 6 }, { restoreMark: "m" }])(
+  "keys that are read before %j are those of a restore",
+  async (change) => {
+    const looks = [
+      { keys: ["a"], identities: [{}, change] },
+      { revision: 4, identities: [{ id: 6 }] },
+    ];
+    expect(await run(looks, { lookMs: 10_000 })).toMatchObject({
+      error: undefined,
+      lists: 2,
+      waitedMs: 100,
+      log: [waits("another instance restores the store")],
+    });
+  },
+);
+
+test("the time without a leader does not count for a take-over, and a restore outlasts it", async () => {
+  const options = { lookMs: 10_000, isInCharge: false, restores: [away, restored] };
+  expect((await run([{}, { error: away }, {}], options)).restoredAt).toEqual([40_000, 50_000]);
+});
+
+test.each([
+  [true, false, 5000],
+  [true, true, 0],
+  [false, true, 9000],
+])(
+  "checked before: %p; a request is repeated: %p; the target gets %d ms",
+  async (isChecked, retries, ms) => {
+    const list = ({ signal, onRetry }) =>
+      new Promise((resolve, reject) => {
+        const timer = setTimeout(() => resolve([]), 9000);
+        signal?.addEventListener("abort", () => reject(clearTimeout(timer)));
+        if (retries) onRetry?.();
+      });
+    expect(await run([{ revision: 2 }], { list, isChecked })).toMatchObject({
+      error: undefined,
+      waitedMs: ms,
+    });
+  },
+);
+
+test("without a leader, a missing folder is no backup, and a target that is down is waited for", async () => {
+  const [stop, bug] = ["stop", "bug"].map((text) => new Error(text));
+  const [missing, down] = ["ENOENT", "EIO"].map((code) => new TargetError("list", "b", { code }));
+  const errorWith = async (cause, hasPeers = true) =>
+    (await run([{ error: away }, { error: stop }], { hasPeers, list: () => Promise.reject(cause) }))
+      .error;
+  expect(await errorWith(missing)).toBeUndefined();
+  expect([await errorWith(missing, false), await errorWith(down), await errorWith(bug)]).toEqual([
+    stop,
+    stop,
+    bug,
+  ]);
+});
+
+test("without a leader, a store that a restore has replaced does not open", async () => {
+  stub(checks, "findReplacement", () => saved(9));
+  const looks = [{ error: away, revision: 2 }, { error: "stop" }];
+  expect((await run(looks, { hasPeers: true, list: async () => [saved(5)] })).error).toBe("stop");
+});
+
+test("an abort ends a wait, a listing and a restore with its reason", async () => {
+  const stopping = new AbortController();
+  stopping.abort("why");
+  for (const [looks, options] of [
+    [[{ error: away }, { revision: 2 }], {}],
+    [[{ revision: 2 }], { isChecked: true, list: () => Promise.reject(away) }],
+    [[{}], { restores: [new Error("other")] }],
+  ])
+    expect((await run(looks, { ...options, stopping })).error).toBe("why");
 });

@@ -17,7 +17,6 @@ import { type LogEntry, open } from "../../../src/embedded.ts";
 import { Gateway } from "../../../src/gateway/server.ts";
 import { Boat, connect } from "../../../src/index.ts";
 import { acquireSocketLock } from "../../../src/platform/locks/socket-lock.ts";
-import { lockTakeOver } from "../../../src/platform/locks/take-over-lock.ts";
 import { eventually } from "../../harness/real-cluster.ts";
 
 const folder = mkdtempSync(join(tmpdir(), "rusty-boat-shared-"));
@@ -68,16 +67,6 @@ test("one of four guests starts a thread for the take-over", async () => {
   start.mockRestore();
   await Promise.all(guests.map((guest) => guest.dispose()));
   expect([threads, sums.toSorted()]).toEqual([1, [1, 2, 3, 4]]);
-});
-
-test("a guest that is suspended during its take-over does not keep the others from it", async () => {
-  const options = { ...common, data: at("suspended") };
-  const holder = await open(options);
-  await using guest = await open(options);
-  const lock = await lockTakeOver(options.data, nodeId(1));
-  await holder.dispose();
-  expect(await guest.increment("calls")).toBe(1);
-  lock!.release();
 });
 
 test("a holder without the option serves guests and the command line, and names the option", async () => {

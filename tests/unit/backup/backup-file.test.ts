@@ -1,0 +1,91 @@
+/** Files with valid checksums that break the format in the header of backup-file.ts, and names that are almost valid. */
+import { expect, test } from "bun:test";
+import {
+  decodeBackupFile,
+  encodeBackupFile,
+  parseBackupFileName,
+} from "../../../src/backup/backup-file.ts";
+import { concat, fromBinaryString } from "../../../src/base/bytes.ts";
+import {
+  frameBytes,
+  recordBytes,
+  writeChecksums,
+  writeFrame,
+} from "../../../src/storage/record.ts";
+
+function fileOf(...blocks) {
+  const file = concat(
+    blocks.map(([kind, text]) => {
+      const block = new Uint8Array(recordBytes(text.length));
+      writeFrame(block, 0, { kind, payloadBytes: text.length });
+      block.set(fromBinaryString(text), frameBytes);
+      return block;
+    }),
+  );
+  writeChecksums(file, 0);
+  return file;
+}
+
+const fields = "RUSTBACK\x01\0\x07\0\0\0\0\0\x05\0\0\0\0\0";
+const header = [1, `${fields}f`];
+const end = [2, ""];
+const second = fileOf(header).length;
+const read = (chunks, name = undefined) =>
+  Array.fromAsync(decodeBackupFile(chunks, { path: "b/f", name })).catch(({ details }) => details);
+
+test.each([
+  ["", { name: "" }],
+  ["f -1500", { name: "f", leadMs: -1500 }],
+])("a header that ends with %j is written and read", async (text, given) => {
+  const file = fileOf([1, fields + text], end);
+  const content = { cluster: 7, previous: 5, ...given };
+  expect(concat([...encodeBackupFile(content, [])])).toEqual(file);
+  expect(await read([file])).toEqual([{ kind: "header", ...content }]);
+});
+
+const foreign = "the block is not one of a backup";
+
+test.each([
+  [0, foreign, fileOf(end)],
+  [0, foreign, fileOf([3, fields], end)],
+  [0, foreign, fileOf([1, fields.toLowerCase()], end)],
+  [0, foreign, fileOf([1, "RUSTBACK\x02"], end)],
+  [0, foreign, fileOf([1, fields.slice(0, -1)], end)],
+  [second, foreign, fileOf(header, [3, "no page"], end)],
+  [0, "the header is that of g", fileOf([1, `${fields}g`], end)],
+  [0, "the checksum does not match", fileOf(header, end).with(9, 0)],
+  [second, "the file ends before its last block", fileOf(header)],
+  [second + frameBytes, "bytes follow the last block", fileOf(header, end, end)],
+])("at byte %d, %s (%#)", async (offset, problem, file) => {
+  expect(await read([file], "f")).toMatchObject({
+    message: "b/f is damaged",
+    reason: `at byte ${offset}, ${problem}`,
+    suggestions: [expect.stringContaining("--verify"), expect.stringContaining("move it away")],
+  });
+});
+
+test("a later version is no damage", async () => {
+  expect(await read([fileOf([1, "RUSTBACK\x02\0"])])).toMatchObject({
+    code: "backup-too-new",
+    message: "cannot read b/f",
+    reason: "it has format version 2, and this release reads version 1",
+    suggestions: ["use the release that has written the backup"],
+  });
+});
+
+test("users and named keys are cut into parts of 1 MiB", async () => {
+  const blocks = await read(
+    encodeBackupFile({ name: "f", cluster: 7, previous: 0 }, [], new Uint8Array(2 << 20)),
+  );
+  expect(blocks.slice(1).map(({ bytes }) => bytes.length)).toEqual([1 << 20, 1 << 20]);
+});
+
+test.each([
+  "000000000000003-000000000000002.20260301T120000.000Z.changes",
+  "000000000000003-999999999999999.20260301T120000.000Z.changes",
+  "000000000000002-000000000000003.20260301T120000.000Z.full",
+  "000000000000002.20261301T120000.000Z.full",
+  "000000000000002.20260301T120000.000Z.000000000000.full",
+])("%s is no file of a backup", (name) => {
+  expect(parseBackupFileName(name)).toBeNull();
+});

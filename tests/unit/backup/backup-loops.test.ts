@@ -1,0 +1,273 @@
+/** When `Backup` runs each step, and what it does after a failure. The steps are stand-ins, and time is simulated. */
+import { afterEach, expect, mock, test } from "bun:test";
+import { Backup, isClusterAway } from "../../../src/backup/backup.ts";
+import { RefusedError } from "../../../src/backup/storage.ts";
+import { TargetError } from "../../../src/backup/target.ts";
+import {
+  NewStoreError,
+  OlderStoreError,
+  OtherStoreError,
+} from "../../../src/backup/writing/ownership.ts";
+import {
+  RestoreMarkError,
+  StoreBackup,
+  StoreChangedError,
+} from "../../../src/backup/writing/store-backup.ts";
+import { OperatorError } from "../../../src/base/error.ts";
+import { errorTable } from "../../../src/client/failure.ts";
+import { restoreStubs, stub, stubTime, track } from "../../harness/stubs.ts";
+
+afterEach(restoreStubs);
+
+const failure = (code) => new OperatorError({ code, message: code, reason: "", suggestions: [] });
+const down = new TargetError("list", "b", new Error("down"));
+const other = new OtherStoreError({ location: "b" }, "");
+const stepNames = [
+  "open",
+  "fetch",
+  "store",
+  "saveAccess",
+  "list",
+  "removeObsolete",
+  "verify",
+  "writeFull",
+];
+
+/** `plan` has, for the first calls of a step, a duration, an error, or both. `at` gets the start times of each step. */
+function create(plan = {}, fields = {}) {
+  const time = stubTime();
+  stub(Date, "now", time.now);
+  const at = {};
+  const events = [];
+  const steps = {
+    id: 7,
+    fetched: 4,
+    queuedBytes: 0,
+    isCovered: true,
+    isFullDue: false,
+    catalog: { fulls: [1, 2, 3].map((timeMs) => ({ timeMs })) },
+    restorable: () => ({ revision: 4, timeMs: time.now() - 30 }),
+    neededFiles: () => [],
+    ...fields,
+  };
+  const results = { writeFull: { isFullDue: false }, store: { queuedBytes: 0 } };
+  for (const name of stepNames) {
+    at[name] = [];
+    steps[name] = async (_, names) => {
+      if (name === "verify") expect([...names]).toEqual(["file"]);
+      const count = at[name].push(time.now());
+      for (const part of [plan[name]?.[count - 1]].flat()) {
+        if (part instanceof Error) throw part;
+        if (part > 0) await time.sleep(part);
+      }
+      return Object.assign(steps, results[name]);
+    };
+  }
+  const open = stub(StoreBackup, "open", steps.open);
+  const stopping = new AbortController();
+  const source = {
+    throwIfAborted: () => stopping.signal.throwIfAborted(),
+    reportStored: mock(async () => {}),
+    identity: async () => ({ id: steps.id }),
+    servingNodes: async () => (steps.id === 0 ? [1] : []),
+    currentRevision: async () => 4,
+  };
+  const target = { location: "b", with: () => target, removeUnfinished: mock() };
+  const report = ({ kind, work, from }) => events.push(`${kind} ${work ?? from}`);
+  const backup = new Backup({ source, target, report });
+  async function follow(ms) {
+    const ended = track(backup.follow());
+    await time.advance(ms);
+    return ended;
+  }
+  return { backup, steps, source, target, time, at, events, stopping, open, follow };
+}
+
+test("each step has its interval, and an abort stores what is fetched", async () => {
+  const { follow, at, source, target, stopping, time, events } = create({ fetch: [30, 170] });
+  const ended = await follow(4010);
+  expect(at).toMatchObject({
+    store: [0, 1000, 2000, 3000, 4000],
+    list: [2000, 4000],
+    removeObsolete: [0, 2000, 4000],
+    writeFull: [],
+  });
+  expect([at.fetch.slice(0, 4), at.saveAccess.length]).toEqual([[0, 100, 270, 370], 41]);
+  expect(source.reportStored.mock.calls).toEqual([0, 2000, 4000].map((ms) => [4, ms - 30]));
+  expect([events, target.removeUnfinished.mock.calls]).toEqual([["following 5"], [[7]]]);
+  stopping.abort("why");
+  await time.advance(100);
+  expect([ended.error, at.store.at(-1), time.timerCount()]).toEqual(["why", 4100, 0]);
+});
+
+const due = { isFullDue: true };
+const withFile = { ...due, neededFiles: () => [{ name: "file" }] };
+
+test.each([
+  ["a listing takes 1 % of the time", { list: [30] }, {}, { list: [2000, 5100] }],
+  ["a slow listing is repeated after 10 s", { list: [200] }, {}, { list: [2000, 12_200] }],
+  [
+    "a listing after a failure does not count as slow",
+    { list: [down, 200] },
+    {},
+    { list: [2000, 3000, 5200] },
+  ],
+  ["a failed write is followed by a listing", { store: [[50, down]] }, {}, { list: [100] }],
+  ["the users take 10 % of the time", { saveAccess: [30] }, {}, { saveAccess: [0, 300] }],
+  ["slow users are read after 10 s", { saveAccess: [2000] }, {}, { saveAccess: [0, 10_000] }],
+  ["a failed step is repeated after 1 s", { fetch: [[500, down]] }, {}, { fetch: [0, 1000] }],
+  [
+    "a failed removal is repeated",
+    { removeObsolete: [down] },
+    due,
+    { removeObsolete: [0, 1000], writeFull: [100] },
+  ],
+  [
+    "failed copies take 25 % of the time",
+    { writeFull: [[500, down]] },
+    due,
+    { writeFull: [100, 2100] },
+  ],
+  [
+    "a slow copy is repeated after 10 s",
+    { writeFull: [[3000, down]] },
+    due,
+    { writeFull: [100, 10_100] },
+  ],
+  ["a copy waits for the users", { saveAccess: [[250, down]] }, due, { writeFull: [300] }],
+  [
+    "a copy waits for room",
+    { removeObsolete: [250] },
+    due,
+    { writeFull: [300], removeObsolete: [0, 350] },
+  ],
+  [
+    "files are read first",
+    { verify: [250] },
+    withFile,
+    { verify: [0], removeObsolete: [300], writeFull: [350] },
+  ],
+  [
+    "files with a gap are not read",
+    {},
+    { ...withFile, isCovered: false },
+    { verify: [], removeObsolete: [100] },
+  ],
+])("%s", async (_, plan, fields, expected) => {
+  const { follow, at } = create(plan, fields);
+  await follow(Math.max(...Object.values(expected).flat()) + 1);
+  expect(at).toMatchObject(expected);
+});
+
+test("a full file is stored at once, and nothing is reported before it can be restored", async () => {
+  const { follow, steps, time, at, source } = create({}, { restorable: () => null });
+  await follow(1);
+  for (const queuedBytes of [(8 << 20) - 1, 8 << 20]) {
+    steps.queuedBytes = queuedBytes;
+    await time.advance(100);
+  }
+  expect([at.store, source.reportStored.mock.calls]).toEqual([[0, 200], []]);
+});
+
+test("the status counts events and failures, and an overdue listing is a lag", async () => {
+  const { follow, backup, open, events } = create({
+    fetch: [down, down, failure("x")],
+    list: [9000],
+  });
+  await follow(3500);
+  expect(events.slice(1)).toEqual(["failed changes", "failed changes", "recovered changes"]);
+  for (const kind of ["full", "gap", "gap"]) open.mock.calls[0][0].report({ kind });
+  expect(backup.status()).toEqual({
+    lagMs: 1500,
+    revision: 4,
+    lastFullMs: 3,
+    fullCopies: 1,
+    gaps: 2,
+    failures: 3,
+    error: null,
+  });
+});
+
+test.each([
+  ["a target that is down", down, true, true],
+  ["a cluster without a leader", failure("no-leader"), true, true],
+  ["a restore", new RestoreMarkError(), true, true],
+  ["wrong credentials", new TargetError("list", "b", new RefusedError("no")), false, true],
+  ["a wrong key", failure("not-permitted"), false, true],
+  ["another store", other, false, false],
+  ["a bug", new Error("bug"), false, false],
+])("whether the backup outlasts %s at its start, and later", async (_, error, atStart, later) => {
+  const first = create({ open: [error] });
+  expect((await first.follow(1001)).error).toBe(atStart ? undefined : error);
+  expect(first.at.open).toEqual(atStart ? [0, 1000] : [0]);
+  restoreStubs();
+  expect((await create({ fetch: [error] }).follow(101)).error).toBe(later ? undefined : error);
+});
+
+test.each(["no-leader", "no-quorum", "no-answer", "busy"])(
+  "%s means that the cluster is away",
+  (kind) => {
+    expect(isClusterAway(failure(errorTable[kind].commandLine))).toBe(true);
+  },
+);
+
+test.each([
+  ["is replaced", new StoreChangedError(), false, [0, 100, 1100, 2100, 2100]],
+  ["is another one", other, false, [0, 100, 1100, 2100, 2100]],
+  ["is another one, until an abort", other, true, [0, 100, 1100]],
+  ["has met a bug", new Error("bug"), false, [0, 100]],
+])("the attempts to store the last changes of a store that %s", async (_, error, aborts, times) => {
+  const plan = { fetch: [error], store: [down, down, down], open: [0, 9000] };
+  const { follow, at, stopping } = create(plan, { queuedBytes: 1 });
+  if (aborts) setTimeout(() => stopping.abort(), 500);
+  await follow(4000);
+  expect(at.store).toEqual(times);
+});
+
+test.each([
+  ["a new store is waited for", 7, other, true],
+  ["a store without an id ends the backup", 0, other, false],
+  ["an older store ends the backup", 7, new OlderStoreError({}, {}), false],
+  ["a bug ends the backup", 7, new Error("bug"), false],
+])("after a replacement, %s", async (_, id, error, waits) => {
+  const plan = { fetch: [new StoreChangedError()], saveAccess: [down], open: [0, error] };
+  const { follow, backup, time, at } = create(plan, { id });
+  expect((await follow(200)).error).toBe(waits ? undefined : error);
+  expect([backup.status().revision, backup.status().error instanceof NewStoreError]).toEqual([
+    0,
+    waits,
+  ]);
+  await time.advance(901);
+  expect(at.fetch).toEqual(waits ? [0, 1100] : [0]);
+});
+
+test("a step that fails because of an abort is no failure", async () => {
+  const { follow, stopping, events } = create({ open: [[50, down]] });
+  setTimeout(() => stopping.abort("why"), 1);
+  expect([(await follow(51)).error, events]).toEqual(["why", []]);
+});
+
+test.each([true, false])(
+  "catching up makes room and a copy unless the files cover all: %p",
+  async (isCovered) => {
+    const { backup, at } = create({}, { isCovered });
+    await backup.catchUp();
+    const copy = isCovered ? [] : [0];
+    expect(at).toMatchObject({
+      saveAccess: [0],
+      fetch: [0],
+      store: [0],
+      removeObsolete: copy,
+      writeFull: copy,
+    });
+  },
+);
+
+test("a single copy removes unfinished files, and is reported with the time of its start", async () => {
+  const { backup, time, source, target } = create({ open: [5], writeFull: [50] });
+  await time.finish(backup.once());
+  expect([source.reportStored.mock.calls[0][1], target.removeUnfinished.mock.calls]).toEqual([
+    5,
+    [[7]],
+  ]);
+});

@@ -1,0 +1,137 @@
+/** The names that jobs get in another store, and the requests of a `Destination`. */
+import { expect, mock, test } from "bun:test";
+import { Destination } from "../../../src/backup/destination.ts";
+import { JobKeys } from "../../../src/backup/job-keys.ts";
+import { enforcesQuota } from "../../../src/backup/older-levels.ts";
+import { encodeUtf8 } from "../../../src/base/bytes.ts";
+import { featureLevels } from "../../../src/connection/features.ts";
+import { firstLevelLimits } from "../../../src/store/operations/command.ts";
+import { restoringCaller } from "../../../src/store/operations/identity.ts";
+import { queueKeysOf } from "../../../src/store/operations/queue-keys.ts";
+import { realTimeMin } from "../../../src/store/operations/time.ts";
+import { formatDue } from "../../../src/store/operations/timed-command.ts";
+
+/** The real time of the store is 5 s ahead. */
+function create(level = 4, options = {}) {
+  const send = mock(async ({ operation: { kind } }) => ({
+    kind: "committed",
+    reply: kind === "time" ? { kind, unixMs: 0, realTime: 5000 } : { kind: "transacted" },
+  }));
+  const supports = (feature) => featureLevels[feature] <= level;
+  const connection = {
+    send,
+    supports,
+    using: (feature, work) => (supports(feature) ? work() : null),
+  };
+  const destination = new Destination("the import", { connection, ...options });
+  const sent = () => send.mock.calls.map(([{ operation }]) => operation);
+  return { destination, jobs: new JobKeys(destination), send, sent };
+}
+
+const queue = queueKeysOf("q");
+const stamp = (time) => `${formatDue(time)}-000000000001-0000`;
+const waiting = (time) => queue.waiting + stamp(time);
+const running = (end, due) => `${queue.running}${stamp(end)}~${formatDue(due)}~label`;
+const change = (key, text = "") => ({ key, value: text === null ? null : encodeUtf8(text) });
+const real = (ms) => realTimeMin + ms;
+
+test.each([
+  ["a waiting job", [waiting(real(0))], 2000, [waiting(real(3000))]],
+  ["a job before the start of real time", [waiting(real(1))], 9000, [waiting(real(0))]],
+  ["a running job", [running(real(0), real(1))], 0, [running(real(5000), real(5001))]],
+  ["a lease in cluster time", [running(9, 7)], 0, [running(0, 7)]],
+  ["a lease with its clock", [queue.clock, running(9, 7)], 0, []],
+  ["other keys", ["plain", queue.signal, waiting(real(-1))], 0, []],
+])("the new name of %s", async (_, keys, leadMs, expected) => {
+  const { names } = await create().jobs.correct(
+    keys.map((key) => change(key)),
+    leadMs,
+  );
+  expect([...names.values()]).toEqual(expected);
+});
+
+test("only the pointer of an id changes its value, and a deleted job keeps its name", async () => {
+  const { jobs, sent } = create();
+  const pointer = (ms) => change(`${queue.id}a`, `${stamp(real(ms))}-00000001~group`);
+  const others = [
+    change(`${queue.id}b`, "{}"),
+    change(queue.signal, stamp(real(0))),
+    change(waiting(real(0)), null),
+  ];
+  others.push(change(`${queue.id}c`, `${stamp(real(0))}-00000001~${"x".repeat(9999)}`));
+  expect(await jobs.correct([...others, pointer(0), pointer(1)], 0)).toEqual({
+    changes: [...others, pointer(5000), pointer(5001)],
+    names: new Map(),
+  });
+  expect(sent()).toHaveLength(1);
+});
+
+const always = { kind: "txn", compare: { kind: "and", operands: [] }, success: [], failure: [] };
+const warning =
+  "below feature level 4, the limits of queues do not apply, and no job of a group starts; run `cluster upgrade`";
+
+test.each([
+  ["waiting", false, false],
+  ["running", true, false],
+  ["trigger", true, false],
+  ["limits", false, true],
+  ["grouped", false, true],
+  ["groupedRunning", true, true],
+  ["groupedTrigger", true, true],
+])(
+  "a key of the kind %s wakes the workers: %p, and needs level 4: %p",
+  async (kind, wakes, isNew) => {
+    const signals = ["put", "delete"].map((kind) => ({
+      ...always,
+      success: [{ kind, key: queue.restored }],
+    }));
+    const probe = { ...always, failure: [{ kind: "take", limit: 0, withGroups: true }] };
+    for (const level of [2, 3, 4]) {
+      const { jobs, sent } = create(level);
+      jobs.onWritten([change("plain"), change(queue.groupedRunning, null), change(queue[kind])]);
+      await jobs.wakeWorkers();
+      await jobs.checkLevel();
+      expect(sent()).toMatchObject([
+        ...(wakes && level > 2 ? signals : []),
+        ...(isNew && level > 3 ? [probe] : []),
+      ]);
+      expect(jobs.warnings).toEqual(isNew && level < 4 ? [warning] : []);
+    }
+  },
+);
+
+test("the signals of many queues take several transactions", async () => {
+  const { jobs, sent } = create();
+  const most = firstLevelLimits.txnOperationsMax;
+  jobs.onWritten(Array.from({ length: most + 1 }, (_, at) => change(queueKeysOf(`${at}`).running)));
+  await jobs.wakeWorkers();
+  expect(sent().map(({ success }) => success.length)).toEqual([most, most, 1, 1]);
+});
+
+test("a request has a multiple of the timeout, names a restore, and is not sent after an abort", async () => {
+  const stopping = new AbortController();
+  const { destination, send } = create(4, {
+    throwIfAborted: () => stopping.signal.throwIfAborted(),
+  });
+  await expect(destination.expect(always, "listed")).rejects.toThrow("the import has failed");
+  destination.isRestoring = true;
+  send.mockResolvedValue({
+    kind: "failed",
+    failure: { commandLine: "busy", reason: "r", advice: "wait" },
+  });
+  await expect(destination.send(always, 3)).rejects.toMatchObject({
+    details: { code: "busy", suggestions: ["wait"] },
+  });
+  stopping.abort("why");
+  await expect(destination.send(always)).rejects.toBe("why");
+  expect(send.mock.calls).toEqual([
+    [{ operation: always }, 5000],
+    [{ operation: always, onBehalfOf: restoringCaller }, 15_000],
+  ]);
+  const wording = { send: (_, timeoutMs) => timeoutMs };
+  expect(await create(4, { wording, timeoutMs: 7 }).destination.send(always, 3)).toBe(21);
+});
+
+test("the quota applies as soon as one node reports level 2", () => {
+  expect(enforcesQuota([{ level: 1 }, { level: 2 }])).toBe(true);
+});
