@@ -10,7 +10,6 @@ import { assert } from "../../src/base/assert.ts";
 import { concat, decodeUtf8, encodeUtf8 } from "../../src/base/bytes.ts";
 import { exitCodes, OperatorError } from "../../src/base/error.ts";
 import { addMs, type Revision } from "../../src/base/ids.ts";
-import { systemClock } from "../../src/platform/system.ts";
 import { putOperation } from "../../src/store/operations/command.ts";
 import { restoringCaller } from "../../src/store/operations/identity.ts";
 import { simulatedEtcd } from "../unit/gateway/simulated-etcd.ts";
@@ -47,10 +46,6 @@ export async function createWorld(files = new Map<string, Uint8Array>()) {
     room: Number.POSITIVE_INFINITY,
     ...{ hasNoLeader: false, hasNoId: false, unnamedUntil: 0 as Revision },
     beforeRead: (_name: string): unknown => null,
-    /** Called with the name of a file before it is written, and with "list". */
-    beforeCall: (_what: string): unknown => null,
-    /** Added to the monotonic clock. */
-    skippedMs: 0,
     beforeRequest: (_kind: string): unknown => null,
   };
   const available = (): typeof files => {
@@ -64,7 +59,6 @@ export async function createWorld(files = new Map<string, Uint8Array>()) {
       faults.hasFolder = true;
     },
     async list() {
-      faults.beforeCall("list");
       return [...available()].map(([name, { length }]) => ({ name, bytes: length }));
     },
     async *read({ name }) {
@@ -73,7 +67,6 @@ export async function createWorld(files = new Map<string, Uint8Array>()) {
       yield files.get(name)!;
     },
     async write(name, blocks) {
-      faults.beforeCall(name);
       const bytes = concat([...blocks]);
       const used = [...available().values()].reduce((sum, { length }) => sum + length, 0);
       if (used + bytes.length > faults.room) throw systemError("ENOSPC");
@@ -126,12 +119,6 @@ export async function createWorld(files = new Map<string, Uint8Array>()) {
       source,
       target,
       keepMs,
-      clock: {
-        ...systemClock,
-        now: () => addMs(systemClock.now(), faults.skippedMs),
-        scheduleAt: (time, callback) =>
-          systemClock.scheduleAt(addMs(time, -faults.skippedMs), callback),
-      },
       report(event) {
         events.push(event.kind);
         reports.push(formatEvent(event));

@@ -264,25 +264,3 @@ test("a cluster that refuses the key ends the backup at its start", async () => 
   faults.beforeRequest = () => Promise.reject(clusterError("not-permitted"));
   expect((await follow().ended).details.code).toBe("not-permitted");
 });
-
-test("listings wait for their interval, and so does a slow copy that has failed, but no file of changes", async () => {
-  const { follow, faults } = await createWorld();
-  const calls: string[] = [];
-  faults.beforeCall = (what) => {
-    calls.push(what.split(".").at(-1)!);
-    if (what === "list" || calls.filter((call) => call === calls.at(-1)).length > 1) return;
-    faults.skippedMs += 100_000;
-    throw new Error("slow and failed");
-  };
-  const world = follow({ checkMs: 1e9, checkMsMax: 1e9 });
-  const count = (kind: string): number => calls.filter((call) => call === kind).length;
-  await until("the copy has failed", () => count("full") === 1);
-  const saved = world.save("a", "1");
-  await until("the changes are written again", () => count("changes") === 2);
-  // The failed write has brought the second listing forward.
-  await until("it has listed again", () => count("list") === 2);
-  expect(count("full")).toBe(1);
-  faults.skippedMs += 400_000;
-  await saved;
-  expect([count("full"), count("list")]).toEqual([2, 2]);
-});

@@ -221,3 +221,13 @@ test("at most 64 changes are in flight", async () => {
   });
   expect(endedBefore).toEqual(items.map((at) => at - (at % 64)));
 });
+
+test.each([one, access({ roles: [role("r")] }), access({ keys: [key("k")], users: [user("a")] })])(
+  "a store with keys but without users gets those of the backup, and counts as blank (%#)",
+  async (saved) => {
+    using _ = spyOn(AccessReader.prototype, "read").mockResolvedValue(access());
+    const destination = { connection: { supports: () => true }, source: { statuses: () => [] } };
+    const { relation, warnings } = await planAccess(destination, saved, "other");
+    expect([relation, warnings]).toEqual(["blank", []]);
+  },
+);

@@ -113,6 +113,12 @@ test.each([
     { list: [2000, 3000, 5200] },
   ],
   ["a failed write is followed by a listing", { store: [[50, down]] }, {}, { list: [100] }],
+  [
+    "a slow write that has failed is repeated at once",
+    { store: [[2000, down]] },
+    {},
+    { store: [0, 2000] },
+  ],
   ["the users take 10 % of the time", { saveAccess: [30] }, {}, { saveAccess: [0, 300] }],
   ["slow users are read after 10 s", { saveAccess: [2000] }, {}, { saveAccess: [0, 10_000] }],
   ["a failed step is repeated after 1 s", { fetch: [[500, down]] }, {}, { fetch: [0, 1000] }],
@@ -270,4 +276,18 @@ test("a single copy removes unfinished files, and is reported with the time of i
     5,
     [[7]],
   ]);
+});
+
+test("catching up fetches until it has the revision of its start", async () => {
+  const { backup, steps, at } = create({}, { fetched: 1 });
+  steps.fetch = () => (steps.fetched += 1);
+  await backup.catchUp();
+  expect(at.store).toHaveLength(3);
+});
+
+test("a copy that has failed is not repeated once it is no longer due", async () => {
+  const { follow, steps, at, events } = create({ writeFull: [down] }, due);
+  setTimeout(() => Object.assign(steps, { isFullDue: false }), 500);
+  await follow(1101);
+  expect([at.writeFull, events.at(-1)]).toEqual([[100], "recovered full"]);
 });

@@ -286,3 +286,11 @@ test.each([
 ])("s3://%s with %j is refused", (path, given) => {
   expect(() => findBucket(`s3://${path}`, given)).toThrow(RefusedError);
 });
+
+test("a request ends with the refusal of the command, or with the error of `fetch`", async () => {
+  const storage = bucket([() => Promise.reject(new Error("reset"))], small);
+  command.error = { code: 127 };
+  expect((await time.finish(storage.list({}))).message).toContain("exit 127");
+  command.error = null;
+  expect((await time.finish(storage.list({}))).message).toBe("reset");
+});

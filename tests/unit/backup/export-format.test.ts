@@ -1,5 +1,6 @@
 /** The lines of an export: what is written, what is read, and what the checksums cover. */
 import { expect, test } from "bun:test";
+import { crc32 } from "node:zlib";
 import { ExportChecksum, ExportLines, parseExportLine } from "../../../src/backup/export-format.ts";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 
@@ -105,5 +106,24 @@ test("the checksums cover the moment of a key", () => {
     kind: "last",
     keys: 1,
     checksum: "",
+  });
+});
+
+test("each checksum is the sum of the CRC-32 of its parts", () => {
+  const lines = new ExportLines();
+  lines.first({ ...head, cluster: 7 });
+  const item = { key: "k", value: encodeUtf8("v"), revision: 2, lease: 5 };
+  const all = [{ lease: 0 }, {}, { expiresAt: 8 }, { expiresAt: 9 }];
+  const counts = all.map(
+    (fields) => Object.keys(lines.key({ ...item, ...fields }, () => 60)).length,
+  );
+  expect([counts, lines.keys]).toEqual([[3, 5, 6, 6], 4]);
+  const sum = (...parts) =>
+    (parts.reduce((total, part) => total + crc32(part), 0) >>> 0).toString(16).padStart(8, "0");
+  expect(lines.last()).toEqual({
+    end: "rusty-boat",
+    checksum: sum("first 4 7", "0 0 1 kv", ...Array(3).fill("5 60 1 kv")),
+    expiryChecksum: sum("8 k", "9 k"),
+    keys: 4,
   });
 });

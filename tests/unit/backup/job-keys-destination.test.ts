@@ -135,3 +135,12 @@ test("a request has a multiple of the timeout, names a restore, and is not sent 
 test("the quota applies as soon as one node reports level 2", () => {
   expect(enforcesQuota([{ level: 1 }, { level: 2 }])).toBe(true);
 });
+
+test("only a job of a group changes the turns, also if it is deleted", () => {
+  const changing = Object.keys(queue).filter((kind) => {
+    const { jobs } = create();
+    jobs.onWritten([change(queue[kind], null)]);
+    return jobs.hasChangedGroups;
+  });
+  expect(changing).toEqual(["grouped", "groupedRunning"]);
+});

@@ -455,3 +455,51 @@ test.each([restoreBackup, abandonRestore])(
     );
   },
 );
+
+test.each([
+  ["waiting_grouped/1", overwrites, true],
+  ["waiting/1", overwrites, false],
+  ["waiting_grouped/1", {}, false],
+  ["waiting_grouped/1", { prefix: "q" }, false],
+])(
+  "after the job %s with %j, the turns are written again: %p",
+  async (job, options, isRepeated) => {
+    const keys = ["group/a", "turn", "turn/a", "turn/same", job].map((path) => `queue/q/:${path}`);
+    const saved = keys.map((key) => version(key));
+    const given = {
+      saved,
+      current: [saved[3]],
+      lacks: ["timed-steps", "queue-limits"],
+      identity: options.prefix ? {} : marked(),
+    };
+    const { writes, error } = await restore(given, { ...options, batchKeysMax: 2 });
+    const [a, b, c, , last] = keys.map((key) => `put ${key}`);
+    expect([error, ...writes]).toEqual([
+      undefined,
+      [a, b],
+      [c, last],
+      ...(isRepeated ? [[a, b], [c]] : []),
+    ]);
+  },
+);
+
+test("a restore of a prefix frees room first, but writes a queue in order", async () => {
+  const saved = ["q", jobKey].map((key) => version(key));
+  const current = saved.map(({ key }) => version(key, "long"));
+  const writesWith = async (options) =>
+    (await restore({ saved, current, lacks: ["timed-steps"] }, options)).writes;
+  expect(await writesWith({ prefix: "q" })).toEqual([["put q"], [`put ${jobKey}`]]);
+  expect(await writesWith(overwrites)).toEqual([["put q", `put ${jobKey}`]]);
+});
+
+test("a store that is the successor already does not become it again", async () => {
+  const { end } = await restore({ identity: { ...marked(), parent: 7 } });
+  expect(end).toEqual({ kind: "restore-end", mark: marked().restoreMark });
+});
+
+test("a second attempt does not repeat a warning", async () => {
+  const on = ({ successor }) =>
+    successor && { kind: "restore-refused", identity: { restoreMark: null } };
+  const { warned } = await restore({ on, saved: [version("a", "v", { lease: 5 })] }, overwrites);
+  expect(warned).toEqual([expect.stringContaining("is unknown")]);
+});

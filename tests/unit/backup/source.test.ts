@@ -239,3 +239,8 @@ test.each(["status", "snapshot", "chunk", "changes"])(
     expect(asked.at(-1)?.kind ?? "status").toBe(last);
   },
 );
+
+test("a node whose status is missing or unreadable serves no backup", async () => {
+  change = (node, _, result) => [silence, withStatus(result, /.*/s, "")][node - 1];
+  expect(await createSource().servingNodes()).toMatchObject([{ status: { id: 3 } }]);
+});

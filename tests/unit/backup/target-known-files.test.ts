@@ -10,6 +10,7 @@ import { isTargetLocation } from "../../../src/backup/location.ts";
 import { BucketStorage } from "../../../src/backup/s3/bucket-storage.ts";
 import { BackupTarget, folderStorage, TargetError } from "../../../src/backup/target.ts";
 import { KnownFiles } from "../../../src/backup/writing/known-files.ts";
+import * as drives from "../../../src/platform/drive-flush.ts";
 import * as owners from "../../../src/platform/file-owner.ts";
 
 const file = (kind, from, to, timeMs = 1000, owner = undefined) => ({
@@ -178,4 +179,14 @@ test("s3:// names a bucket only at the start", async () => {
   expect(["s3://b", "xs3://b", "s3:///b"].filter(isTargetLocation)).toEqual(["s3://b"]);
   using _list = spyOn(BucketStorage.prototype, "list").mockResolvedValue([full(2)]);
   expect(await new BackupTarget("s3://b").stores()).toHaveLength(1);
+});
+
+test("where fsync does not flush the drive, a write includes that flush", async () => {
+  const folder = mkdtempSync(join(tmpdir(), "target-"));
+  using _ = { [Symbol.dispose]: () => rmSync(folder, { recursive: true }) };
+  const results = [null, new Error("EIO")];
+  using flush = spyOn(drives, "systemDriveFlush");
+  flush.start = (_, onDone) => onDone(results.shift());
+  await folderStorage(folder).write("f", []);
+  await expect(folderStorage(folder).write("f", [])).rejects.toThrow("EIO");
 });

@@ -94,7 +94,7 @@ test("bad options and an aborted signal create nothing", async () => {
   await expect(open({ data, signal: AbortSignal.abort() })).rejects.toMatchObject({
     name: "AbortError",
   });
-  expect([await acceptCopiedData({ data }), existsSync(data)]).toEqual([false, false]);
+  expect(existsSync(data)).toBe(false);
 });
 
 test("a single node grows by `join`, and hands over its leadership when it is disposed of", async () => {

@@ -292,7 +292,14 @@ test("the peers give the id of the cluster, and any remote address limits the da
 });
 
 test("the thread gets absolute paths, and only values that can be copied", async () => {
-  const options = { data: "d", secretFile: "k", id: () => 1, join: ["a", () => 1], shared: true };
+  const options = {
+    data: "d",
+    secretFile: "k",
+    id: () => 1,
+    join: ["a", () => 1],
+    backup: "b",
+    backupKeepMs: 1000,
+  };
   const [data, secretFile] = ["d", "k"].map((name) => join(process.cwd(), name));
   expect(toSettings(options, "open")).toEqual({ data, secretFile, id: null, join: ["a", null] });
   await expect(Promise.try(toSettings, {}, "open")).rejects.toMatchObject({ applied: "no" });
