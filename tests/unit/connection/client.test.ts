@@ -151,6 +151,7 @@ test("the socket of a client can reach all of its nodes", () => {
       .host;
   expect(boundTo("127.0.0.1", "127.0.0.2")).toBe("127.0.0.1");
   expect(boundTo("127.0.0.1", "10.0.0.1")).toBe("0.0.0.0");
+  expect(boundTo("localhost", "10.0.0.1")).toBe("0.0.0.0");
   expect(boundTo("::1")).toBe("::1");
   expect(boundTo("::1", "127.0.0.1")).toBe("::");
   expect(boundTo("fd00::1")).toBe("::");

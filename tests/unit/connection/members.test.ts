@@ -51,8 +51,9 @@ describe("the members", () => {
     const responses = [1, 2, 3].map(() => Promise.withResolvers());
     const nodes = [0, 1, 2].map((port) => node(port + 1, port, "silent"));
     const client = clientOf(nodes, (port) => responses[port].promise);
-    const refreshed = new Members(client).refresh();
+    const members = new Members(client);
     expect(client.asked).toHaveLength(3);
+    const refreshed = members.refresh();
     responses[0].resolve({ kind: "rejected" });
     await new Promise(setImmediate);
     expect(Bun.peek.status(refreshed)).toBe("pending");

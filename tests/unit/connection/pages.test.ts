@@ -3,13 +3,14 @@ import { describe, expect, test } from "bun:test";
 import { readPrincipals, readUsers } from "../../../src/connection/named-keys.ts";
 import {
   countAtOnce,
+  countPages,
   putKeepingLease,
   readPagesInOrder,
 } from "../../../src/connection/older-levels.ts";
 import { deleteInParts, readHistory } from "../../../src/connection/pages.ts";
 import { readPrefixSizes } from "../../../src/connection/prefix-sizes.ts";
 import { PreviousValues } from "../../../src/connection/previous-values.ts";
-import { listAllKeys } from "../../../src/store/operations/command.ts";
+import { listAllKeys, storeLimits } from "../../../src/store/operations/command.ts";
 import { itemBytes } from "../../../src/store/operations/limits.ts";
 import { prefixInterval } from "../../../src/store/operations/rights.ts";
 
@@ -218,4 +219,42 @@ test("principals and users are read page by page", async () => {
   await expect(readUsers(async () => ({ kind: "absent" }))).rejects.toThrow(
     "the answer belongs to the operation",
   );
+});
+
+test.each([
+  [0.5, "c"],
+  [0.75, "b"],
+  [2, "b"],
+])("a part whose keys each have %p of the limit of bytes ends before %s", async (share, end) => {
+  const keys = [..."abcd"].map((letter) => letter.repeat(share * storeLimits.deletedKeyBytesMax));
+  let attempts = 0;
+  const remove = async ({ to }) => (attempts++ === 0 ? null : to[0]);
+  const parts = deleteInParts(
+    { remove, list: oldNode(keys).list },
+    { prefix: "", from: "", to: "" },
+  );
+  expect((await parts.next()).value).toBe(end);
+});
+
+test("a count goes on by a list, at the same revision, if it reaches an old node", async () => {
+  const { list, requests } = oldNode([..."abcde"], 2);
+  const count = async ({ after }) =>
+    after === "" ? { keys: 2, revision: 9, continueAfter: "b" } : tooOld();
+  expect(await countPages({ count, list }, listAllKeys, 0)).toEqual({ keys: 5, revision: 9 });
+  expect(requests).toMatchObject(["b", "d"].map((after) => ({ kind: "list", after, revision: 9 })));
+});
+
+test("nodes that can measure are asked for each page of sizes", async () => {
+  const requests = [];
+  const sizes = async (operation) => ({
+    items: [],
+    continueAfter: requests.push(operation) === 1 ? "a" : null,
+  });
+  await readPrefixSizes({ sizes }, { prefix: "", count: 1, readable: null });
+  await readPrefixSizes({ sizes }, { prefix: "\xfe", count: 1, readable: null });
+  expect(requests).toMatchObject([
+    { kind: "sizes", to: "", after: "" },
+    { after: "a" },
+    { to: "\xff" },
+  ]);
 });

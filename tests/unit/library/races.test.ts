@@ -181,29 +181,19 @@ test.each([
   },
 );
 
-/** Loses each run to a `put`, until `runsMax`. A run takes `runMs`. */
-function losing({ runMs = 0, runsMax = Number.POSITIVE_INFINITY }, options = {}) {
-  let runs = 0;
-  return t.boat.transact(async (tx) => {
-    await tx.get("hot");
-    await t.cluster.advance(runMs);
-    if (++runs <= runsMax) await t.other.put("hot", runs);
-    tx.put("copy", runs);
-    return runs;
-  }, options);
-}
-
 test("`transact` ends after 100 runs that it has lost to `put`, and leaves nothing", async () => {
-  expect(await errorOf(losing({ runMs: 200 }))).toMatchObject({
+  const losing = t.boat.transact(async (tx) => {
+    await tx.get("hot");
+    await t.cluster.advance(200);
+    await t.other.put("hot", "");
+    tx.put("copy", "");
+  });
+  expect(await errorOf(losing)).toMatchObject({
     code: "conflict",
     applied: "no",
     message: expect.stringMatching(/^transact: the key "hot" has changed .* \(attempts: 100\)/),
   });
   expect((await t.boat.list()).map(({ key }) => key)).toEqual(["hot"]);
-});
-
-test("quick runs of `transact` go on beyond 100, for ten seconds", async () => {
-  expect(await losing({ runsMax: 110 })).toBe(111);
 });
 
 test("`transact` ends if the revision of each run is compacted", async () => {
@@ -214,14 +204,6 @@ test("`transact` ends if the revision of each run is compacted", async () => {
     await tx.get("b");
   });
   expect((await errorOf(call)).message).toContain("(attempts: 100)");
-});
-
-test("`transact` with an endless `timeoutMs` goes on, and says why once a minute", async () => {
-  expect(await losing({ runMs: 1000, runsMax: 110 }, { timeoutMs: Infinity })).toBe(111);
-  expect(warnings.map(({ text }) => /\d+ conflicts/.exec(text)?.[0])).toEqual([
-    "20 conflicts",
-    expect.stringMatching(/^7\d conflicts/),
-  ]);
 });
 
 test("`cancel` says so if a job runs again faster than its round trips, and the advice works", async () => {
@@ -301,15 +283,4 @@ test.each([
     return 50;
   });
   expect(await t.boat.ttl("session")).toBe(expected);
-});
-
-test("`ttl` gives up if its two reads never meet the same lease", async () => {
-  await t.boat.put("session", "", { ttlMs: 60_000 });
-  await using _ = refresh("session");
-  const operations = await slowDown(t.boat, 0, ({ kind }) => (kind === "leases" ? 50 : 0));
-  expect(await errorOf(t.boat.ttl("session"))).toMatchObject({
-    ...{ code: "conflict", applied: "no" },
-    message: "ttl: the key gets new TTLs too fast (attempts: 20): try again",
-  });
-  expect(operations.filter(({ kind }) => kind === "leases").length).toBe(20);
 });

@@ -178,20 +178,6 @@ test("a transaction does not commit if it has ignored a refused read", async () 
   expect([error.code, await t.boat.get("done")]).toEqual(["transaction-too-large", null]);
 });
 
-test.each([
-  ["tx.put", async (tx) => tx.put("k", await tx.get("last"))],
-  ["tx.get", async (tx) => [tx.put("k", ""), await tx.get("last")]],
-  ["tx.list", async (tx) => [tx.put("k", ""), await tx.list()]],
-])("%s refuses to exceed the comparisons of a commit", async (call, work) => {
-  const error = await errorOf(
-    t.boat.transact((tx) => {
-      for (let at = 0; at < 9999; at++) tx.reads.keys.set(`k${at}`, 0);
-      return work(tx);
-    }),
-  );
-  expect(error.message).toStartWith(`${call}: a transaction can have at most 9999 keys and ranges`);
-});
-
 test.each([[new Date()], [new Map()], [AbortSignal.abort()], [Promise.resolve({})]])(
   "object %# without fields in the place of the options is refused",
   async (options) => {

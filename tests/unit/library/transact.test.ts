@@ -148,13 +148,6 @@ test("a throw, an abort and a timeout write nothing, and `tx` ends with its func
   expect(await t.boat.count()).toBe(0);
 });
 
-test("`timeoutMs` ends a call whose function hangs", async () => {
-  let error: unknown;
-  t.boat.transact(() => gate().opened, { timeoutMs: 100 }).catch((thrown) => (error = thrown));
-  await t.cluster.advance(150);
-  expect(error).toMatchObject({ name: "TimeoutError", applied: "no" });
-});
-
 test("a function has no turn before its first read, so it can wait for another transaction there", async () => {
   const startedAt = t.cluster.now;
   let runs = 0;

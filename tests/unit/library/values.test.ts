@@ -2,7 +2,13 @@
 import { expect, test } from "bun:test";
 import { Readable } from "node:stream";
 import { runInNewContext } from "node:vm";
-import { encodeValue, type Value } from "../../../src/library/entry.ts";
+import {
+  encodeKey,
+  encodeValue,
+  entryOf,
+  isLongerThan,
+  type Value,
+} from "../../../src/library/entry.ts";
 
 const stored = (value: unknown): string =>
   new TextDecoder().decode(encodeValue(value as Value, { call: "put", name: "value" }));
@@ -33,6 +39,9 @@ test.each<[string, unknown, string]>([
   ["a Map with toJSON", Object.assign(new Map(), { toJSON: () => [1] }), "[1]"],
   ["undefined fields", { a: undefined, b: [undefined] }, '{"b":[null]}'],
   ["an instance with fields", new Point(), '{"x":1}'],
+  ["an instance with a method pipe", Object.assign(new Point(), { pipe() {} }), '{"x":1}'],
+  ["an instance with a method on", Object.assign(new Point(), { on() {} }), '{"x":1}'],
+  ["a function with toJSON", Object.assign(() => 1, { toJSON: () => null }), "null"],
   ["boxed values", [Object(1), Object("a"), Object(true)], '[1,"a",true]'],
   ["one object twice", [shared, { shared }], '[{"a":1},{"shared":{"a":1}}]'],
   ["a nested Buffer", [Buffer.of(1)], '[{"type":"Buffer","data":[1]}]'],
@@ -53,6 +62,14 @@ const lossy: readonly (readonly [string, unknown])[] = [
   ["a Promise", Promise.resolve(1)],
   ["a Blob", new Blob(["x"])],
   ["an Error", Object.assign(new TypeError("x"), { code: 1 })],
+  ["a WeakSet", new WeakSet()],
+  ["a File", { [Symbol.toStringTag]: "File" }],
+  [
+    "a Promise",
+    Object.create(Object.create(Promise.prototype, { [Symbol.toStringTag]: { value: "Query" } })),
+  ],
+  ["an instance of Tagged", { [Symbol.toStringTag]: "Tagged" }],
+  ["an instance of Object", new (class {})()],
   ["a RegExp", /x/],
   ["a stream", new ReadableStream()],
   ["a stream", Readable.from([])],
@@ -67,17 +84,68 @@ const lossy: readonly (readonly [string, unknown])[] = [
   ["a function", () => 1],
 ];
 
+/** Each refusal ends with advice. */
+const refusal = (path: string, what: string) =>
+  new RegExp(
+    `^put: \`${path}\` is ${what}( without public fields)?, which JSON cannot represent: \\w+ `,
+  );
+
 test.each(lossy)("%s is refused, also inside a value, and the error says where", (what, value) => {
-  expect(() => stored(value)).toThrow(`put: \`value\` is ${what}`);
+  expect(() => stored(value)).toThrow(refusal("value", what));
   expect(() => stored({ a: { b: null }, list: [1, { "x y": value }] })).toThrow(
     `put: \`value.list[1]["x y"]\` is ${what}`,
   );
 });
 
 test("nested bytes, circles, failing getters and broken text are refused", () => {
-  expect(() => stored({ photo: Uint8Array.of(1) })).toThrow("`value.photo` is binary data");
-  expect(() => stored(circle)).toThrow("`value.next.back` is a circular reference");
+  expect(() => stored({ photo: Uint8Array.of(1) })).toThrow(
+    refusal("value.photo", "binary data .Uint8Array."),
+  );
+  for (const type of [ArrayBuffer, SharedArrayBuffer])
+    expect(() => stored({ photo: new type(1) })).toThrow(
+      refusal("value.photo", `an? ${type.name}`),
+    );
+  expect(() => stored(undefined)).toThrow(refusal("value", "undefined"));
+  expect(() => stored(circle)).toThrow(refusal("value.next.back", "a circular reference"));
   expect(() => stored(undefined)).toThrow(expect.objectContaining({ code: "value-not-json" }));
   expect(() => stored({ toJSON: () => expect.unreachable("no") })).toThrow("cannot be converted");
   expect(() => stored("😀".slice(1))).toThrow("lone surrogates");
+});
+
+test("a path has the syntax of JavaScript", () => {
+  const value = { deep: [[[[[]]]]], 12: { a1: { "1a": new Set() } } };
+  expect(() => stored(value)).toThrow('`value[12].a1["1a"]` is');
+  expect(() => stored([value.deep, new Set()])).toThrow("`value[1]` is");
+});
+
+test("the error of a conversion is the cause", () => {
+  const toJSON = () => JSON.parse("{");
+  expect(() => stored({ toJSON })).toThrow(
+    expect.objectContaining({
+      code: "value-not-json",
+      applied: "no",
+      cause: expect.any(SyntaxError),
+    }),
+  );
+});
+
+test("a value can have exactly the largest size", () => {
+  for (const value of ["a".repeat(1_572_864), new SharedArrayBuffer(1_572_864)])
+    expect(stored(value).length).toBe(1_572_864);
+});
+
+test("the length of a key is that of its UTF-8", () => {
+  expect(["abc", "€", "abcd", "€a", null].map((text) => isLongerThan(text, 3))).toEqual([
+    false,
+    false,
+    true,
+    true,
+    false,
+  ]);
+  for (const key of [1, "\ud800"])
+    expect(() => encodeKey(key)).toThrow("a key must be a string without lone surrogates");
+});
+
+test("JSON loses a byte order mark only at its start", () => {
+  expect(entryOf({ key: "k", value: Buffer.from('"\ufeff"') }).json()).toBe("\ufeff");
 });

@@ -38,3 +38,19 @@ test.each([
   ];
   expect(calls.map(([text]) => text)).toEqual([...burst.slice(0, count), "other", first, "later"]);
 });
+
+test("a browser gets warnings on its console", () => {
+  const { calls } = spyOn(console, "warn").mockImplementation(() => {}).mock;
+  const { process } = globalThis;
+  try {
+    globalThis.process = undefined;
+    warn("a", "first", "stack");
+    warn("a", "second");
+  } finally {
+    globalThis.process = process;
+  }
+  expect(calls).toEqual([
+    ["rusty-boat: first", "stack"],
+    ["rusty-boat: second", ""],
+  ]);
+});

@@ -2,6 +2,7 @@
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import type { Boat } from "../../../../src/index.ts";
 import { checkArgument, describeValue } from "../../../../src/library/arguments.ts";
+import { keyNameRule } from "../../../../src/protocol/named-keys.ts";
 import { type TestCluster, testCluster } from "../../../../src/testing.ts";
 import { errorOf, times } from "../recipe-support.ts";
 
@@ -34,6 +35,8 @@ const keyPlaces = {
   "put: `key`": (key) => boat.put(key, ""),
   "increment: `key`": (key) => boat.increment(key),
   "history: `key`": (key) => boat.history(key),
+  "readClock: `key`": (key) => boat.readClock(key),
+  "namespace: `prefix`": (prefix) => boat.namespace("n/").namespace(prefix),
   "ttl: `key`": (key) => boat.ttl(key),
   "txn: `if[0].key`": (key) => condition({ key, exists: true }),
   "txn: `do[0].put`": (put) => step({ put, value: "" }),
@@ -90,6 +93,7 @@ const valuePlaces = {
   "txn: `if[0].value`": (value) => condition({ key: "k", value }),
   "txn: `do[0].value`": (value) => step({ put: "k", value }),
   "txn: `do[1].value`": (value) => boat.txn({ do: [{ get: "k" }, { ...schedule, value }] }),
+  "elect: `candidate`": (value) => boat.elect("e", value),
   "tx.put: `value`": (value) => inTx((tx) => tx.put("k", value)),
 };
 
@@ -116,6 +120,9 @@ const uint48 = count("from 1 to 281474976710655");
 
 test.each([
   ["get: `at`", (at) => boat.get("k", { at }), revision],
+  ["compact: `revision`", (at) => boat.compact(at), revision],
+  ["semaphore: `limit`", (limit) => boat.semaphore("s", limit), [...count(), "invalid-limit"]],
+  ["health: `check`", (check) => boat.health({ check }), ['"ready" or "alive", not -1']],
   ["count: `at`", (at) => boat.count({}, { at }), revision],
   ["leader: `at`", (at) => boat.leader("e", { at }), revision],
   ["put: `ifRevision`", (ifRevision) => boat.put("k", "", { ifRevision }), revision],
@@ -270,6 +277,39 @@ test.each(
       () => boat.childKey({ read: "", ttlMs: 1000 }),
       "not-permitted",
     ],
+    ["lease: `ttlMs` must be given", () => boat.lease({}), "ttl-out-of-range"],
+    ["lock: `name` is empty", () => boat.namespace("n/").lock(""), "name-empty"],
+    ["lock: `work` must be one function", () => boat.lock("l", put, put)],
+    ["lock: `work` must be a function, and `options` one object", () => boat.lock("l", {}, {})],
+    [
+      "lock: `work` must be a function, not the promise that it returns",
+      () => boat.lock("l", Promise.resolve()),
+    ],
+    ["elect: `candidate` must be a string", () => boat.elect("e", put)],
+    ["transact: `work` must be a function", () => boat.transact()],
+    [
+      "delete: `key` must be at least 1 byte long",
+      () => boat.delete("", { ifRevision: 1 }),
+      "key-empty",
+    ],
+    [
+      "namespace: `prefix` must be at most 1572864 bytes long",
+      () => boat.namespace("n").namespace("n".repeat(1_572_864)),
+      "key-too-long",
+    ],
+    ...["lock", "leader", "observe", "rateLimit"].map((call) => [
+      `${call}: \`name\` must be a string without lone surrogates`,
+      () => boat.namespace("n/")[call](5),
+    ]),
+    ...["elect", "leader", "observe"].map((call) => [
+      `${call}: \`name\` is longer than 1572845 bytes`,
+      () => boat[call]("n".repeat(1_572_846)),
+      "key-too-long",
+    ]),
+    ...["createKey", "revokeKey"].map((call) => [
+      `${call}: \`name\` must be a name, not 5: ${keyNameRule}`,
+      () => boat[call](5),
+    ]),
     ["a rule", () => checkArgument(false, "a rule")],
   ].map(([message, call, code]) => ({ message, call, code })),
 )("$message", ({ message, call, code }) => expectError(call, message, code));

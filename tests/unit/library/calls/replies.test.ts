@@ -144,3 +144,124 @@ test("a count of 0 is a condition like any other", async () => {
     { kind: "number", field: "count", relation: "=", operand: 0 },
   ]);
 });
+
+test.each([
+  ["put update delete cas get history incr admit", { key: "k" }, { key: "n/k" }],
+  ["delete-range", { prefix: "", from: "a", to: "b" }, { prefix: "n/", from: "n/a", to: "n/b" }],
+  [
+    "list count sizes",
+    { prefix: "", from: "", to: "", after: "" },
+    { prefix: "n/", from: "n/\0", to: "", after: "" },
+  ],
+  [
+    "list count sizes",
+    { prefix: "p", from: "", to: "", after: "p1" },
+    { prefix: "n/p", from: "", to: "", after: "n/p1" },
+  ],
+  [
+    "access access-read noop compact jump abort keep-history identity time restore-begin restore-end",
+    {},
+    {},
+  ],
+  [
+    "lease-grant lease-revoke lease-keep-alive leases-keep-alive lease-keys leases",
+    { after: 1 },
+    { after: 1 },
+  ],
+])("a namespace sends %s with %j as %j", async (kinds, fields, expected) => {
+  for (const kind of kinds.split(" ")) {
+    const calls = answering(listed([{ key: "n/a" }], "n/a"));
+    const { reply } = await requestsBelow(calls, "n/").read({ kind, ...fields });
+    expect([calls.sent, reply]).toEqual([[{ kind, ...expected }], listed([{ key: "a" }], "a")]);
+  }
+});
+
+describe("the TTL of a key", () => {
+  const leased = (lease, key = "k") => listed([{ key, lease }]);
+  const leases = (lease, deadline = 170) => ({
+    kind: "leases-listed",
+    now: 100,
+    items: [{ lease, deadline }],
+  });
+
+  test.each([
+    [null, [leased(0, "k2")], []],
+    [Infinity, [leased(0)], []],
+    [0, [leased(5), leases(5, 99)], [1]],
+    [70, [leased(5), leases(6), leased(7), leases(7)], [1, 1000]],
+    [null, [leased(5), leases(6), listed([]), leases(7)], [1, 1000]],
+  ])("is %p (%#)", async (ms, replies, limits) => {
+    const calls = answering(...replies);
+    expect(await reads.remainingTtl(calls, "k", {})).toBe(ms);
+    expect(calls.sent.filter(({ kind }) => kind === "leases")).toMatchObject(
+      limits.map((limit) => ({ after: 4, limit })),
+    );
+  });
+
+  test("is an error after 20 attempts", async () => {
+    const calls = answering(
+      ...Array(21)
+        .fill([leased(5), leases(6)])
+        .flat(),
+    );
+    const { message } = await errorOf(reads.remainingTtl(calls, "k", {}));
+    expect([message, calls.sent.length]).toEqual([
+      "ttl: the key gets new TTLs too fast (attempts: 20): try again",
+      40,
+    ]);
+  });
+});
+
+test("a version has an author and times only if the store knows them", async () => {
+  const items = [
+    { revision: 2, value: null, author: "app", changedAt: 5 },
+    { key: "k", revision: 1, value: new Uint8Array() },
+  ];
+  const [deleted, put] = await reads.history(answering({ kind: "history", items }), "k", {});
+  expect([{ ...deleted }, deleted.changedAt]).toEqual([
+    { type: "delete", key: "k", revision: 2, author: "app" },
+    5,
+  ]);
+  expect(["type", "author", "changedAt", "expiresAt"].filter((name) => name in put)).toEqual([
+    "type",
+  ]);
+});
+
+test("the results of timed steps have only the fields of their replies", async () => {
+  const [taken, admitted] = [{ nextMs: 5 }, { remaining: 0, retryAfterMs: 5 }];
+  const replies = [
+    { kind: "scheduled", items: [], ...taken },
+    { kind: "admitted", ...admitted },
+    { kind: "scheduled", items: [{ key: "s/1", value: null }] },
+  ];
+  const calls = answering({ kind: "transacted", branch: "then", replies });
+  const steps = [
+    { take: "s/", into: "t/", clock: "c" },
+    { admit: "k", limit: 1, windowMs: 100 },
+    { schedule: "s/", value: "v", clock: "c", runAt: 2e12 },
+  ];
+  const { results } = await transact(calls, { do: steps }, {});
+  expect(results.pop().entries[0].text()).toBe("v");
+  expect(results).toStrictEqual([
+    { entries: [], ...taken },
+    { allowed: false, ...admitted },
+  ]);
+  expect(calls.sent[0].success.map(({ time }) => time)).toEqual([undefined, undefined, "real"]);
+});
+
+test("a transaction counts its conditions apart from its steps, and is validated before it is sent", async () => {
+  const send = (conditions, steps) =>
+    errorOf(
+      transact(
+        answering(compacted),
+        {
+          if: Array(conditions).fill({ key: "k", exists: false }),
+          do: Array(steps).fill({ get: "k" }),
+        },
+        {},
+      ),
+    );
+  expect((await send(1, 10_000)).code).toBe(compacted.kind);
+  // A negation counts twice.
+  expect((await send(5000, 0)).code).toBe("transaction-too-large");
+});

@@ -1,5 +1,5 @@
 /** Watches, observers and mirrors on scripted streams: each way in which a stream ends or is silent. */
-import { expect, test } from "bun:test";
+import { expect, mock, test } from "bun:test";
 import { queuePrefix, waiterKey } from "../../../../src/client/locks/lock-queue.ts";
 import { BoatError, TimeoutError } from "../../../../src/index.ts";
 import { leader, observe } from "../../../../src/library/election.ts";
@@ -7,9 +7,8 @@ import { Mirror } from "../../../../src/library/recipes/mirror.ts";
 import { endError, Watches } from "../../../../src/library/watch.ts";
 import { watcherLimits } from "../../../../src/store/operations/watch-messages.ts";
 import { errorOf, gate } from "../recipe-support.ts";
+import { bytes, failure, listenerCount } from "./support.ts";
 
-const bytes = (text: string) => new TextEncoder().encode(text);
-const failure = (code: string) => new BoatError(code, { code, applied: "no" });
 const whole = ({ message, code, applied }) => [message, code, applied];
 const settled = () => new Promise((resolve) => setImmediate(resolve));
 
@@ -278,4 +277,101 @@ test("a closed mirror applies no change that was on its way", async () => {
   });
   await ended.opened;
   expect([mirror.size, mirror.revision]).toEqual([1, 1]);
+});
+
+test("watches that begin together share a read, for which writes wait", async () => {
+  const { calls, seen } = scripted([], [led("a", 1), { kind: "revision-unavailable" }]);
+  calls.holdWritesUntil = mock();
+  const watches = new Watches(calls);
+  await Promise.all([watches.watch({}, "").ready, watches.watch({}, "").ready]);
+  expect(seen.watches).toMatchObject([{ from: 10 }, { from: 10 }]);
+  const refused = watches.watch({}, "");
+  expect([refused.connected, (await errorOf(refused.ready)).code]).toEqual([
+    false,
+    "revision-unavailable",
+  ]);
+  expect(calls.holdWritesUntil).toHaveBeenCalledTimes(2);
+});
+
+test("a watch has one reader, who gets copies, and nothing after an abort", async () => {
+  const events = [5, 6, 7]
+    .flatMap((revision) => put(revision).events)
+    .map((event) => ({ ...event, created: 5 }));
+  const abort = new AbortController();
+  const watch = scripted([{ kind: "events", events }]).watch({
+    signal: abort.signal,
+    previous: true,
+  });
+  const batches = watch.batches();
+  await batches.next();
+  const [change] = (await batches.next()).value.changes;
+  for (const entry of [change, change.previous]) entry.bytes.fill(0);
+  expect(events.map(({ value }) => value)).toEqual(Array(3).fill(bytes("v")));
+  expect((await errorOf(watch.next())).message).toBe(
+    "watch: one watch can be read by one loop only",
+  );
+  abort.abort();
+  expect([
+    await Array.fromAsync(batches),
+    await Array.fromAsync(watch.batches()),
+    listenerCount(abort.signal),
+  ]).toEqual([[], [], 0]);
+});
+
+test("a watch opens its stream at its first use, unless it ends during its start", async () => {
+  const { calls, seen, watch } = scripted([]);
+  const [used, ended] = [watch(), watch()];
+  expect([used.connected, ended.connected]).toEqual([false, false]);
+  await ended.return();
+  calls.read = () => gate().opened;
+  const starting = watch({ after: undefined });
+  expect(await Promise.all([starting.next(), starting.return()])).toMatchObject([
+    { done: true },
+    { done: true },
+  ]);
+  expect(seen.watches).toHaveLength(1);
+});
+
+test("the namespace counts for the length of a watched key, and is no key itself", async () => {
+  const watches = new Watches(scripted([put(5)]).calls);
+  expect(await Array.fromAsync(watches.watch({ after: 4 }, "k"))).toEqual([]);
+  expect((await errorOf(() => watches.watch({ key: "k" }, "n".repeat(1_572_864)))).code).toBe(
+    "key-too-long",
+  );
+});
+
+test("loops end with the error of a failed node, and leave no listener", async () => {
+  const { calls, watch } = scripted([put(5)], [led("a", 1)]);
+  const closing = new AbortController();
+  const error = failure("node-failed");
+  Object.assign(calls, {
+    closed: closing.signal,
+    throwIfFailed: () => closing.signal.throwIfAborted(),
+  });
+  const [stopped, running] = [watch(), observe(calls, "e", {})];
+  await Promise.all([stopped.next(), running.next()]);
+  closing.abort(error);
+  expect((await stopped.return()).done).toBe(true);
+  for (const loop of [running, observe(calls, "e", {}), watch()])
+    expect(await errorOf(loop.next())).toBe(error);
+  expect(listenerCount(closing.signal)).toBe(0);
+});
+
+test("a mirror sorts by bytes, and checks the arguments of its methods", async () => {
+  const { host } = mirrorHost([{ pb: "", "p😀": "", "p\uffff": "", pa: "" }]);
+  const mirror = await Mirror.open(host, { prefix: "p" });
+  expect(mirror.list().map(({ key }) => key)).toEqual(["pa", "pb", "p\uffff", "p😀"]);
+  for (const key of [1, "ap"])
+    expect(() => mirror.get(key)).toThrow('mirror.get: `key` must begin with the prefix "p"');
+  expect(() => mirror.onChange()).toThrow("onChange: `listener` must be a function");
+  await mirror[Symbol.asyncDispose]();
+  expect([mirror.isCurrent, listenerCount(host.closed)]).toEqual([false, 0]);
+});
+
+test("a mirror that cannot open leaves no listener", async () => {
+  const { host } = mirrorHost([failure("denied")]);
+  expect([(await errorOf(Mirror.open(host, {}))).code, listenerCount(host.closed)]).toEqual([
+    "denied",
+    0,
+  ]);
 });

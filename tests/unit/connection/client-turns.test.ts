@@ -1,0 +1,185 @@
+/** When a client gives its core a turn, and what it passes between the core and the socket. Both are played. */
+import { afterEach, expect, mock, test } from "bun:test";
+import { seededRandom } from "../../../src/base/random.ts";
+import * as cores from "../../../src/client/client-core.ts";
+import { Client } from "../../../src/connection/client.ts";
+import * as sockets from "../../../src/platform/secure-socket.ts";
+import { restoreStubs, stub } from "../../harness/stubs.ts";
+import { address, ManualClock } from "../library/calls/support.ts";
+
+afterEach(restoreStubs);
+
+const mocks = (names: string) => Object.fromEntries(names.split(" ").map((name) => [name, mock()]));
+
+async function open(target = {}) {
+  const clock = Object.assign(new ManualClock(), mocks("beforeInput"));
+  const [early, late, updated] = [[], [], []];
+  let handle = 0;
+  const watch = { next: 1, ended: null };
+  const core = {
+    ...mocks("tick receive onOtherSecret onChannelLost onConnectionRefused timeOutAll"),
+    stalls: mocks("onTurn expectTurnAt"),
+    watches: {
+      ...mocks("remove askForProgress drainEvents"),
+      add: () => watch,
+      drainUpdated: () => updated.splice(0),
+      subscriptionCount: 0,
+    },
+    submit: () => ++handle,
+    submitToNode: () => ++handle,
+    drainCompleted: () => early.splice(0),
+    drainDatagrams: () => ({ datagrams: "lone", wakeAt: 1050 }),
+    drainOutput: () => ({ datagrams: "turn", completed: late.splice(0), wakeAt: Infinity }),
+  };
+  const socket = mocks("send close probePort streamTo");
+  const create = stub(cores, "ClientCore", () => core);
+  const openSocket = stub(sockets, "openSecureSocket", async () => socket);
+  const client = await Client.open({
+    nodes: [{ address: address(1) }],
+    machine: { clock, random: () => seededRandom(1) },
+    ...target,
+  });
+  const sent = () => socket.send.mock.calls.flat();
+  return {
+    client,
+    clock,
+    core,
+    socket,
+    sent,
+    early,
+    late,
+    watch,
+    updated,
+    options: create.mock.lastCall[0],
+    events: openSocket.mock.lastCall[2],
+  };
+}
+
+const done = (handle) => ({ handle, result: { kind: "committed" } });
+
+test.each([
+  ["onDatagram", ["d"], "receive", [["d", 1000]], [0]],
+  ["onChannelLost", ["a"], "onChannelLost", [["a"]], [0]],
+  ["onConnectionRefused", ["a"], "onConnectionRefused", [["a", 1000]], [0]],
+  ["onConnectionRefused", [], "onConnectionRefused", [[null, 1000]], [0]],
+  ["onDropped", ["wrong-key", "a"], "onOtherSecret", [["a"]], []],
+  ["onDropped", ["no-named-keys", "a"], "onOtherSecret", [["a", true]], []],
+  ["onDropped", ["replayed", "a"], "onOtherSecret", [], []],
+])("%s of the socket with %j calls %s with %j", async (event, given, method, calls, delays) => {
+  const { events, core, clock } = await open();
+  events[event](...given);
+  expect([core[method].mock.calls, clock.delays]).toEqual([calls, delays]);
+});
+
+test("the core can probe ports, open streams and resolve the configured names", async () => {
+  const { options, socket } = await open({ namedNodes: [address(2)] });
+  options.probePort("a");
+  options.streamTo("b", 1);
+  expect([socket.probePort.mock.calls, socket.streamTo.mock.calls]).toEqual([[["a"]], [["b", 1]]]);
+  expect(options.namedNodes).toEqual({
+    addresses: [address(2)],
+    resolveHost: expect.any(Function),
+  });
+  expect((await open()).options).not.toHaveProperty("namedNodes");
+});
+
+test.each([
+  ["nothing", () => {}, ["lone"], [50]],
+  ["its result", ({ core }) => Object.assign(core, { hasResults: true }), ["lone"], [0]],
+  ["a second request", ({ client }) => client.submit({}), [], [0]],
+  ["the close", ({ client }) => client.close(), [], []],
+])("a lone request is followed by %s", async (_, follow, datagrams, delays) => {
+  const played = await open();
+  const { client, clock, core, sent } = played;
+  client.submit({});
+  follow(played);
+  clock.beforeInput.mock.lastCall[0]();
+  expect([sent(), clock.delays]).toEqual([datagrams, delays]);
+  if (datagrams.length === 0) return;
+  expect(
+    [core.tick, core.stalls.onTurn, core.stalls.expectTurnAt].map(({ mock }) => mock.calls.flat()),
+  ).toEqual([[1000], [1000], [1000, 1050]]);
+});
+
+test.each([
+  [1, []],
+  [2, [0]],
+])("after %d results, the next request sets the timers %j", async (count, delays) => {
+  const { client, clock, early } = await open();
+  for (let handle = 1; handle <= count; handle++) {
+    void client.submitToNode({});
+    early.push(done(handle));
+  }
+  expect(client.hasPendingRequests).toBe(false);
+  await clock.advance();
+  client.timeOutAll();
+  client.submit({});
+  expect([clock.delays, client.hasPendingRequests]).toEqual([delays, true]);
+  client.close();
+  expect(client.hasPendingRequests).toBe(false);
+});
+
+test.each([
+  ["early", []],
+  ["late", [0]],
+])("a request after a result that is %s in the turn sets the timers %j", async (when, delays) => {
+  const { client, clock, core, ...results } = await open();
+  client.submit({}, () => client.submit({}));
+  results[when].push(done(1));
+  client.timeOutAll();
+  expect([clock.delays, clock.beforeInput.mock.calls.length]).toEqual([delays, 1]);
+  expect(core.stalls.expectTurnAt.mock.calls.flat()).toEqual([1000, 1000, Infinity]);
+  expect(core.stalls.onTurn.mock.calls).toEqual([[1000]]);
+});
+
+test("each use of a watch is followed by a turn", async () => {
+  const { client, clock, core, watch } = await open();
+  const stream = client.watch({});
+  watch.next = 2;
+  for (const use of [
+    () => {},
+    () => stream.next(70),
+    () => client.askForProgress(),
+    () => stream.close(),
+  ]) {
+    use();
+    expect(clock.delays).toEqual([0]);
+    await clock.advance();
+  }
+  client.askForProgress();
+  expect([core.watches.askForProgress.mock.calls, core.watches.remove.mock.calls]).toEqual([
+    [[watch, 1000]],
+    [[watch]],
+  ]);
+});
+
+test("a turn delivers the updates of watches before it sends, and those that arise then", async () => {
+  const { client, socket, watch, updated, sent } = await open();
+  const sendsBefore = [];
+  client.watch({}).onUpdate = () => sendsBefore.push(sent().length);
+  updated.push(watch, "closed watch");
+  socket.send.mockImplementation(() => updated.push(watch));
+  client.timeOutAll();
+  expect(sendsBefore).toEqual([0, 1]);
+});
+
+test("the close cancels the subscriptions once, and ends earlier and later watches", async () => {
+  const { client, clock, core, socket, sent } = await open();
+  const stream = client.watch({});
+  core.watches.subscriptionCount = 1;
+  client.close();
+  client.close();
+  for (const one of [stream, client.watch({})])
+    expect(await one.next(70)).toEqual({ kind: "closed" });
+  await clock.advance();
+  expect([sent(), socket.close.mock.calls, core.tick.mock.calls]).toEqual([["turn"], [[]], []]);
+});
+
+test("a listener hears once of another store, unless it was removed", async () => {
+  const { client, core } = await open();
+  const heard = [];
+  client.onStoreReplaced(() => heard.push(client.store));
+  client.onStoreReplaced(() => heard.push("removed"))();
+  for (core.store of [{ isReplaced: true }, { id: 2 }, { id: 2 }]) client.timeOutAll();
+  expect(heard).toEqual([{ id: 2 }]);
+});

@@ -1,0 +1,154 @@
+/** Which nodes an observer asks, and what it reports of each. A status is an object here, and not text. */
+import { afterEach, expect, test } from "bun:test";
+import * as statuses from "../../../src/client/status/node-status.ts";
+import { ClusterObserver } from "../../../src/connection/cluster-observer.ts";
+import * as search from "../../../src/connection/cluster-search.ts";
+import { NodeClient } from "../../../src/connection/node-client.ts";
+import { restoreStubs, stub } from "../../harness/stubs.ts";
+import { address } from "../library/calls/support.ts";
+
+afterEach(restoreStubs);
+
+const node = (id, port = id) => ({ id, address: address(port) });
+const running = (id, fields = {}) => ({
+  status: { id, role: "follower", term: 1, leader: null, addresses: [], ...fields },
+});
+const format = (messages) =>
+  messages.map(({ node, address, error }) => `${node}@${address.split(":")[1]} ${error ?? "ok"}`);
+
+/** `ports`: what answers at each port. The other ports refuse. */
+function observing(ports, nodes, options = {}) {
+  const seen = { asked: [], closed: [] };
+  stub(statuses, "parseNodeStatus", (status) => status);
+  const open = stub(NodeClient, "open", async ({ port }) =>
+    ports[port] === null
+      ? null
+      : {
+          reachability: { kind: "refused" },
+          ...ports[port],
+          close: () => seen.closed.push(port),
+          async ask(query, timeoutMs) {
+            seen.asked.push({ port, timeoutMs, ...query });
+            if (ports[port]?.status === undefined) return null;
+            return {
+              kind: "activity",
+              activity: { startedAt: 0, now: 0, next: 4, events: [], entries: [], ...ports[port] },
+            };
+          },
+        },
+  );
+  const observer = new ClusterObserver({
+    nodes,
+    clusterId: 7,
+    keys: "keys",
+    timeoutMs: 70,
+    ...options,
+  });
+  return {
+    observer,
+    open,
+    ...seen,
+    observe: async (learned?) => format(await observer.observe(learned)),
+  };
+}
+
+test("each node has a status or a reason, in the order of the ids", async () => {
+  const reachability = { kind: "other-secret" };
+  const ports = {
+    1: running(1),
+    3: null,
+    4: { reachability },
+    5: { reachability, refusal: "revoked" },
+    6: { status: null },
+  };
+  const { observer, observe, closed } = observing(ports, [
+    node(null, 6),
+    node(5),
+    node(2),
+    node(null, 1),
+    node(4),
+    node(3),
+  ]);
+  expect(observer.messages).toEqual([]);
+  expect(await observe()).toEqual([
+    "1@1 ok",
+    "2@2 stopped",
+    "3@3 the host name has no address",
+    "4@4 has another secret",
+    "5@5 revoked",
+    "null@6 ok",
+  ]);
+  delete ports[1];
+  expect((await observe())[0]).toBe("1@1 stopped");
+  observer.close();
+  expect(closed.sort()).toEqual([1, 2, 4, 5, 6]);
+});
+
+test("members are asked once, at a second address only if the first is silent", async () => {
+  const addresses = [node(1, 11), node(2, 12), node(3), node(4)];
+  const ports = { 1: running(1, { addresses }), 12: running(2), 4: running(4) };
+  const { observe, asked } = observing(ports, [node(null, 1), node(2), node(null, 3)]);
+  await observe([node(5)]);
+  expect(asked.map(({ port }) => port)).toEqual([1, 2, 3, 12, 4, 5]);
+  expect(await observe()).toEqual(["1@1 ok", "2@12 ok", "3@3 stopped", "4@4 ok", "5@5 stopped"]);
+  expect(await observing(ports, [node(1)], { followsMembers: false }).observe()).toEqual([
+    "1@1 ok",
+  ]);
+});
+
+test("at most 64 nodes are observed", async () => {
+  expect(
+    await observing(
+      {},
+      Array.from({ length: 65 }, (_, at) => node(at + 1)),
+    ).observe(),
+  ).toHaveLength(64);
+});
+
+test("a stopped node is forgotten if the leader does not name it as a member", async () => {
+  const members = { voters: [2, 3], outgoing: [4], learners: [5] };
+  const ports = { 1: running(1), 2: running(2, { role: "leader", members }) };
+  const { observer, closed } = observing(
+    ports,
+    [1, 2, 3, 4, 5, 6, null].map((id) => node(id, id ?? 7)),
+  );
+  expect((await observer.observe()).map(({ node }) => node)).toEqual([1, 2, 3, 4, 5, null]);
+  expect(closed).toEqual([6]);
+});
+
+test("gateways are asked only while no node is known", async () => {
+  const ask = stub(search, "askGateways", async () => ({ nodes: [node(1)] }));
+  expect(await observing({}, []).observe()).toEqual([]);
+  const { observe } = observing({}, [], { gateways: ["g"] });
+  expect([await observe(), await observe()]).toEqual([["1@1 stopped"], ["1@1 stopped"]]);
+  expect(ask.mock.calls).toEqual([[["g"]]]);
+});
+
+const last = 2 ** 48 - 1;
+
+test("observations at the same time share a request, and a closed observer calls no listener", async () => {
+  stub(performance, "now", () => 5);
+  const messages = [];
+  const { observer, observe, asked, open } = observing({ 1: running(1) }, [node(1)], {
+    onMessage: (one) => messages.push(one),
+  });
+  await Promise.all([observe(), observe()]);
+  expect(asked).toEqual([
+    { port: 1, timeoutMs: 70, kind: "activity", after: last, entriesAfter: last },
+  ]);
+  const late = observe();
+  observer.close();
+  await late;
+  const at = performance.timeOrigin + 5;
+  expect(messages).toMatchObject([{ at, error: null, activity: { now: at } }]);
+  expect(open.mock.calls).toEqual([[address(1), { cluster: 7, keys: "keys" }]]);
+});
+
+test("events are requested after eight clock probes, and from the start after a restart", async () => {
+  const ports = { 1: running(1) };
+  const { observe, asked } = observing(ports, [node(1)], { wantsEvents: true });
+  await observe();
+  ports[1].startedAt = 9;
+  expect(await observe()).toEqual(["1@1 ok"]);
+  expect(asked.map(({ after }) => after)).toEqual([...Array(8).fill(last), 0, 4, 0]);
+});

@@ -1,0 +1,161 @@
+/** Where a client looks for its cluster, and what it says if it finds none. Nothing is sent. */
+import { afterEach, expect, onTestFinished, test } from "bun:test";
+import { exitCodes } from "../../../src/base/error.ts";
+import {
+  askGateways,
+  findCluster,
+  readVariable,
+  resolveCluster,
+} from "../../../src/connection/cluster-search.ts";
+import * as localHosts from "../../../src/platform/local-hosts.ts";
+import * as hosts from "../../../src/platform/resolve-host.ts";
+import * as sockets from "../../../src/platform/websocket-network.ts";
+import { restoreStubs, stub } from "../../harness/stubs.ts";
+import { address } from "../library/calls/support.ts";
+
+afterEach(restoreStubs);
+
+const node = (id, port) => ({ id, address: address(port), pid: null });
+const file = { nodes: [node(1, 1)], clusterId: 3, secretFile: "saved" };
+const find = (fields) =>
+  findCluster({
+    lists: [],
+    dataFolder: "d",
+    dataSource: null,
+    readClusterFile: () => file,
+    readJournalCluster: () => 4,
+    findSecretFile: (folder) => `${folder}/secret`,
+    invalidAddress: (text, source) => new Error(`${source}: <${text}>`),
+    ...fields,
+  });
+const parse = (list) => find({ lists: [{ source: "unset" }, { source: "flag", list }] });
+
+async function expectFailure(call, details) {
+  const error = await Promise.try(call).catch((error) => error);
+  expect(error.details).toEqual({
+    exitCode: exitCodes.unreachable,
+    effect: "nothing was sent",
+    ...details,
+  });
+  return error;
+}
+
+test("named nodes come before cluster.json, and that before the default address", () => {
+  stub(localHosts, "loopbackHost", () => "127.0.0.1");
+  const found = {
+    gateways: [],
+    clusterId: 0,
+    secretFile: "d/secret",
+    isLocalCluster: false,
+    isDefaultAddress: false,
+  };
+  expect(parse("127.0.0.1:2")).toEqual({ ...found, source: "flag", nodes: [node(null, 2)] });
+  expect(find({})).toEqual({ ...found, ...file, source: "d/cluster.json", isLocalCluster: true });
+  const noFile = { readClusterFile: () => null };
+  expect(find(noFile)).toEqual({
+    ...found,
+    nodes: [node(null, 7101)],
+    isDefaultAddress: true,
+    source: "the default 127.0.0.1:7101, because d has no cluster.json",
+  });
+  expect(find({ ...noFile, dataSource: "--data" }).clusterId).toBe(4);
+  const given = { clusterId: 9, secretFile: "given" };
+  expect([find(given), find({ ...noFile, ...given })]).toMatchObject([given, given]);
+});
+
+test("a list has addresses or URLs", () => {
+  expect(parse(["node12  =  udp://127.0.0.1:1/ ,", "3=127.0.0.1:2", "127.0.0.1:3"]).nodes).toEqual([
+    node(12, 1),
+    node(3, 2),
+    node(null, 3),
+  ]);
+  expect(parse("ws://a WSS://b")).toMatchObject({ nodes: [], gateways: ["ws://a", "WSS://b"] });
+  for (const text of [" , ", "0=a:1", "x=a:1", "a:1/b", "a:b", "news://a", "ws://["])
+    expect(() => parse(text)).toThrow(`flag: <${text}>`);
+  expect(() => parse("a:1,ws://b")).toThrow("<ws://b>");
+});
+
+test("a blank variable is not set", () => {
+  expect(["a", "b", "c"].map((name) => readVariable({ a: "x", b: " " }, name))).toEqual([
+    "x",
+    undefined,
+    undefined,
+  ]);
+});
+
+test("a named folder must have a cluster", () =>
+  expectFailure(
+    () =>
+      find({ dataSource: "--data", readClusterFile: () => null, readJournalCluster: () => null }),
+    {
+      code: "no-cluster",
+      message: "there is no cluster in d",
+      reason: expect.stringMatching(/^--data names this folder.*RUSTY_BOAT_URL$/),
+      suggestions: [
+        "correct the path in --data",
+        { purpose: "to start a new cluster there", command: "cluster up" },
+      ],
+    },
+  ));
+
+test("one host name must have an address", async () => {
+  stub(hosts, "resolveAddress", async ({ port }) => (port === 3 ? address(13) : null));
+  const resolve = (...ids) =>
+    resolveCluster({ nodes: ids.map((id) => node(id, id)), gateways: [], clusterId: 7 });
+  expect(await resolve(1, 3)).toMatchObject({
+    nodes: [{ id: 3, address: address(13) }],
+    namedNodes: [address(1), address(3)],
+    cluster: 7,
+  });
+  await expectFailure(() => resolve(1, 2), {
+    code: "unknown-host",
+    message: "cannot connect to the cluster",
+    reason: "cannot resolve the host names 127.0.0.1:1, 127.0.0.1:2",
+    suggestions: ["check the host names in --nodes", expect.stringContaining("use IP addresses")],
+  });
+});
+
+test("the gateway that answers names the nodes, and is used first", async () => {
+  stub(sockets, "readGreeting", async () => ({
+    gateway: "b",
+    greeting: { nodes: ["127.0.0.1:1"], datagramBytesMax: 900 },
+  }));
+  const network = stub(sockets, "WebSocketNetwork", () => ({}));
+  const { machine, ...target } = await resolveCluster({
+    nodes: [],
+    gateways: ["a", "b"],
+    clusterId: 7,
+    keys: "keys",
+  });
+  expect(target).toEqual({
+    nodes: [node(null, 1)],
+    datagramBytesMax: 900,
+    cluster: 7,
+    keys: "keys",
+  });
+  await machine.openSocket(null, "events");
+  expect(network.mock.calls).toEqual([[["b", "a"], "events"]]);
+});
+
+test("if no gateway can be reached, the error has each reason once", async () => {
+  const cause = new AggregateError(["x", "y", "x"].map((text) => new Error(text)));
+  stub(sockets, "readGreeting", () => Promise.reject(cause));
+  const ask = () => askGateways(["a", "b"]);
+  const message = "cannot connect to a, b";
+  const error = await expectFailure(ask, {
+    code: "no-cluster",
+    message,
+    reason: "x; y",
+    suggestions: [expect.stringContaining("node --http")],
+  });
+  expect(error.cause).toBe(cause);
+  const { WebSocket } = globalThis;
+  onTestFinished(() => void Object.assign(globalThis, { WebSocket }));
+  globalThis.WebSocket = undefined;
+  await expectFailure(ask, {
+    code: "no-websocket",
+    message,
+    reason: expect.stringContaining("use Node.js 22"),
+    suggestions: ["pass the addresses of the nodes"],
+  });
+});

@@ -1,0 +1,28 @@
+/** Which files of a data folder tell its cluster. */
+import { expect, spyOn, test } from "bun:test";
+import * as fs from "node:fs";
+import { readJournalCluster } from "../../../src/connection/journal-cluster.ts";
+import { Folder } from "../cli/inspect-support.ts";
+
+const fixture = `${import.meta.dir}/../../fixtures/format-2-log`;
+const cluster = Number.parseInt((await Bun.file(`${fixture}/cluster.json`).json()).cluster, 16);
+
+test.each([
+  ["node12.log", true],
+  ["node1.000000000000002.log", true],
+  ["node1.2.log", false],
+  ["old-node1.log", false],
+  ["node1.log.old", false],
+])("%s is a journal: %p", (name, isJournal) => {
+  using folder = new Folder();
+  fs.copyFileSync(`${fixture}/node1.log`, folder.file(name));
+  using close = spyOn(fs, "closeSync");
+  expect(readJournalCluster(folder.path)).toBe(isJournal ? cluster : null);
+  expect(close).toHaveBeenCalledTimes(Number(isJournal));
+});
+
+test("an empty journal and a missing folder have no cluster", () => {
+  using folder = new Folder();
+  fs.writeFileSync(folder.file("node1.log"), "");
+  expect([folder.path, folder.file("missing")].map(readJournalCluster)).toEqual([null, null]);
+});

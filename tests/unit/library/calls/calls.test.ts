@@ -1,0 +1,319 @@
+/** What all calls have in common, on a client whose results the test gives. */
+import { afterEach, expect, mock, test } from "bun:test";
+import { Client } from "../../../../src/connection/client.ts";
+import * as observers from "../../../../src/connection/cluster-observer.ts";
+import * as nodeClients from "../../../../src/connection/node-client.ts";
+import { Boat } from "../../../../src/library/boat.ts";
+import { Calls } from "../../../../src/library/calls.ts";
+import { keyCallsOf } from "../../../../src/library/key-calls.ts";
+import { Monitor } from "../../../../src/library/monitoring/monitor.ts";
+import { committed, rejected, unknown } from "../../../harness/played-cluster.ts";
+import { restoreStubs, settle, stub } from "../../../harness/stubs.ts";
+import { errorOf, gate } from "../recipe-support.ts";
+import { address, failure, formatError, ManualClock, refusalOf } from "./support.ts";
+
+afterEach(restoreStubs);
+
+const nodes = [1, 2].map((id) => ({ id, address: address(id) }));
+const [write, read] = [
+  { kind: "delete", key: "k" },
+  { kind: "get", key: "k" },
+];
+const closedText = "BoatError closed no: the client is closed";
+const abortedText = "AbortError aborted no: the call was aborted";
+
+/** `embedded`: fields of an embedded node. */
+function play(embedded?) {
+  const clock = new ManualClock();
+  const requests = [];
+  const client = {
+    clock,
+    now: 1000,
+    levelMax: 4,
+    report: () => nodes,
+    timeOutAll: mock(),
+    close: mock(),
+    submitToNode: mock(),
+    onStoreReplaced() {},
+    submit: (request, respond) => requests.push({ ...request, respond }),
+  };
+  const target = {
+    nodes,
+    cluster: 7,
+    keys: { of: () => [] },
+    machine: { clock, wait: (promise) => promise, random: () => ({ below: () => 0 }) },
+  };
+  const calls = new Calls(client, target, 70, " (hint)");
+  const failed = Promise.withResolvers();
+  if (embedded)
+    calls.adopt({
+      nodes: [nodes[1]],
+      folder: "folder",
+      failed: failed.promise,
+      stop: () => "stopped",
+      ...embedded,
+    });
+  function answer(call, result) {
+    requests.at(-1).respond(result);
+    return call;
+  }
+  function open() {
+    stub(Client, "open", async () => client);
+    return Boat.open(target);
+  }
+  return { calls, client, clock, requests, answer, open, target, fail: failed.resolve };
+}
+
+const rate = { limit: 1, windowMs: 1000 };
+const readArguments = { get: ["k"], list: [{}], count: [{}], history: ["k"], leader: ["e"] };
+const argumentsByCall = {
+  ...readArguments,
+  put: ["k", ""],
+  delete: ["k"],
+  ttl: ["k"],
+  increment: ["k", 1],
+  txn: [{ do: [] }],
+  now: [],
+  readClock: ["k"],
+  transact: [(tx) => tx.get("k")],
+  mirror: [],
+  queues: [],
+  rateLimit: ["r"],
+  refundRateLimit: ["r"],
+  resetRateLimit: ["r"],
+  lease: [],
+  compact: [1],
+  createKey: ["a"],
+  revokeKey: ["a"],
+  namedKeys: [],
+  identity: [],
+};
+const requiredOptions = {
+  rateLimit: rate,
+  refundRateLimit: rate,
+  lease: { ttlMs: 1000 },
+  createKey: { read: "" },
+};
+
+test.each(Object.entries(argumentsByCall))(
+  "%s obeys its timeout and its signal, and refuses other options",
+  async (name, given) => {
+    const { open, requests } = play();
+    const boat = (await open()).namespace("n/");
+    const call = (options) =>
+      refusalOf(boat[name](...given, { ...requiredOptions[name], ...options }));
+    const aborting = new AbortController();
+    const result = call({ timeoutMs: 30, signal: aborting.signal });
+    await settle();
+    void call(name in readArguments ? { linearizable: false } : {});
+    await settle();
+    expect(requests).toMatchObject([
+      { deadline: 1030, consistency: "linearizable" },
+      { deadline: 6000, consistency: name in readArguments ? "stale" : "linearizable" },
+    ]);
+    aborting.abort();
+    expect(await result).toStartWith("AbortError aborted");
+    expect(await call({ x: 1 })).toContain(`: ${name}: \`x\` is unknown`);
+  },
+);
+
+test("the key calls of the command line need no options", () => {
+  const { calls, requests } = play();
+  for (const [name, call] of Object.entries(keyCallsOf(calls)))
+    void call(...(argumentsByCall[name] ?? []));
+  expect(requests.map(({ operation }) => operation.kind)).toEqual([
+    "get",
+    "list",
+    "count",
+    "txn",
+    "get",
+    "time",
+  ]);
+});
+
+test("a new client asks each node for the members", async () => {
+  const { open, client, target } = play();
+  await open();
+  expect(client.submitToNode.mock.calls.flat()).toEqual(
+    nodes.map(({ address }) => ({ address, deadline: 6000, query: { kind: "status" } })),
+  );
+  expect(await refusalOf(Boat.open(target, Number.NaN))).toEndWith(
+    "connect: `timeoutMs` must be a number",
+  );
+});
+
+test("`compact` throws a refusal, and `dispose` has a result only with options", async () => {
+  const { open, answer, client } = play();
+  const boat = await open();
+  expect(
+    await refusalOf(answer(boat.compact(9), committed({ kind: "revision-unavailable" }))),
+  ).toContain("revision-unavailable");
+  expect([await boat.namespace("n").dispose({}), client.close.mock.calls]).toEqual([
+    { cutJobs: [] },
+    [],
+  ]);
+  expect([await boat.dispose({}), await boat.dispose(), client.close.mock.calls]).toEqual([
+    { cutJobs: [] },
+    undefined,
+    [[]],
+  ]);
+});
+
+test("writes wait for the last watch that starts, and reads do not", async () => {
+  const { calls, clock, requests } = play();
+  const [first, second] = [gate(), gate()];
+  calls.holdWritesUntil(first.opened);
+  calls.holdWritesUntil(second.opened);
+  await settle(first.open());
+  for (const operation of [write, read]) void calls.send(operation, {});
+  await settle();
+  expect([requests.length, clock.delays]).toEqual([1, [70]]);
+  await settle(second.open());
+  void calls.send(write, {});
+  expect([requests.length, clock.delays]).toEqual([3, []]);
+});
+
+test.each([abortedText, closedText])(
+  "a write that waits for a watch is not sent after %s",
+  async (text) => {
+    const { calls, clock, requests } = play();
+    const aborting = new AbortController();
+    calls.holdWritesUntil(gate().opened);
+    const result = refusalOf(calls.send(write, { signal: aborting.signal }));
+    if (text === closedText) calls.close();
+    else aborting.abort();
+    await clock.advance(70);
+    expect([await result, requests]).toEqual([text, []]);
+    expect(await refusalOf(() => calls.checkCall({ signal: aborting.signal }))).toBe(text);
+  },
+);
+
+test("an aborted write is settled by its result", async () => {
+  const { calls, answer } = play();
+  const aborting = new AbortController();
+  const results = [read, write].map((operation) =>
+    errorOf(calls.send(operation, { signal: aborting.signal })),
+  );
+  aborting.abort("why");
+  const errors = await Promise.all(results);
+  expect(errors).toMatchObject([{ applied: "no", cause: "why" }, { applied: "unknown" }]);
+  expect(await answer(errors[1].settle(), rejected)).toEqual({ applied: false });
+});
+
+test("an outcome stays unknown until a no-op with the same id has a reply", async () => {
+  const { calls, answer, requests } = play();
+  let error = await errorOf(answer(calls.send(write, {}), unknown));
+  error = await errorOf(answer(error.settle(), unknown));
+  expect(formatError(error)).toStartWith(
+    "TimeoutError outcome-unknown unknown: no response; the request may have been applied: ",
+  );
+  error = await errorOf(answer(error.settle(), rejected));
+  expect(formatError(error)).toStartWith("BoatError no-leader unknown: too few nodes answered: ");
+  const { applied, succeeded } = await answer(error.settle(), committed({ kind: "deleted" }));
+  expect([applied, succeeded, requests[3].retryOf]).toEqual([true, undefined, unknown.requestId]);
+  error = await errorOf(answer(calls.send(write, {}), { ...unknown, requestId: null }));
+  expect(await refusalOf(error.settle())).toContain("cannot-settle");
+});
+
+test.each([
+  ["no", rejected],
+  ["unknown", unknown],
+])("a failed node gives its error to a call with `applied` %p", async (applied, result) => {
+  const { calls, answer, fail } = play({});
+  const call = calls.send(write, {});
+  calls.throwIfFailed();
+  await settle(fail(failure("disk-full")));
+  expect(await refusalOf(answer(call, result))).toBe(`BoatError disk-full ${applied}: disk-full`);
+  expect(() => calls.throwIfFailed()).toThrow("disk-full");
+  expect(calls.nodeStopped).toBe("stopped");
+});
+
+test.each([[undefined], [{}], [{ hasPeers: true }]])(
+  "the advice fits the embedded node %j",
+  async (node) => {
+    const { calls, answer, requests } = play(node);
+    const send = (result) => answer(calls.send(write, {}), result);
+    const textOf = (kind) => refusalOf(send({ ...rejected, reason: { kind } }));
+    const isStarting = node?.hasPeers === true;
+    expect((await send(committed({ kind: "store-full" }))).reply).toEqual({
+      kind: "store-full",
+      folder: node && "folder",
+    });
+    expect((await send(committed({ kind: "absent" }))).reply).toEqual({ kind: "absent" });
+    expect(/--data.*folder/.test(await textOf("level-too-low"))).toBe(node !== undefined);
+    expect(await textOf("unreachable")).toEndWith("may be running) (hint)");
+    expect(await textOf("no-leader")).toEndWith(
+      isStarting ? "pass a longer `timeoutMs` to this call or to `open`" : "()",
+    );
+    expect(calls.startTimeoutMs()).toBe(isStarting ? Infinity : 70);
+    requests[0].respond(committed({}));
+    expect(calls.startTimeoutMs()).toBe(70);
+  },
+);
+
+test("the status has each node, with null for what a silent one does not tell", async () => {
+  const cluster = { leader: 1, term: 2, quorum: "yes" };
+  const status = { role: "leader", applied: 5 };
+  const query = stub(nodeClients, "queryCluster", async () => ({
+    ...cluster,
+    nodes: [
+      { ...nodes[0], status, error: null },
+      { ...nodes[1], status: null, error: "silent" },
+    ],
+  }));
+  expect(await (await play().open()).status({ timeoutMs: 30 })).toStrictEqual({
+    ...cluster,
+    nodes: [
+      { id: 1, address: "127.0.0.1:1", ...status, error: null },
+      { id: 2, address: "127.0.0.1:2", role: null, applied: null, error: "silent" },
+    ],
+  });
+  expect(query.mock.calls).toMatchObject([[{ nodes, clusterId: 7 }, 30]]);
+});
+
+test.each(["status", "metrics", "health"])(
+  "%s ends by its signal, and refuses other options",
+  async (name) => {
+    stub(nodeClients, "queryCluster", () => gate().opened);
+    stub(observers, "ClusterObserver", () => ({ observe: () => gate().opened }));
+    const boat = (await play().open()).namespace("n/");
+    const aborting = new AbortController();
+    const call = () => refusalOf(boat[name]({ signal: aborting.signal }));
+    const running = call();
+    aborting.abort();
+    expect([await running, await call()]).toEqual([abortedText, abortedText]);
+    expect(await refusalOf(boat[name]({ x: 1 }))).toContain(`: ${name}: \`x\` is unknown`);
+  },
+);
+
+test.each([[undefined], [{}]])(
+  "the monitor observes only the embedded node, if there is one: %j",
+  async (node) => {
+    const close = mock();
+    const create = stub(observers, "ClusterObserver", () => ({ observe: async () => [], close }));
+    const {
+      calls,
+      target: { keys, machine },
+    } = play(node);
+    const monitor = new Monitor(calls, { list: async () => [] });
+    expect(await monitor.health({})).toEqual({ isOk: true, text: "readyz check passed\n" });
+    expect(create.mock.calls).toEqual([
+      [
+        {
+          nodes: node ? [nodes[1]] : nodes,
+          followsMembers: !node,
+          clusterId: 7,
+          keys,
+          machine,
+          timeoutMs: 70,
+        },
+      ],
+    ]);
+    expect(close).toHaveBeenCalledTimes(1);
+    expect(await monitor.metrics({})).toEndWith("rusty_boat_queue_metrics_complete 1\n");
+    calls.close();
+    expect((await monitor.health({ check: "alive" })).text).toEndWith(
+      "the client is closed\nlivez check failed\n",
+    );
+  },
+);

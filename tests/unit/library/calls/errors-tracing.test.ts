@@ -1,0 +1,107 @@
+/** The fields and the texts of errors, and how calls appear on the tracing channels. */
+import { expect, mock, test } from "bun:test";
+import {
+  AddManyError,
+  BoatError,
+  conditionFailedError,
+  invalidOperationError,
+  notJsonError,
+  rejectionError,
+  shorten,
+  TimeoutError,
+} from "../../../../src/library/errors.ts";
+import { Channel, describeOperation, within } from "../../../../src/library/tracing.ts";
+import { failure, formatError } from "./support.ts";
+
+const rejection = (kind) => rejectionError({ reason: { kind }, nodes: [] });
+
+test.each([
+  [
+    'ConditionFailedError condition-failed no: "k" does not exist',
+    () => conditionFailedError("k", 0),
+  ],
+  [
+    'ConditionFailedError condition-failed no: "k" has revision 3',
+    () => conditionFailedError("k", 3),
+  ],
+  ["SyntaxError invalid-value no: why", () => notJsonError("why")],
+  ["BoatError key-empty no: .+", () => invalidOperationError("key-empty")],
+  [
+    "TimeoutError refused no: a node rejected .*: compare .* on the nodes",
+    () => rejection("refused"),
+  ],
+  ["TimeoutError unreachable no: no node answered: .* running.", () => rejection("unreachable")],
+])("an error without an effect or a cause: %s", async (pattern, create) => {
+  const error = create();
+  expect(formatError(error)).toMatch(new RegExp(`^${pattern}$`));
+  expect([error instanceof BoatError, "cause" in error, await error.settle()]).toEqual([
+    true,
+    false,
+    { applied: false },
+  ]);
+});
+
+test.each([
+  [0, "no", false, "no", 0],
+  [2, "no", false, "unknown", 2],
+  [0, "unknown", false, "unknown", 0],
+  [2, "unknown", true, "unknown", 4],
+])(
+  "`addMany` counts %d jobs and a commit with `applied` %p that settles as %p",
+  async (doneCount, applied, settled, overall, finalCount) => {
+    const settle = mock(async () => ({ applied: settled }));
+    const error = new AddManyError(new TimeoutError("late", { code: "busy", applied, settle }), {
+      ids: [..."abcde"],
+      doneCount,
+      sentCount: 2,
+    });
+    const isUnknown = applied === "unknown";
+    expect(formatError(error)).toBe(
+      `AddManyError busy ${overall}: addMany: the first ${doneCount} of 5 jobs are added${isUnknown ? ", and perhaps the next 2" : ""}: late`,
+    );
+    expect([error instanceof TimeoutError, error.unknownCount]).toEqual([true, isUnknown ? 2 : 0]);
+    await error.settle();
+    expect([await error.settle(), error.doneCount, error.unknownCount]).toEqual([
+      { applied: finalCount > 0 },
+      finalCount,
+      0,
+    ]);
+    expect(settle).toHaveBeenCalledTimes(Number(isUnknown));
+  },
+);
+
+test("a message repeats 200 characters", () => {
+  const text = "x".repeat(200);
+  expect([text, `${text}x`].map(shorten)).toEqual([text, `${text}…`]);
+});
+
+test("a subclass of the application has only its own instances", () => {
+  class Own extends BoatError {}
+  expect([new Own("", {}) instanceof Own, failure("busy") instanceof Own]).toEqual([true, false]);
+  expect([null, "text"].some((value) => value instanceof BoatError)).toBe(false);
+});
+
+test.each([
+  ["busy", failure("busy")],
+  ["RangeError", new RangeError()],
+  ["_OTHER", "text"],
+])("a trace has the error type %s", async (type, error) => {
+  const [channel, message] = [new Channel("unused"), { attributes: {} }];
+  await expect(channel.publish(message, () => Promise.reject(error))).rejects.toBe(error);
+  expect([message.attributes, channel.hasSubscribers]).toEqual([{ "error.type": type }, false]);
+});
+
+test("a trace names the key or the prefix, and a subscriber can wrap the call", () => {
+  expect(
+    [{ kind: "delete-range", prefix: "p" }, { kind: "get", key: "k" }, { kind: "txn" }].map(
+      describeOperation,
+    ),
+  ).toEqual([
+    { name: "delete", subject: "p" },
+    { name: "get", subject: "k" },
+    { name: "txn", subject: "" },
+  ]);
+  expect(
+    [null, {}, { within: (work) => [work()] }].map((message) => within(message, () => 1)),
+  ).toEqual([1, 1, [1]]);
+});

@@ -1,0 +1,83 @@
+/** Named keys, with played answers: mistakes in prefixes, refusals, and the rights that a client remembers. */
+import { afterEach, expect, mock, test } from "bun:test";
+import { findPrefixMistake } from "../../../../src/connection/named-keys.ts";
+import {
+  childKey,
+  createKey,
+  namedKeys,
+  writablePrefixes,
+} from "../../../../src/library/named-keys.ts";
+import * as warnings from "../../../../src/library/recipes/warnings.ts";
+import { accessLimits } from "../../../../src/store/operations/access-commands.ts";
+import { prefixGrants } from "../../../../src/store/operations/rights.ts";
+import { restoreStubs, stub } from "../../../harness/stubs.ts";
+import { times } from "../recipe-support.ts";
+import { failure, refusalOf } from "./support.ts";
+
+afterEach(restoreStubs);
+
+const answering = (...answers) => ({
+  machine: { random: () => ({ below: () => 7 }) },
+  currentTarget: () => ({
+    keys: { of: (role) => (role === "named" ? [{ keyInfo: { child: null } }] : []) },
+  }),
+  send: mock(async () => ({ reply: { kind: "access", answer: answers.shift() } })),
+});
+const self = { kind: "self", name: "app", grants: prefixGrants({ read: ["r/"], write: ["w/"] }) };
+
+test.each([
+  ["a prefix is no pattern", ["a*", "a?", "{a}", "[a]", "^a", "a%"]],
+  ["it is not a list", ["a,b", "a;b", "a|b", "a b"]],
+  ["the quotes are part of it", ['"a"', "'a'"]],
+  [null, ["", "a/", "a^", "%a", "a's"]],
+])("the mistake %p is found in %j", (mistake, prefixes) => {
+  for (const prefix of prefixes)
+    expect(findPrefixMistake(prefix)).toBe(
+      mistake &&
+        `the prefix ${JSON.stringify(prefix)} covers only keys that begin with exactly these characters: ${mistake}`,
+    );
+});
+
+test("the longest lists and long prefixes are sent, with a warning for each mistake", async () => {
+  const warn = stub(warnings, "warnOnce", () => {});
+  for (const options of [
+    { read: times(64, (at) => `${at}/`) },
+    { write: "w".repeat(65) },
+    { read: "r*", write: ["w*"] },
+  ]) {
+    const calls = answering({ kind: "issued" }, { kind: "full" });
+    expect(await refusalOf(createKey({ calls, prefix: "" }, "a", options))).toBe(
+      `BoatError too-many-named-keys no: createKey: the cluster has the maximum of ${accessLimits.principalsMax} named keys`,
+    );
+    expect(new Set(calls.send.mock.calls[0][0].query.seed)).toEqual(new Set([7]));
+  }
+  expect(warn.mock.calls).toEqual(
+    times(2, () => [
+      "literal-prefix",
+      expect.stringMatching(/^createKey: the prefix .*; pass "billing\/"/),
+    ]),
+  );
+});
+
+test("a child with too many rights is refused in the name of its parent", async () => {
+  expect(
+    await refusalOf(childKey({ calls: answering(self), prefix: "" }, { write: "r/", ttlMs: 1000 })),
+  ).toMatch(/not-permitted no: childKey: .*"app"/);
+});
+
+test("the list has no roles of etcd, and is requested again without quotas from old nodes", async () => {
+  const calls = answering({ kind: "principals", items: [{ name: "role", key: null }] });
+  calls.send.mockRejectedValueOnce(failure("level-too-low"));
+  expect(await namedKeys(calls, {})).toEqual([]);
+  expect(calls.send.mock.lastCall).toStrictEqual([
+    { kind: "access-read", query: { kind: "principals", after: "" } },
+    {},
+  ]);
+});
+
+test("a client asks for its writable prefixes until it has one answer", async () => {
+  const calls = answering(self);
+  calls.send.mockRejectedValueOnce(failure("busy"));
+  const ask = writablePrefixes(calls);
+  expect([await ask(), await ask(), await ask()]).toEqual([[], ["w/"], ["w/"]]);
+});

@@ -1,0 +1,75 @@
+/** The requests with which `txn` and `rateLimit` fall back on a cluster of a lower feature level. */
+import { afterEach, expect, mock, test } from "bun:test";
+import { sendAtBestLevel, sendTraced } from "../../../../src/library/older-levels.ts";
+import { countAtAnyLevel } from "../../../../src/library/recipes/older-levels.ts";
+import { restoreStubs, stub } from "../../../harness/stubs.ts";
+import { failure } from "./support.ts";
+
+afterEach(restoreStubs);
+
+const lacking = (feature) => (asked) => asked !== feature;
+
+test("traces are dropped after a refusal that they can have caused", async () => {
+  const send = (result, supports?) =>
+    sendTraced(
+      { supports, send: async () => ("code" in result ? Promise.reject(result) : result) },
+      () => {},
+      {},
+    );
+  const committed = { reply: { kind: "transacted" } };
+  expect([await send(committed), await send(committed, lacking("job-traces"))]).toEqual([
+    committed,
+    null,
+  ]);
+  for (const refusal of [
+    { reply: { kind: "store-full" } },
+    ...["level-too-low", "transaction-too-large", "not-permitted"].map(failure),
+  ])
+    expect(await send(refusal)).toBeNull();
+  for (const error of [failure("busy"), { code: "level-too-low" }])
+    await expect(send(error)).rejects.toBe(error);
+});
+
+test("only a delay with a clock key falls back to cluster time", async () => {
+  const delay = { kind: "schedule", time: "real", clock: "c" };
+  const fallback = { ...delay, time: undefined };
+  const others = [
+    { ...delay, kind: "take" },
+    { ...delay, clock: "" },
+    { ...delay, runAt: 1 },
+    fallback,
+  ];
+  async function attempts(success, supports?) {
+    const send = mock(() => Promise.reject(failure("level-too-low")));
+    await expect(sendAtBestLevel({ send, supports }, { success }, {})).rejects.toThrow(
+      "level-too-low",
+    );
+    return send.mock.calls.map(([operation]) => operation.success);
+  }
+  expect(await attempts(others)).toEqual([others]);
+  expect(await attempts([delay, ...others])).toEqual([
+    [delay, ...others],
+    [fallback, ...others],
+  ]);
+  expect(await attempts([delay], lacking("time-of-day"))).toEqual([[fallback]]);
+});
+
+test("a client remembers the longest window of its last 10,000 rate limits", async () => {
+  const warnings = stub(process, "emitWarning", () => {});
+  const host = { closed: {}, supports: lacking("rate-windows") };
+  const keyOf = (key, windowMs) => countAtAnyLevel(host, { key, windowMs }, ({ admit }) => admit);
+  for (const key of "abca") await keyOf(key, 200);
+  for (let at = 0; at < 9998; at++) void keyOf(at, 200);
+  expect(await Promise.all([..."ccab"].map((key) => keyOf(key, 100)))).toEqual([
+    "c/:window/100",
+    "c/:window/100",
+    "a/:window/100",
+    "b",
+  ]);
+  expect(warnings.mock.calls).toMatchObject([
+    [
+      expect.stringMatching(/^"c" is used with windows of 200 and 100 ms.*upgrade all nodes$/),
+      { code: "rate-windows" },
+    ],
+  ]);
+});
