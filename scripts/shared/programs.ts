@@ -17,6 +17,15 @@ export function fail(reason: string | Error): never {
   process.exit(1);
 }
 
+/**
+ * The environment for a process of Bun that runs much code for a minute or less. There, the JIT
+ * compiler's top tier and its deep inlining take a third of the processor time, and gain little.
+ */
+export const shortRunEnvironment: Readonly<Record<string, string>> = {
+  BUN_JSC_useFTLJIT: "0",
+  BUN_JSC_maximumInliningDepth: "2",
+};
+
 export const start = (words: readonly string[]) =>
   Bun.spawn([...words], { stdin: "ignore", stdout: "pipe", stderr: "pipe" });
 

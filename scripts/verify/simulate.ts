@@ -19,6 +19,7 @@ import {
 import type { World } from "../../tests/simulator/world.ts";
 import { buildSimulatorPage, simulatorPage } from "../build/pages.ts";
 import { integer, parseCommandLine, text, toggle } from "../shared/command-line.ts";
+import { shortRunEnvironment } from "../shared/programs.ts";
 import { RaftRecorder } from "./spec/raft-recorder.ts";
 import { prepareTlc } from "./spec/tlc.ts";
 import { checkTraces } from "./spec/traces.ts";
@@ -217,12 +218,17 @@ function printCoverage(coverage: Coverage): void {
   }
 }
 
+/** A worker runs this many seeds in about a minute. */
+const shortRunSeedsMax = 100;
+
 async function runWorkers(options: Options, summary: Summary): Promise<void> {
   const workers = Math.min(options.workers, options.to - options.from + 1);
+  const isShort = options.to - options.from < workers * shortRunSeedsMax;
   const args = process.argv.slice(2);
   const running = Array.from({ length: workers }, async (_, workerIndex) => {
     const flags = ["--workers", String(workers), "--worker-index", String(workerIndex)];
     const child = Bun.spawn([process.execPath, import.meta.path, ...args, ...flags], {
+      env: { ...(isShort ? shortRunEnvironment : {}), ...process.env },
       stdout: "pipe",
       stderr: "inherit",
     });

@@ -5,7 +5,13 @@ import { availableParallelism } from "node:os";
 import { join } from "node:path";
 import { parseCommandLine, toggle } from "../shared/command-line.ts";
 import { killIfRunning, killLeftovers, temporaryFolder } from "../shared/leftovers.ts";
-import { buildExecutable, buildLibrary, root, stopAtExit } from "../shared/programs.ts";
+import {
+  buildExecutable,
+  buildLibrary,
+  root,
+  shortRunEnvironment,
+  stopAtExit,
+} from "../shared/programs.ts";
 import { buildRelease, hasRelease, releaseNames } from "../shared/releases.ts";
 
 /** Ends a test that hangs. No test depends on the speed of the machine. */
@@ -212,14 +218,16 @@ const { operands, flags } = parseCommandLine({
 processes for each processor. The last line is the total.`,
   operands: { placeholder: "[SUITE…]", choices: suites },
   flags: {
-    soak: toggle("the tests with real processes have their full size (docs/verification.md)"),
+    soak: toggle(
+      "the tests with real processes have their full size, and the JIT compiler all its tiers (docs/verification.md)",
+    ),
   },
 });
 const isWanted = (suite: (typeof suites)[number]): boolean =>
   operands.length === 0 || operands.includes(suite);
 const environment = {
   VERIFY_BASE_PORT: "29000",
-  ...(flags.soak ? { TEST_SOAK: "1" } : {}),
+  ...(flags.soak ? { TEST_SOAK: "1" } : shortRunEnvironment),
   ...process.env,
 };
 

@@ -62,7 +62,9 @@ const untilVoters = (voters: string) =>
       `--secret-file=${secretFile}`,
     ];
     const { exit, stdout } = await runExecutable(words);
-    return exit === 0 && stdout.includes(`"voters":[${voters}]`) ? voters : null;
+    if (exit !== 0 || !stdout.includes(`"voters":[${voters}]`)) return null;
+    // Two initial members can elect a leader while the third still waits for their confirmation.
+    return JSON.parse(stdout).nodes.every(({ applied }) => applied > 0) ? voters : null;
   });
 
 test("a pod that has lost its volume replaces its node with the documented entry", async () => {

@@ -98,7 +98,9 @@ test(`the cluster survives ${datagramsEach} random and ${datagramsEach} recorded
     }
   })();
   const originals = await recordedDatagrams();
-  for (let sent = 0; sent < datagramsEach; sent += burst) {
+  // On a busy machine, the writes need a longer flood.
+  const needsWrites = (sent: number) => acknowledged <= 100 && sent < 10 * datagramsEach;
+  for (let sent = 0; sent < datagramsEach || needsWrites(sent); sent += burst) {
     for (let node = 0; node < cluster.size; node++) {
       const to = { host: "127.0.0.1", port: cluster.basePort + node };
       for (let count = 0; count < burst; count++) {

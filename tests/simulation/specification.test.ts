@@ -5,7 +5,7 @@
 import { expect, test } from "bun:test";
 import { runOfModel, smallestModel } from "../../scripts/verify/spec/models.ts";
 import { RaftRecorder, type RaftTrace } from "../../scripts/verify/spec/raft-recorder.ts";
-import { prepareTlc, runTlc } from "../../scripts/verify/spec/tlc.ts";
+import { prepareTlc, runTlc, shortRunFlags } from "../../scripts/verify/spec/tlc.ts";
 import { checkTraces } from "../../scripts/verify/spec/traces.ts";
 import { must } from "../../src/base/assert.ts";
 import { logIndex, nodeId, term } from "../../src/base/ids.ts";
@@ -30,7 +30,7 @@ function recordRun(seed: number): RaftTrace {
 }
 
 specTest(`a small model violates no invariant${skipReason}`, async () => {
-  const { output } = await runTlc(runOfModel(smallestModel));
+  const { output } = await runTlc({ ...runOfModel(smallestModel), javaFlags: shortRunFlags });
   expect(output).toContain("No error has been found");
 });
 

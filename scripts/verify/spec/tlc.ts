@@ -104,3 +104,6 @@ export async function runTlc(run: TlcRun): Promise<TlcResult> {
     rmSync(folder, { recursive: true, force: true });
   }
 }
+
+/** In a short run, the optimizing compiler and a parallel collector cost more than they save. */
+export const shortRunFlags: readonly string[] = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"];

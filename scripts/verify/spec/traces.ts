@@ -1,6 +1,6 @@
 /** Decides with TLC whether recorded simulator runs are behaviours of the specification (docs/spec/trace.tla). */
 import { formatTrace, type RaftTrace } from "./raft-recorder.ts";
-import { runTlc } from "./tlc.ts";
+import { runTlc, shortRunFlags } from "./tlc.ts";
 
 const configuration = `SPECIFICATION TraceSpec
 CHECK_DEADLOCK FALSE
@@ -29,8 +29,7 @@ export async function checkTraces(
   const recorded = `---- MODULE recorded ----\nEXTENDS raft\nTraces == <<\n${texts}>>\n====\n`;
   const { output } = await runTlc({
     ...{ module: "trace", configuration, modules: { recorded } },
-    // These runs are short, so the optimizing compiler and a parallel collector would cost more than they save.
-    javaFlags: ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"],
+    javaFlags: shortRunFlags,
   });
   const flat = output.replaceAll(/\s+/g, " ");
   return traces.map(({ lines }, at) => {
