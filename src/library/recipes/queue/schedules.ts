@@ -408,13 +408,14 @@ async function warnOfPileUp(
   { name, previousId, now, periodMs }: AddedMoment,
 ): Promise<void> {
   const warned = warnedSchedules.get(keys) ?? new Set<string>();
+  warnedSchedules.set(keys, warned);
   if (warned.has(name)) return;
   const { job } = await findJob(root, keys, previousId, {});
   if (job?.place !== "queued" && job?.place !== "running") return;
   // After downtime, the job of a missed moment can be added just before the next moment.
   const ageMs = now - (job.record.addedAt ?? 0);
   if (ageMs < periodMs / 2 || warned.has(name)) return;
-  warnedSchedules.set(keys, warned.add(name));
+  warned.add(name);
   warn(
     "schedule-overlap",
     `the schedule ${JSON.stringify(name)} of the queue ${JSON.stringify(keys.name)} has added a job while its previous one ` +

@@ -1,0 +1,190 @@
+/** A `Host` without a cluster: the test sets its clock, answers its requests and feeds its watches. */
+import { beforeEach, expect } from "bun:test";
+import { BoatError } from "../../../../src/library/errors.ts";
+import { Latches } from "../../../../src/library/recipes/latches.ts";
+import { queueKeysOf } from "../../../../src/store/operations/queue-keys.ts";
+import { formatDue } from "../../../../src/store/operations/timed-command.ts";
+
+export const keys = queueKeysOf("q");
+export const job = { id: "a", failures: 0, expiries: 0, data: 1 };
+export const jobName = 'job "a" of the queue "q"';
+export const untilAnswered = { timeoutMs: Infinity };
+/** The time of day at which the clock of the host is 0. */
+export const epoch = Date.parse("2030-01-01T00:00Z");
+
+export const failure = (code: string, applied = "no") => new BoatError(code, { code, applied });
+export const whole = ({ message, code, applied }) => [message, code, applied];
+export const stamp = (time: number, arrival = 1) => `${formatDue(time)}-${formatDue(arrival)}-0000`;
+/** The key of a job that was due at `due`, and that the worker "w" has started at 36. */
+export const runningKey = (leaseEnd = 900, arrival = 1, due = 7) =>
+  `${keys.running}${stamp(leaseEnd, arrival)}~${formatDue(due)}~10~w`;
+export const page = (entries: object[] = [], hasMore = false) =>
+  Object.assign([...entries], { hasMore, revision: 9 });
+export const committed = (...results: unknown[]) => ({ succeeded: true, revision: 9, results });
+export const refused = (...results: unknown[]) => ({ succeeded: false, revision: 9, results });
+
+export function entry(key: string, value: unknown = job, revision = 5) {
+  const text = typeof value === "string" ? value : JSON.stringify(value);
+  return {
+    key,
+    revision,
+    bytes: Buffer.from(text),
+    text: () => text,
+    json: () => JSON.parse(text),
+  };
+}
+
+/** Resolves when all promises that can settle have. */
+export const settle = () => new Promise(setImmediate);
+
+/** Gets `value` or `error` when the promise settles. */
+export function observe(promise: Promise<unknown>) {
+  const outcome = {};
+  promise.then(
+    (value) => Object.assign(outcome, { value }),
+    (error) => Object.assign(outcome, { error }),
+  );
+  return outcome;
+}
+
+/** Drops symbols, and parses bytes as JSON. */
+export function readable(value) {
+  if (value instanceof Uint8Array) return JSON.parse(Buffer.from(value).toString());
+  if (Array.isArray(value)) return value.map(readable);
+  if (value?.constructor !== Object) return value;
+  return Object.fromEntries(Object.entries(value).map(([name, one]) => [name, readable(one)]));
+}
+
+function createWatch(options, open: Set<unknown>) {
+  let next = Promise.withResolvers();
+  const ready = Promise.withResolvers();
+  options.signal.addEventListener("abort", () => next.resolve(null));
+  async function* items() {
+    try {
+      while (!options.signal.aborted) {
+        const item = await next.promise;
+        next = Promise.withResolvers();
+        if (item instanceof Error) throw item;
+        if (item !== null) yield item;
+      }
+    } finally {
+      open.delete(watch);
+    }
+  }
+  const watch = {
+    options,
+    ready: ready.promise,
+    batches: items,
+    [Symbol.asyncIterator]: items,
+    start: () => ready.resolve() ?? settle(),
+    /** An error ends the watch. */
+    emit: (item) => next.resolve(item) ?? settle(),
+  };
+  open.add(watch);
+  return watch;
+}
+
+function createScript() {
+  const [timers, watches, replacedListeners, skipListeners] = [0, 1, 2, 3].map(() => new Set());
+  const [log, open, errors] = [[], [], []];
+  const [closing, stopping] = [new AbortController(), new AbortController()];
+  /** Functions by the name of a call. A request without a reply from them stays open for `answer`. */
+  const replies = {};
+  const root = { watch: (options) => createWatch(options, watches) };
+  for (const call of ["txn", "get", "list", "count", "readTime", "readClock"])
+    root[call] = async (...given) => {
+      log.push({ call, given });
+      let reply = replies[call]?.(...given);
+      if (reply === undefined)
+        reply = await new Promise((resolve) => open.push({ call, given, resolve }));
+      if (reply instanceof Error) throw reply;
+      return reply;
+    };
+  const addTo = (set) => (item) => set.add(item) && (() => set.delete(item));
+  let now = 0;
+  const host = {
+    root,
+    boat: root,
+    prefix: "",
+    holder: "w",
+    timeoutMs: 5000,
+    startTimeoutMs: () => 7000,
+    closed: closing.signal,
+    clock: { now: () => now, scheduleAt: (at, call) => addTo(timers)({ at, call }) },
+    unixMs: () => epoch + now,
+    random: { below: (bound: number) => bound / 2 },
+    wait: (promise) => promise,
+    inOneStore: () => host,
+    onStoreReplaced: addTo(replacedListeners),
+    onTimeSkipped: addTo(skipListeners),
+    supports: (feature) => ["time-of-day", "ranked-jobs", "queue-limits"].includes(feature),
+    writablePrefixes: async () => [],
+    latches: new Latches(),
+    workers: { running: new Set(), isDisposing: false },
+  };
+  const sortedTimers = () => [...timers].sort((a, b) => a.at - b.at);
+  return {
+    host,
+    root,
+    replies,
+    watches,
+    replacedListeners,
+    skipListeners,
+    errors,
+    signal: stopping.signal,
+    onError: (error: unknown) => void errors.push(error),
+    abort: () => stopping.abort() ?? settle(),
+    close: () => closing.abort() ?? settle(),
+    /** The time until each timer. */
+    timers: () => sortedTimers().map(({ at }) => at - now),
+    open: () => open.map(({ call }) => call),
+    watchOf: (key: string) =>
+      [...watches].find(({ options }) => (options.key ?? options.prefix) === key),
+    /** The arguments of all requests of this call. */
+    sent: (call: string) =>
+      log.filter((one) => one.call === call).map(({ given }) => readable(given)),
+    /** Answers the oldest open request, which must be of this call. Returns its arguments. */
+    async answer(call: string, reply: unknown) {
+      await settle();
+      const request = open.shift();
+      expect(request?.call).toBe(call);
+      request.resolve(reply);
+      await settle();
+      return readable(request.given);
+    },
+    /** Answers all reads from these entries. */
+    store(...entries: { key: string }[]) {
+      const within = ({ prefix = "", from = "", to = "\uffff" }) =>
+        entries
+          .filter(({ key }) => key.startsWith(prefix) && key >= from && key < to)
+          .sort((a, b) => (a.key < b.key ? -1 : 1));
+      replies.get = (name) => entries.find(({ key }) => key === name) ?? null;
+      replies.count = (range) => within(range).length;
+      replies.list = (range, { limit = Infinity, reverse = false } = {}) => {
+        const found = reverse ? within(range).reverse() : within(range);
+        return page(found.slice(0, limit), found.length > limit);
+      };
+    },
+    /** Time passes, and no timer runs. */
+    block(ms: number) {
+      now += ms;
+    },
+    async advance(ms: number) {
+      const end = now + ms;
+      for (await settle(); sortedTimers()[0]?.at <= end; await settle()) {
+        const [timer] = sortedTimers();
+        timers.delete(timer);
+        now = Math.max(now, timer.at);
+        timer.call();
+      }
+      now = end;
+    },
+  };
+}
+
+/** Each test gets a new host. */
+export function useScriptedHost(): ReturnType<typeof createScript> {
+  const script = createScript();
+  beforeEach(() => void Object.assign(script, createScript()));
+  return script;
+}
