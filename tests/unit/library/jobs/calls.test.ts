@@ -353,32 +353,6 @@ test("`result` ends when a worker of an earlier release completes the job", asyn
   });
 });
 
-test("arguments of BullMQ and a Buffer get a warning", async () => {
-  const queue = t.boat.queue("bull", { attempts: 5 });
-  await t.boat.queue("plain").add("text", { id: "text" });
-  await t.boat.queue("plain").add("text", { id: "a", delayMs: 1 });
-  await queue.add("welcome", { id: "7" });
-  await queue.add({ file: Buffer.from("a") });
-  expect(warnings.map(({ code }) => code)).toEqual(["queue-options", "job-name", "buffer-in-job"]);
-});
-
-test.each([
-  [(q) => q.add(0, { priority: 1.5 }), "`priority` must be an integer"],
-  [(q) => q.add(0, { attempts: 0 }), "`attempts` must be an integer from 1"],
-  [(q) => q.add(0, { runAt: new Date(Number.NaN) }), "`runAt` must be a Date"],
-  [(q) => q.add(0, { runAt: new Date(), delayMs: 1 }), "not both"],
-  [(q) => q.reschedule("a", {}), "give `delayMs` or `runAt`"],
-  [(q) => q.list({ state: "active" }), "`state` must be one of"],
-  [(q) => q.cancel(7), "`id` must be a string"],
-  [(q) => q.work(() => 0, { limit: { max: 1 } }), "`max` is unknown"],
-  [(q) => q.repeat("a", 0, {}), "either `cron` or `everyMs`"],
-  [(q) => q.repeat("a", 0, { cron: "61 * * * *" }), "`cron` is invalid"],
-  [(q) => q.repeat("a", 0, { cron: "0 0 30 2 *" }), "matches no day"],
-  [(q) => q.repeat("a", 0, { cron: "0 7 * * *", timeZone: "Berlin" }), "`timeZone` must be"],
-])("the invalid call %# is refused", async (call, text) => {
-  expect((await errorOf(call(t.boat.queue("q")))).message).toContain(text);
-});
-
 test("jobs that are completed together are listed in pages", async () => {
   const queue = t.boat.queue("q");
   await t.boat.transact((tx) => times(40, (at) => tx.add(queue, at)));
@@ -404,24 +378,4 @@ test("the jobs of a long backlog are kept, also if they are short and have no re
     undefined,
     1500,
   ]);
-});
-
-test("`tx.cancel` after `tx.add` returns true only if the id was free", async () => {
-  const queue = t.boat.queue("ids");
-  await queue.add("", { id: "ended" });
-  const worker = await queue.work(() => undefined);
-  await queue.result("ended");
-  await worker.stop();
-  await queue.add("", { id: "waiting" });
-  const twice = (id) =>
-    t.boat.transact(async (tx) => {
-      const addAndCancel = () => {
-        tx.add(queue, "", { id });
-        return tx.cancel(queue, id);
-      };
-      return [await addAndCancel(), await addAndCancel(), await tx.cancel(queue, id)];
-    });
-  expect(await twice("ended")).toEqual([false, false, false]);
-  expect(await twice("waiting")).toEqual([true, true, false]);
-  expect(await twice("free")).toEqual([true, true, false]);
 });

@@ -1,7 +1,6 @@
 /** Schedules and the moments of jobs, after the clocks of the cluster were wrong. */
 import { expect, test } from "bun:test";
-import { rewoundRun } from "../../../../src/library/recipes/queue/schedule-times.ts";
-import { requestsOf, times, useBench } from "../recipe-support.ts";
+import { times, useBench } from "../recipe-support.ts";
 import { collect, useWarnings } from "./support.ts";
 
 const t = useBench();
@@ -12,17 +11,6 @@ const step = (ms) => t.cluster.setTimeOfDay(t.cluster.timeOfDay + ms);
 const at = (text) => (text === null ? null : Date.parse(`2030-${text}Z`));
 
 const nightly = { cron: "0 3 * * *" };
-test.each([
-  [nightly, "01-01T12:00", "01-01T03:00", "01-02T03:00", null],
-  [nightly, "01-01T02:10", "01-01T03:00", "01-02T03:00", null],
-  [nightly, "01-01T12:00", "06-01T03:00", "06-02T03:00", "01-02T03:00"],
-  [nightly, "01-01T12:00", "01-02T03:00", "06-02T03:00", "01-03T03:00"],
-  [{ everyMs: hourMs }, "01-01T12:00", null, "01-01T13:01", null],
-  [{ everyMs: hourMs }, "01-01T12:00", null, "01-01T13:02", "01-01T13:00"],
-])("%j at %s, last at %s and next at %s, is moved to %s", (timing, now, last, next, moved) => {
-  const record = { timing, lastAt: at(last) ?? undefined, nextAt: at(next) };
-  expect(rewoundRun(record, at(now))).toBe(at(moved));
-});
 
 test.each([yearMs, -yearMs])("schedules tick during and after an error of %d ms", async (ms) => {
   const queue = t.boat.queue("q");
@@ -85,23 +73,4 @@ test.each([
   expect(seen).toEqual(["delayed"]);
   await t.cluster.advance("6s");
   expect(seen.slice(1).sort()).toEqual(["before", "grouped", "plain", "ranked", "rescheduled"]);
-});
-
-test("only the first worker after a correction reads many delayed jobs", async () => {
-  const queue = t.boat.queue("q");
-  const runAt = t.cluster.timeOfDay + hourMs;
-  await step(-yearMs);
-  await t.boat.transact((tx) => times(450, () => tx.add(queue, null, { runAt })));
-  await step(yearMs);
-  const lists = async () => {
-    const names = await requestsOf(async () => {
-      await collect(queue);
-      await t.cluster.advance("1s");
-    });
-    return names.filter((name) => name === "list").length;
-  };
-  expect((await lists()) - (await lists())).toBeGreaterThanOrEqual(6);
-  await t.cluster.setTimeOfDay(runAt);
-  await t.cluster.advance("10s");
-  expect(await queue.counts()).toMatchObject({ waiting: 0, delayed: 0 });
 });

@@ -188,16 +188,3 @@ test("`limit` holds for all workers together, and costs no attempt", async () =>
     starts.slice(5).every((at, earlier) => at - starts[earlier]! > 390),
   ]).toEqual([12, true]);
 });
-
-test.each([
-  [-1, 1],
-  [(attempt: number) => 1 - attempt, 2],
-  [-2, 5],
-  [() => -2, 5],
-])("only a backoff of -1 ends the attempts (%p)", async (backoffMs, attempts) => {
-  const queue = t.boat.queue("q");
-  await queue.add(0);
-  await queue.work(() => Promise.reject(new Error("no")), { attempts: 5, backoffMs });
-  await t.cluster.advance(200);
-  expect(await queue.failed()).toMatchObject([{ attempts, error: "no" }]);
-});

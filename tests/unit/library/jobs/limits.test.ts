@@ -44,32 +44,6 @@ test("`setLimits` replaces all limits, and `limits` and `summary` show them", as
   ]);
 });
 
-test.each([
-  ["running", (queue) => queue.setLimits({ running: 0 })],
-  ["running", (queue) => queue.setLimits({ running: null })],
-  ["runningPerGroup", (queue) => queue.setLimits({ runningPerGroup: 1.5 })],
-  ["concurrency", (queue) => queue.setLimits({ concurrency: 1 })],
-  ["the limits", (queue) => queue.setLimits()],
-  ["rate", (queue) => queue.setLimits({ rate: null })],
-  ["rate.windowMs", (queue) => queue.setLimits({ rate: { jobs: 1 } })],
-  ["rate.jobs", (queue) => queue.setLimits({ rate: { windowMs: 1000 } })],
-  ["group", (queue) => queue.add(0, { group: "" })],
-  ["group", (queue) => queue.add(0, { group: 7 })],
-  ["group", (queue) => queue.add(0, { group: "\ud800" })],
-  ["256 bytes", (queue) => queue.add(0, { group: "é".repeat(129) })],
-  ["256 bytes", (queue) => queue.add(0, { group: "~".repeat(86) })],
-  ["overlap", (queue) => queue.repeat("s", 0, { everyMs: 1000, overlap: true })],
-  ["not both", (queue) => queue.repeat("s", 0, { everyMs: 1000, overlap: "skip", group: "a" })],
-  ["246 bytes", (queue) => queue.repeat("s".repeat(247), 0, { everyMs: 1000, overlap: "wait" })],
-])("a wrong argument is refused with a text that has %p", async (text, call) => {
-  const { message, applied } = await errorOf(() => call(t.boat.queue("q")));
-  expect([message, applied, await t.boat.queues()]).toEqual([
-    expect.stringContaining(text),
-    "no",
-    [],
-  ]);
-});
-
 test("a job behind a limit waits, can be changed, and starts without polling when a place is freed", async () => {
   const queue = t.boat.queue("q");
   await queue.setLimits({ running: 1 });
@@ -274,17 +248,5 @@ test("a paused queue collects one job of a schedule with `overlap`, and a change
   expect([await queue.counts(), await queue.schedules()]).toMatchObject([
     { waiting: 1 },
     [{ overlap: "wait", skipped: 3 }],
-  ]);
-});
-
-test.each([
-  ["pile up", true, slow],
-  ["fail", false, failing],
-  ["keep up", false, () => t.cluster.advance(900)],
-])('under "allow", a schedule whose jobs %s warns: %p', async (_, warns, handler) => {
-  const { warnings: codes } = await runSchedule("allow", handler);
-  expect([[...new Set(codes)], codes.length <= 2]).toEqual([
-    warns ? ["schedule-overlap"] : [],
-    true,
   ]);
 });

@@ -30,7 +30,7 @@ test.each([
   [{}, { cutJobs }, 110],
   [{ timeoutMs: 0 }, { cutJobs }, 10],
   [{ timeoutMs: 30_000 }, { cutJobs }, 310],
-])("dispose(%p) cuts off a job that does not end, and says so", async (options, result, tenths) => {
+])("dispose(%j) cuts off a job that does not end, and says so", async (options, result, tenths) => {
   await startJob(never);
   expect(await timed(() => t.boat.dispose(options))).toEqual([result, tenths]);
   expect(await t.other.queue("q").get("a")).toMatchObject({ state: "waiting", attempts: 0 });
@@ -129,7 +129,7 @@ test.each([
   [5000, ["dispose-options"]],
   [{ timeout: 5000 }, ["dispose-options"]],
   [{ timeoutMs: "5s" }, ["dispose-options"]],
-])("dispose(%p) does not throw, and has the default limit", async (options, codes) => {
+])("dispose(%j) does not throw, and has the default limit", async (options, codes) => {
   await startJob(() => t.cluster.advance("9s"));
   expect(await t.boat.namespace("n/").dispose(options)).toEqual({ cutJobs: [] });
   expect(await t.boat.dispose(options)).toEqual({ cutJobs: [] });

@@ -1,86 +1,16 @@
 /** Schedules, and a month of a shop that uses all of a queue. */
 import { expect, test } from "bun:test";
-import { checkTiming, nextRun } from "../../../../src/library/recipes/queue/schedule-times.ts";
+import { keysOfQueue } from "../../../../src/library/recipes/queue/jobs.ts";
+import { runTrigger } from "../../../../src/library/recipes/queue/schedules.ts";
 import { requestsOf, times, useBench } from "../recipe-support.ts";
 import { useWarnings } from "./support.ts";
 
 const t = useBench();
-const warnings = useWarnings();
+useWarnings();
 
-test.each([
-  ["30 2 * * *", "2030-03-30T12:00Z", ["03-31T01:00", "04-01T00:30"]],
-  ["30 2 * * *", "2030-10-26T12:00Z", ["10-27T00:30", "10-28T01:30"]],
-  ["30 2,14 * * *", "2030-03-30T20:00Z", ["03-31T01:00", "03-31T12:30"]],
-  ["30 2,14 * * *", "2030-10-26T20:00Z", ["10-27T00:30", "10-27T13:30"]],
-  ["30 1-3 * * *", "2030-10-26T20:00Z", ["10-26T23:30", "10-27T00:30", "10-27T02:30"]],
-  ["30 * * * *", "2030-10-27T00:00Z", ["10-27T00:30", "10-27T01:30", "10-27T02:30"]],
-  ["0 0-23 * * *", "2030-10-26T23:30Z", ["10-27T00:00", "10-27T01:00", "10-27T02:00"]],
-  ["0 */2 * * *", "2030-03-30T23:30Z", ["03-31T01:00", "03-31T02:00"]],
-  ["0 */2 * * *", "2030-10-26T23:30Z", ["10-27T00:00", "10-27T03:00"]],
-  ["*/30 2 * * *", "2030-10-26T23:30Z", ["10-27T00:00", "10-27T00:30", "10-28T01:00"]],
-  ["0 5 7 1 2 * 2031", "2030-10-26T23:30Z", ["02-01T06:05"]],
-  ["@weekly", "2030-10-26T12:00Z", ["10-26T22:00", "11-02T23:00"]],
-  ["0 7 * * *", "2030-03-30T00:00Z", ["03-30T06:00", "03-31T05:00"]],
-])("%s in Berlin has each moment once when the clocks change after %s", (cron, start, expected) => {
-  let last = Date.parse(start);
-  const next = () => (last = nextRun({ cron, timeZone: "Europe/Berlin" }, { last, now: last })!);
-  expect(expected.map(() => new Date(next()).toISOString().slice(5, 16))).toEqual(expected);
-});
-
-test.each([
-  ["5/10 * * * *", "5-59/10 * * * *", 0],
-  ["0 0/5 3,4/6 2/9 FEB/3 ?", "0 0-59/5 3,4-23/6 2-31/9 FEB-12/3 ?", 0],
-  ["0 0 * * 1/2", "0 0 * * 1-7/2", 0],
-  ["*/90 2-5/25 */32 * *", "0 2 1 * *", 3],
-  ["*/60  */24 1-9/31 */12 */7", "*/60  */24 1-9/31 */12 */7", 0],
-])("the steps of %p are stored as %p", async (cron, stored, warningCount) => {
-  await t.boat.queue("q").repeat("s", 0, { cron });
-  expect(await t.boat.queue("q").schedules()).toMatchObject([{ cron: stored }]);
-  expect(warnings.map(({ code }) => code)).toEqual(times(warningCount, () => "cron-step"));
-});
-
-test.each([
-  ["0 7 * *", "* 0 7 * *", "cron-fields"],
-  ["MON", "* * * * MON", "cron-fields"],
-  ["0 0 1-31 * MON", "0 0 * * MON", "cron-days"],
-  ["0 0 0 */1 * 5", "0 0 0 * * 5", "cron-days"],
-  ["0 0 13 * 0-7", "0 0 13 * *", "cron-days"],
-  ["0 0 13 * 1-7", "0 0 13 * *", "cron-days"],
-  ["0 0 13 * */1", "0 0 13 * *", "cron-days"],
-  ["0 0 ?/40 * *", "0 0 1 * *", "cron-step"],
-])("%p is read as BullMQ reads it, %p, with a warning", async (cron, stored, code) => {
-  await t.boat.queue("q").repeat("s", 0, { cron });
-  expect(await t.boat.queue("q").schedules()).toMatchObject([{ cron: stored }]);
-  expect(warnings.map((warning) => warning.code)).toEqual([code]);
-});
-
-test.each([
-  "0 0 13 * 0-6",
-  "0 0 13 * MON-SUN",
-  "0 0 13 * 2-7",
-  "0 0 2-31 * MON",
-  "0 0 1-31 * *",
-  "0 0 * * 1-7",
-  "0 0 1-31 * +MON",
-  "0 0 13 * 0L,1-6,7L",
-  "@daily",
-  "0 0 0 1 1 * 2040",
-])("%p is stored as it is", (cron) => {
-  expect([checkTiming({ cron }, t.cluster.timeOfDay).cron, warnings]).toEqual([cron, []]);
-});
-
-test("an empty expression is refused", () => {
-  expect(() => checkTiming({ cron: " " }, 0)).toThrow("`cron` is invalid");
-});
-
-test("an ambiguous abbreviation of a time zone gets a warning", async () => {
-  for (const timeZone of ["UTC", "CET", "Europe/London", "est"])
-    await t.boat.queue("q").repeat("s", 0, { cron: "0 9 * * *", timeZone });
-  expect(warnings.map(({ text }) => text)).toEqual([
-    expect.stringMatching(
-      /"est" is ambiguous, .* (America\/Panama|EST without).*"America\/New_York"$/,
-    ),
-  ]);
+test("a schedule stores the standard form of its expression", async () => {
+  await t.boat.queue("q").repeat("s", 0, { cron: "5/10 * * * *" });
+  expect(await t.boat.queue("q").schedules()).toMatchObject([{ cron: "5-59/10 * * * *" }]);
 });
 
 test("each moment adds one job, with several workers, failed runs and a failover", async () => {
@@ -209,4 +139,24 @@ test("a worker that has lost a moment to another one adds the next one in time",
   const requests = await requestsOf(() => t.cluster.advance(200));
   // Each of the two reads the schedule.
   expect(requests.filter((name) => name === "get").length).toBe(2);
+});
+
+const keys = keysOfQueue("q");
+
+test.each([
+  ["another worker runs it", 1, 1],
+  ["the schedule is removed", 0, 0],
+])("if %s after a worker has read a trigger, it has %d jobs", async (_, jobs, schedules) => {
+  const queue = t.boat.queue("q");
+  const { nextAt } = await queue.repeat("r", "", { everyMs: 1000 });
+  const [{ key }] = await t.boat.list({ prefix: keys.trigger });
+  const trigger = { key, now: nextAt };
+  const get = async (name: string) => {
+    const entry = await t.boat.get(name);
+    await (jobs === 1 ? runTrigger(t.other, keys, trigger) : queue.removeSchedule("r"));
+    return entry;
+  };
+  await runTrigger({ get, txn: (change) => t.boat.txn(change) }, keys, trigger);
+  expect(await queue.list({ state: "waiting" })).toHaveLength(jobs);
+  expect(await queue.schedules()).toHaveLength(schedules);
 });

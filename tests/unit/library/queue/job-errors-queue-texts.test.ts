@@ -27,6 +27,7 @@ test("any thrown value has a message", () => {
     [undefined, "undefined"],
     [{ a: 1 }, '{"a":1}'],
     [[1, 2], "[1,2]"],
+    [new Uint8Array([1, 2]), '"(binary data (Uint8Array))"'],
     [{ message: "", name: "", code: 5 }, '{"message":"","name":"","code":5}'],
     [hostile, "an object"],
   ])

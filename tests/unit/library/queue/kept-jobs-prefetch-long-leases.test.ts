@@ -29,6 +29,12 @@ test("a completed job keeps what `get` shows, and 16 KiB of data", () => {
   expect(completed({}, "r".repeat(262_143)).lostResult).toBe(
     "`result` must be at most 262144 characters of JSON",
   );
+  const throwing = {
+    toJSON() {
+      throw new Error("e".repeat(9000));
+    },
+  };
+  expect(completed({}, throwing).lostResult.length).toBeLessThanOrEqual(500);
   expect(decode(encodeBare(record))).toEqual({
     id: "a",
     failures: 1,
@@ -65,6 +71,10 @@ test("a value with a wrong field is no job", () => {
   for (const fields of [
     { id: "" },
     { id: 5 },
+    { id: undefined },
+    { failures: undefined },
+    { keepIdMs: -1 },
+    { priority: 2 ** 31 },
     { failures: -1 },
     { expiries: 0.5 },
     { keepIdMs: "1" },
@@ -77,7 +87,12 @@ test("a value with a wrong field is no job", () => {
     { group: "g".repeat(257) },
   ])
     expect([fields, parse(fields)]).toEqual([fields, null]);
-  for (const fields of [{ failures: 0 }, { priority: 2 ** 31 - 1 }, { group: "g".repeat(256) }])
+  expect(parseJob({ json: () => null })).toBeNull();
+  for (const fields of [
+    { failures: 0, keepIdMs: 0, errors: [] },
+    { priority: 2 ** 31 - 1 },
+    { group: "g".repeat(256) },
+  ])
     expect(parse(fields)).toEqual({ ...record, ...fields });
 });
 
@@ -107,4 +122,6 @@ test("the last thousand blocked jobs get a lease of twice their block and lease"
   expect([ttlOf(0), ttlOf(0, "b"), ttlOf(1000)]).toEqual([260, undefined, undefined]);
   block(1000);
   expect([ttlOf(0), ttlOf(1), ttlOf(1000)]).toEqual([undefined, 260, 260]);
+  leases.clear();
+  expect(ttlOf(1)).toBeUndefined();
 });

@@ -126,6 +126,8 @@ test.each(Object.entries(makers))("%s checks the rules of a job", async (call, s
     [{ group: "" }, '`group` must be a string that is not empty, not ""'],
     [{ group: 5 }, "`group` must be a string that is not empty, not 5"],
     [{ group: "\ud800" }, "`group` must be a string without lone surrogates"],
+    [{ group: "é".repeat(129) }, groupRule, "key-too-long"],
+    [{ group: "~".repeat(86) }, groupRule, "key-too-long"],
     [{ group: "g".repeat(257) }, groupRule, "key-too-long"],
     [{ group: `${"g".repeat(254)}%` }, groupRule, "key-too-long"],
     [{ priority: 0.5 }, "`priority` must be an integer from -2147483647 to 2147483647, not 0.5"],
@@ -146,6 +148,17 @@ const positionRule = "list: `after` must be `next` of the previous page";
 const dataRule = "`data` must be at most 1000000 bytes of JSON, with the id";
 
 const wrong = [
+  [
+    "queue: `name` must be at most 976 bytes long",
+    () => boat.queue("q".repeat(977)),
+    "key-too-long",
+  ],
+  ["queue: `name` must be a string without lone surrogates", () => boat.queue(5)],
+  [`add: ${dataRule}`, () => q.add("a".repeat(1_000_001)), "value-too-long"],
+  [
+    "add: `runAt` must be a Date or milliseconds like those of Date.now(), from 1974 to 3999, not NaN",
+    () => q.add(1, { runAt: new Date(Number.NaN) }),
+  ],
   ["queue: `name` is empty", () => boat.queue(""), "name-empty"],
   ['queue: `name` must not contain "/:"', () => boat.queue("a/:b")],
   [`queue: ${only("`defaults`", `delayMs, ${rules}`)}`, () => makers.queue(x)],
@@ -200,6 +213,23 @@ const wrong = [
   ],
   ["repeat: give either `cron` or `everyMs`", () => repeat({ cron: "* * * * *" })],
   ["repeat: give either `cron` or `everyMs`", () => cron(undefined)],
+  [
+    "setLimits: the limits must be an object with no other fields than: running, runningPerGroup, rate",
+    () => q.setLimits(),
+  ],
+  [
+    "setLimits: `rate` must be an object with no other fields than: jobs, windowMs",
+    () => q.setLimits({ rate: null }),
+  ],
+  [
+    "setLimits: `rate.windowMs` must be milliseconds from 100ms to 2500000h, not 0",
+    () => q.setLimits({ rate: { jobs: 1 } }),
+    "ttl-out-of-range",
+  ],
+  [
+    expect.stringMatching(/^setLimits: `running` must be an integer .* not 1.5$/),
+    () => q.setLimits({ running: 1.5 }),
+  ],
   ["repeat: `timeZone` needs `cron`", () => repeat({ timeZone: "UTC" })],
   [`repeat: \`everyMs\` ${ttlRule}`, () => repeat({ everyMs: 99 }), "ttl-out-of-range"],
   ["repeat: `cron` must have at most 10000 characters", () => cron(":".repeat(10_001))],

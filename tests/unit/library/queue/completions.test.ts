@@ -1,0 +1,70 @@
+/** Which completions share a transaction, and what follows if that fails. */
+import { expect, test } from "bun:test";
+import { Completions } from "../../../../src/library/recipes/queue/worker/completions.ts";
+import { committed, failure, keys, observe, refused, useScriptedHost } from "./scripted-host.ts";
+
+const s = useScriptedHost();
+
+/** The number of steps of each transaction, for completions that wait while an earlier one is sent. */
+async function batchesOf(...waiting: object[][]): Promise<number[]> {
+  const sizes: number[] = [];
+  const txn = async (change) => {
+    sizes.push(change.do.length);
+    return { succeeded: true, results: change.do };
+  };
+  const completions = new Completions({ txn }, keys, { keepsOrder: true });
+  const sent = await Promise.all([[], ...waiting].map((steps) => completions.send({ do: steps })));
+  expect(sent.slice(1).map(({ results }) => results)).toEqual(waiting);
+  return sizes.slice(1);
+}
+
+const deletes = (prefix: string, count: number) =>
+  Array.from({ length: count }, (_, at) => ({ delete: prefix + at }));
+const put = (key: string, bytes = 0) => ({ put: key, value: new Uint8Array(bytes) });
+
+test.each([
+  ["2,000 steps", [deletes("a", 1999), deletes("b", 1), deletes("c", 2)], [2000, 2]],
+  ["256 KiB", [[put("a", 255 << 10)], [put("b", 1 << 10)], [put("c", 1)]], [2, 1]],
+  [
+    "no text value, and no other step",
+    [[{ get: "a" }], [{ schedule: "a", value: {} }], [{ get: "a" }]],
+    [3],
+  ],
+  ["one of two counters", [[put("a")], [{ increment: "b" }, { increment: "a" }]], [1, 2]],
+  ["one that is larger", [[put("a", 257 << 10)], [put("b")]], [1, 1]],
+  ["a key that is written twice", [[put("a")], [put("b")], [{ delete: "a" }]], [2, 1]],
+  ["a counter that is written", [[{ increment: "a" }], [{ increment: "a" }], [put("a")]], [2, 1]],
+  ["a key that is raised", [[put("a")], [{ increment: "b" }], [{ increment: "a" }]], [2, 1]],
+])("a batch ends at %s", async (_, waiting, sizes) => {
+  expect(await batchesOf(...waiting)).toEqual(sizes);
+});
+
+test.each([refused(), failure("store-full")])(
+  "after a batch that fails, its completions are sent one by one (%#)",
+  async (reply) => {
+    const completions = new Completions(s.root, keys, { keepsOrder: false });
+    const changes = [
+      { do: [] },
+      { if: [{ key: "b" }], do: [{ delete: "b" }] },
+      { do: [{ delete: "c" }] },
+    ];
+    const results = changes.map((change) => observe(completions.send(change)));
+    const ended = observe(completions.ended);
+    expect(completions.waitingCount).toBe(2);
+    await s.answer("txn", refused());
+    expect((await s.answer("txn", reply))[0]).toEqual({
+      if: [{ key: "b" }],
+      do: [{ delete: "b" }, { delete: "c" }],
+    });
+    for (const [at, one] of [failure("forbidden"), committed()].entries()) {
+      expect([s.open(), ended]).toStrictEqual([["txn"], {}]);
+      expect((await s.answer("txn", one))[0]).toEqual(changes[at + 1]);
+    }
+    expect([...results, ended]).toStrictEqual([
+      { value: refused() },
+      { error: failure("forbidden") },
+      { value: committed() },
+      { value: undefined },
+    ]);
+  },
+);

@@ -1,0 +1,361 @@
+/** A whole worker on a scripted host: its start, what wakes its parts, and what its end leaves. */
+import { expect, spyOn, test } from "bun:test";
+import { getEventListeners } from "node:events";
+import { Worker } from "../../../../src/library/recipes/queue/worker/worker.ts";
+import { useWarnings } from "../jobs/support.ts";
+import {
+  committed,
+  entry,
+  failure,
+  job,
+  jobName,
+  keys,
+  observe,
+  page,
+  refused,
+  runningKey,
+  settle,
+  useScriptedHost,
+} from "./scripted-host.ts";
+
+const s = useScriptedHost();
+const warnings = useWarnings();
+const nothing = { entries: [], nextMs: null };
+const isTake = (change) => change.do[0]?.take === keys.waiting;
+const isUpkeep = (change) => change.do[0]?.take === keys.running;
+const changes = () => s.sent("txn").map(([change]) => change);
+const returnedIds = () =>
+  changes().flatMap(({ do: [, step] }) =>
+    step?.put?.startsWith(keys.waiting) ? step.value.id : [],
+  );
+const signal = (value) =>
+  s.watchOf(keys.signal).emit({ type: "put", ...entry(keys.signal, value, 20) });
+const notify = (listeners) => [...listeners].map((listener) => listener()) && settle();
+
+/** Answers a take. Each letter is a job, and a capital one must run alone. */
+function give(ids: string, nextMs: number | null = null) {
+  const entries = [...ids].map((id) =>
+    entry(runningKey(0, id.charCodeAt(0)), { ...job, id, expiries: id < "a" ? 2 : 0 }),
+  );
+  return s.answer("txn", committed({ entries, nextMs }));
+}
+
+/** The takes and the requests that `staysOpen` selects wait for the test, and so do the handlers. */
+async function start(options = {}, staysOpen = (_) => false) {
+  Object.assign(s.replies, {
+    list: () => page(),
+    readTime: () => ({}),
+    txn(change) {
+      if (isUpkeep(change)) return committed(nothing, nothing, nothing, nothing);
+      if (!isTake(change) && !staysOpen(change))
+        return committed(1, { entries: [{ key: runningKey() }] });
+    },
+  });
+  const runs = {};
+  const handler = ({ id }, { signal, tx }) =>
+    new Promise((resolve) => {
+      runs[id] = { signal, tx, end: () => resolve() ?? settle() };
+    });
+  return { runs, worker: await Worker.start(s.host, keys, handler, options) };
+}
+
+function expectEnded() {
+  const { watches, replacedListeners, skipListeners, host } = s;
+  expect(
+    [
+      watches,
+      replacedListeners,
+      skipListeners,
+      host.workers.running,
+      s.timers(),
+      getEventListeners(s.signal, "abort"),
+    ].map((all) => [...all].length),
+  ).toEqual([0, 0, 0, 0, 0, 0]);
+}
+
+test.each([
+  [undefined, 7000, 1],
+  [30, 30, 2],
+])(
+  "with `timeoutMs` %p, the start has %d ms, and is repeated only in another store",
+  async (given, timeoutMs, count) => {
+    const started = observe(Worker.start(s.host, keys, () => 1, { timeoutMs: given }));
+    if (count === 2) await notify(s.replacedListeners);
+    const probe = {
+      do: [],
+      else: [{ take: keys.waiting, clock: keys.clock, into: keys.running, limit: 0 }],
+    };
+    for (let at = 0; at < count; at++)
+      expect(await s.answer("txn", failure("forbidden"))).toEqual([probe, { timeoutMs }]);
+    expect(started.error.code).toBe("forbidden");
+    expectEnded();
+  },
+);
+
+test.each(
+  Object.entries({
+    "`stop`": (worker) => worker.stop(),
+    "`await using`": (worker) => worker[Symbol.asyncDispose](),
+    "its signal": () => s.abort(),
+    "its client": () => s.close(),
+  }),
+)("a worker that is ended by %s leaves no timer, watch or listener", async (_, end) => {
+  const { worker } = await start({ signal: s.signal });
+  await give("", 50);
+  expect([s.watchOf(keys.signal).options.after, s.host.workers.running.size, s.timers()]).toEqual([
+    9,
+    1,
+    [50, 10_000],
+  ]);
+  await end(worker);
+  await settle();
+  expectEnded();
+});
+
+test("a wrong handler and a wrong option of `stop` are refused", async () => {
+  await expect(Worker.start(s.host, keys, 1, {})).rejects.toThrow(
+    "work: `handler` must be a function",
+  );
+  await expect((await start()).worker.stop({ x: 1 })).rejects.toThrow("stop: `x` is unknown");
+});
+
+test.each([
+  ["a cancellation", () => signal({ cancelled: [] }), [1, 1, 1]],
+  ["another signal", () => signal({}), [1, 2, 2]],
+  ["a jump of the time", () => notify(s.skipListeners), [2, 2, 2]],
+  ["another store", () => notify(s.replacedListeners), [1, 1, 2]],
+])("the looks for jobs, expired leases and schedules after %s", async (_, happen, looks) => {
+  await start();
+  await give("");
+  await happen();
+  expect([
+    changes().filter(isTake).length,
+    changes().filter(isUpkeep).length,
+    s.sent("list").length / 2,
+  ]).toEqual(looks);
+});
+
+test("a take that fails is reported, and repeated after a second", async () => {
+  await start({ onError: s.onError });
+  await s.answer("txn", failure("forbidden"));
+  expect([s.errors, s.timers()]).toEqual([[failure("forbidden")], [1000]]);
+  await s.advance(1000);
+  expect(s.open()).toEqual(["txn"]);
+});
+
+test("only a worker that has room for a delayed job makes its machine wait", async () => {
+  const wait = spyOn(s.host, "wait");
+  const { runs } = await start();
+  await give("a", 50);
+  expect(wait).toHaveBeenCalledTimes(0);
+  await runs.a.end();
+  expect(wait).toHaveBeenCalled();
+  wait.mockClear();
+  await s.advance(50);
+  await give("");
+  expect(wait).toHaveBeenCalledTimes(0);
+});
+
+test("a worker tries the newest take at its start and without a backlog", async () => {
+  s.host.supports = () => false;
+  await start();
+  for (const nextMs of [0, 1]) await give("", nextMs);
+  await s.advance(1);
+  expect(
+    changes()
+      .filter(isTake)
+      .map((change) => change.do[0].withGroups),
+  ).toEqual([true, undefined, true]);
+});
+
+test("in another store, a job is aborted and sends nothing, and later jobs get a new pin", async () => {
+  const pinned = spyOn(s.host, "inOneStore");
+  const { runs } = await start();
+  await give("a", 0);
+  pinned.mock.calls[0][0].store = { isReplaced: true };
+  await notify(s.replacedListeners);
+  expect(runs.a.signal.reason.message).toEndWith(": the nodes have another store now");
+  pinned.mockClear();
+  await runs.a.end();
+  await give("", 0);
+  expect([changes().filter((change) => change.if), pinned.mock.calls]).toEqual([[], [[{}]]]);
+});
+
+test("each prefetched job goes back 100 ms after its own arrival", async () => {
+  const { runs } = await start();
+  for (const ids of ["a", "b", "cd"]) {
+    await s.advance(10);
+    await give(ids, 0);
+    await runs[ids]?.end();
+  }
+  await s.advance(10);
+  await give("e");
+  await runs.c.end();
+  await s.advance(99);
+  expect([returnedIds(), s.timers()[0]]).toEqual([[], 1]);
+  await s.advance(1);
+  expect(returnedIds()).toEqual(["e"]);
+});
+
+test("a worker that stops returns its prefetched jobs, and reports if that fails", async () => {
+  const { runs, worker } = await start(
+    { onError: s.onError },
+    (change) => change.do[1]?.value.id === "b",
+  );
+  await give("ab", 0);
+  const stopped = observe(worker.stopWithin({}));
+  await s.answer("txn", failure("forbidden"));
+  await runs.a.end();
+  expect([stopped, s.errors]).toEqual([{ value: [] }, [failure("forbidden")]]);
+  expectEnded();
+});
+
+test("a job whose retry is refused is not renewed", async () => {
+  const { runs } = await start({}, (change) => change.if);
+  await give("a");
+  await runs.a.end();
+  for (const _ of ["completion", "retry"]) await s.answer("txn", failure("forbidden"));
+  await s.advance(5000);
+  expect(s.open()).toEqual([]);
+});
+
+test("a job that waits to run alone is renewed", async () => {
+  const { runs } = await start({ concurrency: 2, ttlMs: 900 });
+  await give("aB");
+  expect([Object.keys(runs), s.timers()]).toEqual([["a"], [300, 300, 900]]);
+  await runs.a.end();
+  expect([Object.keys(runs), s.timers()]).toEqual([
+    ["a", "B"],
+    [300, 900],
+  ]);
+});
+
+test("after a blocked event loop, the renewals go before the take and the upkeep", async () => {
+  await start({ concurrency: 2, ttlMs: 900 }, (change) => change.if);
+  await give("a", 50);
+  const before = changes().length;
+  s.block(900);
+  await s.advance(0);
+  expect(changes().slice(before)).toMatchObject([{ do: [{}, { schedule: keys.running }] }]);
+  await s.answer("txn", refused());
+  expect(changes()).toHaveLength(before + 3);
+});
+
+const cutOff = (reason: string) => ({
+  code: "job-lost",
+  text: `${jobName} is cut off, and will run again: its worker has stopped ${reason}`,
+});
+const tooLate = cutOff(
+  "before the job was completed. To wait longer, pass `timeoutMs` to `dispose` or `stop`",
+);
+
+test.each([
+  ["10 s", (worker) => void worker.stop() ?? s.advance(10_000)],
+  ["its `timeoutMs`", (worker) => void worker.stop({ timeoutMs: 0 })],
+  ["its signal", (worker) => void worker.stop({ signal: AbortSignal.abort() })],
+  ["the signal of the worker", () => s.abort()],
+])("after %s, `stop` aborts the jobs, and returns them a second later", async (_, stop) => {
+  const { runs, worker } = await start({ concurrency: 2, signal: s.signal });
+  await give("aB");
+  await stop(worker);
+  await settle();
+  expect(runs.a.signal.reason.message).toEndWith(": its worker is stopped");
+  await s.advance(999);
+  expect(returnedIds()).toEqual([]);
+  await s.advance(1);
+  expect([returnedIds(), s.watches.size, s.host.workers.running.size, warnings]).toMatchObject([
+    ["a", "B"],
+    0,
+    0,
+    [tooLate],
+  ]);
+  await runs.a.end();
+  expect(Object.keys(runs)).toEqual(["a"]);
+  expectEnded();
+});
+
+test("`stop` waits one timeout for a completion that gets no answer", async () => {
+  const { runs, worker } = await start(
+    { ttlMs: 90_000, onError: s.onError },
+    (change) => change.if,
+  );
+  await give("a");
+  await runs.a.end();
+  const stopped = observe(worker.stopWithin({ timeoutMs: 0, requestMs: 70 }));
+  await s.advance(1069);
+  expect(stopped).toEqual({});
+  await s.advance(1);
+  expect([stopped, s.timers(), s.errors[0].applied]).toEqual([
+    { value: [{ queue: "q", id: "a" }] },
+    [],
+    "no",
+  ]);
+});
+
+test("a job that waits for room is cut off at once, with that reason", async () => {
+  const { runs, worker } = await start(
+    {},
+    ({ do: steps }) => steps.length === 1 || steps[1]?.ttlMs,
+  );
+  await give("a");
+  await runs.a.end();
+  for (let count = 0; count < 4; count++) await s.answer("txn", failure("store-full"));
+  await worker.stop();
+  expect([returnedIds(), warnings[1]]).toMatchObject([
+    ["a"],
+    cutOff("while the store had no room for its writes"),
+  ]);
+});
+
+test.each([
+  [1, 1],
+  [2, 2],
+])(
+  "with a concurrency of %d, %d completions of one key are in flight",
+  async (concurrency, count) => {
+    const { runs } = await start({ concurrency }, (change) => change.if);
+    await give("abc");
+    for (const id of "abc") {
+      runs[id].tx.put("k", 1);
+      await runs[id].end();
+    }
+    await s.answer("txn", committed());
+    expect(s.open()).toHaveLength(count);
+  },
+);
+
+test("a job whose lease must be renewed first is not passed by a later one", async () => {
+  const { runs } = await start({ concurrency: 2, ttlMs: 900 }, (change) => change.if);
+  await s.advance(450);
+  const { txn } = s.replies;
+  const later = committed({ entries: [entry(runningKey(), { ...job, id: "b" })], nextMs: null });
+  s.replies.txn = (change) => (isTake(change) ? later : txn(change));
+  await give("a", 0);
+  expect(runs).toEqual({});
+  await s.answer("txn", committed(1, { entries: [{ key: runningKey() }] }));
+  expect(Object.keys(runs)).toEqual(["a", "b"]);
+});
+
+test("two calls of `stop` report a job once, and none that is completed or cancelled meanwhile", async () => {
+  const { runs, worker } = await start(
+    { concurrency: 3, prefetch: 0 },
+    (change) => change.do[1]?.ttlMs,
+  );
+  await give("abc");
+  await runs.b.end();
+  for (const _ of [1, 2]) void worker.stop({ timeoutMs: 0 });
+  await s.answer("txn", committed());
+  await signal({ cancelled: ["c"] });
+  await s.advance(1000);
+  expect([returnedIds(), warnings]).toMatchObject([["a"], [tooLate]]);
+});
+
+test("`stop` returns the running jobs at once, and waits for those of its last take", async () => {
+  const { worker } = await start({ concurrency: 2 });
+  await give("a", 0);
+  const stopped = observe(worker.stop({ timeoutMs: 0 }));
+  await s.advance(1000);
+  expect([returnedIds(), stopped]).toStrictEqual([["a"], {}]);
+  await give("b");
+  expect([returnedIds(), stopped]).toStrictEqual([["a", "b"], { value: undefined }]);
+});
