@@ -339,6 +339,8 @@ export class Tx {
           () => 0,
         ),
     );
+    // `listed` reports an error of `beforeReads`. There may be no later read to handle this copy.
+    this.#revision.catch(() => undefined);
     const entries = await this.#atRevision(listed);
     if ((await before) === 0) return entries;
     const { expiredReads, options } = this.#context;

@@ -502,3 +502,12 @@ test.each(["a change", "an error of the watch", "a read"])(
     ]);
   },
 );
+
+test("an error during the wait for a reservation ends the call, and is no unhandled rejection", async () => {
+  const { run, reserve } = play({ losses: [50, 50] });
+  const error = timeout();
+  reserve.mockImplementation(() => Promise.reject(error));
+  expect(await errorOf(run())).toBe(error);
+  // The runner fails the test for a rejection without a handler.
+  await settle();
+});
