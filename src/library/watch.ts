@@ -321,7 +321,7 @@ class WatchReader {
         if (previous === null) return toChange(change);
         const replaced = previous[at++];
         if (replaced === undefined) throw compactedError(previousRevision(change.revision));
-        return { ...toChange(change), previous: toEntry(change.key, replaced) };
+        return dated({ ...toChange(change), previous: toEntry(change.key, replaced) }, change);
       }),
     }));
   }

@@ -375,3 +375,11 @@ test("a mirror that cannot open leaves no listener", async () => {
     0,
   ]);
 });
+
+test.each([false, true])("a change has its time (previous: %p)", async (previous) => {
+  const events = [{ ...put(5).events[0], created: 5, changedAt: 70 }];
+  const [change] = await Array.fromAsync(
+    scripted([{ kind: "events", events }]).watch({ previous }),
+  );
+  expect(change.changedAt).toBe(70);
+});
