@@ -4,6 +4,7 @@ import * as holders from "../../../../src/client/locks/lock-holder.ts";
 import * as runners from "../../../../src/connection/lock-runner.ts";
 import { Holdings } from "../../../../src/library/holdings.ts";
 import { restoreStubs, settle, stub, track } from "../../../harness/stubs.ts";
+import { requestsOf } from "../recipe-support.ts";
 import { address, formatError, listenerCount, ManualClock, refusalOf } from "./support.ts";
 
 afterEach(restoreStubs);
@@ -276,4 +277,9 @@ describe("a lease", () => {
     await holdings.releaseAll();
     expect(sent.slice(1)).toEqual(Array(revocations).fill({ kind: "lease-revoke", lease: 7 }));
   });
+});
+
+test("the wait for a lock is traced", async () => {
+  const { holdings } = play();
+  expect(await requestsOf(async () => void holdings.semaphore("l", 2, []))).toEqual(["semaphore"]);
 });

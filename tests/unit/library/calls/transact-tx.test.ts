@@ -511,3 +511,10 @@ test("an error during the wait for a reservation ends the call, and is no unhand
   // The runner fails the test for a rejection without a handler.
   await settle();
 });
+
+test("a list has the new keys of its run in their places, and its limit counts no deleted key", async () => {
+  const tx = play({ keys: [..."bdef"] }).newTx();
+  for (const key of "ca") tx.put(key, "");
+  tx.delete("d");
+  expect((await tx.list({}, { limit: 4 })).map(({ key }) => key)).toEqual([..."abce"]);
+});
