@@ -64,12 +64,11 @@ export class CheckedStores {
   }
 
   add(store: StoreId): void {
-    if (this.has(store)) return;
     try {
       writeFileSync(this.#pathOf(store), "", { mode: 0o600, flag: "wx" });
       inheritOwner(this.#pathOf(store));
     } catch {
-      // Without the file, the next start needs the target.
+      // The file exists, or cannot be written. Without it, the next start needs the target.
     }
   }
 

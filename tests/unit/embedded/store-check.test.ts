@@ -50,7 +50,7 @@ test("a failed comparison is no result", async () => {
 test("the record is an empty file of the folder's owner, for one store and one target", () => {
   const inherit = stub(owners, "inheritOwner", () => {});
   const checked = (location) => new CheckedStores({ folder, location });
-  checked("/a/b//").add(5);
+  for (const location of ["/a/b//", "/a/b"]) checked(location).add(5);
   new CheckedStores({ folder: join(folder, "missing"), location: "/a/b" }).add(6);
   const name = `backup.000000000005-${createHash("sha256").update("/a/b").digest("hex").slice(0, 12)}.checked`;
   const { size, mode } = statSync(join(folder, name));
