@@ -9,6 +9,7 @@ await runSubcommand({
     everyday: "the cost of an idle node, and the gap in writes when the leader fails, beside etcd",
     network: "snapshots and large values on links with delay, loss or a bottleneck",
     pipeline: "CPU time of a put without the operating system",
+    "warm-up": "processor time of the first puts of new nodes, in turns with warm nodes",
     footprint: "memory, files, start time, and the gap after a leader fails",
     watchers: "what watchers that are far behind cost the writers",
     restore: "a restore in turns with the import of release 0.1.0, and the memory of an export",

@@ -8,7 +8,7 @@ const sampleMs = 100;
 type Sample = { readonly at: number; readonly usedMs: readonly number[] };
 
 /** Of all threads, in the kernel and outside. NaN except on Linux. */
-function processorMsOf(pid: number): number {
+export function processorMsOf(pid: number): number {
   try {
     const stat = readFileSync(`/proc/${pid}/stat`, "utf8");
     // The name of the program, in parentheses, can contain spaces.
