@@ -26,6 +26,7 @@ export type Situation = {
   readonly limit: JobLimit | undefined;
   readonly at: number;
   readonly hasRoom: boolean;
+  readonly takesAhead: boolean;
 };
 
 export const ratesOf = ({ queue, limit }: Situation): JobLimit[] =>
@@ -89,11 +90,14 @@ export function objectionTo(job: Job, situation: Situation): string | null {
     );
     if (counted.length >= jobs) return `above the rate of ${jobs} in ${windowMs} ms`;
   }
+  // Jobs that were taken ahead go back if one has lost a lease. Their groups have had their turns.
+  const mayHaveReturned =
+    situation.takesAhead && jobsIn(queue, "queued").some(({ lostLeases }) => lostLeases > 0);
   for (const rival of rivalsOf(job, situation)) {
     const isSameLane = laneOf(rival) === laneOf(job);
     if (isAheadOf(rival, job)) return `before ${rival.id}`;
     const turns = starts.passedBy.get(turnOf(rival))?.filter((one) => one === turnOf(job)) ?? [];
-    if (!isSameLane && turns.length > 0)
+    if (!isSameLane && turns.length > (mayHaveReturned ? 1 : 0))
       return `again before the group of ${rival.id} had its turn`;
   }
   return null;

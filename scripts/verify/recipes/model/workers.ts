@@ -15,6 +15,7 @@ export const situationOf = (state: State, { limit }: WorkerOptions, at: number):
   limit,
   at,
   hasRoom: hasAmpleRoom(state),
+  takesAhead: [...state.workers.values()].some(({ options }) => options.isQuick === true),
 });
 
 /** A run whose job is gone, or is no longer its own, must be aborted. Its writes are not committed. */
