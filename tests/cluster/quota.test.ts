@@ -34,7 +34,8 @@ afterAll(async () => {
 const getText = async (url: string): Promise<string> => (await fetch(url)).text();
 
 test("a client that writes without end gets the error, and can still take and release a lock", async () => {
-  const lock = await boat.lock("report");
+  // If the lock expired on a busy machine, the writes would use up the room that its release frees.
+  const lock = await boat.lock("report", { ttlMs: 600_000 });
   for (let at = 0; at < 10; at++) await boat.put(`k/${at}`, value);
   await Promise.allSettled(Array.from({ length: 1000 }, (_, at) => boat.put(`k/${at}`, value)));
   let count = 1000;

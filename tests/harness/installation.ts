@@ -128,8 +128,13 @@ export class UserFolder {
     // A reader types more slowly than the nodes elect a leader and write their commit index.
     const deadline = performance.now() + (looksAtRaft ? 15_000 : 0);
     let output: string;
-    do output = `${line}\n${normalize(await this.call(...words)).trimEnd()}`;
-    while (!pattern.test(output) && performance.now() < deadline);
+    do {
+      const { exit, stdout, stderr } = await this.attempt(...words);
+      output =
+        exit === 0
+          ? `${line}\n${normalize(stdout).trimEnd()}`
+          : `${line}: ${JSON.stringify(stderr)}`;
+    } while (!pattern.test(output) && performance.now() < deadline);
     expect(output).toMatch(pattern);
   }
 
