@@ -13,19 +13,11 @@ import {
 } from "../store/operations/command.ts";
 import { chooseJump } from "../store/operations/jump.ts";
 import type { Destination } from "./destination.ts";
-import type { SavedLease } from "./export-format.ts";
 import { JobKeys } from "./job-keys.ts";
-import type { LiveKeys } from "./live-keys.ts";
+import type { KeyChange, LiveKeys } from "./live-keys.ts";
 import { NewLeases } from "./new-leases.ts";
 import { tryJump } from "./older-levels.ts";
 import { expiryOf, SavedExpiry } from "./saved-expiry.ts";
-
-/** `value` null: the key is deleted, and `lease` is its current lease. */
-export type KeyChange = {
-  readonly key: string;
-  readonly value: Uint8Array | null;
-  readonly lease?: SavedLease | undefined;
-};
 
 /** Maximum bytes of keys and values in a batch. A larger value is the only one in its batch. */
 const batchBytesMax = 256 * 1024;

@@ -30,7 +30,7 @@ import { tryGuardedWrite } from "./older-levels.ts";
 import { expiryOf } from "./saved-expiry.ts";
 
 /** `value` null: the key is deleted, and `lease` is its current lease. */
-type Change = {
+export type KeyChange = {
   readonly key: string;
   readonly value: Uint8Array | null;
   readonly lease?: SavedLease | undefined;
@@ -83,7 +83,7 @@ const textOf = (name: string): string => decodeUtf8(fromBinaryString(name)) ?? n
 
 export const isQueueKey = (key: string): boolean => parseQueueKey(key) !== null;
 
-export class LiveKeys<Item extends Change = Change> {
+export class LiveKeys<Item extends KeyChange = KeyChange> {
   readonly #destination: Destination;
   readonly #options: LiveKeysOptions<Item>;
   /** null: the queue is live. */
@@ -257,7 +257,7 @@ export class LiveKeys<Item extends Change = Change> {
 }
 
 /** store/operations/throttling/rate-window.ts has the format. */
-const isRateLimit = ({ key, value }: Change): boolean =>
+const isRateLimit = ({ key, value }: KeyChange): boolean =>
   key.startsWith(ratePrefix) &&
   (value === null || /^\d+:\d/.test(toBinaryString(value.subarray(0, 32))));
 
@@ -287,5 +287,5 @@ const txn = (
   failure: readonly TxnOperation[] = [],
 ): TxnOperation => ({ kind: "txn", compare, success, failure });
 
-const toPut = ({ key, value, lease }: Change): TxnOperation =>
+const toPut = ({ key, value, lease }: KeyChange): TxnOperation =>
   putOperation(key, value!, lease && { expiry: expiryOf(lease) });

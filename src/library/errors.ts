@@ -352,3 +352,7 @@ export function requestError(
   const ErrorClass = failure.isTimeout || kind === "refused" ? TimeoutError : BoatError;
   return new ErrorClass(message, { code, applied, settle });
 }
+
+/** @internal */
+export const hasCode = (error: unknown, code: string): boolean =>
+  error instanceof BoatError && error.code === code;

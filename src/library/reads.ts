@@ -33,7 +33,7 @@ import {
   type ListedKey,
   toListed,
 } from "./entry.ts";
-import { BoatError, racesLostError, racesMax, replyError } from "./errors.ts";
+import { hasCode, racesLostError, racesMax, replyError } from "./errors.ts";
 import { encodeRange, type Range } from "./range.ts";
 
 /** Options of `list` and `pages`. */
@@ -254,6 +254,3 @@ export async function atOneRevision<T>(
     }
   }
 }
-
-const hasCode = (error: unknown, code: string): boolean =>
-  error instanceof BoatError && error.code === code;

@@ -51,3 +51,6 @@ const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
 export const formatValue = (bytes: Uint8Array): string => decoder.decode(bytes);
 
 export const upperFirst = (text: string): string => text.charAt(0).toUpperCase() + text.slice(1);
+
+/** `2026-03-01 07:00:00`, in the time zone of the browser. */
+export const formatMoment = (at: number): string => new Date(at).toLocaleString("sv");

@@ -1,9 +1,9 @@
 /** Imports and restores of a prefix, beside the locks, queues and rate limits of running programs. */
 import { afterEach, expect, test } from "bun:test";
 import { Backup } from "../../src/backup/backup.ts";
-import { BatchWriter, type KeyChange } from "../../src/backup/batch-writer.ts";
+import { BatchWriter } from "../../src/backup/batch-writer.ts";
 import { Destination } from "../../src/backup/destination.ts";
-import { LiveKeys } from "../../src/backup/live-keys.ts";
+import { type KeyChange, LiveKeys } from "../../src/backup/live-keys.ts";
 import { restoreBackup } from "../../src/backup/restore/restore.ts";
 import { BackupTarget } from "../../src/backup/target.ts";
 import { concat, encodeUtf8 } from "../../src/base/bytes.ts";

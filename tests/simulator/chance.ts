@@ -1,7 +1,20 @@
 /** Random choices that only faults and workloads need, beside src/simulator/distributions.ts. */
 import { must } from "../../src/base/assert.ts";
 import type { Random } from "../../src/base/random.ts";
-import { randomFraction } from "../../src/simulator/distributions.ts";
+import { pick } from "../../src/simulator/distributions.ts";
+
+export const randomFraction = (random: Random): number => (random.below(2 ** 30) + 1) / 2 ** 30;
+
+/** Returns an exponentially distributed waiting time. */
+export const exponential = (random: Random, mean: number): number =>
+  -Math.log(randomFraction(random)) * mean;
+
+/** Returns `count` random elements in their original order, or all if there are fewer. */
+export function sample<T>(random: Random, choices: readonly T[], count: number): readonly T[] {
+  const rest = new Set(choices.keys());
+  while (rest.size > Math.max(0, choices.length - count)) rest.delete(pick(random, [...rest]));
+  return choices.filter((_, at) => !rest.has(at));
+}
 
 /** Returns true with the given probability. */
 export const bernoulli = (random: Random, probability: number): boolean =>

@@ -10,11 +10,11 @@ import type { Capacity } from "../../src/machine/quota.ts";
 import type { RaftTiming } from "../../src/raft/state.ts";
 import type { SnapshotSettings } from "../../src/replica/snapshots/snapshot-file.ts";
 import { type LogStart, newLog } from "../../src/simulator/cluster.ts";
-import { pick, randomFraction } from "../../src/simulator/distributions.ts";
+import { pick } from "../../src/simulator/distributions.ts";
 import type { StoreLimits } from "../../src/store/operations/command.ts";
 import { storeLimits } from "../../src/store/operations/command.ts";
 import type { Bottleneck } from "./bottleneck.ts";
-import { bernoulli, pickWeighted } from "./chance.ts";
+import { bernoulli, pickWeighted, randomFraction } from "./chance.ts";
 import type { NetworkFaultRates } from "./faults/network-faults.ts";
 
 /**

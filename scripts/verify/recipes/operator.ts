@@ -5,9 +5,9 @@
  */
 import { Backup } from "../../../src/backup/backup.ts";
 import { DamagedBackupError } from "../../../src/backup/backup-file.ts";
-import { BatchWriter, type KeyChange } from "../../../src/backup/batch-writer.ts";
+import { BatchWriter } from "../../../src/backup/batch-writer.ts";
 import { Destination, type DestinationOptions } from "../../../src/backup/destination.ts";
-import { LiveKeys } from "../../../src/backup/live-keys.ts";
+import { type KeyChange, LiveKeys } from "../../../src/backup/live-keys.ts";
 import { loadBackup } from "../../../src/backup/load.ts";
 import type { Moment } from "../../../src/backup/moment.ts";
 import { restoreBackup } from "../../../src/backup/restore/restore.ts";

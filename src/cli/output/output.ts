@@ -73,7 +73,6 @@ export class Output {
     format: Format;
     isTerminal: boolean;
     colors: Colors;
-    /** The output aliases of the command. */
     aliases?: readonly OutputAlias[];
   }) {
     const { format, aliases = [] } = options;

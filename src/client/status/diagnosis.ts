@@ -293,7 +293,7 @@ function cutLinks(nodes: readonly ObservedNode[]): readonly CutLink[] {
 }
 
 /** 0: the node does not respond. */
-const uptimeMs = ({ activity }: FeedMessage): number =>
+export const uptimeMs = ({ activity }: FeedMessage): number =>
   activity === null ? 0 : activity.now - activity.startedAt;
 
 const isCut = (cuts: readonly CutLink[], from: number, to: number): boolean =>

@@ -25,7 +25,7 @@ import {
   type Listed,
   type Value,
 } from "../entry.ts";
-import { BoatError, quote, replyError } from "../errors.ts";
+import { BoatError, hasCode, quote, replyError } from "../errors.ts";
 import { encodeRange, type Range } from "../range.ts";
 import type { AnyTxnStep } from "../transaction.ts";
 import { encodeExpiry, type IncrementOptions, type PutOptions } from "../writes.ts";
@@ -358,8 +358,7 @@ export class Tx {
     try {
       return await read;
     } catch (error) {
-      if (error instanceof BoatError && error.code === "revision-unavailable")
-        this.outdated ??= { key: null };
+      if (hasCode(error, "revision-unavailable")) this.outdated ??= { key: null };
       throw error;
     }
   }

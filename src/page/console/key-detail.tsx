@@ -13,7 +13,14 @@ import {
 import { namePrefixes } from "../../store/operations/rights.ts";
 import { askFirst } from "../components/confirmation.tsx";
 import { Name } from "../components/stored-text.tsx";
-import { formatCount, formatKey, formatNumber, formatSpan, toKey } from "../format.ts";
+import {
+  formatCount,
+  formatKey,
+  formatMoment,
+  formatNumber,
+  formatSpan,
+  toKey,
+} from "../format.ts";
 import { useLoaded } from "../loading.ts";
 import { remainingMsOf } from "../model/lock-list.ts";
 import { expectReply, listPage, type Read } from "../model/reader.ts";
@@ -28,13 +35,7 @@ import {
   useShortcuts,
 } from "./controls.tsx";
 import { drafts, Editor } from "./editor.tsx";
-import {
-  describeExpiryChange,
-  expiryToRestore,
-  formatExpiry,
-  hasSameExpiry,
-  TtlForm,
-} from "./key-expiry.tsx";
+import { describeExpiryChange, expiryToRestore, hasSameExpiry, TtlForm } from "./key-expiry.tsx";
 import { navigate, route, routeTo, routeToKey } from "./route.ts";
 import { canWrite, changedMeanwhile, deleteVersion, liveCluster, replaceValue } from "./store.ts";
 import { Difference, kindOf, Value } from "./value.tsx";
@@ -174,9 +175,9 @@ function describeKey({ current, remainingMs }: KeyState, kind: string): string {
   const { value, revision, version, lease, expiresAt, changedAt } = current!;
   const facts = [`${formatBytes(value.length)} of ${kind === "binary" ? "binary data" : kind}`];
   facts.push(`revision ${formatNumber(revision)}`, formatCount(version, "write"));
-  if (changedAt !== undefined) facts.push(`written at ${formatExpiry(changedAt)}`);
+  if (changedAt !== undefined) facts.push(`written at ${formatMoment(changedAt)}`);
   if (expiresAt !== undefined)
-    facts.push(`expires in ${formatSpan(remainingMs ?? 0)}, at ${formatExpiry(expiresAt)}`);
+    facts.push(`expires in ${formatSpan(remainingMs ?? 0)}, at ${formatMoment(expiresAt)}`);
   else if (lease !== noLease)
     facts.push(`expires in ${formatSpan(remainingMs ?? 0)} unless lease ${lease} is renewed`);
   return facts.join(" · ");
@@ -336,7 +337,7 @@ function History(props: {
                   <Author version={version} />
                   {version.changedAt === undefined
                     ? null
-                    : ` at ${formatExpiry(version.changedAt)}`}
+                    : ` at ${formatMoment(version.changedAt)}`}
                   {version.value === null ? null : (
                     <span class="note">{describeExpiryChange(version, earlier)}</span>
                   )}

@@ -9,14 +9,11 @@ import {
 } from "../../store/operations/command.ts";
 import { isValidTtl } from "../../store/operations/validation.ts";
 import { askFirst } from "../components/confirmation.tsx";
-import { formatSpan } from "../format.ts";
+import { formatMoment, formatSpan } from "../format.ts";
 import { remainingMsOf } from "../model/lock-list.ts";
 import { expectReply } from "../model/reader.ts";
 import { useAction } from "./controls.tsx";
 import { changedMeanwhile, replaceValue, send } from "./store.ts";
-
-/** In the zone of the browser: `2030-01-31 18:00:00` */
-export const formatExpiry = (unixMs: number): string => new Date(unixMs).toLocaleString("sv");
 
 export function TtlForm(props: {
   readonly name: string;
@@ -124,5 +121,5 @@ export function describeExpiryChange(
     return "";
   if (version.lease === noLease) return "; no longer expires";
   if (version.expiresAt === undefined) return `; with lease ${version.lease}`;
-  return `; expires at ${formatExpiry(version.expiresAt)}`;
+  return `; expires at ${formatMoment(version.expiresAt)}`;
 }

@@ -1,13 +1,14 @@
 /** The view "Locks and leases": who holds what, who waits, and when a lease ends. */
 import { useState } from "preact/hooks";
 import { toBinaryString } from "../../base/bytes.ts";
+import { hasCode } from "../../library/errors.ts";
 import { type LeaseId, type ListedLease, noLease } from "../../store/operations/command.ts";
 import { askFirst } from "../components/confirmation.tsx";
 import { Name } from "../components/stored-text.tsx";
 import { formatCount, formatKey, formatNumber, formatSpan, toKey } from "../format.ts";
 import { useLoaded } from "../loading.ts";
 import { type ListedLock, readLocks } from "../model/lock-list.ts";
-import { expectReply, hasCode, type Read } from "../model/reader.ts";
+import { expectReply, type Read } from "../model/reader.ts";
 import {
   Link,
   Pager,

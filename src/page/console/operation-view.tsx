@@ -5,7 +5,7 @@ import { type FeedMessage, statusOf } from "../../client/status/cluster-activity
 import { clusterLevel, formatLevelNote } from "../../client/status/cluster-level.ts";
 import { clusterSpace, formatLargest, formatUsage } from "../../client/status/cluster-space.ts";
 import { mostUpToDate } from "../../client/status/cluster-status.ts";
-import { formatSpaceAdvice } from "../../client/status/diagnosis.ts";
+import { formatSpaceAdvice, uptimeMs } from "../../client/status/diagnosis.ts";
 import type { NodeStatus } from "../../client/status/node-status.ts";
 import { WithCommands } from "../components/stored-text.tsx";
 import { formatCount, formatNodes, formatNumber, formatSpan } from "../format.ts";
@@ -43,9 +43,6 @@ type Reports = {
   readonly messages: readonly FeedMessage[];
   readonly statuses: readonly NodeStatus[];
 };
-
-const uptimeMs = ({ activity }: FeedMessage): number =>
-  activity === null ? 0 : activity.now - activity.startedAt;
 
 function Members({ messages, statuses }: Reports) {
   const newest = mostUpToDate(statuses);

@@ -7,12 +7,12 @@ import type { ClientTarget } from "../../connection/client.ts";
 import { ClusterObserver } from "../../connection/cluster-observer.ts";
 import { withinRights } from "../../connection/visible-keys.ts";
 import type { Requests } from "../../library/calls.ts";
-import { BoatError } from "../../library/errors.ts";
+import { BoatError, hasCode } from "../../library/errors.ts";
 import { activityLimits } from "../../protocol/activity.ts";
 import { putOperation, type ReadOperation, type Reply } from "../../store/operations/command.ts";
 import { type Rights, rightsOf } from "../../store/operations/rights.ts";
 import { toKey } from "../format.ts";
-import { expectReply, hasCode } from "../model/reader.ts";
+import { expectReply } from "../model/reader.ts";
 import { Recording } from "../model/recording.ts";
 import {
   type ClusterSource,

@@ -1,6 +1,6 @@
 /** How the views read the store: one operation at a time, with the reply that it should have. */
 import { countAtOnce } from "../../connection/older-levels.ts";
-import { BoatError, replyError } from "../../library/errors.ts";
+import { replyError } from "../../library/errors.ts";
 import {
   type KeyRange,
   type ListOperation,
@@ -22,9 +22,6 @@ export function expectReply<Kind extends Reply["kind"]>(
   if (!kinds.includes(reply.kind as Kind)) throw replyError(reply);
   return reply as ReplyOf<Kind>;
 }
-
-export const hasCode = (error: unknown, code: string): boolean =>
-  error instanceof BoatError && error.code === code;
 
 export const listPage = async (
   read: Read,

@@ -14,7 +14,7 @@ import { addMs, type Millis, millis, type NodeId } from "../../../src/base/ids.t
 import type { Random } from "../../../src/base/random.ts";
 import { majority } from "../../../src/raft/quorum.ts";
 import { type DiskFault, sectorBytes } from "../../../src/simulator/disk.ts";
-import { exponential, pick, randomBytes, sample } from "../../../src/simulator/distributions.ts";
+import { pick, randomBytes } from "../../../src/simulator/distributions.ts";
 import type { CrashPoint, SimServer } from "../../../src/simulator/server.ts";
 import { activeSegmentName, closedSegmentNames } from "../../../src/storage/file-names.ts";
 import { batchHeaderRecordBytes } from "../../../src/storage/record.ts";
@@ -25,7 +25,7 @@ import {
   RecordReader,
 } from "../../../src/storage/record-reader.ts";
 import { salvageJournal } from "../../../src/storage/salvage.ts";
-import { withFlippedBit } from "../chance.ts";
+import { exponential, sample, withFlippedBit } from "../chance.ts";
 import { Violation } from "../checkers/invariants.ts";
 import type { ScheduledFaultKind } from "../plan.ts";
 import type { World } from "../world.ts";

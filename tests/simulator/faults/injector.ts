@@ -9,10 +9,11 @@
 import { must } from "../../../src/base/assert.ts";
 import { type Random, seededRandom } from "../../../src/base/random.ts";
 import type { VisibleKind } from "../../../src/protocol/datagram.ts";
-import { exponential, pick, randomFraction, sample } from "../../../src/simulator/distributions.ts";
+import { pick } from "../../../src/simulator/distributions.ts";
 import { type DropRule, dropOneWay } from "../../../src/simulator/network.ts";
 import type { SimServer } from "../../../src/simulator/server.ts";
 import { StoreMachine } from "../../../src/store/machine.ts";
+import { exponential, randomFraction, sample } from "../chance.ts";
 import {
   clockRates,
   faultStreamNames,

@@ -12,7 +12,7 @@ import { concat } from "../../../src/base/bytes.ts";
 import type { Millis } from "../../../src/base/ids.ts";
 import { between, type Random } from "../../../src/base/random.ts";
 import { datagramLimits } from "../../../src/protocol/datagram.ts";
-import { exponential, pick, randomBytes, sample } from "../../../src/simulator/distributions.ts";
+import { pick, randomBytes } from "../../../src/simulator/distributions.ts";
 import {
   type DatagramDelivery,
   type DeliveryModel,
@@ -21,7 +21,7 @@ import {
   type SentDatagram,
 } from "../../../src/simulator/network.ts";
 import { type Bottleneck, LinkQueues } from "../bottleneck.ts";
-import { bernoulli, withFlippedBit } from "../chance.ts";
+import { bernoulli, exponential, sample, withFlippedBit } from "../chance.ts";
 
 export type NetworkFaultRates = {
   /** Each link has a random loss rate up to this. */

@@ -17,7 +17,7 @@ import { nonceMax, queuePrefix } from "../../../src/client/locks/lock-queue.ts";
 import type { ClusterAccess } from "../../../src/client/locks/queue-follower.ts";
 import type { Request, RequestResult } from "../../../src/client/request.ts";
 import type { SimClient } from "../../../src/simulator/client.ts";
-import { exponential } from "../../../src/simulator/distributions.ts";
+import { exponential } from "../chance.ts";
 import { Violation } from "../checkers/invariants.ts";
 import type { RequestRecord } from "../checkers/oracle.ts";
 import type { Coverage } from "../coverage.ts";

@@ -4,7 +4,7 @@ import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { noRevision, type Revision, revision as toRevision } from "../../../src/base/ids.ts";
 import { between, type Random } from "../../../src/base/random.ts";
 import type { ReadConsistency } from "../../../src/client/request.ts";
-import { pick, randomFraction } from "../../../src/simulator/distributions.ts";
+import { pick } from "../../../src/simulator/distributions.ts";
 import {
   type Compare,
   comparedFields,
@@ -22,7 +22,7 @@ import {
   putOperation,
   type TxnOperation,
 } from "../../../src/store/operations/command.ts";
-import { bernoulli, pickWeighted } from "../chance.ts";
+import { bernoulli, pickWeighted, randomFraction } from "../chance.ts";
 import type { RequestRecord } from "../checkers/oracle.ts";
 import type { StoreWorld } from "../store-world.ts";
 

@@ -12,12 +12,13 @@ import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import type { Random } from "../../../src/base/random.ts";
 import type { RequestResult } from "../../../src/client/request.ts";
 import type { SimClient } from "../../../src/simulator/client.ts";
-import { exponential, pick } from "../../../src/simulator/distributions.ts";
+import { pick } from "../../../src/simulator/distributions.ts";
 import {
   getOperation,
   type Operation,
   putOperation,
 } from "../../../src/store/operations/command.ts";
+import { exponential } from "../chance.ts";
 import { Violation } from "../checkers/invariants.ts";
 import type { RequestRecord } from "../checkers/oracle.ts";
 import type { SimulationPlan } from "../plan.ts";

@@ -2,7 +2,6 @@
 import { describe, expect, test } from "bun:test";
 import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
 import { formatHash, revision as toRevision } from "../../../src/base/ids.ts";
-import { computeContentHash } from "../../../src/store/keys/content-hash.ts";
 import {
   createKeyspace,
   deleteKey,
@@ -10,6 +9,7 @@ import {
   putValue,
 } from "../../../src/store/keys/keyspace.ts";
 import { storeLimits } from "../../../src/store/operations/command.ts";
+import { computeContentHash } from "../../harness/content-hash.ts";
 import { fc } from "../../harness/properties.ts";
 
 type Change = { readonly key: string; readonly value: string | null; readonly revision: number };

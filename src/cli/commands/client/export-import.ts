@@ -1,13 +1,13 @@
 /** `client export` prints all keys at one revision, and `client import` writes them. backup/export-format.ts has the format. */
 
 import { statSync } from "node:fs";
-import { Batches, BatchWriter, type KeyChange } from "../../../backup/batch-writer.ts";
+import { Batches, BatchWriter } from "../../../backup/batch-writer.ts";
 import { Destination } from "../../../backup/destination.ts";
 import { ExportChecksum, ExportLines, exportVersion } from "../../../backup/export-format.ts";
 import { ImportParser, type ImportRemarks, importFormats } from "../../../backup/import-parser.ts";
 import { type JsonRecord, JsonRecords } from "../../../backup/json-records.ts";
 import { UnknownTtls } from "../../../backup/key-copy.ts";
-import { LiveKeys } from "../../../backup/live-keys.ts";
+import { type KeyChange, LiveKeys } from "../../../backup/live-keys.ts";
 import { expiryOf } from "../../../backup/saved-expiry.ts";
 import { type BackupSource, CompactedError } from "../../../backup/source.ts";
 import { Spool } from "../../../backup/spool.ts";

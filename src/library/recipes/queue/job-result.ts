@@ -13,7 +13,7 @@ import { storeLimits } from "../../../store/operations/command.ts";
 import { checkOptions } from "../../arguments.ts";
 import { abortError, type CallOptions, callOptions } from "../../calls.ts";
 import type { Change } from "../../entry.ts";
-import { BoatError, closedError, TimeoutError } from "../../errors.ts";
+import { BoatError, closedError, hasCode, TimeoutError } from "../../errors.ts";
 import { markAbsolute } from "../../namespace.ts";
 import type { AnyTxnStep } from "../../transaction.ts";
 import { callAfter, callOnAbort, type Host, sleep } from "../host.ts";
@@ -75,9 +75,6 @@ type Found = { readonly job: StoredJob; readonly revision: number };
 
 /** null: the wait was aborted. */
 type End = StoredJob | "gone" | null;
-
-const hasCode = (error: unknown, code: string): boolean =>
-  error instanceof BoatError && error.code === code;
 
 /** Waits for one job, and keeps waiting while the cluster does not answer. */
 class JobWait {

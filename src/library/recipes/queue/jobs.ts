@@ -26,7 +26,7 @@ import {
 } from "../../arguments.ts";
 import type { CallOptions, ReadOptions } from "../../calls.ts";
 import { type Entry, encodeKey, isLongerThan } from "../../entry.ts";
-import { BoatError, racesMax } from "../../errors.ts";
+import { type BoatError, hasCode, racesMax } from "../../errors.ts";
 import { checkNameType } from "../../holdings.ts";
 import { type JsonLimit, toJson } from "../../json-value.ts";
 import type { KeyCalls } from "../../key-calls.ts";
@@ -408,8 +408,7 @@ export const unlessFull = <Result>(write: Promise<Result>): Promise<Result | nul
   });
 
 /** @internal */
-export const isFullError = (error: unknown): error is BoatError =>
-  error instanceof BoatError && error.code === "store-full";
+export const isFullError = (error: unknown): error is BoatError => hasCode(error, "store-full");
 
 /** @internal The completed jobs that a key below `done/` or `recent/` stands for. */
 export function idsOfNote(keys: QueueKeys, note: Entry): string[] {

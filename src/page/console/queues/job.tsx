@@ -4,11 +4,11 @@ import { useMemo } from "preact/hooks";
 import { encodeUtf8 } from "../../../base/bytes.ts";
 import type { JobInfo } from "../../../library/recipes/queue/job-types.ts";
 import { Name, Pieces, ValuePreview } from "../../components/stored-text.tsx";
-import { formatCount, formatMs, toKey } from "../../format.ts";
+import { formatCount, formatMoment, formatMs, toKey } from "../../format.ts";
 import { previewOf } from "../../model/folders.ts";
 import { textPieces } from "../../model/value-text.ts";
 import { Value } from "../value.tsx";
-import { formatMoment, jsonBytes, Moment } from "./queue-access.tsx";
+import { jsonBytes, Moment } from "./queue-access.tsx";
 
 const Text = ({ text }: { readonly text: unknown }) => (
   <Pieces pieces={textPieces(String(text), true)} />

@@ -9,7 +9,7 @@ import { type QueueSummary, summarizeQueue } from "../../../library/recipes/queu
 import { labelOfQueue } from "../../../library/recipes/queue/queue-texts.ts";
 import type { ReadOperation } from "../../../store/operations/command.ts";
 import { queueKeysOf } from "../../../store/operations/queue-keys.ts";
-import { formatSpan, toKey } from "../../format.ts";
+import { formatMoment, formatSpan, toKey } from "../../format.ts";
 import { CountHistory } from "../../model/count-history.ts";
 import type { Read } from "../../model/reader.ts";
 import { canWrite, liveCluster } from "../store.ts";
@@ -42,9 +42,6 @@ export async function readSummary(read: Read, queue: string): Promise<QueueSumma
 }
 
 export const jsonBytes = (value: unknown): Uint8Array => encodeUtf8(JSON.stringify(value) ?? "");
-
-/** `2026-03-01 07:00:00`, in the time zone of the browser. */
-export const formatMoment = (at: number): string => new Date(at).toLocaleString("sv");
 
 /** `5 min ago`, `in 3 days` */
 export function Moment({ at }: { readonly at: number }) {

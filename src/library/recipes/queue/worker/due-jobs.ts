@@ -4,7 +4,7 @@
  * place is freed or the limits change.
  */
 import { clockAgeMsMax } from "../../../../store/operations/timed-command.ts";
-import { BoatError } from "../../../errors.ts";
+import { hasCode } from "../../../errors.ts";
 import type { ChangeBatch } from "../../../watch.ts";
 import { type Host, retryMs, sleep } from "../../host.ts";
 import type { QueueKeys } from "../jobs.ts";
@@ -85,7 +85,7 @@ export class DueJobs {
         this.#onChanges(batch);
       }
     } catch (error) {
-      if (!(error instanceof BoatError && error.code === "compacted")) {
+      if (!hasCode(error, "compacted")) {
         onError(error);
         await sleep(this.#host, retryMs, { signal });
       }
