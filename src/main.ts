@@ -9,6 +9,9 @@ import { formatError, toOperatorError } from "./cli/output/format-error.ts";
 import { noColors } from "./cli/output/output.ts";
 import { runCommandLine } from "./cli/run.ts";
 import { garbageCollector } from "./platform/garbage-collector.ts";
+import { restartWithJitOptions } from "./platform/jit-tiers.ts";
+
+if (process.argv[2] === "node") restartWithJitOptions();
 
 const stderr = 2;
 

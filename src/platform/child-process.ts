@@ -16,6 +16,7 @@ import { closeSync, openSync, readdirSync, readFileSync } from "node:fs";
 import { constants } from "node:os";
 import { errorCode, errorMessage, exitCodes, OperatorError } from "../base/error.ts";
 import { inheritOwner } from "./file-owner.ts";
+import { jitEnvironment } from "./jit-tiers.ts";
 import { type OrphanReaper, startOrphanReaper } from "./orphan-reaper.ts";
 
 /** These signals ask a process to end. */
@@ -275,7 +276,9 @@ export function spawnProgram(
       stderr: log,
       // Child processes get all their options as flags.
       env: Object.fromEntries(
-        Object.entries(process.env).filter(([name]) => !name.startsWith("RUSTY_BOAT_")),
+        Object.entries({ ...jitEnvironment, ...process.env }).filter(
+          ([name]) => !name.startsWith("RUSTY_BOAT_"),
+        ),
       ),
       ...options,
     });

@@ -1,5 +1,5 @@
 /**
- * C library functions that Bun does not offer: the size of a socket's receive buffer, `flock`, and the exact error of
+ * C library functions that Bun does not offer: the size of a socket's receive buffer, `flock`, `execv`, and the exact error of
  * `connect`. If the library cannot be loaded, as on Node.js, callers use a fallback.
  */
 import { type Ffi, loadFfi } from "./bun-modules.ts";
@@ -57,6 +57,16 @@ function load<Wanted extends Signatures>(wanted: Wanted, names = candidates[proc
   }
   return null;
 }
+
+const execSignatures = {
+  fcntl: { args: [i32, i32, i32], returns: i32 },
+  setenv: { args: [ptr, ptr, i32], returns: i32 },
+  execv: { args: [ptr, ptr], returns: i32 },
+} as const;
+
+/** Returns null except on Linux: macOS passes the variadic argument of `fcntl` differently. */
+export const linuxExec = (): ReturnType<typeof load<typeof execSignatures>> =>
+  process.platform === "linux" ? load(execSignatures) : null;
 
 const linuxSocketSignatures = {
   socket: { args: [i32, i32, i32], returns: i32 },

@@ -17,7 +17,7 @@ import { listenError } from "./listen-error.ts";
 import { hostToBind } from "./local-hosts.ts";
 import { PortProbes } from "./sockets/port-probe.ts";
 import { type ReceiveBuffer, setLargestBuffer } from "./sockets/socket-buffers.ts";
-import { UdpOffload } from "./udp-offload.ts";
+import { UdpOffload } from "./sockets/udp-offload.ts";
 
 export type UdpSocket = Network & {
   readonly receiveBuffer: ReceiveBuffer;

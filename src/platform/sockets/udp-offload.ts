@@ -3,7 +3,7 @@
  * and joins those that arrive, and a datagram can be sent that IP must not fragment. `RUSTY_BOAT_UDP_OFFLOAD=off` turns
  * the first two off, for drivers that get them wrong.
  */
-import { libc } from "./libc.ts";
+import { libc } from "../libc.ts";
 
 type SocketOption = { readonly level: number; readonly name: number };
 

@@ -1,0 +1,72 @@
+/** A node gives itself the options of the JIT compiler, and stays the process that was started. */
+import { beforeAll, expect, test } from "bun:test";
+import { readFileSync } from "node:fs";
+import { join } from "node:path";
+import { jitEnvironment } from "../../src/platform/jit-tiers.ts";
+import { ensureSecretFile } from "../../src/platform/secret-file.ts";
+import {
+  buildExecutable,
+  eventually,
+  executable,
+  RealCluster,
+  runExecutable,
+  temporaryFolder,
+} from "../harness/real-cluster.ts";
+
+const isLinux = process.platform === "linux";
+const skipped = isLinux ? "" : ": skipped, it needs Linux";
+const basePort = 31_870;
+
+const wordsOf = (pid, file) =>
+  readFileSync(`/proc/${pid}/${file}`, "utf8").split("\0").slice(0, -1);
+const environmentOf = (pid) =>
+  Object.fromEntries(wordsOf(pid, "environ").map((pair) => pair.split("=")));
+
+beforeAll(buildExecutable);
+
+test.skipIf(!isLinux)(
+  `a node keeps its pid, arguments, descriptors and an option of the operator${skipped}`,
+  async () => {
+    const folder = temporaryFolder();
+    const secret = join(folder, "key");
+    ensureSecretFile(secret);
+    const address = `127.0.0.1:${basePort + 5}`;
+    const words = [
+      executable,
+      "node",
+      "--id=1",
+      `--listen=${address}`,
+      `--peers=1=${address}`,
+      `--data=${folder}/dä ta`,
+      "--secret-file=/dev/fd/9",
+    ];
+    const own = { BUN_JSC_thresholdForJITAfterWarmUp: "499" };
+    await using node = Bun.spawn(["sh", "-c", 'exec "$@" 9<"$0"', secret, ...words], {
+      env: { PATH: process.env["PATH"], ...own },
+      stderr: "ignore",
+    });
+    const target = [`--nodes=${address}`, `--secret-file=${secret}`, "--timeout=30s"];
+    await eventually(
+      "the node accepts a put",
+      async () => (await runExecutable(["client", "put", "k", "v", ...target])).exit === 0 || null,
+    );
+    expect(wordsOf(node.pid, "cmdline")).toEqual(words);
+    expect(environmentOf(node.pid)).toMatchObject({ ...jitEnvironment, ...own });
+  },
+);
+
+test.skipIf(!isLinux)(`the nodes of \`cluster up\` have the options${skipped}`, async () => {
+  const cluster = await RealCluster.up({ size: 1, basePort });
+  try {
+    expect(environmentOf(await cluster.pid(1))).toMatchObject(jitEnvironment);
+  } finally {
+    await cluster.destroy();
+  }
+});
+
+test("this version of Bun knows each option", () => {
+  const env = { ...jitEnvironment, BUN_JSC_dumpOptions: "2" };
+  const { stderr } = Bun.spawnSync([process.execPath, "-e", "1"], { env });
+  for (const [name, value] of Object.entries(jitEnvironment))
+    expect(`${stderr}`).toContain(` ${name.slice("BUN_JSC_".length)}=${value}`);
+});
