@@ -165,6 +165,11 @@ class ObservedNode {
     const { clusterId: cluster, keys, machine, timeoutMs, wantsEvents = false } = this.#options;
     this.#client ??= await NodeClient.open(this.#address, { cluster, keys, machine });
     if (this.#client === null) return { error: "the host name has no address" };
+    if (this.#isClosed) {
+      // `close` was called while the socket was being opened.
+      this.#client.close();
+      return { error: "closed" };
+    }
     const isProbe = wantsEvents && this.#probesLeft > 0;
     const wanted = wantsEvents && !isProbe ? this.#reader.request : nothingOlder;
     const sentAt = wallClock();

@@ -152,3 +152,12 @@ test("events are requested after eight clock probes, and from the start after a 
   expect(await observe()).toEqual(["1@1 ok"]);
   expect(asked.map(({ after }) => after)).toEqual([...Array(8).fill(last), 0, 4, 0]);
 });
+
+test("a socket that opens after `close` is closed, and asks nothing", async () => {
+  const { observer, open, asked, closed } = observing({ 1: running(1) }, [node(1)]);
+  const observed = observer.observe();
+  expect(open).toHaveBeenCalledTimes(1);
+  observer.close();
+  await observed;
+  expect({ asked, closed }).toEqual({ asked: [], closed: [1] });
+});
