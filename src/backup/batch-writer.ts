@@ -80,7 +80,7 @@ export class BatchWriter {
   #knownRevision = 0;
   #expiredKeys = 0;
   readonly #live: LiveKeys | undefined;
-  readonly #jobKeys: JobKeys;
+  readonly jobKeys: JobKeys;
 
   /** `onlyAdds`: no key that exists is written. All changes must then be puts. `live` decides on the keys of running programs. */
   constructor(
@@ -88,7 +88,7 @@ export class BatchWriter {
     { onlyAdds = false, live }: { onlyAdds?: boolean; live?: LiveKeys | undefined } = {},
   ) {
     this.#live = live;
-    this.#jobKeys = new JobKeys(destination);
+    this.jobKeys = new JobKeys(destination);
     this.#onlyAdds = onlyAdds;
     this.#destination = destination;
     this.leases = new NewLeases(destination);
@@ -100,10 +100,6 @@ export class BatchWriter {
     const { txnOperationsMax, compareNodesMax } = firstLevelLimits;
     const isLimited = this.#onlyAdds && this.#isLevelTooLow;
     return isLimited ? compareNodesMax - 2 : txnOperationsMax;
-  }
-
-  get hasChangedGroups(): boolean {
-    return this.#jobKeys.hasChangedGroups;
   }
 
   get warnings(): readonly string[] {
@@ -121,7 +117,7 @@ export class BatchWriter {
           ]
         : []),
       ...(this.#live?.warnings ?? []),
-      ...this.#jobKeys.warnings,
+      ...this.jobKeys.warnings,
       ...this.expiry.warnings,
       ...(this.#expiredKeys > 0 ? [`the leases of ${expired} expired during ${name}`] : []),
       ...(this.keptKeys > 0
@@ -158,7 +154,7 @@ export class BatchWriter {
   ): Promise<void> {
     const { line = 0, cluster, revision = this.#knownRevision } = from;
     const remaining = await this.expiry.remaining(given, cluster);
-    const { changes: all, names } = await this.#jobKeys.correct(remaining, from.leadMs ?? 0);
+    const { changes: all, names } = await this.jobKeys.correct(remaining, from.leadMs ?? 0);
     const nameOf = (key: string): string => names.get(key) ?? key;
     const sorted = await this.#live?.sort(all, {
       revision,
@@ -168,7 +164,7 @@ export class BatchWriter {
     const changes = (sorted?.rest ?? all).map((change) =>
       names.has(change.key) ? { ...change, key: nameOf(change.key) } : change,
     );
-    this.#jobKeys.onWritten([...(sorted?.written ?? []), ...changes]);
+    this.jobKeys.onWritten([...(sorted?.written ?? []), ...changes]);
     if (sorted !== undefined) {
       this.done.keys += sorted.written.length;
       this.done.entries += sorted.revisions.length;
@@ -213,8 +209,8 @@ export class BatchWriter {
   async end(): Promise<void> {
     await this.finish();
     await this.#live?.finish();
-    await this.#jobKeys.wakeWorkers();
-    await this.#jobKeys.checkLevel();
+    await this.jobKeys.wakeWorkers();
+    await this.jobKeys.checkLevel();
   }
 
   /** Writes the keys that create a lease one by one, and then all other keys together. */

@@ -4,13 +4,12 @@
 const commandPattern =
   /`(?:rusty-boat )?((?:cluster (?:status|doctor|upgrade|key|restore|client-secret)|client \w+)\b[^`]*)`/g;
 
-/** The flag, as it is typed in a shell. */
-export const dataFlag = (folder: string): string =>
-  `--data ${/^[\w@%+=:,./-]+$/.test(folder) ? folder : quoted(folder)}`;
+export const shellQuote = (text: string): string =>
+  /^[\w@%+=:,./-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`;
 
-/** The command prompt of Windows knows only double quotes. */
-const quoted = (path: string): string =>
-  /^([a-z]:|\\)\\/i.test(path) ? `"${path}"` : `'${path.replaceAll("'", "'\\''")}'`;
+/** The flag, as it is typed in a shell. The command prompt of Windows knows only double quotes. */
+export const dataFlag = (folder: string): string =>
+  `--data ${/^([a-z]:|\\)\\/i.test(folder) ? `"${folder}"` : shellQuote(folder)}`;
 
 /** Adds flags to the commands in a text, unless these name a cluster. */
 export const withFlags = (text: string, flagsOf: (command: string) => readonly string[]): string =>

@@ -4,7 +4,6 @@
  * this program, started by the same user, so requests and replies are not validated.
  */
 
-import { timingSafeEqual } from "node:crypto";
 import { request as httpRequest } from "node:http";
 import { formatAddress } from "../base/address.ts";
 import {
@@ -18,6 +17,7 @@ import {
 import type { NodeId } from "../base/ids.ts";
 import type { NodeAction, Partition } from "../gateway/control-action.ts";
 import { loopbackHost } from "../platform/local-hosts.ts";
+import { isSameMac } from "../protocol/encryption.ts";
 import type { SupervisorRecord } from "./cluster-file.ts";
 
 export type ControlRequest =
@@ -91,11 +91,8 @@ export function serveControl(
   };
 }
 
-function isValidToken(header: string | null, token: string): boolean {
-  const expected = Buffer.from(`Bearer ${token}`);
-  const given = Buffer.from(header ?? "");
-  return given.length === expected.length && timingSafeEqual(given, expected);
-}
+const isValidToken = (header: string | null, token: string): boolean =>
+  isSameMac(Buffer.from(header ?? ""), Buffer.from(`Bearer ${token}`));
 
 const toErrorDetails = (error: unknown): OperatorErrorDetails =>
   error instanceof OperatorError

@@ -3,11 +3,11 @@
  * header. Browsers send cookies and addresses by themselves, but never this header. So a page of another site cannot use the
  * gateway, even if it can reach it.
  */
-import { createHmac, timingSafeEqual } from "node:crypto";
+import { createHmac } from "node:crypto";
 import { isLoopback } from "../base/address.ts";
 import { encodeUtf8 } from "../base/bytes.ts";
 import { parseSecret } from "../platform/secret-text.ts";
-import { keysOf, type Role, type RoleKeys } from "../protocol/encryption.ts";
+import { isSameMac, keysOf, type Role, type RoleKeys } from "../protocol/encryption.ts";
 
 /** What a request may do: `Role` without "peer". */
 export type HttpRole = Exclude<Role, "peer">;
@@ -36,23 +36,20 @@ export type PageSession = {
 export function roleOf(authorization: string | null, { keys, token }: Access): HttpRole | null {
   const given = /^Bearer +(\S+)$/i.exec(authorization ?? "")?.[1];
   if (given === undefined) return null;
-  if (token !== null && isSame(encodeUtf8(given), encodeUtf8(token))) return "operator";
-  if (token !== null && isSame(encodeUtf8(given), encodeUtf8(readerTokenOf(token))))
+  if (token !== null && isSameMac(encodeUtf8(given), encodeUtf8(token))) return "operator";
+  if (token !== null && isSameMac(encodeUtf8(given), encodeUtf8(readerTokenOf(token))))
     return "reader";
   const secret = parseSecret(given);
   if (secret === null) return null;
   const givenKeys = keysOf(secret);
   const has = (role: HttpRole): boolean =>
-    givenKeys.of(role).some((one) => keys.of(role).some((key) => isSame(one.bytes, key.bytes)));
+    givenKeys.of(role).some((one) => keys.of(role).some((key) => isSameMac(one.bytes, key.bytes)));
   return httpRoles.find(has) ?? null;
 }
 
 /** For the links that the page copies. Such a link permits only reads. */
 export const readerTokenOf = (token: string): string =>
   createHmac("sha256", token).update("reader").digest("base64url");
-
-const isSame = (one: Uint8Array, other: Uint8Array): boolean =>
-  one.length === other.length && timingSafeEqual(one, other);
 
 /** Whether the holder of one role may do what another role may do. */
 export const includesRole = (role: HttpRole | null, needed: HttpRole): boolean =>

@@ -29,7 +29,7 @@
 import { assert, unreachable } from "../base/assert.ts";
 import { fromBinaryString, toBinaryString } from "../base/bytes.ts";
 import type { LogIndex, NodeId, Term } from "../base/ids.ts";
-import { featureLevel, idLimits, isNodeId, millis, nodeId } from "../base/ids.ts";
+import { featureLevel, idLimits, isNodeId, isUint48, millis, nodeId } from "../base/ids.ts";
 import { readU16, readU32, readU48, writeU16, writeU32, writeU48 } from "../base/little-endian.ts";
 import { firstLevel } from "../machine/feature-level.ts";
 import type { Configuration, Entry, MemberInfo } from "../raft/types.ts";
@@ -55,7 +55,7 @@ export function writeEntry(entry: Entry, target: Uint8Array, offset: number): nu
   const next = offset + entryHeaderBytes + length;
   assert(entry.index >= 1, "log indexes start at 1");
   assert(entry.term >= 1, "terms of entries start at 1");
-  assert(isValidTimestamp(entry.time), "the time of an entry is an integer below 2^48");
+  assert(isUint48(entry.time), "the time of an entry is an integer below 2^48");
   assert(
     length <= entryLimits.bodyBytesMax,
     "the size of a command is checked before it is proposed",
@@ -203,9 +203,6 @@ function readIds(bytes: Uint8Array, offset: number, end: number): NodeId[] | nul
   }
   return ids;
 }
-
-const isValidTimestamp = (time: number): boolean =>
-  Number.isInteger(time) && time >= 0 && time <= idLimits.uint48Max;
 
 const memberHeaderBytes = 11;
 const hostBytesMax = 255;

@@ -14,7 +14,7 @@ const conversionError = (details: Omit<OperatorErrorDetails, "exitCode">): Opera
 const journalPath = (folder: string, node: NodeId): string =>
   joinPath(folder, activeSegmentName(node));
 
-const formatNodes = (nodes: readonly NodeId[]): string =>
+export const formatNodes = (nodes: readonly NodeId[]): string =>
   nodes.length === 0 ? "no node" : nodes.map((node) => `node${node}`).join(", ");
 
 const votersOf = ({ voters, outgoing }: Configuration): readonly NodeId[] =>

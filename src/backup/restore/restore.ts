@@ -441,25 +441,17 @@ class Restore {
   }
 
   async #writeKeys(work: Work): Promise<void> {
-    const { loaded, writer, store, onlyAdds, cluster } = work;
-    const batches = new Batches(
-      Math.min(writer.batchKeysMax, this.#options.batchKeysMax ?? Number.POSITIVE_INFINITY),
-    );
-    const from = { cluster, revision: loaded.copy.revision, leadMs: loaded.leadMs };
+    const { loaded, writer, store, onlyAdds } = work;
     // In this order, the store is never larger than before or after the restore, so the quota does not stop it halfway.
     const passes: readonly Pass[] = store.hasKeys && !onlyAdds ? ["freeing", "growing"] : ["all"];
-    for (const pass of passes) {
-      for await (const group of this.#differences(work, pass)) {
-        for (const difference of group) {
-          if (onlyAdds && difference.kind !== "added") continue;
-          const full = batches.add(toChange(difference, loaded));
-          if (full !== null) await writer.write(full, from);
-        }
-      }
-      await writer.write(batches.take(), from);
-      await writer.finish();
+    const isWanted = ({ kind }: Difference): boolean => !onlyAdds || kind === "added";
+    for (const pass of passes) await this.#writePass(work, this.#differences(work, pass), isWanted);
+    // While jobs are written, the store gives their groups new turns. A group whose turn is above
+    // the restored counter would wait until the counter reaches it. So the saved turns come last.
+    if (this.#prefix === "" && !onlyAdds && writer.jobKeys.hasChangedGroups) {
+      const compared = compareKeys(loaded.copy.pages(), this.#list(queuesPrefix));
+      await this.#writePass(work, compared, ({ version }) => isTurnKey(version.key));
     }
-    if (this.#prefix === "" && !onlyAdds) await this.#restoreTurns(work, batches);
     await writer.end();
     if (!onlyAdds) return;
     const counts = this.#counts;
@@ -470,21 +462,22 @@ class Restore {
     counts.deleted = 0;
   }
 
-  /**
-   * While jobs are written, the store gives their groups new turns. A group whose turn is above
-   * the restored counter would wait until the counter reaches it. So the saved turns come last.
-   */
-  async #restoreTurns({ loaded, writer, cluster }: Work, batches: Batches): Promise<void> {
-    if (!writer.hasChangedGroups) return;
-    for await (const compared of compareKeys(loaded.copy.pages(), this.#list(queuesPrefix))) {
-      this.#destination.throwIfAborted();
-      for (const difference of compared) {
-        if (difference.kind === "unchanged" || !isTurnKey(difference.version.key)) continue;
+  async #writePass(
+    { loaded, writer, cluster }: Work,
+    compared: AsyncIterable<readonly Difference[]>,
+    isWanted: (difference: Difference) => boolean,
+  ): Promise<void> {
+    const { batchKeysMax = writer.batchKeysMax } = this.#options;
+    const batches = new Batches(Math.min(writer.batchKeysMax, batchKeysMax));
+    const from = { cluster, revision: loaded.copy.revision, leadMs: loaded.leadMs };
+    for await (const group of compared) {
+      for (const difference of group) {
+        if (difference.kind === "unchanged" || !isWanted(difference)) continue;
         const full = batches.add(toChange(difference, loaded));
-        if (full !== null) await writer.write(full, { cluster });
+        if (full !== null) await writer.write(full, from);
       }
     }
-    await writer.write(batches.take(), { cluster });
+    await writer.write(batches.take(), from);
     await writer.finish();
   }
 }

@@ -189,12 +189,8 @@ function quoteKey(key: string): string {
     : `${formatSexp(keyToSexp(key.slice(0, shownCharactersMax)))}…`;
 }
 
-const shellSafe = /^[\w@%+=:,./-]+$/;
-
-export const shellQuote = (text: string): string =>
-  shellSafe.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`;
-
 /** Escapes control characters, so that untrusted text cannot control the terminal. */
 export const escapeControl = (text: string): string => replaceInvisible(text, escapeCharacter);
 
+export { shellQuote } from "../../base/data-flag.ts";
 export { pluralize };

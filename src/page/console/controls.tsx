@@ -156,3 +156,9 @@ export function useShortcuts(shortcuts: Readonly<Record<string, (() => void) | u
     return () => removeEventListener("keydown", onKeyDown);
   }, []);
 }
+
+export const columnHeader = (title: string): ComponentChildren => (
+  <th key={title} scope="col">
+    {title}
+  </th>
+);

@@ -17,7 +17,7 @@ import { formatNumber, upperFirst } from "../format.ts";
 import { useLoaded } from "../loading.ts";
 import { parentOf } from "../model/folders.ts";
 import { expectReply, type Read } from "../model/reader.ts";
-import { ReadingState } from "./controls.tsx";
+import { columnHeader, ReadingState } from "./controls.tsx";
 import { liveCluster } from "./store.ts";
 
 export function Meter(props: {
@@ -145,13 +145,7 @@ function SizesTable(props: {
   return (
     <table class="grid numbers">
       <thead>
-        <tr>
-          {["Prefix", "Keys", "Size"].map((title) => (
-            <th key={title} scope="col">
-              {title}
-            </th>
-          ))}
-        </tr>
+        <tr>{["Prefix", "Keys", "Size"].map(columnHeader)}</tr>
       </thead>
       <tbody>
         {rows.map(({ name, keys, bytes }, at) => (

@@ -10,6 +10,7 @@ import { useLoaded } from "../loading.ts";
 import { type ListedLock, readLocks } from "../model/lock-list.ts";
 import { expectReply, type Read } from "../model/reader.ts";
 import {
+  columnHeader,
   Link,
   Pager,
   type Paging,
@@ -219,9 +220,7 @@ function Leases() {
         <table class="grid">
           <thead>
             <tr>
-              <th scope="col">Lease</th>
-              <th scope="col">Ends in</th>
-              <th scope="col">Keys</th>
+              {["Lease", "Ends in", "Keys"].map(columnHeader)}
               <td />
             </tr>
           </thead>

@@ -18,7 +18,15 @@ import { useLoaded } from "../loading.ts";
 import { parentOf } from "../model/folders.ts";
 import type { Read } from "../model/reader.ts";
 import { messagesAt } from "../model/recording.ts";
-import { Link, Pager, ReadingState, useAction, usePaging, useShortcuts } from "./controls.tsx";
+import {
+  columnHeader,
+  Link,
+  Pager,
+  ReadingState,
+  useAction,
+  usePaging,
+  useShortcuts,
+} from "./controls.tsx";
 import { Meter } from "./limits-view.tsx";
 import { navigate, route, routeTo } from "./route.ts";
 import { liveCluster, send } from "./store.ts";
@@ -89,11 +97,7 @@ export function NamedKeys() {
         <table class="grid cards">
           <thead>
             <tr>
-              {["Name", "Writes", "Only reads", "Quota", "Created", "Expires"].map((title) => (
-                <th key={title} scope="col">
-                  {title}
-                </th>
-              ))}
+              {["Name", "Writes", "Only reads", "Quota", "Created", "Expires"].map(columnHeader)}
               <td />
             </tr>
           </thead>

@@ -11,6 +11,7 @@ import { WithCommands } from "../components/stored-text.tsx";
 import { formatCount, formatNodes, formatNumber, formatSpan } from "../format.ts";
 import { messagesAt } from "../model/recording.ts";
 import { currentSource } from "../state.ts";
+import { columnHeader } from "./controls.tsx";
 import { Limits, Meter, Sizes } from "./limits-view.tsx";
 import { NamedKeys, OwnKey } from "./named-keys-view.tsx";
 import { liveCluster } from "./store.ts";
@@ -72,11 +73,7 @@ function Members({ messages, statuses }: Reports) {
               "Log",
               "Room in memory",
               "Room on disk",
-            ].map((title) => (
-              <th key={title} scope="col">
-                {title}
-              </th>
-            ))}
+            ].map(columnHeader)}
           </tr>
         </thead>
         <tbody>

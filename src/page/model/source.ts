@@ -1,4 +1,5 @@
 /** Where the page gets a cluster from: a real one through the gateway, or the simulator. */
+import { shellQuote } from "../../base/data-flag.ts";
 import type { ReadOperation, Reply } from "../../store/operations/command.ts";
 import type { Recording } from "./recording.ts";
 
@@ -101,9 +102,6 @@ export function cutsAfter(
   }
 }
 
-const word = (text: string): string =>
-  /^[\w./:@%+,=-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`;
-
 /** The command line that does the same as a control. */
 export function commandFor(control: Control): string {
   switch (control.kind) {
@@ -115,9 +113,9 @@ export function commandFor(control: Control): string {
     case "heal":
       return "rusty-boat cluster heal";
     case "put":
-      return `rusty-boat client put ${word(control.key)} ${word(control.value)}`;
+      return `rusty-boat client put ${shellQuote(control.key)} ${shellQuote(control.value)}`;
     case "delete":
-      return `rusty-boat client delete ${word(control.key)}`;
+      return `rusty-boat client delete ${shellQuote(control.key)}`;
     default:
       return `rusty-boat cluster ${control.kind} ${control.node}`;
   }

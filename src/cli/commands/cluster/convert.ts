@@ -2,11 +2,11 @@
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { type ExitCode, exitCodes, OperatorError } from "../../../base/error.ts";
-import type { NodeId } from "../../../base/ids.ts";
 import { convertAllFiles } from "../../../node/convert-files.ts";
 import { listFolder } from "../../../platform/disk.ts";
 import { type ConversionResult, isCopy } from "../../../upgrade/convert.ts";
 import { nodesInFolder } from "../../../upgrade/detect-format.ts";
+import { formatNodes } from "../../../upgrade/errors.ts";
 import { convertedStateName } from "../../../upgrade/format1-files.ts";
 import { command } from "../../command.ts";
 import { pluralize } from "../../output/format-values.ts";
@@ -40,9 +40,6 @@ export const convertCommand = command({
     });
   },
 });
-
-const formatNodes = (nodes: readonly NodeId[]): string =>
-  nodes.map((node) => `node${node}`).join(", ");
 
 function formatResult(folder: string, result: ConversionResult): readonly string[] {
   const { converted, skipped, remaining, state } = result;

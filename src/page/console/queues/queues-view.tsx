@@ -6,7 +6,7 @@ import { formatKey, formatNumber, formatSpan, toKey, upperFirst } from "../../fo
 import { useLoaded } from "../../loading.ts";
 import type { CountSample } from "../../model/count-history.ts";
 import type { Read } from "../../model/reader.ts";
-import { Link, Pager, ReadingState, usePaging, useShortcuts } from "../controls.tsx";
+import { columnHeader, Link, Pager, ReadingState, usePaging, useShortcuts } from "../controls.tsx";
 import { Scope } from "../named-keys-view.tsx";
 import { navigate, route, routeTo } from "../route.ts";
 import { countHistory, QueueLabel, readingCalls, readSummary } from "./queue-access.tsx";
@@ -70,11 +70,9 @@ function Overview() {
           <table class="grid cards queue-table">
             <thead>
               <tr>
-                {["queue", ...jobStates, "longest wait", "waiting over time"].map((title) => (
-                  <th key={title} scope="col">
-                    {upperFirst(title)}
-                  </th>
-                ))}
+                {["queue", ...jobStates, "longest wait", "waiting over time"]
+                  .map(upperFirst)
+                  .map(columnHeader)}
               </tr>
             </thead>
             <tbody>
