@@ -93,6 +93,8 @@ class Player {
   readonly #crew: Crew;
   readonly #follower: Follower;
   readonly #state: State;
+  /** The jobs of paused workers. Their next lease can be longer, also after a restore. */
+  readonly #blockedIds = new Set<string>();
   #boat: Boat;
   #mirror: Mirror | null = null;
   #backup: { readonly target: BackupTarget; readonly model: Backup } | null = null;
@@ -354,7 +356,10 @@ class Player {
   #finishSuspects(): void {
     const { runs } = this.#state;
     for (;;) {
-      const suspect = this.#liveRuns().find((run) => runs.get(run)!.job.lostLeases > 0);
+      const suspect = this.#liveRuns().find((run) => {
+        const { id, lostLeases } = runs.get(run)!.job;
+        return lostLeases > 0 || this.#blockedIds.has(id);
+      });
       if (suspect === undefined) return;
       this.#crew.finish(suspect);
       this.#follower.settle();
@@ -383,6 +388,8 @@ class Player {
   /** It stays paused at least until its leases have ended. */
   #pause(worker: number): void {
     this.#finishSuspects();
+    for (const run of this.#state.runs.values())
+      if (run.worker === worker) this.#blockedIds.add(run.job.id);
     revoke(this.#state, worker);
     this.#state.workers.get(worker)!.isPaused = true;
     this.#crew.processes.get(worker)!.machine.state = "paused";
