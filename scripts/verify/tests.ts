@@ -100,6 +100,13 @@ const longUnitTests = [
 /** They start first, so that no lane is left with one of them at the end. */
 const slowFiles = /\/(install|release|package|rolling-upgrade|compatibility|console|recipes)\b/;
 
+/**
+ * They need responses in time, so no other test with real processes runs beside them. Linux shares
+ * the processors equally among process sessions: all nodes of such a test together would get as
+ * much as one node of `cluster up`.
+ */
+const punctualFiles = ["tests/cluster/hosts.test.ts", "tests/cluster/operations.test.ts"];
+
 /** One process of `bun test`. */
 type Job = { readonly name: string; readonly files: readonly string[] };
 
@@ -257,17 +264,20 @@ if (isWanted("quick")) {
 const computing = isWanted("simulation")
   ? slowFirst([...divide(filesIn("tests/simulation"), 6), ...divide(longUnitTests.toSorted(), 7)])
   : [];
-const waiting = slowFirst(
-  (["cluster", "browser"] as const)
-    .filter(isWanted)
-    .flatMap((name) => filesIn(`tests/${name}`))
-    .map((file) => ({ name: file, files: [file] })),
-);
-if (waiting.length > 0) await buildPrograms();
+const withProcesses: readonly Job[] = (["cluster", "browser"] as const)
+  .filter(isWanted)
+  .flatMap((name) => filesIn(`tests/${name}`))
+  .map((file) => ({ name: file, files: [file] }));
+const punctual = withProcesses.filter(({ name }) => punctualFiles.includes(name));
+const waiting = slowFirst(withProcesses.filter((job) => !punctual.includes(job)));
+const firstLane = runLane(computing);
+if (withProcesses.length > 0) await buildPrograms();
+await runLane(punctual);
 // Tests with real processes wait most of the time. Every second lane fills these gaps with simulations.
-const lanes = Array.from({ length: Math.min(8, 2 * availableParallelism()) }, (_, at) =>
-  at % 2 === 0 ? runLane(computing, waiting) : runLane(waiting, computing),
-);
+const lanes = Array.from({ length: Math.min(8, 2 * availableParallelism()) }, (_, at) => {
+  if (at === 0) return firstLane.then(() => runLane(waiting));
+  return at % 2 === 0 ? runLane(computing, waiting) : runLane(waiting, computing);
+});
 await Promise.all(lanes);
 process.stdout.write(failures.join(""));
 process.stdout.write(`the tests took ${Math.round((performance.now() - began) / 1000)} s\n`);

@@ -22,6 +22,7 @@ const waitFor = <T>(what: string, look: () => Promise<T | null> | T | null): Pro
 /** A busy machine can delay a cluster, but not make it faster: the best of some attempts counts. */
 const attemptsMax = 3;
 const leaderWithinMs = 5000;
+const workers = 4;
 
 const folder = must(process.argv[2], "the folder for all files is given");
 const random = seededRandom(3);
@@ -63,13 +64,14 @@ const client = await Client.open({
   ...{ cluster: 0, keys, datagramBytesMax: 1200 },
 });
 const load = new SharedKeys({
-  ...{ client, random, keys: 3, workers: 4, withinMs: 400, restMsMax: 20 },
+  ...{ client, random, keys: 3, workers, withinMs: 400, restMsMax: 20 },
 });
 const replayTimer = setInterval(() => replay(2), 2);
 
-async function waitForRequests(): Promise<void> {
+async function waitForRequests(count = 50): Promise<void> {
   const { committed } = load.counts;
-  await waitFor("requests succeed", () => (load.counts.committed > committed + 50 ? "yes" : null));
+  const isDone = (): boolean => load.counts.committed > committed + count;
+  await waitFor("requests succeed", () => (isDone() ? "yes" : null));
 }
 
 async function heal(): Promise<void> {
@@ -87,13 +89,15 @@ async function cutLeader(cut: (leader: number, others: readonly number[]) => voi
   await heal();
 }
 
-/** Returns the time from the change until there is a leader. */
+/** Returns the time from the change until a leader has committed a new request. */
 async function measure(change: () => Promise<void>): Promise<number> {
   let best = Number.POSITIVE_INFINITY;
   for (let attempt = 0; attempt < attemptsMax && best > leaderWithinMs; attempt++) {
     await change();
     const startedAt = performance.now();
-    await leader();
+    // A leader reports its quorum for a while after it has lost contact. Each worker may still
+    // receive one reply from before the change.
+    await waitForRequests(workers);
     best = Math.min(best, Math.round(performance.now() - startedAt));
     await heal();
   }
