@@ -1,11 +1,12 @@
 /** `bun run build executable`: compiles dist/rusty-boat. */
 
-import { mkdirSync, mkdtempSync, readdirSync, renameSync, rmSync, statSync } from "node:fs";
+import { mkdirSync, mkdtempSync, renameSync, rmSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { executableName } from "../../src/platform/run-executable.js";
 import { parseCommandLine, toggle } from "../shared/command-line.ts";
 import { root } from "../shared/programs.ts";
 import { compileExecutable } from "./compile.ts";
+import { codePaths, isStale } from "./stale.ts";
 
 const { flags } = parseCommandLine({
   name: "build executable",
@@ -16,21 +17,6 @@ const { flags } = parseCommandLine({
 });
 
 const executable = join(root, "dist", executableName);
-const madeFrom = ["package.json", "tsconfig.json", "src", "scripts/build"];
-
-function newestUnder(path: string): number {
-  const { mtimeMs } = statSync(path);
-  if (!statSync(path).isDirectory()) return mtimeMs;
-  // The time of a directory changes when a file is removed from it.
-  const inside = readdirSync(path).map((name) => newestUnder(join(path, name)));
-  return Math.max(mtimeMs, ...inside);
-}
-
-function isStale(): boolean {
-  const made = statSync(executable, { throwIfNoEntry: false });
-  if (made === undefined) return true;
-  return madeFrom.some((name) => newestUnder(join(root, name)) > made.mtimeMs);
-}
 
 async function build(): Promise<string | null> {
   mkdirSync(dirname(executable), { recursive: true });
@@ -46,7 +32,7 @@ async function build(): Promise<string | null> {
   }
 }
 
-const wanted = flags["if-stale"] ? isStale() : true;
+const wanted = flags["if-stale"] ? isStale(executable, codePaths) : true;
 if (wanted) {
   const began = performance.now();
   process.stderr.write("building dist/rusty-boat …\n");

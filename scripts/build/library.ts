@@ -11,22 +11,32 @@ import {
   readFileSync,
   renameSync,
   rmSync,
+  utimesSync,
   writeFileSync,
 } from "node:fs";
 import { createRequire } from "node:module";
 import { dirname, join, posix } from "node:path";
 import type { BuildConfig, BunPlugin } from "bun";
 import project from "../../package.json";
-import { parseCommandLine } from "../shared/command-line.ts";
+import { parseCommandLine, toggle } from "../shared/command-line.ts";
 import { root } from "../shared/programs.ts";
 import { browserRuntime } from "./browser-runtime.ts";
 import { entryPoints, hasCompiler, writeDeclarations } from "./declarations.ts";
+import { codePaths, isStale } from "./stale.ts";
 
-parseCommandLine({
+const { flags } = parseCommandLine({
   name: "build library",
   description: `Builds the npm package of the library into dist/library. It has no dependencies, and runs on Node.js, Deno, Bun
 and in browsers.`,
+  flags: {
+    "if-stale": toggle("build only if a source file or a document is newer than the package"),
+  },
 });
+
+const library = join(root, "dist", "library");
+const copiedPaths: readonly string[] = ["docs", "CHANGELOG.md", "LICENSE"];
+if (flags["if-stale"] && !isStale(library, [...codePaths, ...copiedPaths, "README.md"]))
+  process.exit(0);
 
 const load = createRequire(import.meta.url);
 
@@ -213,7 +223,7 @@ function writeDocuments(): void {
   const readme = readFileSync(join(root, "README.md"), "utf8");
   write("README.md", readme.replace(/<picture>.*?<\/picture>\n\n/s, ""));
   const filter = (path: string): boolean => !path.endsWith(".webp");
-  for (const name of ["docs", "CHANGELOG.md", "LICENSE"])
+  for (const name of copiedPaths)
     cpSync(join(root, name), join(folder, name), { recursive: true, filter });
   const licenses = bundled.map((dependency) => {
     const files = load.resolve.paths(dependency)!.map((path) => join(path, dependency, "LICENSE"));
@@ -228,10 +238,12 @@ function hashOfFolder(cwd: string): string {
 }
 
 function replaceLibrary(): void {
-  const library = join(root, "dist", "library");
   try {
     // A test or a command may be reading it.
-    if (existsSync(library) && hashOfFolder(library) === hashOfFolder(folder)) return;
+    if (existsSync(library) && hashOfFolder(library) === hashOfFolder(folder)) {
+      utimesSync(library, new Date(), new Date());
+      return;
+    }
     if (existsSync(library)) renameSync(library, join(aside, "previous"));
     renameSync(folder, library);
   } catch (error) {

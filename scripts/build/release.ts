@@ -18,7 +18,9 @@ registry, where anyone could publish them.`,
     "for-registry": toggle(
       "make the platforms that were built optional dependencies of the library",
     ),
-    fast: toggle("compress the executables quickly, for a test"),
+    fast: toggle(
+      "for a test: do not compress the executables, and use a library that is already built",
+    ),
   },
   operands: { placeholder: "[PLATFORM…]", choices: platforms },
 });
@@ -68,7 +70,7 @@ async function packExecutable(platform: Platform): Promise<void> {
     };
     writeFileSync(join(built, "package.json"), JSON.stringify(content));
     copyFileSync(join(root, "LICENSE"), join(built, "LICENSE"));
-    await pack(built, { gzipLevel: flags.fast ? 1 : 9 });
+    await pack(built, { gzipLevel: flags.fast ? 0 : 9 });
     packedPlatforms[content.name] = version;
   } else {
     process.stderr.write(`skipped ${platform}, which cannot be built: ${failure}\n`);
@@ -94,9 +96,13 @@ const checksums: string[] = [];
 const packedPlatforms: Record<string, string> = {};
 rmSync(folder, { recursive: true, force: true });
 mkdirSync(folder, { recursive: true });
-const library = Bun.spawnSync([process.execPath, join(import.meta.dir, "library.ts")], {
-  stderr: "inherit",
-});
+const libraryFlags: readonly string[] = flags.fast ? ["--if-stale"] : [];
+const library = Bun.spawnSync(
+  [process.execPath, join(import.meta.dir, "library.ts"), ...libraryFlags],
+  {
+    stderr: "inherit",
+  },
+);
 if (!library.success) process.exit(1);
 for (const platform of platforms) {
   if (wanted.length === 0 || wanted.includes(platform)) await packExecutable(platform);

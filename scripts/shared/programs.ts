@@ -61,8 +61,9 @@ export function stopAtExit(stop: () => void, { isLast = false } = {}): () => voi
 export const buildExecutable = (): Promise<string> =>
   output([process.execPath, join(root, "scripts", "build", "executable.ts"), "--if-stale"]);
 
+/** Rebuilds dist/library if the sources or the documents have changed. */
 export const buildLibrary = (): Promise<string> =>
-  output([process.execPath, join(root, "scripts", "build", "library.ts")]);
+  output([process.execPath, join(root, "scripts", "build", "library.ts"), "--if-stale"]);
 
 /** Describes the machine, without which the results are meaningless. */
 export const machine = (): string =>

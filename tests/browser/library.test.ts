@@ -3,6 +3,7 @@ import { afterAll, beforeAll, describe, expect, test } from "bun:test";
 import { mkdirSync, symlinkSync } from "node:fs";
 import { join } from "node:path";
 import type { Page } from "playwright-core";
+import { buildLibrary } from "../../scripts/shared/programs.ts";
 import type * as Library from "../../src/index.ts";
 import { buildExecutable, eventually, RealCluster } from "../harness/real-cluster.ts";
 import { hasChromium, skipped, TestBrowser } from "./browser.ts";
@@ -23,7 +24,7 @@ const application = `
   Object.assign(globalThis, { library, boatDriver });`;
 
 async function bundleApplication(folder: string): Promise<string> {
-  await Bun.$`${process.execPath} ${join(home, "scripts", "build", "library.ts")}`.quiet();
+  await buildLibrary();
   mkdirSync(join(folder, "node_modules"));
   symlinkSync(join(home, "dist", "library"), join(folder, "node_modules", "rusty-boat"));
   await Bun.write(join(folder, "application.js"), application);

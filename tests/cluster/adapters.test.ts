@@ -5,6 +5,7 @@
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test } from "bun:test";
 import { rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { buildLibrary } from "../../scripts/shared/programs.ts";
 import { KeyvBoat } from "../../src/adapters/keyv.ts";
 import { runCoordinator } from "../../src/adapters/node-cron.ts";
 import { boatDriver } from "../../src/adapters/unstorage.ts";
@@ -157,7 +158,7 @@ test.skipIf(!isInstalled)(`the adapters in docs/reference/adapters.md run${skipp
     return output;
   };
   const root = join(import.meta.dir, "../..");
-  await run(join(root, "scripts", "build", "library.ts"));
+  await buildLibrary();
   symlinkSync(join(root, "dist", "library"), join(folder, "node_modules", "rusty-boat"));
   const examples = await examplesIn("reference/adapters.md");
   const files = examples.map((_, at) => `example${at}.ts`);

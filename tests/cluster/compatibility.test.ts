@@ -15,6 +15,7 @@
 import { beforeAll, describe, expect, test } from "bun:test";
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { buildLibrary } from "../../scripts/shared/programs.ts";
 import {
   buildRelease,
   hasRelease,
@@ -28,7 +29,7 @@ import { methodsByGrpcPath, methodsByJsonPath } from "../../src/gateway/etcd/ser
 import { neededRoles } from "../../src/gateway/server.ts";
 import { hasLine, type LineResult, runCommandLines } from "../harness/command-lines.ts";
 import { listHelp, listMetrics, listPackage, listResults } from "../harness/public-surface.ts";
-import { buildExecutable, executable, isSoak, runProgram } from "../harness/real-cluster.ts";
+import { buildExecutable, executable, isSoak } from "../harness/real-cluster.ts";
 import {
   type ResultShape,
   recordedShapes,
@@ -169,8 +170,7 @@ describe("the listing of the public surface", () => {
   let surface: ReadonlySet<string>;
 
   beforeAll(async () => {
-    const built = await runProgram(process.execPath, ["run", `--cwd=${root}`, "build:library"]);
-    if (built.exit !== 0) throw new Error(`the library cannot be built: ${built.stderr}`);
+    await buildLibrary();
     const commandLines = [...(await listHelp(executable)), ...(await listAliases())];
     const commands = commandLines.flatMap((line) => /^command (.*)/.exec(line)?.[1] ?? []);
     surface = new Set([

@@ -45,7 +45,8 @@ beforeAll(async () => {
       cpSync(join(root, file), join(repository, file));
   }
   const author = ["-c", "user.name=test", "-c", "user.email=test@localhost"];
-  await Bun.$`git init -q && git add . && git ${author} commit -q --no-gpg-sign -m copy`
+  // Without compression and deltas, each clone saves seconds.
+  await Bun.$`git init -q && git config core.compression 0 && git config pack.window 0 && git add . && git ${author} commit -q --no-gpg-sign -m copy`
     .cwd(repository)
     .quiet();
 });

@@ -8,6 +8,7 @@ import { join } from "node:path";
 import { entryPoints } from "../../scripts/build/declarations.ts";
 import { embeddedExamples } from "../../scripts/shared/application.ts";
 import { findNode } from "../../scripts/shared/installs.ts";
+import { buildLibrary } from "../../scripts/shared/programs.ts";
 import { examplesIn, libraryProgram } from "../harness/examples.ts";
 import { UserFolder } from "../harness/installation.ts";
 import {
@@ -61,7 +62,7 @@ async function writeProgram(file: string, typescript: string): Promise<void> {
 }
 
 beforeAll(async () => {
-  await run([process.execPath, join(root, "scripts", "build", "library.ts")]);
+  await buildLibrary();
   await run([
     process.execPath,
     "pm",
