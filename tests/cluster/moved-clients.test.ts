@@ -88,23 +88,29 @@ test.each([
   ["another cluster", ["--cluster-id", "00000000cafe"], "cluster 00000000cafe answers"],
 ])("a watch ends if %s runs at the same address", async (_, flags, reason) => {
   const address = "127.0.0.1:17440";
-  const startNode = (...more: readonly string[]) =>
+  const startNode = (folder, ...more) =>
     startCommand(
       "node",
       "--id=1",
       "--insecure",
       `--listen=${address}`,
-      `--data=${temporaryFolder()}`,
+      `--data=${folder}`,
       ...more,
     );
   const put = () => runExecutable(["client", "put", "a", "1", "--nodes", address]);
-  const first = startNode();
+  // A new node can answer before its store has an id, so the second store is created in advance.
+  const secondFolder = temporaryFolder();
+  const creator = startNode(secondFolder, ...flags);
+  expect((await put()).exit).toBe(0);
+  creator.child.kill("SIGKILL");
+  await creator.child.exited;
+  const first = startNode(temporaryFolder());
   for (let count = 0; count < 5; count++) expect((await put()).exit).toBe(0);
   const watch = startCommand("client", "watch", "--nodes", address, "--from", "1");
   await waitForText(watch, "put a = 1");
   first.child.kill("SIGKILL");
   await first.child.exited;
-  const second = startNode(...flags);
+  const second = startNode(secondFolder, ...flags);
   try {
     await waitForText(watch, "error[store-replaced]");
     await waitForText(watch, reason);
