@@ -3,6 +3,7 @@
 import { chmodSync, closeSync, openSync, readFileSync, rmSync } from "node:fs";
 import { availableParallelism } from "node:os";
 import { join } from "node:path";
+import { jitEnvironment } from "../../src/platform/jit-tiers.ts";
 import { parseCommandLine, toggle } from "../shared/command-line.ts";
 import { killIfRunning, killLeftovers, temporaryFolder } from "../shared/leftovers.ts";
 import {
@@ -107,8 +108,26 @@ const slowFiles = /\/(install|release|package|rolling-upgrade|compatibility|cons
  */
 const punctualFiles = ["tests/cluster/hosts.test.ts", "tests/cluster/operations.test.ts"];
 
+type Environment = Readonly<Record<string, string>>;
+
+/**
+ * Tests with real processes start hundreds of nodes and commands that end within seconds. A late
+ * middle tier of the JIT compiler saves a third of their processor time.
+ */
+const shortProcessEnvironment: Environment = {
+  ...shortRunEnvironment,
+  ...jitEnvironment,
+  BUN_JSC_thresholdForJITAfterWarmUp: "500",
+  BUN_JSC_thresholdForOptimizeAfterWarmUp: "20000",
+  BUN_JSC_useWarmUpMarkedBlocks: "0",
+};
+
 /** One process of `bun test`. */
-type Job = { readonly name: string; readonly files: readonly string[] };
+type Job = {
+  readonly name: string;
+  readonly files: readonly string[];
+  readonly runtimeOptions: Environment;
+};
 
 const filesIn = (folder: string): readonly string[] =>
   [...new Bun.Glob(`${folder}/**/*.test.ts`).scanSync(root)].sort();
@@ -126,7 +145,7 @@ function divide(files: readonly string[], count: number): Job[] {
   return Array.from({ length: count }, (_, at): Job => {
     const startOf = (part: number): number => Math.round((part * files.length) / count);
     const own = files.slice(startOf(at), startOf(at + 1));
-    return { name: `${own[0]} to ${own.at(-1)}`, files: own };
+    return { name: `${own[0]} to ${own.at(-1)}`, files: own, runtimeOptions: shortRunEnvironment };
   });
 }
 
@@ -152,7 +171,7 @@ function countsIn(report: string): Counts | null {
 }
 
 /** Each job has its own folder for temporary files and its own process group, which show what it has left running. */
-async function runJob({ name, files }: Job): Promise<Counts> {
+async function runJob({ name, files, runtimeOptions }: Job): Promise<Counts> {
   const folder = temporaryFolder();
   // Some tests run programs as a second user.
   chmodSync(folder, 0o711);
@@ -169,7 +188,12 @@ async function runJob({ name, files }: Job): Promise<Counts> {
       cwd: root,
       detached: true,
       stdio: ["ignore", logFd, logFd],
-      env: { ...environment, TMPDIR: folder },
+      env: {
+        VERIFY_BASE_PORT: "29000",
+        ...(flags.soak ? { TEST_SOAK: "1" } : runtimeOptions),
+        ...process.env,
+        TMPDIR: folder,
+      },
     },
   );
   closeSync(logFd);
@@ -232,11 +256,6 @@ processes for each processor. The last line is the total.`,
 });
 const isWanted = (suite: (typeof suites)[number]): boolean =>
   operands.length === 0 || operands.includes(suite);
-const environment = {
-  VERIFY_BASE_PORT: "29000",
-  ...(flags.soak ? { TEST_SOAK: "1" } : shortRunEnvironment),
-  ...process.env,
-};
 
 const total: Counts = { passed: 0, failed: 0, skipped: 0 };
 
@@ -267,7 +286,7 @@ const computing = isWanted("simulation")
 const withProcesses: readonly Job[] = (["cluster", "browser"] as const)
   .filter(isWanted)
   .flatMap((name) => filesIn(`tests/${name}`))
-  .map((file) => ({ name: file, files: [file] }));
+  .map((file) => ({ name: file, files: [file], runtimeOptions: shortProcessEnvironment }));
 const punctual = withProcesses.filter(({ name }) => punctualFiles.includes(name));
 const waiting = slowFirst(withProcesses.filter((job) => !punctual.includes(job)));
 const firstLane = runLane(computing);

@@ -23,6 +23,8 @@ const environmentOf = (pid) =>
   Object.fromEntries(wordsOf(pid, "environ").map((pair) => pair.split("=")));
 
 beforeAll(buildExecutable);
+// The runner of the tests sets values of its own, which a node would keep.
+for (const name of Object.keys(jitEnvironment)) delete process.env[name];
 
 test.skipIf(!isLinux)(
   `a node keeps its pid, arguments, descriptors and an option of the operator${skipped}`,
