@@ -19,8 +19,12 @@ const basePort = 31_870;
 
 const wordsOf = (pid, file) =>
   readFileSync(`/proc/${pid}/${file}`, "utf8").split("\0").slice(0, -1);
-const environmentOf = (pid) =>
-  Object.fromEntries(wordsOf(pid, "environ").map((pair) => pair.split("=")));
+const jitOptionsOf = (pid) =>
+  Object.fromEntries(
+    wordsOf(pid, "environ")
+      .filter((pair) => pair.startsWith("BUN_JSC_"))
+      .map((pair) => pair.split("=")),
+  );
 
 beforeAll(buildExecutable);
 // The runner of the tests sets values of its own, which a node would keep.
@@ -53,14 +57,14 @@ test.skipIf(!isLinux)(
       async () => (await runExecutable(["client", "put", "k", "v", ...target])).exit === 0 || null,
     );
     expect(wordsOf(node.pid, "cmdline")).toEqual(words);
-    expect(environmentOf(node.pid)).toMatchObject({ ...jitEnvironment, ...own });
+    expect(jitOptionsOf(node.pid)).toMatchObject({ ...jitEnvironment, ...own });
   },
 );
 
 test.skipIf(!isLinux)(`the nodes of \`cluster up\` have the options${skipped}`, async () => {
   const cluster = await RealCluster.up({ size: 1, basePort });
   try {
-    expect(environmentOf(await cluster.pid(1))).toMatchObject(jitEnvironment);
+    expect(jitOptionsOf(await cluster.pid(1))).toMatchObject(jitEnvironment);
   } finally {
     await cluster.destroy();
   }

@@ -135,6 +135,8 @@ export class RealCluster {
     const words = ["cluster", "up", `${size}`, "--data", folder, "--base-port", `${basePort}`];
     words.push(...flags);
     const supervisor = Bun.spawn([options.program ?? executable, ...words], {
+      // Bun's default is the environment at the start of this process.
+      env: process.env,
       stdin: "ignore",
       stdout: "pipe",
       stderr: "pipe",
