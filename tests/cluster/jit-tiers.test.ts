@@ -27,7 +27,7 @@ const jitOptionsOf = (pid) =>
   );
 
 beforeAll(buildExecutable);
-// The runner of the tests sets values of its own, which a node would keep.
+// The test runner sets these variables, and a node would inherit them.
 for (const name of Object.keys(jitEnvironment)) delete process.env[name];
 
 test.skipIf(!isLinux)(
