@@ -1,6 +1,14 @@
 /** `bun run verify tests`: runs the suites, several files at a time, and adds up the results. */
 
-import { chmodSync, closeSync, openSync, readFileSync, rmSync } from "node:fs";
+import {
+  chmodSync,
+  closeSync,
+  openSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  symlinkSync,
+} from "node:fs";
 import { availableParallelism } from "node:os";
 import { join } from "node:path";
 import { jitEnvironment } from "../../src/platform/jit-tiers.ts";
@@ -182,10 +190,10 @@ async function runJob({ name, files, runtimeOptions }: Job): Promise<Counts> {
     [
       ...[process.execPath, "test", "--only-failures"],
       ...["--reporter=junit", `--reporter-outfile=${report}`, `--timeout=${testMsMax}`],
-      ...files.map((file) => `./${file}`),
+      ...files.map((file) => join(root, file)),
     ],
     {
-      cwd: root,
+      cwd: workingFolder,
       detached: true,
       stdio: ["ignore", logFd, logFd],
       env: {
@@ -257,6 +265,21 @@ processes for each processor. The last line is the total.`,
 const isWanted = (suite: (typeof suites)[number]): boolean =>
   operands.length === 0 || operands.includes(suite);
 
+/**
+ * Clients read ./data/secret by default, and `npm start` creates that file. If the checkout has a
+ * data folder, the tests run in a folder with links to all its other entries.
+ */
+function prepareWorkingFolder(): string {
+  const names = readdirSync(root);
+  if (!names.includes("data")) return root;
+  const folder = temporaryFolder();
+  // Some tests run programs as a second user.
+  chmodSync(folder, 0o755);
+  for (const name of names) if (name !== "data") symlinkSync(join(root, name), join(folder, name));
+  return folder;
+}
+
+const workingFolder = prepareWorkingFolder();
 const total: Counts = { passed: 0, failed: 0, skipped: 0 };
 
 /** Takes jobs from the first queue that has one, until all are empty. */
