@@ -1,4 +1,5 @@
 /** Files with valid checksums that break the format in the header of backup-file.ts, and names that are almost valid. */
+
 import { expect, test } from "bun:test";
 import {
   decodeBackupFile,
@@ -6,12 +7,16 @@ import {
   parseBackupFileName,
 } from "../../../src/backup/backup-file.ts";
 import { concat, fromBinaryString } from "../../../src/base/bytes.ts";
+import { revision } from "../../../src/base/ids.ts";
 import {
   frameBytes,
   recordBytes,
   writeChecksums,
   writeFrame,
 } from "../../../src/storage/record.ts";
+import { changePageSchema } from "../../../src/store/operations/watch-messages.ts";
+import { keyVersion } from "../../harness/key-versions.ts";
+import { nameOf } from "./listed-files.ts";
 
 function fileOf(...blocks) {
   const file = concat(
@@ -88,4 +93,34 @@ test.each([
   "000000000000002.20260301T120000.000Z.000000000000.full",
 ])("%s is no file of a backup", (name) => {
   expect(parseBackupFileName(name)).toBeNull();
+});
+
+test("each truncation, each flipped bit, an added byte and another name of a file are reported", async () => {
+  const name = nameOf(2, 3, 0);
+  const pages = [2, 3].map((at) => ({
+    notBeforeMs: 1,
+    notAfterMs: 2,
+    bytes: changePageSchema.encode({
+      to: revision(at),
+      leases: [],
+      items: [keyVersion("k", at, "v")],
+    }),
+  }));
+  const file = concat([...encodeBackupFile({ name, cluster: 7, previous: revision(1) }, pages)]);
+  const read = (chunks: Uint8Array[], as = name) =>
+    Array.fromAsync(decodeBackupFile(chunks, { path: "f", name: as })).then(
+      ({ length }) => `${length} blocks`,
+      (error) => error.details.code,
+    );
+  expect(await read([...file].map((byte) => Uint8Array.of(byte)))).toBe("3 blocks");
+  const results = new Set([
+    await read([file, Uint8Array.of(0)]),
+    await read([file], nameOf(2, 4, 0)),
+  ]);
+  for (let at = 0; at < file.length; at++) {
+    results.add(await read([file.subarray(0, at)]));
+    for (let bit = 0; bit < 8; bit++)
+      results.add(await read([file.with(at, file[at]! ^ (1 << bit))]));
+  }
+  expect([...results]).toEqual(["backup-damaged"]);
 });

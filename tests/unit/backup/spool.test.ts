@@ -1,4 +1,5 @@
-import { afterEach, expect, test } from "bun:test";
+import { afterEach, expect, spyOn, test } from "bun:test";
+import * as fs from "node:fs";
 import { Spool, TemporaryFileError } from "../../../src/backup/spool.ts";
 import { concat } from "../../../src/base/bytes.ts";
 import { exitCodes } from "../../../src/base/error.ts";
@@ -58,4 +59,21 @@ test("a file is needed only for more than the buffer holds, and its failure lose
     },
   });
   expect([...concat([...spool.chunks()])]).toEqual([1, 2, 3, 4]);
+});
+
+const lengths = (lists) => lists.map(({ length }) => length);
+
+test("the file of a spool has no name, is read ahead, and is closed once", () => {
+  using read = spyOn(fs, "readSync");
+  using close = spyOn(fs, "closeSync");
+  const spool = new Spool(4);
+  for (const length of [8, 4]) spool.append(new Uint8Array(length));
+  const bytesAt = spool.reader(4);
+  for (const offset of [0, 0, 2, 4, 6, 8]) bytesAt(offset, 2);
+  expect(read.mock.calls.map((call) => call.at(-1))).toEqual([0, 4]);
+  const [descriptor] = read.mock.calls[0];
+  expect([fs.fstatSync(descriptor).nlink, lengths([...spool.chunks()])]).toEqual([0, [8, 4]]);
+  spool[Symbol.dispose]();
+  spool[Symbol.dispose]();
+  expect(close.mock.calls).toEqual([[descriptor]]);
 });

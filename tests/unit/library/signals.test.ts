@@ -1,6 +1,8 @@
-/** Signals that are not those of the runtime, and values that are no signals. */
+/** Abort signals in calls: foreign implementations, invalid values, and removal of listeners. */
 import { expect, test } from "bun:test";
+import { getEventListeners } from "node:events";
 import type { Boat } from "../../../src/index.ts";
+import { untilAborted } from "../../../src/library/abort.ts";
 import { testCluster } from "../../../src/testing.ts";
 
 /** The least that a polyfill has: no `reason`, no `throwIfAborted`, and it is no `EventTarget`. */
@@ -66,4 +68,11 @@ test("a value that is no signal is refused by its field, and nothing is written"
     }
   }
   expect(await boat.list()).toHaveLength(0);
+});
+
+test("a call that has ended leaves no listener on its signal", async () => {
+  const { signal } = new AbortController();
+  const calls = [Promise.resolve(), Promise.reject(new Error("failed"))];
+  await Promise.allSettled(calls.map((call) => untilAborted(call, signal, () => new Error())));
+  expect(getEventListeners(signal, "abort")).toEqual([]);
 });

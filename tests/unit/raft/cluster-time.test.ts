@@ -1,6 +1,8 @@
 /** Where a new leader's cluster time begins: no time is lost, and no lease that is in its log expires early. */
 import { expect, test } from "bun:test";
-import { logIndex } from "../../../src/base/ids.ts";
+import { addMs, logIndex, millis } from "../../../src/base/ids.ts";
+import { step } from "../../../src/raft/raft.ts";
+import { defaultRaftTiming } from "../../../src/raft/state.ts";
 import { appendRequest, entryId, heartbeat, Solo } from "../../harness/solo.ts";
 
 /** n1 follows the leader of term 1, and its log has one entry of that term. */
@@ -56,4 +58,26 @@ test("a leader that steps down and is elected again continues from its own time"
   expect(solo.state.role.kind).toBe("follower");
   expect(timeAfterElection(solo)).toBe(500);
   expect(solo.state.log.lastIndex).toBe(logIndex(3));
+});
+
+const { heartbeatMs } = defaultRaftTiming;
+
+// Cluster time (dissertation 6.3; P30) and the next deadline.
+
+test("cluster time continues from the last entry, and a long pause counts only in part", () => {
+  const solo = new Solo({ of: 1 });
+  solo.winElection();
+  solo.now = addMs(solo.now, 50);
+  solo.propose();
+  solo.now = addMs(solo.now, 60_000);
+  solo.propose();
+  const times = [1, 2, 3].map((index) => Number(solo.state.log.entryAt(logIndex(index)).time));
+  expect(times).toEqual([0, 50, 50 + 2 * heartbeatMs]);
+});
+
+test("if the clock goes back, the server's time does not", () => {
+  const solo = new Solo();
+  solo.advance(500);
+  step(solo.state, millis(100), { kind: "tick" });
+  expect(Number(solo.state.now)).toBe(500);
 });

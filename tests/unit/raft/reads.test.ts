@@ -6,7 +6,9 @@ import { defaultRaftTiming } from "../../../src/raft/state.ts";
 import {
   appendAccepted,
   appendRequest,
+  heartbeat,
   heartbeatResponse,
+  messagesOfKind,
   onlyMessage,
   Solo,
 } from "../../harness/solo.ts";
@@ -165,4 +167,21 @@ test("the read index does not include entries that are not committed", () => {
   const round = roundOf(ask(solo, 1));
   for (const from of [2, 3]) solo.receive(heartbeatResponse(from, 1, round));
   expect(solo.effects.readsReady).toEqual([{ readId: 1, index: logIndex(1) }]);
+});
+
+test("the response to a heartbeat of an older term confirms no round of the current term", () => {
+  // n2 led term 1 and sent its round 7; the packet arrives in term 3, which n2 leads as well, in its round 2.
+  // An echo of 7 in term 3 would confirm reads of rounds that n2 has yet to begin.
+  const follower = new Solo({ term: 3 });
+  const [answer] = messagesOfKind(
+    follower.receive(heartbeat(2, 1, { round: 7 })),
+    "heartbeat-response",
+  );
+  expect(answer?.term as number).toBe(3);
+  expect(answer?.round).toBe(0);
+  expect(follower.state.role).toEqual({ kind: "follower", leader: null });
+
+  const leader = new Solo();
+  leader.winElection();
+  expect(() => leader.receive(heartbeatResponse(2, 1, 0))).not.toThrow();
 });

@@ -12,6 +12,7 @@ import {
   heartbeat,
   heartbeatResponse,
   messagesOfKind,
+  preVoteRequest,
   Solo,
   voteGranted,
   voteRequest,
@@ -146,4 +147,15 @@ test("TimeoutNow is not repeated within a heartbeat interval", () => {
     [],
   );
   expect(messagesOfKind(solo.advance(1), "timeout-now")).toHaveLength(1);
+});
+
+test("a transfer target no longer considers the old leader alive", () => {
+  // Otherwise it rejects other candidates for a whole election timeout.
+  const target = new Solo({ term: 1 });
+  target.receive(heartbeat(2, 1));
+  const now = { kind: "timeout-now", from: heartbeat(2, 1).from, to: heartbeat(2, 1).to } as const;
+  target.receive({ ...now, term: target.state.term });
+  expect(target.state.role.kind).toBe("candidate");
+  const [answer] = messagesOfKind(target.receive(preVoteRequest(3, 3)), "pre-vote-response");
+  expect(answer?.answer).toBe("granted");
 });

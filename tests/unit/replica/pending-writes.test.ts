@@ -39,3 +39,14 @@ test("an installed snapshot drops the writes up to its last entry, and no others
   expect(pendingWrites.count).toBe(1);
   expect(pendingWrites.removeWrite(logIndex(5))).not.toBeNull();
 });
+
+test("the bytes of pending writes are limited", () => {
+  const pendingWrites = new PendingWrites();
+  const megabyte = 1 << 20;
+  let count = 0;
+  while (pendingWrites.hasRoomForWrite()) {
+    count += 1;
+    pendingWrites.addWrite(write(count, count, { term: 1, bytes: megabyte }));
+  }
+  expect(count).toBe(64);
+});

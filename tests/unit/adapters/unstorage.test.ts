@@ -1,0 +1,73 @@
+/** The unstorage driver on a simulated cluster, without the unstorage package. */
+import { expect, spyOn, test } from "bun:test";
+import { boatDriver } from "../../../src/adapters/unstorage.ts";
+import { type Boat, BoatError } from "../../../src/index.ts";
+import { testCluster } from "../../../src/testing.ts";
+
+test("unstorage: a watch reports writes of other clients, and the end of a TTL", async () => {
+  await using cluster = await testCluster();
+  const [boat, other] = [await cluster.connect(), await cluster.connect()];
+  const driver = boatDriver({ boat });
+  const events: string[] = [];
+  const unwatch = await driver.watch((event, key) => events.push(`${event} ${key}`));
+  await other.put("unstorage/a", "");
+  await other.put("elsewhere", "");
+  await driver.setItem("b", "", { ttl: 2 });
+  await cluster.advance("5s");
+  unwatch();
+  await other.put("unstorage/c", "");
+  expect(events).toEqual(["update a", "update b", "remove b"]);
+});
+
+test("unstorage: a watch ends with its storage, although the client remains open", async () => {
+  await using cluster = await testCluster();
+  const boat = await cluster.connect();
+  const driver = boatDriver({ boat });
+  const keys: string[] = [];
+  await driver.watch((_, key) => keys.push(key));
+  await driver.setItem("a", "");
+  await cluster.advance("1s");
+  await driver.dispose();
+  await driver.setItem("b", "");
+  await cluster.advance("1s");
+  expect(keys).toEqual(["a"]);
+});
+
+test("unstorage: after a compaction, a watch reports every key and continues", async () => {
+  const compacted = new BoatError("compacted", { code: "compacted", applied: "no" });
+  let watches = 0;
+  const boat = {
+    list: async () => Object.assign([{ key: "p/a" }, { key: "p/b" }], { revision: watches }),
+    async *watch({ after }: { after: number }) {
+      watches += 1;
+      yield { type: "delete", key: `p/after-${after}` };
+      if (watches === 1) throw compacted;
+    },
+  };
+  const events: string[] = [];
+  const driver = boatDriver({ boat: boat as unknown as Boat, prefix: "p/" });
+  const all = Promise.withResolvers<void>();
+  await driver.watch((event, key) => {
+    if (events.push(`${event} ${key}`) === 4) all.resolve();
+  });
+  await all.promise;
+  expect(events).toEqual(["remove after-0", "update a", "update b", "remove after-1"]);
+});
+
+test("unstorage: an error of the callback is reported, and does not end the watch", async () => {
+  await using cluster = await testCluster();
+  const driver = boatDriver({ boat: await cluster.connect() });
+  const uncaught: unknown[] = [];
+  using _ = spyOn(globalThis, "queueMicrotask").mockImplementation((task) => {
+    Promise.resolve()
+      .then(task)
+      .catch((error) => uncaught.push(error));
+  });
+  await driver.watch((_event, key) => {
+    throw key;
+  });
+  for (const key of ["a", "b"]) await driver.setItem(key, "");
+  await cluster.advance("1s");
+  expect(uncaught).toEqual(["a", "b"]);
+  await driver.dispose();
+});

@@ -1,0 +1,79 @@
+/** How `Backup` reacts when the cluster or the target fails or refuses. */
+import { expect, spyOn, test } from "bun:test";
+import { Backup, isClusterAway } from "../../../src/backup/backup.ts";
+import { Catalog } from "../../../src/backup/catalog.ts";
+import { TargetError } from "../../../src/backup/target.ts";
+import { StoreBackup } from "../../../src/backup/writing/store-backup.ts";
+import { exitCodes } from "../../../src/base/error.ts";
+import { open } from "./fake-store-backup.ts";
+
+test("a backup needs the id of the cluster", async () => {
+  const { context, target } = await open();
+  context.source.clusterId = async () => null;
+  const error = await StoreBackup.open(context, target).catch((error) => error);
+  expect(error.details).toEqual({
+    code: "no-status",
+    message: "cannot read the id of the cluster",
+    reason: "no node has sent its status",
+    suggestions: [{ command: "cluster status" }],
+    exitCode: exitCodes.unreachable,
+    effect: "nothing was written",
+  });
+  expect(isClusterAway(error)).toBe(true);
+});
+
+const source = { throwIfAborted() {}, reportStored() {}, servingNodes: async () => [] };
+const down = new TargetError("list", "place", new Error("down"));
+
+test("a single copy has the users before and after it, also on a target that allows no removal", async () => {
+  const steps = [];
+  let failure = down;
+  using _open = spyOn(StoreBackup, "open").mockResolvedValue({
+    saveAccess: () => steps.push("access"),
+    writeFull: () => steps.push("full"),
+    async removeObsolete() {
+      if (steps.push("remove") === 1) throw failure;
+    },
+  });
+  const target = { removeUnfinished() {} };
+  const once = () => new Backup({ source, target, keepMs: null, report() {} }).once();
+  await once();
+  expect(steps.splice(0)).toEqual(["remove", "access", "full", "access", "remove"]);
+  failure = new Error("aborted");
+  await expect(once()).rejects.toBe(failure);
+});
+
+test.each([
+  [1, 0, []],
+  [3, 2, ["failed"]],
+])(
+  "%d retries are %d failures, and the first release cannot be followed",
+  async (retries, failures, kinds) => {
+    using _open = spyOn(StoreBackup, "open").mockImplementation(async (_, { onRetry }) => {
+      for (let count = 0; count < retries; count++) onRetry(down);
+      return { id: 0, restorable: () => null, catalog: new Catalog([]) };
+    });
+    const events = [];
+    const target = { with: (view) => ({ ...view, removeUnfinished() {} }) };
+    const report = ({ kind }) => events.push(kind);
+    const backup = new Backup({ source, target, keepMs: null, report });
+    expect(await backup.follow().catch(({ details }) => details)).toEqual({
+      code: "release-too-old",
+      message: "cannot follow the changes of the cluster",
+      reason: "no node of release 0.2.0 or later responds",
+      suggestions: ["upgrade the nodes", "for a single full copy, leave out --follow"],
+      exitCode: exitCodes.negative,
+      effect: "nothing was written",
+    });
+    expect(events).toEqual(kinds);
+    expect(backup.status()).toEqual({
+      lagMs: Number.POSITIVE_INFINITY,
+      revision: 0,
+      lastFullMs: 0,
+      fullCopies: 0,
+      gaps: 0,
+      failures,
+      error: failures === 0 ? null : down,
+    });
+  },
+);

@@ -1,0 +1,35 @@
+/** The requests that an import or a restore sends to its destination. */
+import { expect, test } from "bun:test";
+import { enforcesQuota } from "../../../src/backup/older-levels.ts";
+import { restoringCaller } from "../../../src/store/operations/identity.ts";
+import { create } from "./scripted-destination.ts";
+
+const always = { kind: "txn", compare: { kind: "and", operands: [] }, success: [], failure: [] };
+
+test("a request has a multiple of the timeout, names a restore, and is not sent after an abort", async () => {
+  const stopping = new AbortController();
+  const { destination, send } = create(4, {
+    throwIfAborted: () => stopping.signal.throwIfAborted(),
+  });
+  await expect(destination.expect(always, "listed")).rejects.toThrow("the import has failed");
+  destination.isRestoring = true;
+  send.mockResolvedValue({
+    kind: "failed",
+    failure: { commandLine: "busy", reason: "r", advice: "wait" },
+  });
+  await expect(destination.send(always, 3)).rejects.toMatchObject({
+    details: { code: "busy", suggestions: ["wait"] },
+  });
+  stopping.abort("why");
+  await expect(destination.send(always)).rejects.toBe("why");
+  expect(send.mock.calls).toEqual([
+    [{ operation: always }, 5000],
+    [{ operation: always, onBehalfOf: restoringCaller }, 15_000],
+  ]);
+  const wording = { send: (_, timeoutMs) => timeoutMs };
+  expect(await create(4, { wording, timeoutMs: 7 }).destination.send(always, 3)).toBe(21);
+});
+
+test("the quota applies as soon as one node reports level 2", () => {
+  expect(enforcesQuota([{ level: 1 }, { level: 2 }])).toBe(true);
+});

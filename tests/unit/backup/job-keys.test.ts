@@ -1,0 +1,97 @@
+/** The names that the keys of jobs get in another store. */
+import { expect, test } from "bun:test";
+import { encodeUtf8 } from "../../../src/base/bytes.ts";
+import { firstLevelLimits } from "../../../src/store/operations/command.ts";
+import { queueKeysOf } from "../../../src/store/operations/queue-keys.ts";
+import { realTimeMin } from "../../../src/store/operations/time.ts";
+import { formatDue } from "../../../src/store/operations/timed-command.ts";
+import { create } from "./scripted-destination.ts";
+
+const queue = queueKeysOf("q");
+const stamp = (time) => `${formatDue(time)}-000000000001-0000`;
+const waiting = (time) => queue.waiting + stamp(time);
+const running = (end, due) => `${queue.running}${stamp(end)}~${formatDue(due)}~label`;
+const change = (key, text = "") => ({ key, value: text === null ? null : encodeUtf8(text) });
+const real = (ms) => realTimeMin + ms;
+
+test.each([
+  ["a waiting job", [waiting(real(0))], 2000, [waiting(real(3000))]],
+  ["a job before the start of real time", [waiting(real(1))], 9000, [waiting(real(0))]],
+  ["a running job", [running(real(0), real(1))], 0, [running(real(5000), real(5001))]],
+  ["a lease in cluster time", [running(9, 7)], 0, [running(0, 7)]],
+  ["a lease with its clock", [queue.clock, running(9, 7)], 0, []],
+  ["other keys", ["plain", queue.signal, waiting(real(-1))], 0, []],
+])("the new name of %s", async (_, keys, leadMs, expected) => {
+  const { names } = await create().jobs.correct(
+    keys.map((key) => change(key)),
+    leadMs,
+  );
+  expect([...names.values()]).toEqual(expected);
+});
+
+test("only the pointer of an id changes its value, and a deleted job keeps its name", async () => {
+  const { jobs, sent } = create();
+  const pointer = (ms) => change(`${queue.id}a`, `${stamp(real(ms))}-00000001~group`);
+  const others = [
+    change(`${queue.id}b`, "{}"),
+    change(queue.signal, stamp(real(0))),
+    change(waiting(real(0)), null),
+  ];
+  others.push(change(`${queue.id}c`, `${stamp(real(0))}-00000001~${"x".repeat(9999)}`));
+  expect(await jobs.correct([...others, pointer(0), pointer(1)], 0)).toEqual({
+    changes: [...others, pointer(5000), pointer(5001)],
+    names: new Map(),
+  });
+  expect(sent()).toHaveLength(1);
+});
+
+const always = { kind: "txn", compare: { kind: "and", operands: [] }, success: [], failure: [] };
+const warning =
+  "below feature level 4, the limits of queues do not apply, and no job of a group starts; run `cluster upgrade`";
+
+test.each([
+  ["waiting", false, false],
+  ["running", true, false],
+  ["trigger", true, false],
+  ["limits", false, true],
+  ["grouped", false, true],
+  ["groupedRunning", true, true],
+  ["groupedTrigger", true, true],
+])(
+  "a key of the kind %s wakes the workers: %p, and needs level 4: %p",
+  async (kind, wakes, isNew) => {
+    const signals = ["put", "delete"].map((kind) => ({
+      ...always,
+      success: [{ kind, key: queue.restored }],
+    }));
+    const probe = { ...always, failure: [{ kind: "take", limit: 0, withGroups: true }] };
+    for (const level of [2, 3, 4]) {
+      const { jobs, sent } = create(level);
+      jobs.onWritten([change("plain"), change(queue.groupedRunning, null), change(queue[kind])]);
+      await jobs.wakeWorkers();
+      await jobs.checkLevel();
+      expect(sent()).toMatchObject([
+        ...(wakes && level > 2 ? signals : []),
+        ...(isNew && level > 3 ? [probe] : []),
+      ]);
+      expect(jobs.warnings).toEqual(isNew && level < 4 ? [warning] : []);
+    }
+  },
+);
+
+test("the signals of many queues take several transactions", async () => {
+  const { jobs, sent } = create();
+  const most = firstLevelLimits.txnOperationsMax;
+  jobs.onWritten(Array.from({ length: most + 1 }, (_, at) => change(queueKeysOf(`${at}`).running)));
+  await jobs.wakeWorkers();
+  expect(sent().map(({ success }) => success.length)).toEqual([most, most, 1, 1]);
+});
+
+test("only a job of a group changes the turns, also if it is deleted", () => {
+  const changing = Object.keys(queue).filter((kind) => {
+    const { jobs } = create();
+    jobs.onWritten([change(queue[kind], null)]);
+    return jobs.hasChangedGroups;
+  });
+  expect(changing).toEqual(["grouped", "groupedRunning"]);
+});

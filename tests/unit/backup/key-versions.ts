@@ -1,0 +1,10 @@
+/** Versions of keys with values of a given size. */
+import { keyVersion } from "../../harness/key-versions.ts";
+
+export const plain = keyVersion("k", 2, "");
+export const version = (key, bytes, fields = {}) => ({
+  ...plain,
+  key,
+  value: new Uint8Array(bytes),
+  ...fields,
+});

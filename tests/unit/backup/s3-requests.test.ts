@@ -1,0 +1,256 @@
+/**
+ * Requests to S3 in simulated time: retries, timeouts and renewed credentials. `fetch` and `exec`
+ * are fakes, so nothing leaves the process.
+ */
+import { afterEach, beforeEach, expect, mock, test } from "bun:test";
+import * as processes from "node:child_process";
+import { getEventListeners } from "node:events";
+import { AwsV4Signer } from "aws4fetch";
+import { encodeComponent } from "../../../src/backup/s3/bucket.ts";
+import { BucketStorage } from "../../../src/backup/s3/bucket-storage.ts";
+import { Credentials } from "../../../src/backup/s3/credentials.ts";
+import { elementIn, errorIn } from "../../../src/backup/s3/requests.ts";
+import { RefusedError } from "../../../src/backup/storage.ts";
+import { restoreStubs, stub, stubTime } from "../../harness/stubs.ts";
+
+let time: ReturnType<typeof stubTime>;
+let requests: object[];
+/** The next responses. The last one stays. */
+let responses: ((signal: AbortSignal) => unknown)[];
+let command: {
+  output: object;
+  error: object | null;
+  stderr: string;
+  runs: object[];
+  end: () => void;
+};
+
+const issued = { Version: 1, AccessKeyId: "a", SecretAccessKey: "b" };
+const variables = { S3_ENDPOINT: "s3.test", S3_REGION: "r", S3_CREDENTIAL_PROCESS: "exit 127" };
+
+afterEach(restoreStubs);
+beforeEach(() => {
+  time = stubTime();
+  requests = [];
+  command = { output: issued, error: null, stderr: "", runs: [], end: mock() };
+  stub(Date, "now", time.now);
+  stub(Math, "random", () => 0.5);
+  // The real signature needs the thread pool, which simulated time does not wait for.
+  stub(AwsV4Signer.prototype, "signature", async () => "signature");
+  stub(globalThis, "fetch", async (url, options) => {
+    requests.push({ ...options, url, at: time.now() });
+    return (responses.length > 1 ? responses.shift() : responses[0])(options.signal);
+  });
+  stub(processes, "exec", (_, options, done) => {
+    command.runs.push(options);
+    done(command.error, JSON.stringify(command.output), command.stderr);
+    return { stdin: { end: command.end } };
+  });
+});
+
+const answer =
+  (text = "", status = 200, headers = {}) =>
+  () => ({ status, headers: new Headers(headers), body: text ? [Buffer.from(text)] : null });
+const refusal = (code, status = 400) => answer(`<Code>${code}</Code>`, status);
+const silence = (signal) =>
+  time.sleep(1e9, null, { signal }).catch(() => Promise.reject(new Error("aborted")));
+const pauses = () => requests.slice(1).map(({ at }, index) => at - requests[index].at);
+
+function bucket(answers, limits = {}) {
+  responses = answers;
+  return new BucketStorage("s3://b", variables, limits);
+}
+
+test("the pauses between eight attempts double up to 5 s, less a random part", async () => {
+  const onRetry = mock();
+  const { signal } = new AbortController();
+  const cause = new Error("reset");
+  const storage = bucket([
+    refusal("Other", 503),
+    () => Promise.reject(new Error("fetch failed", { cause })),
+  ]);
+  expect(await time.finish(storage.list({ onRetry, signal }))).toBe(cause);
+  expect(pauses()).toEqual([100, 200, 400, 800, 1600, 3200, 5000].map((ms) => 0.75 * ms));
+  expect(onRetry).toHaveBeenCalledTimes(7);
+  expect([time.timerCount(), getEventListeners(signal, "abort")]).toEqual([0, []]);
+  expect(requests[0].url).toBe("https://s3.test/b/?list-type=2&delimiter=%2F&prefix=");
+  expect(requests[0].headers.get("authorization")).toContain("/r/s3/aws4_request");
+});
+
+test("an upload gets twice the time after each of four silences", async () => {
+  const storage = bucket([silence], { backoffMs: 0, uploadBytesPerSecond: 2 });
+  const error = await time.finish(storage.write("a", [new Uint8Array(2)], {}));
+  expect([pauses(), error.message]).toEqual([[11_000, 12_000, 14_000], "no response within 18 s"]);
+  expect(requests[0].url).toBe("https://s3.test/b/a");
+});
+
+test("a response may take any time while its bytes arrive", async () => {
+  async function* slowly(signal) {
+    for (const text of "abc") yield await time.sleep(9999, Buffer.from(text), { signal });
+  }
+  const storage = bucket([(signal) => ({ status: 206, body: slowly(signal) })], { partBytes: 3 });
+  const parts = await time.finish(Array.fromAsync(storage.read({ name: "a", bytes: 6 }, {})));
+  expect(parts.join()).toBe("abc,abc");
+  expect(requests.map(({ headers }) => headers.get("range"))).toEqual(["bytes=0-2", "bytes=3-5"]);
+});
+
+test.each([
+  ["before the call", silence, [0, 0, 0, 0]],
+  ["during the command", silence, [1, 0, 0, 0]],
+  ["during a request", silence, [1, 1, 0, 5]],
+  ["during a pause", refusal("SlowDown"), [1, 1, 1, 5]],
+])("an abort %s ends the work at once", async (when, response, counts) => {
+  const stopping = new AbortController();
+  const abort = () => stopping.abort("why");
+  const onRetry = mock();
+  if (when === "before the call") abort();
+  if (when === "during the command") command.end = abort;
+  setTimeout(abort, 5);
+  expect(await time.finish(bucket([response]).list({ signal: stopping.signal, onRetry }))).toBe(
+    "why",
+  );
+  expect([command.runs.length, requests.length, onRetry.mock.calls.length, time.now()]).toEqual(
+    counts,
+  );
+});
+
+test.each([
+  ...["ExpiredToken", "InvalidToken", "TokenRefreshRequired", "InvalidAccessKeyId"].map((code) => [
+    code,
+    2,
+    2,
+  ]),
+  ...["RequestTimeout", "SlowDown", "InternalError", "BadDigest"].map((code) => [code, 8, 1]),
+  ...["use virtual hosts", "no path-style", "InvalidPathAccess"].map((code) => [code, 2, 1]),
+  ["NoSuchKey", 1, 1],
+])("%s is final after %d requests and %d runs of the command", async (code, count, runs) => {
+  const error = await time.finish(bucket([refusal(code, 300)]).write("a", [], {}));
+  expect([error.code, requests.length, command.runs.length]).toEqual([code, count, runs]);
+  expect(time.now() > 0).toBe(count === 8);
+});
+
+test.each([
+  ...[200, 408, 429, 500, 502].map((status) => [status, false, ""]),
+  ...[403, 499, 501].map((status) => [status, true, ""]),
+  ...[301, 400].map((status) => [status, true, "; the bucket is in the region r"]),
+])("the status %d is a refusal: %p", (status, isRefused, hint) => {
+  const error = errorIn({
+    status,
+    headers: new Headers({ "x-amz-bucket-region": "r" }),
+    body: Buffer.of(),
+  });
+  expect([error instanceof RefusedError, error.message]).toEqual([
+    isRefused,
+    `HTTP status ${status}${hint}`,
+  ]);
+});
+
+test("names are decoded as in XML, and encoded as in RFC 3986", () => {
+  expect(elementIn("<A>&amp;&lt;&gt;&quot;&apos;&#65;&#x42;&other;</A>", "A")).toBe(
+    `&<>"'AB&other;`,
+  );
+  expect(encodeComponent("a!'()*~")).toBe("a%21%27%28%29%2A~");
+});
+
+const started = answer("<UploadId>u</UploadId>");
+const part = answer("", 200, { etag: "e" });
+const upload = (storage) => storage.write("a", [new Uint8Array(3)], {});
+const small = { partBytes: 2, attemptsMax: 1 };
+
+test.each([
+  ["is not a complete listing of S3", [], (storage) => storage.list({})],
+  ["has no UploadId", [], upload],
+  ["has no ETag", [started], upload],
+  [
+    "has 0 of 1 bytes",
+    [answer("ab")],
+    (storage) => Array.fromAsync(storage.read({ name: "a", bytes: 3 }, {})),
+  ],
+])("the error of a response that %s", async (text, before, call) => {
+  expect((await time.finish(call(bucket([...before, answer()], small)))).message).toBe(
+    `the response ${text}`,
+  );
+});
+
+test.each([
+  ["NoSuchUpload", "a", 3, true],
+  ["NoSuchUpload", "a", 2, false],
+  ["NoSuchUpload", "b", 3, false],
+  ["AccessDenied", "a", 3, false],
+])(
+  "after %s, with an object %s of %d bytes, an upload is complete: %p",
+  async (code, key, size, isDone) => {
+    const objects = `<Contents></Contents><Contents><Key>${key}</Key><Size>${size}</Size></Contents>`;
+    const storage = bucket(
+      [started, part, part, refusal(code), answer(`${objects}</ListBucketResult>`)],
+      small,
+    );
+    expect((await time.finish(upload(storage)))?.code).toBe(isDone ? undefined : code);
+    const parts = [1, 2].map(
+      (number) => `<Part><PartNumber>${number}</PartNumber><ETag>e</ETag></Part>`,
+    );
+    const { body, headers } = requests[3];
+    expect([requests[0].url, `${Buffer.from(body)}`, headers.get("content-type")]).toEqual([
+      "https://s3.test/b/a?uploads=",
+      `<CompleteMultipartUpload>${parts.join("")}</CompleteMultipartUpload>`,
+      "application/xml",
+    ]);
+  },
+);
+
+test("keys are renewed 5 minutes before their end, or at half time, and outlast a failed renewal", async () => {
+  const credentials = new Credentials(variables);
+  command.output = { ...issued, SessionToken: "", Expiration: new Date(1_000_000) };
+  async function expectRunAt(ms) {
+    const before = command.runs.length;
+    for (const runs of [0, 1]) {
+      await time.advance(ms - 1 + runs - time.now());
+      const [keys] = await Promise.all([credentials.get(), credentials.get()]);
+      expect([keys, command.runs.length]).toStrictEqual([
+        { accessKeyId: "a", secretAccessKey: "b" },
+        before + runs,
+      ]);
+    }
+  }
+  expect(credentials.discard({})).toBe(true);
+  await credentials.get();
+  credentials.discard({});
+  await expectRunAt(700_000);
+  command.error = { code: 1 };
+  for (let ms = 850_000; ms < 1_000_000; ms += 10_000) await expectRunAt(ms);
+  await time.advance(10_000);
+  expect((await time.finish(credentials.get())).message).toContain("exit 1");
+  expect(command.runs[0]).toEqual({
+    env: variables,
+    timeout: 60_000,
+    killSignal: "SIGKILL",
+    windowsHide: true,
+  });
+});
+
+test.each([
+  [{ killed: true }, "", "has not ended within 60 s", false],
+  [{ signal: "SIGTERM" }, "a\nb\nlast\n", "has failed (SIGTERM): last", false],
+  [{ code: 126 }, "x".repeat(301), `has failed (exit 126): ${"x".repeat(300)}`, true],
+])("the error of a command that ends with %j", async (error, stderr, text, isRefused) => {
+  Object.assign(command, { error, stderr });
+  const thrown = await time.finish(new Credentials(variables).get());
+  expect([thrown.message, thrown instanceof RefusedError]).toEqual([
+    `the command in S3_CREDENTIAL_PROCESS ${text}`,
+    isRefused,
+  ]);
+});
+
+test("both parts of the keys are needed", async () => {
+  command.output = { ...issued, SecretAccessKey: "" };
+  for (const given of [variables, { S3_SECRET_ACCESS_KEY: "b" }])
+    expect(await time.finish(new Credentials(given).get())).toBeInstanceOf(RefusedError);
+});
+
+test("a request ends with the refusal of the command, or with the error of `fetch`", async () => {
+  const storage = bucket([() => Promise.reject(new Error("reset"))], small);
+  command.error = { code: 127 };
+  expect((await time.finish(storage.list({}))).message).toContain("exit 127");
+  command.error = null;
+  expect((await time.finish(storage.list({}))).message).toBe("reset");
+});

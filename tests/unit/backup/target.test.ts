@@ -1,0 +1,140 @@
+/** The files and errors of a backup target. */
+import { expect, spyOn, test } from "bun:test";
+import { mkdtempSync, readdirSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
+import * as fs from "node:fs/promises";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { isTargetLocation } from "../../../src/backup/location.ts";
+import { BucketStorage } from "../../../src/backup/s3/bucket-storage.ts";
+import { BackupTarget, folderStorage, TargetError } from "../../../src/backup/target.ts";
+import { targetType } from "../../../src/cli/commands/cluster/backup.ts";
+import * as drives from "../../../src/platform/drive-flush.ts";
+import * as owners from "../../../src/platform/file-owner.ts";
+import { full } from "./listed-files.ts";
+
+const bucketAdvice = "check the bucket, S3_ENDPOINT, S3_REGION and the credentials";
+const folderAdvice = "check the path, its permissions and the free space";
+
+test.each([
+  ["s3://b", "NoSuchKey", "gone", "NoSuchKey: gone", bucketAdvice, true],
+  ["b", "ENOENT", "ENOENT: gone", "ENOENT: gone", folderAdvice, true],
+  ["b", undefined, "down", "down", folderAdvice, false],
+])("the error of %s with the code %s", (location, code, text, reason, advice, isMissing) => {
+  const error = new TargetError("read", location, Object.assign(new Error(text), { code }));
+  expect(error).toMatchObject({
+    isMissing,
+    isRefused: false,
+    details: { message: `cannot read ${location}`, reason, suggestions: [advice] },
+  });
+});
+
+test("each failure and retry names its action and its path", async () => {
+  const retried = [];
+  const fail = async (...given) => {
+    given.at(-1)?.onRetry?.(new Error("slow"));
+    throw new Error("down");
+  };
+  const storage = { prepare: fail, list: fail, write: fail, remove: fail, removeUnfinished: fail };
+  const onRetry = ({ details }) => retried.push(details.message);
+  const target = new BackupTarget("b//", storage).with({ onRetry }).with({ store: 1 });
+  const calls = [
+    target.stores(),
+    target.write("f", []),
+    target.remove("f"),
+    target.prepare(),
+    target.removeUnfinished(1),
+  ];
+  const messages = await Promise.all(calls.map((call) => call.catch((e) => e.details.message)));
+  expect(retried).toEqual(["cannot list b//", "cannot write b/f", "cannot remove b/f"]);
+  expect(messages).toEqual([...retried, "cannot write to b//", "cannot write to b//"]);
+});
+
+test("a store without an id finds its files after an upgrade", async () => {
+  const count = async (store, isUpgraded) => {
+    const list = async () => [full(1, 1000, { id: 7, parent: null, isUpgraded })];
+    return (await new BackupTarget("b", { list }, { store }).list()).files.length;
+  };
+  const counts = [count(0, true), count(0, false), count(8, true), count(7, false)];
+  expect(await Promise.all(counts)).toEqual([1, 0, 0, 1]);
+});
+
+test("a folder lists only complete backup files, and keeps nothing of a failed one", async () => {
+  const folder = mkdtempSync(join(tmpdir(), "target-"));
+  using _ = { [Symbol.dispose]: () => rmSync(folder, { recursive: true }) };
+  const target = new BackupTarget(folder);
+  const failure = new Error("no more blocks");
+  function* failing() {
+    yield new Uint8Array(1);
+    throw failure;
+  }
+  await expect(target.write(full(1).name, failing())).rejects.toBe(failure);
+  expect(readdirSync(folder)).toEqual([]);
+  const written = await target.write(full(1).name, [new Uint8Array(2), new Uint8Array(3)]);
+  expect(written).toEqual({ name: full(1).name, bytes: 5 });
+  writeFileSync(join(folder, "notes"), "");
+  symlinkSync("gone", join(folder, full(2).name));
+  expect(await folderStorage(folder).list()).toEqual([written]);
+  await target.remove(written.name);
+  await target.remove(written.name);
+  expect(await folderStorage(folder).list()).toEqual([]);
+});
+
+test.if(process.platform === "linux")(
+  "a file is synced before it gets its name, and its folder after that",
+  async () => {
+    const steps = [];
+    const step = (name) => async () => void steps.push(name);
+    using _open = spyOn(fs, "open").mockImplementation(async (_, flags) => ({
+      appendFile: step("append"),
+      sync: step(`sync ${flags}`),
+      async [Symbol.asyncDispose]() {},
+    }));
+    using _rename = spyOn(fs, "rename").mockImplementation(step("rename"));
+    using _owner = spyOn(owners, "inheritOwner").mockImplementation(step("owner"));
+    await folderStorage("/no/folder").write("f", [new Uint8Array(1)]);
+    expect(steps).toEqual(["owner", "append", "sync wx", "rename", "sync r"]);
+  },
+);
+
+test("a file that cannot be examined or read is an error of the target", async () => {
+  using _names = spyOn(fs, "readdir").mockResolvedValue([full(1).name]);
+  using _stat = spyOn(fs, "stat").mockImplementation(() => Promise.reject(new Error("EIO")));
+  const target = new BackupTarget("/no/folder");
+  await expect(target.stores()).rejects.toThrow("EIO");
+  await expect(target.read({ name: "f" }).next()).rejects.toThrow("cannot read /no/folder/f");
+});
+
+test("a retry of a read names the file, and needs no listener", async () => {
+  const retried = [];
+  function* read(_, { onRetry }) {
+    onRetry(new Error("slow"));
+    yield new Uint8Array();
+  }
+  for (const view of [{}, { onRetry: ({ message }) => retried.push(message) }])
+    await expect(new BackupTarget("b", { read }, view).read({ name: "f" }).next()).rejects.toThrow(
+      "b/f is damaged",
+    );
+  expect(retried).toEqual(["cannot read b/f (slow)"]);
+});
+
+test("s3:// names a bucket only at the start", async () => {
+  expect(["s3://b", "xs3://b", "s3:///b"].filter(isTargetLocation)).toEqual(["s3://b"]);
+  using _list = spyOn(BucketStorage.prototype, "list").mockResolvedValue([full(2)]);
+  expect(await new BackupTarget("s3://b").stores()).toHaveLength(1);
+});
+
+test("where fsync does not flush the drive, a write includes that flush", async () => {
+  const folder = mkdtempSync(join(tmpdir(), "target-"));
+  using _ = { [Symbol.dispose]: () => rmSync(folder, { recursive: true }) };
+  const results = [null, new Error("EIO")];
+  using flush = spyOn(drives, "systemDriveFlush");
+  flush.start = (_, onDone) => onDone(results.shift());
+  await folderStorage(folder).write("f", []);
+  await expect(folderStorage(folder).write("f", [])).rejects.toThrow("EIO");
+});
+
+test("a URL that is not one of S3 is no folder", () => {
+  for (const word of ["", "s3://", "s3:/b", "S3://b", "gs://b", "https://b/c"])
+    expect(targetType.parse(word)).toBeNull();
+  for (const word of ["b", "/b", "./gs://b", "C:/b"]) expect(targetType.parse(word)).not.toBeNull();
+});

@@ -1,0 +1,142 @@
+/** What a client knows about its nodes, and how it finds the leader among them. */
+import { expect, test } from "bun:test";
+import { distantPast, type Millis, millis, nodeId } from "../../../src/base/ids.ts";
+import { seededRandom } from "../../../src/base/random.ts";
+import { LeaderFinder, Nodes } from "../../../src/client/nodes.ts";
+import {
+  formatNodeReports,
+  type NodeReport,
+  type Reachability,
+} from "../../../src/client/request.ts";
+import { clientTiming } from "../../../src/client/timing.ts";
+import { ClientTransport } from "../../../src/client/transport.ts";
+import { statusResponseSchema } from "../../../src/protocol/status-messages.ts";
+
+const at = (ms: number): Millis => millis(ms);
+
+function finderOf(count: number): { nodes: Nodes; finder: LeaderFinder } {
+  const addresses = Array.from({ length: count }, (_, one) => ({
+    id: nodeId(one + 1),
+    address: { host: `10.0.0.${one + 1}`, port: 7101 },
+  }));
+  const nodes = new Nodes(addresses);
+  return { nodes, finder: new LeaderFinder(nodes, seededRandom(1)) };
+}
+
+test("a thousand redirects of one epoch count as one", () => {
+  const { nodes, finder } = finderOf(3);
+  const { epoch } = finder;
+  for (let count = 0; count < 1_000; count++) finder.onRedirect(epoch, null, at(0));
+  expect(finder.epoch).toBe(epoch + 1);
+  expect(finder.resumeAt).toBeLessThanOrEqual(clientTiming.backoffMsMin);
+  const hint = nodes.all.find((node) => node !== finder.target) ?? null;
+  finder.onRedirect(finder.epoch, hint, at(100));
+  expect(finder.target.id).toBe(hint?.id ?? null);
+});
+
+test("a confirmation from an earlier epoch is ignored", () => {
+  const { finder } = finderOf(3);
+  const { epoch } = finder;
+  finder.onRedirect(epoch, null, at(0));
+  finder.onConfirmed(epoch);
+  expect(finder.isConfirmed).toBe(false);
+  finder.onConfirmed(finder.epoch);
+  expect(finder.isConfirmed).toBe(true);
+});
+
+test("every node is tried, even if all of them redirect to one that is down", () => {
+  const { nodes, finder } = finderOf(5);
+  const down = nodes.all[2] ?? finder.target;
+  const asked = new Set<number>();
+  let now = 0;
+  for (let step = 0; step < 20; step++) {
+    now += 100;
+    if (finder.target === down) {
+      nodes.markSuspect(down, at(now));
+      finder.onTimeout(down, at(now));
+    } else {
+      asked.add(finder.target.index);
+      finder.onRedirect(finder.epoch, down, at(now));
+    }
+  }
+  expect([...asked].sort()).toEqual([0, 1, 3, 4]);
+});
+
+test("a node is suspected after two timeouts, not after one, and a batch counts as one timeout", () => {
+  const { nodes } = finderOf(2);
+  const node = nodes.all[0];
+  if (node === undefined) throw new Error("two nodes");
+  nodes.onDatagram(node, nodeId(1), at(0));
+  for (let count = 0; count < 50; count++)
+    expect(nodes.onTimeout(node, at(1), at(101))).toBe(false);
+  expect(nodes.onTimeout(node, at(102), at(202))).toBe(true);
+  nodes.onDatagram(node, nodeId(1), at(203));
+  expect(nodes.nextAvailable(node, at(203)).index).toBe(1);
+  expect(nodes.onTimeout(node, at(204), at(304))).toBe(false);
+});
+
+const report = (id: number, contact: Reachability): NodeReport => ({
+  id: nodeId(id),
+  address: { host: "127.0.0.1", port: 7100 + id },
+  reachability: contact,
+});
+
+test("the report contains the response of each node, and the nodes without a response", () => {
+  const nodes = [
+    report(1, { kind: "answered", role: { kind: "follows", leader: nodeId(3) } }),
+    report(2, { kind: "refused" }),
+    report(3, { kind: "silent", forMs: 900 }),
+    report(4, { kind: "answered", role: { kind: "knows-no-leader" } }),
+    report(5, { kind: "silent", forMs: 2_100 }),
+  ];
+  expect(formatNodeReports(nodes)).toBe(
+    "2 of 5 nodes answered and 3 are needed " +
+      "(1 follows 3; 2 refused; 3, 5 silent for 2 s; 4 knows no leader)",
+  );
+  const unnamed = { ...report(1, { kind: "not-asked" }), id: null };
+  expect(formatNodeReports([unnamed])).toBe(
+    "0 of 1 node answered and 1 is needed (127.0.0.1:7101 not asked)",
+  );
+});
+
+test("a leader that has moved is found at the address from which it responded last", () => {
+  const nodes = new Nodes([{ id: nodeId(1), address: { host: "10.0.0.1", port: 7101 } }]);
+  const moved = nodes.getOrAdd({ host: "10.0.0.2", port: 7101 });
+  nodes.onDatagram(moved, nodeId(1), millis(5));
+  expect(nodes.addFromHint({ leader: nodeId(1), address: "10.0.0.2:7101" }, millis(5))).toBe(moved);
+});
+
+test("a redirect leads to the named address if the leader does not respond at the known one", () => {
+  const nodes = new Nodes([{ id: nodeId(1), address: { host: "10.0.0.1", port: 7101 } }]);
+  const hint = { leader: nodeId(1), address: "10.0.0.2:7101" };
+  expect(nodes.addFromHint(hint, millis(5))?.address.host).toBe("10.0.0.1");
+  nodes.markSuspect(nodes.all[0]!, millis(5));
+  expect(nodes.addFromHint(hint, millis(5))?.address.host).toBe("10.0.0.2");
+});
+
+test("a node at which another cluster responds counts as silent", () => {
+  const nodes = new Nodes([{ id: nodeId(1), address: { host: "10.0.0.1", port: 7101 } }]);
+  const transport = new ClientTransport(
+    { cluster: 5, datagramBytesMax: 1200, random: seededRandom(1) },
+    nodes,
+  );
+  const [node] = nodes.all;
+  const body = statusResponseSchema.encode({ id: 1, text: "(node 1)" });
+  const receive = (cluster: number) => {
+    const sender = { cluster, node: nodeId(1), incarnation: 1, role: "client" } as const;
+    const datagram = { from: node!.address, sender, kind: "status-response", body } as const;
+    return transport.receive(datagram, at(10));
+  };
+  expect(receive(6)?.message).toEqual({ kind: "other-cluster", cluster: 6, parent: 0 });
+  expect(node).toMatchObject({ lastResponseAt: distantPast, otherCluster: 6 });
+  expect(receive(5)?.message.kind).toBe("node-response");
+  expect(node).toMatchObject({ lastResponseAt: 10, otherCluster: null });
+});
+
+test("a refusal that arrives at once is reported as one", () => {
+  const nodes = new Nodes([{ id: nodeId(1), address: { host: "10.0.0.1", port: 7101 } }]);
+  const node = nodes.all[0]!;
+  nodes.onRequestSent(node, at(10));
+  node.refusedAt = at(10);
+  expect(nodes.reports(at(500))).toMatchObject([{ reachability: { kind: "refused" } }]);
+});

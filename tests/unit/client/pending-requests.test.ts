@@ -1,0 +1,34 @@
+/** The attempts of a request that is still waiting for its response. */
+import { expect, test } from "bun:test";
+import { type Millis, millis, nodeId } from "../../../src/base/ids.ts";
+import { seededRandom } from "../../../src/base/random.ts";
+import { Nodes } from "../../../src/client/nodes.ts";
+import { hasUnknownOutcome, PendingRequests } from "../../../src/client/pending-requests.ts";
+import { clientLimits } from "../../../src/client/timing.ts";
+
+const at = (ms: number): Millis => millis(ms);
+
+test("a dropped attempt may still be applied, whatever the other attempts return", () => {
+  const requests = new PendingRequests(seededRandom(1));
+  const node = new Nodes([{ id: nodeId(1), address: { host: "10.0.0.1", port: 1 } }]).all[0]!;
+  const operation = { kind: "delete", key: "k" } as const;
+  const parts = { deadline: at(1e6), retryOf: null } as const;
+  const pending = requests.add({ ...parts, spec: { kind: "command", operation } }, at(0));
+  const tries = Array.from({ length: clientLimits.openAttemptsMax + 1 }, () =>
+    requests.addAttempt(pending, { node, sentAt: at(0), epoch: 0 }),
+  );
+  expect(requests.finishAttempt(tries[0]!.id)).toBeNull();
+  for (const one of tries.slice(1)) expect(requests.finishAttempt(one.id)).toBe(one);
+  expect(hasUnknownOutcome(pending)).toBe(true);
+});
+
+test("a response ends the backoff of a request that is sent again", () => {
+  const requests = new PendingRequests(seededRandom(1));
+  const [node] = new Nodes([{ id: null, address: { host: "10.0.0.1", port: 1 } }]).all;
+  const spec = { kind: "probe" } as const;
+  const pending = requests.add({ spec, deadline: at(1000), retryOf: null }, at(0));
+  const attempt = requests.addAttempt(pending, { node: node!, sentAt: at(0), epoch: 0 });
+  pending.timeouts = 2;
+  requests.finishAttempt(attempt.id);
+  expect(pending.timeouts).toBe(0);
+});

@@ -1,0 +1,97 @@
+/** Restarts of a shared node for the options of another process, with a fake node. */
+import { afterEach, expect, mock, test } from "bun:test";
+import * as configs from "../../../src/embedded/config.ts";
+import { HeldNode } from "../../../src/embedded/held-node.ts";
+import { restoreStubs, settle, stub, track } from "../../harness/stubs.ts";
+
+afterEach(restoreStubs);
+
+/** `starts`: for each start, an error or "waits". Otherwise the node is admitted. */
+function hold(task = {}, starts = []) {
+  stub(configs, "toNodeConfig", (settings) => settings);
+  const handles = [];
+  const log = { info: mock(), warn: mock() };
+  function start(config) {
+    const { promise: stopped, resolve, reject: fail } = Promise.withResolvers();
+    const outcome = starts[handles.length];
+    if (outcome instanceof Error) fail(outcome);
+    const admitted = outcome ? new Promise(() => {}) : Promise.resolve("admitted");
+    handles.push({ config, admitted, stopped, fail, stop: mock(async () => resolve()) });
+    return handles.at(-1);
+  }
+  const node = new HeldNode({ settings: {}, isShared: true, ...task }, start, log);
+  return { node, handles, log, ended: track(node.ended) };
+}
+
+const port = { listen: "a:1" };
+const memory = (memoryBytes) => ({ memoryBytes });
+
+test.each([
+  [{}, {}, {}, [{}]],
+  [{}, {}, port, [{}, port]],
+  [{ isShared: undefined }, memory(1), port, [{}, memory(1)]],
+  [{ settings: { insecure: true } }, {}, port, [{ insecure: true }]],
+  [{ settings: memory(2) }, memory(1), {}, [memory(2)]],
+  [{ lastTuning: memory(2) }, memory(1), {}, [memory(2), memory(1)]],
+  [
+    { lastTuning: { electionMs: 9 } },
+    { heartbeatMs: 1 },
+    {},
+    [{ electionMs: 9 }, { heartbeatMs: 1 }],
+  ],
+])(
+  "with %j and a guest with %j and %j, the node starts with %j",
+  async (task, tuning, network, used) => {
+    const { node, handles, log, ended } = hold(task);
+    expect([await node.adopt(memory(9), port), await node.start()]).toEqual([false, true]);
+    expect(await node.adopt(tuning, network)).toBe(used.length > 1);
+    expect(handles.map(({ config }) => config)).toEqual(used);
+    expect(node.run).toEqual({ settings: used.at(-1), config: used.at(-1), admission: "admitted" });
+    const restarts = used.slice(1);
+    const line = "the node restarts with the options of another opener of its folder";
+    expect(log.info.mock.calls).toEqual(restarts.map(() => [line]));
+    await settle();
+    expect(ended.isSettled).toBe(false);
+    await node.stop("how");
+    await node.ended;
+    expect(handles.flatMap(({ stop }) => stop.mock.calls)).toEqual([
+      ...restarts.map(() => []),
+      ["how"],
+    ]);
+  },
+);
+
+test("options that do not work are forgotten", async () => {
+  const { node, handles, log } = hold({}, [null, new Error("in use")]);
+  await node.start();
+  const adopted = await Promise.all([node.adopt(memory(9), port), node.adopt(memory(99), {})]);
+  expect([...adopted, await node.adopt(memory(1), {})]).toEqual([false, false, true]);
+  expect(handles.slice(2).map(({ config }) => config)).toEqual([{}, memory(1)]);
+  expect(log.warn.mock.calls).toEqual([["the options of another opener do not work here: in use"]]);
+});
+
+test.each(["runs", "restarts"])("a node that fails while it %s has ended", async (when) => {
+  const error = new Error("disk");
+  const { node, handles, ended } = hold({}, [null, new Error("in use"), error]);
+  expect(() => node.run).toThrow("the node has started");
+  await node.start();
+  expect(() => node.start()).toThrow("the node starts once");
+  if (when === "runs") handles[0].fail(error);
+  else await node.adopt({}, port);
+  await settle();
+  expect(ended.error).toBe(error);
+});
+
+test.each([
+  ["before the start", 0, [], false],
+  ["before the admission", 1, ["waits"], false],
+  ["with the admission", 1, [], true],
+])("a stop %s is final", async (_, count, starts, hasStarted) => {
+  const { node, handles, ended } = hold({}, starts);
+  if (count === 0) await expect(node.stop()).resolves.toBeUndefined();
+  const starting = node.start();
+  await node.stop();
+  expect([await starting, await node.adopt({}, port)]).toEqual([hasStarted, false]);
+  await settle();
+  expect([handles.length, ended]).toEqual([count, { isSettled: true }]);
+});

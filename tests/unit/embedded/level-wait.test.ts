@@ -1,0 +1,34 @@
+/** How long an embedded node waits for older processes before it raises its feature level. */
+import { afterEach, expect, test } from "bun:test";
+import { raiseLevel } from "../../../src/embedded/raise-level.ts";
+import { latestLevel } from "../../../src/machine/feature-level.ts";
+import { restoreStubs, stubTime } from "../../harness/stubs.ts";
+
+afterEach(restoreStubs);
+
+const stays = `/d stays at feature level 2 of ${latestLevel}, so newer calls fail with level-too-low`;
+const heldBack = `${stays}: a process of an earlier release uses it. The level rises when that process has ended`;
+const raised = `raised the feature level of /d from 2 to ${latestLevel}: earlier releases can no longer open it`;
+const refused = `${stays}. To raise it, run \`rusty-boat cluster upgrade\` while the application runs`;
+
+test.each([
+  ["current", 0, true, [`1500 ${raised}`]],
+  ["current", 0, false, [`1500 ${refused}`]],
+  ["unknown", 1990, true, [`2000 ${raised}`]],
+  ["unknown", 4700, true, [`4000 ${heldBack}`, `5000 ${raised}`]],
+  ["earlier", 700, true, [`0 ${heldBack}`, `1000 ${raised}`]],
+])(
+  "a guest whose release is %s leaves after %d ms; the node agrees: %p",
+  async (releases, ms, agrees, expected) => {
+    const time = stubTime();
+    const guests = { releases };
+    setTimeout(() => Object.assign(guests, { releases: "current" }), ms);
+    const lines = [];
+    const log = { warn: (line) => lines.push(`${time.now()} ${line}`) };
+    const node = { raiseLevel: async () => agrees };
+    await time.finish(raiseLevel({ node, guests, log, folder: "/d", level: 2 }));
+    expect(lines).toEqual(expected.slice(0, 1));
+    await time.advance(2000);
+    expect(lines).toEqual(expected);
+  },
+);

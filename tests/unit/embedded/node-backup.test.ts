@@ -1,0 +1,230 @@
+/** When an embedded node starts, pauses and stops its backup, in simulated time. */
+import { afterEach, expect, mock, test } from "bun:test";
+import { getEventListeners } from "node:events";
+import * as backups from "../../../src/backup/backup.ts";
+import { BackupTarget } from "../../../src/backup/target.ts";
+import { OlderStoreError, OtherStoreError } from "../../../src/backup/writing/ownership.ts";
+import { OperatorError } from "../../../src/base/error.ts";
+import * as statuses from "../../../src/client/status/node-status.ts";
+import { Client } from "../../../src/connection/client.ts";
+import { NodeBackup } from "../../../src/embedded/backup/node-backup.ts";
+import { OwnNode } from "../../../src/embedded/backup/own-node.ts";
+import * as restoring from "../../../src/embedded/backup/restore-if-empty.ts";
+import { CheckedStores } from "../../../src/embedded/backup/store-check.ts";
+import * as embedded from "../../../src/library/embedded-node.ts";
+import { restoreStubs, stub, stubTime, track } from "../../harness/stubs.ts";
+
+afterEach(restoreStubs);
+
+const leader = { role: "leader" };
+const follower = { role: "follower" };
+const failure = (code) => new OperatorError({ code, message: code, reason: "r", suggestions: [] });
+const untilAborted = (signal) =>
+  new Promise((_, reject) => signal.addEventListener("abort", () => reject(new Error("ended"))));
+
+/** Node 2. `runs` has the options of each `Backup`. It follows until its target is aborted. */
+function instance(status = leader) {
+  const state = { status, makesBackup: true, lines: [], runs: [], catchUp: mock(async () => {}) };
+  const client = {
+    now: 50,
+    levelMax: 3,
+    close: mock(),
+    timeOutAll: mock(),
+    submit: mock((_, done) => done({ kind: "committed", reply: { kind: "listed", revision: 1 } })),
+    submitToNode: mock(async () => ({
+      kind: state.status === null ? "unknown" : "node-response",
+      response: { kind: "status", text: state.status ?? leader },
+    })),
+  };
+  const nodes = [1, 2].map((id) => ({ id, address: `n${id}` }));
+  stub(embedded, "targetOfEmbedded", async () => ({ nodes }));
+  stub(statuses, "parseNodeStatus", (parsed) => parsed);
+  stub(BackupTarget.prototype, "with", (view) => view);
+  stub(backups, "Backup", (options) => {
+    const { promise, reject: fail } = Promise.withResolvers();
+    const run = { ...options, fail, error: null };
+    state.runs.push(run);
+    return {
+      follow: () => Promise.race([promise, untilAborted(options.target.signal)]),
+      catchUp: () => state.catchUp(options),
+      status: () => ({ lagMs: 5, revision: 9, error: run.error }),
+    };
+  });
+  const { promise: failed, resolve: fail } = Promise.withResolvers();
+  const makesBackup = () => state.makesBackup;
+  const node = { nodes: [{ id: 2 }], cluster: 7, hasPeers: true, failed, makesBackup };
+  const log = ({ level, message }) => state.lines.push(`${level} ${message}`);
+  const settings = { folder: "/data", location: "/backup", keepMs: 1000, log };
+  return Object.assign(state, {
+    client,
+    node,
+    fail,
+    time: stubTime(),
+    connect: stub(Client, "open", async () => client),
+    restore: stub(restoring, "restoreIfEmpty", async () => {}),
+    addChecked: stub(CheckedStores.prototype, "add", () => {}),
+    start: (more = {}) => NodeBackup.start(node, { ...settings, ...more }),
+  });
+}
+
+test("the own node has one second for its status", async () => {
+  const { node, client } = instance();
+  const own = await OwnNode.connect(node);
+  expect(await own.status()).toBe(leader);
+  const query = { kind: "status" };
+  expect(client.submitToNode.mock.calls).toEqual([[{ address: "n2", deadline: 1050, query }]]);
+  client.submitToNode.mockResolvedValue({ kind: "node-response", response: { kind: "other" } });
+  expect(await own.status()).toBeNull();
+  const { now, levelMax } = own.access(AbortSignal.abort()).connection.client;
+  expect([now, levelMax]).toEqual([50, 3]);
+});
+
+test("the backup runs while the node leads or is silent, in one opener of the folder", async () => {
+  const app = instance(null);
+  const backup = await app.start();
+  const own = { lagMs: 5, revision: 9, error: null };
+  const unknown = { lagMs: Infinity, revision: 0, error: null };
+  for (const [change, runs, status] of [
+    [{}, 0, unknown],
+    [{ status: leader, makesBackup: false }, 0, unknown],
+    [{ makesBackup: true }, 1, own],
+    [{ status: { ...leader, identity: { id: 5 } } }, 1, own],
+    [{ status: null }, 1, own],
+    [{ status: { ...follower, backup: { ageMs: 7, revision: 9 } } }, 1, { ...own, lagMs: 7 }],
+    [{ status: leader }, 2, own],
+  ]) {
+    Object.assign(app, change);
+    await app.time.advance(501);
+    expect([app.runs.length, await backup.status()]).toEqual([runs, status]);
+  }
+  expect(() => app.runs[0].source.throwIfAborted()).toThrow();
+  expect(app.client.timeOutAll).toHaveBeenCalledTimes(1);
+  expect([app.lines, app.restore.mock.calls, app.addChecked.mock.calls]).toEqual([[], [], []]);
+  app.runs[1].error = new Error("slow");
+  expect([app.runs[1].keepMs, (await backup.status()).error]).toEqual([1000, "slow"]);
+});
+
+test("a backup that has failed starts again after 10 s, and each new error is logged once", async () => {
+  const app = instance();
+  const { time, runs } = app;
+  const backup = await app.start();
+  const errorNow = async () => (await backup.status()).error;
+  await time.advance(0);
+  const other = new OtherStoreError({ location: "/backup" }, "r");
+  for (const [at, error] of [new Error("full"), new Error("full"), other].entries()) {
+    runs[at].fail(error);
+    await time.advance(9999);
+    expect([runs.length, await errorNow()]).toEqual([at + 1, error.message]);
+    await time.advance(1);
+  }
+  runs[3].report({ kind: "failed", work: "start", error: new Error("down") });
+  expect(await errorNow()).toBe(other.message);
+  runs[3].report({ kind: "following", from: 2 });
+  expect(await errorNow()).toBeNull();
+  expect(app.lines).toEqual([
+    "error backup: it does not run: full",
+    `error backup: it does not run: ${other.message}; use another target, or open an empty folder with \`restoreIfEmpty\``,
+    "warn backup: down; the backup waits",
+    "info backup: following the changes from revision 2",
+  ]);
+  runs[3].fail(other);
+  app.status = follower;
+  await time.advance(500);
+  expect(await errorNow()).toBeNull();
+});
+
+test("a follower warns once when the backup is a minute behind", async () => {
+  const { start, time, lines } = instance(follower);
+  await start();
+  await time.advance(60_000);
+  expect(lines).toEqual([]);
+  await time.advance(2000);
+  expect(lines).toEqual([
+    "warn backup: it is more than a minute behind; the instance whose node leads makes it",
+  ]);
+});
+
+const away = failure("no-leader");
+const bothReads = ["linearizable 1500", "stale 5000"];
+
+test.each([
+  ["succeeds", [], bothReads.slice(0, 1), []],
+  ["has a bug", [new Error("bug")], bothReads.slice(0, 1), ["bug"]],
+  ["is refused", [failure("denied")], bothReads.slice(0, 1), ["denied (r)"]],
+  ["finds no leader", [away], bothReads, []],
+  ["is behind the target", [away, new OlderStoreError({}, {})], bothReads, []],
+  ["fails twice", [away, new Error("down")], bothReads, ["down"]],
+])("the end of an instance whose last backup %s", async (_, errors, reads, problems) => {
+  const { start, time, catchUp, client, lines, runs } = instance();
+  catchUp.mockImplementation(async ({ source }) => {
+    await source.currentRevision();
+    if (errors.length > 0) throw errors.shift();
+  });
+  const backup = await start();
+  await time.advance(0);
+  await time.finish(Promise.all([backup.stop(), backup.stop()]));
+  const sent = client.submit.mock.calls.map(([one]) => `${one.consistency} ${one.deadline - 50}`);
+  expect(sent).toEqual(reads);
+  expect(lines).toEqual(problems.map((why) => `error backup: it may lack the last writes: ${why}`));
+  expect([time.now(), time.timerCount(), runs[0].target.signal.aborted]).toEqual([0, 0, true]);
+  expect(client.close).toHaveBeenCalledTimes(1);
+});
+
+test("the last backup repeats no request after 10 s, and no run starts beside it", async () => {
+  const { start, time, catchUp, lines, runs } = instance();
+  catchUp.mockImplementation(async ({ target }) => {
+    for (; ; await time.sleep(5000)) {
+      target.onRetry(failure("slow"));
+      target.signal.throwIfAborted();
+    }
+  });
+  await time.finish((await start()).stop());
+  expect([time.now(), runs.length]).toEqual([15_000, 1]);
+  expect(lines).toEqual(["error backup: it may lack the last writes: r"]);
+});
+
+test.each([3000, 10_000])("after a failure of the node, a write may take %d ms", async (ms) => {
+  const { start, time, fail, runs, catchUp } = instance();
+  const backup = await start();
+  await time.advance(0);
+  fail(new Error("disk"));
+  await time.advance(3000);
+  if (ms === 3000) runs[0].fail(new Error("stored"));
+  await time.finish(backup.stop());
+  expect([time.now(), time.timerCount(), catchUp.mock.calls]).toEqual([ms, 0, []]);
+});
+
+test.each([[null], [follower], [{ identity: { id: 5 } }]])(
+  "after a restore with the status %j, the first id of the store counts as checked",
+  async (status) => {
+    const app = instance(status);
+    const { signal } = new AbortController();
+    await app.start({ restoresIfEmpty: true, signal });
+    expect(app.restore.mock.calls).toMatchObject([
+      [{ cluster: 7, hasPeers: true, folder: "/data" }],
+    ]);
+    expect(app.addChecked).toHaveBeenCalledTimes(status?.identity ? 1 : 0);
+    for (const id of [5, 6]) {
+      app.status = { identity: { id } };
+      await app.time.advance(500);
+    }
+    expect([app.addChecked.mock.calls, getEventListeners(signal, "abort")]).toEqual([[[5]], []]);
+  },
+);
+
+test.each([
+  ["refused", 0, ({ connect }) => connect.mockRejectedValue(new Error("refused"))],
+  ["damaged", 1, ({ restore }) => restore.mockRejectedValue(new Error("damaged"))],
+  ["early", 1, (_, stopping) => stopping.abort(new Error("early"))],
+  ["aborted", 1, (_, stopping) => setTimeout(() => stopping.abort(), 1)],
+  ["disk", 1, ({ fail }) => setTimeout(() => fail(new Error("disk")), 1)],
+])("a start that fails returns the cause: %s", async (cause, closes, harm) => {
+  const app = instance();
+  const stopping = new AbortController();
+  app.restore.mockImplementation(({ target }) => untilAborted(target.signal));
+  harm(app, stopping);
+  const started = track(app.start({ restoresIfEmpty: true, signal: stopping.signal }));
+  await app.time.advance(1);
+  expect(started.value.message).toContain(cause);
+  expect(app.client.close).toHaveBeenCalledTimes(closes);
+});

@@ -1,0 +1,12 @@
+/** Which objects count as an abort signal. */
+import { afterEach, expect, test } from "bun:test";
+import { isSignal } from "../../../../src/library/abort.ts";
+import { restoreStubs } from "../../../harness/stubs.ts";
+
+afterEach(restoreStubs);
+
+test("a signal needs all three members", () => {
+  const signal = { aborted: false, addEventListener() {}, removeEventListener() {} };
+  const others = Object.keys(signal).map((name) => ({ ...signal, [name]: 1 }));
+  expect([signal, null, ...others].filter(isSignal)).toEqual([signal]);
+});

@@ -1,0 +1,38 @@
+/** How the time for disposing of a client is shared between workers and locks. */
+import { afterEach, expect, mock, test } from "bun:test";
+import { windDown } from "../../../../src/library/recipes/disposal.ts";
+import { restoreStubs, stub } from "../../../harness/stubs.ts";
+import { ManualClock } from "./support.ts";
+
+afterEach(restoreStubs);
+
+test.each([
+  [{ timeoutMs: 5000 }, 4700, 0],
+  [{ timeoutMs: 0 }, 1000, 0],
+  [{}, undefined, 0],
+  ["SIGTERM", undefined, 0],
+  ["no SIG", undefined, 1],
+  [["SIG"], undefined, 1],
+])(
+  "a disposal with %j whose workers take 300 ms gives locks %p ms",
+  async (options, workMs, warningCount) => {
+    const warnings = stub(process, "emitWarning", () => {});
+    const clock = new ManualClock();
+    const stopWithin = mock(() => clock.advance(300).then(() => ["job"]));
+    const [workers, releaseAll] = [{ running: new Set([{ stopWithin }]) }, mock()];
+    expect([
+      await windDown({ workers, clock, timeoutMs: 70 }, { releaseAll }, options),
+      workers.isDisposing,
+    ]).toEqual([["job"], true]);
+    expect(stopWithin.mock.calls).toEqual([
+      [{ timeoutMs: options.timeoutMs, requestMs: workMs ? 1000 : 70 }],
+    ]);
+    expect(releaseAll.mock.calls).toEqual([[workMs && { workMs, releaseMs: 1000 }]]);
+    expect(warnings.mock.calls).toMatchObject(
+      Array(warningCount).fill([
+        expect.stringMatching(/^dispose: .*\. The default limits apply$/),
+        { code: "dispose-options" },
+      ]),
+    );
+  },
+);

@@ -1,0 +1,70 @@
+/** Leases with scripted replies: their errors, timeouts and cleanup. */
+import { afterEach, describe, expect, test } from "bun:test";
+import { restoreStubs } from "../../../harness/stubs.ts";
+import { play } from "./scripted-holdings.ts";
+import { formatError, refusalOf } from "./support.ts";
+
+afterEach(restoreStubs);
+
+describe("a lease", () => {
+  const grant = (ms) => [ms, "lease-granted"];
+  const renewal = (ms) => [ms, "lease-renewed"];
+  const slow = (ms) =>
+    `BoatError lease-lost no: lease: the cluster needed ${ms} ms to answer, too long for a lease of 1000 ms`;
+
+  test.each([
+    [[grant(500)], {}, [], "no error"],
+    [[grant(501), renewal(600), renewal(1)], {}, [4499, 3899], "no error"],
+    [[grant(600), renewal(700)], { timeoutMs: 1300 }, [700], slow(700)],
+    [[grant(600), [1, "lease-unknown"]], {}, [4400], slow(600)],
+    [[[0, "lease-limit"]], {}, [], "BoatError lease-limit no"],
+  ])(
+    "with the replies %j and %j is renewed with the timeouts %j",
+    async (replies, options, timeouts, text) => {
+      const { holdings, sent } = play({ replies });
+      expect(await refusalOf(holdings.lease({ ttlMs: 1000, ...options }))).toStartWith(text);
+      expect(sent.slice(1)).toEqual(
+        timeouts.map((timeoutMs) => ({ kind: "lease-keep-alive", lease: 7, timeoutMs, pin: {} })),
+      );
+    },
+  );
+
+  const ended = "BoatError lease-lost unknown: lease 7 may have ended";
+  test.each([
+    ["its revocation", ({ lease }) => lease[Symbol.asyncDispose](), undefined, 1],
+    ["a disposal", ({ holdings }) => holdings.releaseAll(), ended, 1],
+    [
+      "a disposal during its revocation",
+      ({ holdings, lease }) => Promise.all([lease.revoke(), holdings.releaseAll()]),
+      undefined,
+      2,
+    ],
+    ["the close", ({ closing }) => closing.abort(), ended, 0],
+    ["its TTL", ({ clock }) => clock.advance(clock.delays[0]), ended, 0],
+    [
+      "a refused renewal",
+      ({ renewers: [[renewer, wake]] }) =>
+        wake(Object.defineProperty(renewer, "isLost", { value: true })),
+      ended,
+      0,
+    ],
+    [
+      "its revocation in another store",
+      ({ lease, sent }) => {
+        sent[0].pin.store = { isReplaced: true };
+        return lease.revoke();
+      },
+      undefined,
+      0,
+    ],
+  ])("leaves nothing after %s", async (_, end, text, revocations) => {
+    const played = play();
+    const { holdings, clock, renewers, listeners, sent } = played;
+    const lease = await holdings.lease({ ttlMs: 1000 });
+    await end({ ...played, lease });
+    expect([clock.delays, renewers.size, listeners()]).toEqual([[], 0, 0]);
+    expect(lease.signal.reason && formatError(lease.signal.reason)).toBe(text);
+    await holdings.releaseAll();
+    expect(sent.slice(1)).toEqual(Array(revocations).fill({ kind: "lease-revoke", lease: 7 }));
+  });
+});

@@ -1,0 +1,157 @@
+/** Locks with a scripted holder: their errors, timeouts and cleanup. */
+import { afterEach, describe, expect, test } from "bun:test";
+import { restoreStubs, settle, track } from "../../../harness/stubs.ts";
+import { requestsOf } from "../recipe-support.ts";
+import { closedText, play } from "./scripted-holdings.ts";
+import { formatError, listenerCount, refusalOf } from "./support.ts";
+
+afterEach(restoreStubs);
+const lostText = 'LockLostError lock-lost unknown: the lock "l" is lost';
+const held = { key: "lock/l/1", token: 4 };
+
+describe("a lock", () => {
+  const late = "TimeoutError not-acquired no:";
+  const unanswered = { kind: "unanswered", result: null };
+
+  test.each([
+    ["lock", { kind: "busy" }, {}, `${late} another client holds the lock "l"`],
+    ["semaphore", { kind: "busy" }, {}, `${late} other clients hold the semaphore "l"`],
+    [
+      "lock",
+      { result: { kind: "committed", reply: { kind: "lease-limit" } } },
+      {},
+      "BoatError lease-limit no",
+    ],
+    [
+      "lock",
+      { result: { kind: "rejected", reason: { kind: "level-too-low" } } },
+      {},
+      "BoatError level-too-low no",
+    ],
+    ["lock", unanswered, { blockedMs: 1 }, `${late} the time ran out while the event loop`],
+    [
+      "lock",
+      unanswered,
+      { nodes: ["refused"] },
+      /^TimeoutError unreachable no: no node answered: .* \(hint\)$/,
+    ],
+    [
+      "lock",
+      unanswered,
+      { nodes: ["refused", "answered"] },
+      `${late} no response to the request for the lock "l": 1 of 2`,
+    ],
+  ])("explains why it was not acquired: %s, %j, %j", async (kind, outcome, state, text) => {
+    const { holdings, locks, signal, listeners } = play(state);
+    const lock =
+      kind === "lock" ? holdings.lock("l", [{ signal }]) : holdings.semaphore("l", 2, []);
+    locks[0].onEnd(outcome);
+    expect(await refusalOf(lock)).toMatch(text);
+    locks[0].onInput();
+    await holdings.releaseAll();
+    expect([listeners(), locks[0].log]).toEqual([0, ["step"]]);
+  });
+
+  test("has defaults, and rounds its times", () => {
+    const { holdings, locks, calls } = play();
+    void holdings.lock("l", [undefined]);
+    void holdings.elect("l", undefined, [{ ttlMs: 100.5, waitMs: -1 }]);
+    expect(locks.map(({ options }) => options)).toMatchObject([
+      { ttlMs: 10_000, waitMs: Infinity, requestTimeoutMs: 5000, firstTimeoutMs: 9 },
+      { ttlMs: 101, waitMs: 0, value: new Uint8Array() },
+    ]);
+    expect(calls.checkCall).toHaveBeenCalledTimes(2);
+  });
+
+  test("leaves the queue if its wait is aborted", async () => {
+    const { holdings, locks, signal, aborting } = play();
+    const lock = holdings.lock("l", [{ signal }]);
+    aborting.abort("why");
+    expect(await refusalOf(lock)).toBe(
+      'AbortError aborted no: waiting for the lock "l" was aborted',
+    );
+    await expect(lock).rejects.toMatchObject({ cause: "why" });
+    expect(locks[0].log).toEqual(["step", "release", "step"]);
+  });
+
+  test("stops if the client is closed during its wait", async () => {
+    const { holdings, locks, signal, closing } = play();
+    const lock = holdings.lock("l", [{ signal }]);
+    closing.abort();
+    locks[0].onInput();
+    expect([await refusalOf(lock), locks[0].log, listenerCount(signal)]).toEqual([
+      closedText,
+      ["step", "stop"],
+      0,
+    ]);
+  });
+
+  async function hold(state = {}, work = undefined) {
+    const played = play(state);
+    const result = played.holdings.lock("l", [{ signal: played.signal }, work]);
+    played.locks[0].onHeld(held);
+    await settle();
+    return { ...played, holder: played.locks[0], result };
+  }
+
+  test("that is held ignores its signal, and is released once", async () => {
+    const { holdings, holder, result, aborting } = await hold();
+    const lock = await result;
+    aborting.abort();
+    const released = track(lock[Symbol.asyncDispose]());
+    void holdings.releaseAll();
+    await settle();
+    expect([holder.log, released.isSettled]).toEqual([["step", "release", "step"], false]);
+    holder.onEnd({ kind: "released" });
+    expect([await lock.end(), lock.signal.aborted]).toEqual([true, false]);
+  });
+
+  test.each([
+    ["a loss", ({ holder }) => holder.onLost(), lostText],
+    ["an end", ({ holder }) => holder.onEnd({ kind: "lost" }), lostText],
+    ["a close", ({ closing }) => closing.abort(), lostText],
+    [
+      "a disposal",
+      ({ holdings }) => holdings.releaseAll(),
+      lostText.replace(/lost$/, "given up, because its client is disposed of"),
+    ],
+  ])("aborts its signal at %s", async (_, end, text) => {
+    const played = await hold();
+    const lock = await played.result;
+    end(played);
+    expect(formatError(lock.signal.reason)).toBe(text);
+    played.closing.abort();
+    expect(await lock.end()).toBe(false);
+  });
+
+  test.each([
+    [5000, undefined, 10_000],
+    [20_000, undefined, 20_000],
+    [5000, { workMs: 7, releaseMs: 3 }, 7],
+  ])(
+    "with a timeout of %d ms and the limits %j, gives its work %d ms at a disposal",
+    async (timeoutMs, limits, ms) => {
+      const { holdings, clock, holder } = await hold({ timeoutMs }, () => new Promise(() => {}));
+      const disposed = track(holdings.releaseAll(limits));
+      expect(clock.delays).toEqual([ms]);
+      await clock.advance(ms);
+      expect([disposed.isSettled, holder.log]).toEqual([true, ["step"]]);
+    },
+  );
+
+  test("is refused during a disposal, which waits a limited time for the release", async () => {
+    const { holdings, locks, clock, sent } = play();
+    const granted = holdings.lock("l", []);
+    locks[0].onHeld(held);
+    void holdings.releaseAll({ workMs: 7, releaseMs: 3 });
+    expect(clock.delays).toEqual([3]);
+    const calls = [granted, holdings.lock("l", []), holdings.lease({ ttlMs: 1000 })];
+    expect(await Promise.all(calls.map(refusalOf))).toEqual(Array(3).fill(closedText));
+    expect([locks.length, sent]).toEqual([1, []]);
+  });
+});
+
+test("the wait for a lock is traced", async () => {
+  const { holdings } = play();
+  expect(await requestsOf(async () => void holdings.semaphore("l", 2, []))).toEqual(["semaphore"]);
+});

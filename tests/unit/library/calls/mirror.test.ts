@@ -1,0 +1,111 @@
+/** Mirrors whose lists and watches fail when the test says so. */
+import { expect, test } from "bun:test";
+import { Mirror } from "../../../../src/library/recipes/mirror.ts";
+import { errorOf, gate } from "../recipe-support.ts";
+import { bytes, failure, listenerCount } from "./support.ts";
+
+const settled = () => new Promise((resolve) => setImmediate(resolve));
+
+/** A host whose lists give `lists`, whose watches fail on demand, and whose timers the test fires. */
+function mirrorHost(lists: (Error | Record<string, string>)[], ready = Promise.resolve()) {
+  const [timers, watches] = [[], []];
+  const boat = {
+    async list() {
+      const values = lists.shift();
+      if (values instanceof Error) throw values;
+      const entries = Object.entries(values).map(([key, text]) => ({
+        key,
+        revision: 1,
+        bytes: bytes(text),
+      }));
+      return Object.assign(entries, { revision: 1 });
+    },
+    watch() {
+      const next = Promise.withResolvers();
+      watches.push(next);
+      const batches = () => ({ [Symbol.asyncIterator]: () => ({ next: () => next.promise }) });
+      return { ready, connected: true, batches };
+    },
+  };
+  const scheduleAt = (at: number, fire: () => void) => {
+    timers.push({ at, fire });
+    return () => undefined;
+  };
+  const host = {
+    closed: new AbortController().signal,
+    clock: { now: () => 0, scheduleAt },
+    startTimeoutMs: () => 70,
+    inOneStore: () => ({ boat }),
+  };
+  return { host, timers, watches };
+}
+
+test("a mirror lists again at once after a gap, and a second after any other error", async () => {
+  const [denied, gap] = [failure("denied"), failure("compacted")];
+  const same = { a: "1", b: "2" };
+  const { host, timers, watches } = mirrorHost([{ a: "1", b: "1" }, same, same, gap, same]);
+  const mirror = await Mirror.open(host, {});
+  const updates = [];
+  mirror.onChange(({ changes }) => updates.push(changes.map(({ type, key }) => `${type} ${key}`)));
+  const after = async (action: () => void) => {
+    action();
+    await settled();
+    return [mirror.error, mirror.isCurrent, timers.map(({ at }) => at)];
+  };
+  expect(await after(() => watches[0].reject(failure("replaced")))).toEqual([null, true, []]);
+  expect(await after(() => watches[1].reject(gap))).toEqual([null, true, []]);
+  expect(await after(() => watches[2].reject(denied))).toEqual([denied, false, [1000]]);
+  expect(await after(timers.pop().fire)).toEqual([gap, false, [1000]]);
+  expect(await after(timers.pop().fire)).toEqual([null, true, []]);
+  mirror.close();
+  expect(await after(() => watches[3].reject(denied))).toEqual([null, false, [1000]]);
+  expect(updates).toEqual([["put b"]]);
+});
+
+test("a mirror opens although its watch has a gap, but not if the watch is denied", async () => {
+  const open = (code: string) => {
+    const ready = Promise.reject(failure(code));
+    ready.catch(() => undefined);
+    return Mirror.open(mirrorHost([{ a: "1" }], ready).host, {});
+  };
+  await using mirror = await open("compacted");
+  expect(mirror.size).toBe(1);
+  expect((await errorOf(open("denied"))).code).toBe("denied");
+});
+
+test("a closed mirror applies no change that was on its way", async () => {
+  const { host, watches } = mirrorHost([{ a: "1" }]);
+  const mirror = await Mirror.open(host, {});
+  const ended = gate();
+  const update = { revision: 2, changes: [{ type: "delete", key: "a" }] };
+  let steps = 0;
+  mirror.close();
+  watches[0].resolve({
+    value: update,
+    get done() {
+      if (steps++ > 0) ended.open();
+      return steps > 1;
+    },
+  });
+  await ended.opened;
+  expect([mirror.size, mirror.revision]).toEqual([1, 1]);
+});
+
+test("a mirror sorts by bytes, and checks the arguments of its methods", async () => {
+  const { host } = mirrorHost([{ pb: "", "p😀": "", "p\uffff": "", pa: "" }]);
+  const mirror = await Mirror.open(host, { prefix: "p" });
+  expect(mirror.list().map(({ key }) => key)).toEqual(["pa", "pb", "p\uffff", "p😀"]);
+  for (const key of [1, "ap"])
+    expect(() => mirror.get(key)).toThrow('mirror.get: `key` must begin with the prefix "p"');
+  expect(() => mirror.onChange()).toThrow("onChange: `listener` must be a function");
+  await mirror[Symbol.asyncDispose]();
+  expect([mirror.isCurrent, listenerCount(host.closed)]).toEqual([false, 0]);
+});
+
+test("a mirror that cannot open leaves no listener", async () => {
+  const { host } = mirrorHost([failure("denied")]);
+  expect([(await errorOf(Mirror.open(host, {}))).code, listenerCount(host.closed)]).toEqual([
+    "denied",
+    0,
+  ]);
+});

@@ -1,0 +1,85 @@
+/** Bounds on the time and the requests that queue metrics take. */
+import { afterEach, expect, mock, test } from "bun:test";
+import { QueueMetrics } from "../../../../src/library/monitoring/queue-metrics.ts";
+import * as admin from "../../../../src/library/recipes/queue/queue-admin.ts";
+import * as schedules from "../../../../src/library/recipes/queue/schedules.ts";
+import * as names from "../../../../src/library/recipes/queue-names.ts";
+import { queueKeysOf } from "../../../../src/store/operations/queue-keys.ts";
+import { restoreStubs, stub } from "../../../harness/stubs.ts";
+import { gate, times } from "../recipe-support.ts";
+import { ManualClock } from "./support.ts";
+
+afterEach(restoreStubs);
+
+/** Only queue 0 has a schedule that can skip. */
+function play({ count = 1, next = null, failures = 0 } = {}) {
+  const clock = new ManualClock();
+  const page = stub(names, "pageOfQueues", async () => ({ names: times(count, String), next }));
+  const listSchedules = stub(schedules, "listSchedules", async () => []);
+  stub(admin, "summarizeQueue", async (_, { name }) =>
+    Number(name) < failures ? Promise.reject(new Error()) : { limits: { running: 1 } },
+  );
+  const metrics = new QueueMetrics(
+    { count: async ({ prefix }) => Number(prefix.startsWith("queue/0/")) },
+    clock,
+  );
+  async function scrape() {
+    const text = await metrics.format();
+    return { queues: text.match(/^\w+_limit_/gm)?.length ?? 0, isComplete: text.endsWith(" 1\n") };
+  }
+  return { clock, page, listSchedules, metrics, scrape };
+}
+
+test("the metrics have the types and the descriptions of the manual", async () => {
+  const manual = await Bun.file(`${import.meta.dir}/../../../../docs/reference/metrics.md`).text();
+  const rows = [...manual.matchAll(/^\| `(rusty_boat_queue_\w+)` \| (\w+) \| (.*) \|$/gm)];
+  expect((await play().metrics.format()).match(/^#.*/gm)).toEqual(
+    rows.flatMap(([, name, type, help]) => [`# HELP ${name} ${help}`, `# TYPE ${name} ${type}`]),
+  );
+});
+
+test.each([
+  [{ count: 41 }, 41, true],
+  [{ next: "more" }, 1, false],
+  [{ count: 41, failures: 19 }, 22, false],
+  [{ count: 41, failures: 20 }, 0, false],
+])("a reading of %j has %d queues", async (store, queues, isComplete) => {
+  const { scrape, clock } = play(store);
+  expect([await scrape(), clock.delays]).toEqual([{ queues, isComplete }, []]);
+});
+
+test("a reading is fresh for two seconds, and replaces a slow one for a minute", async () => {
+  const { scrape, clock, page, listSchedules } = play({ count: 2 });
+  await Promise.all([scrape(), scrape()]);
+  clock.time += 1999;
+  await scrape();
+  expect(listSchedules.mock.calls.map((given) => given[3])).toEqual([{ from: "", limit: 100 }]);
+  clock.time += 1;
+  page.mockImplementation(() => gate().opened);
+  for (const [ms, queues] of [
+    [57_000, 2],
+    [1000, 0],
+  ]) {
+    const result = scrape();
+    expect(clock.delays).toEqual([1000]);
+    await clock.advance(ms);
+    expect(await result).toEqual({ queues, isComplete: queues > 0 });
+  }
+});
+
+test("the search for queues reads no values, and gives up among other keys", async () => {
+  const list = mock(async () => Object.assign([{ key: "queue/other" }], { hasMore: true }));
+  const options = { timeoutMs: 7 };
+  expect(await names.pageOfQueues({ list }, { prefix: "o", from: "", limit: 2 }, options)).toEqual({
+    names: [],
+    next: "queue/other\0",
+  });
+  expect(await names.queueExists({ list }, "q", options)).toBe(true);
+  expect(list.mock.calls.slice(4)).toEqual([
+    [
+      { prefix: "queue/o", from: "queue/other\0" },
+      { ...options, keysOnly: true, limit: 20 },
+    ],
+    [{ prefix: queueKeysOf("q").all }, { ...options, keysOnly: true, limit: 1 }],
+  ]);
+});

@@ -1,0 +1,70 @@
+/** The locks and leases of a client whose replies the test scripts. */
+import { mock } from "bun:test";
+import * as holders from "../../../../src/client/locks/lock-holder.ts";
+import * as runners from "../../../../src/connection/lock-runner.ts";
+import { Holdings } from "../../../../src/library/holdings.ts";
+import { stub } from "../../../harness/stubs.ts";
+import { address, listenerCount, ManualClock } from "./support.ts";
+
+export const closedText = "BoatError closed no: the client is closed";
+
+/** `replies`: the duration and the kind of each reply. */
+export function play({ replies = [], nodes = [], blockedMs = 0, timeoutMs = 5000 } = {}) {
+  const clock = new ManualClock();
+  const [closing, aborting] = [new AbortController(), new AbortController()];
+  const [locks, sent, renewers] = [[], [], new Map()];
+  stub(holders, "LockHolder", (options, listener) => {
+    const log = [];
+    locks.push({ ...listener, options, log });
+    return {
+      wakeAt: () => Infinity,
+      step: () => log.push("step"),
+      release: () => log.push("release"),
+      stop: () => log.push("stop"),
+    };
+  });
+  stub(runners, "lockServicesOf", () => ({
+    access: { clock },
+    leases: { add: (one, wake) => renewers.set(one, wake), remove: (one) => renewers.delete(one) },
+  }));
+  const calls = {
+    timeoutMs,
+    hint: " (hint)",
+    closed: closing.signal,
+    startTimeoutMs: () => 9,
+    checkCall: mock(),
+    machine: { wait: (promise) => promise, random() {}, holder: "me" },
+    client: {
+      clock,
+      get now() {
+        return clock.time;
+      },
+      report: () =>
+        nodes.map((kind, at) => ({
+          id: at + 1,
+          address: address(1),
+          reachability: { kind, role: { kind: "leads" } },
+        })),
+      blockedMsSince: (start) => (start === 1000 ? blockedMs : 0),
+    },
+    async send(operation, options, how) {
+      sent.push({ ...operation, ...options, ...how });
+      const [ms, kind] = replies.shift() ?? [0, "lease-granted"];
+      clock.time += ms;
+      return { reply: { kind, lease: 7 } };
+    },
+  };
+  const listeners = () => listenerCount(closing.signal, aborting.signal);
+  return {
+    holdings: new Holdings(calls),
+    calls,
+    clock,
+    closing,
+    aborting,
+    signal: aborting.signal,
+    locks,
+    sent,
+    renewers,
+    listeners,
+  };
+}

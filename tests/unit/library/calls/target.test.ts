@@ -1,0 +1,122 @@
+/** How `connect` finds its cluster from options, variables and a data folder. Nothing is sent. */
+import { afterEach, beforeEach, expect, test } from "bun:test";
+import { writeFileSync } from "node:fs";
+import * as search from "../../../../src/connection/cluster-search.ts";
+import * as browser from "../../../../src/library/browser-environment.ts";
+import * as environment from "../../../../src/library/environment.ts";
+import { findTarget, keysOfSecret } from "../../../../src/library/target.ts";
+import * as hosts from "../../../../src/platform/resolve-host.ts";
+import { wellKnownKeys } from "../../../../src/protocol/encryption.ts";
+import { restoreStubs, stub } from "../../../harness/stubs.ts";
+import { Folder } from "../../cli/inspect-support.ts";
+import { errorOf } from "../recipe-support.ts";
+import { address, refusalOf } from "./support.ts";
+
+let folder: Folder;
+beforeEach(() => {
+  folder = new Folder();
+});
+afterEach(() => {
+  restoreStubs();
+  folder[Symbol.dispose]();
+});
+
+const nodes = "127.0.0.1:1";
+const save = (cluster: string, address = nodes) =>
+  writeFileSync(folder.file("cluster.json"), JSON.stringify({ cluster, nodes: [{ address }] }));
+
+function find(options = {}, variables = {}) {
+  stub(environment, "readVariables", () => ({ RUSTY_BOAT_DATA: folder.path, ...variables }));
+  return findTarget(options);
+}
+
+test.each([
+  ["the option nodes", { nodes }, { RUSTY_BOAT_URL: "/", RUSTY_BOAT_CLUSTER_ID: "ignored" }],
+  ["RUSTY_BOAT_URL", { nodes: null }, { RUSTY_BOAT_URL: nodes, RUSTY_BOAT_NODES: "/" }],
+  ["RUSTY_BOAT_NODES", {}, { RUSTY_BOAT_NODES: nodes }],
+])("the hint names %s, and a missing secret", async (source, options, variables) => {
+  const { target, hint } = await find(options, variables);
+  expect([target.nodes, target.keys, target.mayFollow(5)]).toEqual([
+    [{ id: null, address: address(1) }],
+    wellKnownKeys,
+    true,
+  ]);
+  expect(hint).toStartWith(`; nodes from ${source}. Nodes with a secret do not answer`);
+  expect((await find({ ...options, secret: `peer:${"ab".repeat(32)}` }, variables)).hint).toBe(
+    `; nodes from ${source}`,
+  );
+});
+
+test("without a configuration, the hint says how to start a cluster", async () => {
+  for (const name of ["readClusterFile", "findSecretFile"]) stub(environment, name, () => null);
+  expect((await find({}, { RUSTY_BOAT_DATA: "" })).hint).toMatch(
+    /because data has no cluster.json and RUSTY_BOAT_URL is not set.\n.*cluster up 3$/,
+  );
+});
+
+test("a client follows the cluster of its folder, unless a variable names a cluster", async () => {
+  save("1a");
+  const { target } = await find();
+  const { target: bound } = await find({}, { RUSTY_BOAT_CLUSTER_ID: "00000000001B" });
+  expect([target.cluster, bound.cluster, target.mayFollow(2)]).toEqual([26, 27, false]);
+  save("2");
+  expect([target.mayFollow(2), bound.mayFollow(2)]).toEqual([true, false]);
+  save("2", "/");
+  expect(target.mayFollow(2)).toBe(false);
+  stub(environment, "readClusterFile", () => null);
+  stub(environment, "readJournalCluster", () => 2);
+  expect(target.mayFollow(2)).toBe(true);
+});
+
+const invalid = "invalid-argument no: connect:";
+test.each([
+  [
+    { x: 1 },
+    {},
+    `${invalid} \`x\` is unknown; the argument must be an object with no other fields than: nodes, secretFile, secret, timeoutMs`,
+  ],
+  [{ nodes: [nodes, 1] }, {}, `${invalid} \`nodes\` must be a string or an array of strings`],
+  [{ secret: 1 }, {}, `${invalid} \`secret\` must be a string`],
+  [{ secretFile: 1 }, {}, `${invalid} \`secretFile\` must be a string`],
+  [
+    {},
+    { RUSTY_BOAT_CLUSTER_ID: "0".repeat(13) },
+    `${invalid} RUSTY_BOAT_CLUSTER_ID must be 12 hex digits`,
+  ],
+  [
+    { nodes: "/" },
+    {},
+    'invalid-address no: "/" in the option nodes is not an address: use host:port',
+  ],
+  [{ nodes, secret: "x" }, {}, "bad-secret no: the option secret is not a key"],
+  [{}, {}, /unreachable no: there is no cluster in .*: RUSTY_BOAT_DATA names .*RUSTY_BOAT_URL$/],
+  [{ nodes }, {}, /^BoatError unknown-host no: cannot connect to the cluster: .*:1$/],
+])("the options %j with the variables %j are refused", async (options, variables, text) => {
+  stub(hosts, "resolveAddress", async () => null);
+  expect(await refusalOf(find(options, variables))).toMatch(text);
+});
+
+test("an error names its cause", async () => {
+  expect((await errorOf(find())).cause).toBeInstanceOf(search.NoClusterInFolderError);
+  save("1", "a:b");
+  expect(await refusalOf(find())).toBe(
+    `BoatError bad-cluster-file no: cannot read ${folder.file("cluster.json")}: "a:b" is not an address`,
+  );
+  expect(await refusalOf(() => keysOfSecret(1))).toContain("bad-secret");
+});
+
+test("a browser has no UDP, variables or files, and its advice needs none", async () => {
+  expect(Object.keys(browser)).toEqual(Object.keys(environment));
+  expect([
+    browser.hasUdp,
+    browser.readVariables(),
+    browser.readClusterFile(),
+    browser.readJournalCluster(),
+    browser.findSecretFile(),
+  ]).toEqual([false, {}, null, null, null]);
+  expect(await refusalOf(browser.followSecretFile)).toMatch(
+    /secret-unreadable no: .* as the option secret$/,
+  );
+  expect(browser.noSecretHint).toEndWith("as the option secret");
+  expect(browser.noConnectionHint).toContain("--http-origin");
+});

@@ -1,0 +1,520 @@
+/** `transact` on a scripted store: its reads, its retries, and the limits of one run. */
+import { afterEach, describe, expect, mock, test } from "bun:test";
+import { TimeoutError } from "../../../../src/library/errors.ts";
+import { ExpiredReads } from "../../../../src/library/recipes/expired-reads.ts";
+import { Latches } from "../../../../src/library/recipes/latches.ts";
+import { conditionsMax, ReadSet } from "../../../../src/library/recipes/read-set.ts";
+import * as reservations from "../../../../src/library/recipes/reservations.ts";
+import { runUntilCommitted, transact } from "../../../../src/library/recipes/transact.ts";
+import { Tx } from "../../../../src/library/recipes/tx.ts";
+import { isInRange, storeLimits } from "../../../../src/store/operations/command.ts";
+import { restoreStubs, settle, stub, track } from "../../../harness/stubs.ts";
+import { errorOf, gate, times } from "../recipe-support.ts";
+import { bytes, failure, formatError, ManualClock, refusalOf } from "./support.ts";
+
+afterEach(restoreStubs);
+
+/** A namespace "n/". Each item of `losses` is the duration of a commit that fails, because `changed` is written. */
+function play({ keys = ["k"], losses = [], changed = "k", timeoutMs = 70 } = {}) {
+  const clock = new ManualClock();
+  const closing = new AbortController();
+  const stored = new Map(keys.map((key) => [key, { key, revision: 1, bytes: bytes("1") }]));
+  let revision = 1;
+  const change = (key) =>
+    stored.has(key) && stored.set(key, { ...stored.get(key), revision: ++revision });
+  const list = mock(async (range, { limit }) => {
+    const found = [...stored.values()].filter(({ key }) =>
+      isInRange({ prefix: "", from: "", to: "", ...range }, key),
+    );
+    return Object.assign(found.slice(0, limit), { revision, hasMore: found.length > limit });
+  });
+  const txn = mock(async () => {
+    if (losses.length === 0) return { succeeded: true, results: [] };
+    clock.time += losses.shift();
+    change(changed);
+    return { succeeded: false };
+  });
+  const host = {
+    clock,
+    timeoutMs,
+    prefix: "n/",
+    closed: closing.signal,
+    latches: new Latches(),
+    wait: (promise) => promise,
+    writablePrefixes: async () => [""],
+    inOneStore: () => host,
+    boat: { list, txn, get: async (key) => stored.get(key) ?? null },
+    root: { list, get: async () => null },
+  };
+  const release = mock(async () => {});
+  const reserve = stub(reservations, "reserve", async () => release);
+  const warnings = stub(process, "emitWarning", () => {}).mock.calls;
+  const newTx = (fields = {}) =>
+    new Tx(host, {
+      options: () => ({}),
+      beforeReads: async () => {},
+      expiredReads: new ExpiredReads(),
+      reservedSteps: 0,
+      ...fields,
+    });
+  return {
+    host,
+    clock,
+    closing,
+    stored,
+    change,
+    list,
+    txn,
+    reserve,
+    release,
+    warnings,
+    newTx,
+    run: (work = update, options = {}) => transact(host, work, options),
+  };
+}
+
+async function update(tx) {
+  await tx.get("k");
+  tx.put("k", "");
+}
+const never = () => gate().opened;
+const keyChanged = 'the key "n/k" has changed between its read and the commit';
+const timeout = (applied = "no", settle?) =>
+  new TimeoutError("late", { code: "no-answer", applied, settle });
+
+describe("a call", () => {
+  test.each([
+    [[500], []],
+    [[50, 49], []],
+    [[60, 40], [60]],
+    [
+      [10, 90, 200],
+      [90, 200],
+    ],
+  ])("that loses after %j ms reserves for runs of %j ms", async (losses, runs) => {
+    const { run, reserve, release, txn, clock, host } = play({ losses });
+    await run();
+    expect(reserve.mock.calls.map(([, what]) => what)).toMatchObject(
+      runs.map((runMs) => ({ runMs, reservables: [{ name: "n/k" }] })),
+    );
+    expect(release).toHaveBeenCalledTimes(runs.length);
+    // Without a reservation of its own, the commit checks those of the key and the folder.
+    expect(txn.mock.lastCall[0].if).toHaveLength(runs.length > 0 ? 1 : 3);
+    expect([clock.delays, host.latches.isTaken("key n/k")]).toEqual([[], false]);
+  });
+
+  test.each([
+    ["k", [{ name: "n/" }]],
+    [null, []],
+  ])(
+    "whose list loses to %p reserves %j, for the time from its first read",
+    async (changed, reservables) => {
+      const { run, reserve, clock } = play({ losses: [1, 1], changed });
+      await run(async (tx) => {
+        clock.time += 500;
+        await tx.list();
+        clock.time += 60;
+        tx.put("x", "");
+      });
+      expect(reserve.mock.lastCall[1]).toMatchObject({ runMs: 61, reservables });
+    },
+  );
+
+  test("releases a reservation that is granted after its end", async () => {
+    const { run, reserve, release } = play({ losses: [50, 50] });
+    const aborting = new AbortController();
+    reserve.mockImplementation(() => settle(aborting.abort()).then(() => release));
+    expect(await refusalOf(run(update, { signal: aborting.signal }))).toStartWith("AbortError");
+    await settle();
+    expect(release).toHaveBeenCalledTimes(1);
+  });
+
+  test.each([
+    ["waits for reservations", true, null, update, 1],
+    ["has no reads", false, null, (tx) => tx.put("k", ""), 1],
+    ["waits for reservations under which its key changes", true, "k", update, 3],
+  ])("that %s has no losses", async (_, wasReserved, key, work, runs) => {
+    const { run, txn, change, reserve } = play({ losses: [100, 100], changed: null });
+    stub(reservations, "awaitReservations", async () => {
+      await settle();
+      change(key);
+      return wasReserved;
+    });
+    const counted = mock(work);
+    await run(counted);
+    expect([counted, txn, reserve].map(({ mock }) => mock.calls.length)).toEqual([runs, 3, 0]);
+  });
+
+  test("checks only as many reservations as every feature level accepts", async () => {
+    const { run, txn } = play();
+    await run(async (tx) => {
+      for (let at = 1; at < conditionsMax; at++) await tx.get(`${at}`);
+      tx.put("k", "");
+    });
+    expect(txn.mock.lastCall[0].if).toHaveLength(conditionsMax);
+  });
+
+  test("gives a request the time that is left, and at least 500 ms after a conflict", async () => {
+    for (const [timeoutMs, expected] of [
+      [300, [300, 500]],
+      [900, [900, 800]],
+    ]) {
+      const { run, txn } = play({ losses: [100] });
+      await run(update, { timeoutMs });
+      expect(txn.mock.calls.map(([, options]) => options)).toStrictEqual(
+        expected.map((timeoutMs) => ({ timeoutMs })),
+      );
+    }
+  });
+
+  test.each([
+    [[30], "what the transaction has read has changed before its commit"],
+    [[10, 20], `${keyChanged} (conflicts: 1)`],
+  ])("that loses after %j ms ends at its deadline", async (losses, text) => {
+    expect(await refusalOf(play({ losses }).run(update, { timeoutMs: 30 }))).toBe(
+      `TimeoutError conflict no: transact: the time ran out; ${text}`,
+    );
+  });
+
+  test("abandons its function 20 ms after its deadline, and does not start it in a closed client", async () => {
+    const { run, clock, closing } = play();
+    const result = refusalOf(run(never, { timeoutMs: 30 }));
+    expect(clock.delays).toEqual([50]);
+    await clock.advance(50);
+    expect(await result).toBe(
+      "TimeoutError no-answer no: transact: the time ran out before the commit",
+    );
+    closing.abort();
+    expect(await refusalOf(run(() => {}))).toStartWith("BoatError closed");
+  });
+
+  test.each([
+    [200, 100],
+    [80, 125],
+  ])("whose runs take %d ms gives up after %d", async (ms, attempts) => {
+    const text = await refusalOf(play({ losses: Array(200).fill(ms) }).run());
+    expect(text).toStartWith(
+      `BoatError conflict no: transact: ${keyChanged} (attempts: ${attempts}): let its writer use`,
+    );
+    expect(text).toEndWith("; to try longer, pass `timeoutMs`");
+  });
+
+  test.each([
+    [Infinity, [20, 80]],
+    [1e6, []],
+  ])("with a timeout of %p warns after %j conflicts of a second", async (timeoutMs, counts) => {
+    const { run, warnings } = play({ losses: Array(101).fill(1000) });
+    await run(update, { timeoutMs });
+    expect(warnings).toEqual(
+      counts.map((count) => [
+        expect.stringContaining(`has had ${count} conflicts, and continues: ${keyChanged}: let`),
+        { type: "RustyBoatWarning", code: "transact-conflicts" },
+      ]),
+    );
+  });
+
+  test.each([
+    [70, 10_000],
+    [6000, 12_000],
+  ])("of a client with a timeout of %d ms keeps its latch for %d ms", async (timeoutMs, ms) => {
+    const { run, clock, host, txn } = play({ losses: [1], timeoutMs });
+    txn.mockResolvedValueOnce({ succeeded: false }).mockImplementation(never);
+    await settle(run());
+    expect([clock.delays, host.latches.isTaken("key n/k")]).toEqual([[ms], true]);
+    await clock.advance(ms);
+    expect(host.latches.isTaken("key n/k")).toBe(false);
+  });
+
+  test.each([
+    [0, timeout(), {}, true],
+    [0, failure("busy"), {}, false],
+    [1, timeout(), {}, true],
+    [1, failure("busy"), {}, false],
+    [1, timeout(), { timeoutMs: 30 }, false],
+  ])(
+    "releases all waiters only if the cluster is silent (%#)",
+    async (conflicts, error, options, releasesAll) => {
+      const { run, host, txn } = play();
+      let waiters = [];
+      if (conflicts > 0) txn.mockResolvedValueOnce({ succeeded: false });
+      txn.mockImplementation(async () => {
+        waiters = times(2, () => track(host.latches.join(new Set(["key n/k"])).ready));
+        throw error;
+      });
+      expect(await errorOf(run(update, options))).toBe(error);
+      await settle();
+      expect(waiters.map(({ isSettled }) => isSettled)).toEqual([true, releasesAll]);
+    },
+  );
+
+  test("whose commit has an unknown outcome was applied only if the conditions held", async () => {
+    const { run, txn } = play();
+    const closed = failure("closed");
+    const outcomes = mock()
+      .mockRejectedValueOnce(closed)
+      .mockResolvedValue({ applied: true, succeeded: false });
+    txn.mockRejectedValue(timeout("unknown", () => Promise.reject(timeout("unknown", outcomes))));
+    const again = await errorOf((await errorOf(run())).settle());
+    expect(formatError(again)).toBe("TimeoutError no-answer unknown: late");
+    expect(await errorOf(again.settle())).toBe(closed);
+    expect(await again.settle()).toEqual({ applied: false });
+  });
+});
+
+describe("the transaction of a recipe", () => {
+  test.each([
+    ["key n/k", "n/k"],
+    ['range n/{"prefix":"","from":""}', "n/a"],
+  ])("reports a conflict at the latch %s, and holds no latch meanwhile", async (name, key) => {
+    const { host } = play();
+    const other = host.latches.join(new Set([name]));
+    const conflicts = [];
+    const commit = mock(async () => true).mockResolvedValueOnce(false);
+    async function work(tx) {
+      await tx.list();
+      for (const key of "ak") tx.put(key, "");
+    }
+    function onConflict({ key, count, error }) {
+      other.end();
+      conflicts.push([key, count, error.code, error.applied, host.latches.isTaken(name)]);
+    }
+    await runUntilCommitted(host, { work, commit, onConflict }, {});
+    expect(conflicts).toEqual([
+      [key, 1, "conflict", "no", false],
+      [null, 2, "conflict", "no", false],
+    ]);
+  });
+
+  test.each([
+    ["reads", (tx) => tx.get("k"), 1],
+    ["writes", (tx) => tx.put("k", ""), 0],
+    ["updates", update, 3],
+  ])("that %s commits with the conditions that it needs", async (_, work, count) => {
+    const { host, list } = play();
+    const commit = mock(async () => true);
+    const readsAfter = settle().then(() => list.mock.calls.length);
+    await runUntilCommitted(host, { work, commit, readsAfter, reservedSteps: 1 }, {});
+    expect([commit.mock.lastCall[0].length, await readsAfter]).toEqual([count, 0]);
+  });
+
+  test("checks its reads by reading again if they do not fit a commit", async () => {
+    const { host, change } = play();
+    const commit = mock(async () => true);
+    let runs = 0;
+    async function work(tx) {
+      Object.defineProperty(tx.reads, "fitsTransaction", { value: false });
+      await tx.get("k");
+      if (++runs === 1) change("k");
+    }
+    await runUntilCommitted(host, { work, commit, reservedSteps: 1 }, {});
+    expect([runs, commit.mock.calls.map(([conditions]) => conditions)]).toEqual([2, [[]]]);
+  });
+});
+
+describe("a run", () => {
+  const { txnOperationsMax, requestBytesMax, compareNodesMax } = storeLimits;
+  const tooLarge = (call, limit) =>
+    `BoatError transaction-too-large no: tx.${call}: a transaction can have at most ${limit}; use several transactions`;
+
+  test("counts a key that it writes twice as one write, with its last size", async () => {
+    const tx = play().newTx({ reservedSteps: txnOperationsMax - 2 });
+    const half = new Uint8Array(requestBytesMax / 2 - 1);
+    for (const key of "aabb") tx.put(key, half);
+    expect(await refusalOf(() => tx.delete("c"))).toBe(tooLarge("delete", "2 writes"));
+    expect(await refusalOf(() => tx.put("a", new Uint8Array(half.length + 1)))).toBe(
+      tooLarge("put", `${requestBytesMax} bytes of keys and values`),
+    );
+  });
+
+  test("has a limit of comparisons only if it writes", async () => {
+    const limit = `${compareNodesMax - 1} keys and ranges that it reads, if it writes`;
+    const [writer, reader] = times(2, () => play().newTx());
+    for (const { reads } of [writer, reader])
+      times(compareNodesMax - 1, (at) => reads.absoluteKeys.set(at, 1));
+    writer.delete("x");
+    expect(await refusalOf(writer.list())).toBe(tooLarge("list", limit));
+    expect(await refusalOf(writer.get("k"))).toBe(tooLarge("get", limit));
+    await Promise.all([reader.get("k"), reader.list()]);
+    expect(await refusalOf(() => reader.delete("x"))).toBe(tooLarge("delete", limit));
+  });
+
+  test("refuses all reads after 10,000 cancellations", async () => {
+    const tx = play().newTx();
+    tx.jobs.cancel = () => true;
+    times(10_000, () => tx.cancel());
+    expect(tx.refusal).toBeNull();
+    const text = tooLarge(
+      "cancel",
+      "10000 calls of `cancel`, of which fewer than half may find a job",
+    );
+    expect(await Promise.all([tx.list(), tx.cancel(), tx.get("k")].map(refusalOf))).toEqual([
+      text,
+      text,
+      text,
+    ]);
+  });
+
+  test("keeps the TTL of the write that creates a counter", async () => {
+    const tx = play().newTx();
+    tx.delete("deleted");
+    tx.put("put", 1);
+    for (const ttlMs of [100, 200])
+      for (const key of ["deleted", "put", "new"]) tx.increment(key, 2, { ttlMs });
+    tx.increment("plain");
+    (await tx.get("put")).bytes.fill(0);
+    expect(tx.steps()).toStrictEqual([
+      { put: "deleted", value: bytes("4"), ttlMs: 100 },
+      { put: "put", value: bytes("5") },
+      { increment: "new", by: 4, ttlMs: 100 },
+      { increment: "plain", by: 1 },
+    ]);
+    expect(() => tx.increment("new", storeLimits.incrementMax)).toThrow(
+      "tx.increment: `by` must be",
+    );
+  });
+
+  test("names the key of a refused increment, if that still has no number", async () => {
+    const { newTx, stored } = play();
+    const tx = newTx();
+    tx.increment("k");
+    const explain = (error) => errorOf(tx.explainRefusal(error, () => ({})));
+    const refused = failure("not-an-integer");
+    expect(await explain(refused)).toBe(refused);
+    stored.get("k").bytes = bytes("x");
+    expect((await explain(refused)).message).toBe(
+      'tx.increment of "k": the value is not a decimal integer',
+    );
+    for (const other of [failure("busy"), { code: refused.code }])
+      expect(await explain(other)).toBe(other);
+  });
+
+  test("has latches for all that it has read, or for what it also writes", async () => {
+    const tx = play({ keys: ["a1", "a2", "b1"] }).newTx();
+    for (const prefix of "ab") await tx.list({ prefix });
+    await tx.get("c");
+    for (const key of ["a1", "z"]) tx.delete(key);
+    const [a, b] = ["a", "b"].map((prefix) => `range n/{"prefix":"${prefix}","from":""}`);
+    expect(tx.readNames("written")).toEqual([a, "key n/a1"]);
+    expect(tx.readNames("all")).toEqual([a, b, "key n/c", "key n/a1", "key n/a2", "key n/b1"]);
+  });
+
+  test("reads a whole range if its limit ends at a key that is not UTF-8", async () => {
+    const { newTx, list } = play({ keys: ["a", "b\ufffd", "c\ufffd"] });
+    for (const limit of [1, 2, 3]) expect(await newTx().list({}, { limit })).toHaveLength(limit);
+    expect(list.mock.calls.map(([, { limit }]) => limit)).toEqual([1, 2, Infinity, 3]);
+  });
+
+  test("does not take a longer key for a long one", async () => {
+    const key = "k".repeat(250);
+    const { newTx, host } = play({ keys: [`${key}2`] });
+    const tx = newTx();
+    expect([await tx.get(key), await tx.reads.findChange(host, () => ({}))]).toEqual([null, null]);
+  });
+
+  test("has the revision of its first read that succeeds, and is outdated by an expired key", async () => {
+    const { newTx, list } = play();
+    const tx = newTx({ expiredReads: { find: async () => "k" } });
+    list.mockRejectedValueOnce(failure("busy"));
+    await errorOf(tx.get("k"));
+    await tx.get("k");
+    expect(await refusalOf(tx.get("k"))).toBe(
+      'BoatError conflict no: the key "n/k" has expired, so the transaction runs again',
+    );
+    expect([tx.outdated, list.mock.calls.map(([, { at }]) => at)]).toEqual([
+      { key: "n/k" },
+      [0, 0, 1],
+    ]);
+  });
+});
+
+test.each([
+  ["nothing", () => {}, null],
+  ["a new last key", ({ stored }) => stored.set("p3", { key: "p3", revision: 2 }), "n/p3"],
+  ["a deleted first key", ({ stored }) => stored.delete("p1"), "n/p1"],
+  ["a deleted last key", ({ stored }) => stored.delete("p2"), "n/p2"],
+  ["a key outside the namespace", ({ change }) => change("job"), "job"],
+])("the search for a conflict finds %s, and reads no values", async (_, write, key) => {
+  const played = play({ keys: ["job", "p1", "p2"] });
+  const reads = new ReadSet();
+  reads.absoluteKeys.set("job", 1);
+  reads.addRange({ prefix: "p" }, await played.list({ prefix: "p" }, {}));
+  write(played);
+  expect(await reads.findChange(played.host, () => ({ timeoutMs: 7 }))).toBe(key);
+  expect(played.list.mock.calls.slice(1).map(([, options]) => options)).toEqual(
+    [1, 3].map((limit) => ({ timeoutMs: 7, keysOnly: true, limit })),
+  );
+});
+
+describe("a key that was read with a TTL until 50", () => {
+  const entries = [{ key: "lasting" }, { key: "k", revision: 1, expiresAt: 50 }];
+
+  test.each([
+    [{ revision: 1 }, null],
+    [{ revision: 2, changedAt: 49 }, null],
+    [{ revision: 2, changedAt: 50 }, "k"],
+    [{ revision: 2 }, "k"],
+    [{ key: "other" }, "k"],
+  ])("and is now %j gives the expired key %p", async (now, key) => {
+    const list = mock(async () => [{ key: "k", ...now }]);
+    expect(
+      await new ExpiredReads().find({}, { calls: { list }, range: "r", limit: 2, entries }, () => ({
+        timeoutMs: 7,
+      })),
+    ).toBe(key);
+    expect(list.mock.calls).toEqual([["r", { timeoutMs: 7, limit: 2, keysOnly: true }]]);
+  });
+
+  test("is not checked after a run that has seen the result of the check", async () => {
+    const [reads, first, found] = [new ExpiredReads(), {}, []];
+    const read = { calls: { list: async () => [] }, range: "r", entries };
+    await reads.find({}, { ...read, entries: [entries[0]] }, () => ({}));
+    for (const run of [{ hasEnded: true }, first, first, {}])
+      found.push(await reads.find(run, read, () => ({})));
+    expect(found).toEqual(["k", "k", "k", null]);
+  });
+});
+
+test.each(["a change", "an error of the watch", "a read"])(
+  "the wait for a reservation ends by %s",
+  async (how) => {
+    const { host, clock, stored } = play();
+    const next = Promise.withResolvers();
+    const [stop, onWait] = [mock(), mock()];
+    const watch = mock(() => ({ next: () => next.promise, return: stop }));
+    const reservables = [{ key: "free" }, { key: "k", name: "name" }];
+    const waited = track(
+      reservations.awaitReservations({ ...host, root: { ...host.boat, watch } }, reservables, {
+        options: () => ({}),
+        onWait,
+      }),
+    );
+    await clock.advance(70);
+    expect([waited.isSettled, clock.delays]).toEqual([false, [70]]);
+    if (how === "a read") stored.clear();
+    else if (how === "a change") next.resolve();
+    else next.reject(failure("compacted"));
+    await clock.advance(how === "a read" ? 70 : 0);
+    expect([waited.value, ...[watch, stop, onWait].map(({ mock }) => mock.calls)]).toEqual([
+      true,
+      [[{ key: "k", after: 1 }]],
+      [[]],
+      [["name"]],
+    ]);
+  },
+);
+
+test("an error during the wait for a reservation ends the call, and is no unhandled rejection", async () => {
+  const { run, reserve } = play({ losses: [50, 50] });
+  const error = timeout();
+  reserve.mockImplementation(() => Promise.reject(error));
+  expect(await errorOf(run())).toBe(error);
+  // The runner fails the test for a rejection without a handler.
+  await settle();
+});
+
+test("a list has the new keys of its run in their places, and its limit counts no deleted key", async () => {
+  const tx = play({ keys: [..."bdef"] }).newTx();
+  for (const key of "ca") tx.put(key, "");
+  tx.delete("d");
+  expect((await tx.list({}, { limit: 4 })).map(({ key }) => key)).toEqual([..."abce"]);
+});

@@ -1,0 +1,39 @@
+/** What a cancellation changes, and which workers it notifies. */
+import { expect, test } from "bun:test";
+import { keysOfQueue } from "../../../../src/library/recipes/queue/jobs.ts";
+import { gate, useBench } from "../recipe-support.ts";
+
+const t = useBench();
+const keys = keysOfQueue("q");
+const record = { id: "a", failures: 1, expiries: 0, data: 1 };
+
+test("a cancellation tells the workers of each queue only of its running jobs", async () => {
+  const [q, r] = [t.boat.queue("q"), t.boat.queue("r")];
+  const done = gate();
+  for (const queue of [q, r]) {
+    await queue.addMany(["a", "b", "c"].map((id) => ({ id: queue.name + id, data: 1 })));
+    await queue.work(() => done.opened);
+  }
+  await t.cluster.advance(50);
+  const signalOf = async ({ name }) => (await t.boat.get(keysOfQueue(name).signal))!.json();
+  await q.cancel("qc");
+  expect(await signalOf(q)).toEqual({ cancelled: [] });
+  await t.boat.transact((tx) =>
+    Promise.all([tx.cancel(q, "qa"), tx.cancel(q, "qb"), tx.cancel(r, "ra")]),
+  );
+  expect([await signalOf(q), await signalOf(r)]).toEqual([
+    { cancelled: ["qa"] },
+    { cancelled: ["ra"] },
+  ]);
+  done.open();
+});
+
+test("`tx.cancel` leaves a failed job and its id", async () => {
+  const q = t.boat.queue("q");
+  await t.boat.put(`${keys.failed}a`, record);
+  const cancelled = await t.boat.transact(async (tx) => {
+    tx.add(q, 1, { id: "a" });
+    return [await tx.cancel(q, "a"), await tx.cancel(q, "a")];
+  });
+  expect([cancelled, await t.boat.count({ prefix: "queue/" })]).toEqual([[false, false], 1]);
+});

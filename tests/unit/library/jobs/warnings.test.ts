@@ -1,0 +1,63 @@
+/** Warnings about queue calls and options that are probably mistakes. */
+import { expect, spyOn, test } from "bun:test";
+import { gate, useBench } from "../recipe-support.ts";
+import { useWarnings } from "./support.ts";
+
+const t = useBench();
+const warnings = useWarnings();
+
+test("the warnings for calls that are probably mistakes", async () => {
+  const q = t.boat.queue("mistakes", { attempts: 2 });
+  await q.add("send", { id: "a" }, {});
+  await q.add(Buffer.from("a"));
+  await t.boat.transact((tx) => tx.add(q, 1, { id: "a" }));
+  for (const cron of ["7 3 * *", "7 3 1-31 * 2", "*/61 3 * * *"]) await q.repeat("s", 1, { cron });
+  await q.repeat("s", 1, { cron: "7 3 * * *", timeZone: "est" });
+  expect(warnings.map(({ code, text }) => `${code}: ${text}`)).toEqual([
+    'queue-options: queue("mistakes", options) ignores all options but `defaults`: pass them in `defaults`, or to `work` or `add`',
+    'job-name: add(string, object) of the queue "mistakes": the string is the data of the job, and the object its options. Jobs have no name as in BullMQ: call add({ name, ...data })',
+    'buffer-in-job: a job of the queue "mistakes" contains a Buffer. Jobs are JSON, so the handler gets { type: "Buffer", data: [numbers] }: pass buffer.toString("base64") instead',
+    'job-not-added: tx.add has added no job to the queue "mistakes", which knows the id. If that is intended, pass `onDuplicate`',
+    'cron-fields: repeat: in `cron`, "7 3 * *" means "* 7 3 * *", because it has fewer than five fields',
+    'cron-days: repeat: in `cron`, "7 3 1-31 * 2" means "7 3 * * 2", because a field with all days is "*"',
+    'cron-step: repeat: in `cron`, "*/61" means "0", because a step ends with its field. For such an interval, pass `everyMs`',
+    expect.stringMatching(
+      /^ambiguous-time-zone: repeat: `timeZone` "est" is ambiguous, and is taken for (America\/Panama|EST without daylight saving time)\. Write the name of the zone, such as "America\/New_York"$/,
+    ),
+  ]);
+});
+
+test.each([
+  [{}, "is still running"],
+  [{ isPaused: true }, "still waits"],
+])("a schedule whose jobs pile up warns once: %j", async ({ isPaused }, state) => {
+  const [q, done] = [t.boat.queue("q"), gate()];
+  if (isPaused) await q.pause();
+  await q.repeat("s", 1, { everyMs: 200 });
+  await q.work(() => done.opened);
+  await t.cluster.advance(900);
+  expect(warnings.map(({ code, text }) => [code, text])).toEqual([
+    [
+      "schedule-overlap",
+      `the schedule "s" of the queue "q" has added a job while its previous one ${state}, so its jobs can pile up or run beside each other. To prevent that, pass \`overlap: "skip"\` or \`"wait"\` to \`repeat\``,
+    ],
+  ]);
+  done.open();
+});
+
+test("a wrong result of `backoffMs` is reported, and the default applies", async () => {
+  const q = t.boat.queue("q");
+  await q.add(1, { id: "a" });
+  const handler = spyOn({ run: () => Promise.reject(new Error("no")) }, "run");
+  await q.work(handler, { backoffMs: () => "1" });
+  await t.cluster.advance(950);
+  expect(handler).toHaveBeenCalledTimes(1);
+  expect(warnings.map(({ code, text }) => [code, text])).toEqual([
+    [
+      "worker-error",
+      'a worker of the queue "q" continues after an error: work: `backoffMs()` must be milliseconds, at most 100 years, not "1"',
+    ],
+  ]);
+  await t.cluster.advance(200);
+  expect(handler).toHaveBeenCalledTimes(2);
+});

@@ -1,0 +1,111 @@
+/** `add` and `addMany`: options, size limits and warnings. */
+import { beforeEach, expect, test } from "bun:test";
+import { limitsIn, newJob } from "../../../../src/library/recipes/queue/jobs.ts";
+import { Queue } from "../../../../src/library/recipes/queue/queue.ts";
+import { useWarnings } from "../jobs/support.ts";
+import { committed, epoch, job, keys, readable, useScriptedHost } from "./scripted-host.ts";
+
+const s = useScriptedHost();
+const warnings = useWarnings();
+const create = (options, defaults = {}, data: unknown = 1) =>
+  newJob({ host: s.host, keys, defaults }, { data, call: "add" }, options);
+beforeEach(() => {
+  s.replies.txn = (change) => committed(...change.do.map(() => ({ entries: [1] })));
+});
+
+/** A warning is printed once for a name. */
+let queueCount = 0;
+const newQueue = (options?) => new Queue(s.host, `added ${queueCount++}`, options);
+
+test.each([
+  [true, ["mail", {}]],
+  [true, ["_Send it.a:b/c-1", { id: "7" }]],
+  [true, ["m".repeat(64), { to: "x" }]],
+  [true, ["mail", new Date(0)]],
+  [true, ["1", { delayMs: 1 }, {}]],
+  [false, ["mail"]],
+  [false, ["mail", null]],
+  [false, ["mail", 5]],
+  [false, [["mail"], {}]],
+  [false, ["mail", { id: "mail" }]],
+  [false, ["mail", { id: "7", delayMs: 1 }]],
+  [false, ["mail", { timeoutMs: 1 }]],
+  [false, ["m".repeat(65), {}]],
+  [false, ["1st", {}]],
+  [false, ["a@b", {}]],
+])("`add` warns of a name as in BullMQ: %p for %j", async (warns, given) => {
+  await newQueue()
+    .add(...given)
+    .catch(({ code }) => expect(code).toBe("invalid-argument"));
+  expect(warnings.map(({ code }) => code)).toEqual(warns ? ["job-name"] : []);
+});
+
+test.each([
+  [0, 0],
+  [null, 0],
+  [{}, 0],
+  [{ defaults: {} }, 0],
+  [{ defaults: {}, attempts: 1 }, 1],
+  [new Date(0), 1],
+])("the options %j of a queue get %d warnings", (options, count) => {
+  expect([newQueue(options).defaults, warnings.length]).toEqual([{}, count]);
+});
+
+test.each([
+  [{}, { delayMs: 5 }, {}, { delayMs: 5 }],
+  [{ delayMs: 0, priority: 0 }, { delayMs: 5, priority: 1 }, {}, { delayMs: 0 }],
+  [{ runAt: epoch }, { delayMs: 5, keepIdMs: 3 }, { runAt: epoch, keepIdMs: 3 }, { runAt: epoch }],
+  [
+    { attempts: Infinity },
+    {},
+    { attempts: 2 ** 53 - 1 },
+    { delayMs: 0, schedule: keys.ranked, rank: 2 ** 31 },
+  ],
+  [
+    { keepFailedMs: 100 },
+    {},
+    { keepFailedMs: 100 },
+    { delayMs: 0, schedule: keys.ranked, rank: 2 ** 31 },
+  ],
+  [
+    { priority: -1 },
+    { group: "~" },
+    { priority: -1, group: "~" },
+    { delayMs: 0, schedule: keys.grouped, rank: 2 ** 31 - 1, group: "%7e" },
+  ],
+])("the step of a job with %j and the defaults %j", (options, defaults, fields, step) => {
+  expect(readable(create({ id: "a", ...options }, defaults).step)).toEqual({
+    schedule: keys.waiting,
+    clock: keys.clock,
+    unique: `${keys.id}a`,
+    time: "real",
+    value: { ...job, keepIdMs: 300_000, addedAt: epoch, ...fields },
+    ...step,
+  });
+});
+
+test("a random id has 24 digits, and its job is recent unless it has `keepIdMs`", () => {
+  s.host.random.below = () => 255;
+  expect(readable(create({}).step.value)).toMatchObject({
+    id: "0000000000ff".repeat(2),
+    keepIdMs: 0,
+    isRecent: true,
+  });
+  expect(readable(create({ keepIdMs: 0 }).step.value)).not.toHaveProperty("isRecent");
+  expect(limitsIn({ delayMs: 1 })).toStrictEqual({});
+});
+
+test("a record has at most 1,000,056 bytes, and a commit 1 MiB with three keys for each job", async () => {
+  const ofSize = (bytes: number) => ({ data: "x".repeat(bytes - create({}, {}, "").bytes) });
+  const queue = new Queue(s.host, "qq", undefined);
+  await expect(queue.addMany([ofSize(1_000_057)])).rejects.toThrow("`data` must be at most");
+  const rest = (1 << 20) - 1_000_056 - 2 * 6;
+  await queue.addMany([1_000_056, rest, 1_000_056, rest + 1, 200].map(ofSize));
+  expect(s.sent("txn").map(([change]) => change.do.length)).toEqual([2, 1, 2]);
+});
+
+test("`addMany` passes on a foreign error as it is", async () => {
+  const error = new Error();
+  s.replies.txn = () => error;
+  await expect(newQueue().addMany([{ data: 1 }])).rejects.toBe(error);
+});

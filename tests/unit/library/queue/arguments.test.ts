@@ -1,0 +1,310 @@
+/** The error message for each invalid argument of a queue call. */
+import { afterAll, beforeAll, expect, test } from "bun:test";
+import type { Boat, Queue } from "../../../../src/index.ts";
+import { checkWorkOptions } from "../../../../src/library/recipes/queue/worker/work-options.ts";
+import { type TestCluster, testCluster } from "../../../../src/testing.ts";
+import { errorOf } from "../recipe-support.ts";
+
+let cluster: TestCluster;
+let boat: Boat;
+let q: Queue;
+beforeAll(async () => {
+  cluster = await testCluster({ nodes: 1 });
+  boat = await cluster.connect();
+  q = boat.queue("q");
+});
+afterAll(() => cluster.close());
+
+async function expectError(call, message: string, code = "invalid-argument") {
+  const error = await errorOf(call);
+  expect([error.message, error.code, error.applied]).toEqual([message, code, "no"]);
+}
+
+const only = (what: string, fields: string) =>
+  `\`x\` is unknown; ${what} must be an object with no other fields than: ${fields}`;
+const x = { x: 1 };
+const limits = "signal, timeoutMs";
+const rules = "priority, group, attempts, keepIdMs, keepFailedMs";
+const ofJob = `id, delayMs, runAt, ${rules}`;
+const ofWorker =
+  "concurrency, attempts, backoffMs, runTimeoutMs, limit, keepFailedMs, ttlMs, prefetch, onError, onCompleted";
+const ttlRule = "must be milliseconds from 100ms to 2500000h, not 99";
+const work = (options) => q.work(() => undefined, options);
+const inTx = (use) => boat.transact(use);
+const repeat = (options, name = "s") => q.repeat(name, 1, { everyMs: 1000, ...options });
+const cron = (text, timeZone?) => q.repeat("s", 1, { cron: text, timeZone });
+
+test.each([
+  ["add", `${ofJob}, `, (options) => q.add(1, options)],
+  ["addMany", "", (options) => q.addMany([], options)],
+  ["work", `${ofWorker}, `, work],
+  ["get", "", (options) => q.get("a", options)],
+  ["list", "state, limit, after, ", (options) => q.list(options)],
+  ["result", "", (options) => q.result("a", options)],
+  ["cancel", "", (options) => q.cancel("a", options)],
+  ["reschedule", "delayMs, runAt, ", (options) => q.reschedule("a", options)],
+  ["pause", "", (options) => q.pause(options)],
+  ["resume", "", (options) => q.resume(options)],
+  ["setLimits", "", (options) => q.setLimits({}, options)],
+  ["limits", "", (options) => q.limits(options)],
+  ["repeat", `cron, timeZone, everyMs, overlap, ${rules}, `, repeat],
+  ["schedules", "", (options) => q.schedules(options)],
+  ["removeSchedule", "", (options) => q.removeSchedule("s", options)],
+  ["summary", "", (options) => q.summary(options)],
+  ["counts", "", (options) => q.counts(options)],
+  ["failed", "limit, after, ", (options) => q.failed(options)],
+  ["retry", "onProgress, ", (options) => q.retry("a", options)],
+  ["discard", "onProgress, ", (options) => q.discard({ all: true }, options)],
+  ["queues", "", (options) => boat.queues(options)],
+])("%s names its options", async (call, own, send) => {
+  await expectError(() => send(x), `${call}: ${only("the options", own + limits)}`);
+  await expectError(() => send({ timeoutMs: "1" }), `${call}: \`timeoutMs\` must be a number`);
+});
+
+test.each(
+  Object.entries({
+    add: (options) => q.add(1, options),
+    addMany: (options) => q.addMany([{ data: 1 }], options),
+    work,
+    get: (options) => q.get("a", options),
+    list: (options) => q.list({ state: "failed", ...options }),
+    result: (options) => q.result("a", options),
+    cancel: (options) => q.cancel("a", options),
+    reschedule: (options) => q.reschedule("a", { delayMs: 1, ...options }),
+    pause: (options) => q.pause(options),
+    setLimits: (options) => q.setLimits({}, options),
+    limits: (options) => q.limits(options),
+    repeat,
+    schedules: (options) => q.schedules(options),
+    removeSchedule: (options) => q.removeSchedule("s", options),
+    summary: (options) => q.summary(options),
+    counts: (options) => q.counts(options),
+    failed: (options) => q.failed(options),
+    retry: (options) => q.retry("a", options),
+    discard: (options) => q.discard({ all: true }, options),
+    queues: (options) => boat.queues(options),
+  }),
+)("%s obeys its signal", async (_call, send) => {
+  expect((await errorOf(() => send({ signal: AbortSignal.abort() }))).code).toBe("aborted");
+});
+
+test.each(
+  Object.entries({
+    "add: `id`": (id) => q.add(1, { id }),
+    "addMany: jobs[1]: `id`": (id) => q.addMany([{ data: 1 }, { data: 1, id }]),
+    "get: `id`": (id) => q.get(id),
+    "result: `id`": (id) => q.result(id),
+    "cancel: `id`": (id) => q.cancel(id),
+    "reschedule: `id`": (id) => q.reschedule(id, { delayMs: 0 }),
+    "failed: `id`": (after) => q.failed({ after }),
+    "retry: `id`": (id) => q.retry(id),
+    "discard: `id`": (id) => q.discard(id),
+    "tx.cancel: `id`": (id) => inTx((tx) => tx.cancel(q, id)),
+    "repeat: `name`": (name) => repeat({}, name),
+    "removeSchedule: `name`": (name) => q.removeSchedule(name),
+  }),
+)("%s is an id", async (place, send) => {
+  const rule = "must be a string that is not empty, without lone surrogates";
+  for (const id of ["", 5, null, "\ud800"]) await expectError(() => send(id), `${place} ${rule}`);
+  const tooLong = `${place} must be at most 1008 bytes long`;
+  await expectError(() => send("a".repeat(1009)), tooLong, "key-too-long");
+});
+
+const makers = {
+  add: (options) => q.add(1, options),
+  "addMany: jobs[0]": (options) => q.addMany([{ data: 1, ...options }]),
+  queue: (defaults) => boat.queue("q", { defaults }),
+  repeat,
+};
+
+test.each(Object.entries(makers))("%s checks the rules of a job", async (call, send) => {
+  const groupRule = '`group` must be at most 256 bytes long, where "%" and "~" count as three';
+  for (const [options, rule, code] of [
+    [{ attempts: 0 }, "`attempts` must be an integer from 1, not 0"],
+    [{ keepIdMs: "1" }, '`keepIdMs` must be milliseconds, at most 100 years, not "1"'],
+    [{ keepFailedMs: 99 }, `\`keepFailedMs\` ${ttlRule}`, "ttl-out-of-range"],
+    [{ group: "" }, '`group` must be a string that is not empty, not ""'],
+    [{ group: 5 }, "`group` must be a string that is not empty, not 5"],
+    [{ group: "\ud800" }, "`group` must be a string without lone surrogates"],
+    [{ group: "é".repeat(129) }, groupRule, "key-too-long"],
+    [{ group: "~".repeat(86) }, groupRule, "key-too-long"],
+    [{ group: "g".repeat(257) }, groupRule, "key-too-long"],
+    [{ group: `${"g".repeat(254)}%` }, groupRule, "key-too-long"],
+    [{ priority: 0.5 }, "`priority` must be an integer from -2147483647 to 2147483647, not 0.5"],
+    [
+      { priority: -(2 ** 31) },
+      "`priority` must be an integer from -2147483647 to 2147483647, not -2147483648",
+    ],
+  ])
+    await expectError(() => send(options), `${call}: ${rule}`, code);
+});
+
+const delayRule = '`delayMs` must be milliseconds, at most 100 years, not "1"';
+const queueRule = "`queue` must be the result of `boat.queue(name)`";
+const zoneRule =
+  'repeat: `timeZone` must be a name such as "Europe/Berlin", of at most 100 characters';
+const cronRule = 'repeat: `cron` must be an expression such as "0 7 * * *"';
+const positionRule = "list: `after` must be `next` of the previous page";
+const dataRule = "`data` must be at most 1000000 bytes of JSON, with the id";
+
+const wrong = [
+  [
+    "queue: `name` must be at most 976 bytes long",
+    () => boat.queue("q".repeat(977)),
+    "key-too-long",
+  ],
+  ["queue: `name` must be a string without lone surrogates", () => boat.queue(5)],
+  [`add: ${dataRule}`, () => q.add("a".repeat(1_000_001)), "value-too-long"],
+  [
+    "add: `runAt` must be a Date or milliseconds like those of Date.now(), from 1974 to 3999, not NaN",
+    () => q.add(1, { runAt: new Date(Number.NaN) }),
+  ],
+  ["queue: `name` is empty", () => boat.queue(""), "name-empty"],
+  ['queue: `name` must not contain "/:"', () => boat.queue("a/:b")],
+  [`queue: ${only("`defaults`", `delayMs, ${rules}`)}`, () => makers.queue(x)],
+  [`queue: ${delayRule}`, () => makers.queue({ delayMs: "1" })],
+  [`add: ${delayRule}`, () => q.add(1, { delayMs: "1" })],
+  [`reschedule: ${delayRule}`, () => q.reschedule("a", { delayMs: "1" })],
+  ["add: give `delayMs` or `runAt`, not both", () => q.add(1, { delayMs: 0, runAt: 2e12 })],
+  [
+    "add: `runAt` must be a Date or milliseconds like those of Date.now(), from 1974 to 3999, not 5",
+    () => q.add(1, { runAt: 5 }),
+  ],
+  [`add: ${dataRule}`, () => q.add("é".repeat(500_001)), "value-too-long"],
+  [
+    `repeat: ${dataRule}`,
+    () => q.repeat("s", "a".repeat(999_990), { everyMs: 100 }),
+    "value-too-long",
+  ],
+  ["reschedule: give `delayMs` or `runAt`", () => q.reschedule("a", {})],
+  ["addMany: `jobs` must be an array of `{ data, …options }`", () => q.addMany({})],
+  [`addMany: jobs[0]: ${only("a job", `data, ${ofJob}`)}`, () => q.addMany([x])],
+  [
+    "addMany: one call can add at most 100000 jobs; use several",
+    () => q.addMany(new Array(100_001)),
+    "request-too-large",
+  ],
+  [
+    `addMany: jobs[0]: a job must be an object with no other fields than: data, ${ofJob}`,
+    () => q.addMany(new Array(100_000)),
+  ],
+  [`tx.add: ${only("the options", `${ofJob}, onDuplicate`)}`, () => inTx((tx) => tx.add(q, 1, x))],
+  [
+    "tx.add: `onDuplicate` must be a function",
+    () => inTx((tx) => tx.add(q, 1, { onDuplicate: 1 })),
+  ],
+  [`tx.add: ${queueRule}`, () => inTx((tx) => tx.add(null, 1))],
+  [`tx.cancel: ${queueRule}`, () => inTx((tx) => tx.cancel("q", "a"))],
+  ["list: `state` must be one of: waiting, delayed, running, failed, completed", () => q.list({})],
+  [positionRule, () => q.list({ state: "failed", after: [] })],
+  [positionRule, () => q.list({ state: "failed", after: "a".repeat(10_001) })],
+  [
+    "list: `limit` must be an integer from 1 to 1000, not 1001",
+    () => q.list({ state: "failed", limit: 1001, after: "a".repeat(10_000) }),
+  ],
+  ["failed: `limit` must be an integer from 1, not 0", () => q.failed({ limit: 0 })],
+  ["retry: `onProgress` must be a function", () => q.retry("a", { onProgress: 1 })],
+  [`setLimits: ${only("the limits", "running, runningPerGroup, rate")}`, () => q.setLimits(x)],
+  [`setLimits: ${only("`rate`", "jobs, windowMs")}`, () => q.setLimits({ rate: x })],
+  [
+    `setLimits: \`rate.windowMs\` ${ttlRule}`,
+    () => q.setLimits({ rate: { jobs: 1, windowMs: 99 } }),
+    "ttl-out-of-range",
+  ],
+  ["repeat: give either `cron` or `everyMs`", () => repeat({ cron: "* * * * *" })],
+  ["repeat: give either `cron` or `everyMs`", () => cron(undefined)],
+  [
+    "setLimits: the limits must be an object with no other fields than: running, runningPerGroup, rate",
+    () => q.setLimits(),
+  ],
+  [
+    "setLimits: `rate` must be an object with no other fields than: jobs, windowMs",
+    () => q.setLimits({ rate: null }),
+  ],
+  [
+    "setLimits: `rate.windowMs` must be milliseconds from 100ms to 2500000h, not 0",
+    () => q.setLimits({ rate: { jobs: 1 } }),
+    "ttl-out-of-range",
+  ],
+  [
+    expect.stringMatching(/^setLimits: `running` must be an integer .* not 1.5$/),
+    () => q.setLimits({ running: 1.5 }),
+  ],
+  ["repeat: `timeZone` needs `cron`", () => repeat({ timeZone: "UTC" })],
+  [`repeat: \`everyMs\` ${ttlRule}`, () => repeat({ everyMs: 99 }), "ttl-out-of-range"],
+  ["repeat: `cron` must have at most 10000 characters", () => cron(":".repeat(10_001))],
+  [cronRule, () => cron(":".repeat(10_000))],
+  [cronRule, () => cron(5)],
+  [zoneRule, () => cron("* * * * *", "Mars/Olympus")],
+  [zoneRule, () => cron("* * * * *", ["UTC"])],
+  ['repeat: `cron` "0 0 30 2 *" matches no day in the future', () => cron("0 0 30 2 *")],
+  ["repeat: `cron` is invalid: Invalid value for minute: 60", () => cron("60 * * * *")],
+  [
+    'repeat: `overlap` must be "allow", "skip" or "wait", not "no"',
+    () => repeat({ overlap: "no" }),
+  ],
+  [
+    "repeat: give `group` or `overlap`, not both: the runs of such a schedule are a group of their own",
+    () => repeat({ overlap: "wait", group: "g" }),
+  ],
+  [
+    "repeat: `name` must be at most 1008 bytes long",
+    () => repeat({}, "s".repeat(984)),
+    "key-too-long",
+  ],
+  ["work: `concurrency` must be an integer from 1 to 10000, not 0", () => work({ concurrency: 0 })],
+  ["work: `attempts` must be an integer from 1, not 0", () => work({ attempts: 0 })],
+  [
+    'work: `backoffMs` must be milliseconds, at most 100 years, not "1"',
+    () => work({ backoffMs: "1" }),
+  ],
+  ["work: `runTimeoutMs` must be an integer from 1, not 0", () => work({ runTimeoutMs: 0 })],
+  [`work: ${only("`limit`", "jobs, windowMs")}`, () => work({ limit: x })],
+  ["work: `limit.jobs` must be an integer from 1 to 4294967296, not 0", () => work({ limit: {} })],
+  [
+    "work: `limit.windowMs` must be milliseconds from 100ms to 2500000h, not 0",
+    () => work({ limit: { jobs: 1 } }),
+    "ttl-out-of-range",
+  ],
+  ["work: `prefetch` must be an integer from 1 to 10000, not -1", () => work({ prefetch: -1 })],
+  [`work: \`keepFailedMs\` ${ttlRule}`, () => work({ keepFailedMs: 99 }), "ttl-out-of-range"],
+  [`work: \`ttlMs\` ${ttlRule}`, () => work({ ttlMs: 99 }), "ttl-out-of-range"],
+  ["work: `onError` must be a function", () => work({ onError: 1 })],
+  ["work: `onCompleted` must be a function", () => work({ onCompleted: 1 })],
+];
+
+test("each other wrong argument has its own text, and nothing is written", async () => {
+  const seen = [];
+  for (const [, call] of wrong) seen.push(await errorOf(call));
+  expect(seen.map(({ message, code }) => [message, code])).toEqual(
+    wrong.map(([message, , code = "invalid-argument"]) => [message, code]),
+  );
+  expect(await boat.count({ prefix: "queue/" })).toBe(0);
+});
+
+test("`setLimits` names the limit that is no count", async () => {
+  for (const [name, given] of Object.entries({
+    running: { running: null },
+    runningPerGroup: { runningPerGroup: 0 },
+    "rate.jobs": { rate: { windowMs: 100 } },
+  }))
+    expect((await errorOf(q.setLimits(given))).message).toMatch(
+      new RegExp(`^setLimits: \`${name}\` must be an integer from 1 to \\d+, not 0$`),
+    );
+});
+
+test("the defaults of a worker; with a limit it takes no job ahead", () => {
+  const defaults = {
+    concurrency: 1,
+    attempts: 3,
+    backoffMs: 1000,
+    runTimeoutMs: Number.POSITIVE_INFINITY,
+    ttlMs: 10_000,
+    prefetch: 500,
+  };
+  expect(checkWorkOptions({})).toEqual({ settings: defaults, limits: {} });
+  expect(checkWorkOptions({ limit: { jobs: 2, windowMs: 100.5 }, timeoutMs: 7 })).toEqual({
+    settings: { ...defaults, prefetch: 0, limit: { jobs: 2, windowMs: 101 } },
+    limits: { timeoutMs: 7 },
+  });
+});

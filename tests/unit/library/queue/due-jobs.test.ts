@@ -1,0 +1,96 @@
+/** How an idle worker learns that a job is due. */
+import { beforeEach, expect, test } from "bun:test";
+import { DueJobs } from "../../../../src/library/recipes/queue/worker/due-jobs.ts";
+import { failure, keys, stamp, useScriptedHost } from "./scripted-host.ts";
+
+const s = useScriptedHost();
+const added = { type: "put", key: keys.waiting + stamp(1) };
+const resumed = { type: "delete", key: keys.paused };
+const emit = (revision, ...changes) => s.watchOf(keys.anyWaiting).emit({ revision, changes });
+const empty = { revision: 5, nextMs: null };
+let due: DueJobs;
+let wakes: number;
+beforeEach(() => {
+  wakes = 0;
+  due = new DueJobs(s.host, { keys, signal: s.signal, onError: s.onError, onDue: () => wakes++ });
+});
+
+test.each([
+  [0, 10, 0],
+  [500, 510, 1],
+  [70_000, 60_010, 1],
+  [null, Infinity, 1],
+])(
+  "with the next job in %p ms, a worker asks at %p, and has %d watches",
+  (nextMs, dueAt, count) => {
+    s.block(10);
+    for (const revision of [5, 6]) {
+      due.onTaken({ revision, nextMs });
+      expect(due.dueAt).toBe(dueAt);
+    }
+    const options = { prefix: keys.anyWaiting, after: 5, signal: s.signal, atLeader: true };
+    expect([...s.watches].map((watch) => watch.options)).toEqual(Array(count).fill(options));
+  },
+);
+
+test.each([
+  ["a new job", true, added, 6, "running"],
+  ["a job that the request has seen", false, added, 5, undefined],
+  ["a deleted job", false, { ...added, type: "delete" }, 6, undefined],
+  ["a new job behind a rate", false, added, 6, "rate"],
+  ["the end of a pause", true, resumed, 6, "rate"],
+  ["a freed place", true, { type: "put", key: keys.wake }, 6, "rate"],
+])(
+  "%s wakes a worker, also before the reply to its request: %p",
+  async (_, isNews, change, revision, blockedBy) => {
+    due.onTaken({ ...empty, blockedBy });
+    await emit(revision, change);
+    const expected = isNews ? [0, 1] : [Infinity, 0];
+    expect([due.dueAt, wakes]).toEqual(expected);
+    due.onTaken({ ...empty, blockedBy });
+    expect([due.dueAt, wakes]).toEqual(expected);
+  },
+);
+
+test("after a jump of the time, one reply does not count", () => {
+  due.wake();
+  due.onTaken(empty);
+  expect([due.dueAt, wakes]).toEqual([0, 1]);
+  due.onTaken(empty);
+  expect(due.dueAt).toBe(Infinity);
+});
+
+test("the watch ends after 200 changes without an empty queue, unless the rate is reached", async () => {
+  for (const [blockedBy, count] of [
+    ["rate", 201],
+    [undefined, 200],
+    [undefined, 200],
+  ]) {
+    due.onTaken({ ...empty, blockedBy });
+    await emit(5, ...Array(count).fill(added));
+    expect([s.watches.size, wakes]).toEqual([1, 0]);
+  }
+  due.onTaken({ ...empty, nextMs: 0 });
+  await emit(5, added);
+  expect([s.watches.size, wakes]).toEqual([0, 1]);
+});
+
+test.each([
+  ["a compaction", failure("compacted"), false],
+  ["another store", failure("replaced"), true],
+  ["a foreign error", Object.assign(new Error(), { code: "compacted" }), true],
+])(
+  "after %s, the next watch begins without the revisions of the last",
+  async (_, error, isReported) => {
+    due.onTaken({ ...empty, revision: 8 });
+    await emit(8, added, resumed);
+    await s.watchOf(keys.anyWaiting).emit(error);
+    expect([s.errors, s.timers(), wakes]).toEqual(isReported ? [[error], [1000], 0] : [[], [], 1]);
+    await s.advance(1000);
+    due.onTaken(empty);
+    expect([wakes, due.dueAt]).toEqual([1, Infinity]);
+    await s.watchOf(keys.anyWaiting).emit(error);
+    await s.abort();
+    expect(s.timers()).toEqual([]);
+  },
+);

@@ -1,0 +1,104 @@
+/** How a job is found by its id. */
+import { expect, test } from "bun:test";
+import { findJob } from "../../../../src/library/recipes/queue/job-lookup.ts";
+import { Queue } from "../../../../src/library/recipes/queue/queue.ts";
+import {
+  entry,
+  failure,
+  job,
+  keys,
+  page,
+  runningKey,
+  stamp,
+  useScriptedHost,
+} from "./scripted-host.ts";
+
+const s = useScriptedHost();
+const due = 2 ** 40;
+const idKey = `${keys.id}a`;
+const record = { ...job, keepIdMs: 9 };
+const pointer = entry(idKey, stamp(due));
+const waiting = entry(keys.waiting + stamp(due), record);
+const running = entry(runningKey(900, 1, due), record);
+const completed = (key: string, revision = 5) => entry(key, { ...job, result: 7 }, revision);
+const queue = () => new Queue(s.host, "q", undefined);
+
+test.each([
+  ["waits", [pointer, waiting], "queued", 3],
+  ["was given back without a label", [pointer, entry(keys.waiting + stamp(0))], "queued", 3],
+  [
+    "has a rank",
+    [entry(idKey, `${stamp(1)}-80000000`), entry(`${keys.ranked}later/${stamp(1)}-80000000`)],
+    "queued",
+    4,
+  ],
+  ["runs", [pointer, running, entry(runningKey(900, 2))], "running", 4],
+  [
+    "runs under another arrival",
+    [pointer, entry(keys.running + stamp(9, 2)), entry(runningKey(900, 3, due))],
+    "running",
+    4,
+  ],
+  [
+    "has left its key to another",
+    [pointer, entry(waiting.key, { ...job, id: "b" })],
+    "completed",
+    3,
+  ],
+  ["is completed", [completed(idKey)], "completed", 0],
+  ["is unknown", [entry(runningKey())], undefined, 1],
+])("the reads for a job that %s are few, and of one revision", async (_, entries, place, gets) => {
+  s.store(...entries);
+  const found = await findJob(s.root, keys, "a", { timeoutMs: 7 });
+  expect([found.job?.place, s.sent("get").length]).toEqual([place, gets]);
+  for (const [range, options] of [...s.sent("get"), ...s.sent("list").slice(1)]) {
+    const own = { [keys.anyRunning]: { keysOnly: true }, [keys.waiting]: { limit: 1000 } }[
+      range.prefix
+    ];
+    expect(options).toEqual({ timeoutMs: 7, at: 9, ...own });
+  }
+});
+
+test.each([
+  [[], 1, null, null],
+  [[], 1, {}, "failed"],
+  [[], undefined, null, "failed"],
+  [[pointer], 1, null, "failed"],
+])(
+  "only a failed job with a TTL and without an id key is read again (%#)",
+  async (entries, expiresAt, present, place) => {
+    s.store(...entries);
+    s.replies.get = (key, { at }) => (at === 0 ? present : { ...entry(key), expiresAt });
+    const found = await queue().get("a");
+    expect(found?.state ?? null).toBe(place);
+  },
+);
+
+test.each([
+  ["a".repeat(24), 3],
+  ["a".repeat(25), 1],
+  ["g".repeat(24), 1],
+])("only a random id is searched: %s", async (id, lists) => {
+  s.store();
+  expect([await queue().get(id), s.sent("list").length]).toEqual([null, lists]);
+});
+
+test("the search ends at the page that has the job", async () => {
+  s.store();
+  const id = "a".repeat(24);
+  const pages = [page(), page(), page([waiting], true), page([entry("k", { ...job, id })], true)];
+  s.replies.list = () => pages.shift() ?? failure("one more read");
+  expect((await findJob(s.root, keys, id, {})).job.entry.key).toBe("k");
+  expect(
+    s
+      .sent("list")
+      .slice(2)
+      .map(([range]) => range),
+  ).toEqual(
+    ["", waiting.key].map((from) => ({
+      prefix: keys.waiting,
+      from,
+      to: `${keys.waiting}010000000000`,
+    })),
+  );
+});

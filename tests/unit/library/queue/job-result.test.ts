@@ -1,0 +1,129 @@
+/** How `result` waits for a job, and what it cleans up afterwards. */
+import { expect, test } from "bun:test";
+import { getEventListeners } from "node:events";
+import { TimeoutError } from "../../../../src/library/errors.ts";
+import { Queue } from "../../../../src/library/recipes/queue/queue.ts";
+import {
+  entry,
+  failure,
+  job,
+  keys,
+  observe,
+  runningKey,
+  settle,
+  stamp,
+  useScriptedHost,
+} from "./scripted-host.ts";
+
+const s = useScriptedHost();
+const due = 2 ** 40;
+const [idKey, resultKey, failedKey] = [keys.id, keys.result, keys.failed].map(
+  (prefix) => `${prefix}a`,
+);
+const record = { ...job, keepIdMs: 9 };
+const pointer = entry(idKey, stamp(due));
+const waiting = entry(keys.waiting + stamp(due), record);
+const running = entry(runningKey(900, 1, due), record);
+const completed = (key: string, revision = 5) => entry(key, { ...job, result: 7 }, revision);
+const timeout = (code: string) => new TimeoutError(code, { code, applied: "no" });
+const queue = () => new Queue(s.host, "q", undefined);
+const lookups = () => s.sent("list").filter(([{ from }]) => from === idKey).length;
+const deleted = { type: "delete", revision: 12 };
+
+const stillWaits = "still waits";
+const put = (one) => () => s.watchOf(one.key).emit({ type: "put", ...one });
+const emit =
+  (key, item, ...entries) =>
+  () =>
+    s.store(...entries) ?? s.watchOf(key).emit(item);
+const readFails =
+  (...errors) =>
+  () => {
+    s.replies.get = (key) => errors.shift() ?? (key === resultKey ? completed(key, 12) : null);
+    return s.watchOf(idKey).emit(deleted);
+  };
+const compacted = failure("compacted");
+
+test.each([
+  ["the job is kept", put(completed(idKey)), 7],
+  ["the result is announced", put(completed(resultKey)), 7],
+  ["the job fails", put(entry(failedKey)), "job-failed"],
+  ["the job waits again", put(pointer), stillWaits],
+  ["an earlier result expires", emit(resultKey, deleted), stillWaits],
+  ["an earlier failure is deleted", emit(failedKey, deleted), stillWaits],
+  ["the id goes with a result", emit(idKey, deleted, completed(resultKey, 12)), 7],
+  [
+    "the id goes with a malformed result",
+    emit(idKey, deleted, entry(resultKey, "", 12)),
+    "job-cancelled",
+  ],
+  [
+    "the id goes after an earlier result",
+    emit(idKey, deleted, completed(resultKey)),
+    "job-cancelled",
+  ],
+  ["the id goes with a failed job", emit(idKey, deleted, entry(failedKey)), "job-failed"],
+  ["a read times out", readFails(timeout("no-answer")), 7],
+  ["a read is refused", readFails(timeout("refused")), "refused"],
+  ["a read is forbidden", readFails(failure("forbidden")), "forbidden"],
+  ["a read is too late", readFails(failure("revision-unavailable")), "job-cancelled"],
+  ["a watch fails", emit(idKey, failure("replaced")), "replaced"],
+  [
+    "a watch has a foreign error",
+    emit(idKey, Object.assign(new Error(), { code: "compacted" })),
+    "compacted",
+  ],
+  ["a compaction hides nothing", emit(idKey, compacted, pointer, waiting), stillWaits],
+  ["a compaction hides the completion", emit(idKey, compacted, completed(idKey)), 7],
+  ["a compaction hides the deletion", emit(idKey, compacted), "job-cancelled"],
+  ["only the job's key shows its end", emit(waiting.key, deleted, pointer), "result-not-kept"],
+  ["the job's key is written", emit(waiting.key, { type: "put" }, pointer), stillWaits],
+  ["the watch of the id is behind", emit(waiting.key, deleted), stillWaits],
+])("`result` if %s; it leaves no watch, timer or listener", async (_, happen, expected) => {
+  s.store(pointer, waiting);
+  const result = observe(queue().result("a", { signal: s.signal, timeoutMs: 9000 }));
+  await settle();
+  expect([...s.watches].map(({ options }) => options)).toMatchObject(
+    [idKey, resultKey, failedKey, waiting.key].map((key) => ({ key, after: 9, atLeader: true })),
+  );
+  await happen();
+  await s.advance(500);
+  expect(result.value ?? result.error?.code ?? result.error ?? stillWaits).toBe(expected);
+  if (expected === stillWaits) await s.abort();
+  expect([s.watches.size, s.timers(), getEventListeners(s.host.closed, "abort")]).toEqual([
+    0,
+    [],
+    [],
+  ]);
+});
+
+test("`result` follows a job to its next key, with pauses that double up to 16 s", async () => {
+  s.store(pointer, waiting);
+  void observe(queue().result("a"));
+  await settle();
+  await emit(idKey, compacted, pointer, running)();
+  let { key } = running;
+  for (const ms of [500, 1000, 2000, 4000, 8000, 16_000, 16_000]) {
+    await emit(key, deleted, pointer, entry(runningKey(ms)))();
+    expect(s.timers()).toEqual([ms]);
+    await s.advance(ms);
+    key = runningKey(ms);
+  }
+  await emit(idKey, deleted)();
+  expect([lookups(), ...s.sent("get").slice(-2)]).toMatchObject([
+    9,
+    [resultKey, { at: 12 }],
+    [failedKey, { at: 11 }],
+  ]);
+});
+
+test("the time of `result` also ends a lookup", async () => {
+  s.store(pointer, waiting);
+  const result = observe(queue().result("a", { timeoutMs: 50 }));
+  await settle();
+  s.replies.list = undefined;
+  await s.watchOf(idKey).emit(compacted);
+  await s.advance(50);
+  const [, { signal }] = await s.answer("list", failure("aborted"));
+  expect([signal.aborted, result.error.code]).toEqual([true, "job-pending"]);
+});

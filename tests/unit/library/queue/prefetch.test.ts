@@ -1,0 +1,22 @@
+/** How many jobs a worker prefetches. */
+import { expect, test } from "bun:test";
+import { Prefetch } from "../../../../src/library/recipes/queue/worker/prefetch.ts";
+import { times } from "../recipe-support.ts";
+
+test("the jobs taken ahead double up to those of one request, and halve behind completions", () => {
+  const prefetch = new Prefetch({ concurrency: 2, prefetch: 50 });
+  const take = (requestMs = 10, unsent = 0) => {
+    prefetch.onTaken({ requestMs, unsent });
+    return prefetch.count;
+  };
+  expect(take()).toBe(0);
+  prefetch.onJobEnded(1);
+  expect(times(6, () => take())).toEqual([1, 3, 7, 15, 20, 20]);
+  expect([take(10, 22), take(10, 23), take(1000), take(1000)]).toEqual([20, 10, 21, 40]);
+  prefetch.onJobEnded(9);
+  expect(take()).toBe(10);
+  prefetch.reset();
+  expect([prefetch.count, take()]).toEqual([0, 0]);
+  prefetch.onJobEnded(0);
+  expect(times(7, () => take())).toEqual([1, 3, 7, 15, 31, 50, 50]);
+});

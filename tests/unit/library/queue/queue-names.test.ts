@@ -1,0 +1,34 @@
+/** How the names of all queues are found. */
+import { expect, test } from "bun:test";
+import { queueNames } from "../../../../src/library/recipes/queue/queue-admin.ts";
+import { useScriptedHost } from "./scripted-host.ts";
+
+test("`queues` ends at a key after which no range can begin", async () => {
+  const page = ["queue/b/:clock", "queue/a/:clock", "queue/x"].map((key) => ({ key }));
+  const starts = [];
+  const list = async ({ from }) => {
+    starts.push(from);
+    return Object.assign(page, { hasMore: true });
+  };
+  expect([await queueNames({ list }, "", {}), starts]).toEqual([
+    ["a", "b"],
+    ["", "queue/x\0"],
+  ]);
+});
+
+const s = useScriptedHost();
+
+test("`queues` skips the rest of a long queue, and sorts by name", async () => {
+  const long = Array.from({ length: 450 }, (_, at) => `a/:id/${at}`);
+  s.store(
+    ...["a-b/:clock", ...long, "a/b/:clock", "b/:clock"].map((rest) => ({ key: `queue/${rest}` })),
+  );
+  expect(await queueNames(s.root, "a", {})).toEqual(["a", "a-b", "a/b"]);
+  expect(s.sent("list")).toEqual(
+    ["", "queue/a/;"].map((from) => [
+      { prefix: "queue/a", from },
+      { keysOnly: true, limit: 200 },
+    ]),
+  );
+  expect(await queueNames(s.root, "a/", {})).toEqual(["a/b"]);
+});

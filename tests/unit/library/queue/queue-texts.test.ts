@@ -1,0 +1,52 @@
+/** The texts that describe the state and the limits of a queue. */
+import { expect, test } from "bun:test";
+import {
+  describeBlock,
+  describeLimits,
+  describeOverlap,
+  labelOfQueue,
+} from "../../../../src/library/recipes/queue/queue-texts.ts";
+
+test.each([
+  [{}, undefined, undefined],
+  [{ isPaused: true }, "paused", undefined],
+  [{ blockedBy: "pause" }, "paused", "the queue is paused"],
+  [{ blockedBy: "no-worker" }, "no worker", "no worker takes jobs"],
+  [{ blockedBy: "rate" }, "rate limit", "the rate limit of a worker is reached"],
+  [{ blockedBy: "rate", limits: { rate: {} } }, "rate limit", "the rate limit is reached"],
+  [
+    { blockedBy: "running", limits: { running: 2 } },
+    "running limit",
+    "the running limit of the queue is reached",
+  ],
+  ...[{ running: 3 }, undefined].map((limits) => [
+    { blockedBy: "running", limits },
+    "running limit",
+    "the running limit of each group with waiting jobs is reached",
+  ]),
+])("the label and the reason of %j", (fields, label, reason) => {
+  const summary = { running: 2, ...fields };
+  expect([labelOfQueue(summary), describeBlock(summary)]).toEqual([label, reason]);
+});
+
+test("the words for limits and overlaps", () => {
+  expect(describeLimits({})).toEqual([]);
+  expect(
+    describeLimits({
+      limits: { running: 9, runningPerGroup: 2, rate: { jobs: 5, windowMs: 1000 } },
+    }),
+  ).toEqual(["9 running", "2 running per group", "5 starts in 1s"]);
+  expect(describeLimits({ limits: { rate: { jobs: 1, windowMs: 100 } } })).toEqual([
+    "1 start in 100ms",
+  ]);
+  expect(
+    [{}, { overlap: "skip" }, { overlap: "wait" }, { overlap: "wait", skipped: 2 }].map(
+      describeOverlap,
+    ),
+  ).toEqual([
+    undefined,
+    "skips a moment while a run is open; 0 skipped",
+    "delays its next job while a run is open",
+    "delays its next job while a run is open; 2 skipped",
+  ]);
+});

@@ -1,0 +1,73 @@
+/** When a worker reads the schedules of its queue. */
+import { beforeEach, expect, test } from "bun:test";
+import { Scheduler } from "../../../../src/library/recipes/queue/worker/scheduler.ts";
+import { timedNameKey } from "../../../../src/store/operations/queue-keys.ts";
+import {
+  committed,
+  entry,
+  epoch,
+  failure,
+  keys,
+  refused,
+  settle,
+  useScriptedHost,
+} from "./scripted-host.ts";
+
+const s = useScriptedHost();
+const key = `${keys.repeat}s`;
+const rules = { keepIdMs: 0, isRecent: true };
+const schedule = { timing: { everyMs: 1000 }, rules, nextAt: epoch, data: 1 };
+const tick = (ms = 0, prefix = keys.trigger) => timedNameKey(prefix, epoch + ms, "s");
+const stored = (fields = {}) => entry(key, { ...schedule, ...fields });
+beforeEach(() => {
+  s.replies.readTime = () => ({ unixMs: s.host.unixMs(), realTime: s.host.clock.now() });
+});
+
+function startScheduler(entries: object[]) {
+  s.replies.list = ({ prefix }) => entries.filter((one) => one.key.startsWith(prefix));
+  const scheduler = new Scheduler(s.host, keys, s);
+  void scheduler.run();
+  return settle().then(() => scheduler);
+}
+
+test("a queue without schedules costs two reads", async () => {
+  await startScheduler([]);
+  const reads = [keys.trigger, keys.groupedTrigger].map((prefix) => [
+    { prefix },
+    { limit: 100, keysOnly: true },
+  ]);
+  expect([s.sent("list"), s.sent("readTime"), s.timers()]).toEqual([reads, [], []]);
+});
+
+test.each([
+  ["runs", committed(), 60_000],
+  ["is reserved", refused({}), 1000],
+  ["fails", failure("forbidden"), 1000],
+])("the next look after a trigger that %s", async (_, reply, waitMs) => {
+  const entries = [{ key: tick(1e6) }, { key: tick(50, keys.groupedTrigger) }];
+  await startScheduler(entries);
+  expect(s.timers()).toEqual([50]);
+  await s.advance(50);
+  entries.pop();
+  await s.answer("get", null);
+  await s.answer("txn", reply);
+  expect([s.timers(), s.errors]).toEqual([[waitMs], reply instanceof Error ? [reply] : []]);
+});
+
+test("the schedules are read again after one was moved back, and after a step of over a minute", async () => {
+  const entries = [{ key: tick(1e6) }, stored({ nextAt: epoch + 1e6 })];
+  const scheduler = await startScheduler(entries);
+  const reads = () => s.sent("list").filter(([{ prefix }]) => prefix === keys.repeat).length;
+  entries.pop();
+  await s.answer("txn", committed());
+  expect(reads()).toBe(2);
+  for (const [realTime, count] of [
+    [560_000, 2],
+    [560_001, 3],
+  ]) {
+    s.replies.readTime = () => ({ unixMs: epoch + 500_000, realTime });
+    scheduler.wake();
+    await settle();
+    expect(reads()).toBe(count);
+  }
+});

@@ -1,0 +1,86 @@
+/** The decisions of a worker, one event at a time. jobs/worker-steps.test.ts uses random events. */
+import { expect, test } from "bun:test";
+import { stateOf } from "../../../../src/library/recipes/queue/worker/worker-state.ts";
+import { jobsToTake, step } from "../../../../src/library/recipes/queue/worker/worker-steps.ts";
+import { stateWith } from "./worker-states.ts";
+
+test.each([
+  [600, 0, [], 500],
+  [2, 0, ["committing", "committing", "committing", "waiting-for-space"], 1],
+  [1, 4, ["running", "prefetched"], 3],
+  [1, 4, ["running", "prefetched", "prefetched"], 0],
+])(
+  "a worker with %d places, %d jobs ahead and %j asks for %d",
+  (concurrency, ahead, kinds, count) => {
+    expect(jobsToTake(stateWith(kinds, concurrency, ahead).state)).toBe(count);
+  },
+);
+
+/** The request takes 12 ms. */
+function take(state, expiries: number[], fields = {}) {
+  step(state, { kind: "take-sent" }, 100);
+  const jobs = expiries.map((count, at) => ({ id: "abc"[at], expiries: count }));
+  const taken = {
+    kind: "taken",
+    jobs,
+    admittedCount: jobs.length,
+    hasBacklog: true,
+    unsentCount: 0,
+    ...fields,
+  };
+  return step(state, taken, 112).map((effect) => `${effect.kind} ${effect.job.id}`);
+}
+
+test.each([
+  [{}, 6],
+  [{ rateRoom: 1000 }, 6],
+  [{ rateRoom: 999 }, 0],
+  [{ hasBacklog: false }, 0],
+  [{ unsentCount: 10 }, 4],
+])("after a job of 2 ms and a reply with %j, %d jobs are taken ahead", (fields, count) => {
+  const { state, jobs } = stateWith(["running"], 1, 8);
+  step(state, { kind: "handled", job: jobs[0] }, 4);
+  step(state, { kind: "ended", job: jobs[0] }, 50);
+  take(state, [], fields);
+  expect(state.prefetch.count).toBe(count);
+});
+
+test.each([
+  [["running", "prefetched"], [0, 0], { admittedCount: 1 }, ["return b"]],
+  [[], [0, 2, 0], {}, ["return b", "return c", "run a"]],
+  [[], [1, 0], {}, ["run a"]],
+  [[], [0, 0, 1], {}, ["run a", "return b", "return c"]],
+])(
+  "beside %j, the jobs with the expiries %j start or go back",
+  (kinds, expiries, fields, effects) => {
+    const { state } = stateWith(kinds, 1, 8);
+    expect([take(state, expiries, fields), state.prefetch.count]).toEqual([
+      effects,
+      `${effects}`.includes("return") ? 0 : 8,
+    ]);
+  },
+);
+
+test.each([
+  [6, "prefetched"],
+  [7, "returning"],
+])("after a pause at revision %d, the jobs of the revisions 6 and 7 are %s", (revision, kind) => {
+  const { state, jobs } = stateWith(["running", "prefetched", "prefetched"]);
+  step(state, { kind: "signal", signal: { isPaused: true }, revision }, 0);
+  expect(stateOf(state, jobs[2]).kind).toBe(kind);
+});
+
+test("a job that runs alone lets others be taken once it waits for space, and a worker stops once", () => {
+  const { state } = stateWith([]);
+  take(state, [2]);
+  const { alone } = state;
+  for (const waitsForSpace of [false, true]) {
+    step(state, { kind: "handled", job: alone, waitsForSpace }, 0);
+    expect(jobsToTake(state)).toBe(waitsForSpace ? 1 : 0);
+  }
+  expect(["ended", "stop", "stop"].map((kind) => step(state, { kind, job: alone }, 0))).toEqual([
+    [],
+    [{ kind: "stopped" }],
+    [],
+  ]);
+});

@@ -1,0 +1,162 @@
+/** Flow control of the appends that a leader has in flight (P10). */
+import { expect, test } from "bun:test";
+import { encodeUtf8 } from "../../../src/base/bytes.ts";
+import { addMs } from "../../../src/base/ids.ts";
+import type { Message } from "../../../src/raft/message.ts";
+import { drainEffects, nextDeadline, step } from "../../../src/raft/raft.ts";
+import { defaultRaftTiming, replicationLimits } from "../../../src/raft/state.ts";
+import {
+  appendAccepted,
+  appendRejected,
+  entryId,
+  heartbeatResponse,
+  messagesOfKind,
+  onlyMessage,
+  Solo,
+} from "../../harness/solo.ts";
+
+/** That of a `Solo`, unless it is given another one. */
+const route = {
+  appendBytesMax: 10_000,
+  splitBytesMax: 0,
+  inflightBytesMax: 1 << 20,
+  keepsOrder: false,
+  pendingSince: Infinity,
+};
+
+const { heartbeatMs } = defaultRaftTiming;
+
+const roundOf = (sent: readonly Message[]) => onlyMessage(sent, "heartbeat")?.round ?? 0;
+
+// The window of appends in flight (P10)
+
+/** The leader of term 1 with three voters and one entry per append; n2 is in mode "replicating". */
+function windowed(): Solo {
+  const solo = new Solo({ appendBytesMax: 1 });
+  solo.winElection();
+  solo.receive(appendAccepted(2, 1, 1));
+  return solo;
+}
+
+const toTwo = (sent: readonly Message[]) =>
+  messagesOfKind(sent, "append-request")
+    .filter(({ to }) => to === 2)
+    .map(({ entries }) => Number(entries[0]?.index));
+
+test("the number of appends in flight is limited", () => {
+  const solo = windowed();
+  const sent: number[] = [];
+  for (let count = 0; count < 100; count++) sent.push(...toTwo(solo.propose()));
+  const allowed = Array.from({ length: replicationLimits.inflightMessagesMax }, (_, at) => at + 2);
+  expect(sent).toEqual(allowed);
+  // Each response allows as many new appends as it acknowledges.
+  expect(toTwo(solo.receive(appendAccepted(2, 1, 4)))).toEqual([66, 67, 68]);
+});
+
+test("the bytes in flight are limited, but one append is always sent", () => {
+  const solo = new Solo();
+  solo.winElection();
+  solo.receive(appendAccepted(2, 1, 1));
+  const half = "x".repeat(route.inflightBytesMax / 2);
+  expect(toTwo(solo.propose(half))).toEqual([2]);
+  expect(toTwo(solo.propose(half))).toEqual([3]);
+  expect(toTwo(solo.propose(half))).toEqual([]);
+  expect(toTwo(solo.receive(appendAccepted(2, 1, 2)))).toEqual([4]);
+});
+
+test("few large appends are in flight, each with several entries; the rest follows the responses", () => {
+  const solo = new Solo();
+  solo.route = { ...route, appendBytesMax: 500, splitBytesMax: 3000 };
+  solo.winElection();
+  solo.receive(appendAccepted(2, 1, 1));
+  const large = "x".repeat(1000);
+  expect(toTwo(solo.propose(large))).toEqual([2]);
+  expect(toTwo(solo.propose(large))).toEqual([3]);
+  for (let count = 0; count < 3; count++) expect(toTwo(solo.propose(large))).toEqual([]);
+  const [next] = messagesOfKind(solo.receive(appendAccepted(2, 1, 2)), "append-request");
+  expect(next?.entries.map(({ index }) => Number(index))).toEqual([4, 5]);
+  expect(toTwo(solo.receive(appendAccepted(2, 1, 3)))).toEqual([6]);
+});
+
+test("a window whose packets are all lost opens again after a timeout (P10)", () => {
+  const solo = windowed();
+  for (let count = 0; count < 100; count++) solo.propose();
+  const sent: number[] = [];
+  for (let beat = 0; beat < 2; beat++) sent.push(...toTwo(solo.advance(heartbeatMs)));
+  expect(sent).toEqual([2]);
+  expect(toTwo(solo.receive(appendAccepted(2, 1, 2))).length).toBe(
+    replicationLimits.inflightMessagesMax,
+  );
+});
+
+test("lost appends do not use up the bytes that may be in flight", () => {
+  const solo = new Solo();
+  solo.winElection();
+  solo.receive(appendAccepted(2, 1, 1));
+  solo.propose("x".repeat(route.inflightBytesMax / 2));
+  for (let beat = 0; beat < 50; beat++) {
+    for (const { to, round } of messagesOfKind(solo.advance(heartbeatMs), "heartbeat"))
+      solo.receive(heartbeatResponse(to, 1, round));
+  }
+  solo.receive(appendAccepted(2, 1, 2));
+  expect(toTwo(solo.propose())).toEqual([3]);
+});
+
+test("while probing, one append is in flight at a time", () => {
+  const solo = new Solo({ log: [1, 1, 1], appendBytesMax: 1 });
+  solo.winElection();
+  expect(toTwo(solo.propose())).toEqual([]);
+  expect(toTwo(solo.receive(appendRejected(2, 2, 3, entryId(1, 1))))).toEqual([2]);
+  expect(toTwo(solo.receive(appendAccepted(2, 2, 2)))).toEqual([3, 4, 5]);
+});
+
+test("an append without response is sent again, with a delay that doubles up to the election timeout", () => {
+  const solo = windowed();
+  solo.propose();
+  const at: number[] = [];
+  const begin = solo.now;
+  for (let beat = 1; beat <= 40; beat++) {
+    const sent = solo.advance(heartbeatMs);
+    if (toTwo(sent).length > 0) at.push(solo.now - begin);
+    solo.receive(heartbeatResponse(3, 1, roundOf(sent)));
+  }
+  expect(at).toEqual([120, 360, 840, 1440, 2040]);
+});
+
+// Followers with streams
+
+/** Proposes an entry if asked to, and returns the appends of the turn. `pendingSince`: see `FollowerRoute`. */
+function streamTurn(solo: Solo, at: number, { proposes = false, pendingSince = Infinity } = {}) {
+  const now = addMs(solo.now, at);
+  if (proposes) step(solo.state, now, { kind: "propose", commands: [encodeUtf8("x")] });
+  const routeTo = () => ({ ...route, keepsOrder: true, pendingSince });
+  step(solo.state, now, { kind: "flush", routeTo });
+  return messagesOfKind(drainEffects(solo.state).messages, "append-request");
+}
+
+/** n2 has committed the first entry, and n3 has answered after it. */
+function withSpareFollower(): Solo {
+  const solo = new Solo();
+  solo.winElection();
+  for (const id of [2, 3]) solo.receive(appendAccepted(id, 1, 1));
+  return solo;
+}
+
+test("an append that a stream is delivering is not repeated; afterwards, an empty one asks for its response", () => {
+  const solo = withSpareFollower();
+  expect(streamTurn(solo, 10, { proposes: true })).toHaveLength(2);
+  for (let at = 50; at <= 500; at += 50)
+    expect(streamTurn(solo, at, { pendingSince: solo.now + 10 })).toEqual([]);
+  expect(streamTurn(solo, 499 + 2 * heartbeatMs)).toEqual([]);
+  const empty = { previous: entryId(2, 1), entries: [] };
+  expect(streamTurn(solo, 500 + 2 * heartbeatMs)).toMatchObject([empty, empty]);
+});
+
+test("the leader wakes when a spare follower is due", () => {
+  const solo = withSpareFollower();
+  const { spareIntervalMs } = replicationLimits;
+  streamTurn(solo, 10, { proposes: true });
+  expect(streamTurn(solo, 11, { proposes: true })).toMatchObject([{ to: 2 }]);
+  expect(nextDeadline(solo.state)).toBe(addMs(solo.now, 10 + spareIntervalMs));
+  expect(streamTurn(solo, 10 + spareIntervalMs)).toMatchObject([{ to: 3 }]);
+});

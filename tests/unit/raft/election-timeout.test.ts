@@ -1,0 +1,39 @@
+/** Events that must not restart the election timeout. */
+import { expect, test } from "bun:test";
+import { addMs, nodeId } from "../../../src/base/ids.ts";
+import { nextDeadline } from "../../../src/raft/raft.ts";
+import { defaultRaftTiming } from "../../../src/raft/state.ts";
+import { entryId, Solo, voteRefused, voteRequest } from "../../harness/solo.ts";
+
+test("a candidate that lost keeps its election timeout", () => {
+  // All losers of a split vote learn of it at the same time. With new timeouts from that time on, they would collide
+  // again, and if the timeouts differ little (150 to 151 ms), no term ever gets a leader.
+  const solo = new Solo();
+  solo.triggerElectionTimeout();
+  const due = solo.state.electionDeadline;
+  solo.now = addMs(solo.now, 100);
+  solo.receive(voteRefused(2, 1, 1));
+  solo.receive(voteRefused(3, 1, 1));
+  expect(solo.state.role.kind).toBe("follower");
+  expect(solo.state.electionDeadline).toBe(due);
+});
+
+test("a candidate that adopts a higher term without voting keeps its election timeout", () => {
+  const solo = new Solo({ term: 3, log: [1, 2, 3] });
+  solo.triggerElectionTimeout();
+  const due = solo.state.electionDeadline;
+  solo.now = addMs(solo.now, 100);
+  solo.receive(voteRequest(2, 9, entryId(1, 1)));
+  expect(Number(solo.state.term)).toBe(9);
+  expect(solo.state.electionDeadline).toBe(due);
+});
+
+const { heartbeatMs } = defaultRaftTiming;
+
+test("the next deadline is the election timeout of a follower, or the next heartbeat of a leader", () => {
+  const solo = new Solo();
+  expect(nextDeadline(solo.state)).toBe(solo.state.electionDeadline);
+  solo.winElection();
+  expect(Number(nextDeadline(solo.state))).toBe(solo.now + heartbeatMs);
+  expect(solo.state.membership.current.voters).toContain(nodeId(1));
+});

@@ -1,0 +1,49 @@
+/** The leader resends appends and probes that were lost. */
+import { expect, test } from "bun:test";
+import { RaftCluster } from "../../harness/cluster.ts";
+import { deliverAll } from "../../harness/converge.ts";
+import {
+  entryId,
+  heartbeatResponse,
+  messagesOfKind,
+  onlyMessage,
+  Solo,
+} from "../../harness/solo.ts";
+
+test("under a constant load of reads, a lost append is still sent again", () => {
+  const cluster = new RaftCluster({ servers: 3 });
+  cluster.wait(1200);
+  cluster.tick(1);
+  deliverAll(cluster);
+  expect(cluster.leader() as number).toBe(1);
+  cluster.propose(1);
+  const lost = cluster.inFlight.filter(
+    ({ message }) => message.kind === "append-request" && message.to === 3,
+  );
+  expect(lost.length).toBe(1);
+  for (const packet of lost) cluster.drop(packet);
+  // Each read starts a heartbeat round, which postpones the next regular heartbeat.
+  for (let readId = 1; readId <= 100; readId++) {
+    deliverAll(cluster);
+    cluster.wait(10);
+    cluster.input(1, { kind: "read", readId });
+  }
+  deliverAll(cluster);
+  expect(cluster.server(3).live.log.lastIndex).toBe(cluster.server(1).live.log.lastIndex);
+});
+
+test("a lost probe is repeated at the same index, not at the beginning of the log", () => {
+  const leader = new Solo({ log: Array.from({ length: 50 }, () => 1) });
+  const [first] = messagesOfKind(leader.winElection(), "append-request");
+  expect(first?.previous).toEqual(entryId(50, 1));
+  const again: number[] = [];
+  for (let beat = 0; beat < 5; beat++) {
+    // The others respond to heartbeats (otherwise the leader steps down), but their responses to the probe are lost.
+    const sent = leader.advance(60);
+    const { round } = onlyMessage(sent, "heartbeat", 2)!;
+    leader.receive(heartbeatResponse(2, 2, round));
+    for (const probe of messagesOfKind(sent, "append-request")) again.push(probe.previous.index);
+  }
+  expect(again.length).toBeGreaterThan(0);
+  expect(new Set(again)).toEqual(new Set([50]));
+});

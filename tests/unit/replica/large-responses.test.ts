@@ -1,0 +1,80 @@
+/** Responses to clients that need many datagrams. */
+import { expect, test } from "bun:test";
+import type { Address } from "../../../src/base/address.ts";
+import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
+import { millis } from "../../../src/base/ids.ts";
+import { senderTiming } from "../../../src/protocol/reliable-transfer.ts";
+import type { ReplicaInput } from "../../../src/replica/replica.ts";
+import {
+  getOperation,
+  listAllKeys,
+  putOperation,
+  type StoreCommand,
+} from "../../../src/store/operations/command.ts";
+import type { ClientRequest } from "../../../src/store/operations/messages.ts";
+import { encodeRequestBatch } from "../../harness/batches.ts";
+import { fromClient, LoneReplica, writeRequest } from "../../harness/lone-replica.ts";
+
+const put = (session: number, sequence: number, value: Uint8Array): StoreCommand => ({
+  kind: "request",
+  session,
+  sequence,
+  acknowledged: 1,
+  operation: putOperation(toBinaryString(encodeUtf8(`${session}-${sequence}`)), value),
+});
+
+/** The leader of a single-server cluster that stores one megabyte in twenty values. */
+function leaderWithMegabyte(): LoneReplica {
+  const replica = new LoneReplica({ peers: 1 });
+  replica.wait(1200);
+  replica.finishSyncs();
+  replica.request(writeRequest(1, { kind: "register", nonce: 1 }));
+  replica.finishSyncs();
+  // The session is entry 3, after the no-op and the feature level.
+  for (let key = 1; key <= 20; key++) {
+    replica.request(writeRequest(key, put(3, key, new Uint8Array(50_000))));
+    replica.finishSyncs();
+  }
+  return replica;
+}
+
+const readAll = (id: number): ClientRequest => ({
+  id,
+  body: {
+    kind: "read",
+    operation: { ...listAllKeys, includeValues: true },
+    consistency: "stale",
+  },
+});
+
+test(`a datagram that requests gigabytes gets "busy" for most of its reads`, () => {
+  const replica = leaderWithMegabyte();
+  const { responses } = replica.request(...Array.from({ length: 500 }, (_, at) => readAll(at + 1)));
+  const busy = responses.filter(({ outcome }) => outcome.kind === "busy");
+  expect(busy.length).toBeGreaterThan(490);
+});
+
+const requestFrom = (from: Address, request: ClientRequest): ReplicaInput =>
+  fromClient("request-batch", encodeRequestBatch([request]), { from });
+
+test("a lost chunk of a response is sent again although thousands of other clients have sent requests", () => {
+  const { replica } = leaderWithMegabyte();
+  const from = { host: "10.0.0.1", port: 9000 };
+  const chunksTo = (now: number, inputs: readonly ReplicaInput[]): number =>
+    replica.handle(millis(now), inputs).datagrams.filter(({ to }) => to.port === from.port).length;
+  expect(chunksTo(5000, [requestFrom(from, readAll(1))])).toBeGreaterThan(1);
+  const operation = getOperation("absent");
+  const read = { kind: "read", operation, consistency: "stale" } as const;
+  for (let port = 10_000; port < 15_000; port++)
+    replica.handle(millis(5001), [requestFrom({ ...from, port }, { id: 1, body: read })]);
+  expect(chunksTo(5000 + senderTiming.firstTimeoutMs, [{ kind: "tick" }])).toBeGreaterThan(1);
+});
+
+test("a large response is sent to the exact source address, however it is written", () => {
+  const replica = leaderWithMegabyte();
+  const from = { host: "fe80::1%eth0", port: 0 };
+  const effects = replica.replica.handle(millis(5000), [requestFrom(from, readAll(1))]);
+  expect(effects.stop).toBeNull();
+  expect(effects.datagrams.length).toBeGreaterThan(0);
+  for (const { to } of effects.datagrams) expect(to).toEqual(from);
+});
