@@ -13,7 +13,7 @@ import { dirname, join } from "node:path";
 const root = dirname(dirname(import.meta.dir));
 
 /** The released commits, oldest first. */
-export const releaseNames = ["c388a25", "f6f3598a", "10694993", "8616dc7d"] as const;
+export const releaseNames = ["c388a25", "f6f3598a", "10694993", "8616dc7d", "33629a68"] as const;
 export type ReleaseName = (typeof releaseNames)[number];
 
 const releasedCommits: Readonly<Record<ReleaseName, string>> = {
@@ -21,6 +21,7 @@ const releasedCommits: Readonly<Record<ReleaseName, string>> = {
   f6f3598a: "f6f3598a1e70e51123b8c9d5e0d5e37ecdc46ec5",
   "10694993": "106949933f623cdad70ea53967a91e80f1bb0d9f",
   "8616dc7d": "8616dc7daa8e64a918fd2c63e83decfca7c2d9ff",
+  "33629a68": "33629a68fe315921472023869f3e48a3d0c2d851",
 };
 
 export type Release = {

@@ -2,7 +2,7 @@
  * Programs of released commits keep working (docs/compatibility.md).
  *
  * The command lines of tests/harness/command-lines.ts run with this executable, and the results are compared with those that
- * the last release has recorded. A soak runs each released executable instead.
+ * recent releases have recorded. A soak runs each released executable instead.
  * tests/cluster/public-surface.txt lists the public surface, and no line may disappear from it.
  *
  * After adding a command, flag, field, route, metric or export, add its lines to the listing:
@@ -13,7 +13,7 @@
  * command line prints it, so add a command line for a new command.
  */
 import { beforeAll, describe, expect, test } from "bun:test";
-import { readFileSync, writeFileSync } from "node:fs";
+import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { buildLibrary } from "../../scripts/shared/programs.ts";
 import {
@@ -34,6 +34,7 @@ import {
   type ResultShape,
   recordedShapes,
   shapeOf,
+  shapesPath,
   unexpectedResults,
 } from "../harness/result-shapes.ts";
 
@@ -44,8 +45,10 @@ const readListing = () => readFileSync(listingPath, "utf8").split("\n").filter(B
 const document = readFileSync(join(root, "docs/compatibility.md"), "utf8");
 
 const isUpdate = process.env["UPDATE_SURFACE"] === "1";
-/** The last release has passed this comparison with the earlier ones, and runs all their lines. An update needs no release. */
-const releases = isUpdate ? [] : releaseNames.slice(isSoak ? 0 : -1);
+/** The first release with recorded results passed this comparison with the earlier ones. An update needs no release. */
+const releases = isUpdate
+  ? []
+  : releaseNames.filter((name) => isSoak || existsSync(shapesPath(name)));
 const released = new Map<ReleaseName, Promise<readonly LineResult[]>>();
 let results: readonly LineResult[];
 let metrics = "";
@@ -78,6 +81,7 @@ const lostFields: Readonly<Record<ReleaseName, readonly string[]>> = {
   f6f3598a: [],
   "10694993": [],
   "8616dc7d": [],
+  "33629a68": [],
 };
 
 /** The old fields that are missing or have another type. */

@@ -17,6 +17,7 @@ import {
 } from "../harness/application-data.ts";
 import { EtcdJson } from "../harness/etcd-json.ts";
 import { queueKeyKinds } from "../harness/level-3-data.ts";
+import { level4QueueKeyKinds } from "../harness/level-4-data.ts";
 import {
   buildExecutable,
   eventually,
@@ -114,7 +115,8 @@ describe.each([...recordings])("the files of $release", (recording) => {
     if (level >= 3)
       test("has every kind of queue key, and an import continues at its mark", async () => {
         const names: string[] = recorded.keys.map(({ key }) => key.split("/:")[1] ?? "");
-        expect(queueKeyKinds.filter((kind) => !names.some((name) => kind.test(name)))).toEqual([]);
+        const kinds = [...queueKeyKinds, ...(level >= 4 ? level4QueueKeyKinds : [])];
+        expect(kinds.filter((kind) => !names.some((name) => kind.test(name)))).toEqual([]);
         await using boat = await connect({ nodes, secretFile });
         const queue = boat.queue("imported");
         expect(await queue.cancel("a")).toBe(true);

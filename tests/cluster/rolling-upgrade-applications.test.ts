@@ -28,10 +28,12 @@ type Release = {
 const releases = [
   { commit: "10694993", version: "0.2.0", level: 2 },
   { commit: "8616dc7d", version: "0.3.0", level: 3 },
+  { commit: "33629a68", version: "0.4.0", level: 4 },
 ] as const;
 
 for (const { commit, version, level } of releases)
   describe.skipIf(!hasRelease(commit))(`a cluster of ${commit}${skippedWithout(commit)}`, () => {
+    const hasLowerLevel = level < latestLevel;
     const cluster = mixedCluster(basePort, ["--snapshot-every", "100"]);
     const { url, secretFile, run, status } = cluster;
     const current: Release = {
@@ -158,22 +160,26 @@ for (const { commit, version, level } of releases)
       try {
         await goOn();
         for (const id of [1, 2]) await replace(id, current).then(goOn);
-        const heldBack = await cluster.upgrade();
-        expect([heldBack.exit, heldBack.stderr]).toEqual([
-          1,
-          expect.stringContaining(`node 3 runs release ${version}`),
-        ]);
+        if (hasLowerLevel) {
+          const heldBack = await cluster.upgrade();
+          expect([heldBack.exit, heldBack.stderr]).toEqual([
+            1,
+            expect.stringContaining(`node 3 runs release ${version}`),
+          ]);
+        }
         await replace(3, current);
         // The old release starts from a snapshot and a log that the new one has written.
         const before = lastSnapshot(2);
         do await goOn();
         while (lastSnapshot(2) === before);
         for (const id of [2, 3]) await replace(id, old).then(goOn);
-        expect(await status()).toMatchObject({ level, possibleLevel: level, heldBackBy: [2, 3] });
+        const heldBackBy = hasLowerLevel ? [2, 3] : [];
+        expect(await status()).toMatchObject({ level, possibleLevel: level, heldBackBy });
         for (const id of [2, 3]) await replace(id, current);
-        expect((await cluster.upgrade()).stdout).toBe(
-          `raised the feature level from ${level} to ${latestLevel}\n`,
-        );
+        if (hasLowerLevel)
+          expect((await cluster.upgrade()).stdout).toBe(
+            `raised the feature level from ${level} to ${latestLevel}\n`,
+          );
         await goOn();
       } finally {
         await Promise.all(applications.map((one) => one.stop()));
@@ -231,20 +237,21 @@ for (const { commit, version, level } of releases)
       expect(types).toEqual(["put", "put", "delete", "delete"]);
     });
 
-    test("is not opened by the old executable or the old embedded node afterwards", async () => {
-      await cluster.caughtUp(2);
-      await cluster.caughtUp(3);
-      await Promise.all([cluster.stop(2), embedded!.dispose()]);
-      const tooOld = /release-too-old|snapshot-incompatible/;
-      const { exit, stderr } = await runProgram(old.executable, cluster.nodeWords(2));
-      expect([exit, stderr]).toEqual([6, expect.stringMatching(tooOld)]);
-      // If only the log has the new level, the node fails after `open` has returned.
-      const failure = await new Promise<Error>((onFailure) => {
-        const options = { data: cluster.dataOf(3), id: 3, peers: cluster.peers, secretFile };
-        old.open({ ...options, onFailure }).catch(onFailure);
+    if (hasLowerLevel)
+      test("is not opened by the old executable or the old embedded node afterwards", async () => {
+        await cluster.caughtUp(2);
+        await cluster.caughtUp(3);
+        await Promise.all([cluster.stop(2), embedded!.dispose()]);
+        const tooOld = /release-too-old|snapshot-incompatible/;
+        const { exit, stderr } = await runProgram(old.executable, cluster.nodeWords(2));
+        expect([exit, stderr]).toEqual([6, expect.stringMatching(tooOld)]);
+        // If only the log has the new level, the node fails after `open` has returned.
+        const failure = await new Promise<Error>((onFailure) => {
+          const options = { data: cluster.dataOf(3), id: 3, peers: cluster.peers, secretFile };
+          old.open({ ...options, onFailure }).catch(onFailure);
+        });
+        expect(failure.cause ?? failure).toMatchObject({ code: expect.stringMatching(tooOld) });
+        embedded = await openEmbedded(current);
+        expect(await embedded.increment("after")).toBe(1);
       });
-      expect(failure.cause ?? failure).toMatchObject({ code: expect.stringMatching(tooOld) });
-      embedded = await openEmbedded(current);
-      expect(await embedded.increment("after")).toBe(1);
-    });
   });

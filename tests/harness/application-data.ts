@@ -9,6 +9,7 @@ import { join } from "node:path";
 import type { ReleaseName } from "../../scripts/shared/releases.ts";
 import type { Boat } from "../../src/index.ts";
 import { expectLevel3DataToContinue, writeLevel3Data } from "./level-3-data.ts";
+import { expectLevel4DataToContinue, writeLevel4Data } from "./level-4-data.ts";
 import { eventually } from "./real-cluster.ts";
 import { recordedError } from "./recorded-error.ts";
 import { fixturesFolder } from "./released-data.ts";
@@ -22,6 +23,7 @@ export type Recording = {
 export const recordings: readonly Recording[] = [
   { level: 2, release: "10694993", folder: join(fixturesFolder, "level-2") },
   { level: 3, release: "8616dc7d", folder: join(fixturesFolder, "level-3") },
+  { level: 4, release: "33629a68", folder: join(fixturesFolder, "level-4") },
 ];
 
 /** The secret of the recorded cluster. Its named keys are derived from it. */
@@ -82,6 +84,7 @@ export async function writeApplicationData(
   }
   await leaveRunning(boat, part, "running", 3_600_000);
   await leaveRunning(await open(), part, "abandoned", 1000);
+  if (level >= 4) await writeLevel4Data(open, part);
 
   boat = await open();
   await boat.queue(`${part}-mail`).add({ to: "waiting" }, { id: "waiting" });
@@ -161,6 +164,7 @@ export async function expectApplicationToContinue(
   level: number,
 ): Promise<void> {
   if (level >= 3) await expectLevel3DataToContinue(boat, part);
+  if (level >= 4) await expectLevel4DataToContinue(boat, part);
   const admission = await boat.rateLimit(`${part}-api`, { ...rateLimit, cost: 2 });
   expect(admission).toMatchObject({ allowed: true, remaining: 0 });
   expect((await boat.rateLimit(`${part}-api`, rateLimit)).allowed).toBe(false);

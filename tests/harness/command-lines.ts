@@ -154,7 +154,7 @@ const clientSteps: readonly Step[] = [
   fails(2, "client txn '(frobnicate)'"),
   fails(7, "client import missing.jsonl"),
   fails(127, "client lock l -- ./missing"),
-  ...only("unreleased", "client queue add added 1 --id a"),
+  ...only("33629a68", "client queue add added 1 --id a"),
   "client bench --ops 1100 --keys 2 --clients 8",
   ...only("f6f3598a", "client compact 2"),
 ];
@@ -200,7 +200,7 @@ const clusterSteps: readonly Step[] = [
   "cluster transfer 1",
   "cluster status --sexpr",
   "client status",
-  ...only("unreleased", "cluster show", "cluster show leader --sexpr"),
+  ...only("33629a68", "cluster show", "cluster show leader --sexpr"),
   ...only("c388a25", { line: "cluster watch --every 100ms", isEndless: true }),
   ...only("f6f3598a", "cluster client-secret --role reader"),
   "cluster client-secret --secret-file secret",
@@ -224,7 +224,7 @@ const fileSteps: readonly Step[] = [
   "node --id 9 --check --insecure --data other --join {address} --replaces 2",
   "inspect data/node1.log",
   ...only(
-    "unreleased",
+    "33629a68",
     { line: "inspect data/node1.log --brief --no-json", prints: "(committed " },
     "inspect data/node1.log --records",
   ),
