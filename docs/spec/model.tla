@@ -1,5 +1,5 @@
 ------------------------------- MODULE model --------------------------------
-(* Bounds raft.tla, so that TLC can visit all states. scripts/verify/spec/models.ts sets the bounds. *)
+(* Bounds raft.tla, so that TLC can visit all states. tests/spec/models.ts sets the bounds. *)
 EXTENDS raft
 
 CONSTANTS
@@ -118,7 +118,7 @@ ModelSpec == ModelInit /\ [][ModelNext]_<<vars, used>>
 
 Symmetry == Permutations(InitialVoters) \cup Permutations(Servers \ InitialVoters)
 
-\* scripts/verify/spec.ts uses this as an invariant, to compare the logs that are possible here and in atomic.tla.
+\* tests/spec/main.ts uses this as an invariant, to compare the logs that are possible here and in atomic.tla.
 PrintLogs ==
     \A count \in 0..Len(committed) :
         PrintT(ToString(<<"logs", [i \in Servers |-> server[i].log], SubSeq(committed, 1, count)>>))

@@ -3,7 +3,7 @@
 (* Decides whether recorded runs of src/raft are behaviours of raft.tla.   *)
 (*                                                                         *)
 (* The module `recorded` is written for each check. It extends `raft` and  *)
-(* defines `Traces`: the runs that scripts/verify/spec/raft-recorder.ts has       *)
+(* defines `Traces`: the runs that tests/spec/raft-recorder.ts has       *)
 (* recorded. Each line of a run names an action of raft.tla, its           *)
 (* arguments, the messages that the server sent, and its state afterwards. *)
 (* The action must be possible, and must have exactly this result.         *)

@@ -2,7 +2,9 @@
  * The command lines of the programs `build`, `measure` and `verify`. A subcommand is a file that runs when it is imported, and
  * that calls `parseCommandLine` before it does anything else. Wrong arguments end the process with exit code 2.
  */
+import { join } from "node:path";
 import { parseArgs } from "node:util";
+import { root, stopAtExit } from "./programs.ts";
 
 type Flag<Value> = {
   /** Stands for the value in the help. Null if the flag takes no value. */
@@ -162,6 +164,8 @@ type Program = {
   /** A summary of each subcommand, by name. Its file is NAME.ts in `folder`. */
   readonly subcommands: Readonly<Record<string, string>>;
   readonly folder: string;
+  /** Subcommands that belong to tests/, by their paths. Scripts start them, but never import them. */
+  readonly testPrograms?: Readonly<Record<string, string>>;
   readonly defaultSubcommand?: string;
 };
 
@@ -178,5 +182,15 @@ export async function runSubcommand(program: Program): Promise<void> {
   const [name] = first.startsWith("-") ? [defaultSubcommand] : process.argv.splice(2, 1);
   if (name === undefined) exitWithUsage("no subcommand given", usage);
   if (!Object.hasOwn(subcommands, name)) exitWithUsage(`unknown subcommand "${name}"`, usage);
-  await import(`${program.folder}/${name}.ts`);
+  const testProgram = program.testPrograms?.[name];
+  if (testProgram === undefined) await import(`${program.folder}/${name}.ts`);
+  else process.exitCode = await runTestProgram(testProgram);
+}
+
+async function runTestProgram(path: string): Promise<number> {
+  const child = Bun.spawn([process.execPath, join(root, path), ...process.argv.slice(2)], {
+    stdio: ["inherit", "inherit", "inherit"],
+  });
+  stopAtExit(() => child.kill());
+  return await child.exited;
 }

@@ -4,6 +4,14 @@ import { runSubcommand } from "../shared/command-line.ts";
 await runSubcommand({
   name: "verify",
   folder: import.meta.dir,
+  testPrograms: {
+    simulate: "tests/simulator/main.ts",
+    recipes: "tests/model/main.ts",
+    spec: "tests/spec/main.ts",
+    mutants: "tests/mutants/run.ts",
+    fuzz: "tests/fuzz/run.ts",
+    linearizable: "tests/simulator/linearizability/main.ts",
+  },
   subcommands: {
     tests: "all tests, or some suites (also `bun run test`)",
     simulate: "simulated clusters with faults (also `bun run simulate`)",

@@ -87,7 +87,7 @@ export function findDetectors(root: string): readonly Detector[] {
       area: "",
       name: "recipes",
       words: [
-        "scripts/verify/recipes.ts",
+        "tests/model/main.ts",
         "--only",
         "concurrent",
         "--first",

@@ -3,10 +3,10 @@
  * the simulator fails, and reports the first one that is no behaviour of docs/spec/raft.tla. Detects nothing without Java.
  */
 
-import { RaftRecorder } from "../../scripts/verify/spec/raft-recorder.ts";
-import { prepareTlc } from "../../scripts/verify/spec/tlc.ts";
-import { checkTraces } from "../../scripts/verify/spec/traces.ts";
 import { runSeed } from "../simulator/run.ts";
+import { RaftRecorder } from "../spec/raft-recorder.ts";
+import { prepareTlc } from "../spec/tlc.ts";
+import { checkTraces } from "../spec/traces.ts";
 
 const tlc = await prepareTlc();
 if (tlc.kind === "unavailable") {

@@ -1,6 +1,6 @@
 /** Programs that have shown a fault. A seed would draw another program after a change of draw.ts. */
 import { expect, test } from "bun:test";
-import { play } from "../../scripts/verify/recipes/programs/play.ts";
+import { play } from "../model/programs/play.ts";
 
 const work = (worker, options) => ({
   kind: "work",

@@ -1,14 +1,14 @@
 /** The library against its model, and under all faults. `bun run verify recipes` runs more seeds. */
 import { expect, test } from "bun:test";
-import { Application, Claims } from "../../scripts/verify/recipes/application.ts";
-import { drawProgram, supported } from "../../scripts/verify/recipes/programs/draw.ts";
-import { featuresIn, Pairs } from "../../scripts/verify/recipes/programs/features.ts";
-import { type Failure, play } from "../../scripts/verify/recipes/programs/play.ts";
-import type { Program } from "../../scripts/verify/recipes/programs/program.ts";
-import { shrink } from "../../scripts/verify/recipes/programs/shrink.ts";
-import { Run } from "../../scripts/verify/recipes/run.ts";
-import { Site } from "../../scripts/verify/recipes/site.ts";
-import { install, planOf, runRecipes } from "../../scripts/verify/recipes/world.ts";
+import { Application, Claims } from "../model/application.ts";
+import { drawProgram, supported } from "../model/programs/draw.ts";
+import { featuresIn, Pairs } from "../model/programs/features.ts";
+import { type Failure, play } from "../model/programs/play.ts";
+import type { Program } from "../model/programs/program.ts";
+import { shrink } from "../model/programs/shrink.ts";
+import { Run } from "../model/run.ts";
+import { Site } from "../model/site.ts";
+import { install, planOf, runRecipes } from "../model/world.ts";
 
 const programSeeds = Array.from({ length: 300 }, (_, at) => at + 1);
 const pairs = new Pairs(supported);

@@ -2,12 +2,7 @@
  * A cluster of Raft states whose steps are recorded for the specification. A script chooses the inputs of each turn, so it reaches
  * combinations that are rare in simulated runs.
  */
-import {
-  RaftRecorder,
-  type RaftTrace,
-  type RecordedServer,
-  type RecordedWorld,
-} from "../../scripts/verify/spec/raft-recorder.ts";
+
 import { must } from "../../src/base/assert.ts";
 import { addMs, millis, nodeId, noIndex, term } from "../../src/base/ids.ts";
 import { seededRandom } from "../../src/base/random.ts";
@@ -17,6 +12,12 @@ import type { Message } from "../../src/raft/message.ts";
 import { type RaftInput, step } from "../../src/raft/raft.ts";
 import { defaultRaftTiming, type RaftEffects } from "../../src/raft/state.ts";
 import { Server } from "../harness/server.ts";
+import {
+  RaftRecorder,
+  type RaftTrace,
+  type RecordedServer,
+  type RecordedWorld,
+} from "../spec/raft-recorder.ts";
 
 type Options = {
   /** The first servers are the voters. The others can be added. */

@@ -3,10 +3,6 @@
  * Java, or if TLC cannot be downloaded.
  */
 import { expect, test } from "bun:test";
-import { runOfModel, smallestModel } from "../../scripts/verify/spec/models.ts";
-import { RaftRecorder, type RaftTrace } from "../../scripts/verify/spec/raft-recorder.ts";
-import { prepareTlc, runTlc, shortRunFlags } from "../../scripts/verify/spec/tlc.ts";
-import { checkTraces } from "../../scripts/verify/spec/traces.ts";
 import { must } from "../../src/base/assert.ts";
 import { logIndex, nodeId, term } from "../../src/base/ids.ts";
 import { zeroEntryId } from "../../src/raft/log.ts";
@@ -14,6 +10,10 @@ import type { Message } from "../../src/raft/message.ts";
 import { type RaftInput, step } from "../../src/raft/raft.ts";
 import { defaultRaftTiming, type RaftState, send } from "../../src/raft/state.ts";
 import { runSeed } from "../simulator/run.ts";
+import { runOfModel, smallestModel } from "../spec/models.ts";
+import { RaftRecorder, type RaftTrace } from "../spec/raft-recorder.ts";
+import { prepareTlc, runTlc, shortRunFlags } from "../spec/tlc.ts";
+import { checkTraces } from "../spec/traces.ts";
 import { RecordedCluster } from "./recorded-cluster.ts";
 
 const tlc = await prepareTlc();

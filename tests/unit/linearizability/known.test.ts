@@ -4,8 +4,8 @@
  */
 import { describe, expect, test } from "bun:test";
 import { existsSync, readdirSync, readFileSync } from "node:fs";
-import { initialValues, parseHistory } from "../../../scripts/verify/parse-history.ts";
 import { isLinearizable } from "../../simulator/linearizability/check.ts";
+import { initialValues, parseHistory } from "../../simulator/linearizability/parse-history.ts";
 
 function verdictOn(text: string): string {
   const read = parseHistory(text);

@@ -45,10 +45,10 @@ test.each([
   expect(err).toStartWith(`${reason}\n\nusage: bun run ${program} `);
 });
 
-test("tests import scripts, so a script imports only the simulator from tests/", () => {
+test("tests import scripts, so no script imports from tests/", () => {
   const files = globSync(join(root, "scripts", "**", "*.{ts,js}"));
   expect(files).not.toBeEmpty();
   expect(
-    files.filter((file) => /\.\.\/tests\/(?!simulator\/)/.test(readFileSync(file, "utf8"))),
+    files.filter((file) => /(from |import\()"[./]*\/tests\//.test(readFileSync(file, "utf8"))),
   ).toEqual([]);
 });

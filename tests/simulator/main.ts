@@ -1,7 +1,13 @@
 /** `bun run verify simulate`: divides the seeds among worker processes and sums up their results. */
 
 import { pathToFileURL } from "node:url";
-import { Coverage, coverageCounters } from "../../tests/simulator/coverage.ts";
+import { buildSimulatorPage, simulatorPage } from "../../scripts/build/pages.ts";
+import { integer, parseCommandLine, text, toggle } from "../../scripts/shared/command-line.ts";
+import { shortRunEnvironment } from "../../scripts/shared/programs.ts";
+import { RaftRecorder } from "../spec/raft-recorder.ts";
+import { prepareTlc } from "../spec/tlc.ts";
+import { checkTraces } from "../spec/traces.ts";
+import { Coverage, coverageCounters } from "./coverage.ts";
 import {
   activeFaultKinds,
   drawPlan,
@@ -9,20 +15,9 @@ import {
   faultKinds,
   type SimulationPlan,
   stepsDefault,
-} from "../../tests/simulator/plan.ts";
-import {
-  type MinimalFailure,
-  runAndVerify,
-  type SimulationFailure,
-  shrink,
-} from "../../tests/simulator/run.ts";
-import type { World } from "../../tests/simulator/world.ts";
-import { buildSimulatorPage, simulatorPage } from "../build/pages.ts";
-import { integer, parseCommandLine, text, toggle } from "../shared/command-line.ts";
-import { shortRunEnvironment } from "../shared/programs.ts";
-import { RaftRecorder } from "./spec/raft-recorder.ts";
-import { prepareTlc } from "./spec/tlc.ts";
-import { checkTraces } from "./spec/traces.ts";
+} from "./plan.ts";
+import { type MinimalFailure, runAndVerify, type SimulationFailure, shrink } from "./run.ts";
+import type { World } from "./world.ts";
 
 const { flags, usageError } = parseCommandLine({
   name: "verify simulate",

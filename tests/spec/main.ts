@@ -1,17 +1,17 @@
-/** `bun run verify spec`: runs TLC on the models of spec/models.ts, or on the mistakes of spec/mistakes.ts. */
+/** `bun run verify spec`: runs TLC on the models of models.ts, or on the mistakes of mistakes.ts. */
 
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
-import { parseCommandLine, text, toggle } from "../shared/command-line.ts";
-import { type SpecMistake, specMistakes } from "./spec/mistakes.ts";
+import { parseCommandLine, text, toggle } from "../../scripts/shared/command-line.ts";
+import { type SpecMistake, specMistakes } from "./mistakes.ts";
 import {
   type BoundedSpec,
   runOfModel,
   type SpecModel,
   specComparisons,
   specModels,
-} from "./spec/models.ts";
-import { prepareTlc, runTlc, specFolder } from "./spec/tlc.ts";
+} from "./models.ts";
+import { prepareTlc, runTlc, specFolder } from "./tlc.ts";
 
 const { flags } = parseCommandLine({
   name: "verify spec",

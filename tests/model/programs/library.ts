@@ -1,6 +1,7 @@
 /** Makes the calls of a program with the library, and gives their replies the form that the model has. */
-import type { Boat, Entry, JobInfo, Mirror, Queue, Tx } from "../../../../src/index.ts";
-import { importWithFields } from "../../../shared/private-fields.ts";
+
+import { importWithFields } from "../../../scripts/shared/private-fields.ts";
+import type { Boat, Entry, JobInfo, Mirror, Queue, Tx } from "../../../src/index.ts";
 import {
   type Add,
   type Call,
@@ -13,8 +14,7 @@ import {
 } from "../model/calls.ts";
 
 /** A copy whose private fields leftovers.ts can read. */
-export const library =
-  await importWithFields<typeof import("../../../../src/index.ts")>("index.ts");
+export const library = await importWithFields<typeof import("../../../src/index.ts")>("index.ts");
 
 export const queueOf = (boat: Boat): Queue<JobData, string> => boat.queue("jobs");
 

@@ -1,11 +1,7 @@
 /** `bun run verify linearizable`: checks files of histories. */
 
-import {
-  checkHistory,
-  formatResult,
-  isLinearizable,
-} from "../../tests/simulator/linearizability/check.ts";
-import { choice, parseCommandLine, toggle } from "../shared/command-line.ts";
+import { choice, parseCommandLine, toggle } from "../../../scripts/shared/command-line.ts";
+import { checkHistory, formatResult, isLinearizable } from "./check.ts";
 import { initialValues, parseHistory } from "./parse-history.ts";
 
 const {

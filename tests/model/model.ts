@@ -2,14 +2,14 @@
  * What the committed log of a run with recipes (world.ts) must show. It applies the log to a store, and checks the promises of
  * the recipes on the keys after each entry, with the entry's time. It knows the values of jobs, but no code of the recipes.
  */
-import { parseRestoreMark } from "../../../src/client/restore-mark.ts";
-import type { Entry } from "../../../src/raft/types.ts";
-import { limitsOf } from "../../../src/simulator/server.ts";
-import { StoreMachine } from "../../../src/store/machine.ts";
-import { createStore } from "../../../src/store/store.ts";
-import { realTime } from "../../../src/store/time/clock.ts";
-import type { MachineModel } from "../../../tests/simulator/checkers/committed-log.ts";
-import type { SimulationPlan } from "../../../tests/simulator/plan.ts";
+import { parseRestoreMark } from "../../src/client/restore-mark.ts";
+import type { Entry } from "../../src/raft/types.ts";
+import { limitsOf } from "../../src/simulator/server.ts";
+import { StoreMachine } from "../../src/store/machine.ts";
+import { createStore } from "../../src/store/store.ts";
+import { realTime } from "../../src/store/time/clock.ts";
+import type { MachineModel } from "../simulator/checkers/committed-log.ts";
+import type { SimulationPlan } from "../simulator/plan.ts";
 import { check, isJobKey, JobsModel, queuePrefix } from "./jobs-model.ts";
 
 export { check };

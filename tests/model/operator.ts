@@ -3,21 +3,21 @@
  * target in memory that is slow and sometimes down. What can be read from it must equal a state of the log. Imports of earlier exports
  * and restores of prefixes run beside the applications, whose checks (model.ts, holders.ts) show whether they disturb anything.
  */
-import { Backup } from "../../../src/backup/backup.ts";
-import { DamagedBackupError } from "../../../src/backup/backup-file.ts";
-import { BatchWriter } from "../../../src/backup/batch-writer.ts";
-import { Destination, type DestinationOptions } from "../../../src/backup/destination.ts";
-import { type KeyChange, LiveKeys } from "../../../src/backup/live-keys.ts";
-import { loadBackup } from "../../../src/backup/load.ts";
-import type { Moment } from "../../../src/backup/moment.ts";
-import { restoreBackup } from "../../../src/backup/restore/restore.ts";
-import type { BackupTarget } from "../../../src/backup/target.ts";
-import { OperatorError } from "../../../src/base/error.ts";
-import { revision } from "../../../src/base/ids.ts";
-import { Client } from "../../../src/connection/client.ts";
-import { Connection } from "../../../src/connection/connection.ts";
-import { pick } from "../../../src/simulator/distributions.ts";
-import { listAllKeys, noLease } from "../../../src/store/operations/command.ts";
+import { Backup } from "../../src/backup/backup.ts";
+import { DamagedBackupError } from "../../src/backup/backup-file.ts";
+import { BatchWriter } from "../../src/backup/batch-writer.ts";
+import { Destination, type DestinationOptions } from "../../src/backup/destination.ts";
+import { type KeyChange, LiveKeys } from "../../src/backup/live-keys.ts";
+import { loadBackup } from "../../src/backup/load.ts";
+import type { Moment } from "../../src/backup/moment.ts";
+import { restoreBackup } from "../../src/backup/restore/restore.ts";
+import type { BackupTarget } from "../../src/backup/target.ts";
+import { OperatorError } from "../../src/base/error.ts";
+import { revision } from "../../src/base/ids.ts";
+import { Client } from "../../src/connection/client.ts";
+import { Connection } from "../../src/connection/connection.ts";
+import { pick } from "../../src/simulator/distributions.ts";
+import { listAllKeys, noLease } from "../../src/store/operations/command.ts";
 import { memoryTarget } from "./memory-target.ts";
 import { check } from "./model.ts";
 import { Process } from "./process.ts";

@@ -8,11 +8,7 @@
  * a failed compare-and-set gives information. `:info`, a process that calls again without a return,
  * and the end of the file: the operation may take effect at any time after its call, or never.
  */
-import type {
-  HistoryOperation,
-  RegisterAction,
-  RegisterValue,
-} from "../../tests/simulator/linearizability/model.ts";
+import type { HistoryOperation, RegisterAction, RegisterValue } from "./model.ts";
 
 /** The notation, with the initial value of its registers. */
 export type HistoryKind = "register" | "kv";

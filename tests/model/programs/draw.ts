@@ -1,8 +1,8 @@
 /** Draws the program of a seed: first a subset of the features, and then steps that use only those (swarm testing). */
-import { type Random, seededRandom } from "../../../../src/base/random.ts";
-import { Queue } from "../../../../src/library/recipes/queue/queue.ts";
-import { pick } from "../../../../src/simulator/distributions.ts";
-import { bernoulli } from "../../../../tests/simulator/chance.ts";
+import { type Random, seededRandom } from "../../../src/base/random.ts";
+import { Queue } from "../../../src/library/recipes/queue/queue.ts";
+import { pick } from "../../../src/simulator/distributions.ts";
+import { bernoulli } from "../../simulator/chance.ts";
 import {
   type Add,
   type Call,

@@ -3,8 +3,8 @@
  * values of jobs, but no code of the recipes.
  */
 
-import { realTimeMin } from "../../../src/store/operations/time.ts";
-import { Violation } from "../../../tests/simulator/checkers/invariants.ts";
+import { realTimeMin } from "../../src/store/operations/time.ts";
+import { Violation } from "../simulator/checkers/invariants.ts";
 
 export type JobData = {
   name: string;

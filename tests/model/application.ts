@@ -1,13 +1,9 @@
 /** What a process does with the library: a real `Boat` in a namespace, with a mirror, a worker, locks, and calls at random. */
-import { emptyBytes } from "../../../src/base/bytes.ts";
-import { Client } from "../../../src/connection/client.ts";
-import { Boat, BoatError, type Held, type Mirror, type Tx } from "../../../src/index.ts";
-import { pick } from "../../../src/simulator/distributions.ts";
-import {
-  type Operation,
-  putOperation,
-  storeLimits,
-} from "../../../src/store/operations/command.ts";
+import { emptyBytes } from "../../src/base/bytes.ts";
+import { Client } from "../../src/connection/client.ts";
+import { Boat, BoatError, type Held, type Mirror, type Tx } from "../../src/index.ts";
+import { pick } from "../../src/simulator/distributions.ts";
+import { type Operation, putOperation, storeLimits } from "../../src/store/operations/command.ts";
 import { type Holder, Holders } from "./holders.ts";
 import { type JobData, jobLimit } from "./jobs-model.ts";
 import { check, rate } from "./model.ts";

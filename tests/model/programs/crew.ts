@@ -1,5 +1,5 @@
 /** The worker processes of a program. Their handlers report what they do, and wait until the program ends them. */
-import type { Boat, Job, JobContext, Worker } from "../../../../src/index.ts";
+import type { Boat, Job, JobContext, Worker } from "../../../src/index.ts";
 import {
   doneKey,
   type HandlerEvent,

@@ -1,9 +1,9 @@
 /** The addresses at which the processes of a run find their cluster. Their timers and sockets outlive that cluster. */
-import type { Address } from "../../../src/base/address.ts";
-import type { Clock } from "../../../src/base/clock.ts";
-import type { Millis } from "../../../src/base/ids.ts";
-import type { Network, OnDatagram } from "../../../src/base/network.ts";
-import type { World } from "../../../tests/simulator/world.ts";
+import type { Address } from "../../src/base/address.ts";
+import type { Clock } from "../../src/base/clock.ts";
+import type { Millis } from "../../src/base/ids.ts";
+import type { Network, OnDatagram } from "../../src/base/network.ts";
+import type { World } from "../simulator/world.ts";
 import type { RecipesModel } from "./model.ts";
 
 export type Installation = World<RecipesModel>;

@@ -7,8 +7,8 @@
  * - A job that has blocked its process gets a longer lease there. Otherwise it would never commit.
  * - If another writer changes the entry of a lock, the next holder does not wait. The holder is told later (application.ts).
  */
-import { Violation } from "../../../tests/simulator/checkers/invariants.ts";
-import { hasClockFaults } from "../../../tests/simulator/plan.ts";
+import { Violation } from "../simulator/checkers/invariants.ts";
+import { hasClockFaults } from "../simulator/plan.ts";
 import type { Process } from "./process.ts";
 import type { Run } from "./run.ts";
 

@@ -5,16 +5,16 @@
  * One step of the code can be several actions: at the end of a turn, a leader sends heartbeats and appends together. An effect that
  * belongs to no action is recorded as `NoAction`, which the specification rejects.
  */
-import { type NodeId, noIndex } from "../../../src/base/ids.ts";
-import { formatSexp } from "../../../src/base/sexpr.ts";
-import { memberIds } from "../../../src/raft/membership.ts";
-import type { AppendAnswer, Heartbeat, Message } from "../../../src/raft/message.ts";
-import type { RaftInput } from "../../../src/raft/raft.ts";
-import type { RaftEffects, RaftState, ReadRequest } from "../../../src/raft/state.ts";
-import type { Configuration, EntryId, HardState } from "../../../src/raft/types.ts";
-import type { SimServer } from "../../../src/simulator/server.ts";
-import { describeMessage } from "../../../tests/simulator/describe-message.ts";
-import type { World } from "../../../tests/simulator/world.ts";
+import { type NodeId, noIndex } from "../../src/base/ids.ts";
+import { formatSexp } from "../../src/base/sexpr.ts";
+import { memberIds } from "../../src/raft/membership.ts";
+import type { AppendAnswer, Heartbeat, Message } from "../../src/raft/message.ts";
+import type { RaftInput } from "../../src/raft/raft.ts";
+import type { RaftEffects, RaftState, ReadRequest } from "../../src/raft/state.ts";
+import type { Configuration, EntryId, HardState } from "../../src/raft/types.ts";
+import type { SimServer } from "../../src/simulator/server.ts";
+import { describeMessage } from "../simulator/describe-message.ts";
+import type { World } from "../simulator/world.ts";
 
 /** What the recorder uses of a simulated server. */
 export type RecordedServer = Pick<SimServer, "id" | "runRaftStep" | "hooks" | "repairer"> & {

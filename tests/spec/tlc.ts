@@ -14,7 +14,7 @@ import {
 } from "node:fs";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
-import { root } from "../../shared/programs.ts";
+import { root } from "../../scripts/shared/programs.ts";
 
 export const specFolder = join(root, "docs/spec");
 

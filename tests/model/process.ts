@@ -3,16 +3,16 @@
  * or its result can be late. Promises continue after each event, so a run is synchronous and depends only on its seed.
  */
 import { drainMicrotasks } from "bun:jsc";
-import { formatAddress } from "../../../src/base/address.ts";
-import { addMs } from "../../../src/base/ids.ts";
-import type { Random } from "../../../src/base/random.ts";
-import type { Request, RequestResult } from "../../../src/client/request.ts";
-import { Client, type ClientMachine, type ClientTarget } from "../../../src/connection/client.ts";
-import { SecureChannels } from "../../../src/protocol/secure-channels.ts";
-import { LocalClock, simulatedEpochMs } from "../../../src/simulator/clock.ts";
-import { pick } from "../../../src/simulator/distributions.ts";
-import type { Operation } from "../../../src/store/operations/command.ts";
-import { bernoulli } from "../../../tests/simulator/chance.ts";
+import { formatAddress } from "../../src/base/address.ts";
+import { addMs } from "../../src/base/ids.ts";
+import type { Random } from "../../src/base/random.ts";
+import type { Request, RequestResult } from "../../src/client/request.ts";
+import { Client, type ClientMachine, type ClientTarget } from "../../src/connection/client.ts";
+import { SecureChannels } from "../../src/protocol/secure-channels.ts";
+import { LocalClock, simulatedEpochMs } from "../../src/simulator/clock.ts";
+import { pick } from "../../src/simulator/distributions.ts";
+import type { Operation } from "../../src/store/operations/command.ts";
+import { bernoulli } from "../simulator/chance.ts";
 import type { Site } from "./site.ts";
 
 /** What a process uses of its run (run.ts). */

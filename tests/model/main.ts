@@ -1,16 +1,22 @@
 /**
  * `bun run verify recipes`: the library in the simulator, on many seeds. Most seeds are short programs
- * that a model checks (recipes/programs/). A few are concurrent runs (recipes/world.ts).
+ * that a model checks (programs/). A few are concurrent runs (world.ts).
  */
 import { readFileSync } from "node:fs";
-import { choice, integer, parseCommandLine, text, toggle } from "../shared/command-line.ts";
-import { say } from "../shared/programs.ts";
-import { drawProgram, supported } from "./recipes/programs/draw.ts";
-import { Pairs } from "./recipes/programs/features.ts";
-import { type Failure, play } from "./recipes/programs/play.ts";
-import { formatProgram, type Program } from "./recipes/programs/program.ts";
-import { kindOf, shrink } from "./recipes/programs/shrink.ts";
-import { runRecipes } from "./recipes/world.ts";
+import {
+  choice,
+  integer,
+  parseCommandLine,
+  text,
+  toggle,
+} from "../../scripts/shared/command-line.ts";
+import { say } from "../../scripts/shared/programs.ts";
+import { drawProgram, supported } from "./programs/draw.ts";
+import { Pairs } from "./programs/features.ts";
+import { type Failure, play } from "./programs/play.ts";
+import { formatProgram, type Program } from "./programs/program.ts";
+import { kindOf, shrink } from "./programs/shrink.ts";
+import { runRecipes } from "./world.ts";
 
 const { flags } = parseCommandLine({
   name: "verify recipes",

@@ -1,6 +1,6 @@
 /** Runs a program on a simulated cluster, one step after the other, and checks each against the model. */
-import type { BackupTarget } from "../../../../src/backup/target.ts";
-import type { Boat, Mirror } from "../../../../src/index.ts";
+import type { BackupTarget } from "../../../src/backup/target.ts";
+import type { Boat, Mirror } from "../../../src/index.ts";
 import type { Call } from "../model/calls.ts";
 import { entriesOf } from "../model/keys.ts";
 import {

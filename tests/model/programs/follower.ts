@@ -2,7 +2,7 @@
  * Keeps the model in step with a run. While time passes, it gives the model what the handlers report
  * and what public calls show of the workers' upkeep, and checks that each duty is done in time.
  */
-import type { Boat } from "../../../../src/index.ts";
+import type { Boat } from "../../../src/index.ts";
 import { type Duty, deadlinesOf, dutiesOf, expire, outcomeOf } from "../model/model.ts";
 import { type Job, jobsIn } from "../model/queue.ts";
 import { demand, demandReply } from "../model/replies.ts";

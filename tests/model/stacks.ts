@@ -2,8 +2,8 @@
  * A job keeps the stacks of its errors. They contain the path of the checkout and the callers of the run, and their length changes the
  * number of datagrams. So the same seed would give another run in another folder.
  */
-import type { JobError } from "../../../src/library/recipes/queue/job-errors.ts";
-import { TakenJob } from "../../../src/library/recipes/queue/worker/taken-job.ts";
+import type { JobError } from "../../src/library/recipes/queue/job-errors.ts";
+import { TakenJob } from "../../src/library/recipes/queue/worker/taken-job.ts";
 
 const fixedStack = "    at handler (/app/src/worker.ts:10:5)\n".repeat(10);
 

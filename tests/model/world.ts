@@ -2,18 +2,13 @@
  * The library in the simulator, with all its faults. Applications (application.ts) run in processes that are stalled, paused and
  * killed (process.ts). The log (model.ts), the signals (holders.ts) and what the applications were told must agree.
  */
-import { seededRandom } from "../../../src/base/random.ts";
-import { newLog } from "../../../src/simulator/cluster.ts";
-import { pick } from "../../../src/simulator/distributions.ts";
-import {
-  drawPlan,
-  type FaultKind,
-  faultKinds,
-  type SimulationPlan,
-} from "../../../tests/simulator/plan.ts";
-import { runPhases } from "../../../tests/simulator/run.ts";
-import type { SimulatedClients } from "../../../tests/simulator/workload/clients.ts";
-import { World } from "../../../tests/simulator/world.ts";
+import { seededRandom } from "../../src/base/random.ts";
+import { newLog } from "../../src/simulator/cluster.ts";
+import { pick } from "../../src/simulator/distributions.ts";
+import { drawPlan, type FaultKind, faultKinds, type SimulationPlan } from "../simulator/plan.ts";
+import { runPhases } from "../simulator/run.ts";
+import type { SimulatedClients } from "../simulator/workload/clients.ts";
+import { World } from "../simulator/world.ts";
 import { Application, Claims, textOf } from "./application.ts";
 import { queuePrefix, timedPrefix } from "./jobs-model.ts";
 import { check, RecipesModel } from "./model.ts";

@@ -1,6 +1,6 @@
 /** A target for backups that keeps its files in memory. */
-import { BackupTarget } from "../../../src/backup/target.ts";
-import { concat } from "../../../src/base/bytes.ts";
+import { BackupTarget } from "../../src/backup/target.ts";
+import { concat } from "../../src/base/bytes.ts";
 
 /** `reach` runs before each access. It can be slow, or throw. */
 export const memoryTarget = (

@@ -1,6 +1,7 @@
 /** When all is done, no lease, watch, timer or entry of a table is left. */
-import { storeOf } from "../../../../src/simulator/server.ts";
-import { fieldsOf } from "../../../shared/private-fields.ts";
+
+import { fieldsOf } from "../../../scripts/shared/private-fields.ts";
+import { storeOf } from "../../../src/simulator/server.ts";
 import { demand } from "../model/replies.ts";
 import type { Testbed } from "./testbed.ts";
 

@@ -3,25 +3,21 @@
  * event, so a run is synchronous and depends only on the program.
  */
 import { drainMicrotasks } from "bun:jsc";
-import { Backup } from "../../../../src/backup/backup.ts";
-import { Destination, type DestinationOptions } from "../../../../src/backup/destination.ts";
-import { restoreBackup } from "../../../../src/backup/restore/restore.ts";
-import type { BackupTarget } from "../../../../src/backup/target.ts";
-import type { Clock } from "../../../../src/base/clock.ts";
-import {
-  Client,
-  type ClientMachine,
-  type ClientTarget,
-} from "../../../../src/connection/client.ts";
-import { Connection } from "../../../../src/connection/connection.ts";
-import type { Boat } from "../../../../src/index.ts";
-import { wellKnownKeys } from "../../../../src/protocol/encryption.ts";
-import { SecureChannels } from "../../../../src/protocol/secure-channels.ts";
-import { defaultPacking } from "../../../../src/raft/log.ts";
-import { defaultRaftTiming } from "../../../../src/raft/state.ts";
-import { SimCluster } from "../../../../src/simulator/cluster.ts";
-import { randomDelays } from "../../../../src/simulator/network.ts";
-import type { SimServer } from "../../../../src/simulator/server.ts";
+import { Backup } from "../../../src/backup/backup.ts";
+import { Destination, type DestinationOptions } from "../../../src/backup/destination.ts";
+import { restoreBackup } from "../../../src/backup/restore/restore.ts";
+import type { BackupTarget } from "../../../src/backup/target.ts";
+import type { Clock } from "../../../src/base/clock.ts";
+import { Client, type ClientMachine, type ClientTarget } from "../../../src/connection/client.ts";
+import { Connection } from "../../../src/connection/connection.ts";
+import type { Boat } from "../../../src/index.ts";
+import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
+import { SecureChannels } from "../../../src/protocol/secure-channels.ts";
+import { defaultPacking } from "../../../src/raft/log.ts";
+import { defaultRaftTiming } from "../../../src/raft/state.ts";
+import { SimCluster } from "../../../src/simulator/cluster.ts";
+import { randomDelays } from "../../../src/simulator/network.ts";
+import type { SimServer } from "../../../src/simulator/server.ts";
 import { memoryTarget } from "../memory-target.ts";
 import { demand } from "../model/replies.ts";
 import { library } from "./library.ts";
