@@ -2,14 +2,9 @@
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
-import { dirname, join } from "node:path";
+import { join } from "node:path";
 
-const script = join(
-  dirname(dirname(dirname(import.meta.dir))),
-  "scripts",
-  "verify",
-  "linearizable.ts",
-);
+const script = join(import.meta.dir, "../../simulator/linearizability/main.ts");
 let folder: string;
 
 const good = "INFO  jepsen.util - 0\t:invoke\t:read\tnil\nINFO  jepsen.util - 0\t:ok\t:read\tnil\n";
