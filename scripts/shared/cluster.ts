@@ -8,7 +8,7 @@ import type { ClientTarget } from "../../src/connection/client.ts";
 import { readClusterFile } from "../../src/devcluster/cluster-file.ts";
 import { followSecretFile, secretPath } from "../../src/platform/secret-file.ts";
 import { temporaryFolder } from "./leftovers.ts";
-import { executable, output, stopAtExit } from "./programs.ts";
+import { executable, output, outputOf, stopAtExit } from "./programs.ts";
 
 export { temporaryFolder };
 
@@ -54,6 +54,8 @@ export async function withCluster<T>(
     readonly program?: string;
     /** Arguments of `cluster up`. */
     readonly flags?: readonly string[];
+    /** Added to the environment of the nodes. */
+    readonly variables?: Readonly<Record<string, string>>;
     /** Prepares the data directory before the nodes start. */
     readonly prepare?: (folder: string) => void;
   },
@@ -75,7 +77,9 @@ export async function withCluster<T>(
       `${basePort}`,
       "--detach",
     ];
-    await output([program, ...up, ...flags]);
+    const words = [program, ...up, ...flags];
+    const env = { ...process.env, ...options.variables };
+    await outputOf(Bun.spawn(words, { env, stdin: "ignore", stderr: "pipe" }), words);
     try {
       return await use({ folder, size: nodes, program });
     } finally {

@@ -1,0 +1,61 @@
+/**
+ * A client process of the soak. It keeps one connection, two watches, a mirror, an election observer
+ * and a worker open, and gives all of them work in every round. On SIGTERM, it prints what each has
+ * seen. The live data has a constant size, so any growth of the heap is a leak.
+ */
+import { setTimeout as sleep } from "node:timers/promises";
+
+/** @type {import("../soak.ts").ClientSettings} */
+const { library, connection, name, roundsPerSecond } = JSON.parse(process.argv[2] ?? "");
+/** @type {typeof import("../../../src/index.ts")} */
+const { connect } = await import(library);
+
+const keyCount = 100;
+const value = new Uint8Array(16 << 10);
+const boat = await connect({ ...connection, timeoutMs: 60_000 });
+const counts = { rounds: 0, jobs: 0, watched: 0, previous: 0, mirrored: 0, leaders: 0, locks: 0 };
+/** Passed to every call, as an application does with its shutdown signal. */
+const { signal } = new AbortController();
+
+/**
+ * @param {AsyncIterable<unknown>} items
+ * @param {keyof typeof counts} counter
+ */
+async function count(items, counter) {
+  for await (const _ of items) counts[counter] += 1;
+}
+
+void count(boat.watch({ prefix: "data/", signal }), "watched");
+void count(boat.watch({ prefix: "data/", previous: true, signal }), "previous");
+void count(boat.observe("leader", { signal }), "leaders");
+(await boat.mirror({ prefix: "data/", signal })).onChange(() => (counts.mirrored += 1));
+const queue = boat.queue(name);
+await queue.work(
+  (_, { tx }) => {
+    tx.increment(`completed/${name}`);
+    counts.jobs += 1;
+  },
+  { concurrency: 4, signal },
+);
+
+let isStopping = false;
+process.once("SIGTERM", () => (isStopping = true));
+while (!isStopping) {
+  const round = counts.rounds;
+  const [{ id }] = await Promise.all([
+    queue.add({ round }, { keepIdMs: 10_000, signal }),
+    boat.put(`data/${name}/${round % keyCount}`, value, { signal }),
+    boat.lock("shared", { signal }, () => (counts.locks += 1)),
+    sleep(1000 / roundsPerSecond),
+  ]);
+  // These create and drop watches, leases and lock queues with names that never come back.
+  if (round % 10 === 0)
+    await Promise.all([
+      queue.result(id, { signal }),
+      boat.lock(`${name}/${round}`, { signal }, () => (counts.locks += 1)),
+      boat.elect("leader", name, { signal }, () => undefined),
+    ]);
+  counts.rounds += 1;
+}
+await boat.dispose();
+process.stdout.write(`${JSON.stringify(counts)}\n`);
