@@ -12,6 +12,7 @@ import type { Server, ServerWebSocket, WebSocketHandler } from "bun";
 import { type Address, formatAddress } from "../base/address.ts";
 import type { Network } from "../base/network.ts";
 import type { NodeAddress } from "../client/nodes.ts";
+import { clientLimits } from "../client/timing.ts";
 import { type ClientMachine, localAddressFor, realMachine } from "../connection/client.ts";
 import { resolveAddress } from "../platform/resolve-host.ts";
 import { decodeFrame, encodeFrame, type Greeting } from "../platform/websocket-network.ts";
@@ -76,9 +77,17 @@ export class Relay {
     this.#refreshedAt = performance.now();
     for (const { address } of await this.#options.findMembers()) {
       const numeric = await resolveAddress(address);
-      if (numeric !== null && numeric.port !== 0)
-        this.#addresses.set(formatAddress(address), numeric);
+      if (numeric !== null && numeric.port !== 0) this.#addAddress(formatAddress(address), numeric);
     }
+  }
+
+  /** Current members are added again at each refresh, so only former addresses are evicted. */
+  #addAddress(name: string, numeric: Address): void {
+    const addresses = this.#addresses;
+    if (!addresses.has(name) && addresses.size >= clientLimits.nodesMax)
+      addresses.delete(addresses.keys().next().value!);
+    addresses.delete(name);
+    addresses.set(name, numeric);
   }
 
   /** Returns a response if the request cannot become a WebSocket. */

@@ -12,6 +12,8 @@ import {
 } from "../client/watches/watch-cursor.ts";
 import { PreviousValues } from "../connection/previous-values.ts";
 import type { WatchStream } from "../connection/watch-stream.ts";
+import { deferred } from "../platform/deferred.ts";
+import { interruptibleBy } from "../platform/interruptible.ts";
 import {
   type GetOperation,
   type Reply,
@@ -192,8 +194,8 @@ class WatchReader {
   #ready: Promise<void> | null = null;
   #isStopped = false;
   #isRead = false;
-  #onStopped = (): void => undefined;
-  readonly #stopped = new Promise<null>((resolve) => (this.#onStopped = () => resolve(null)));
+  readonly #stopped = deferred<"stopped">();
+  readonly #untilStopped = interruptibleBy(this.#stopped.promise);
 
   constructor(calls: Calls, options: ReaderOptions) {
     this.#calls = calls;
@@ -224,7 +226,7 @@ class WatchReader {
     this.#isStopped = true;
     this.#options.signal?.removeEventListener("abort", this.stop);
     this.#stream?.close();
-    this.#onStopped();
+    this.#stopped.resolve("stopped");
   };
 
   async *changes(): AsyncGenerator<WatchedChange, void> {
@@ -283,8 +285,8 @@ class WatchReader {
     const open = async (): Promise<WatchStream | null> => {
       if (this.#hasEnded) return null;
       addAbortListener(this.#options.signal, this.stop);
-      const start = await Promise.race([this.#options.start, this.#stopped]);
-      if (start === null || this.#hasEnded) return null;
+      const start = await this.#untilStopped(this.#options.start);
+      if (start === "stopped" || this.#hasEnded) return null;
       const { filter, atLeader } = this.#options;
       this.#stream = this.#calls.client.watch({ ...filter, atLeader, ...start });
       return this.#stream;
@@ -309,10 +311,11 @@ class WatchReader {
   async #toBatches(
     revisions: readonly (readonly CursorChange[])[],
   ): Promise<readonly ChangeBatch[]> {
-    const previous = await Promise.race([
-      this.#previous?.of(revisions.flat()) ?? null,
-      this.#stopped,
-    ]);
+    const previous =
+      this.#previous === null
+        ? null
+        : await this.#untilStopped(this.#previous.of(revisions.flat()));
+    if (previous === "stopped") return [];
     let at = 0;
     return revisions.map((changes) => ({
       revision: changes[0]!.revision,

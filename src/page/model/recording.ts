@@ -59,7 +59,7 @@ export class NodeTrack {
     const kept = activity === null ? null : { ...activity, events: [], entries: [] };
     this.messages.push({ ...message, error, activity: kept });
     if (this.messages.length > limits.messagesMax) this.messages.splice(0, limits.messagesMax / 2);
-    for (const events of [this.states, this.progress, this.reports])
+    for (const events of [this.states, this.progress, this.reports, this.availability, this.#terms])
       if (events.length > limits.eventsMax) events.splice(0, events.length / 2);
   }
 

@@ -83,3 +83,17 @@ test("the relay serves 4,096 clients at a time, and another one when one has lef
   relay.handler.close?.(webSocket, 1000, "");
   expect(await status()).toBe(426);
 });
+
+test("the relay forgets its oldest address when it has learned 64 others", async () => {
+  const member = (port: number) => ({ id: null, address: { host: "127.0.0.1", port } });
+  const relay = new Relay({
+    ...{ nodes: [member(1)], datagramBytesMax: 1200 },
+    findMembers: async () => Array.from({ length: 64 }, (_, at) => member(at + 2)),
+    openSocket: async () => ({}),
+  });
+  await relay.accept(new Request("http://localhost/client"), { upgrade: () => true });
+  const sent = [];
+  relay.handler.open({ data: {}, send: (greeting) => sent.push(JSON.parse(greeting)) });
+  expect(sent[0].nodes).toHaveLength(64);
+  expect(sent[0].nodes).not.toContain("127.0.0.1:1");
+});

@@ -4,6 +4,7 @@ import { clusterAt, nodeAt } from "../../../src/page/model/cluster-view.ts";
 import { journeyOf } from "../../../src/page/model/journey.ts";
 import { explainElection, leaderships } from "../../../src/page/model/leaderships.ts";
 import { logCell } from "../../../src/page/model/log-window.ts";
+import { NodeTrack } from "../../../src/page/model/recording.ts";
 import {
   type Action,
   defaultScenario,
@@ -117,4 +118,12 @@ test("the address of a moment repeats the run", () => {
   const repeated = new Simulation({ ...defaultScenario, actions });
   repeated.advanceTo(4000);
   expect(clusterAt(repeated.recording, 4000)).toEqual(clusterAt(original.recording, 4000));
+});
+
+test("the recording of a node whose availability keeps changing is bounded", () => {
+  const track = new NodeTrack(1);
+  for (let at = 0; at < 130_000; at++)
+    track.add({ at, node: 1, address: "", activity: null, error: at % 2 ? "stopped" : "silent" });
+  expect(track.availability.length).toBeLessThanOrEqual(60_000);
+  expect(track.availability.at(-1)).toEqual({ at: 129_999, error: "stopped" });
 });
