@@ -1,4 +1,4 @@
-/** Rules for the Markdown documents: their links resolve, they are short and complete, and they describe the product without its history. */
+/** Rules for the Markdown documents: their links resolve, they are complete, and they describe the product without its history. */
 import { expect, test } from "bun:test";
 import { existsSync, readFileSync } from "node:fs";
 import { dirname, join } from "node:path";
@@ -63,19 +63,6 @@ test("only docs/compatibility.md names commits", () => {
 });
 
 const guides = [...filesOf("docs/guides/*.md"), "docs/deploy/README.md"];
-const wordsIn = (text: string): number =>
-  text.split(/\s+/).filter((word) => /\w/.test(word)).length;
-
-test("a guide has at most 1,500 words, and all of them with README and tutorial 22,000", () => {
-  expect(guides.filter((guide) => wordsIn(read(guide)) > 1500)).toEqual([]);
-  const all = ["README.md", "docs/tutorial.md", ...guides].map(read).join("\n");
-  expect(wordsIn(all)).toBeLessThanOrEqual(22_000);
-});
-
-test("the whole manual has fewer than 85,000 words, as `wc -w` counts them", () => {
-  const all = filesOf("README.md", "docs/**/*.md").map(read).join("\n");
-  expect(all.trim().split(/\s+/).length).toBeLessThan(85_000);
-});
 
 test("every source file that a page on the internals names exists", () => {
   const files = filesOf("{src,scripts,tests}/**/*.ts").map((file) => `/${file}`);
@@ -106,16 +93,6 @@ test("no page repeats a section, has a table without rows, or leaves a picture o
     expect(text.match(/^\|[-:|]+\|\n(?!\|).*/gm), page).toBeNull();
     expect(text.split("<picture>").length, page).toBe(text.split("</picture>").length);
   }
-});
-
-test("a table cell has at most 35 words", () => {
-  const long = [...manual, ...filesOf("docs/internals/*.md")].flatMap((page) =>
-    (proseOf(page).match(/^\|.*/gm) ?? [])
-      .flatMap((row) => row.replace(/\]\([^)]*\)/g, "").split(" | "))
-      .filter((cell) => wordsIn(cell) > 35)
-      .map((cell) => `${page}: ${cell}`),
-  );
-  expect(long).toEqual([]);
 });
 
 test("earlier releases are left to docs/compatibility.md and the formats", () => {

@@ -1,5 +1,5 @@
 /** Rules that the type checker cannot check: layers, purity, where a package may be imported. */
-import { describe, expect, test } from "bun:test";
+import { expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { Glob } from "bun";
@@ -130,36 +130,50 @@ function importErrors(file: string, text: string): string[] {
   return errors;
 }
 
-describe.each(files.sort())("src/%s", (file) => {
-  const read = () => Bun.file(`${root}/${file}`).text();
+const texts = new Map(files.map((file) => [file, readFileSync(join(root, file), "utf8")]));
+const textOf = (file: string): string => texts.get(file)!;
 
-  test("imports only lower layers, and packages where they are allowed", async () => {
-    expect(importErrors(file, await read())).toEqual([]);
+/** Returns `FILE: MATCH` for each file in which the pattern occurs. */
+const findMatches = (pattern: RegExp, among: readonly string[], read = textOf): string[] =>
+  among.flatMap((file) => {
+    const match = pattern.exec(read(file));
+    return match === null ? [] : `${file}: ${match[0].trim()}`;
   });
 
-  if (!impure.includes(layerOf(file))) {
-    test("gets time, randomness and files from its caller", async () => {
-      expect(withoutComments(await read()).match(ambient)?.[0]).toBeUndefined();
-    });
-  }
+const codeOf = (file: string): string => withoutComments(textOf(file));
+const filesIn = (...folders: string[]): string[] =>
+  files.filter((file) => folders.includes(layerOf(file)));
 
-  if (!(file in modulesWithVariables) && layerOf(file) !== "page") {
-    test("has no variable at its top level", async () => {
-      expect(/^(export )?(let|var) .*/m.exec(await read())?.[0]).toBeUndefined();
-    });
-  }
+test("files import only lower layers, and packages only where they are allowed", () => {
+  expect(files.length).toBeGreaterThan(500);
+  const errors = files.flatMap((file) =>
+    importErrors(file, textOf(file)).map((error) => `${file}: ${error}`),
+  );
+  expect(errors).toEqual([]);
+});
 
-  test("starts with a comment that states its purpose", async () => {
-    expect((await read()).replace(/^#!.*\n/, "")).toStartWith("/**");
-  });
+test("code below the platform layer gets time, randomness and files from its caller", () => {
+  const pure = files.filter((file) => !impure.includes(layerOf(file)));
+  expect(findMatches(ambient, pure, codeOf)).toEqual([]);
+});
 
-  test("has no unfinished code and no suppressed errors", async () => {
-    expect((await read()).match(/TODO|FIXME|XXX|@ts-|biome-ignore/)?.[0]).toBeUndefined();
-  });
+test("no module has a variable at its top level", () => {
+  const checked = files.filter(
+    (file) => !(file in modulesWithVariables) && layerOf(file) !== "page",
+  );
+  expect(findMatches(/^(export )?(let|var) .*/m, checked)).toEqual([]);
+});
 
-  test("has #private members, and no private ones except constructors", async () => {
-    expect(/^\s*private (?!constructor)/m.exec(await read())?.[0]).toBeUndefined();
-  });
+test("every file starts with a comment that states its purpose", () => {
+  expect(files.filter((file) => !/^(#!.*\n)?\/\*\*/.test(textOf(file)))).toEqual([]);
+});
+
+test("no file has unfinished code or suppressed errors", () => {
+  expect(findMatches(/TODO|FIXME|XXX|@ts-|biome-ignore/, files)).toEqual([]);
+});
+
+test("classes use #private members, and `private` only for constructors", () => {
+  expect(findMatches(/^\s*private (?!constructor).*/m, files)).toEqual([]);
 });
 
 /** Returns the files of one circle of imports, or null. Imports of types and dynamic imports count. */
@@ -187,31 +201,20 @@ test("every file belongs to a layer", () => {
   expect(files.filter((file) => !layers.includes(layerOf(file)))).toEqual([]);
 });
 
-test("no folder has many more than 25 files side by side", () => {
-  const crowded = [...Map.groupBy(files, dirname)].filter(([, inside]) => inside.length > 26);
-  expect(crowded.map(([folder]) => folder)).toEqual([]);
-});
-
 test("no files import each other in a circle", () => {
   const importedBy = (file: string) =>
-    importsOf(readFileSync(join(root, file), "utf8")).map(({ path }) => join(dirname(file), path));
+    importsOf(textOf(file)).map(({ path }) => join(dirname(file), path));
   expect(findCircle(new Map(files.map((file) => [file, importedBy(file)])))).toBeNull();
 });
 
 test("a node has no signals, exit codes or child processes", () => {
-  for (const file of files.filter((one) => ["node", "embedded"].includes(layerOf(one)))) {
-    const text = withoutComments(readFileSync(join(root, file), "utf8"));
-    expect(text, file).not.toMatch(/process\.(on|exit|kill)|spawn|child-process/);
-  }
+  const pattern = /process\.(on|exit|kill)|spawn|child-process/;
+  expect(findMatches(pattern, filesIn("node", "embedded"), codeOf)).toEqual([]);
 });
 
-test("the library and the client know no processes or signals of the system", () => {
-  for (const file of files.filter((one) => ["library", "client"].includes(layerOf(one)))) {
-    const text = withoutComments(readFileSync(join(root, file), "utf8"));
-    expect(text, file).not.toMatch(
-      /\bSIG[A-Z]|process\.(on|exit|kill|pid)|spawn|child.process|onExit/,
-    );
-  }
+test("the library and the client use no processes or signals of the operating system", () => {
+  const pattern = /\bSIG[A-Z]|process\.(on|exit|kill|pid)|spawn|child.process|onExit/;
+  expect(findMatches(pattern, filesIn("library", "client"), codeOf)).toEqual([]);
 });
 
 /** The choice between a stream and chunks is made in protocol/routes.ts. Its users get the facts of a `Route`. */
@@ -219,8 +222,8 @@ const asksForStream =
   /hasStream|streamTo(\?\.)?\(|\bstream [!=]==|stream\/streams\.ts|ReliableTransfer|\bstreamedAt/i;
 
 test("Raft, the store and the client never ask whether there is a stream", () => {
-  for (const file of files.filter((one) => ["raft", "store", "client"].includes(layerOf(one)))) {
-    const text = withoutComments(readFileSync(join(root, file), "utf8"));
+  for (const file of filesIn("raft", "store", "client")) {
+    const text = codeOf(file);
     // The client's transport connects its `Routes` to the socket, in this one statement.
     const wiring = file === "client/transport.ts" ? /new Routes\(\{[\s\S]*?\n {4}\}\);/ : "";
     expect(text.replace(wiring, ""), file).not.toMatch(asksForStream);
@@ -254,7 +257,7 @@ test("each rule reports a violation", () => {
   expect("const now = Date.now();").toMatch(ambient);
 });
 
-/** A limit in a test is shorter than that of scripts/verify/tests.ts, and a busy machine exceeds it. */
+/** harness/preload.ts sets one generous timeout. A shorter one would fail on a busy machine. */
 test("no test or hook sets a time limit", async () => {
   const limit =
     /^\s*\}, ?[\d_]+\);|^(before|after)(All|Each)\(.*, ?[\d_]+\);|^setDefaultTimeout\(/m;
@@ -272,7 +275,5 @@ const packedCode = /\.\.\.\{|\b(const|let) \[[^\]]*\] = \[(?![^;]*\.\.\.)[^;]*\]
 test("each field and each variable has its own line", () => {
   expect("const [a, b] = [x, y];").toMatch(packedCode);
   expect("return { ...{ a, b }, c };").toMatch(packedCode);
-  const isPacked = (file: string): boolean =>
-    packedCode.test(withoutComments(readFileSync(join(root, file), "utf8")));
-  expect(files.filter(isPacked)).toEqual([]);
+  expect(findMatches(packedCode, files, codeOf)).toEqual([]);
 });

@@ -5,11 +5,12 @@ import type { Page } from "playwright-core";
 import { readClusterFile } from "../../src/devcluster/cluster-file.ts";
 import { type Boat, connect } from "../../src/index.ts";
 import { putOperation } from "../../src/store/operations/command.ts";
+import { freePorts } from "../harness/ports.ts";
 import { buildExecutable, eventually, RealCluster, request } from "../harness/real-cluster.ts";
 import { button, hasChromium, skipped, TestBrowser } from "./browser.ts";
 
 /** The port of the page is odd, because Linux gives even ones of this range to outgoing connections. */
-const basePort = 26_902;
+const basePort = await freePorts();
 const address = `http://127.0.0.1:${basePort - 1}/`;
 
 describe.skipIf(!hasChromium)(`the console${skipped}`, () => {

@@ -5,6 +5,7 @@ import { join } from "node:path";
 import type { Page } from "playwright-core";
 import { buildLibrary } from "../../scripts/shared/programs.ts";
 import type * as Library from "../../src/index.ts";
+import { freePorts } from "../harness/ports.ts";
 import { buildExecutable, eventually, RealCluster } from "../harness/real-cluster.ts";
 import { hasChromium, skipped, TestBrowser } from "./browser.ts";
 
@@ -14,7 +15,7 @@ declare const boat: Library.Boat;
 declare function killLeader(): Promise<void>;
 
 const home = join(import.meta.dir, "../..");
-const basePort = 21_710;
+const basePort = await freePorts();
 const gateway = `127.0.0.1:${basePort - 1}`;
 
 /** The adapter must get the build for browsers, too. */

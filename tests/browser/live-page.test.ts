@@ -1,10 +1,11 @@
 /** The page of a real cluster: a new user kills the leader and follows a write. */
 import { afterAll, beforeAll, describe, expect, test } from "bun:test";
 import { readClusterFile } from "../../src/devcluster/cluster-file.ts";
+import { freePorts } from "../harness/ports.ts";
 import { buildExecutable, RealCluster } from "../harness/real-cluster.ts";
 import { button, hasChromium, headline, skipped, TestBrowser } from "./browser.ts";
 
-const basePort = 7930;
+const basePort = await freePorts();
 const address = `http://127.0.0.1:${basePort - 1}/`;
 
 describe.skipIf(!hasChromium)(`the page of a real cluster${skipped}`, () => {

@@ -4,6 +4,7 @@ import { readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { connect } from "../../src/index.ts";
 import { ensureSecretFile } from "../../src/platform/secret-file.ts";
+import { freePorts } from "../harness/ports.ts";
 import {
   buildExecutable,
   eventually,
@@ -12,8 +13,14 @@ import {
 } from "../harness/real-cluster.ts";
 import { button, hasChromium, headline, skipped, TestBrowser } from "./browser.ts";
 
+const basePort = await freePorts();
 const nginx = Bun.which("nginx", { PATH: `${process.env["PATH"]}:/usr/sbin` });
-const ports = { node: 31_510, http: 31_511, etcd: 31_512, proxy: 31_513 } as const;
+const ports = {
+  node: basePort,
+  http: basePort + 1,
+  etcd: basePort + 2,
+  proxy: basePort + 3,
+} as const;
 const site = `127.0.0.1:${ports.proxy}`;
 const upstream = `127.0.0.1:${ports.http}`;
 

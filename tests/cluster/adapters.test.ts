@@ -11,6 +11,7 @@ import { runCoordinator } from "../../src/adapters/node-cron.ts";
 import { boatDriver } from "../../src/adapters/unstorage.ts";
 import { type Boat, connect } from "../../src/index.ts";
 import { examplesIn } from "../harness/examples.ts";
+import { freePorts } from "../harness/ports.ts";
 import {
   buildExecutable,
   eventually,
@@ -30,7 +31,7 @@ const skipped = isInstalled ? "" : ": skipped, the packages cannot be installed"
 
 const load = (name: string) => import(Bun.resolveSync(name, folder));
 
-const basePort = 17_480;
+const basePort = await freePorts();
 let cluster: RealCluster;
 let boat: Boat;
 

@@ -1,6 +1,7 @@
 /** Real nodes at IPv6 addresses, with a name that cannot be resolved, and at the address of a lost node. */
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { rmSync } from "node:fs";
+import { freePorts } from "../harness/ports.ts";
 import {
   buildExecutable,
   eventually,
@@ -10,9 +11,10 @@ import {
   temporaryFolder,
 } from "../harness/real-cluster.ts";
 
+const basePort = await freePorts();
 const folder = temporaryFolder();
 const nodes = new Map<number, Bun.Subprocess>();
-const addressOf = (id: number): string => `[::1]:${17_719 + id}`;
+const addressOf = (id: number): string => `[::1]:${basePort + id}`;
 
 function start(id: number, ...flags: readonly string[]): Bun.Subprocess {
   const words = ["node", `--id=${id}`, `--data=${folder}`, "--cluster-id=00000000abcd", ...flags];
@@ -52,7 +54,7 @@ afterAll(async () => {
 });
 
 test("a peer name that cannot be resolved does not stop a node", async () => {
-  const peers = `--peers=1=${addressOf(1)},2=${addressOf(2)},3=node-3.invalid:17722`;
+  const peers = `--peers=1=${addressOf(1)},2=${addressOf(2)},3=node-3.invalid:${basePort + 3}`;
   for (const id of [1, 2]) start(id, `--listen=${addressOf(id)}`, peers);
   await eventually("both nodes respond", async () => {
     const { stdout } = await cluster("status");
@@ -75,7 +77,7 @@ test("nodes at IPv6 addresses are joined, replaced at the same address, asked an
 });
 
 test("`cluster add` fails if the cluster already has another node with the next id", async () => {
-  const local = await RealCluster.up({ size: 1, basePort: 17_730 });
+  const local = await RealCluster.up({ size: 1, basePort: basePort + 10 });
   try {
     const id = local.clusterId.toString(16).padStart(12, "0");
     const flags = [
@@ -85,7 +87,7 @@ test("`cluster add` fails if the cluster already has another node with the next 
     ];
     // The node of the test before has the same id.
     await kill(2);
-    start(2, ...flags, "--listen=127.0.0.1:17739", "--join=127.0.0.1:17730");
+    start(2, ...flags, `--listen=127.0.0.1:${basePort + 19}`, `--join=127.0.0.1:${basePort + 10}`);
     await eventually("the other node 2 is a voter", async () => {
       const { stdout } = await local.runClusterCommand("status", "--json");
       return stdout.includes('"voters":[1,2]') ? "yes" : null;

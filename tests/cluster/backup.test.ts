@@ -15,6 +15,7 @@ import {
   putOperation,
   type Reply,
 } from "../../src/store/operations/command.ts";
+import { freePorts } from "../harness/ports.ts";
 import {
   buildExecutable,
   eventually,
@@ -24,7 +25,14 @@ import {
   temporaryFolder,
 } from "../harness/real-cluster.ts";
 
-const ports = { source: 24_101, restored: 24_111, old: 24_121, metrics: 24_130, s3: 24_140 };
+const basePort = await freePorts();
+const ports = {
+  source: basePort,
+  restored: basePort + 10,
+  old: basePort + 20,
+  metrics: basePort + 29,
+  s3: basePort + 39,
+};
 const folder = temporaryFolder();
 const children: Bun.Subprocess[] = [];
 let source: RealCluster;

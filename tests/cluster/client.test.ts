@@ -4,6 +4,7 @@ import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { must } from "../../src/base/assert.ts";
 import { historyPath } from "../../src/cli/repl/terminal.ts";
+import { freePorts } from "../harness/ports.ts";
 import {
   buildExecutable,
   eventually,
@@ -13,11 +14,13 @@ import {
   temporaryFolder,
 } from "../harness/real-cluster.ts";
 
+const basePort = await freePorts();
+
 let cluster: RealCluster;
 
 beforeAll(async () => {
   await buildExecutable();
-  cluster = await RealCluster.up({ size: 3, basePort: 17_590 });
+  cluster = await RealCluster.up({ size: 3, basePort });
 });
 
 afterAll(() => cluster?.destroy());
@@ -87,7 +90,7 @@ test("values are stored unchanged, and a retry with the same request id is appli
 
 test("each key permits only what its role may do, and the errors say so", async () => {
   const folder = temporaryFolder();
-  const nodes = ["--nodes", "127.0.0.1:17590", "--timeout", "1s", "--data", folder];
+  const nodes = ["--nodes", `127.0.0.1:${basePort}`, "--timeout", "1s", "--data", folder];
   const withKey = async (role: string, ...words: readonly string[]) => {
     const { stdout } = await runExecutable([
       "cluster",

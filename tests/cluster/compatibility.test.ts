@@ -28,6 +28,7 @@ import { aliasTable } from "../../src/cli/aliases/table.ts";
 import { methodsByGrpcPath, methodsByJsonPath } from "../../src/gateway/etcd/services.ts";
 import { neededRoles } from "../../src/gateway/server.ts";
 import { hasLine, type LineResult, runCommandLines } from "../harness/command-lines.ts";
+import { freePorts } from "../harness/ports.ts";
 import { listHelp, listMetrics, listPackage, listResults } from "../harness/public-surface.ts";
 import { buildExecutable, executable, isSoak } from "../harness/real-cluster.ts";
 import {
@@ -39,7 +40,7 @@ import {
 } from "../harness/result-shapes.ts";
 
 const root = join(import.meta.dir, "../..");
-const basePort = 24301;
+const basePort = await freePorts();
 const listingPath = join(import.meta.dir, "public-surface.txt");
 const readListing = () => readFileSync(listingPath, "utf8").split("\n").filter(Boolean);
 const document = readFileSync(join(root, "docs/compatibility.md"), "utf8");
@@ -55,9 +56,9 @@ let metrics = "";
 
 beforeAll(async () => {
   await buildExecutable();
-  for (const [at, release] of (isSoak ? releases.filter(hasRelease) : []).entries()) {
+  for (const release of isSoak ? releases.filter(hasRelease) : []) {
     const { executable: program } = await buildRelease(release);
-    const running = runCommandLines({ program, release, basePort: basePort + 20 * (at + 1) });
+    const running = runCommandLines({ program, release, basePort: await freePorts() });
     // The tests of that release report a failure.
     running.catch(() => undefined);
     released.set(release, running);

@@ -6,9 +6,10 @@ import { afterAll, beforeAll, describe, expect, test } from "bun:test";
 import { join } from "node:path";
 import { createApplication, findRuntimes, packLibrary } from "../../scripts/shared/application.ts";
 import { output } from "../../scripts/shared/programs.ts";
+import { freePorts } from "../harness/ports.ts";
 import { buildExecutable, RealCluster, temporaryFolder } from "../harness/real-cluster.ts";
 
-const basePort = 18_990;
+const basePort = await freePorts();
 
 /** Prints the steps that most puts and most gets take, so without the rare timer or status request. */
 const program = `

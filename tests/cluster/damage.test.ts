@@ -4,6 +4,7 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { bytesEqual } from "../../src/base/bytes.ts";
 import { seededRandom } from "../../src/base/random.ts";
 import type { Client } from "../../src/connection/client.ts";
+import { freePorts } from "../harness/ports.ts";
 import {
   buildExecutable,
   eventually,
@@ -22,7 +23,7 @@ const random = seededRandom(20_260);
 
 beforeAll(async () => {
   await buildExecutable();
-  cluster = await RealCluster.up({ size: 5, basePort: 17_330, flags: ["--no-repair"] });
+  cluster = await RealCluster.up({ size: 5, basePort: await freePorts(), flags: ["--no-repair"] });
   client = await cluster.client();
   for (let at = 0; at < keys; at++) await putText(client, `key-${at}`, `value-${at}`);
 });

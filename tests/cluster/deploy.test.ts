@@ -3,6 +3,7 @@ import { afterAll, beforeAll, expect, test } from "bun:test";
 import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { ensureSecretFile } from "../../src/platform/secret-file.ts";
+import { freePorts } from "../harness/ports.ts";
 import {
   buildExecutable,
   eventually,
@@ -11,6 +12,7 @@ import {
   temporaryFolder,
 } from "../harness/real-cluster.ts";
 
+const basePort = await freePorts();
 const read = (name: string): string =>
   readFileSync(join(import.meta.dir, "../../docs/deploy", name), "utf8");
 
@@ -40,8 +42,11 @@ function startPod(index: number): void {
   const here = (text: string): string =>
     text
       .replaceAll("$(POD_NAME)", name)
-      .replaceAll(/rusty-boat-(\d)\.rusty-boat:7101/g, "127.0.0.1:3152$1")
-      .replaceAll("[::]:7101", `127.0.0.1:3152${index}`)
+      .replaceAll(
+        /rusty-boat-(\d)\.rusty-boat:7101/g,
+        (_, id) => `127.0.0.1:${basePort + Number(id)}`,
+      )
+      .replaceAll("[::]:7101", `127.0.0.1:${basePort + index}`)
       .replaceAll("/etc/rusty-boat/secret", secretFile)
       .replaceAll("/etc/", `${folder}/`);
   const env = {
@@ -58,7 +63,7 @@ const untilVoters = (voters: string) =>
       "cluster",
       "status",
       "--json",
-      "--nodes=127.0.0.1:31521",
+      `--nodes=127.0.0.1:${basePort + 1}`,
       `--secret-file=${secretFile}`,
     ];
     const { exit, stdout } = await runExecutable(words);

@@ -1,12 +1,15 @@
 /** `cluster doctor` on real nodes that are healthy, killed, damaged or all stopped. */
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { readFileSync, writeFileSync } from "node:fs";
+import { freePorts } from "../harness/ports.ts";
 import { buildExecutable, eventually, RealCluster } from "../harness/real-cluster.ts";
+
+const basePort = await freePorts();
 
 let cluster: RealCluster;
 beforeAll(async () => {
   await buildExecutable();
-  cluster = await RealCluster.up({ size: 3, basePort: 7880, flags: ["--no-repair"] });
+  cluster = await RealCluster.up({ size: 3, basePort, flags: ["--no-repair"] });
 });
 afterAll(() => cluster.destroy());
 
@@ -17,7 +20,7 @@ test("a follower asks for a read index after its start, by which it knows that i
   // The first leader needs none, and may have changed since.
   let asked = 0;
   const text = await eventually("a read index", async () => {
-    const address = { host: "127.0.0.1", port: 7880 + (asked++ % 3) };
+    const address = { host: "127.0.0.1", port: basePort + (asked++ % 3) };
     const query = { kind: "status" };
     const { response } = await client.submitToNode({ address, query, deadline: client.now + 5000 });
     const status = response?.text ?? "";

@@ -4,13 +4,24 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { open } from "../../src/embedded.ts";
+import { freePorts } from "../harness/ports.ts";
 import { buildExecutable, eventually, executable } from "../harness/real-cluster.ts";
+
+const basePort = await freePorts();
 
 test("`cluster gateway --data` prints a link with a key, and serves the metrics of the queues", async () => {
   await buildExecutable();
   const data = mkdtempSync(join(tmpdir(), "rusty-boat-console-"));
   const boat = await open({ data, timeoutMs: 60_000, log: () => {} });
-  const command = [executable, "cluster", "gateway", "--data", data, "--http", "127.0.0.1:26401"];
+  const command = [
+    executable,
+    "cluster",
+    "gateway",
+    "--data",
+    data,
+    "--http",
+    `127.0.0.1:${basePort}`,
+  ];
   const gateway = Bun.spawn(command, { stdout: "ignore", stderr: "pipe" });
   try {
     await boat.queue("mail").add(1);

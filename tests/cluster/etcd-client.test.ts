@@ -1,16 +1,18 @@
 /** The npm package `etcd3`, a client of etcd, works with rusty-boat: keys, transactions, watches, leases, locks and elections. */
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { Etcd3, EtcdLockFailedError } from "etcd3";
+import { freePorts } from "../harness/ports.ts";
 import { buildExecutable, eventually, RealCluster } from "../harness/real-cluster.ts";
 
-const address = "127.0.0.1:7919";
+const basePort = await freePorts();
+const address = `127.0.0.1:${basePort - 1}`;
 let cluster: RealCluster;
 let client: Etcd3;
 
 beforeAll(async () => {
   await buildExecutable();
   const flags = [`--etcd=${address}`, "--http=off"];
-  cluster = await RealCluster.up({ size: 3, basePort: 7920, flags });
+  cluster = await RealCluster.up({ size: 3, basePort, flags });
   await eventually("it responds", () => fetch(`http://${address}/version`).catch(() => null));
   client = new Etcd3({ hosts: `http://${address}` });
 });

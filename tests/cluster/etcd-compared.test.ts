@@ -7,6 +7,7 @@ import { output } from "../../scripts/shared/programs.ts";
 import { EtcdClient } from "../../scripts/verify/etcd/client.ts";
 import { hashResponse, readRecording, recordedSeed } from "../../scripts/verify/etcd/recording.ts";
 import { EtcdSession } from "../../scripts/verify/etcd/session.ts";
+import { freePorts } from "../harness/ports.ts";
 import {
   buildExecutable,
   eventually,
@@ -15,13 +16,14 @@ import {
   temporaryFolder,
 } from "../harness/real-cluster.ts";
 
-const etcd = "127.0.0.1:7909";
+const basePort = await freePorts();
+const etcd = `127.0.0.1:${basePort - 1}`;
 let cluster: RealCluster;
 
 beforeAll(async () => {
   await buildExecutable();
   const flags = [`--etcd=${etcd}`, "--http=off"];
-  cluster = await RealCluster.up({ size: 3, basePort: 7910, flags });
+  cluster = await RealCluster.up({ size: 3, basePort, flags });
   await eventually("the server responds", () => fetch(`http://${etcd}/version`).catch(() => null));
 });
 afterAll(() => cluster.destroy());

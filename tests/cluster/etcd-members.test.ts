@@ -6,6 +6,7 @@ import { isEtcdBuilt } from "../../scripts/shared/go-programs.ts";
 import { buildRelease, hasRelease, skippedWithout } from "../../scripts/shared/releases.ts";
 import { defaultClientUrls } from "../../src/cli/commands/cluster/client-urls.ts";
 import { EtcdMembers } from "../harness/etcd-members.ts";
+import { freePorts } from "../harness/ports.ts";
 import { buildExecutable, eventually } from "../harness/real-cluster.ts";
 
 beforeAll(buildExecutable);
@@ -80,7 +81,7 @@ const systems = isEtcdBuilt() ? (["rusty-boat", "etcd"] as const) : (["rusty-boa
 describe.each([...systems])("three members of %s", (system) => {
   let members: EtcdMembers;
   beforeAll(async () => {
-    members = await EtcdMembers.up(system, system === "etcd" ? 32_020 : 32_000);
+    members = await EtcdMembers.up(system, await freePorts());
   });
   afterAll(() => members.destroy());
 
@@ -228,7 +229,7 @@ describe.each([...systems])("three members of %s", (system) => {
 test.skipIf(!hasRelease("f6f3598a"))(
   `beside a node of f6f3598a, the others list each other, and the URLs of --etcd-advertise${skippedWithout("f6f3598a")}`,
   async () => {
-    const members = new EtcdMembers(32_040);
+    const members = new EtcdMembers(await freePorts());
     try {
       const advertised = ["http://db-2.example:2379", members.url(3)];
       members.start(3, { program: (await buildRelease("f6f3598a")).executable });

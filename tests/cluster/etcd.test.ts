@@ -4,6 +4,7 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { connect } from "node:http2";
 import { join } from "node:path";
 import * as m from "../../src/gateway/etcd/messages.ts";
+import { freePorts } from "../harness/ports.ts";
 import {
   buildExecutable,
   eventually,
@@ -12,8 +13,8 @@ import {
   temporaryFolder,
 } from "../harness/real-cluster.ts";
 
-const basePort = 7860;
-const etcd = "127.0.0.1:7859";
+const basePort = await freePorts();
+const etcd = `127.0.0.1:${basePort - 1}`;
 let cluster: RealCluster;
 
 beforeAll(async () => {
@@ -48,7 +49,7 @@ test.skipIf(Bun.which("openssl") === null)(
     const folder = temporaryFolder();
     createCertificates(folder);
     const read = (name: string) => readFileSync(join(folder, name), "utf8");
-    const address = "127.0.0.1:7857";
+    const address = `127.0.0.1:${basePort - 3}`;
     const files = { cert: "server.pem", key: "server.key", ca: "ca.pem" };
     const flags = Object.entries(files).map(([name, file]) => `--etcd-${name}=${folder}/${file}`);
     const words = ["cluster", "etcd", `--etcd=${address}`, `--data=${cluster.folder}`, ...flags];
@@ -91,7 +92,7 @@ test("other machines need certificates", async () => {
     "node",
     "--id=1",
     "--insecure",
-    "--etcd=0.0.0.0:7858",
+    `--etcd=0.0.0.0:${basePort - 2}`,
     `--data=${join(temporaryFolder(), "data")}`,
   ];
   const node = Bun.spawn([executable, ...words], { stderr: "pipe" });

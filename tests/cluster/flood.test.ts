@@ -11,6 +11,7 @@ import { openUdpSocket } from "../../src/platform/udp-socket.ts";
 import { SecureChannels } from "../../src/protocol/secure-channels.ts";
 import { statusRequestSchema } from "../../src/protocol/status-messages.ts";
 import { getOperation, putOperation } from "../../src/store/operations/command.ts";
+import { freePorts } from "../harness/ports.ts";
 import {
   buildExecutable,
   eventually,
@@ -27,7 +28,7 @@ let cluster: RealCluster;
 
 beforeAll(async () => {
   await buildExecutable();
-  cluster = await RealCluster.up({ size: 3, basePort: 17_350 });
+  cluster = await RealCluster.up({ size: 3, basePort: await freePorts() });
 });
 
 afterAll(() => cluster?.destroy());

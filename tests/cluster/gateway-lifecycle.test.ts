@@ -13,6 +13,7 @@ import {
   needsOpenssl,
 } from "../harness/certificates.ts";
 import { frameTypes, GrpcPeer, grpcMessage } from "../harness/grpc-peer.ts";
+import { freePorts } from "../harness/ports.ts";
 import {
   buildExecutable,
   eventually,
@@ -21,7 +22,8 @@ import {
   temporaryFolder,
 } from "../harness/real-cluster.ts";
 
-const ports = { http: 31_500, node: 31_501, etcd: 31_502 } as const;
+const basePort = await freePorts();
+const ports = { http: basePort - 1, node: basePort, etcd: basePort + 1 } as const;
 const [http, etcd] = [`127.0.0.1:${ports.http}`, `127.0.0.1:${ports.etcd}`];
 const nodes = `--nodes=127.0.0.1:${ports.node}`;
 const processes: Bun.Subprocess[] = [];

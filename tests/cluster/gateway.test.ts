@@ -5,6 +5,7 @@ import type { FeedMessage } from "../../src/client/status/cluster-activity.ts";
 import { readClusterFile } from "../../src/devcluster/cluster-file.ts";
 import { getOperation, type Operation, putOperation } from "../../src/store/operations/command.ts";
 import { operationSchema, replySchema } from "../../src/store/operations/encoding.ts";
+import { freePorts } from "../harness/ports.ts";
 import {
   buildExecutable,
   eventually,
@@ -14,7 +15,7 @@ import {
   temporaryFolder,
 } from "../harness/real-cluster.ts";
 
-const basePort = 7890;
+const basePort = await freePorts();
 const url = `http://127.0.0.1:${basePort - 1}`;
 let cluster: RealCluster;
 let authorization = "";
@@ -111,12 +112,12 @@ test("a node serves its own health and metrics, and ends the server with itself"
     "node",
     "--id=1",
     "--insecure",
-    "--listen=127.0.0.1:7898",
-    "--http=127.0.0.1:7899",
+    `--listen=127.0.0.1:${basePort + 8}`,
+    `--http=127.0.0.1:${basePort + 9}`,
     `--data=${folder}`,
   ];
   const node = Bun.spawn([executable, ...words], { stderr: "ignore" });
-  const alone = "http://127.0.0.1:7899";
+  const alone = `http://127.0.0.1:${basePort + 9}`;
   await eventually("ready", async () =>
     (await fetch(`${alone}/readyz`).catch(() => null))?.ok ? true : null,
   );
@@ -133,16 +134,18 @@ test("a node serves its own health and metrics, and ends the server with itself"
 test("if a port is in use, `cluster up` prints another address, and a node says that it tries again", async () => {
   const folder = temporaryFolder();
   const other = Bun.listen({
-    ...{ hostname: "127.0.0.1", port: 7894 },
+    ...{ hostname: "127.0.0.1", port: basePort + 4 },
     socket: { data: () => undefined },
   });
-  const up = ["cluster", "up", "1", "--base-port=7895", `--data=${folder}`];
-  const named = await runExecutable([...up, "--etcd=127.0.0.1:7894"]);
-  expect(named.stderr).toStartWith("error[port-taken]: --etcd cannot use 127.0.0.1:7894");
+  const up = ["cluster", "up", "1", `--base-port=${basePort + 5}`, `--data=${folder}`];
+  const named = await runExecutable([...up, `--etcd=127.0.0.1:${basePort + 4}`]);
+  expect(named.stderr).toStartWith(
+    `error[port-taken]: --etcd cannot use 127.0.0.1:${basePort + 4}`,
+  );
 
   const supervisor = Bun.spawn([executable, ...up], { stdin: "ignore" });
   const address = await findLine(supervisor.stdout, /^http:.*$/m);
-  expect(address).not.toContain(":7894");
+  expect(address).not.toContain(`:${basePort + 4}`);
   expect((await fetch(address)).status).toBe(200);
   supervisor.kill();
   await supervisor.exited;
@@ -151,13 +154,15 @@ test("if a port is in use, `cluster up` prints another address, and a node says 
     "node",
     "--id=1",
     "--insecure",
-    "--listen=127.0.0.1:7896",
-    "--http=127.0.0.1:7894",
+    `--listen=127.0.0.1:${basePort + 6}`,
+    `--http=127.0.0.1:${basePort + 4}`,
   ];
   const node = Bun.spawn([executable, ...words, `--data=${folder}/alone`], { stderr: "pipe" });
   await findLine(node.stderr, /n1 does not serve HTTP: .*; trying again in /);
   other.stop();
-  await eventually("it is served", () => fetch("http://127.0.0.1:7894/livez").catch(() => null));
+  await eventually("it is served", () =>
+    fetch(`http://127.0.0.1:${basePort + 4}/livez`).catch(() => null),
+  );
   node.kill();
   await node.exited;
 });
@@ -177,9 +182,15 @@ async function findLine(output: ReadableStream<Uint8Array>, pattern: RegExp): Pr
 }
 
 test("without a certificate, a server on a network only answers health checks", async () => {
-  const words = ["cluster", "gateway", "--http=0.0.0.0:7897", `--data=${cluster.folder}`];
+  const words = [
+    "cluster",
+    "gateway",
+    `--http=0.0.0.0:${basePort + 7}`,
+    `--data=${cluster.folder}`,
+  ];
   const gateway = Bun.spawn([executable, ...words], { stderr: "ignore" });
-  const answers = (path: string) => fetch(`http://127.0.0.1:7897${path}`, { headers: headers() });
+  const answers = (path: string) =>
+    fetch(`http://127.0.0.1:${basePort + 7}${path}`, { headers: headers() });
   await eventually("it responds", () => answers("/livez").catch(() => null));
   expect((await answers("/readyz")).status).toBe(200);
   for (const path of ["/", "/metrics", "/status", "/feed", "/client"])

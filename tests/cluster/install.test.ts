@@ -9,6 +9,7 @@ import manifest from "../../package.json";
 import lockfile from "../../package-lock.json";
 import { entryPoints } from "../../scripts/build/declarations.ts";
 import { UserFolder } from "../harness/installation.ts";
+import { freePorts } from "../harness/ports.ts";
 import { isSoak, temporaryFolder } from "../harness/real-cluster.ts";
 
 const root = join(import.meta.dir, "../..");
@@ -79,7 +80,11 @@ testInstallation(`npm installs the command and the library from git${skipped}`, 
   await user.call("npm", "install", "--allow-git=root", url);
   await user.call(node, "-e", loadAll);
   expect(readdirSync(join(user.path, "node_modules/rusty-boat/dist/library"))).toContain("types");
-  await user.followReadme({ command: ["npx", "rusty-boat"], runtime: node, basePort: 22_100 });
+  await user.followReadme({
+    command: ["npx", "rusty-boat"],
+    runtime: node,
+    basePort: await freePorts(),
+  });
 });
 
 // It builds twice, and takes a minute of processor time.
@@ -114,7 +119,7 @@ testInstallation(`without a build script, the first command builds${skipped}`, a
   const versions = await Promise.all([1, 2].map(() => user.call(...command, "--version")));
   expect(versions).toEqual([1, 2].map(() => `rusty-boat ${manifest.version}\n`));
   await user.call(node, "-e", loadAll);
-  await user.followReadme({ command, runtime: bun, basePort: 22_120 });
+  await user.followReadme({ command, runtime: bun, basePort: await freePorts() });
 
   // As after `npm pack` on another machine.
   await Bun.write(join(installed, "dist", "platform"), "another-platform");

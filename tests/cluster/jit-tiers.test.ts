@@ -4,6 +4,7 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { jitEnvironment } from "../../src/platform/jit-tiers.ts";
 import { ensureSecretFile } from "../../src/platform/secret-file.ts";
+import { freePorts } from "../harness/ports.ts";
 import {
   buildExecutable,
   eventually,
@@ -15,7 +16,7 @@ import {
 
 const isLinux = process.platform === "linux";
 const skipped = isLinux ? "" : ": skipped, it needs Linux";
-const basePort = 31_870;
+const basePort = await freePorts();
 
 const wordsOf = (pid, file) =>
   readFileSync(`/proc/${pid}/${file}`, "utf8").split("\0").slice(0, -1);

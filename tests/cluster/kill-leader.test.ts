@@ -5,6 +5,7 @@
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { seededRandom } from "../../src/base/random.ts";
 import { CounterWorkload } from "../harness/counters.ts";
+import { freePorts } from "../harness/ports.ts";
 import { buildExecutable, eventually, isSoak, RealCluster } from "../harness/real-cluster.ts";
 import { SharedKeys } from "../harness/shared-keys.ts";
 
@@ -16,7 +17,7 @@ let cluster: RealCluster;
 
 beforeAll(async () => {
   await buildExecutable();
-  cluster = await RealCluster.up({ size: 5, basePort: 17_310 });
+  cluster = await RealCluster.up({ size: 5, basePort: await freePorts() });
 });
 
 afterAll(() => cluster?.destroy());

@@ -2,6 +2,7 @@
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { join } from "node:path";
 import { type Boat, connect } from "../../src/index.ts";
+import { freePorts } from "../harness/ports.ts";
 import {
   buildExecutable,
   eventually,
@@ -10,8 +11,8 @@ import {
   runExecutable,
 } from "../harness/real-cluster.ts";
 
-const basePort = 30_101;
-const [http, etcd] = ["127.0.0.1:30110", "127.0.0.1:30111"];
+const basePort = await freePorts();
+const [http, etcd] = [`127.0.0.1:${basePort + 9}`, `127.0.0.1:${basePort + 10}`];
 const first = `127.0.0.1:${basePort}`;
 let cluster: RealCluster;
 let boat: Boat;
@@ -88,7 +89,7 @@ test("the status and the metrics of the HTTP server", async () => {
 });
 
 test("the relay, for the library and for the command line", async () => {
-  const nodes = `ws://127.0.0.1:30112, ws://${http}`;
+  const nodes = `ws://127.0.0.1:${basePort + 11}, ws://${http}`;
   await using relayed = await connect({ nodes, secretFile: cluster.secretFile });
   await relayed.put("relayed", "1");
   const run = (...words: string[]) => runExecutable([...words, "--nodes", nodes, ...access]);

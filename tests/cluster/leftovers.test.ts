@@ -3,6 +3,7 @@ import { beforeAll, expect, test } from "bun:test";
 import { existsSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { root } from "../../scripts/shared/programs.ts";
+import { freePorts } from "../harness/ports.ts";
 import { waitForExit } from "../harness/processes.ts";
 import { buildExecutable, temporaryFolder } from "../harness/real-cluster.ts";
 
@@ -12,7 +13,7 @@ beforeAll(buildExecutable);
 const program = `
   const harness = await import(${JSON.stringify(join(root, "tests/harness/real-cluster.ts"))});
   const folder = harness.temporaryFolder();
-  await harness.runExecutable(["cluster", "up", "1", "--detach", "--base-port=17571", "--http=off", "--data", folder]);
+  await harness.runExecutable(["cluster", "up", "1", "--detach", "--base-port=${await freePorts()}", "--http=off", "--data", folder]);
   const { supervisor, nodes } = await Bun.file(folder + "/cluster.json").json();
   const shell = Bun.spawn(["sh", "-c", "sleep 600 & echo $!; wait"], { detached: true });
   const { value } = await shell.stdout.getReader().read();

@@ -1,9 +1,10 @@
 /** The library with real nodes. What its calls do is tested on a simulated cluster (tests/unit/library). */
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { type Boat, BoatError, type Change, connect } from "../../src/index.ts";
+import { freePorts } from "../harness/ports.ts";
 import { buildExecutable, eventually, RealCluster } from "../harness/real-cluster.ts";
 
-const basePort = 17_460;
+const basePort = await freePorts();
 const nodes = `127.0.0.1:${basePort},127.0.0.1:${basePort + 1},127.0.0.1:${basePort + 2}`;
 
 let cluster: RealCluster;

@@ -1,5 +1,6 @@
 /** `client lock` with a command that ignores SIGTERM: it never runs beside the next holder. */
 import { afterAll, beforeAll, expect, onTestFinished, test } from "bun:test";
+import { freePorts } from "../harness/ports.ts";
 import { isProcessAlive } from "../harness/processes.ts";
 import { buildExecutable, executable, RealCluster } from "../harness/real-cluster.ts";
 
@@ -7,7 +8,7 @@ let cluster: RealCluster;
 
 beforeAll(async () => {
   await buildExecutable();
-  cluster = await RealCluster.up({ size: 1, basePort: 28_510 });
+  cluster = await RealCluster.up({ size: 1, basePort: await freePorts() });
 });
 
 afterAll(() => cluster?.destroy());

@@ -6,6 +6,7 @@ import { afterAll, beforeAll, expect, test } from "bun:test";
 import { existsSync, readFileSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { must } from "../../src/base/assert.ts";
+import { freePorts } from "../harness/ports.ts";
 import { waitForExit } from "../harness/processes.ts";
 import {
   buildExecutable,
@@ -23,7 +24,7 @@ const testsRun = `[ -d ${folder} ] && kill -0 ${process.pid}`;
 
 beforeAll(async () => {
   await buildExecutable();
-  cluster = await RealCluster.up({ size: 3, basePort: 17_690 });
+  cluster = await RealCluster.up({ size: 3, basePort: await freePorts() });
 });
 
 afterAll(async () => {

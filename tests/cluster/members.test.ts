@@ -7,6 +7,7 @@ import { afterAll, beforeAll, expect, test } from "bun:test";
 import { must } from "../../src/base/assert.ts";
 import { seededRandom } from "../../src/base/random.ts";
 import { CounterWorkload } from "../harness/counters.ts";
+import { freePorts } from "../harness/ports.ts";
 import {
   buildExecutable,
   eventually,
@@ -15,12 +16,14 @@ import {
 } from "../harness/real-cluster.ts";
 import { SharedKeys } from "../harness/shared-keys.ts";
 
+const basePort = await freePorts();
+
 let cluster: RealCluster;
 
 beforeAll(async () => {
   await buildExecutable();
   // With the datagrams of a real network, the status of a leader does not fit into one.
-  cluster = await RealCluster.up({ size: 3, basePort: 17_410, flags: ["--mtu", "1200"] });
+  cluster = await RealCluster.up({ size: 3, basePort, flags: ["--mtu", "1200"] });
 });
 
 afterAll(() => cluster?.destroy());
@@ -124,7 +127,7 @@ test("a node that is restarted with another address announces it and stays a mem
   const moved = Bun.spawn(
     [
       ...cluster.executableArgv,
-      ...["node", `--id=${id}`, "--listen=127.0.0.1:17490", `--data=${folder}`],
+      ...["node", `--id=${id}`, `--listen=127.0.0.1:${basePort + 30}`, `--data=${folder}`],
       `--join=${others.map((node) => node.address).join(",")}`,
     ],
     { stdin: "ignore", stdout: "ignore", stderr: "ignore" },
@@ -132,12 +135,14 @@ test("a node that is restarted with another address announces it and stays a mem
   try {
     await eventually("the node has the log of the leader, at its new address", async () => {
       const { stdout } = await cluster.runClusterCommand(
-        ...["status", "--json", "--nodes", "127.0.0.1:17490"],
+        ...["status", "--json", "--nodes", `127.0.0.1:${basePort + 30}`],
       );
       const { nodes, leader } = JSON.parse(stdout === "" ? '{"nodes":[]}' : stdout);
       const status = await cluster.status();
       const last = status.nodes.find((node) => node.id === status.leader)?.last;
-      const report = nodes.find((node: NodeStatus) => node.address === "127.0.0.1:17490");
+      const report = nodes.find(
+        (node: NodeStatus) => node.address === `127.0.0.1:${basePort + 30}`,
+      );
       return leader !== undefined && report?.last === last && report?.id === id ? "yes" : null;
     });
   } finally {
@@ -154,7 +159,7 @@ test("if `cluster add` times out, it does not advise a second run, which would s
 });
 
 test("`cluster remove` stops a node that an interrupted `cluster replace` has left", async () => {
-  const small = await RealCluster.up({ size: 2, basePort: 17_420 });
+  const small = await RealCluster.up({ size: 2, basePort: basePort + 20 });
   try {
     expect((await small.runClusterCommand("replace", "2", "--timeout=1ms")).exit).toBe(5);
     await eventually("node 3 has replaced node 2", async () =>
@@ -171,7 +176,7 @@ test("`cluster remove` stops a node that an interrupted `cluster replace` has le
 });
 
 test("a node that has replaced the only initial member starts again", async () => {
-  const single = await RealCluster.up({ size: 1, basePort: 17_420 });
+  const single = await RealCluster.up({ size: 1, basePort: basePort + 20 });
   try {
     for (const words of [
       ["replace", "1"],

@@ -4,6 +4,7 @@ import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { formatClusterId } from "../../src/base/ids.ts";
 import { damagedFileName } from "../../src/storage/file-names.ts";
+import { freePorts } from "../harness/ports.ts";
 import {
   buildExecutable,
   eventually,
@@ -13,7 +14,7 @@ import {
 
 /** An entry that was read from the journal consists of two objects. A node without entries has fewer than this number. */
 const entries = 150_000;
-const basePort = 17_940;
+const basePort = await freePorts();
 
 let cluster: RealCluster;
 

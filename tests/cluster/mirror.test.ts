@@ -3,6 +3,7 @@ import { beforeAll, expect, test } from "bun:test";
 import { rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { type Boat, connect } from "../../src/index.ts";
+import { freePorts } from "../harness/ports.ts";
 import {
   buildExecutable,
   eventually,
@@ -10,9 +11,11 @@ import {
   temporaryFolder,
 } from "../harness/real-cluster.ts";
 
+const basePort = await freePorts();
+
 beforeAll(buildExecutable);
 
-const address = "127.0.0.1:17445";
+const address = `127.0.0.1:${basePort}`;
 
 async function connectWith(variables: Record<string, string>): Promise<Boat> {
   Object.assign(process.env, variables);

@@ -1,6 +1,7 @@
 /** Clients that run for long: all nodes that they were opened with leave the cluster, or get another store. */
 import { beforeAll, expect, test } from "bun:test";
 import { clientTiming } from "../../src/client/timing.ts";
+import { freePorts } from "../harness/ports.ts";
 import {
   buildExecutable,
   eventually,
@@ -31,7 +32,7 @@ const waitForText = (command: { readonly text: string }, text: string): Promise<
   eventually(text, () => (command.text.includes(text) ? text : null), 30_000);
 
 test("a watch and an observer continue after all nodes were replaced", async () => {
-  const basePort = 17_430;
+  const basePort = await freePorts();
   const cluster = await RealCluster.up({ size: 3, basePort });
   const put = (value: string) =>
     runExecutable(["client", "put", "a", value, "--data", cluster.folder]);
@@ -64,7 +65,7 @@ test("a watch and an observer continue after all nodes were replaced", async () 
 });
 
 test("a leader can be removed through its own address, without an effect on the cluster in the data folder", async () => {
-  const basePort = 17_450;
+  const basePort = await freePorts();
   const cluster = await RealCluster.up({ size: 3, basePort });
   const other = await RealCluster.up({ size: 3, basePort: basePort + 3 });
   try {
@@ -87,7 +88,7 @@ test.each([
   ["a new store", [], "theirs is "],
   ["another cluster", ["--cluster-id", "00000000cafe"], "cluster 00000000cafe answers"],
 ])("a watch ends if %s runs at the same address", async (_, flags, reason) => {
-  const address = "127.0.0.1:17440";
+  const address = `127.0.0.1:${await freePorts()}`;
   const startNode = (folder, ...more) =>
     startCommand(
       "node",

@@ -6,6 +6,7 @@ import { neededRoles } from "../../src/gateway/server.ts";
 import { findTarget } from "../../src/library/target.ts";
 import { operationSchema } from "../../src/store/operations/encoding.ts";
 import { checkAllKinds } from "../harness/access-cases.ts";
+import { freePorts } from "../harness/ports.ts";
 import {
   buildExecutable,
   eventually,
@@ -14,7 +15,7 @@ import {
   runExecutable,
 } from "../harness/real-cluster.ts";
 
-const basePort = 27_101;
+const basePort = await freePorts();
 const gateway = `127.0.0.1:${basePort - 1}`;
 let cluster: RealCluster;
 

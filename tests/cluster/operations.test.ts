@@ -5,18 +5,19 @@
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { chmodSync, copyFileSync, mkdirSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { freePorts } from "../harness/ports.ts";
 import { buildExecutable, executable, temporaryFolder } from "../harness/real-cluster.ts";
 
+const basePort = await freePorts();
 const root = join(import.meta.dir, "..", "..");
 const folder = temporaryFolder();
 
-/** Ports that no other test uses. */
+const portOffsets = { 7101: 0, 7100: -1, 7099: -2, 2379: 1 };
+
+/** Replaces the ports and host names of the guides. */
 const adapted = (text: string): string =>
   text
-    .replaceAll("7101", "7841")
-    .replaceAll("7100", "7840")
-    .replaceAll("7099", "7839")
-    .replaceAll("2379", "7842")
+    .replaceAll(/7101|7100|7099|2379/g, (port) => `${basePort + portOffsets[port]}`)
     .replaceAll(/\bdb-(\d):/g, "127.0.0.$1:");
 
 const programs: Readonly<Record<string, string>> = {

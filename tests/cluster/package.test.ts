@@ -11,6 +11,7 @@ import { findNode } from "../../scripts/shared/installs.ts";
 import { buildLibrary } from "../../scripts/shared/programs.ts";
 import { examplesIn, libraryProgram } from "../harness/examples.ts";
 import { UserFolder } from "../harness/installation.ts";
+import { freePorts } from "../harness/ports.ts";
 import {
   buildExecutable,
   executable,
@@ -20,7 +21,7 @@ import {
 
 const root = join(import.meta.dir, "../..");
 const folder = temporaryFolder();
-const basePort = 17_550;
+const basePort = await freePorts();
 
 /** Installs a program from npm; null if that is impossible. */
 const install = (name: string, program = name.replace(/@.*/, "")): string | null => {

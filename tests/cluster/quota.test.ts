@@ -3,6 +3,7 @@ import { afterAll, beforeAll, expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { buildRelease, hasRelease, skippedWithout } from "../../scripts/shared/releases.ts";
 import { type Boat, connect } from "../../src/index.ts";
+import { freePorts } from "../harness/ports.ts";
 import {
   buildExecutable,
   eventually,
@@ -11,7 +12,7 @@ import {
   runProgram,
 } from "../harness/real-cluster.ts";
 
-const basePort = 22_410;
+const basePort = await freePorts();
 const etcd = `127.0.0.1:${basePort + 5}`;
 const memoryMib = 250;
 const value = new Uint8Array(32 << 10);

@@ -2,6 +2,7 @@
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { freePorts } from "../harness/ports.ts";
 import {
   buildExecutable,
   eventually,
@@ -10,6 +11,8 @@ import {
   temporaryFolder,
 } from "../harness/real-cluster.ts";
 
+const basePort = await freePorts();
+
 let old: RealCluster;
 const folder = temporaryFolder();
 const out = join(folder, "recovered");
@@ -17,7 +20,7 @@ const keys = 200;
 
 beforeAll(async () => {
   await buildExecutable();
-  old = await RealCluster.up({ size: 3, basePort: 17_660 });
+  old = await RealCluster.up({ size: 3, basePort });
   const puts = Array.from({ length: keys }, (_, n) => `put key-${n} value-${n}\n`).join("");
   const { exit } = await runExecutable(["client", "--data", old.folder], puts);
   expect(exit).toBe(0);
@@ -76,7 +79,7 @@ test("the new cluster has all keys and accepts writes", async () => {
   expect(JSON.parse(stdout).nodes).toEqual([1, 2, 3]);
   expect(readdirSync(out).filter((name) => name.endsWith(".log"))).toHaveLength(3);
   expect((await recover("--from", "2", "--out", out)).exit).toBe(2);
-  const recovered = await RealCluster.up({ size: 3, basePort: 17_660, folder: out });
+  const recovered = await RealCluster.up({ size: 3, basePort, folder: out });
   try {
     expect(recovered.clusterId).not.toBe(old.clusterId);
     const listed = await runExecutable([
@@ -110,7 +113,7 @@ test("a damaged log is recovered up to the damage", async () => {
   expect(plan.lost.from).toBe(plan.last.index + 1);
   const partial = join(folder, "partial");
   expect((await recover("--from", "2", "--size", "1", "--out", partial)).exit).toBe(0);
-  const single = await RealCluster.up({ size: 1, basePort: 17_670, folder: partial });
+  const single = await RealCluster.up({ size: 1, basePort: basePort + 10, folder: partial });
   try {
     const { stdout } = await runExecutable(["client", "get", "key-0", "--data", partial]);
     expect(stdout).toBe("value-0");

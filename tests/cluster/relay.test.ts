@@ -1,6 +1,7 @@
 /** The library through the WebSocket of the gateway: all calls work as over UDP, also if the gateway crashes during them. */
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { type Boat, connect } from "../../src/index.ts";
+import { freePorts } from "../harness/ports.ts";
 import {
   buildExecutable,
   eventually,
@@ -9,7 +10,7 @@ import {
   runExecutable,
 } from "../harness/real-cluster.ts";
 
-const basePort = 7870;
+const basePort = await freePorts();
 const server = `127.0.0.1:${basePort - 1}`;
 let cluster: RealCluster;
 let boat: Boat;

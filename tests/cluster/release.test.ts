@@ -8,8 +8,10 @@ import { dirname, join } from "node:path";
 import { version } from "../../package.json";
 import { currentPlatform } from "../../src/platform/run-executable.js";
 import { UserFolder } from "../harness/installation.ts";
+import { freePorts } from "../harness/ports.ts";
 import { temporaryFolder } from "../harness/real-cluster.ts";
 
+const basePort = await freePorts();
 const root = join(import.meta.dir, "../..");
 const release = join(root, "dist", "release");
 const folder = temporaryFolder();
@@ -81,11 +83,11 @@ test("the library is smaller than 1.5 MB, of which the embedded node and the man
 
 const users = [
   {
-    ...{ name: "npm", runtime: node, basePort: 17_500, execute: ["npx"] },
+    ...{ name: "npm", runtime: node, basePort, execute: ["npx"] },
     ...{ install: ["npm", "install"], reinstall: ["npm", "ci"] },
   },
   {
-    ...{ name: "Bun", runtime: bun, basePort: 17_510, execute: [bun, "x"] },
+    ...{ name: "Bun", runtime: bun, basePort: basePort + 10, execute: [bun, "x"] },
     ...{ install: [bun, "add"], reinstall: [bun, "install", "--frozen-lockfile"] },
   },
 ];

@@ -4,6 +4,7 @@ import { cpSync, mkdirSync, mkdtempSync, readdirSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { buildRelease, hasRelease, skippedWithout } from "../../scripts/shared/releases.ts";
 import { ensureSecretFile } from "../../src/platform/secret-file.ts";
+import { reserveRecordedPorts } from "../harness/ports.ts";
 import {
   buildExecutable,
   eventually,
@@ -24,7 +25,13 @@ import {
 const parent = temporaryFolder();
 const newFolder = (): string => mkdtempSync(join(parent, "data-"));
 
-beforeAll(buildExecutable);
+let ports: Disposable;
+
+beforeAll(async () => {
+  await buildExecutable();
+  ports = await reserveRecordedPorts();
+});
+afterAll(() => ports[Symbol.dispose]());
 afterAll(() => rmSync(parent, { recursive: true, force: true }));
 
 /** Starts the cluster, compares its contents, and writes to it. */

@@ -18,6 +18,7 @@ import {
 import { EtcdJson } from "../harness/etcd-json.ts";
 import { queueKeyKinds } from "../harness/level-3-data.ts";
 import { level4QueueKeyKinds } from "../harness/level-4-data.ts";
+import { freePorts } from "../harness/ports.ts";
 import {
   buildExecutable,
   eventually,
@@ -27,7 +28,8 @@ import {
 } from "../harness/real-cluster.ts";
 import { commandRunner } from "../harness/released-data.ts";
 
-const [basePort, etcdAddress] = [23_161, "127.0.0.1:23168"];
+const basePort = await freePorts();
+const etcdAddress = `127.0.0.1:${basePort + 7}`;
 
 beforeAll(buildExecutable);
 

@@ -3,6 +3,7 @@ import { afterAll, beforeAll, expect, test } from "bun:test";
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import { must } from "../../src/base/assert.ts";
 import type { Client } from "../../src/connection/client.ts";
+import { freePorts } from "../harness/ports.ts";
 import {
   buildExecutable,
   eventually,
@@ -19,7 +20,7 @@ let client: Client;
 
 beforeAll(async () => {
   await buildExecutable();
-  cluster = await RealCluster.up({ size: 3, basePort: 17_360 });
+  cluster = await RealCluster.up({ size: 3, basePort: await freePorts() });
   client = await cluster.client();
   for (let at = 0; at < keys; at++) await putText(client, `key-${at}`, `value-${at}`);
 });

@@ -7,6 +7,7 @@ import { cpSync, mkdtempSync, readdirSync, renameSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import type { Client } from "../../src/connection/client.ts";
+import { freePorts } from "../harness/ports.ts";
 import {
   buildExecutable,
   type ExecutableResult,
@@ -17,7 +18,7 @@ import {
   runExecutable,
 } from "../harness/real-cluster.ts";
 
-const basePort = 18_100;
+const basePort = await freePorts();
 const parentFolder = mkdtempSync(join(tmpdir(), "rusty-boat-restored-"));
 const backup = join(parentFolder, "backup");
 

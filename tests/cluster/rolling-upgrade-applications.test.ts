@@ -12,9 +12,10 @@ import { type Boat, connect } from "../../src/index.ts";
 import { latestLevel } from "../../src/machine/feature-level.ts";
 import { EtcdJson } from "../harness/etcd-json.ts";
 import { keepCalling, mixedCluster } from "../harness/mixed-cluster.ts";
+import { freePorts } from "../harness/ports.ts";
 import { buildExecutable, eventually, executable, runProgram } from "../harness/real-cluster.ts";
 
-const basePort = 21_200;
+const basePort = await freePorts();
 const timeoutMs = 60_000;
 
 type Release = {

@@ -10,6 +10,7 @@ import {
 import { connect } from "../../src/index.ts";
 import { latestLevel } from "../../src/machine/feature-level.ts";
 import { keepCalling, mixedCluster } from "../harness/mixed-cluster.ts";
+import { freePorts } from "../harness/ports.ts";
 import {
   buildExecutable,
   eventually,
@@ -18,10 +19,12 @@ import {
   runProgram,
 } from "../harness/real-cluster.ts";
 
+const basePort = await freePorts();
+
 describe.skipIf(!hasRelease("f6f3598a"))(
   `a cluster of f6f3598a${skippedWithout("f6f3598a")}`,
   () => {
-    const cluster = mixedCluster(21_100, ["--snapshot-every", "1000"]);
+    const cluster = mixedCluster(basePort, ["--snapshot-every", "1000"]);
     const { ids, folder, secretFile, url, nodeWords, logOf } = cluster;
     const { run, status, start, stop, caughtUp, restart } = cluster;
     let released: Release;
@@ -215,9 +218,17 @@ describe.skipIf(!hasRelease("f6f3598a"))(
     });
 
     test("that `cluster up` has started gets the new level from the new `cluster up`", async () => {
-      const old = await RealCluster.up({ size: 3, basePort: 21_111, program: released.executable });
+      const old = await RealCluster.up({
+        size: 3,
+        basePort: basePort + 11,
+        program: released.executable,
+      });
       await old.interrupt();
-      const cluster = await RealCluster.up({ size: 3, basePort: 21_111, folder: old.folder });
+      const cluster = await RealCluster.up({
+        size: 3,
+        basePort: basePort + 11,
+        folder: old.folder,
+      });
       try {
         await eventually("the latest level", async () =>
           (await cluster.status())["level"] === latestLevel ? true : null,

@@ -10,6 +10,7 @@ import {
 } from "node:fs";
 import { join } from "node:path";
 import { CounterWorkload } from "../harness/counters.ts";
+import { freePorts } from "../harness/ports.ts";
 import {
   buildExecutable,
   eventually,
@@ -19,12 +20,14 @@ import {
   temporaryFolder,
 } from "../harness/real-cluster.ts";
 
+const basePort = await freePorts();
+
 let cluster: RealCluster;
 const folder = temporaryFolder();
 
 beforeAll(async () => {
   await buildExecutable();
-  cluster = await RealCluster.up({ size: 3, basePort: 17_380 });
+  cluster = await RealCluster.up({ size: 3, basePort });
 });
 
 afterAll(() => cluster?.destroy());
@@ -122,7 +125,7 @@ test("the secret is replaced under load, also after an interruption, without an 
 });
 
 test("nodes on several hosts get the new secret when their files are copied, twice", async () => {
-  const addresses = [17_391, 17_392].map((port) => `127.0.0.1:${port}`);
+  const addresses = [basePort + 11, basePort + 12].map((port) => `127.0.0.1:${port}`);
   const peers = addresses.map((address, at) => `${at + 1}=${address}`).join();
   const files = addresses.map((_, at) => join(folder, `host${at + 1}`));
   for (const file of files) copyFileSync(cluster.secretFile, file);
@@ -173,7 +176,11 @@ test("nodes on several hosts get the new secret when their files are copied, twi
 test("a local cluster also waits for a member that has its own copy of the secret", async () => {
   const data = temporaryFolder();
   copyFileSync(cluster.secretFile, join(data, "secret"));
-  const flags = ["--id=9", "--listen=127.0.0.1:17393", `--join=127.0.0.1:${cluster.basePort}`];
+  const flags = [
+    "--id=9",
+    `--listen=127.0.0.1:${basePort + 13}`,
+    `--join=127.0.0.1:${cluster.basePort}`,
+  ];
   const node = Bun.spawn([executable, "node", ...flags, `--data=${data}`], { stderr: "ignore" });
   try {
     await eventually("the node is a member", async () => {

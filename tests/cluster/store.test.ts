@@ -1,12 +1,13 @@
 /** Transactions, counters, lists, export and history with the real executable, while a node is killed. */
 import { afterAll, beforeAll, expect, test } from "bun:test";
+import { freePorts } from "../harness/ports.ts";
 import { buildExecutable, RealCluster, runExecutable } from "../harness/real-cluster.ts";
 
 let cluster: RealCluster;
 
 beforeAll(async () => {
   await buildExecutable();
-  cluster = await RealCluster.up({ size: 3, basePort: 17_640 });
+  cluster = await RealCluster.up({ size: 3, basePort: await freePorts() });
 });
 
 afterAll(() => cluster?.destroy());
@@ -78,7 +79,7 @@ test("an export under load is a consistent snapshot, and can be imported into an
   const sum = accountLines.reduce((total, line) => total + Number(JSON.parse(line).value), 0);
   expect({ lines: accountLines.length, sum }).toEqual({ lines: 500, sum: 10_000 });
   expect((await moving).exit).toBe(0);
-  const other = await RealCluster.up({ size: 1, basePort: 17_650 });
+  const other = await RealCluster.up({ size: 1, basePort: await freePorts() });
   try {
     const target = ["--data", other.folder];
     const imported = await runExecutable(

@@ -5,6 +5,7 @@
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { must } from "../../src/base/assert.ts";
 import { UserFolder } from "../harness/installation.ts";
+import { freePorts } from "../harness/ports.ts";
 import {
   buildExecutable,
   eventually,
@@ -14,7 +15,7 @@ import {
   temporaryFolder,
 } from "../harness/real-cluster.ts";
 
-const options = { size: 5, basePort: 17_370 };
+const options = { size: 5, basePort: await freePorts() };
 let cluster: RealCluster;
 
 beforeAll(async () => {
@@ -28,7 +29,10 @@ const client = (...args: readonly string[]) =>
   runExecutable(["client", ...args, "--data", cluster.folder]);
 
 test("the commands of the README print what it shows", async () => {
-  const user = new UserFolder(temporaryFolder(), { ...process.env, RUSTY_BOAT_BASE_PORT: "17385" });
+  const user = new UserFolder(temporaryFolder(), {
+    ...process.env,
+    RUSTY_BOAT_BASE_PORT: `${await freePorts()}`,
+  });
   expect(await user.followCommands("README.md", [executable])).toBe(5);
 });
 

@@ -1,12 +1,15 @@
 /** A node whose stderr cannot be written, and commands whose stdout cannot be written. */
 import { beforeAll, expect, test } from "bun:test";
 import { openSync } from "node:fs";
+import { freePorts } from "../harness/ports.ts";
 import {
   buildExecutable,
   executable,
   runExecutable,
   temporaryFolder,
 } from "../harness/real-cluster.ts";
+
+const basePort = await freePorts();
 
 beforeAll(buildExecutable);
 
@@ -38,21 +41,21 @@ async function checkNodeSurvives(node: Bun.Subprocess, port: number): Promise<vo
 }
 
 test("a node continues if the reader of its stderr exits", async () => {
-  const node = startNode(17_701, "pipe");
+  const node = startNode(basePort, "pipe");
   const reader = (node.stderr as ReadableStream<Uint8Array>).getReader();
   await reader.read();
   await reader.cancel();
-  await checkNodeSurvives(node, 17_701);
+  await checkNodeSurvives(node, basePort);
 });
 
 test.if(process.platform === "linux")("a node continues if the disk of its log is full", () =>
-  checkNodeSurvives(startNode(17_702, openSync("/dev/full", "w")), 17_702),
+  checkNodeSurvives(startNode(basePort + 1, openSync("/dev/full", "w")), basePort + 1),
 );
 
 test.if(process.platform === "linux")(
   "a command whose result cannot be written exits with 7",
   async () => {
-    const port = 17_703;
+    const port = basePort + 2;
     const node = startNode(port, "pipe");
     const target = ["--nodes", `127.0.0.1:${port}`, "--timeout", "15s"];
     const lines = Array.from({ length: 1500 }, (_, at) => `put key${at} value`).join("\n");

@@ -5,6 +5,7 @@ import { beforeAll, expect, test } from "bun:test";
 import { rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { readClusterFile } from "../../src/devcluster/cluster-file.ts";
+import { freePorts } from "../harness/ports.ts";
 import { waitForExit } from "../harness/processes.ts";
 import {
   buildExecutable,
@@ -14,13 +15,15 @@ import {
   temporaryFolder,
 } from "../harness/real-cluster.ts";
 
+const basePort = await freePorts();
+
 beforeAll(buildExecutable);
 
 const inFolder = (folder: string, port: number) => ["--data", folder, "--base-port", `${port}`];
 
 test("if the supervisor is killed, all nodes end, even paused ones, and a new supervisor can start", async () => {
   const folder = temporaryFolder();
-  const up = ["cluster", "up", "3", ...inFolder(folder, 17_611), "--detach"];
+  const up = ["cluster", "up", "3", ...inFolder(folder, basePort), "--detach"];
   const first = await runExecutable(up);
   expect(first.stdout).toMatch(
     /^ready 3 nodes, leader node[123] \(term \d+\), \d+ ms\n(http:\S+\n)?$/,
@@ -48,7 +51,7 @@ test("if the supervisor is killed, all nodes end, even paused ones, and a new su
 
 test("with --detach, a node that does not start is reported with the reason and its exit code", async () => {
   const folder = temporaryFolder();
-  const up = ["cluster", "up", "3", ...inFolder(folder, 17_635), "--detach"];
+  const up = ["cluster", "up", "3", ...inFolder(folder, basePort + 24), "--detach"];
   expect((await runExecutable(up)).exit).toBe(0);
   expect((await runExecutable(["cluster", "down", "--data", folder])).exit).toBe(0);
   writeFileSync(join(folder, "node2.log"), "no log at all".repeat(100));
@@ -67,15 +70,18 @@ test("on a terminal, keys pause and kill nodes and partition the network, and Ct
   const folder = temporaryFolder();
   let screen = "";
   const decoder = new TextDecoder();
-  const supervisor = Bun.spawn([executable, "cluster", "up", "3", ...inFolder(folder, 17_621)], {
-    terminal: {
-      cols: 90,
-      rows: 30,
-      data: (_terminal, bytes) => {
-        screen += decoder.decode(bytes, { stream: true });
+  const supervisor = Bun.spawn(
+    [executable, "cluster", "up", "3", ...inFolder(folder, basePort + 10)],
+    {
+      terminal: {
+        cols: 90,
+        rows: 30,
+        data: (_terminal, bytes) => {
+          screen += decoder.decode(bytes, { stream: true });
+        },
       },
     },
-  });
+  );
   const shows = (text: string) => eventually(text, () => (screen.includes(text) ? true : null));
   const press = (keys: string) => supervisor.terminal!.write(keys);
   await shows("ready 3 nodes");
@@ -101,7 +107,7 @@ test("on a terminal, keys pause and kill nodes and partition the network, and Ct
 
 test("if stdout is closed, the cluster stops and exits with 0", async () => {
   const folder = temporaryFolder();
-  const args = ["cluster", "up", "1", ...inFolder(folder, 17_631)];
+  const args = ["cluster", "up", "1", ...inFolder(folder, basePort + 20)];
   const supervisor = Bun.spawn([executable, ...args], { stdout: "pipe", stderr: "pipe" });
   const reader = supervisor.stdout.getReader();
   await reader.read();

@@ -10,6 +10,7 @@ import type { RequestId } from "../../src/client/request.ts";
 import { Client } from "../../src/connection/client.ts";
 import type { WatchStream } from "../../src/connection/watch-stream.ts";
 import { putOperation } from "../../src/store/operations/command.ts";
+import { freePorts } from "../harness/ports.ts";
 import {
   buildExecutable,
   datagramBytesMax,
@@ -23,7 +24,7 @@ import {
 } from "../harness/real-cluster.ts";
 
 const size = 5;
-const basePort = 17_530;
+const basePort = await freePorts();
 const kills = 5;
 const writers = 64;
 const writes = isSoak ? 200_000 : 30_000;

@@ -1,5 +1,23 @@
-/** Loaded before each run of `bun test` (bunfig.toml), which calls no handlers of "exit". */
-import { afterAll } from "bun:test";
+/** Loaded before each run of `bun test` (bunfig.toml), so that any test file can run on its own. */
+import { afterAll, setDefaultTimeout } from "bun:test";
 import { removeLeftovers } from "../../scripts/shared/leftovers.ts";
 
+/** Only ends a test that hangs: no test depends on the speed of the machine. Replaces `--timeout`. */
+const timeoutMs = Number(process.env["TEST_TIMEOUT_MS"] ?? 600_000);
+
+// Bun resets the timeout for each file, but runs this module only once. So set it as each file loads.
+Bun.plugin({
+  name: "default timeout",
+  setup(build) {
+    build.onLoad({ filter: /\.test\.ts$/ }, async ({ path }) => {
+      setDefaultTimeout(timeoutMs);
+      return { contents: await Bun.file(path).text(), loader: "ts" };
+    });
+  },
+});
+
+// Clients read ./data/secret by default, and `npm start` creates that file in the checkout's root.
+process.chdir(import.meta.dir);
+
+// `bun test` does not emit "exit".
 afterAll(removeLeftovers);

@@ -70,7 +70,7 @@ export function findDetectors(root: string): readonly Detector[] {
         kind: file === scenarios ? "scenarios" : explorers.includes(file) ? "explorer" : "units",
         area,
         name: file,
-        words: ["test", "--bail", "--timeout=60000", `./tests/${file}`],
+        words: ["test", "--bail", `./tests/${file}`],
       }),
     );
   });

@@ -120,7 +120,13 @@ export class TreeCopy {
     const { AGENT, CLAUDECODE, REPL_ID, ...inherited } = process.env;
     const child = Bun.spawn(["sh", "-c", limited, "sh", process.execPath, ...words], {
       cwd: this.root,
-      env: { ...inherited, NO_COLOR: "1", TMPDIR: this.#temporary, ...limits.env },
+      env: {
+        ...inherited,
+        NO_COLOR: "1",
+        TEST_TIMEOUT_MS: "60000",
+        TMPDIR: this.#temporary,
+        ...limits.env,
+      },
       stdin: "ignore",
       stdout: output,
       stderr: output,

@@ -110,7 +110,7 @@ export async function learnCoverage(
       const progress = `learning coverage ${total - missing.length}/${total}: ${path}`;
       copy.write("probes", "\0".repeat(count));
       const preload = "--preload=./tests/mutants/sample/report-probes.ts";
-      const run = await copy.run(["test", preload, "--timeout=60000", `./${path}`], {
+      const run = await copy.run(["test", preload, `./${path}`], {
         ...learningLimits(path),
         env: { MUTANTS_PROBES: probesPath },
       });

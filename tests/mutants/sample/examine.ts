@@ -30,8 +30,8 @@ function runBatch(tree: Tree, batch: Batch, share: number): Promise<Run> {
   const { file, tests } = batch;
   const pattern = `^ ?(?:${tests.map(({ name }) => patternOf(name)).join("|")})$`;
   const filter = pattern.length > 60_000 || pattern.includes("\0") ? [] : ["-t", pattern];
-  const timeout = `--timeout=${Math.ceil(share * testMs)}`;
-  return tree.run(["test", "--bail", timeout, ...filter, `./${file.path}`], {
+  return tree.run(["test", "--bail", ...filter, `./${file.path}`], {
+    env: { TEST_TIMEOUT_MS: `${Math.ceil(share * testMs)}` },
     cpuMs: share * cpuMs,
     ms: share * (10 * cpuMs + testMs),
   });

@@ -6,7 +6,9 @@ import { join } from "node:path";
 import { millis } from "../../../src/base/ids.ts";
 import { Stalls } from "../../../src/client/stalls.ts";
 import { open } from "../../../src/embedded.ts";
+import { freePorts } from "../../harness/ports.ts";
 
+const basePort = await freePorts();
 const folder = mkdtempSync(join(tmpdir(), "rusty-boat-busy-"));
 afterAll(() => rmSync(folder, { recursive: true }));
 const timeoutMs = 60_000;
@@ -49,7 +51,7 @@ test("under fake timers, calls work and time out", async () => {
 });
 
 test("locks, mirrors and workers of the first instance wait for the others; other calls say what to pass", async () => {
-  const peers = "1=127.0.0.1:26611,2=127.0.0.1:26612";
+  const peers = `1=127.0.0.1:${basePort},2=127.0.0.1:${basePort + 1}`;
   const common = { data: join(folder, "peers"), peers, insecure: true, log: () => {} };
   await using first = await open({ ...common, id: 1, timeoutMs: 1 });
   const stop = new AbortController();

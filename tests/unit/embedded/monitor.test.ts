@@ -4,8 +4,10 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { open } from "../../../src/embedded.ts";
+import { freePorts } from "../../harness/ports.ts";
 import { eventually } from "../../harness/real-cluster.ts";
 
+const basePort = await freePorts();
 const folder = mkdtempSync(join(tmpdir(), "rusty-boat-monitor-"));
 afterAll(() => rmSync(folder, { recursive: true }));
 const common = { timeoutMs: 60_000, log: () => {} };
@@ -37,7 +39,7 @@ test("the holder and a guest report the node, the queues and the backup", async 
 });
 
 test("a member without a majority is alive but not ready, and reports only itself", async () => {
-  const peers = "1=127.0.0.1:26941,2=127.0.0.1:26942,3=127.0.0.1:26943";
+  const peers = `1=127.0.0.1:${basePort},2=127.0.0.1:${basePort + 1},3=127.0.0.1:${basePort + 2}`;
   const data = join(folder, "member");
   await using boat = await open({ ...common, data, id: 2, peers, insecure: true });
   expect(await boat.health({ check: "alive" })).toEqual({

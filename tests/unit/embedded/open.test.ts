@@ -10,7 +10,9 @@ import { BoatError } from "../../../src/index.ts";
 import { nodeDefaults } from "../../../src/node/config.ts";
 import { FileDisk, FsyncPolicy } from "../../../src/platform/disk.ts";
 import { overwritesInPlace } from "../../../src/platform/resources.ts";
+import { freePorts } from "../../harness/ports.ts";
 
+const basePort = await freePorts();
 const folder = mkdtempSync(join(tmpdir(), "rusty-boat-embedded-"));
 afterAll(() => rmSync(folder, { recursive: true }));
 const at = (name: string): string => join(folder, name);
@@ -102,7 +104,7 @@ test("a single node grows by `join`, and hands over its leadership when it is di
   const log = ({ message }: LogEntry): void => void lines.push(message);
   const promoted = Promise.withResolvers<void>();
   const common = { insecure: true, timeoutMs };
-  const [one, two] = ["127.0.0.1:26911", "127.0.0.1:26912"];
+  const [one, two] = [`127.0.0.1:${basePort}`, `127.0.0.1:${basePort + 1}`];
   const alone = await open({ data: at("one"), timeoutMs });
   await alone.put("k", "v");
   await alone.dispose();
@@ -125,7 +127,7 @@ test("a single node grows by `join`, and hands over its leadership when it is di
 });
 
 test("a node with data does not join, says so, and its client ignores the other cluster", async () => {
-  const [own, other] = ["127.0.0.1:26913", "127.0.0.1:26914"];
+  const [own, other] = [`127.0.0.1:${basePort + 2}`, `127.0.0.1:${basePort + 3}`];
   const common = { insecure: true, timeoutMs, data: at("own"), listen: own };
   await using _ = await open({ ...common, data: at("other"), listen: other, id: 2 });
   await (await open(common)).dispose();

@@ -17,8 +17,10 @@ import { type LogEntry, open } from "../../../src/embedded.ts";
 import { Gateway } from "../../../src/gateway/server.ts";
 import { Boat, connect } from "../../../src/index.ts";
 import { acquireSocketLock } from "../../../src/platform/locks/socket-lock.ts";
+import { freePorts } from "../../harness/ports.ts";
 import { eventually } from "../../harness/real-cluster.ts";
 
+const basePort = await freePorts();
 const folder = mkdtempSync(join(tmpdir(), "rusty-boat-shared-"));
 afterAll(() => rmSync(folder, { recursive: true }));
 const at = (name: string): string => join(folder, name);
@@ -78,9 +80,9 @@ test("a holder without the option serves guests and the command line, and names 
   });
   expect(statSync(join(data, ".node1.lock")).mode & 0o777).toBe(0o700);
   await expect(
-    open({ ...common, data, listen: "127.0.0.1:26601", insecure: true }),
+    open({ ...common, data, listen: `127.0.0.1:${basePort}`, insecure: true }),
   ).rejects.toThrow(
-    "its node has no port and no secret, but this caller expects the address 127.0.0.1:26601",
+    `its node has no port and no secret, but this caller expects the address 127.0.0.1:${basePort}`,
   );
 
   const target = await endpointOf(await resolveTarget({ data }));
@@ -111,14 +113,20 @@ test("a holder without the option serves guests and the command line, and names 
 
 test("a guest without options takes over a node that has a port, with that port", async () => {
   const data = at("port");
-  const holder = await open({ ...common, data, id: 7, listen: "127.0.0.1:26602", insecure: true });
+  const holder = await open({
+    ...common,
+    data,
+    id: 7,
+    listen: `127.0.0.1:${basePort + 1}`,
+    insecure: true,
+  });
   await using script = await open({ ...common, data });
   await script.put("k", "v");
   await holder.dispose();
   expect((await script.get("k"))?.text()).toBe("v");
   expect((await resolveTarget({ data })).nodes[0]).toMatchObject({
     id: 7,
-    address: { port: 26602 },
+    address: { port: basePort + 1 },
   });
 });
 
@@ -166,14 +174,14 @@ test("the node of a script gets the port and the secret of the application that 
   const data = at("later port");
   const secretFile = at("secret");
   writeFileSync(secretFile, `peer:${"5a".repeat(32)}\n`, { mode: 0o600 });
-  const withPort = { ...common, data, listen: "127.0.0.1:26603", secretFile };
+  const withPort = { ...common, data, listen: `127.0.0.1:${basePort + 2}`, secretFile };
   await using script = await open({ ...common, data });
   const otherOptions = { code: "folder-locked", message: expect.stringContaining("other options") };
   // Another guest without a port could not follow.
   const guest = await open({ ...common, data });
   await expect(open(withPort)).rejects.toMatchObject(otherOptions);
   await guest.dispose();
-  const taken = await Bun.udpSocket({ hostname: "127.0.0.1", port: 26603 });
+  const taken = await Bun.udpSocket({ hostname: "127.0.0.1", port: basePort + 2 });
   await expect(open(withPort)).rejects.toMatchObject(otherOptions);
   taken.close();
   expect(await script.increment("calls")).toBe(1);
