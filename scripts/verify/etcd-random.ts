@@ -23,7 +23,9 @@ sequence is shortened to the requests that it needs. Needs Go. Exit code 1: a re
     nodes: integer("nodes of rusty-boat", { default: 3 }),
     against: choice(["rusty-boat", "etcd"], "what etcd is compared with", "rusty-boat"),
     differences: integer("stop after so many differences", { default: 5 }),
-    record: toggle("only record the responses of etcd, for tests/cluster/etcd-compared.test.ts"),
+    record: toggle(
+      "only record the responses of etcd, for tests/long/cluster/etcd-compared.test.ts",
+    ),
   },
 });
 

@@ -13,7 +13,7 @@ await runSubcommand({
     linearizable: "tests/simulator/linearizability/main.ts",
   },
   subcommands: {
-    tests: "all tests, or some suites (also `bun run test`)",
+    tests: "tiers of tests (also `npm test` and `npm run test:all`)",
     simulate: "simulated clusters with faults (also `bun run simulate`)",
     recipes: "transactions, queues, mirrors and rate limits on simulated clusters with faults",
     "queue-limits": "the limits and the turns of a queue, while workers and leaders are killed",

@@ -1,6 +1,6 @@
 /**
  * Command lines that use every command of the executable, and a function that runs them against a real cluster. They are
- * the input of tests/cluster/compatibility.test.ts. Add a line with `only: "unreleased"` for each new command or kind of
+ * the input of tests/long/releases/compatibility.test.ts. Add a line with `only: "unreleased"` for each new command or kind of
  * result; never change or remove a line of a release.
  */
 import { cpSync, readdirSync, readFileSync, rmSync, truncateSync, writeFileSync } from "node:fs";

@@ -1,4 +1,4 @@
-/** An application for tests/cluster/data-folder.test.ts. It answers each message of its parent. */
+/** An application for tests/long/cluster/data-folder.test.ts. It answers each message of its parent. */
 import { type OpenOptions, open } from "../../src/embedded.ts";
 import type { Boat } from "../../src/index.ts";
 

@@ -1,4 +1,4 @@
-/** Lists what programs can depend on, one line each, for tests/cluster/compatibility.test.ts. */
+/** Lists what programs can depend on, one line each, for tests/long/releases/compatibility.test.ts. */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { API, SignatureKind, SymbolFlags, type Type } from "typescript/unstable/async";

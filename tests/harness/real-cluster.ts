@@ -20,7 +20,7 @@ const root = dirname(dirname(import.meta.dir));
 export const datagramBytesMax = Number(process.env["RUSTY_BOAT_MTU"] ?? 60_000);
 
 /**
- * `bun run verify tests cluster --soak` repeats faults more often, and runs the released commits of which the fixtures or a later
+ * `bun run verify tests cluster long --soak` repeats faults more often, and runs the released commits of which the fixtures or a later
  * release have the results.
  */
 export const isSoak = process.env["TEST_SOAK"] === "1";

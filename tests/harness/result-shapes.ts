@@ -46,6 +46,10 @@ export const unexpectedResults = (all: readonly LineResult[]) =>
 export const shapesPath = (release: ReleaseName): string =>
   join(import.meta.dir, `../fixtures/results-${release}.jsonl`);
 
+/** A copy of the listing of the public surface, as it was in the release. */
+export const surfacePath = (release: ReleaseName): string =>
+  join(import.meta.dir, `../fixtures/surface-${release}.txt`);
+
 /** What the released executable has printed for its command lines (tests/fixtures/record-results.ts). */
 export const recordedShapes = (release: ReleaseName): readonly ResultShape[] =>
   objectsIn(readFileSync(shapesPath(release), "utf8")) as readonly ResultShape[];

@@ -37,7 +37,7 @@ const specificationSeeds = 25;
 const explorers = [
   "unit/raft/explore.test.ts",
   "unit/client/random-faults.test.ts",
-  "unit/simulator/planted-bugs.test.ts",
+  "long/simulation/planted-bugs.test.ts",
 ];
 const scenarios = "unit/raft/scenarios.test.ts";
 
@@ -49,6 +49,15 @@ const neighbours: Readonly<Record<string, readonly string[]>> = {
   platform: ["contract", "embedded"],
   node: ["platform", "embedded"],
   embedded: ["platform"],
+};
+
+/** Test files outside tests/unit that detect the seeded bugs of an area. */
+const testsOutsideArea: Readonly<Record<string, readonly string[]>> = {
+  replica: ["simulation/access.test.ts", "long/simulation/long-run.test.ts"],
+  backup: ["simulation/backup.test.ts"],
+  storage: ["long/simulation/journal-full-disk.test.ts"],
+  simulator: ["long/simulation/planted-bugs.test.ts", "long/simulation/rot.test.ts"],
+  embedded: ["long/cluster/embedded-restore.test.ts"],
 };
 
 const areas = [
@@ -63,8 +72,7 @@ export function findDetectors(root: string): readonly Detector[] {
   const files = areas.flatMap((area) => {
     const folder = area === "contract" ? area : `unit/${area}`;
     const paths = [...new Glob(`${folder}/*.test.ts`).scanSync(join(root, "tests"))].sort();
-    if (area === "replica") paths.push("simulation/access.test.ts");
-    if (area === "backup") paths.push("simulation/backup.test.ts");
+    paths.push(...(testsOutsideArea[area] ?? []));
     return paths.map(
       (file): Detector => ({
         kind: file === scenarios ? "scenarios" : explorers.includes(file) ? "explorer" : "units",

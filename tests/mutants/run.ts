@@ -13,7 +13,7 @@ import {
 } from "../../scripts/shared/command-line.ts";
 import { root } from "../../scripts/shared/programs.ts";
 import { detectorKinds } from "./detectors.ts";
-import { defaultFolders, runSample } from "./sample/sample.ts";
+import { runSample } from "./sample/sample.ts";
 import { runSeeded, say } from "./seeded.ts";
 import { TreeCopy } from "./tree-copy.ts";
 
@@ -24,8 +24,8 @@ one fails. A bug that no test detects, and a bug that no longer applies, are fai
 \`N passed, M failed\`.
 
 With --sample, draws generated mutants at random instead, and prints each survivor as a diff and a score per folder.
-They come from the given folders or files of src/; by default from those with a change since --since, or from
-${defaultFolders.join(", ")}.
+They come from the given folders or files of src/; by default from those with a change since --since, or from all
+of src/ except the simulator and the web UI.
 The first sample runs the tests once to learn what each one reaches.`,
   flags: {
     jobs: integer("mutants that are tested at the same time", { default: 2 }),

@@ -1,4 +1,4 @@
-/** Named keys under all faults. `ACCESS_SEEDS=1..500 bun test --timeout 0 tests/simulation/access.test.ts` runs more seeds. */
+/** Named keys under all faults. `ACCESS_SEEDS=1..500 bun test tests/simulation/access.test.ts` runs more seeds. */
 import { expect, test } from "bun:test";
 import { runAccess } from "./access-world.ts";
 

@@ -1,4 +1,4 @@
-/** The replica knows no keys: a counter runs on it. `COUNTER_SEEDS=1..500 bun test --timeout 0 tests/simulation/counter.test.ts` runs more seeds. */
+/** The replica knows no keys: a counter runs on it. `COUNTER_SEEDS=1..500 bun test tests/simulation/counter.test.ts` runs more seeds. */
 import { expect, spyOn, test } from "bun:test";
 import { Counter } from "../harness/counter.ts";
 import { runCounter } from "./counter-world.ts";

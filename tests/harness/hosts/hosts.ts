@@ -1,6 +1,6 @@
 /**
  * Separate hosts on this machine: network namespaces, joined by a switch in this process (switch.ts). The
- * process itself is a further host, for clients. It must run in new namespaces, which tests/cluster/hosts.test.ts
+ * process itself is a further host, for clients. It must run in new namespaces, which tests/long/hosts/hosts.test.ts
  * creates, so nothing remains when it ends.
  */
 import { closeSync, openSync, readlinkSync, writeFileSync } from "node:fs";

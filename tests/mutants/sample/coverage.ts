@@ -10,10 +10,10 @@ import { addProbes } from "./probes.ts";
 
 /**
  * Tests that have not ended by then stay unknown, and detect nothing. Most simulations are too long
- * for the budget of a mutant. The programs of recipes.test.ts are short, and each is a test.
+ * for the budget of a mutant. The runs of model.test.ts and simulator-seeds.test.ts are short, and each is a test.
  */
 const learningLimits = (path: string) => ({
-  cpuMs: /^tests\/simulation\/(?!recipes\.)/.test(path) ? 6000 : 25_000,
+  cpuMs: /^tests\/simulation\/(?!model\.|simulator-seeds\.)/.test(path) ? 6000 : 25_000,
   ms: 300_000,
 });
 
@@ -48,7 +48,7 @@ const scan = (root: string, pattern: string): string[] =>
 export const findSources = (root: string): string[] =>
   scan(root, "src/**/*.ts").filter((path) => !/^src\/(simulator|page)\/|\.d\.ts$/.test(path));
 
-/** The tests that run in one process. The others need a browser, Java or the executable, or test tools. */
+/** The tests of `npm test` that run in one process. The others need Java or the executable, or they test tools. */
 const findTests = (root: string): string[] =>
   scan(root, "tests/{unit,contract,simulation}/**/*.test.ts").filter(
     (path) => !/\/(linearizability|measure|mutants)\/|\/specification\./.test(path),

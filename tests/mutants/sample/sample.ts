@@ -9,11 +9,6 @@ import { plan, probesFor } from "./plan.ts";
 import { addProbes } from "./probes.ts";
 import { describeVerdict, formatDiff, formatScores, placeOf, type Result } from "./report.ts";
 
-export const defaultFolders = [
-  ...["raft", "machine", "protocol", "storage", "replica", "store"],
-  ...["client", "library", "backup", "embedded", "gateway"],
-];
-
 export type SampleOptions = {
   readonly count: number;
   readonly seed: number;
@@ -49,10 +44,9 @@ async function findMutants(copy: TreeCopy, options: SampleOptions): Promise<Gene
     const found = sources.filter((path) => `${path}/`.startsWith(prefix));
     return found.length > 0 ? found : usageError(`"${place}" has no source that can have mutants`);
   };
-  const unnamed = since === undefined ? defaultFolders.flatMap(sourcesIn) : sources;
   const isChanged = since === undefined ? null : changesSince(since, options);
   const mutants: GeneratedMutant[] = [];
-  for (const path of new Set(places.length > 0 ? places.flatMap(sourcesIn) : unnamed)) {
+  for (const path of new Set(places.length > 0 ? places.flatMap(sourcesIn) : sources)) {
     if (isChanged?.(path) === false) continue;
     const source = copy.read(path);
     for (const mutant of await mutantsOf(path, source)) {

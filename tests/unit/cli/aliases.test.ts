@@ -1,4 +1,4 @@
-/** The names of earlier releases. tests/cluster/compatibility.test.ts compares them with the released executables. */
+/** The names of earlier releases. tests/long/releases/compatibility.test.ts compares them with the released executables. */
 import { describe, expect, test } from "bun:test";
 import { aliasesOf } from "../../../src/cli/aliases/alias.ts";
 import { aliasTable } from "../../../src/cli/aliases/table.ts";

@@ -1,4 +1,4 @@
-/** The probes of a member that is a learner, is behind, or does not respond. tests/cluster/etcd-members.test.ts compares the others with etcd. */
+/** The probes of a member that is a learner, is behind, or does not respond. tests/long/cluster/etcd-members.test.ts compares the others with etcd. */
 
 import { expect, test } from "bun:test";
 import type { ServerResponse } from "node:http";

@@ -1,4 +1,4 @@
-/** Maintenance.Snapshot. tests/cluster/etcd-compared.test.ts saves a file with etcdctl and restores it. */
+/** Maintenance.Snapshot. tests/long/cluster/etcd-compared.test.ts saves a file with etcdctl and restores it. */
 import { expect, test } from "bun:test";
 import { concat, decodeUtf8, encodeUtf8 } from "../../../src/base/bytes.ts";
 import { parseNodeStatus } from "../../../src/client/status/node-status.ts";

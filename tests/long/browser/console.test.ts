@@ -1,0 +1,339 @@
+/** The console of a real cluster with 100,000 keys: daily work with keys, locks, queues and backups. */
+import { afterAll, afterEach, beforeAll, describe, expect, test } from "bun:test";
+import { join } from "node:path";
+import type { Page } from "playwright-core";
+import { readClusterFile } from "../../../src/devcluster/cluster-file.ts";
+import { type Boat, connect } from "../../../src/index.ts";
+import { putOperation } from "../../../src/store/operations/command.ts";
+import { freePorts } from "../../harness/ports.ts";
+import { buildExecutable, eventually, RealCluster, request } from "../../harness/real-cluster.ts";
+import { button, hasChromium, skipped, TestBrowser } from "./browser.ts";
+
+/** The port of the page is odd, because Linux gives even ones of this range to outgoing connections. */
+const basePort = await freePorts();
+const address = `http://127.0.0.1:${basePort - 1}/`;
+
+describe.skipIf(!hasChromium)(`the console${skipped}`, () => {
+  let cluster: RealCluster;
+  let browser: TestBrowser;
+  let boat: Boat;
+  /** With the link of `cluster up`. */
+  let page: Page;
+
+  const open = (fragment: string) =>
+    browser.open(`${address}${fragment}`, { allowed: new RegExp(`^(data:|${address})`) });
+  const show = (fragment: string) => page.goto(`${address}${fragment}`);
+  const link = (name: string | RegExp, on = page) => on.getByRole("link", { name });
+  const textOf = async (key: string) => (await boat.get(key))?.text();
+
+  beforeAll(async () => {
+    await buildExecutable();
+    [cluster, browser] = await Promise.all([
+      RealCluster.up({ size: 1, basePort }),
+      TestBrowser.launch(),
+    ]);
+    boat = await connect({
+      nodes: `127.0.0.1:${basePort}`,
+      secretFile: cluster.secretFile,
+      timeoutMs: 60_000,
+    });
+    const opening = open(`#key=${readClusterFile(cluster.folder)?.supervisor?.token}`);
+    for (let from = 100_000; from < 200_000; from += 10_000)
+      await boat.txn({
+        do: Array.from({ length: 10_000 }, (_, at) => ({
+          put: `customers/${from + at}`,
+          value: "",
+        })),
+      });
+    page = await opening;
+  });
+
+  afterEach(() => expect(browser.problems.splice(0)).toEqual([]));
+
+  afterAll(async () => {
+    boat?.close();
+    await browser?.close();
+    await cluster?.destroy();
+  });
+
+  test("a new user finds a key among 100,000, changes it, sees who changed it before, undoes the change, and revokes that program's key", async () => {
+    const secret = await boat.createKey("billing", { write: "customers/" });
+    await using billing = await connect({ nodes: `127.0.0.1:${basePort}`, secret });
+    const key = "customers/187654-acme";
+    await billing.put(key, { plan: "free", seats: 5 });
+    await link("Keys").click();
+    await page.getByRole("searchbox").fill("Acme");
+    await page.getByText(/^Searched the first 5,000 of 100,001 names: no match so far/).waitFor();
+    await button(page, "Search further").click();
+    await link(key).click();
+    await button(page, "Edit").click();
+    const editor = page.getByLabel("Value");
+    await editor.fill((await editor.inputValue()).replace("free", "team"));
+    await button(page, "Save").click();
+    await page.locator(".versions ins", { hasText: '"plan": "team"' }).waitFor();
+    expect(await textOf(key)).toBe('{"plan":"team","seats":5}');
+    await button(page, "Undo this change").click();
+    await page.locator(".value-text", { hasText: '"plan": "free"' }).waitFor();
+    expect(await textOf(key)).toBe('{"plan":"free","seats":5}');
+    await page
+      .locator(".versions header", { hasText: "created by" })
+      .getByRole("link", { name: "billing" })
+      .click();
+    await button(page, "Revoke billing").click();
+    await button(page, "Revoke the key").click();
+    await page.getByText("The key “billing” is revoked.").waitFor();
+    expect(await billing.put(key, "again").catch(({ code }) => code)).toBe("not-permitted");
+    await boat.delete(key);
+  });
+
+  test("a long value is edited in parts and saved as a whole, and the keyboard keeps its place", async () => {
+    const users = Array.from({ length: 3000 }, (_, id) => ({ id, name: `user ${id}` }));
+    const hasFocus = (name: string) => page.locator(":focus", { hasText: name }).waitFor();
+    await boat.put("long", users);
+    await show("#view=keys&name=long");
+    await button(page, "Edit").press("Enter");
+    await page.getByText("Lines 1 to 2,000 of 12,002.").waitFor();
+    await page.getByLabel("Find in all parts").fill("user 2999");
+    await page.keyboard.press("Enter");
+    await page.locator("textarea:focus").waitFor();
+    await page.keyboard.type("last");
+    await page.keyboard.press("Control+Enter");
+    await hasFocus("Edit");
+    expect(await textOf("long")).toBe(JSON.stringify(users).replace("user 2999", "last"));
+    await page.locator(".facts", { hasText: "2 writes" }).waitFor();
+    await button(page, /^TTL$/).press("Enter");
+    await page.getByLabel("Time to live").fill("1h");
+    await page.keyboard.press("Enter");
+    await hasFocus("Edit");
+    await page.locator(".facts", { hasText: "expires" }).waitFor();
+    await button(page, /^Delete$/).press("Enter");
+    await button(page, "Delete the key").press("Enter");
+    await hasFocus("Create");
+  });
+
+  test("a TTL is set and removed, and an undo restores the expiry with the value", async () => {
+    const expiry = async () => (await boat.get("limit"))!.expiresAt;
+    const shows = (facts: RegExp) => page.locator(".facts", { hasText: facts }).waitFor();
+    await boat.put("limit", "100");
+    await boat.put("limit", "0", { ttlMs: 600_000 });
+    await show("#view=keys&name=limit");
+    await button(page, "Undo this change").click();
+    await shows(/3 writes.* written at 20\d\d-\d\d-\d\d \d\d:/);
+    expect([await textOf("limit"), await expiry()]).toEqual(["100", undefined]);
+    await button(page, /^TTL$/).click();
+    await page.getByLabel("Time to live").fill("3 weeks");
+    await page.keyboard.press("Enter");
+    await shows(/4 writes.* expires in 2[01] days/);
+    const expiresAt = await expiry();
+    await button(page, /^TTL$/).click();
+    await button(page, "Remove the TTL").click();
+    await page.locator(".versions li:first-child", { hasText: "no longer expires" }).waitFor();
+    await button(page, "Undo this change").click();
+    await shows(/6 writes.* expires/);
+    expect([await textOf("limit"), await expiry()]).toEqual(["100", expiresAt]);
+    await boat.delete("limit");
+  });
+
+  test("a named key sees and may change only its part, in every view, until it is revoked", async () => {
+    const secret = await boat.createKey("shop", { write: "shop/", read: "prices/" });
+    for (const key of ["shop/open", "prices/tea", "hidden/hidden"])
+      await boat.put(key, key, { ttlMs: 600_000 });
+    await using _lock = await boat.lock("hidden");
+    const own = await open(`#key=${secret}&view=cluster`);
+    const routes: string[] = [];
+    own.on("request", (sent) => routes.push(sent.url()));
+    const shown = async (text: string | RegExp) => {
+      await own.getByText(text).first().waitFor();
+      expect(await own.locator("#page").innerHTML()).not.toMatch(/hidden\/|>hidden<|customers/);
+    };
+    await shown("The feature level is");
+    await shown(/^2 keys at revision/);
+    await own.keyboard.press("2");
+    await link(/^prices\/tea/, own).click();
+    await shown("History");
+    expect(await button(own, /^(Edit|Delete)$/).count()).toBe(0);
+    await link(/^shop\/open/, own).click();
+    await button(own, "Edit").waitFor();
+    await own.keyboard.press("3");
+    await shown("No program holds a lock.");
+    await button(own, /^Revoke lease/).waitFor();
+    expect([
+      await button(own, "1 key").count(),
+      await button(own, /^Revoke lease/).count(),
+    ]).toEqual([2, 1]);
+    await own.keyboard.press("4");
+    await shown("Your key: shop");
+    await boat.revokeKey("shop");
+    await shown('The key "shop" was revoked');
+    expect(routes).toEqual([]);
+    await own.close();
+  });
+
+  test("the keyboard leads through folders and pages, and a link leads back there", async () => {
+    // The list takes the focus when it opens, so it must not be open already.
+    await show("#view=locks");
+    await page
+      .getByText(/^Leases/)
+      .first()
+      .waitFor();
+    await show("#view=keys");
+    await link(/^customers\/.*100,000 keys/)
+      .and(page.locator(":focus"))
+      .waitFor();
+    await page.keyboard.press("Enter");
+    await link(/^100000/)
+      .and(page.locator(":focus"))
+      .waitFor();
+    for (const key of ["ArrowDown", "j", "Enter"]) await page.keyboard.press(key);
+    await page.getByRole("heading", { name: "customers/100002" }).waitFor();
+    await button(page, "Next").press("Enter");
+    await page.getByText("51 to 100 of 100,000 keys").waitFor();
+    expect(page.url()).toBe(
+      `${address}#view=keys&folder=customers/&from=customers/100050&name=customers/100002`,
+    );
+    await page.goBack();
+    await page.getByText("1 to 50 of 100,000 keys", { exact: true }).waitFor();
+  });
+
+  test("the editor does not overwrite a newer change unless asked to, and keeps the lease", async () => {
+    await boat.put("config/color", "red", { ttlMs: 600_000 });
+    await show("#view=keys&name=config/color");
+    await button(page, "Edit").click();
+    await page.getByLabel("Value").fill("blue");
+    // The other write arrives between the user's last look and the save.
+    await page.route(/\/request\?times$/, async (route) => {
+      if (route.request().postDataBuffer()?.includes("blue"))
+        await boat.put("config/color", "green", { keepLease: true });
+      await route.continue();
+    });
+    await page.keyboard.press("Control+Enter");
+    await page.getByRole("alert").locator("ins", { hasText: "green" }).waitFor();
+    await page.unrouteAll({ behavior: "wait" });
+    expect(await textOf("config/color")).toBe("green");
+    await button(page, "Overwrite that change").click();
+    await page.locator(".value-text", { hasText: "blue" }).waitFor();
+    expect(await boat.ttl("config/color")).toBeLessThan(600_000);
+  });
+
+  test("markup and bytes in a key stay text; a delete asks first, and can be undone", async () => {
+    const markup = "<img src=x onerror=alert(1)>";
+    const client = await cluster.client();
+    await request(client, putOperation(`odd/${markup}\xff`, new TextEncoder().encode(markup)));
+    client.close();
+    await show("#view=keys&folder=odd/");
+    await link(/^<img.*\\xff/).click();
+    await button(page, "Delete").click();
+    await page.keyboard.press("Enter");
+    expect([
+      await page.locator("img, dialog").count(),
+      await boat.count({ prefix: "odd/" }),
+    ]).toEqual([0, 1]);
+    await button(page, "Delete").click();
+    await button(page, "Delete the key").click();
+    await page.getByText("This key does not exist.").waitFor();
+    await button(page, "Undo this change").click();
+    await page.locator(".value-text", { hasText: markup }).waitFor();
+  });
+
+  test("a lock is taken from its holder, and a failed job is retried", async () => {
+    const lock = await boat.lock("deploy");
+    const waiting = boat.lock("deploy", async () => undefined);
+    const queue = boat.queue("mail");
+    const id = "<img src=x>";
+    await queue.add({ to: "<img src=y>" }, { id });
+    const stop = new AbortController();
+    const working = queue.work(() => Promise.reject(new Error("<b>no route</b>")), {
+      attempts: 1,
+      signal: stop.signal,
+    });
+    await eventually("a failed job", async () =>
+      (await queue.counts()).failed === 1 ? true : null,
+    );
+    stop.abort();
+    await working;
+    await show("#view=locks");
+    await page.getByText(`holds it with token ${lock.token}`).waitFor();
+    await page.getByText("waits, position 1").waitFor();
+    await button(page, "Release").click();
+    await button(page, "Revoke its lease").click();
+    await waiting;
+    await link("Queues").click();
+    await link("1 failed").click();
+    await page.getByText("<b>no route</b>").waitFor();
+    await link(id).click();
+    await page.locator("pre", { hasText: /Error: <b>no route<\/b>\s+at / }).waitFor();
+    await link("1 Failed").click();
+    await button(page, "Retry").click();
+    await page.getByText("No failed job.").waitFor();
+    expect(await queue.counts()).toMatchObject({ waiting: 1, failed: 0 });
+  });
+
+  test("a queue is paused, a delayed job is run and cancelled, and a schedule is removed", async () => {
+    const queue = boat.queue("reminders");
+    await queue.add({}, { id: "later", delayMs: 3_600_000 });
+    await queue.repeat("digest", {}, { cron: "0 7 1 1 *", timeZone: "Europe/Berlin" });
+    await show("#view=queues&queue=reminders");
+    await button(page, "Pause").click();
+    await button(page, "Resume").waitFor();
+    await button(page, "Run now").click();
+    await link("1 Waiting").click();
+    await button(page, "Cancel").click();
+    await button(page, "Cancel the job").click();
+    await page.getByText("No waiting job.").waitFor();
+    await page.getByText("0 7 1 1 * (Europe/Berlin)").waitFor();
+    await button(page, "Remove").click();
+    await button(page, "Remove the schedule").click();
+    await page.getByText("The schedule is removed.").waitFor();
+    expect([
+      await queue.get("later"),
+      await queue.schedules(),
+      (await queue.summary()).isPaused,
+    ]).toEqual([null, [], true]);
+  });
+
+  test("a queue shows its limits, and why its jobs wait", async () => {
+    const queue = boat.queue("limited");
+    await queue.setLimits({ running: 1, runningPerGroup: 2 });
+    for (const id of ["a", "b"]) await queue.add({}, { id, group: "customer/7" });
+    const worker = await queue.work(() => new Promise(() => undefined));
+    await show("#view=queues&queue=limited");
+    for (const text of ["At most 2 running per group", "of the queue is reached", "customer/7"])
+      await page.getByText(text).waitFor();
+    expect(await page.locator(".queue-label").textContent()).toBe("running limit");
+    await worker.stop({ timeoutMs: 0 });
+  });
+
+  test("Operation has the members, and the last backup once it has reported", async () => {
+    await show("#view=operation");
+    await page
+      .getByRole("row", { name: new RegExp(`Node 1 leader.*127.0.0.1:${basePort}.*MiB of`) })
+      .waitFor();
+    await page
+      .locator(".sizes")
+      .getByRole("row", { name: /customers\/ 100,00\d/ })
+      .waitFor();
+    await page.locator(".limit", { hasText: /^Leases\d+ of 100,000/ }).waitFor();
+    await page.locator(".backup", { hasText: "Unknown" }).waitFor();
+    await cluster.runClusterCommand("backup", join(cluster.folder, "backup"));
+    await page.locator(".backup", { hasText: /\d s old.*No key has changed since/ }).waitFor();
+  });
+
+  test("each view fits in 390 pixels", async () => {
+    await page.setViewportSize({ width: 390, height: 800 });
+    for (const [view, text] of [
+      ["keys&name=config/color", "History"],
+      ["locks", /^Leases/],
+      ["queues", "reminders"],
+      ["queues&queue=mail", "Schedules"],
+      ["operation", "Node 1"],
+      ["cluster", "Node 1 leads"],
+    ] as const) {
+      await show(`#view=${view}`);
+      await page.getByText(text).first().waitFor();
+      expect([view, await page.evaluate("document.documentElement.scrollWidth")]).toEqual([
+        view,
+        390,
+      ]);
+    }
+  });
+});

@@ -1,0 +1,132 @@
+/** The npm package in Chromium, bundled as by a web application, on a page of another site than the gateway of a real cluster. */
+import { afterAll, beforeAll, describe, expect, test } from "bun:test";
+import { mkdirSync, symlinkSync } from "node:fs";
+import { join } from "node:path";
+import type { Page } from "playwright-core";
+import { buildLibrary } from "../../../scripts/shared/programs.ts";
+import type * as Library from "../../../src/index.ts";
+import { freePorts } from "../../harness/ports.ts";
+import { buildExecutable, eventually, RealCluster } from "../../harness/real-cluster.ts";
+import { hasChromium, skipped, TestBrowser } from "./browser.ts";
+
+/** Globals of the page. */
+declare const library: typeof Library;
+declare const boat: Library.Boat;
+declare function killLeader(): Promise<void>;
+
+const home = join(import.meta.dir, "../../..");
+const basePort = await freePorts();
+const gateway = `127.0.0.1:${basePort - 1}`;
+
+/** The adapter must get the build for browsers, too. */
+const application = `
+  import * as library from "rusty-boat";
+  import { boatDriver } from "rusty-boat/unstorage";
+  Object.assign(globalThis, { library, boatDriver });`;
+
+async function bundleApplication(folder: string): Promise<string> {
+  await buildLibrary();
+  mkdirSync(join(folder, "node_modules"));
+  symlinkSync(join(home, "dist", "library"), join(folder, "node_modules", "rusty-boat"));
+  await Bun.write(join(folder, "application.js"), application);
+  return Bun.$`${process.execPath} build --target=browser application.js`.cwd(folder).text();
+}
+
+describe.skipIf(!hasChromium)(`the library in a browser${skipped}`, () => {
+  let cluster: RealCluster;
+  let browser: TestBrowser;
+  let site: Bun.Server<undefined>;
+  let page: Page;
+  let secret: string;
+
+  beforeAll(async () => {
+    await buildExecutable();
+    cluster = await RealCluster.up({ size: 3, basePort });
+    secret = (await cluster.runClusterCommand("client-secret")).stdout;
+    const script = await bundleApplication(cluster.folder);
+    const html = `<meta charset="utf-8"><script type="module">${script}</script>`;
+    site = Bun.serve({
+      ...{ hostname: "127.0.0.1", port: basePort - 2 },
+      fetch: () => new Response(html, { headers: { "content-type": "text/html" } }),
+    });
+    await eventually("the gateway responds", () =>
+      fetch(`http://${gateway}/livez`).catch(() => null),
+    );
+    browser = await TestBrowser.launch();
+    page = await browser.open(site.url.href, { allowed: new RegExp(`^${site.url}`) });
+    expect(browser.problems).toEqual([]);
+    await page.evaluate(
+      async (options) => void Object.assign(globalThis, { boat: await library.connect(options) }),
+      { nodes: `ws://${gateway}`, secret, timeoutMs: 30_000 },
+    );
+  });
+
+  afterAll(async () => {
+    await browser?.close();
+    await site?.stop(true);
+    await cluster?.destroy();
+  });
+
+  test("the example of docs/reference/package.md runs", async () => {
+    const document = await Bun.file(join(home, "docs", "reference", "package.md")).text();
+    const [, example = ""] = /```js\nimport .*\n([\s\S]*?)```/.exec(document) ?? [];
+    await page.route("**/boat-key", (route) => route.fulfill({ body: secret }));
+    const printed = page.waitForEvent("console");
+    const code = example.replace("wss://boat.example", `ws://${gateway}`);
+    await page.evaluate(`(async ({ connect }) => { ${code} })(library)`);
+    expect((await printed).text()).toBe("blue");
+  });
+
+  test("a value that is larger than a datagram is read as it was written", async () => {
+    const large = "ü".repeat(150_000);
+    const read = await page.evaluate(async (value) => {
+      await boat.put("größe", value);
+      return (await boat.list({ prefix: "grö" })).map((entry) => [entry.key, entry.text()]);
+    }, large);
+    expect(read).toEqual([["größe", large]]);
+  });
+
+  test("a lock stays exclusive and a watch misses nothing, although the leader is killed", async () => {
+    await page.exposeFunction("killLeader", () => cluster.runClusterCommand("kill", "leader"));
+    const leader = await cluster.leader();
+    const seen = await page.evaluate(async () => {
+      const changes = boat.watch({ prefix: "visits" });
+      const lock = await boat.lock("deploy", async ({ signal }) => {
+        await boat.increment("visits");
+        await killLeader();
+        await boat.increment("visits");
+        const second = await boat.lock("deploy", { waitMs: 0 }).catch((error: unknown) => error);
+        return { isLost: signal.aborted, isExclusive: second instanceof library.TimeoutError };
+      });
+      const values: string[] = [];
+      for await (const change of changes) {
+        if (change.type === "put") values.push(change.text());
+        if (values.length === 2) break;
+      }
+      return { ...lock, values };
+    });
+    expect(seen).toEqual({ isLost: false, isExclusive: true, values: ["1", "2"] });
+    expect(await cluster.leader()).not.toBe(leader);
+  });
+
+  test.each([
+    ["an address for UDP", "127.0.0.1:7101", "a browser cannot use UDP"],
+    ["a secret file", { nodes: `ws://${gateway}`, secretFile: "key" }, "cannot read secretFile"],
+    ["an invalid key", { nodes: `ws://${gateway}`, secret: "key" }, "is not a key"],
+    ["no key", `ws://${gateway}`, "prints as the option secret"],
+  ])("with %s, the error says what to pass", async (_, options, advice) => {
+    const message = await page.evaluate(
+      (given) =>
+        library
+          .connect(given)
+          .then((other) => other.get("a", { timeoutMs: 300 }))
+          .catch(String),
+      options,
+    );
+    expect(message).toContain(advice);
+  });
+
+  test("the page reports no error", () => {
+    expect(browser.problems).toEqual([]);
+  });
+});

@@ -1,0 +1,114 @@
+/** simulator.html in Chromium: the controls, and what the page shows after them. */
+import { afterAll, beforeAll, describe, expect, test } from "bun:test";
+import { mkdtempSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { pathToFileURL } from "node:url";
+import { buildPage } from "../../../scripts/build/pages.ts";
+import { button, hasChromium, headline, skipped, TestBrowser } from "./browser.ts";
+
+describe.skipIf(!hasChromium)(`the page on the simulator${skipped}`, () => {
+  const folder = mkdtempSync(join(tmpdir(), "rusty-boat-page-"));
+  const file = join(folder, "simulator.html");
+  let browser: TestBrowser;
+
+  beforeAll(async () => {
+    await Bun.write(file, await buildPage("simulator"));
+    browser = await TestBrowser.launch();
+  });
+
+  afterAll(async () => {
+    await browser?.close();
+    rmSync(folder, { recursive: true });
+  });
+
+  /** The scenario ends at a fixed time, so what the page shows does not depend on the speed of the machine. */
+  const open = (scenario: string, width?: number) =>
+    browser.open(`${pathToFileURL(file)}#${scenario}`, width === undefined ? {} : { width });
+
+  test("kills the leader, explains the election, and links to that moment", async () => {
+    const page = await open("seed=1&nodes=5&at=3000");
+    await headline(page, /^Node 4 leads, and nodes 1, 2, 3 and 5 follow\.$/);
+    await button(page, "Kill the leader").click();
+    expect(await page.locator(".command").textContent()).toBe("$ rusty-boat cluster kill 4");
+    await headline(
+      page,
+      /^No leader at the moment: node 4 does not respond, and the others elect one/,
+    );
+    await button(page, "Run").click();
+    await headline(page, /^Node \d leads, but node 4 does not respond/);
+    const reason = page.locator(".cluster-events li").first();
+    expect(await reason.textContent()).toMatch(
+      /leads term 2It campaigned after [\d.]+ m?s without a message from node 4\. .*Votes: nodes .* No writes for/,
+    );
+    await page.locator(".playback .run", { hasText: "Pause" }).click();
+    await button(page, "Copy link").click();
+    const [text, address] = [await page.locator(".nodes").textContent(), page.url()];
+    await page.close();
+    const other = await open(new URL(address).hash.slice(1));
+    expect(await other.locator(".nodes").textContent()).toBe(text!);
+    await other.close();
+  });
+
+  test("follows one write through the disks of a majority", async () => {
+    const page = await open("seed=1&nodes=3&do=10+load+0&at=1500");
+    await button(page, "Put").click();
+    await button(page, "Run").click();
+    await page.locator(".entry", { hasText: "put hello" }).waitFor();
+    await page
+      .locator(".summary", { hasText: /Committed after .* had it on disk\. The client/ })
+      .waitFor();
+    expect(await page.locator(".way tbody tr").count()).toBe(4);
+    await page.locator(".keys td", { hasText: "hello" }).waitFor();
+    await page.close();
+  });
+
+  test("shows entries that were replaced after a partition", async () => {
+    const page = await open(
+      "seed=1&nodes=5&do=3000+partition+4,1/2,3,5&do=3100+put+lost+1&do=5500+heal&at=6500",
+    );
+    expect(await page.locator(".node-row[data-node='4'] del").count()).toBeGreaterThan(0);
+    expect(await page.locator(".cluster-events").textContent()).toContain(
+      "conflict with the log of",
+    );
+    await page.close();
+  });
+
+  test("cuts one direction of a link", async () => {
+    const page = await open("seed=1&nodes=3&at=1500");
+    const link = button(page, /^From node 1 to node 2/);
+    await link.click();
+    await button(page, "From node 1 to node 2: cut").waitFor();
+    expect(await page.locator(".link[aria-pressed='true']").count()).toBe(1);
+    await button(page, "Heal all").click();
+    await page.locator(".link[aria-pressed='true']").waitFor({ state: "detached" });
+    await page.close();
+  });
+
+  test("says why there is no leader", async () => {
+    const page = await open("seed=1&nodes=5&do=1000+kill+1&do=1000+kill+2&do=1000+kill+3&at=4000");
+    await headline(
+      page,
+      /^No leader: nodes 1, 2 and 3 do not respond \(stopped\), and a majority is 3 of 5 voters\.$/,
+    );
+    await page.close();
+  });
+
+  test("replays a seed of the tests", async () => {
+    const page = await open("replay=3&steps=300");
+    await page.locator(".title", { hasText: "without a failure" }).waitFor();
+    expect(await page.locator(".cluster-events li").count()).toBeGreaterThan(0);
+    await page.close();
+  });
+
+  test("fits in 360 pixels", async () => {
+    const page = await open("seed=1&nodes=9&at=1500", 360);
+    const overflow = "document.documentElement.scrollWidth - document.documentElement.clientWidth";
+    expect(await page.evaluate(overflow)).toBe(0);
+    await page.close();
+  });
+
+  test("reports no error and requests nothing from other hosts", () => {
+    expect(browser.problems).toEqual([]);
+  });
+});

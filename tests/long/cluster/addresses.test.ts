@@ -1,0 +1,101 @@
+/** Real nodes at IPv6 addresses, with a name that cannot be resolved, and at the address of a lost node. */
+import { afterAll, beforeAll, expect, test } from "bun:test";
+import { rmSync } from "node:fs";
+import { freePorts } from "../../harness/ports.ts";
+import {
+  buildExecutable,
+  eventually,
+  executable,
+  RealCluster,
+  runExecutable,
+  temporaryFolder,
+} from "../../harness/real-cluster.ts";
+
+const basePort = await freePorts();
+const folder = temporaryFolder();
+const nodes = new Map<number, Bun.Subprocess>();
+const addressOf = (id: number): string => `[::1]:${basePort + id}`;
+
+function start(id: number, ...flags: readonly string[]): Bun.Subprocess {
+  const words = ["node", `--id=${id}`, `--data=${folder}`, "--cluster-id=00000000abcd", ...flags];
+  if (!flags.some((flag) => flag.startsWith("--secret-file"))) words.push("--insecure");
+  const node = Bun.spawn([executable, ...words], { stdio: ["ignore", "ignore", "ignore"] });
+  nodes.set(id, node);
+  return node;
+}
+
+async function kill(id: number): Promise<void> {
+  nodes.get(id)?.kill("SIGKILL");
+  await nodes.get(id)?.exited;
+}
+
+/** One node is enough to find the others. */
+const cluster = (...words: readonly string[]) =>
+  runExecutable(["cluster", ...words, "--json", `--nodes=${addressOf(1)}`]);
+
+type Status = {
+  readonly leader: number | null;
+  readonly members: { readonly voters: readonly number[] } | null;
+};
+
+/** Waits until the cluster has a leader and these voters. */
+const expectVoters = (...voters: readonly number[]): Promise<Status> =>
+  eventually(`the voters are ${voters}`, async () => {
+    const { stdout } = await cluster("status");
+    const status: Status | null = stdout === "" ? null : JSON.parse(stdout);
+    return status?.members?.voters.join() === voters.join() ? status : null;
+  });
+
+beforeAll(buildExecutable);
+
+afterAll(async () => {
+  for (const id of nodes.keys()) await kill(id);
+  rmSync(folder, { recursive: true, force: true });
+});
+
+test("a peer name that cannot be resolved does not stop a node", async () => {
+  const peers = `--peers=1=${addressOf(1)},2=${addressOf(2)},3=node-3.invalid:${basePort + 3}`;
+  for (const id of [1, 2]) start(id, `--listen=${addressOf(id)}`, peers);
+  await eventually("both nodes respond", async () => {
+    const { stdout } = await cluster("status");
+    return stdout.split('"reachable":true').length === 3 ? "yes" : null;
+  });
+  for (const id of [1, 2]) await kill(id);
+});
+
+test("nodes at IPv6 addresses are joined, replaced at the same address, asked and removed", async () => {
+  const peers = `--peers=${[1, 2, 3].map((id) => `${id}=${addressOf(id)}`).join(",")}`;
+  for (const id of [1, 2, 3]) start(id, `--listen=${addressOf(id)}`, peers);
+  await expectVoters(1, 2, 3);
+  await kill(3);
+  start(4, `--listen=${addressOf(3)}`, `--join=${addressOf(1)},${addressOf(2)}`, "--replaces=3");
+  const { leader } = await expectVoters(1, 2, 4);
+  const successor = leader === 1 ? 2 : 1;
+  expect((await cluster("transfer", `${successor}`)).exit).toBe(0);
+  expect((await cluster("remove", "4")).exit).toBe(0);
+  await expectVoters(1, 2);
+});
+
+test("`cluster add` fails if the cluster already has another node with the next id", async () => {
+  const local = await RealCluster.up({ size: 1, basePort: basePort + 10 });
+  try {
+    const id = local.clusterId.toString(16).padStart(12, "0");
+    const flags = [
+      `--data=${folder}/other`,
+      `--cluster-id=${id}`,
+      `--secret-file=${local.secretFile}`,
+    ];
+    // The node of the test before has the same id.
+    await kill(2);
+    start(2, ...flags, `--listen=127.0.0.1:${basePort + 19}`, `--join=127.0.0.1:${basePort + 10}`);
+    await eventually("the other node 2 is a voter", async () => {
+      const { stdout } = await local.runClusterCommand("status", "--json");
+      return stdout.includes('"voters":[1,2]') ? "yes" : null;
+    });
+    const { exit, stderr } = await local.runClusterCommand("add");
+    expect(stderr).toContain("join-failed");
+    expect(exit).toBe(1);
+  } finally {
+    await local.destroy();
+  }
+});

@@ -1,0 +1,408 @@
+/**
+ * Backups and restores with real processes. `BACKUP_TEST_SECONDS=30` runs the random test at its full size: for that time, and with
+ * 20 restores. The test of S3 needs `weed` of SeaweedFS on the PATH.
+ */
+import { afterAll, beforeAll, expect, test } from "bun:test";
+import { readdirSync, rmSync, truncateSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { buildRelease, hasRelease, skippedWithout } from "../../../scripts/shared/releases.ts";
+import { between, seededRandom } from "../../../src/base/random.ts";
+import type { Client } from "../../../src/connection/client.ts";
+import { joinPages, readPages } from "../../../src/connection/pages.ts";
+import {
+  listAllKeys,
+  type Operation,
+  putOperation,
+  type Reply,
+} from "../../../src/store/operations/command.ts";
+import { freePorts } from "../../harness/ports.ts";
+import {
+  buildExecutable,
+  eventually,
+  executable,
+  RealCluster,
+  request,
+  temporaryFolder,
+} from "../../harness/real-cluster.ts";
+
+const basePort = await freePorts();
+const ports = {
+  source: basePort,
+  restored: basePort + 10,
+  old: basePort + 20,
+  metrics: basePort + 29,
+  s3: basePort + 39,
+};
+const folder = temporaryFolder();
+const children: Bun.Subprocess[] = [];
+let source: RealCluster;
+let restored: RealCluster;
+
+beforeAll(async () => {
+  await buildExecutable();
+  [source, restored] = await Promise.all([
+    RealCluster.up({ size: 3, basePort: ports.source }),
+    RealCluster.up({ size: 1, basePort: ports.restored }),
+  ]);
+});
+
+afterAll(async () => {
+  for (const child of children) child.kill("SIGKILL");
+  await Promise.all([
+    source.destroy(),
+    restored.destroy(),
+    ...children.map(({ exited }) => exited),
+  ]);
+  rmSync(folder, { recursive: true, force: true });
+});
+
+/** The environment has nothing else, so no program finds other credentials or another endpoint. */
+const environment = {
+  S3_ENDPOINT: `http://127.0.0.1:${ports.s3}`,
+  S3_ACCESS_KEY_ID: "test",
+  S3_SECRET_ACCESS_KEY: "test-secret",
+  AWS_EC2_METADATA_DISABLED: "true",
+};
+
+function start(words: readonly string[], changed: Record<string, string> = {}) {
+  const env = { ...environment, ...changed };
+  const child = Bun.spawn([...words], { cwd: folder, env, stdout: "pipe", stderr: "pipe" });
+  children.push(child);
+  const texts = Promise.all([child.stdout.text(), child.stderr.text(), child.exited]);
+  return { child, result: texts.then(([stdout, stderr, exit]) => ({ exit, stdout, stderr })) };
+}
+
+const wordsOf = (cluster: RealCluster, line: string, program = executable): string[] => [
+  ...[program, ...line.split(" ")],
+  ...["--data", cluster.folder, ...(line.startsWith("inspect") ? [] : ["--timeout", "60s"])],
+];
+
+const attempt = (cluster: RealCluster, line: string) => start(wordsOf(cluster, line)).result;
+
+async function run(cluster: RealCluster, line: string, program = executable): Promise<string> {
+  const { exit, stdout, stderr } = await start(wordsOf(cluster, line, program)).result;
+  expect([line, exit, stderr]).toEqual([line, 0, expect.any(String)]);
+  return stdout;
+}
+
+const follow = (target: string) =>
+  start(wordsOf(source, `cluster backup ${target} --follow --metrics 127.0.0.1:${ports.metrics}`));
+
+async function metric(name: string): Promise<number> {
+  const response = await fetch(`http://127.0.0.1:${ports.metrics}/metrics`).catch(() => null);
+  return Number(
+    new RegExp(`^rusty_boat_backup_${name} (.*)`, "m").exec((await response?.text()) ?? "")?.[1],
+  );
+}
+
+/** Waits until the backup has all that is written now. */
+async function caughtUp(): Promise<void> {
+  const since = Date.now();
+  const isStored = async () =>
+    Date.now() - 1000 * (await metric("lag_seconds")) > since ? true : null;
+  await eventually("the backup has caught up", isStored, 120_000);
+}
+
+async function send(client: Client, operation: Operation): Promise<Reply> {
+  const result = await request(client, operation, { withinMs: 60_000 });
+  if (result.kind !== "committed") throw new Error(JSON.stringify(result));
+  return result.reply;
+}
+
+/** Returns null if writes have compacted the revision. */
+async function readAll(client: Client): Promise<{ revision: number; keys: string[] } | null> {
+  const read = async (operation: Operation) => {
+    const reply = await send(client, operation);
+    return reply.kind === "listed" ? reply : Promise.reject(new RangeError());
+  };
+  const all = await joinPages(readPages(read, { ...listAllKeys, includeValues: true })).catch(
+    (error) => (error instanceof RangeError ? null : Promise.reject(error)),
+  );
+  const keys = all?.items.map(({ key, value, lease }) => `${key} ${Bun.hash(value!)} ${lease > 0}`);
+  return all && { revision: all.revision, keys: keys! };
+}
+
+const fullSeconds = Number(process.env["BACKUP_TEST_SECONDS"] ?? 0);
+
+test("under load, with kills of the leader and of the backup, a restore equals a read at its revision", async () => {
+  const seed = Date.now() % 1e6;
+  const random = seededRandom(seed);
+  const [client, reader] = await Promise.all([source.client(), restored.client()]);
+  const key = (): string => `k${random.below(400)}`;
+  const value = (): Uint8Array =>
+    crypto.getRandomValues(new Uint8Array(random.below(10) === 0 ? 4096 : 64));
+  const operations: readonly (() => Operation)[] = [
+    ...Array.from({ length: 6 }, () => () => putOperation(key(), value())),
+    () => putOperation(key(), value(), { expiry: { kind: "ttl", ttlMs: 3_600_000 } }),
+    () => ({ kind: "delete", key: key() }),
+    () => ({
+      kind: "txn",
+      compare: { kind: "and", operands: [] },
+      success: [
+        putOperation(key(), value()),
+        {
+          kind: "delete-range",
+          prefix: `k${between(random, { min: 10, max: 39 })}`,
+          from: "",
+          to: "",
+        },
+      ],
+      failure: [],
+    }),
+  ];
+  let backup = follow("random");
+  await caughtUp();
+  let isLoaded = true;
+  const reads: { revision: number; keys: string[] }[] = [];
+  const load = Array.from({ length: 64 }, async (_, at) => {
+    while (isLoaded) {
+      if (at > 0) await send(client, operations[random.below(operations.length)]!());
+      else reads.push(...[await readAll(client)].filter((read) => read !== null));
+    }
+  });
+  const afterReads = (): Promise<unknown> => {
+    const count = reads.length + between(random, { min: 1, max: 30 });
+    return eventually("the load goes on", () => (reads.length >= count ? true : null), 120_000);
+  };
+  const endAt = performance.now() + 1000 * fullSeconds;
+  let kills = 0;
+  do {
+    await afterReads();
+    const leader = await source.leader();
+    await source.runClusterCommand("kill", `${leader}`);
+    await afterReads();
+    backup.child.kill("SIGKILL");
+    await backup.result;
+    backup = follow("random");
+    await source.runClusterCommand("restart", `${leader}`);
+    kills += 1;
+  } while (performance.now() < endAt);
+  await afterReads();
+  isLoaded = false;
+  await Promise.all(load);
+  await caughtUp();
+  backup.child.kill("SIGTERM");
+  expect((await backup.result).exit).toBe(0);
+  const { restorable } = JSON.parse(await run(source, "cluster restore random --verify --json"));
+  const spans: readonly { from: number; to: number }[] = restorable;
+  // If the backup was down for longer than the history lasts, it has a gap.
+  const covered = reads.filter(({ revision }) =>
+    spans.some(({ from, to }) => from <= revision && revision <= to),
+  );
+  expect(spans.at(-1)?.to).toBe((await readAll(client))!.revision);
+  for (let count = 0; count < (fullSeconds > 0 ? 20 : 2); count++) {
+    const { revision, keys } = covered[random.below(covered.length)]!;
+    await run(restored, `cluster restore random --at ${revision} --overwrite`);
+    expect([seed, (await readAll(reader))?.keys]).toEqual([seed, keys]);
+  }
+  if (fullSeconds > 0)
+    process.stderr.write(
+      `${JSON.stringify({ kills, spans, reads: reads.length, covered: covered.length })}\n`,
+    );
+  for (const one of [client, reader]) one.close();
+});
+
+const tokenOf = async (cluster: RealCluster): Promise<number> =>
+  JSON.parse(await run(cluster, "client put token 1 --json")).revision;
+
+test("a prefix is restored into the running cluster, and tokens grow with each restore and import", async () => {
+  const { lease } = JSON.parse(await run(source, "client lease grant 1h --json"));
+  await run(source, `client put user/1 Ann --lease ${lease}`);
+  await run(source, "client put user/2 Bob");
+  await run(source, "cluster backup once");
+  writeFileSync(join(folder, "export.jsonl"), await run(source, "client export"));
+  await run(source, "client del user/1");
+  await run(source, "client put user/3 Cid");
+  expect(await run(source, "cluster restore once --prefix user/ --dry-run")).toMatch(
+    /^\+ user\/1\n- user\/3\ndry run .* 1 added, 0 changed, 1 deleted, 1 unchanged/,
+  );
+  expect((await attempt(source, "cluster restore once")).stderr).toContain("cluster-not-empty");
+  const tokens = [await tokenOf(source)];
+  await run(source, "cluster restore once --prefix user/");
+  expect(JSON.parse(await run(source, "client ls user/ --json")).items).toMatchObject([
+    { key: "user/1", lease },
+    { key: "user/2" },
+  ]);
+  await run(source, "client get token");
+  for (const line of ["cluster restore once --overwrite", "client import export.jsonl"]) {
+    tokens.push(await tokenOf(source));
+    await restored.destroy();
+    restored = await RealCluster.up({ size: 1, basePort: ports.restored + tokens.length });
+    await run(restored, line.replace(" --overwrite", ""));
+    tokens.push(await tokenOf(restored));
+    expect(JSON.parse(await run(restored, "client get user/1 --json")).lease).toBeGreaterThan(
+      lease,
+    );
+    expect(tokens.at(-1)).toBeGreaterThan(Math.max(...tokens.slice(0, -1)));
+  }
+  expect((await attempt(restored, "cluster backup once")).stderr).toContain(
+    "backup-of-other-store",
+  );
+
+  const copies = readdirSync(join(folder, "once")).filter((name) => name.endsWith(".full"));
+  expect(copies).toHaveLength(1);
+  const file = join("once", copies[0]!);
+  expect(await run(source, `inspect ${file} --key user/2`)).toMatch(
+    /^\S+Z {2}\d+ {2}put user\/2 Bob\n$/,
+  );
+  truncateSync(join(folder, file), Bun.file(join(folder, file)).size - 8);
+  for (const line of [
+    "cluster restore once --verify",
+    "cluster restore once --overwrite",
+    `inspect ${file}`,
+  ])
+    expect(await attempt(restored, line)).toMatchObject({
+      exit: 6,
+      stderr: expect.stringContaining("the file ends before its last block"),
+    });
+  await run(restored, "client get token");
+});
+
+test("an export completes although its revision is compacted again and again", async () => {
+  const client = await source.client();
+  const value = new Uint8Array(100_000).fill(65);
+  await Promise.all(
+    Array.from({ length: 60 }, (_, at) => send(client, putOperation(`large/${at}`, value))),
+  );
+  let isExporting = true;
+  const compacting = (async () => {
+    while (isExporting) {
+      const written = await send(client, putOperation("large/1", value));
+      if (written.kind === "written")
+        await send(client, { kind: "compact", revision: written.revision });
+    }
+  })();
+  const lines = (await run(source, "client export large/")).trimEnd().split("\n");
+  isExporting = false;
+  await compacting;
+  client.close();
+  const keys = lines.slice(1, -1).map((line) => JSON.parse(line).key);
+  expect(keys).toEqual(Array.from({ length: 60 }, (_, at) => `large/${at}`).sort());
+  const withoutFile = await start(wordsOf(source, "client export large/"), {
+    TMPDIR: join(folder, "none"),
+  }).result;
+  expect(withoutFile.stderr).toContain("cannot use a temporary file");
+  expect(withoutFile.stdout).toEndWith('"keys":60}\n');
+});
+
+test.skipIf(!hasRelease("f6f3598a"))(
+  `release 0.1.0 imports an export, and its nodes are exported and restored${skippedWithout("f6f3598a")}`,
+  async () => {
+    const { executable: program } = await buildRelease("f6f3598a");
+    const old = await RealCluster.up({ size: 1, basePort: ports.old, program });
+    try {
+      await run(source, "client put old/1 one --ttl 1h");
+      writeFileSync(join(folder, "new.jsonl"), await run(source, "client export old/"));
+      await run(old, "client import new.jsonl", program);
+      expect(await run(old, "client export")).toContain('{"key":"old/1","value":"one"');
+      await run(old, "cluster backup old");
+      expect((await attempt(old, "cluster backup old --follow")).stderr).toContain(
+        "release-too-old",
+      );
+      expect(await attempt(old, "cluster restore old --overwrite")).toMatchObject({
+        exit: 0,
+        stderr: expect.stringContaining("fencing tokens can be lower"),
+      });
+    } finally {
+      await old.destroy();
+    }
+  },
+);
+
+const weed = Bun.which("weed");
+
+test.skipIf(weed === null)(
+  `a backup in S3 continues after an outage of the server${weed === null ? ": skipped, `weed` of SeaweedFS is not on the PATH" : ""}`,
+  async () => {
+    const credentials = [
+      { accessKey: environment.S3_ACCESS_KEY_ID, secretKey: environment.S3_SECRET_ACCESS_KEY },
+    ];
+    const identities = [{ name: "test", credentials, actions: ["Admin", "Read", "Write", "List"] }];
+    writeFileSync(join(folder, "s3.json"), JSON.stringify({ identities }));
+    const portFlags = ["s3", "master", "volume", "filer"].flatMap((name, at) => [
+      `-${name}.port=${ports.s3 + 2 * at}`,
+      `-${name}.port.grpc=${ports.s3 + 2 * at + 1}`,
+    ]);
+    const startServer = () =>
+      start([
+        ...[
+          weed!,
+          "server",
+          "-s3",
+          "-s3.config=s3.json",
+          "-s3.port.iceberg=0",
+          "-dir=.",
+          ...portFlags,
+        ],
+        ...[
+          "-ip=127.0.0.1",
+          "-ip.bind=127.0.0.1",
+          "-master.telemetry=false",
+          "-master.volumeSizeLimitMB=64",
+          "-volume.max=100",
+        ],
+        ...["-filer.localSocket=filer.sock", "-s3.localSocket=s3.sock"],
+      ]);
+    const server = startServer();
+    const bucket = new Bun.S3Client({
+      endpoint: environment.S3_ENDPOINT,
+      accessKeyId: environment.S3_ACCESS_KEY_ID,
+      secretAccessKey: environment.S3_SECRET_ACCESS_KEY,
+      bucket: "backups",
+    });
+    // SeaweedFS creates a bucket with its first object.
+    await eventually(
+      "S3 responds",
+      () => bucket.write("boat/notes.txt", "x").catch(() => null),
+      120_000,
+    );
+    const client = await source.client();
+    // The full copy has several parts.
+    for (let at = 0; at < 20; at++)
+      await send(client, putOperation(`s3/${at}`, new Uint8Array(1 << 20).fill(at)));
+    const backup = follow("s3://backups/boat");
+    await caughtUp();
+    server.child.kill("SIGKILL");
+    await server.result;
+    await run(source, "client put s3/outage 1");
+    const during = await readAll(client);
+    await eventually(
+      "a write fails",
+      async () => ((await metric("failures_total")) > 0 ? true : null),
+      120_000,
+    );
+    await run(source, "client del s3/1");
+    startServer();
+    await caughtUp();
+    backup.child.kill("SIGTERM");
+    expect((await backup.result).stdout).toContain("changes are stored again");
+    await eventually(
+      "S3 has its volumes",
+      async () =>
+        (await attempt(source, "cluster restore s3://backups/boat --verify")).exit === 0
+          ? true
+          : null,
+      120_000,
+    );
+    await run(restored, `cluster restore s3://backups/boat --at ${during!.revision} --overwrite`);
+    const reader = await restored.client();
+    expect((await readAll(reader))?.keys).toEqual(during!.keys);
+    for (const one of [client, reader]) one.close();
+    await run(source, "client put s3/last 1");
+    await run(source, "cluster backup s3://backups/boat --keep 1s");
+    const removed = await eventually(
+      "a copy is old enough",
+      async () =>
+        /removed \d+/.exec(await run(source, "cluster backup s3://backups/boat --keep 1s")),
+      60_000,
+    );
+    expect([removed.length, await bucket.exists("boat/notes.txt")]).toEqual([1, true]);
+    const refused = await start(wordsOf(source, "cluster backup s3://backups/boat"), {
+      S3_SECRET_ACCESS_KEY: "wrong",
+    }).result;
+    expect(refused).toMatchObject({
+      exit: 7,
+      stderr: expect.stringContaining("SignatureDoesNotMatch"),
+    });
+  },
+);

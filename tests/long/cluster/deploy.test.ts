@@ -1,0 +1,123 @@
+/** The files of docs/deploy. The command of the StatefulSet runs here, with loopback addresses for the names of the pods. */
+import { afterAll, beforeAll, expect, test } from "bun:test";
+import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { dirname, join } from "node:path";
+import { ensureSecretFile } from "../../../src/platform/secret-file.ts";
+import { freePorts } from "../../harness/ports.ts";
+import {
+  buildExecutable,
+  eventually,
+  executable,
+  runExecutable,
+  temporaryFolder,
+} from "../../harness/real-cluster.ts";
+
+const basePort = await freePorts();
+const read = (name: string): string =>
+  readFileSync(join(import.meta.dir, "../../../docs/deploy", name), "utf8");
+
+type Container = {
+  readonly image: string;
+  readonly imagePullPolicy: string;
+  readonly command: readonly string[];
+  readonly env: readonly { readonly name: string; readonly value?: string }[];
+};
+type StatefulSet = { spec: { template: { spec: { containers: readonly Container[] } } } };
+const container = (Bun.YAML.parse(read("kubernetes.yaml")) as StatefulSet[]).at(-1)!.spec.template
+  .spec.containers[0]!;
+
+const folder = temporaryFolder();
+const secretFile = join(folder, "secret");
+const pods = new Map<number, Bun.Subprocess>();
+
+beforeAll(buildExecutable);
+afterAll(async () => {
+  for (const pod of pods.values()) pod.kill("SIGKILL");
+  await Promise.all([...pods.values()].map(({ exited }) => exited));
+  rmSync(folder, { recursive: true });
+});
+
+function startPod(index: number): void {
+  const name = `rusty-boat-${index}`;
+  const here = (text: string): string =>
+    text
+      .replaceAll("$(POD_NAME)", name)
+      .replaceAll(
+        /rusty-boat-(\d)\.rusty-boat:7101/g,
+        (_, id) => `127.0.0.1:${basePort + Number(id)}`,
+      )
+      .replaceAll("[::]:7101", `127.0.0.1:${basePort + index}`)
+      .replaceAll("/etc/rusty-boat/secret", secretFile)
+      .replaceAll("/etc/", `${folder}/`);
+  const env = {
+    ...Object.fromEntries(container.env.map(({ name, value = "" }) => [name, here(value)])),
+    ...{ POD_NAME: name, RUSTY_BOAT_ID: `${index}`, RUSTY_BOAT_DATA: join(folder, name) },
+    PATH: `${dirname(executable)}:${process.env["PATH"]}`,
+  };
+  pods.set(index, Bun.spawn(container.command.map(here), { env, stderr: "ignore" }));
+}
+
+const untilVoters = (voters: string) =>
+  eventually(`the voters are ${voters}`, async () => {
+    const words = [
+      "cluster",
+      "status",
+      "--json",
+      `--nodes=127.0.0.1:${basePort + 1}`,
+      `--secret-file=${secretFile}`,
+    ];
+    const { exit, stdout } = await runExecutable(words);
+    if (exit !== 0 || !stdout.includes(`"voters":[${voters}]`)) return null;
+    // Two initial members can elect a leader while the third still waits for their confirmation.
+    return JSON.parse(stdout).nodes.every(({ applied }) => applied > 0) ? voters : null;
+  });
+
+test("a pod that has lost its volume replaces its node with the documented entry", async () => {
+  ensureSecretFile(secretFile);
+  for (const index of [1, 2, 3]) startPod(index);
+  await untilVoters("1,2,3");
+  pods.get(2)!.kill();
+  await pods.get(2)!.exited;
+  rmSync(join(folder, "rusty-boat-2"), { recursive: true });
+  const { data } = JSON.parse(/--patch '(.*)'/.exec(read("README.md"))![1]!);
+  mkdirSync(join(folder, "rusty-boat-replacements"));
+  for (const [pod, flags] of Object.entries<string>(data))
+    writeFileSync(join(folder, "rusty-boat-replacements", pod), flags);
+  startPod(2);
+  expect(await untilVoters("1,3,4")).toBe("1,3,4");
+});
+
+test("the StatefulSet uses the image that the Dockerfile builds, without a registry", () => {
+  expect(read("Dockerfile")).toContain(`docker build -t ${container.image} `);
+  expect(container.imagePullPolicy).toBe("IfNotPresent");
+});
+
+test("the image copies nothing that the host has built, and Docker gets all that it copies", () => {
+  const copied = [...read("Dockerfile").matchAll(/^COPY (?!--from=)(.*) \S+$/gm)].flatMap(
+    ([, files]) => files!.split(" "),
+  );
+  const sent = read("../../../.dockerignore").match(/(?<=^!).*/gm)!;
+  expect(copied.sort()).toEqual(sent.sort());
+  expect(copied.join()).not.toMatch(/dist|node_modules/);
+});
+
+test("the pods have their memory reserved, listen on both families, and are restarted only by evictions", () => {
+  const { resources } = container as never as { resources: Record<string, { memory: string }> };
+  expect(resources["limits"]).toEqual({ memory: resources["requests"]!.memory });
+  for (const file of readdirSync(join(import.meta.dir, "../../../docs/deploy")))
+    if (/yaml|Dockerfile/.test(file)) expect(read(file)).not.toContain("0.0.0.0");
+  expect(Bun.YAML.parse(read("kubernetes.yaml"))).toMatchObject([
+    { spec: { ipFamilyPolicy: "PreferDualStack" } },
+    { spec: { maxUnavailable: 1 } },
+    { spec: { updateStrategy: { type: "OnDelete" } } },
+  ]);
+});
+
+test("Compose starts the nodes again after a restart of Docker", () => {
+  const { services } = Bun.YAML.parse(read("compose.yaml")) as {
+    services: Record<string, { restart: string }>;
+  };
+  expect(Object.values(services).map(({ restart }) => restart)).toEqual(
+    Array(3).fill("unless-stopped"),
+  );
+});

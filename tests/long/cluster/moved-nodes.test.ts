@@ -1,0 +1,111 @@
+/**
+ * Nodes that are known by name only, as in containers: the names get other addresses, and the nodes restart with the
+ * same flags. The names are those of a private `/etc/hosts`, and the addresses those of a private network.
+ */
+import { afterAll, beforeAll, expect, test } from "bun:test";
+import { rmSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { must } from "../../../src/base/assert.ts";
+import { ensureSecretFile } from "../../../src/platform/secret-file.ts";
+import {
+  buildExecutable,
+  eventually,
+  executable,
+  type Status,
+  temporaryFolder,
+} from "../../harness/real-cluster.ts";
+
+const isPossible = Bun.spawnSync(["unshare", "-rmn", "ip", "link"]).success;
+const skipped = isPossible ? "" : " (skipped: `unshare -rmn` is not permitted here)";
+
+const ids = [1, 2, 3];
+const folder = temporaryFolder();
+const [hostsFile, secretFile] = [join(folder, "hosts"), join(folder, "key")];
+const names = ids.map((id) => `db-${id}:7101`).join(",");
+const addresses = new Map<number, string>();
+const nodes = new Map<number, Bun.Subprocess>();
+let network: Bun.Subprocess | null = null;
+
+/** Runs in the private network. */
+function spawn(...words: readonly string[]): Bun.Subprocess<"ignore", "pipe", "inherit"> {
+  const { pid } = must(network, "the private network exists");
+  const enter = ["nsenter", "-t", `${pid}`, "-U", "-m", "-n", "--preserve-credentials"];
+  return Bun.spawn([...enter, ...words], { stdio: ["ignore", "pipe", "inherit"] });
+}
+
+async function move(id: number, address: string): Promise<void> {
+  addresses.set(id, address);
+  const lines = [...addresses].map(([other, host]) => `${host} db-${other}\n`);
+  writeFileSync(hostsFile, `127.0.0.1 localhost\n${lines.join("")}`);
+  expect(await spawn("ip", "address", "replace", `${address}/32`, "dev", "lo").exited).toBe(0);
+}
+
+function start(id: number): void {
+  const peers = ids.map((peer) => `${peer}=db-${peer}:7101`).join(",");
+  const flags = [`--listen=db-${id}:7101`, `--peers=${peers}`, `--secret-file=${secretFile}`];
+  const words = ["node", `--id=${id}`, `--data=${folder}`, "--log-level=error", ...flags];
+  nodes.set(id, spawn(executable, ...words));
+}
+
+async function kill(id: number): Promise<void> {
+  nodes.get(id)?.kill("SIGKILL");
+  await nodes.get(id)?.exited;
+}
+
+const run = (...words: readonly string[]): Promise<string> =>
+  spawn(executable, ...words, `--nodes=${names}`, `--secret-file=${secretFile}`).stdout.text();
+
+/** Waits until the cluster accepts a write, and all nodes have applied it. */
+async function waitForWrite(): Promise<void> {
+  await eventually(
+    "a write",
+    async () => (await run("client", "put", "key", "value")) || null,
+    60_000,
+  );
+  await eventually(
+    "all nodes have the value",
+    async () => {
+      const text = await run("cluster", "status", "--json");
+      const found: Status["nodes"] = text === "" ? [] : JSON.parse(text).nodes;
+      const isComplete = found.length === ids.length && found.every(({ reachable }) => reachable);
+      return isComplete && new Set(found.map(({ applied }) => applied)).size === 1 ? text : null;
+    },
+    60_000,
+  );
+}
+
+beforeAll(async () => {
+  if (!isPossible) return;
+  await buildExecutable();
+  ensureSecretFile(secretFile);
+  writeFileSync(hostsFile, "");
+  const script = 'mount --bind "$0" /etc/hosts && ip link set lo up && echo ready && exec cat';
+  const holder = Bun.spawn(["unshare", "-rmn", "sh", "-c", script, hostsFile], {
+    stdio: ["pipe", "pipe", "inherit"],
+  });
+  network = holder;
+  await holder.stdout.getReader().read();
+});
+
+afterAll(async () => {
+  for (const id of nodes.keys()) await kill(id);
+  network?.kill("SIGKILL");
+  rmSync(folder, { recursive: true, force: true });
+});
+
+test.skipIf(!isPossible)(
+  `nodes that are known by name move, one by one and all at once, and need nothing but a restart${skipped}`,
+  async () => {
+    const moveAndRestart = async (moved: readonly number[], addressOf: (id: number) => string) => {
+      for (const id of moved) await kill(id);
+      for (const id of moved) await move(id, addressOf(id));
+      for (const id of moved) start(id);
+      await waitForWrite();
+    };
+    await moveAndRestart(ids, (id) => `10.77.0.${id}`);
+    for (const one of ids) await moveAndRestart([one], (id) => `10.77.1.${id}`);
+    await moveAndRestart(ids, (id) => `10.77.2.${id}`);
+    // Each node gets the earlier address of another one.
+    await moveAndRestart(ids, (id) => `10.77.2.${(id % ids.length) + 1}`);
+  },
+);

@@ -1,0 +1,123 @@
+/** `cluster recover` with real processes, after two of three nodes were lost. */
+import { afterAll, beforeAll, expect, test } from "bun:test";
+import { existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { freePorts } from "../../harness/ports.ts";
+import {
+  buildExecutable,
+  eventually,
+  RealCluster,
+  runExecutable,
+  temporaryFolder,
+} from "../../harness/real-cluster.ts";
+
+const basePort = await freePorts();
+
+let old: RealCluster;
+const folder = temporaryFolder();
+const out = join(folder, "recovered");
+const keys = 200;
+
+beforeAll(async () => {
+  await buildExecutable();
+  old = await RealCluster.up({ size: 3, basePort });
+  const puts = Array.from({ length: keys }, (_, n) => `put key-${n} value-${n}\n`).join("");
+  const { exit } = await runExecutable(["client", "--data", old.folder], puts);
+  expect(exit).toBe(0);
+  await eventually("all nodes have applied all entries", async () => {
+    const { nodes } = await old.status();
+    return new Set(nodes.map(({ applied }) => applied)).size === 1 ? "yes" : null;
+  });
+});
+
+afterAll(async () => {
+  await old?.destroy();
+  rmSync(folder, { recursive: true, force: true });
+});
+
+const recover = (...args: readonly string[]) =>
+  runExecutable(["cluster", "recover", "--data", old.folder, ...args]);
+
+test("a running cluster cannot be recovered", async () => {
+  const { exit, stderr } = await recover("--dry-run");
+  expect(exit).toBe(7);
+  expect(stderr).toContain("error[folder-locked]");
+});
+
+test("with all logs, only the report for an up-to-date one says that nothing is lost", async () => {
+  await old.runClusterCommand("stop", "1");
+  expect((await runExecutable(["client", "put", "late", "1", "--data", old.folder])).exit).toBe(0);
+  await old.interrupt();
+  expect((await recover("--dry-run")).stdout).toContain("no acknowledged write is lost");
+  const { stdout } = await recover("--dry-run", "--from", "1");
+  expect(stdout).toContain("this log may lack any write after entry");
+  expect(stdout).not.toContain("no acknowledged write is lost");
+});
+
+test("--dry-run reports which writes may be lost, and without --from no files are written", async () => {
+  for (const id of [1, 3]) rmSync(old.file(id));
+  const before = readFileSync(old.file(2), "hex");
+  expect((await recover("--out", out)).exit).toBe(2);
+  const { exit, stdout } = await recover("--dry-run", "--json");
+  expect(exit).toBe(0);
+  expect(JSON.parse(stdout)).toMatchObject({
+    dryRun: true,
+    from: 2,
+    hasMajority: false,
+    cluster: null,
+  });
+  const text = (await recover("--dry-run")).stdout;
+  expect(text).toContain("possibly lost: writes after entry ");
+  expect(text).toContain("--from 2 --out recovered");
+  expect(existsSync(out)).toBe(false);
+  expect(readFileSync(old.file(2), "hex")).toBe(before);
+});
+
+test("the new cluster has all keys and accepts writes", async () => {
+  const { exit, stdout } = await recover("--from", "2", "--out", out, "--json");
+  expect(exit).toBe(0);
+  expect(JSON.parse(stdout).nodes).toEqual([1, 2, 3]);
+  expect(readdirSync(out).filter((name) => name.endsWith(".log"))).toHaveLength(3);
+  expect((await recover("--from", "2", "--out", out)).exit).toBe(2);
+  const recovered = await RealCluster.up({ size: 3, basePort, folder: out });
+  try {
+    expect(recovered.clusterId).not.toBe(old.clusterId);
+    const listed = await runExecutable([
+      "client",
+      "ls",
+      "key-",
+      "--values",
+      "--json",
+      "--data",
+      out,
+    ]);
+    expect(JSON.parse(listed.stdout).items).toHaveLength(keys);
+    expect((await runExecutable(["client", "put", "after", "all", "--data", out])).exit).toBe(0);
+    const lock = ["lock", "--data", out, "job", "--", "printenv", "RUSTY_BOAT_FENCING_TOKEN"];
+    expect(Number((await runExecutable(["client", ...lock])).stdout)).toBeGreaterThan(2 ** 32);
+    const leader = await recovered.leader();
+    await recovered.runClusterCommand("kill", `${leader}`);
+    await recovered.leader(leader);
+    expect((await runExecutable(["client", "get", "after", "--data", out])).stdout).toBe("all");
+  } finally {
+    await recovered.interrupt();
+  }
+});
+
+test("a damaged log is recovered up to the damage", async () => {
+  const bytes = readFileSync(old.file(2));
+  bytes.write("X", bytes.indexOf("value-100"));
+  writeFileSync(old.file(2), bytes);
+  const plan = JSON.parse((await recover("--dry-run", "--json")).stdout);
+  expect(plan.last.index).toBeGreaterThan(10);
+  expect(plan.lost.from).toBe(plan.last.index + 1);
+  const partial = join(folder, "partial");
+  expect((await recover("--from", "2", "--size", "1", "--out", partial)).exit).toBe(0);
+  const single = await RealCluster.up({ size: 1, basePort: basePort + 10, folder: partial });
+  try {
+    const { stdout } = await runExecutable(["client", "get", "key-0", "--data", partial]);
+    expect(stdout).toBe("value-0");
+  } finally {
+    await single.destroy();
+  }
+});

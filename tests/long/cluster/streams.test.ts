@@ -1,0 +1,75 @@
+/** A node whose stderr cannot be written, and commands whose stdout cannot be written. */
+import { beforeAll, expect, test } from "bun:test";
+import { openSync } from "node:fs";
+import { freePorts } from "../../harness/ports.ts";
+import {
+  buildExecutable,
+  executable,
+  runExecutable,
+  temporaryFolder,
+} from "../../harness/real-cluster.ts";
+
+const basePort = await freePorts();
+
+beforeAll(buildExecutable);
+
+const startNode = (port: number, stderr: "pipe" | number) =>
+  Bun.spawn(
+    [
+      executable,
+      "node",
+      "--id",
+      "1",
+      "--insecure",
+      "--listen",
+      `127.0.0.1:${port}`,
+      "--data",
+      temporaryFolder(),
+    ],
+    { stdin: "ignore", stdout: "ignore", stderr },
+  );
+
+/** SIGUSR1 makes the node write its state on stderr. The writes are accepted only by a running node. */
+async function checkNodeSurvives(node: Bun.Subprocess, port: number): Promise<void> {
+  for (const value of ["1", "2", "3"]) {
+    const put = ["client", "put", "k", value, "--nodes", `127.0.0.1:${port}`, "--timeout", "15s"];
+    expect((await runExecutable(put)).exit).toBe(0);
+    node.kill("SIGUSR1");
+  }
+  node.kill("SIGTERM");
+  expect(await node.exited).toBe(0);
+}
+
+test("a node continues if the reader of its stderr exits", async () => {
+  const node = startNode(basePort, "pipe");
+  const reader = (node.stderr as ReadableStream<Uint8Array>).getReader();
+  await reader.read();
+  await reader.cancel();
+  await checkNodeSurvives(node, basePort);
+});
+
+test.if(process.platform === "linux")("a node continues if the disk of its log is full", () =>
+  checkNodeSurvives(startNode(basePort + 1, openSync("/dev/full", "w")), basePort + 1),
+);
+
+test.if(process.platform === "linux")(
+  "a command whose result cannot be written exits with 7",
+  async () => {
+    const port = basePort + 2;
+    const node = startNode(port, "pipe");
+    const target = ["--nodes", `127.0.0.1:${port}`, "--timeout", "15s"];
+    const lines = Array.from({ length: 1500 }, (_, at) => `put key${at} value`).join("\n");
+    expect((await runExecutable(["client", ...target], lines)).exit).toBe(0);
+    // An export of several pages: Bun's writer reports no error for bytes that it sends by itself between two pages.
+    for (const command of [["export"], ["elect", "jobs"]]) {
+      const full = openSync("/dev/full", "w");
+      const child = Bun.spawn([executable, "client", ...command, ...target], {
+        ...{ stdin: "ignore", stdout: full, stderr: "pipe" },
+      });
+      expect(await child.stderr.text()).toStartWith("error[stdout-failed]");
+      expect(await child.exited).toBe(7);
+    }
+    node.kill("SIGTERM");
+    await node.exited;
+  },
+);

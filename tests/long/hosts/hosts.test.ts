@@ -1,0 +1,43 @@
+/** Nodes on separate hosts, with network faults and recorded datagrams (harness/hosts/run.ts). */
+import { expect, test } from "bun:test";
+import { rmSync } from "node:fs";
+import { join } from "node:path";
+import { buildExecutable, temporaryFolder } from "../../harness/real-cluster.ts";
+
+/** Runs a command in new namespaces. Its processes end with it. */
+const inNamespaces = [
+  ...["unshare", ...(process.getuid?.() === 0 ? [] : ["--map-root-user"])],
+  ...["--net", "--mount", "--pid", "--fork", "--mount-proc", "--kill-child=KILL"],
+];
+
+function run(...words: readonly string[]) {
+  try {
+    const child = Bun.spawnSync([...inNamespaces, ...words]);
+    return { isOk: child.success, stderr: child.stderr.toString().trim() };
+  } catch (error) {
+    return { isOk: false, stderr: `${error}` };
+  }
+}
+
+const trial = run("ip", "link", "add", "dev", "one", "type", "veth", "peer", "name", "two");
+if (!trial.isOk)
+  process.stdout.write(`skipped: network namespaces are not permitted: ${trial.stderr}\n`);
+
+test.skipIf(!trial.isOk)(
+  "three nodes on three hosts stay linearizable, and have a leader within 5 s after all have moved",
+  async () => {
+    await buildExecutable();
+    const folder = temporaryFolder();
+    const script = join(import.meta.dir, "../../harness/hosts/run.ts");
+    const child = Bun.spawn([...inNamespaces, process.execPath, script, folder], {
+      ...{ stdin: "ignore", stdout: "pipe", stderr: "pipe" },
+    });
+    const [stdout, stderr] = await Promise.all([child.stdout.text(), child.stderr.text()]);
+    expect(await child.exited, stderr).toBe(0);
+    const result = JSON.parse(stdout);
+    expect(result).toMatchObject({ verdict: "linearizable", isUndisturbed: true });
+    expect(result.restartedMs).toBeLessThan(5000);
+    expect(result.movedMs).toBeLessThan(5000);
+    rmSync(folder, { recursive: true, force: true });
+  },
+);

@@ -1,0 +1,103 @@
+/**
+ * Runs the commands of the guides for operators as they are written. The machines db-1 to db-4 are folders, and their addresses are
+ * 127.0.0.1 to 127.0.0.4. `ssh` and `systemctl` are replaced by small programs that run the node with its unit and settings.
+ */
+import { afterAll, beforeAll, expect, test } from "bun:test";
+import { chmodSync, copyFileSync, mkdirSync, rmSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { freePorts } from "../../harness/ports.ts";
+import { buildExecutable, executable, temporaryFolder } from "../../harness/real-cluster.ts";
+
+const basePort = await freePorts();
+const root = join(import.meta.dir, "../../..");
+const folder = temporaryFolder();
+
+const portOffsets = { 7101: 0, 7100: -1, 7099: -2, 2379: 1 };
+
+/** Replaces the ports and host names of the guides. */
+const adapted = (text: string): string =>
+  text
+    .replaceAll(/7101|7100|7099|2379/g, (port) => `${basePort + portOffsets[port]}`)
+    .replaceAll(/\bdb-(\d):/g, "127.0.0.$1:");
+
+const programs: Readonly<Record<string, string>> = {
+  // Paths of the machine are in its folder, and its loopback address is its own.
+  ssh: `host=$1; shift; export MACHINE=$TEST_FOLDER/$host
+    command=$(echo "$*" | sed "s# /etc/# $MACHINE/etc/#g; s# /usr/# $MACHINE/usr/#g; s# /var/# $MACHINE/var/#g; s#127.0.0.1#127.0.0.\${host#db-}#g")
+    mkdir -p $MACHINE/etc/systemd/system $MACHINE/usr/local/bin $MACHINE/var/lib/rusty-boat
+    exec sh -c "$command"`,
+  // \`enable --now\`, \`restart\`, \`stop\` and \`disable --now\`
+  systemctl: `[ "$1" = daemon-reload ] && exit
+    pid=$(cat $MACHINE/pid 2>/dev/null) && kill $pid && while kill -0 $pid 2>/dev/null; do sleep 0.05; done
+    rm -f $MACHINE/pid
+    case $1 in stop|disable) exit;; esac
+    host=127.0.0.\${MACHINE##*db-}
+    start=$(sed -n "s#/var/#$MACHINE/var/#; s#/etc/#$MACHINE/etc/#; s#^ExecStart=/#$MACHINE/#p" $MACHINE/etc/systemd/system/rusty-boat.service)
+    env -i PATH=$PATH $(sed "s/0.0.0.0/$host/; s/HTTP=127.0.0.1/HTTP=$host/" $MACHINE/etc/rusty-boat/node.env) $start > $MACHINE/log 2>&1 &
+    echo $! > $MACHINE/pid`,
+  journalctl: "tail -5 $MACHINE/log",
+  useradd: "",
+  chown: "",
+};
+
+beforeAll(async () => {
+  await buildExecutable();
+  mkdirSync(join(folder, "bin"));
+  for (const [name, text] of Object.entries(programs)) {
+    writeFileSync(join(folder, "bin", name), `#!/bin/sh\n${text}\n`);
+    chmodSync(join(folder, "bin", name), 0o755);
+  }
+  for (const path of ["rusty-boat", "bin/rusty-boat"]) copyFileSync(executable, join(folder, path));
+  mkdirSync(join(folder, "docs"));
+  await Bun.spawn(["cp", "-r", join(root, "docs", "deploy"), join(folder, "docs")]).exited;
+});
+
+afterAll(async () => {
+  const stop = "for m in db-*; do MACHINE=$PWD/$m bin/systemctl stop; done";
+  await Bun.spawn(["sh", "-c", stop], { cwd: folder }).exited;
+  rmSync(folder, { recursive: true, force: true });
+});
+
+/** The sections whose commands operate one cluster, in the order of its life. */
+const steps = [
+  "guides/deploying.md#Install",
+  "guides/etcd.md#Move from etcd",
+  "guides/upgrading.md#Replace the executable",
+  "guides/upgrading.md#Raise the feature level",
+  "guides/backup.md#Backup",
+  "guides/backup.md#Get a deleted key back",
+  "guides/backup.md#Restore a lost cluster",
+  "guides/access.md#A new secret on several machines",
+  "guides/troubleshooting.md#Replace a node",
+  "guides/troubleshooting.md#Full store or disk",
+  "guides/deploying.md#Memory",
+  "guides/troubleshooting.md#Lost majority",
+];
+
+async function sectionOf(step: string): Promise<string> {
+  const [page = "", heading] = step.split("#");
+  const sections = (await Bun.file(join(root, "docs", page)).text()).split("\n## ");
+  const section = sections.find((text) => text.startsWith(`${heading}\n`)) ?? "";
+  expect({ step, hasCommands: section.includes("```sh\n") }).toEqual({ step, hasCommands: true });
+  return section;
+}
+
+test("every step can be run as written", async () => {
+  const document = (await Promise.all(steps.map(sectionOf))).join("\n");
+  const blocks = [...document.matchAll(/^```sh\n([\s\S]*?)^```/gm)].map(([, text = ""]) => text);
+  const script = blocks.map(
+    (block) =>
+      `echo "== ${block
+        .split("\n")[0]!
+        .slice(0, 40)
+        .replaceAll(/["$`(\\]/g, "")}"\n${adapted(block)}`,
+  );
+  const run = Bun.spawn(["timeout", "500", "bash", "-euo", "pipefail", "-c", script.join("\n")], {
+    cwd: folder,
+    env: { ...process.env, PATH: `${folder}/bin:${process.env["PATH"]}`, TEST_FOLDER: folder },
+    stdout: "pipe",
+    stderr: "pipe",
+  });
+  const [stdout, stderr] = await Promise.all([run.stdout.text(), run.stderr.text()]);
+  expect([await run.exited, `${stdout}${stderr}`.slice(-3000)]).toEqual([0, expect.any(String)]);
+});

@@ -1,0 +1,204 @@
+/**
+ * The adapters with real nodes and the packages that they are for. The packages are installed into an empty folder. Keyv
+ * has a test suite for stores, which runs here. unstorage does not publish its tests; those here make the same claims.
+ */
+import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test } from "bun:test";
+import { rmSync, symlinkSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { buildLibrary } from "../../../scripts/shared/programs.ts";
+import { KeyvBoat } from "../../../src/adapters/keyv.ts";
+import { runCoordinator } from "../../../src/adapters/node-cron.ts";
+import { boatDriver } from "../../../src/adapters/unstorage.ts";
+import { type Boat, connect } from "../../../src/index.ts";
+import { examplesIn } from "../../harness/examples.ts";
+import { freePorts } from "../../harness/ports.ts";
+import {
+  buildExecutable,
+  eventually,
+  RealCluster,
+  runProgram,
+  temporaryFolder,
+} from "../../harness/real-cluster.ts";
+
+const packages = ["keyv@5.6.0", "@keyv/test-suite@2.1.2", "node-cron@4.6.0", "unstorage@1.17.6"];
+const folder = temporaryFolder();
+writeFileSync(join(folder, "package.json"), "{}");
+const { success: isInstalled } = Bun.spawnSync(
+  [process.execPath, "add", "--ignore-scripts", ...packages],
+  { cwd: folder },
+);
+const skipped = isInstalled ? "" : ": skipped, the packages cannot be installed";
+
+const load = (name: string) => import(Bun.resolveSync(name, folder));
+
+const basePort = await freePorts();
+let cluster: RealCluster;
+let boat: Boat;
+
+beforeAll(async () => {
+  await buildExecutable();
+  cluster = await RealCluster.up({ size: 3, basePort });
+  boat = await connect({
+    nodes: `127.0.0.1:${basePort}`,
+    secretFile: cluster.secretFile,
+  });
+});
+
+afterAll(async () => {
+  boat?.close();
+  await cluster?.destroy();
+  rmSync(folder, { recursive: true, force: true });
+});
+
+describe.skipIf(!isInstalled)(`keyv: its test suite${skipped}`, async () => {
+  if (!isInstalled) return;
+  const { default: keyvTestSuite, keyvIteratorTests } = await load("@keyv/test-suite");
+  const { default: Keyv } = await load("keyv");
+  const it = (name: string, run: (context: object) => unknown) =>
+    test(name, async () => void (await run({ expect })));
+  for (const suite of [keyvTestSuite, keyvIteratorTests]) {
+    suite({ beforeEach, afterEach, it }, Keyv, () => new KeyvBoat(boat));
+  }
+});
+
+describe.skipIf(!isInstalled)(`node-cron${skipped}`, () => {
+  test("of two instances, one executes each run", async () => {
+    const { schedule } = await load("node-cron");
+    const other = await connect({
+      nodes: `127.0.0.1:${basePort + 1}`,
+      secretFile: cluster.secretFile,
+    });
+    const executed: string[] = [];
+    const refused: string[] = [];
+    const tasks = [boat, other].map((client) => {
+      const run = ({ date }: { date: Date }) => void executed.push(date.toISOString());
+      const task = schedule("* * * * * *", run, {
+        ...{ name: "job", distributed: true, runCoordinator: runCoordinator(client) },
+      });
+      task.on("execution:skipped", ({ date, reason }: { date: Date; reason: string }) => {
+        if (reason === "not-elected") refused.push(date.toISOString());
+      });
+      return task;
+    });
+    await eventually("three runs", () =>
+      refused.filter((date) => executed.includes(date)).length === 3 ? true : null,
+    );
+    for (const task of tasks) await task.destroy();
+    other.close();
+    expect(new Set(executed).size).toBe(executed.length);
+  });
+
+  test("without the cluster, no instance executes the job", async () => {
+    const alone = await connect({ nodes: "127.0.0.1:1", timeoutMs: 100 });
+    expect(runCoordinator(alone).shouldRun("job:now", 1000)).rejects.toThrow("no node answered");
+    alone.close();
+  });
+});
+
+describe.skipIf(!isInstalled)(`unstorage${skipped}`, () => {
+  const open = async (prefix: string) => {
+    const { createStorage } = await load("unstorage");
+    return createStorage({ driver: boatDriver({ boat, prefix }) });
+  };
+
+  test("items are stored, listed by their base, and removed", async () => {
+    const storage = await open("items/");
+    await storage.setItem("a:text", "one");
+    await storage.setItem("a:b:json", { two: [2] });
+    await storage.setItemRaw("bytes", new Uint8Array([0, 255]));
+    expect(await storage.getItem("a:text")).toBe("one");
+    expect(await storage.getItem("a:b:json")).toEqual({ two: [2] });
+    expect(new Uint8Array(await storage.getItemRaw("bytes"))).toEqual(new Uint8Array([0, 255]));
+    expect(await storage.getItem("missing")).toBeNull();
+    expect(await storage.hasItem("a:text")).toBe(true);
+    expect(await storage.getKeys("a")).toEqual(["a:b:json", "a:text"]);
+    expect(await storage.getKeys("", { maxDepth: 1 })).toEqual(["a:text", "bytes"]);
+    await storage.removeItem("a:text");
+    expect(await storage.hasItem("a:text")).toBe(false);
+    expect(await boat.list({ prefix: "items/" })).toHaveLength(2);
+    await storage.clear();
+    expect(await storage.getKeys()).toEqual([]);
+  });
+
+  test("an item with a TTL is removed by the cluster, and a watch reports it", async () => {
+    const storage = await open("watched/");
+    const events: string[] = [];
+    const unwatch = await storage.watch((event: string, key: string) => {
+      events.push(`${event} ${key}`);
+    });
+    await boat.put("watched/a:b", "from another program");
+    await storage.setItem("short", "", { ttl: 0.3 });
+    await eventually("three events", () => (events.length === 3 ? true : null));
+    expect(events).toEqual(["update a:b", "update short", "remove short"]);
+    await unwatch();
+  });
+});
+
+/** Fails the type check if an adapter does not have the interface of its package. */
+const interfaces = `
+  import type { KeyvStoreAdapter } from "keyv";
+  import type { RunCoordinator } from "node-cron";
+  import type { Boat } from "rusty-boat";
+  import { KeyvBoat } from "rusty-boat/keyv";
+  import { runCoordinator } from "rusty-boat/node-cron";
+  import { boatDriver } from "rusty-boat/unstorage";
+  import type { Driver } from "unstorage";
+  export const keyv = (boat: Boat): KeyvStoreAdapter => new KeyvBoat(boat);
+  export const cron = (boat: Boat): RunCoordinator => runCoordinator(boat);
+  export const unstorage = (boat: Boat): Driver => boatDriver({ boat });`;
+
+test.skipIf(!isInstalled)(`the adapters in docs/reference/adapters.md run${skipped}`, async () => {
+  const run = async (...words: string[]): Promise<string> => {
+    const env = {
+      ...process.env,
+      ...{ RUSTY_BOAT_URL: `127.0.0.1:${basePort}`, RUSTY_BOAT_SECRET_FILE: cluster.secretFile },
+    };
+    const child = Bun.spawn([process.execPath, ...words], { cwd: folder, env, stdout: "pipe" });
+    const output = await child.stdout.text();
+    expect({ output, exit: await child.exited }).toEqual({ output, exit: 0 });
+    return output;
+  };
+  const root = join(import.meta.dir, "../../..");
+  await buildLibrary();
+  symlinkSync(join(root, "dist", "library"), join(folder, "node_modules", "rusty-boat"));
+  const examples = await examplesIn("reference/adapters.md");
+  const files = examples.map((_, at) => `example${at}.ts`);
+  for (const [at, code] of examples.entries()) {
+    // The clients stay open, so the programs would not end.
+    writeFileSync(join(folder, files[at]!), `${code}\nprocess.exit();\n`);
+  }
+  writeFileSync(join(folder, "interfaces.ts"), interfaces);
+  const types = ["--types", join(root, "node_modules", "bun-types"), "--skipLibCheck"];
+  const modules = ["--module", "Preserve", "--target", "ESNext", "--noEmit", "--strict"];
+  await run(
+    join(root, "node_modules", ".bin", "tsc"),
+    ...types,
+    ...modules,
+    ...files,
+    "interfaces.ts",
+  );
+  const [, storage, keyv] = await Promise.all(files.map((file) => run(file)));
+  expect(storage).toContain("blue");
+  expect(keyv).toContain('user: "Ada"');
+});
+
+test("OpenTelemetry: a request and its job in another process are one trace, and the retry links to it", async () => {
+  const spansOf = async (role: string) => {
+    const program = join(import.meta.dir, "../../harness/traced-program.ts");
+    const words = [program, role, `127.0.0.1:${basePort}`, cluster.secretFile];
+    const { stdout, stderr } = await runProgram(process.execPath, words);
+    expect(stderr).toBe("");
+    return JSON.parse(stdout);
+  };
+  const [[, send, request], [put, first, , second]] = await Promise.all(
+    ["producer", "worker"].map(spansOf),
+  );
+  const { trace } = request;
+  expect([send, first, put, second]).toMatchObject([
+    { name: "send traced", trace, parent: request.id },
+    { name: "process traced", trace, parent: send.id },
+    { name: "put", trace, parent: first.id },
+    { name: "process traced", parent: null, links: [`${trace} ${send.id}`] },
+  ]);
+  expect(second.trace).not.toBe(trace);
+});

@@ -1,0 +1,127 @@
+/**
+ * The installation from a git URL, with the real package managers. The repository is a copy of the working tree. The
+ * dependencies come from the registry that the machine is configured for.
+ */
+import { afterAll, beforeAll, expect, test } from "bun:test";
+import { cpSync, existsSync, readdirSync, rmSync } from "node:fs";
+import { join } from "node:path";
+import manifest from "../../../package.json";
+import lockfile from "../../../package-lock.json";
+import { entryPoints } from "../../../scripts/build/declarations.ts";
+import { UserFolder } from "../../harness/installation.ts";
+import { freePorts } from "../../harness/ports.ts";
+import { isSoak, temporaryFolder } from "../../harness/real-cluster.ts";
+
+const root = join(import.meta.dir, "../../..");
+const folder = temporaryFolder();
+const repository = join(folder, "repository");
+const url = `git+file://${repository}`;
+const bun = process.execPath;
+const node = Bun.which("node") ?? "";
+
+const missing = ["git", "node", "npm"].find((program) => Bun.which(program) === null);
+const obstacle =
+  missing === undefined
+    ? !existsSync(join(root, ".git")) && "this is no git checkout"
+    : `${missing} is not installed`;
+const skipped = obstacle === false ? "" : `: skipped, ${obstacle}`;
+const testInstallation = test.concurrent.skipIf(obstacle !== false);
+
+/** A user's shell has neither the settings of `npm test` nor the tools of this checkout. */
+const env = {
+  ...Object.fromEntries(
+    Object.entries(process.env).filter(([name]) => !/^npm_(?!config_registry)/.test(name)),
+  ),
+  PATH: process.env["PATH"]!.split(":")
+    .filter((path) => !path.includes("node_modules"))
+    .join(":"),
+  npm_config_prefer_offline: "true",
+};
+
+beforeAll(async () => {
+  if (obstacle !== false) return;
+  const files = await Bun.$`git ls-files -z --cached --others --exclude-standard`.cwd(root).text();
+  for (const file of files.split("\0")) {
+    if (file !== "" && existsSync(join(root, file)))
+      cpSync(join(root, file), join(repository, file));
+  }
+  const author = ["-c", "user.name=test", "-c", "user.email=test@localhost"];
+  // Without compression and deltas, each clone saves seconds.
+  await Bun.$`git init -q && git config core.compression 0 && git config pack.window 0 && git add . && git ${author} commit -q --no-gpg-sign -m copy`
+    .cwd(repository)
+    .quiet();
+});
+
+afterAll(() => rmSync(folder, { recursive: true, force: true }));
+
+// That entry point needs its optional peer. adapters.test.ts loads both.
+const specifiers = Object.keys(entryPoints)
+  .filter((entry) => entry !== "./opentelemetry")
+  .map((entry) => `rusty-boat${entry.slice(1)}`);
+const loadAll = `for (const name of ${JSON.stringify(specifiers)}) { require(name); import(name); }`;
+
+test("the lockfile has a checksum of each package, and no address of a registry", () => {
+  const packages = Object.entries(lockfile.packages).filter(([path]) => path !== "");
+  expect(packages.length).toBeGreaterThan(Object.keys(manifest.dependencies).length);
+  const wrong = packages.filter(([, entry]) => "resolved" in entry || !("integrity" in entry));
+  expect(wrong.map(([path]) => path)).toEqual([]);
+});
+
+test("the root of the repository has each entry point of the library", () => {
+  const entries = Object.keys(entryPoints);
+  expect(Object.keys(manifest.exports)).toEqual([...entries, "./package.json"]);
+  expect(Object.keys(manifest.typesVersions["*"])).toEqual(
+    entries.slice(1).map((entry) => entry.slice(2)),
+  );
+});
+
+testInstallation(`npm installs the command and the library from git${skipped}`, async () => {
+  const user = new UserFolder(join(folder, "npm"), env);
+  await user.call("npm", "install", "--allow-git=root", url);
+  await user.call(node, "-e", loadAll);
+  expect(readdirSync(join(user.path, "node_modules/rusty-boat/dist/library"))).toContain("types");
+  await user.followReadme({
+    command: ["npx", "rusty-boat"],
+    runtime: node,
+    basePort: await freePorts(),
+  });
+});
+
+// It builds twice, and takes a minute of processor time.
+if (isSoak)
+  testInstallation(`npm installs the command globally from git${skipped}`, async () => {
+    const user = new UserFolder(join(folder, "global"), env);
+    const prefix = join(folder, "prefix");
+    await user.call("npm", "install", "--allow-git=root", "--global", `--prefix=${prefix}`, url);
+    expect(await user.attempt(join(prefix, "bin", "rusty-boat"), "--version")).toEqual({
+      ...{ exit: 0, stdout: `rusty-boat ${manifest.version}\n`, stderr: "" },
+    });
+    const library = new UserFolder(join(prefix, "lib"), env);
+    await library.call(node, "-e", loadAll);
+  });
+
+testInstallation(`without a build script, the first command builds${skipped}`, async () => {
+  const user = new UserFolder(join(folder, "bun"), env);
+  await user.call(bun, "add", url);
+  const installed = join(user.path, "node_modules", "rusty-boat");
+  expect(existsSync(join(installed, "dist"))).toBe(false);
+  await user.call(bun, "-e", loadAll);
+
+  const onlyNode = new UserFolder(join(folder, "only-node"), { PATH: join(folder, "only-node") });
+  const { exit, stderr } = await onlyNode.attempt(
+    node,
+    join(installed, manifest.bin["rusty-boat"]),
+  );
+  expect(exit).toBe(1);
+  expect(stderr).toContain(`npm install --no-save bun@${manifest.devDependencies.bun}`);
+
+  const command = [bun, "x", "--bun", "rusty-boat"];
+  const versions = await Promise.all([1, 2].map(() => user.call(...command, "--version")));
+  expect(versions).toEqual([1, 2].map(() => `rusty-boat ${manifest.version}\n`));
+  await user.call(node, "-e", loadAll);
+  await user.followReadme({ command, runtime: bun, basePort: await freePorts() });
+
+  // As after `npm pack` on another machine.
+  await Bun.write(join(installed, "dist", "platform"), "another-platform");
+  expect((await user.attempt(...command, "--version")).stderr).toContain("built dist/rusty-boat");
+});

@@ -1,0 +1,364 @@
+/**
+ * The npm package, installed into an empty folder: the documented examples on each runtime and with each test runner that is
+ * installed.
+ */
+import { afterAll, beforeAll, expect, test } from "bun:test";
+import { cpSync, existsSync, rmSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { entryPoints } from "../../../scripts/build/declarations.ts";
+import { embeddedExamples } from "../../../scripts/shared/application.ts";
+import { findNode } from "../../../scripts/shared/installs.ts";
+import { buildLibrary } from "../../../scripts/shared/programs.ts";
+import { examplesIn, libraryProgram } from "../../harness/examples.ts";
+import { UserFolder } from "../../harness/installation.ts";
+import { freePorts } from "../../harness/ports.ts";
+import {
+  buildExecutable,
+  executable,
+  RealCluster,
+  temporaryFolder,
+} from "../../harness/real-cluster.ts";
+
+const root = join(import.meta.dir, "../../..");
+const folder = temporaryFolder();
+const basePort = await freePorts();
+
+/** Installs a program from npm; null if that is impossible. */
+const install = (name: string, program = name.replace(/@.*/, "")): string | null => {
+  const { success } = Bun.spawnSync([process.execPath, "add", "--trust", name], { cwd: folder });
+  return success ? join(folder, "node_modules", ".bin", program) : null;
+};
+
+writeFileSync(join(folder, "package.json"), '{ "type": "module" }');
+const node = Bun.which("node");
+const vitest = node === null ? null : install("vitest@4.1.12");
+const jest = node === null ? null : install("jest@30.5.2");
+const esbuild = node === null ? null : install("esbuild@0.28.2");
+const publint = node === null ? null : install("publint@0.3.25");
+const attw = node === null ? null : install("@arethetypeswrong/cli@0.18.5", "attw");
+const deno = install("deno@2.9.6");
+
+async function run(command: readonly string[], env: Record<string, string> = {}): Promise<string> {
+  const options = {
+    cwd: folder,
+    env: { ...process.env, ...env },
+    stdout: "pipe",
+    stderr: "pipe",
+  } as const;
+  const child = Bun.spawn([...command], options);
+  const [stdout, stderr] = await Promise.all([child.stdout.text(), child.stderr.text()]);
+  const exit = await child.exited;
+  expect({ exit, output: exit === 0 ? "" : stdout + stderr }).toEqual({ exit: 0, output: "" });
+  return stdout + stderr;
+}
+
+/** Writes a program as JavaScript that Node.js 20 understands. */
+async function writeProgram(file: string, typescript: string): Promise<void> {
+  const source = join(folder, file.replace(/js$/, "ts"));
+  writeFileSync(source, typescript);
+  await Bun.build({
+    ...{ entrypoints: [source], outdir: folder, target: "node", packages: "external" },
+  });
+  rmSync(source);
+}
+
+beforeAll(async () => {
+  await buildLibrary();
+  await run([
+    process.execPath,
+    "pm",
+    "pack",
+    "--destination",
+    folder,
+    "--cwd",
+    join(root, "dist", "library"),
+  ]);
+  await run([process.execPath, "add", ...new Bun.Glob("*.tgz").scanSync(folder)]);
+  // The optional peer of rusty-boat/opentelemetry.
+  const peer = join("node_modules", "@opentelemetry", "api");
+  cpSync(join(root, peer), join(folder, peer), { recursive: true });
+  await writeProgram("library.js", await libraryProgram());
+});
+
+afterAll(() => rmSync(folder, { recursive: true, force: true }));
+
+test("docs/reference has all exports with their comments, all commands and all metrics", async () => {
+  await run([process.execPath, join(root, "scripts", "build", "reference.ts"), "--check"]);
+});
+
+test("the package has every page of the manual", () => {
+  const pages = [...new Bun.Glob("docs/**/*.md").scanSync(root), "README.md", "CHANGELOG.md"];
+  const installed = join(folder, "node_modules", "rusty-boat");
+  expect(pages.filter((page) => !existsSync(join(installed, page)))).toEqual([]);
+});
+
+const runtimes = [
+  ["Node.js", node === null ? null : [node]],
+  ["Bun", [process.execPath]],
+  ["Deno", deno === null ? null : [deno, "run", "-A"]],
+] as const;
+const skipped = (command: unknown): string =>
+  command === null ? ": skipped, it is not installed" : "";
+
+for (const [name, command] of runtimes) {
+  test.skipIf(command === null)(
+    `the examples of the library run on ${name}${skipped(command)}`,
+    async () => {
+      const output = await run([...command!, "library.js"]);
+      expect(output).toContain("only this process deploys now");
+      expect(output).toContain("worker-1 false");
+      expect(output).toContain("condition-failed");
+      expect(output).toContain("put config/color");
+      expect(output).toContain("seats left: 99");
+      expect(output).toMatch(/^(blue|green) \d+ true$/m);
+      expect(output).toContain('{"waiting":0,"delayed":1,"running":0,"failed":0}');
+      expect(output).toContain("allowed: true 99 0");
+      expect(output).toContain("red color");
+    },
+  );
+}
+
+test.skipIf(node === null)(`the tutorial runs in an empty folder${skipped(node)}`, async () => {
+  await buildExecutable();
+  // The package is installed in the folder above.
+  const env = { ...process.env, RUSTY_BOAT_BASE_PORT: `${basePort + 31}` };
+  await new UserFolder(join(folder, "tutorial"), env).followTutorial([executable]);
+});
+
+const tarball = (): string => [...new Bun.Glob("*.tgz").scanSync(folder)][0]!;
+
+test.skipIf(publint === null)(`publint finds no fault${skipped(publint)}`, async () => {
+  expect(await run([publint!, "--strict", tarball()])).toContain("All good");
+});
+
+test.skipIf(attw === null)(
+  `the types resolve under node10, node16 and bundler${skipped(attw)}`,
+  async () => {
+    expect(await run([attw!, "--no-definitely-typed", tarball()])).toContain("No problems found");
+  },
+);
+
+test("a client from a CommonJS module has the type that an ES module expects", async () => {
+  writeFileSync(join(folder, "opens.cts"), 'export { connect } from "rusty-boat";');
+  writeFileSync(
+    join(folder, "uses.mts"),
+    `import type { Boat } from "rusty-boat";
+    import driver from "rusty-boat/unstorage";
+    import { connect } from "./opens.cjs";
+    const boat: Boat = await connect();
+    driver({ boat });
+    // @ts-expect-error
+    boat.put(1);`,
+  );
+  const tsc = [process.execPath, join(root, "node_modules", ".bin", "tsc"), "--noEmit", "--strict"];
+  expect(await run([...tsc, "--module", "node16", "--target", "esnext", "uses.mts"])).toBe("");
+});
+
+const sameClasses = `
+  import assert from "node:assert/strict";
+  import { createRequire } from "node:module";
+  const require = createRequire(import.meta.url);
+  const required = {};
+  for (const entry of ${JSON.stringify(Object.keys(entryPoints))}) {
+    const name = "rusty-boat" + entry.slice(1);
+    required[entry] = require(name);
+    assert.deepEqual(Object.keys(required[entry]).sort(), Object.keys(await import(name)).sort());
+  }
+  const library = await import("rusty-boat");
+  for (const [name, value] of Object.entries(library)) {
+    assert.equal(require("rusty-boat")[name], value);
+    assert.equal(value.name, name);
+  }
+  const cluster = await required["./testing"].testCluster();
+  const boat = await cluster.connect();
+  await assert.rejects(boat.put("key", "value", { ifRevision: 7 }), library.ConditionFailedError);
+  cluster.close();
+  console.log(require("rusty-boat/package.json").name);`;
+
+for (const [name, command] of runtimes) {
+  test.skipIf(command === null)(
+    `import and require give the same classes on ${name}${skipped(command)}`,
+    async () => {
+      writeFileSync(join(folder, "same-classes.js"), sameClasses);
+      expect(await run([...command!, "same-classes.js"])).toBe("rusty-boat\n");
+    },
+  );
+}
+
+test.skipIf(node === null)(
+  `require needs nothing that Node.js 20.15 lacks${skipped(node)}`,
+  async () => {
+    const program = `delete process.getBuiltinModule;
+      require("rusty-boat/testing").testCluster().then((cluster) => console.log(cluster.now > 0));`;
+    const flag = "--no-experimental-require-module";
+    const hasFlag = Bun.spawnSync([node!, flag, "-e", "0"]).success;
+    expect(await run([node!, ...(hasFlag ? [flag] : []), "-e", program])).toBe("true\n");
+  },
+);
+
+test.skipIf(esbuild === null)(
+  `an application that is bundled as an ES module runs${skipped(esbuild)}`,
+  async () => {
+    const flags = ["--bundle", "--platform=node", "--format=esm", "--outfile=bundled.js"];
+    await run([esbuild!, ...flags, "library.js"]);
+    expect(await run([node!, "bundled.js"])).toContain("only this process deploys now");
+  },
+);
+
+test.skipIf(esbuild === null)(
+  `an embedded node keeps its data between Node.js, Bun and a bundle${skipped(esbuild)}`,
+  async () => {
+    const program = "embedded.js";
+    writeFileSync(join(folder, program), embeddedExamples()[0]!);
+    const flags = ["--bundle", "--platform=node", "--format=esm", "--outfile=bundled/app.js"];
+    await run([esbuild!, ...flags, program]);
+    expect(await run([node!, program])).toBe("start number 1\n");
+    expect(await run([process.execPath, program])).toBe("start number 2\n");
+    expect(await run([node!, "bundled/app.js"])).toBe("start number 3\n");
+    expect(await run([process.execPath, "bundled/app.js"])).toBe("start number 4\n");
+  },
+);
+
+const node24 = findNode(24);
+
+test.skipIf(node24 === null)(
+  `an embedded node runs under node --watch${node24 === null ? " (skipped: Node.js 24 is not installed)" : ""}`,
+  async () => {
+    writeFileSync(
+      join(folder, "watched.js"),
+      embeddedExamples()[0]!.replace("./state", "./watched"),
+    );
+    const child = Bun.spawn([node24!, "--watch", "watched.js"], { cwd: folder });
+    let text = "";
+    for await (const chunk of child.stdout) {
+      text += Buffer.from(chunk).toString();
+      if (/(Completed|Failed) running/.test(text)) break;
+    }
+    child.kill();
+    await child.exited;
+    expect(text).toMatch(/start number 1\n.*Completed running/s);
+  },
+);
+
+test("on Bun, the application does not load the program of an embedded node as a string", async () => {
+  const program = `const boat = await require("rusty-boat/embedded").open({ data: "from-file" });
+    await boat.dispose();
+    console.log(Object.keys(require.cache).filter((path) => path.includes("embedded-worker")).length);`;
+  expect(await run([process.execPath, "-e", program])).toBe("0\n");
+});
+
+test("on Bun, two embedded nodes elect a leader while the port of the third is closed", async () => {
+  const program = `const { open } = require("rusty-boat/embedded");
+    const peers = [1, 2, 3].map((id) => id + "=127.0.0.1:" + (${basePort + 20} + id)).join();
+    const options = { data: "three", peers, insecure: true, heartbeatMs: 20, electionMs: 200, timeoutMs: 30000 };
+    const start = (id) => open({ ...options, id });
+    const first = await Promise.all([1, 2, 3].map(start));
+    await first[0].put("key", "value");
+    await Promise.all(first.map((boat) => boat.dispose()));
+    const again = await Promise.all([2, 3].map(start));
+    console.log((await again[0].get("key")).text());
+    for (const boat of again) boat.close();`;
+  expect(await run([process.execPath, "-e", program])).toBe("value\n");
+});
+
+const runners = [
+  { name: "node --test", module: "node:test", command: node === null ? null : [node, "--test"] },
+  { name: "bun test", module: "bun:test", command: [process.execPath, "test", "--timeout=60000"] },
+  {
+    name: "Vitest",
+    module: "vitest",
+    command: vitest === null ? null : [vitest, "run", "--reporter=verbose", "--testTimeout=60000"],
+  },
+] as const;
+
+for (const { name, module, command } of runners) {
+  test.skipIf(command === null)(`testCluster works under ${name}${skipped(command)}`, async () => {
+    const examples = await examplesIn("guides/testing.md");
+    const files = examples.map((_, at) => `./${module.replace(":", "-")}-${at}.test.js`);
+    for (const [at, code] of examples.entries())
+      await writeProgram(files[at]!, code.replace("node:test", module));
+    const output = await run([...command!, ...files]);
+    expect(output).toContain("no visit is lost or counted twice");
+    expect(output).toContain("a worker that was paused does not overwrite newer work");
+  });
+}
+
+test.skipIf(jest === null)(
+  `testCluster works under Jest without flags${skipped(jest)}`,
+  async () => {
+    writeFileSync(
+      join(folder, "simulated.test.cjs"),
+      `const { ConditionFailedError } = require("rusty-boat");
+    const { testCluster } = require("rusty-boat/testing");
+    jest.setTimeout(60000);
+    test("a counter survives its leader", async () => {
+      const cluster = await testCluster();
+      const boat = await cluster.connect();
+      await cluster.killLeader();
+      expect(await boat.increment("visits")).toBe(1);
+      await boat.put("bytes", new Uint8Array([104, 105]));
+      expect((await boat.get("bytes")).text()).toBe("hi");
+      await expect(boat.put("key", "value", { ifRevision: 7 })).rejects.toThrow(ConditionFailedError);
+      cluster.close();
+    });
+    test("a missing data/cluster.json is no error", async () => {
+      const connecting = require("rusty-boat").connect({ secretFile: "missing" });
+      await expect(connecting).rejects.toThrow("the secret file missing cannot be read");
+    });`,
+    );
+    expect(await run([jest!, "simulated.test.cjs"])).toContain("2 passed");
+  },
+);
+
+test.skipIf(node === null)(
+  `a datagram that is sent directly before the socket is closed arrives on Node.js${skipped(node)}`,
+  async () => {
+    await writeProgram(
+      "datagram.js",
+      `import { openUdpSocket } from ${JSON.stringify(join(root, "src/platform/packaged/dgram-socket.ts"))};
+      const local = { host: "127.0.0.1", port: 0 };
+      const onDatagram = () => {
+        console.log("received");
+        receiver.close();
+      };
+      const receiver = await openUdpSocket(local, { onDatagram });
+      const sender = await openUdpSocket(local, { onDatagram });
+      sender.send([{ to: receiver.address, bytes: new Uint8Array(1) }]);
+      sender.close();`,
+    );
+    expect(await run([node!, "datagram.js"])).toContain("received");
+  },
+);
+
+test.skipIf(node === null)(
+  `the package talks to real nodes on Node.js${skipped(node)}`,
+  async () => {
+    await buildExecutable();
+    const cluster = await RealCluster.up({ size: 3, basePort });
+    try {
+      const [example = ""] = await examplesIn("reference/package.md");
+      await writeProgram("real.js", example);
+      const env = {
+        RUSTY_BOAT_URL: `127.0.0.1:${basePort}`,
+        RUSTY_BOAT_SECRET_FILE: cluster.secretFile,
+      };
+      for (const [, command] of runtimes) {
+        if (command === null) continue;
+        expect(await run([...command, "real.js"], env)).toContain("only this process deploys now");
+      }
+      if (jest === null) return;
+      writeFileSync(
+        join(folder, "real.test.cjs"),
+        `jest.setTimeout(60000);
+        test("reads", async () => {
+          const boat = await require("rusty-boat").connect();
+          expect((await boat.get("config/color")).text()).toBe("blue");
+          boat.close();
+        });`,
+      );
+      expect(await run([jest, "real.test.cjs"], env)).toContain("1 passed");
+    } finally {
+      await cluster.destroy();
+    }
+  },
+);

@@ -1,0 +1,134 @@
+/**
+ * The packages of a release, as a new user gets them: into an empty folder, with Node.js or Bun alone. The registry is on the
+ * loopback interface.
+ */
+import { afterAll, beforeAll, expect, test } from "bun:test";
+import { readdirSync, rmSync } from "node:fs";
+import { dirname, join } from "node:path";
+import { version } from "../../../package.json";
+import { currentPlatform } from "../../../src/platform/run-executable.js";
+import { UserFolder } from "../../harness/installation.ts";
+import { freePorts } from "../../harness/ports.ts";
+import { temporaryFolder } from "../../harness/real-cluster.ts";
+
+const basePort = await freePorts();
+const root = join(import.meta.dir, "../../..");
+const release = join(root, "dist", "release");
+const folder = temporaryFolder();
+const node = Bun.which("node");
+const bun = process.execPath;
+const platform = currentPlatform();
+const libraryFile = `rusty-boat-${version}.tgz`;
+const executableFile = `rusty-boat-${platform}-${version}.tgz`;
+const withoutNode = node === null ? ": skipped, Node.js is not installed" : "";
+
+function buildPackages(...flags: string[]): void {
+  const built = Bun.spawnSync([bun, "scripts/build/release.ts", platform, "--fast", ...flags], {
+    cwd: root,
+  });
+  expect({ success: built.success, stderr: `${built.stderr}` }).toMatchObject({ success: true });
+}
+
+beforeAll(() => buildPackages());
+
+afterAll(() => rmSync(folder, { recursive: true, force: true }));
+
+/** Serves these files of dist/release, and records the names that are looked up. */
+async function serveRegistry(
+  published: readonly string[],
+  lookups: string[],
+): Promise<Bun.Server<undefined>> {
+  const documents = new Map<string, object>();
+  const server = Bun.serve({
+    hostname: "127.0.0.1",
+    port: 0,
+    fetch({ url }) {
+      const path = decodeURIComponent(new URL(url).pathname.slice(1));
+      if (path.endsWith(".tgz")) return new Response(Bun.file(join(release, path)));
+      lookups.push(path);
+      const document = documents.get(path);
+      return document === undefined
+        ? Response.json({ error: "not found" }, { status: 404 })
+        : Response.json(document);
+    },
+  });
+  for (const file of published) {
+    const bytes = await Bun.file(join(release, file)).bytes();
+    const files = await new Bun.Archive(bytes).files();
+    const manifest = JSON.parse((await files.get("package/package.json")?.text()) ?? "");
+    const { name, version } = manifest;
+    const integrity = `sha512-${new Bun.CryptoHasher("sha512").update(bytes).digest("base64")}`;
+    const dist = { integrity, tarball: `${server.url}${file}` };
+    const versions = { [version]: { ...manifest, dist } };
+    documents.set(name, { name, versions, "dist-tags": { latest: version } });
+  }
+  return server;
+}
+
+/** The user has this runtime and this registry, and nothing else. */
+function createUser(name: string, options: { runtime: string; registry: URL }): UserFolder {
+  const path = join(folder, name);
+  return new UserFolder(path, {
+    ...{ HOME: path, PATH: `${dirname(options.runtime)}:/usr/bin:/bin` },
+    ...{ npm_config_registry: `${options.registry}`, npm_config_audit: "false" },
+  });
+}
+
+const isOurName = (name: string): boolean => name.includes("rusty-boat");
+
+test("the library is smaller than 1.5 MB, of which the embedded node and the manual are half", () => {
+  expect(readdirSync(release).sort()).toEqual(["SHA256SUMS", libraryFile, executableFile]);
+  expect(Bun.file(join(release, libraryFile)).size).toBeLessThan(1_500_000);
+});
+
+const users = [
+  {
+    ...{ name: "npm", runtime: node, basePort, execute: ["npx"] },
+    ...{ install: ["npm", "install"], reinstall: ["npm", "ci"] },
+  },
+  {
+    ...{ name: "Bun", runtime: bun, basePort: basePort + 10, execute: [bun, "x"] },
+    ...{ install: [bun, "add"], reinstall: [bun, "install", "--frozen-lockfile"] },
+  },
+];
+
+for (const { name, runtime, basePort, install, reinstall, execute } of users) {
+  test.concurrent.skipIf(runtime === null)(
+    `${name} installs the files, again from its lockfile, and looks up no name of ours${runtime === null ? withoutNode : ""}`,
+    async () => {
+      const lookups: string[] = [];
+      await using registry = await serveRegistry([], lookups);
+      const user = createUser(name, { runtime: runtime!, registry: registry.url });
+      const command = [...execute, "rusty-boat"];
+      await user.call(...install, join(release, libraryFile));
+      expect(await user.attempt(...command, "--version")).toMatchObject({
+        ...{ exit: 1, stderr: expect.stringContaining(`npm install ./${executableFile}`) },
+      });
+      await user.call(...install, join(release, executableFile));
+      rmSync(join(user.path, "node_modules"), { recursive: true });
+      await user.call(...reinstall);
+      await user.followReadme({ command, runtime: runtime!, basePort });
+      expect(lookups.filter(isOurName)).toEqual([]);
+
+      const manifest = join(user.path, "node_modules", "@rusty-boat", platform, "package.json");
+      rmSync(manifest);
+      await Bun.write(manifest, '{ "version": "0.0.1" }');
+      expect((await user.attempt(...command, "--version")).stderr).toContain("has version 0.0.1");
+    },
+  );
+}
+
+test.skipIf(node === null)(
+  `built for a registry, the library brings the executable, and names only platforms that were built${withoutNode}`,
+  async () => {
+    buildPackages("--for-registry");
+    const lookups: string[] = [];
+    await using registry = await serveRegistry([libraryFile, executableFile], lookups);
+    const user = createUser("registry", { runtime: node!, registry: registry.url });
+    await user.call("npm", "install", "rusty-boat");
+    expect(await user.call("npx", "rusty-boat", "--version")).toContain(version);
+    expect(new Set(lookups.filter(isOurName))).toEqual(
+      new Set(["rusty-boat", `@rusty-boat/${platform}`]),
+    );
+  },
+);

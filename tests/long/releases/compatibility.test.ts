@@ -1,0 +1,230 @@
+/**
+ * Programs of released commits keep working (docs/compatibility.md).
+ *
+ * The command lines of tests/harness/command-lines.ts run with this executable, and the results are compared with those that
+ * recent releases have recorded. A soak runs each released executable instead.
+ * tests/long/releases/public-surface.txt lists the public surface, and no line may disappear from it.
+ *
+ * After adding a command, flag, field, route, metric or export, add its lines to the listing:
+ *
+ *     UPDATE_SURFACE=1 bun test tests/long/releases/compatibility.test.ts
+ *
+ * That only adds lines; resolve a merge conflict in the listing by keeping the lines of both sides. A field is listed if a
+ * command line prints it, so add a command line for a new command.
+ */
+import { beforeAll, describe, expect, test } from "bun:test";
+import { existsSync, readFileSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { buildLibrary } from "../../../scripts/shared/programs.ts";
+import {
+  buildRelease,
+  hasRelease,
+  type ReleaseName,
+  releaseNames,
+  skippedWithout,
+} from "../../../scripts/shared/releases.ts";
+import { aliasTable } from "../../../src/cli/aliases/table.ts";
+import { methodsByGrpcPath, methodsByJsonPath } from "../../../src/gateway/etcd/services.ts";
+import { neededRoles } from "../../../src/gateway/server.ts";
+import { hasLine, type LineResult, runCommandLines } from "../../harness/command-lines.ts";
+import { freePorts } from "../../harness/ports.ts";
+import { listHelp, listMetrics, listPackage, listResults } from "../../harness/public-surface.ts";
+import { buildExecutable, executable, isSoak } from "../../harness/real-cluster.ts";
+import {
+  type ResultShape,
+  recordedShapes,
+  shapeOf,
+  shapesPath,
+  surfacePath,
+  unexpectedResults,
+} from "../../harness/result-shapes.ts";
+
+const root = join(import.meta.dir, "../../..");
+const basePort = await freePorts();
+const listingPath = join(import.meta.dir, "public-surface.txt");
+const readListing = () => readFileSync(listingPath, "utf8").split("\n").filter(Boolean);
+const document = readFileSync(join(root, "docs/compatibility.md"), "utf8");
+
+const isUpdate = process.env["UPDATE_SURFACE"] === "1";
+/** The first release with recorded results passed this comparison with the earlier ones. An update needs no release. */
+const releases = isUpdate
+  ? []
+  : releaseNames.filter((name) => isSoak || existsSync(shapesPath(name)));
+const released = new Map<ReleaseName, Promise<readonly LineResult[]>>();
+let results: readonly LineResult[];
+let metrics = "";
+
+beforeAll(async () => {
+  await buildExecutable();
+  for (const release of isSoak ? releases.filter(hasRelease) : []) {
+    const { executable: program } = await buildRelease(release);
+    const running = runCommandLines({ program, release, basePort: await freePorts() });
+    // The tests of that release report a failure.
+    running.catch(() => undefined);
+    released.set(release, running);
+  }
+  results = await runCommandLines({
+    ...{ program: executable, release: null, basePort },
+    whileRunning: async () => {
+      metrics = await (await fetch(`http://127.0.0.1:${basePort - 1}/metrics`)).text();
+    },
+  });
+  await Promise.allSettled(released.values());
+});
+
+test("each command line has the expected exit code and output", () => {
+  expect(unexpectedResults(results)).toEqual([]);
+});
+
+/** Fields that c388a25 printed with another type, or that cannot be derived. The document must name each. */
+const lostFields: Readonly<Record<ReleaseName, readonly string[]>> = {
+  c388a25: ["condition"],
+  f6f3598a: [],
+  "10694993": [],
+  "8616dc7d": [],
+  "33629a68": [],
+};
+
+/** The old fields that are missing or have another type. */
+const changedFields = (old: ResultShape, current: ResultShape): readonly string[] =>
+  Object.entries(old.fields).flatMap(([path, types]) => {
+    const found = current.fields[path];
+    const isKept = types.every((type) => (type === "null" ? found : found?.includes(type)));
+    return isKept ? [] : [path];
+  });
+
+for (const release of releases)
+  describe(`the command lines of ${release}`, () => {
+    const withRelease = (name: string, run: () => Promise<void>) =>
+      test.skipIf(isSoak && !hasRelease(release))(
+        `${name}${isSoak ? skippedWithout(release) : ""}`,
+        run,
+      );
+
+    /** The results of each line with the released executable and with this one. */
+    async function pairs(): Promise<
+      readonly (readonly [old: ResultShape, current: ResultShape])[]
+    > {
+      const current = results.filter((line) => hasLine(release, line)).map(shapeOf);
+      const old = (await released.get(release))?.map(shapeOf) ?? recordedShapes(release);
+      expect(current.map(({ line }) => line)).toEqual(old.map(({ line }) => line));
+      return old.map((shape, at) => [shape, current[at]!]);
+    }
+
+    if (isSoak)
+      withRelease("work with that release", async () => {
+        expect(unexpectedResults(await released.get(release)!)).toEqual([]);
+      });
+
+    withRelease("print each JSON field of that release, with the same type", async () => {
+      const isLost = (path: string) =>
+        lostFields[release].some((name) => path.endsWith(`.${name}`));
+      const changed = (await pairs()).flatMap(([old, current]) =>
+        changedFields(old, current).flatMap((path) => (isLost(path) ? [] : `${old.line}: ${path}`)),
+      );
+      expect(changed).toEqual([]);
+      for (const name of lostFields[release]) expect(document).toContain(`\`${name}\``);
+    });
+
+    withRelease("print each field of the s-expressions of that release", async () => {
+      const missing = (await pairs()).flatMap(([old, current]) =>
+        old.sexprFields
+          .filter((name) => !current.sexprFields.includes(name))
+          .map((name) => `${old.line}: ${name}`),
+      );
+      // c388a25 printed a list `(node …)` for each node.
+      expect(missing).toEqual(release === "c388a25" ? ["cluster status --sexpr: node"] : []);
+    });
+
+    withRelease("fail with the same error code, unless the document lists it", async () => {
+      const renamed = (await pairs()).flatMap(([old, current]) => {
+        const [was, is] = [old.errorCodes, current.errorCodes];
+        return was === is ? [] : [`\`${was}\` → \`${is}\``];
+      });
+      const isListed = (codes: string) => release === "c388a25" && document.includes(codes);
+      expect(renamed.filter((codes) => !isListed(codes))).toEqual([]);
+    });
+  });
+
+/** The commands, flags and variables that are not in the help. */
+async function listAliases(): Promise<string[]> {
+  const lines: string[] = [];
+  const add = (name: string, flags: readonly string[], hasVariables = true): void => {
+    for (const flag of flags) {
+      lines.push(`flag ${name} --${flag}`);
+      const variable = `RUSTY_BOAT_${flag.toUpperCase().replaceAll("-", "_")}`;
+      if (hasVariables) lines.push(`variable ${name} ${variable}`);
+    }
+  };
+  const flagsOf = ({ args }: { readonly args: Record<string, { readonly type?: string }> }) =>
+    Object.keys(args).filter((name) => args[name]?.type !== "positional");
+  for (const { commands, flags = {}, variant, ignoresVariables, subcommands = {} } of aliasTable) {
+    for (const name of commands.map((command) => `rusty-boat ${command}`)) {
+      add(name, Object.keys(flags));
+      if (variant !== undefined) add(name, flagsOf(await variant()), ignoresVariables !== true);
+      for (const [word, load] of Object.entries(subcommands)) {
+        lines.push(`command ${name} ${word}`);
+        add(`${name} ${word}`, flagsOf(await load()));
+      }
+    }
+  }
+  return lines;
+}
+
+describe("the listing of the public surface", () => {
+  let surface: ReadonlySet<string>;
+
+  beforeAll(async () => {
+    await buildLibrary();
+    const commandLines = [...(await listHelp(executable)), ...(await listAliases())];
+    const commands = commandLines.flatMap((line) => /^command (.*)/.exec(line)?.[1] ?? []);
+    surface = new Set([
+      ...commandLines,
+      ...listResults(results, commands),
+      ...listMetrics(metrics),
+      ...neededRoles.keys().map((route) => `route ${route}`),
+      ...methodsByJsonPath.keys().map((path) => `route POST ${path}`),
+      ...methodsByGrpcPath.keys().map((path) => `grpc ${path}`),
+      ...(await listPackage(join(root, "dist/library"))),
+    ]);
+    // The lines of a failed command would stay in the listing.
+    if (isUpdate && unexpectedResults(results).length === 0)
+      writeFileSync(
+        listingPath,
+        `${[...surface.union(new Set(readListing()))].sort().join("\n")}\n`,
+      );
+  });
+
+  test("has no line that the program has lost", () => {
+    expect(readListing().filter((line) => !surface.has(line))).toEqual([]);
+  });
+
+  const last = releaseNames.at(-1)!;
+  test(`has each line that it had in ${last}`, () => {
+    const lines = readFileSync(surfacePath(last), "utf8").trim().split("\n");
+    expect(lines.length).toBeGreaterThan(1000);
+    expect([...new Set(lines).difference(new Set(readListing()))]).toEqual([]);
+  });
+
+  for (const release of isSoak ? releases : []) {
+    const name = `has the help and the exports of ${release}${skippedWithout(release)}`;
+    test.skipIf(!hasRelease(release))(name, async () => {
+      const { executable: program, library } = await buildRelease(release);
+      const lines = [
+        ...(await listHelp(program)),
+        ...(library === null ? [] : await listPackage(library)),
+      ];
+      const missing = [...new Set(lines).difference(new Set(readListing()))];
+      // These commands work without the variables, which can be meant for another cluster.
+      const isIgnored = (line: string) =>
+        /^variable rusty-boat cluster (add|replace) RUSTY_BOAT_(NODES|CLUSTER_ID|SECRET_FILE)$/.test(
+          line,
+        );
+      expect(missing.filter((line) => !isIgnored(line))).toEqual([]);
+    });
+  }
+
+  test("is complete; the header of this file says how to update it", () => {
+    expect([...surface.difference(new Set(readListing()))]).toEqual([]);
+  });
+});

@@ -1,0 +1,223 @@
+/** The files that releases have written (tests/fixtures/level-N) open whole, and their application goes on. */
+import { afterAll, beforeAll, describe, expect, test } from "bun:test";
+import { cpSync, readdirSync, rmSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { waitUntilHealthy } from "../../../scripts/shared/etcd-servers.ts";
+import { acceptCopiedData, open } from "../../../src/embedded.ts";
+import { connect } from "../../../src/index.ts";
+import { latestLevel } from "../../../src/machine/feature-level.ts";
+import {
+  describeRecorded,
+  expectApplicationData,
+  expectApplicationToContinue,
+  parts,
+  recordedSecret,
+  recordings,
+  yearMs,
+} from "../../harness/application-data.ts";
+import { EtcdJson } from "../../harness/etcd-json.ts";
+import { queueKeyKinds } from "../../harness/level-3-data.ts";
+import { level4QueueKeyKinds } from "../../harness/level-4-data.ts";
+import { freePorts } from "../../harness/ports.ts";
+import {
+  buildExecutable,
+  eventually,
+  executable,
+  RealCluster,
+  temporaryFolder,
+} from "../../harness/real-cluster.ts";
+import { commandRunner } from "../../harness/released-data.ts";
+
+const basePort = await freePorts();
+const etcdAddress = `127.0.0.1:${basePort + 7}`;
+
+beforeAll(buildExecutable);
+
+describe.each([...recordings])("the files of $release", (recording) => {
+  const { level } = recording;
+  const recorded = describeRecorded(recording, "cluster");
+
+  function copyOf(name: string): string {
+    const folder = temporaryFolder();
+    cpSync(join(recording.folder, name), folder, { recursive: true });
+    return folder;
+  }
+
+  describe("the data folder", () => {
+    const folder = copyOf("cluster");
+    const [nodes, secretFile] = [`127.0.0.1:${basePort}`, join(folder, "secret")];
+    const run = commandRunner(executable, folder);
+    const etcd = new EtcdJson(etcdAddress);
+    let cluster: RealCluster;
+
+    beforeAll(async () => {
+      writeFileSync(secretFile, recordedSecret, { mode: 0o600 });
+      await run("cluster up --accept-copied-data");
+      cluster = await RealCluster.up({ size: 3, basePort, folder, flags: ["--etcd", etcdAddress] });
+      await waitUntilHealthy(etcdAddress);
+      await eventually("the level is raised", async () =>
+        (await cluster.status())["level"] === latestLevel ? true : null,
+      );
+    });
+    afterAll(() => cluster.destroy());
+
+    test("has all keys with their revisions, history, authors and leases", async () => {
+      await using boat = await connect({ nodes, secretFile });
+      await expectApplicationData(boat, recorded, { hasRevisions: true });
+      expect(await (await etcd.logIn("root")).allKeys()).toEqual(recorded.etcdKeys);
+      const { items } = JSON.parse(await run("client lease ls --json"));
+      expect(items).toMatchObject(
+        recorded.leases.map(({ remainingMs, leftMs, ...lease }) => lease),
+      );
+    });
+
+    if (level === 2)
+      test("has turned the leases of puts into TTLs with their remaining times", async () => {
+        await using boat = await connect({ nodes, secretFile });
+        const ttls = recorded.keys.filter(({ key }) => /\/ttl(-\w+)?$/.test(key));
+        expect(ttls).toHaveLength(3 * parts.length);
+        for (const { key, ttlMs } of ttls)
+          expect((await boat.get(key))!.expiresAt! - Date.now() - ttlMs).toBeWithin(
+            -600_000,
+            60_000,
+          );
+        expect((await boat.get("first/leased/a"))!.expiresAt).toBeUndefined();
+      });
+
+    test("has the named keys with their rights, and not the revoked ones", async () => {
+      await using boat = await connect({ nodes, secretFile });
+      expect(JSON.parse(JSON.stringify(await boat.namedKeys()))).toMatchObject(recorded.namedKeys);
+      for (const part of parts) {
+        await using named = await connect({ nodes, secret: recorded.secrets[`${part}-key`] });
+        await named.put(`${part}/by-key`, "2");
+        expect((await named.get("config/changed"))?.text()).toBe("after the full copy");
+        await expect(named.put("config/changed", "")).rejects.toThrow("has no right to write");
+        const revoked = async () => {
+          await using boat = await connect({ nodes, secret: recorded.secrets[`${part}-revoked`] });
+          await boat.get(`${part}/color`);
+        };
+        await expect(revoked()).rejects.toThrow("was revoked");
+      }
+    });
+
+    test("has etcd's users with their passwords and roles, and authentication is on", async () => {
+      expect(await (await etcd.logIn("root")).usersAndRoles()).toEqual(recorded.etcd);
+      expect((await etcd.put("first/by-user", "2")).body["message"]).toContain(
+        "user name is empty",
+      );
+      for (const part of parts) {
+        const user = await etcd.logIn(`${part}-user`);
+        expect((await user.put(`${part}/by-user`, "2")).status).toBe(200);
+        expect((await user.put("config/changed", "")).body["message"]).toContain(
+          "permission denied",
+        );
+      }
+    });
+
+    if (level >= 3)
+      test("has every kind of queue key, and an import continues at its mark", async () => {
+        const names: string[] = recorded.keys.map(({ key }) => key.split("/:")[1] ?? "");
+        const kinds = [...queueKeyKinds, ...(level >= 4 ? level4QueueKeyKinds : [])];
+        expect(kinds.filter((kind) => !names.some((name) => kind.test(name)))).toEqual([]);
+        await using boat = await connect({ nodes, secretFile });
+        const queue = boat.queue("imported");
+        expect(await queue.cancel("a")).toBe(true);
+        await run(["client", "import", join(recording.folder, "queue.jsonl")]);
+        expect((await queue.list({ state: "waiting" })).map(({ id }) => id)).toEqual(["b"]);
+        expect(await boat.get("queue/imported/:import")).toBeNull();
+      });
+
+    test("has the jobs and the rate limits", async () => {
+      await using boat = await connect({ nodes, secretFile });
+      for (const part of parts) await expectApplicationToContinue(boat, part, level);
+    });
+
+    test("has delayed jobs with their remaining times", async () => {
+      await using boat = await connect({ nodes, secretFile });
+      for (const part of parts) {
+        const { runAt, addedAt } = (await boat.queue(`${part}-mail`).get("delayed"))!.times;
+        // From level 3 on, downtime counts.
+        expect(runAt! - (level < 3 ? Date.now() : addedAt!) - 25 * yearMs).toBeWithin(
+          -600_000,
+          60_000,
+        );
+      }
+    });
+  });
+
+  test("the folder of an embedded node opens, and again after it was written", async () => {
+    const data = copyOf("embedded");
+    await acceptCopiedData({ data });
+    {
+      await using boat = await open({ data });
+      await expectApplicationData(boat, describeRecorded(recording, "embedded"), {
+        hasRevisions: true,
+      });
+      await expectApplicationToContinue(boat, "first", level);
+    }
+    {
+      await using boat = await open({ data });
+      expect(await boat.count({ prefix: "first/sent/" })).toBe(4);
+    }
+    rmSync(data, { recursive: true });
+  });
+
+  const fullCopy = describeRecorded(recording, "full-copy");
+  const restore = ["cluster", "restore", join(recording.folder, "backup")];
+  const [, successor, parent] =
+    /\.(\w+)-from-(\w+)\.full/.exec(readdirSync(restore[2]!).join()) ?? [];
+  const backup = parent === undefined ? restore : [...restore, `--store=${parent}`];
+
+  test.each([
+    ["the backup is restored with its changes", backup, recorded],
+    ["the backup is restored at its full copy", [...backup, `--at=${fullCopy.revision}`], fullCopy],
+    [
+      "the export is imported",
+      ["client", "import", join(recording.folder, "export.jsonl")],
+      recorded,
+    ],
+  ])("%s", async (_, words, expected) => {
+    const cluster = await RealCluster.up({ size: 1, basePort, flags: ["--http", "off"] });
+    try {
+      await commandRunner(executable, cluster.folder)(words);
+      const nodes = `127.0.0.1:${basePort}`;
+      await using boat = await connect({ nodes, secretFile: cluster.secretFile });
+      await expectApplicationData(boat, expected, { hasRevisions: false });
+      for (const part of expected === fullCopy ? ["first"] : parts)
+        await expectApplicationToContinue(boat, part, level);
+    } finally {
+      await cluster.destroy();
+    }
+  });
+
+  if (level >= 3)
+    test("the folder of a successor opens, and continues the backup of its parent", async () => {
+      const folder = copyOf("successor");
+      const target = copyOf("backup");
+      const run = commandRunner(executable, folder);
+      const expected = describeRecorded(recording, "successor");
+      writeFileSync(join(folder, "secret"), recordedSecret, { mode: 0o600 });
+      await run("cluster up --accept-copied-data");
+      const cluster = await RealCluster.up({ size: 1, basePort, folder, flags: ["--http", "off"] });
+      try {
+        await using boat = await connect({
+          nodes: `127.0.0.1:${basePort}`,
+          secretFile: cluster.secretFile,
+        });
+        await expectApplicationData(boat, expected, { hasRevisions: true });
+        await boat.put("config/changed", "after the upgrade");
+        const before = readdirSync(target);
+        await run(["cluster", "backup", target]);
+        const added = readdirSync(target).filter((name) => !before.includes(name));
+        expect(added).toContainEqual(expect.stringContaining(`.${successor}-from-${parent}.full`));
+        await run([...restore, `--store=${successor}`, "--overwrite"]);
+        expect((await boat.get("config/changed"))?.text()).toBe("in the successor");
+        expect(await boat.count({ prefix: "first/" })).toBe(
+          expected.keys.filter(({ key }) => key.startsWith("first/")).length,
+        );
+      } finally {
+        await cluster.destroy();
+        rmSync(target, { recursive: true });
+      }
+    });
+});

@@ -1,0 +1,51 @@
+/** At the end of a simulated run, the tables and buffers of the servers are empty. `LEFTOVER_SEEDS=100` runs that many seeds. */
+import { expect, test } from "bun:test";
+import { fieldsOf, importWithFields } from "../../../scripts/shared/private-fields.ts";
+import { findLeftovers } from "../../simulation/leftovers/find.ts";
+import type { World } from "../../simulator/world.ts";
+
+const { runSeed } = await importWithFields<typeof import("../../simulator/run.ts")>(
+  "../tests/simulator/run.ts",
+);
+
+/** Returns null if the faults of the seed allow no idle cluster. */
+function idleWorld(seed: number): World | null {
+  let world: World | null = null;
+  const { failure, coverage } = runSeed(seed, { steps: 900, observe: (one) => (world = one) });
+  expect(failure).toBeNull();
+  return coverage.get("stayed-idle") > 0 ? world : null;
+}
+
+/** The first seeds have reordered packets in streams that last to the end. */
+const firstSeed = 6;
+const count = Number(process.env.LEFTOVER_SEEDS ?? 3);
+
+test(
+  `${count} seeds leave nothing behind`,
+  () => {
+    const found: string[] = [];
+    let idleCount = 0;
+    for (let seed = firstSeed; seed < firstSeed + count; seed++) {
+      const world = idleWorld(seed);
+      if (world === null) continue;
+      idleCount += 1;
+      found.push(...findLeftovers(world).map((field) => `seed ${seed}: ${field}`));
+    }
+    expect(found).toEqual([]);
+    expect(idleCount).toBeGreaterThan(count / 2);
+  },
+  count * 30_000,
+);
+
+test("a table that is never emptied is found, and private fields are seen", () => {
+  const world = [12, 13, 14, 15]
+    .values()
+    .map(idleWorld)
+    .find((one) => one !== null)!;
+  const { clientService } = world.servers.find(
+    ({ replica }) => replica?.state.role.kind === "leader",
+  )!.replica!;
+  expect(fieldsOf(clientService).map(([name]) => name)).toContain("#readBatches");
+  Object.assign(clientService, { forgotten: new Set([1]) });
+  expect(findLeftovers(world)).toEqual(["ClientService.forgotten"]);
+});

@@ -1,0 +1,52 @@
+/** The library against its model, and under all faults. `bun run verify recipes` runs more seeds. */
+import { expect, test } from "bun:test";
+import { drawProgram, supported } from "../../model/programs/draw.ts";
+import { featuresIn, Pairs } from "../../model/programs/features.ts";
+import { play } from "../../model/programs/play.ts";
+import { runRecipes } from "../../model/world.ts";
+
+test("programs in which each pair of features meets keep the promises of the model", () => {
+  const pairs = new Pairs(supported);
+  const playSeed = (seed: number): void => {
+    const { failure, end, met } = play(drawProgram(seed));
+    expect(failure, `seed ${seed}`).toBeNull();
+    if (end !== "undecided") pairs.add(met);
+  };
+  // tests/simulation/model.test.ts runs the seeds before these.
+  for (let seed = 61; seed <= 300; seed++) playSeed(seed);
+  for (let seed = 301; seed < 5000 && pairs.neverMet.length > 0; seed++)
+    if (pairs.lacksPairOf(featuresIn([drawProgram(seed)]))) playSeed(seed);
+  expect(pairs.neverMet).toEqual([]);
+});
+
+const seeds = [1, 2, 3, 18];
+const floors = [
+  ...["commits", "audits", "jobs", "admissions", "mirrorUpdates", "pauses", "delays", "lostParts"],
+  ...["leases", "locksTakenOver", "backupsRead", "importsBesideLiveKeys", "prefixesRestored"],
+  ...["refusedBackups", "interruptedRestores", "restores"],
+];
+
+test(`the recipes keep their promises for the seeds ${seeds.join(", ")}`, () => {
+  const runs = seeds.map(runRecipes);
+  expect(runs.map(({ failure }) => failure?.description)).toEqual(seeds.map(() => undefined));
+  for (const name of floors)
+    expect(
+      runs.some(({ counts }) => counts[name] > 0),
+      name,
+    ).toBe(true);
+});
+
+test("a run does not depend on the stacks of its errors, which contain the path of the checkout", () => {
+  const { stackTraceLimit } = Error;
+  try {
+    const [short, long] = [1, 20].map((limit) => {
+      Error.stackTraceLimit = limit;
+      return runRecipes(2);
+    });
+    expect(short.counts.retries).toBeGreaterThan(0);
+    expect(short.counts.failed).toBeGreaterThan(0);
+    expect(long).toEqual(short);
+  } finally {
+    Error.stackTraceLimit = stackTraceLimit;
+  }
+});

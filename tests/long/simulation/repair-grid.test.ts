@@ -1,0 +1,42 @@
+/**
+ * The corruption grid with servers that repair their journals: all combinations of damage to 4
+ * entries on 3 servers and 2 entries on 5. Without a soak, the 3 servers have 3 entries.
+ */
+import { expect, test } from "bun:test";
+import { isSoak } from "../../harness/real-cluster.ts";
+import { writeJournals } from "../../simulation/corruption-grid.ts";
+import { playRepair, type RepairSize } from "../../simulation/repair-grid.ts";
+
+function tallyOf(size: RepairSize): Record<string, number> {
+  const journals = writeJournals(size);
+  const tally: Record<string, number> = {};
+  for (let of = 0; of < 2 ** (size.present * size.entries); of++) {
+    const outcome = playRepair(journals, of, size);
+    tally[outcome] = (tally[outcome] ?? 0) + 1;
+  }
+  return tally;
+}
+
+const entries = isSoak ? 4 : 3;
+
+test(`three servers repair themselves if every entry has an intact copy (${8 ** entries} combinations)`, () => {
+  // Each entry has a good copy in 7 of 8 combinations.
+  expect(tallyOf({ servers: 3, present: 3, entries })).toEqual({
+    repaired: 7 ** entries,
+    refused: 8 ** entries - 7 ** entries,
+  });
+});
+
+test("five servers repair themselves if every entry has an intact copy (1024 combinations)", () => {
+  expect(tallyOf({ servers: 5, present: 5, entries: 2 })).toEqual({
+    repaired: 31 ** 2,
+    refused: 63,
+  });
+});
+
+test("two of three servers wait for the third only if it may have the only intact copy (256 combinations)", () => {
+  expect(tallyOf({ servers: 3, present: 2, entries: 4 })).toEqual({
+    repaired: 3 ** 4,
+    waiting: 4 ** 4 - 3 ** 4,
+  });
+});

@@ -1,0 +1,163 @@
+/**
+ * A complete recording of an hour of traffic is sent again: to the same servers, after a restart, after all of them have moved, and
+ * to a new cluster with the same secret. It changes nothing, and draws fewer bytes than are sent.
+ */
+import { beforeAll, describe, expect, test } from "bun:test";
+import { type Address, formatAddress } from "../../../src/base/address.ts";
+import { must } from "../../../src/base/assert.ts";
+import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
+import { crc32 } from "../../../src/base/checksum.ts";
+import { nodeId } from "../../../src/base/ids.ts";
+import { seededRandom } from "../../../src/base/random.ts";
+import { type DatagramKind, kindOfDatagram } from "../../../src/protocol/datagram.ts";
+import { keysOf } from "../../../src/protocol/encryption.ts";
+import type { SimClient } from "../../../src/simulator/client.ts";
+import { SimCluster } from "../../../src/simulator/cluster.ts";
+import { deliverReliably, type SentDatagram } from "../../../src/simulator/network.ts";
+import type { SimServer } from "../../../src/simulator/server.ts";
+import { putOperation } from "../../../src/store/operations/command.ts";
+
+const hourMs = 3_600_000;
+const writeIntervalMs = 5000;
+const keys = keysOf({ kind: "peer", bytes: encodeUtf8("the secret of both clusters") });
+/** Datagrams that an idle cluster sends. All others are answers to the recording. */
+const idleKinds: ReadonlySet<DatagramKind | null> = new Set([
+  "heartbeat",
+  "heartbeat-response",
+  "store-hash",
+  "link-probe",
+] as const);
+
+class RecordedCluster {
+  readonly cluster: SimCluster;
+  readonly sent: SentDatagram[] = [];
+  readonly #client: SimClient;
+  #writes = 0;
+
+  constructor(seed: number) {
+    this.cluster = new SimCluster({
+      ...{ seed, servers: 3, host: "10.0.0.1" },
+      settings: { keys, timing: { heartbeatMs: 100, electionMsMin: 1000, electionMsMax: 2000 } },
+    });
+    this.#client = this.cluster.client();
+    this.cluster.network.deliveryModel = {
+      planDeliveries: (sent) => {
+        this.sent.push(sent);
+        return [deliverReliably(sent)];
+      },
+    };
+    this.cluster.start();
+  }
+
+  get servers(): readonly SimServer[] {
+    return [...this.cluster.servers.values()];
+  }
+
+  write(): void {
+    this.#writes += 1;
+    const key = toBinaryString(encodeUtf8(`k${this.#writes % 100}`));
+    const write = this.#client.submit(putOperation(key, encodeUtf8(`v${this.#writes}`)));
+    expect(this.cluster.runUntil(() => write.result !== null, 10_000)).toBe(true);
+    expect(write.result?.kind).toBe("committed");
+    this.cluster.clock.advance(500);
+  }
+
+  /** Everything that a datagram could change. */
+  get state() {
+    return this.servers.map(({ replica, disk }) => {
+      const { state, machine } = must(replica, "the server runs");
+      const { store } = machine;
+      const files = disk.list().map((name) => crc32(disk.read(name, 0, disk.size(name))));
+      return {
+        ...{ term: state.term, role: state.role.kind, votedFor: state.votedFor },
+        ...{ log: state.log.last, commit: state.commitIndex, files },
+        ...{ store: store.keys.contentHash, sessions: store.sessions.byId.size },
+      };
+    });
+  }
+
+  /** Sends recorded datagrams, and checks that they change nothing. `locate` returns the present address of a server. */
+  replay(recorded: readonly SentDatagram[], locate = (to: string): string => to): void {
+    const before = this.state;
+    const { clock, network } = this.cluster;
+    this.sent.length = 0;
+    let bytesSent = 0;
+    for (const datagram of recorded) {
+      bytesSent += datagram.bytes.length;
+      network.replay({ ...datagram, to: locate(datagram.to) });
+      clock.advance(1);
+    }
+    const answers = this.sent.filter(({ bytes }) => !idleKinds.has(kindOfDatagram(bytes)));
+    const bytesDrawn = answers.reduce((sum, { bytes }) => sum + bytes.length, 0);
+    expect(this.state).toEqual(before);
+    expect(bytesDrawn).toBeLessThan(bytesSent / 2);
+  }
+}
+
+const shuffled = (recorded: readonly SentDatagram[]): readonly SentDatagram[] => {
+  const random = seededRandom(12);
+  return recorded
+    .map((datagram) => ({ datagram, at: random.below(2 ** 32) }))
+    .sort((a, b) => a.at - b.at)
+    .map(({ datagram }) => datagram);
+};
+
+describe("an hour of recorded traffic has no effect", () => {
+  const original = new RecordedCluster(11);
+  let recorded: readonly SentDatagram[] = [];
+
+  beforeAll(() => {
+    while (original.cluster.clock.now() < hourMs) {
+      original.write();
+      original.cluster.clock.advance(writeIntervalMs);
+    }
+    recorded = shuffled(original.sent);
+    expect(recorded.length).toBeGreaterThan(100_000);
+  });
+
+  test("on the servers that have received it", () => {
+    original.replay(recorded);
+    original.write();
+  });
+
+  test("after a restart of all servers", () => {
+    for (const server of original.servers) {
+      server.kill();
+      server.start();
+    }
+    original.write();
+    original.replay(recorded);
+  });
+
+  test("after all servers have moved", () => {
+    const { cluster } = original;
+    const moved = (boundAddress: Address): Address => ({ ...boundAddress, host: "10.0.0.2" });
+    const addresses = new Map<string, string>();
+    const flags = {
+      addresses: new Map(original.servers.map(({ id }) => [id, moved(cluster.addressOf(id))])),
+    };
+    for (const server of original.servers) {
+      const boundAddress = cluster.addressOf(server.id);
+      addresses.set(formatAddress(boundAddress), formatAddress(moved(boundAddress)));
+      server.kill();
+      server.changeAddresses(flags);
+      server.start();
+    }
+    const hasLeader = () => cluster.leaders().length === 1;
+    expect(cluster.runUntil(hasLeader, 5000)).toBe(true);
+    cluster.clock.advance(5000);
+    original.replay(recorded, (to) => addresses.get(to) ?? to);
+  });
+
+  test("on a new cluster with the same secret, id and addresses, which elects a leader meanwhile", () => {
+    const next = new RecordedCluster(12);
+    expect(next.cluster.server(nodeId(1)).replica?.state.term).toBe(0 as never);
+    for (const datagram of recorded.slice(0, 5000)) {
+      next.cluster.network.replay(datagram);
+      next.cluster.clock.advance(1);
+    }
+    next.write();
+    expect(Math.max(...next.state.map(({ term }) => term))).toBeLessThan(4);
+    next.replay(recorded);
+  });
+});

@@ -1,0 +1,160 @@
+/**
+ * A sample of `bun run simulate` (docs/verification.md): fixed seeds with all faults and all
+ * checkers, and seeds that once found a bug.
+ */
+import { expect, test } from "bun:test";
+import { Coverage, type CoverageName } from "../../simulator/coverage.ts";
+import { runAndVerify, runSeed, type SimulationResult } from "../../simulator/run.ts";
+import type { World } from "../../simulator/world.ts";
+
+const seeds = 40;
+const steps = 900;
+
+function pass(seed: number): SimulationResult {
+  const { run, failure } = runAndVerify(seed, { steps });
+  expect(failure === null ? "nothing" : `${failure.invariant}: ${failure.description}`).toBe(
+    "nothing",
+  );
+  return run;
+}
+
+test(`${seeds} seeds with all common faults violate no invariant and converge`, () => {
+  const coverage = new Coverage();
+  // Few seeds wipe a disk; the last one does.
+  for (const seed of [...Array.from({ length: seeds - 1 }, (_, at) => at + 1), 144]) {
+    for (const [name, count] of pass(seed).coverage.entries()) coverage.addIfKnown(name, count);
+  }
+  const floors: Partial<Record<CoverageName, number>> = {
+    commits: 2000,
+    elections: 100,
+    "split-votes": 20,
+    truncations: 10,
+    "figure-8": 10,
+    "power-cuts": 200,
+    "torn-tails-cut": 20,
+    "duplicates-after-restart": 10,
+    chunks: 20,
+    // About 100 for each seed. A change of the simulator moves the sum by some hundreds.
+    streamed: 3000,
+    "streamed-large": 50,
+    "reads-confirmed": 500,
+    unknown: 200,
+    "duplicate-requests": 50,
+    "repairs-finished": 1,
+    "disks-wiped": 1,
+  };
+  for (const [name, floor] of Object.entries(floors)) {
+    expect(coverage.get(name as CoverageName), name).toBeGreaterThanOrEqual(floor);
+  }
+});
+
+/** Each of these seeds found a bug, which is described beside it. */
+const regressionSeeds = [
+  {
+    seed: 5,
+    was: "after a failed sync and a restart without a power cut, lost data counted as durable",
+  },
+  { seed: 17, was: "the same, in the first batch of a journal" },
+  {
+    seed: 11920,
+    was: "the bit-rot fault treated data as unproven although a batch header after a gap proves it durable",
+  },
+  {
+    seed: 793,
+    was: "a leader that became the only voter during a heartbeat round answered no more reads",
+  },
+  { seed: 70, was: "a vote went to a corrupted node id, which never campaigns" },
+  { seed: 201, was: "initial members that lost their data formed a second cluster" },
+  {
+    seed: 753,
+    was: "a leader outside the core kept its role over faulty links, and one log did not catch up",
+  },
+  {
+    seed: 17981102693992,
+    was: "a client with a long response timeout asked at many addresses that servers had left",
+  },
+  {
+    seed: 17981102694504,
+    was: "heartbeats to several addresses of silent servers counted as too many datagrams of an idle cluster",
+  },
+  {
+    seed: 1580317891,
+    was: "the only node that some clients knew left the cluster and was lost, and the clients were expected to continue",
+  },
+  {
+    seed: 1580330028,
+    was: "late batches of a watch counted as those of an older store, and the watch ended",
+  },
+  {
+    seed: 179816242402014,
+    was: "damage ended in the frame of a trailer, and the repair lost the vote after it",
+  },
+  {
+    seed: 179816242404260,
+    was: "the checker counted a single voter as the leader of a term that never became durable",
+  },
+  {
+    seed: 179816242401678,
+    was: "the checker missed a reset of matchIndex that an acknowledgement followed in the same turn",
+  },
+  {
+    seed: 179819364511434,
+    was: "a client asked only a removed server for the members, and never found the new leader",
+  },
+  { seed: 179819622819553, was: "a late vote for its earlier incarnation elected a wiped server" },
+  {
+    seed: 179823041703813,
+    was: "a request from the instant of the healing was not dropped, and promoted a server that stayed down",
+  },
+  {
+    seed: 9317250052,
+    was: "the checker took the retry of a write that a no-op had cancelled for a committed one",
+  },
+  {
+    seed: 1201,
+    was: "a watch took a server with a stopped clock for an older store, and asked no other one",
+  },
+  {
+    seed: 414628856,
+    was: "a follower sent the acknowledgements of a stream to an address that the leader had left",
+  },
+  {
+    seed: 902001109,
+    was: "the checker of real time missed an entry that a leader appended in the turn in which it stepped down",
+  },
+];
+
+test.each(regressionSeeds)("seed $seed violates no invariant ($was)", ({ seed }) => {
+  expect(runSeed(seed).failure).toBeNull();
+});
+
+/** The healing of the network keeps this rule. So a server outside the healed ones can stay the leader by heartbeats, and commits nothing. */
+function dropAppendsOfOutsiders(world: World): void {
+  const { rules } = world.cluster.network;
+  const clear = rules.clear.bind(rules);
+  rules.clear = () => {
+    clear();
+    const { delivery } = world;
+    rules.add(
+      ({ from }, kind) =>
+        !delivery.reliableEnds.has(from) && (kind === "append-request" || kind === "stream"),
+    );
+  };
+}
+
+test("a leader outside the healed majority that commits nothing is cut off, and the majority answers", () => {
+  const isCutOff = (seed: number): boolean => {
+    const events: string[] = [];
+    const { failure, exemptions } = runSeed(seed, {
+      steps: 100,
+      observe: dropAppendsOfOutsiders,
+      without: new Set(["disk-cut", "disk-full", "membership", "upgrade"]),
+      onLine: (line) => events.push(line),
+    });
+    if (!events.some((line) => line.includes("(cut-off n"))) return false;
+    expect({ failure, exemptions }).toEqual({ failure: null, exemptions: [] });
+    return true;
+  };
+  // Whether an outsider leads at the end depends on the seed, and changes with the workload.
+  expect(Array.from({ length: 500 }, (_, at) => 62 + at).some(isCutOff)).toBe(true);
+});

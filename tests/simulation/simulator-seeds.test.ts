@@ -1,0 +1,22 @@
+/** A few runs of the simulator with all faults and checkers. tests/long/simulation/seeds.test.ts runs more. */
+import { expect, test } from "bun:test";
+import { runAndVerify, runSeed } from "../simulator/run.ts";
+
+const steps = 900;
+
+test.each([41, 42, 43, 44, 45, 46, 47, 48])(
+  "seed %d violates no invariant and converges",
+  (seed) => {
+    expect(runAndVerify(seed, { steps }).failure).toBeNull();
+  },
+);
+
+test("the same seed gives the same events", () => {
+  for (const seed of [3, 8]) {
+    const [one, other] = [runSeed(seed, { steps }), runSeed(seed, { steps })];
+    expect(other.hash).toBe(one.hash);
+    expect(other.steps).toBe(one.steps);
+    expect([...other.coverage.entries()]).toEqual([...one.coverage.entries()]);
+  }
+  expect(runSeed(3, { steps }).hash).not.toBe(runSeed(8, { steps }).hash);
+});
