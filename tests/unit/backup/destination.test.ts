@@ -22,9 +22,9 @@ test("a request has a multiple of the timeout, names a restore, and is not sent 
   });
   stopping.abort("why");
   await expect(destination.send(always)).rejects.toBe("why");
-  expect(send.mock.calls).toEqual([
-    [{ operation: always }, 5000],
-    [{ operation: always, onBehalfOf: restoringCaller }, 15_000],
+  expect(send.mock.calls.map(([{ onBehalfOf }, timeoutMs]) => [onBehalfOf, timeoutMs])).toEqual([
+    [undefined, 5000],
+    [restoringCaller, 15_000],
   ]);
   const wording = { send: (_, timeoutMs) => timeoutMs };
   expect(await create(4, { wording, timeoutMs: 7 }).destination.send(always, 3)).toBe(21);

@@ -36,15 +36,18 @@ test.each([
   [{ kind: "removed", files: 2 }, "removed 2 files that --keep no longer needs"],
   [{ kind: "failed", work: "start", error }, "warning: it has failed; the backup waits"],
   [{ kind: "failed", work: "full", error }, "warning: it has failed; the backup continues"],
-  [{ kind: "recovered", work: "start" }, "the backup has started"],
-  [{ kind: "recovered", work: "changes" }, "the cluster responds again"],
-  [{ kind: "recovered", work: "store" }, "changes are stored again"],
-  [{ kind: "recovered", work: "list" }, "the target responds again"],
-  [{ kind: "recovered", work: "full" }, "full copies work again"],
-  [{ kind: "recovered", work: "remove" }, "removals work again"],
-  [{ kind: "recovered", work: "access" }, "users and named keys are saved again"],
 ])("%j", (event, line) => {
   expect(`${isWarning(event) ? "warning: " : ""}${formatEvent(event)}`).toEqual(line);
+});
+
+test("each kind of work reports its recovery in words of its own, and not as a warning", () => {
+  const events = ["start", "changes", "store", "list", "full", "remove", "access"].map((work) => ({
+    kind: "recovered",
+    work,
+  }));
+  const lines = events.map(formatEvent);
+  for (const line of lines) expect(line).toMatch(/ (again|has started)$/);
+  expect([new Set(lines).size, events.some(isWarning)]).toEqual([events.length, false]);
 });
 
 test("a target of another store offers a restore and another target, the likelier one first", () => {

@@ -17,17 +17,21 @@ test("a transaction involves the keys of both branches, and a range its keys", (
   expect(["a", "b/1", "c"].map((key) => involvesKey(entry, key))).toEqual([true, true, false]);
 });
 
-test.each([
-  ["noop", "a new leader's first entry"],
-  ["level", "the features that all nodes have"],
-  ["quota", "how large the store may grow"],
-  ["time", "the leader's time of day"],
-  ["store-id", "the store gets its id"],
-  ["register", "a client opens a session"],
-  ["expire", "the time of these leases is up"],
-  ["lease-revoke", "frees a lease or lock"],
-])("(%s) is explained once", (name, meaning) => {
+test("each entry that no user has typed is explained once, in words of its own", () => {
   const explainer = new Explainer();
-  const entry = { command: tagged(name), purpose: null };
-  expect([explainer.explain(entry), explainer.explain(entry)]).toEqual([meaning, null]);
+  const explain = (name) => explainer.explain({ command: tagged(name), purpose: null });
+  const names = [
+    "noop",
+    "level",
+    "quota",
+    "time",
+    "store-id",
+    "register",
+    "expire",
+    "lease-revoke",
+  ];
+  const meanings = names.map(explain);
+  for (const meaning of meanings) expect(meaning).toMatch(/^\w+ .*\w$/);
+  expect(new Set(meanings).size).toBe(names.length);
+  expect([...names, "put"].map(explain)).toEqual(Array(names.length + 1).fill(null));
 });

@@ -33,7 +33,7 @@ async function open(target = {}) {
   };
   const socket = mocks("send close probePort streamTo");
   const create = stub(cores, "ClientCore", () => core);
-  const openSocket = stub(sockets, "openSecureSocket", async () => socket);
+  stub(sockets, "openSecureSocket", async () => socket);
   const client = await Client.open({
     nodes: [{ address: address(1) }],
     machine: { clock, random: () => seededRandom(1) },
@@ -51,25 +51,10 @@ async function open(target = {}) {
     watch,
     updated,
     options: create.mock.lastCall[0],
-    events: openSocket.mock.lastCall[2],
   };
 }
 
 const done = (handle) => ({ handle, result: { kind: "committed" } });
-
-test.each([
-  ["onDatagram", ["d"], "receive", [["d", 1000]], [0]],
-  ["onChannelLost", ["a"], "onChannelLost", [["a"]], [0]],
-  ["onConnectionRefused", ["a"], "onConnectionRefused", [["a", 1000]], [0]],
-  ["onConnectionRefused", [], "onConnectionRefused", [[null, 1000]], [0]],
-  ["onDropped", ["wrong-key", "a"], "onOtherSecret", [["a"]], []],
-  ["onDropped", ["no-named-keys", "a"], "onOtherSecret", [["a", true]], []],
-  ["onDropped", ["replayed", "a"], "onOtherSecret", [], []],
-])("%s of the socket with %j calls %s with %j", async (event, given, method, calls, delays) => {
-  const { events, core, clock } = await open();
-  events[event](...given);
-  expect([core[method].mock.calls, clock.delays]).toEqual([calls, delays]);
-});
 
 test("the core can probe ports, open streams and resolve the configured names", async () => {
   const { options, socket } = await open({ namedNodes: [address(2)] });

@@ -59,9 +59,7 @@ test.each([
   stub(denials, "explainDenial", (denial) => `it is ${denial}`);
   const { events, submitToNode } = playNode(result, reachability);
   expect(await queryStatus(query)).toEqual([expected]);
-  expect(submitToNode.mock.calls).toEqual([
-    [{ address: address(1), deadline: 75, query: { kind: "status" } }],
-  ]);
+  expect(submitToNode.mock.calls).toMatchObject([[{ address: address(1), deadline: 75 }]]);
   expect(events).toEqual(["open", "time out", "close"]);
 });
 

@@ -71,8 +71,8 @@ test("the own node has one second for its status", async () => {
   const { node, client } = instance();
   const own = await OwnNode.connect(node);
   expect(await own.status()).toBe(leader);
-  const query = { kind: "status" };
-  expect(client.submitToNode.mock.calls).toEqual([[{ address: "n2", deadline: 1050, query }]]);
+  const [{ address, deadline }] = client.submitToNode.mock.lastCall;
+  expect([address, deadline - 50]).toEqual(["n2", 1000]);
   client.submitToNode.mockResolvedValue({ kind: "node-response", response: { kind: "other" } });
   expect(await own.status()).toBeNull();
   const { now, levelMax } = own.access(AbortSignal.abort()).connection.client;

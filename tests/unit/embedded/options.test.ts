@@ -1,20 +1,30 @@
 /** The options of `open`: what is refused, and which node they describe. */
-import { afterAll, expect, test } from "bun:test";
+
+import { afterAll, afterEach, expect, test } from "bun:test";
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { formatAddress } from "../../../src/base/address.ts";
 import { datagramBytesDefault } from "../../../src/base/network.ts";
+import { backupCommand } from "../../../src/cli/commands/cluster/backup.ts";
+import { restoreCommand } from "../../../src/cli/commands/cluster/restore.ts";
+import { nodeCommand } from "../../../src/cli/commands/node.ts";
+import { resolveCluster } from "../../../src/connection/cluster-search.ts";
 import { defaultMemoryBytes, toNodeConfig } from "../../../src/embedded/config.ts";
 import { toBoatError, withOptionNames } from "../../../src/embedded/errors.ts";
 import { type OpenOptions, resolveLocation, toSettings } from "../../../src/embedded/options.ts";
 import { replyError } from "../../../src/library/errors.ts";
 import { budgetsFor } from "../../../src/node/budgets.ts";
 import { derivedClusterId, nodeLimits } from "../../../src/node/config.ts";
+import { listenError } from "../../../src/platform/listen-error.ts";
+import * as hosts from "../../../src/platform/resolve-host.ts";
 import { ensureSecretFile } from "../../../src/platform/secret-file.ts";
+import { copiedJournalError } from "../../../src/storage/errors.ts";
+import { restoreStubs, stub } from "../../harness/stubs.ts";
 
 const folder = mkdtempSync(join(tmpdir(), "rusty-boat-options-"));
 afterAll(() => rmSync(folder, { recursive: true }));
+afterEach(restoreStubs);
 const secretFile = join(folder, "key");
 ensureSecretFile(secretFile);
 
@@ -208,37 +218,73 @@ test("the options reach the node", () => {
   expect(["s3://b/p", "b"].map(resolveLocation)).toEqual(["s3://b/p", join(process.cwd(), "b")]);
 });
 
+/** The options of `open`, from the error that lists them. */
+function optionNames(): string[] {
+  try {
+    return configOf({ unknown: 1 }) && [];
+  } catch ({ message }) {
+    return message.split("fields than: ")[1].split(", ");
+  }
+}
+
+test("advice about a flag of the node names the option of `open` with the same meaning", () => {
+  const wordsOf = (name: string) => name.split(/-|(?=[A-Z])/).map((word) => word.toLowerCase());
+  const flags = ["data", ...Object.keys(nodeCommand.args)];
+  const named = flags.flatMap((flag) => {
+    const [, option] = /^pass `(\w+)`\.$/.exec(withOptionNames(`pass --${flag} HOST:PORT.`)) ?? [];
+    if (option !== undefined) expect(wordsOf(option)[0]).toBe(wordsOf(flag)[0]);
+    return option ?? [];
+  });
+  const options = optionNames();
+  expect(options).toEqual(expect.arrayContaining(named));
+  // No message that an application can see names these two flags.
+  for (const flag of flags.filter((name) => !["learner", "insecure"].includes(name)))
+    if (
+      options.some(
+        (option) => option.replace(/(Ms|Bytes)$/, "").toLowerCase() === flag.replace(/-max$|-/, ""),
+      )
+    )
+      expect(withOptionNames(`--${flag}`)).not.toContain("--");
+  expect(withOptionNames("raise --keep")).toBe("raise `backupKeepMs`");
+});
+
+test.each(["at", "prefix", "overwrite", "store", "follow"])(
+  "advice about --%s, which `open` lacks, names a command that has the flag",
+  (flag) => {
+    const advice = withOptionNames(`(--${flag})`);
+    const [, name] = new RegExp(`^\\(\`rusty-boat cluster (\\w+) --${flag}\`\\)$`).exec(advice);
+    expect({ restore: restoreCommand, backup: backupCommand }[name].args).toHaveProperty(flag);
+  },
+);
+
+test("text that only looks like a flag, and commands in backticks, stay as they are", () => {
+  const text = "--constructor a--id `x --id`";
+  expect(withOptionNames(text)).toBe(text);
+});
+
+// The errors come from the code that throws them, so a reworded message fails here.
 test.each([
-  ...Object.entries({
-    data: "data",
-    id: "id",
-    peers: "peers",
-    join: "join",
-    replaces: "replaces",
-    listen: "listen",
-    advertise: "advertise",
-    repair: "repair",
-    "cluster-id": "clusterId",
-    "secret-file": "secretFile",
-    "memory-max": "memoryBytes",
-    election: "electionMs",
-    heartbeat: "heartbeatMs",
-    keep: "backupKeepMs",
-  }).map(([flag, option]) => [`pass --${flag} HOST:PORT.`, `pass \`${option}\`.`]),
-  ...["at", "prefix", "overwrite", "store"].map((flag) => [
-    `(--${flag})`,
-    `(\`rusty-boat cluster restore --${flag}\`)`,
-  ]),
-  ["--follow", "`rusty-boat cluster backup --follow`"],
-  ["--constructor a--id `x --id`", "--constructor a--id `x --id`"],
-  ["run the same command once with --accept-copied-data", "call acceptCopiedData() once"],
-  ["use --listen, or --base-port for a whole cluster", "use `listen`"],
-  ["repeat the command to finish it", "call `open` again to finish it"],
-  ["give the nodes more memory", "raise `memoryBytes`"],
-  ["check the host names in --nodes", "check the host names in `peers` or `join`"],
-  ["use IP addresses: --nodes 10.0.0.1:7101", "use IP addresses"],
-])("for an application, %j reads %j", (text, expected) => {
-  expect(withOptionNames(text)).toBe(expected);
+  ["call acceptCopiedData() once", () => copiedJournalError({ folder, node: 1 }, null)],
+  [
+    "choose another port: `listen`",
+    () => listenError({ host: "a", port: 1 }, { code: "EADDRINUSE" }),
+  ],
+  [
+    "check the host names in `peers` or `join`\n  - use IP addresses",
+    () => {
+      stub(hosts, "resolveAddress", async () => null);
+      const nodes = [{ id: 1, address: { host: "a", port: 1 } }];
+      return resolveCluster({ nodes, gateways: [] }).catch((error) => error);
+    },
+  ],
+])("an application gets the advice %j, and no flag", async (advice, create) => {
+  const { message } = toBoatError({ kind: "operator", details: (await create()).details }, folder);
+  expect(message).toEndWith(advice);
+  expect(message).not.toContain("--");
+});
+
+test("an unfinished restore is finished by `open`, not by a command", () => {
+  expect(withOptionNames("repeat the command to finish it")).toBe("call `open` again to finish it");
 });
 
 test("the advice of a node names calls and commands that an application has", () => {

@@ -23,9 +23,10 @@ describe("a lease", () => {
     async (replies, options, timeouts, text) => {
       const { holdings, sent } = play({ replies });
       expect(await refusalOf(holdings.lease({ ttlMs: 1000, ...options }))).toStartWith(text);
-      expect(sent.slice(1)).toEqual(
-        timeouts.map((timeoutMs) => ({ kind: "lease-keep-alive", lease: 7, timeoutMs, pin: {} })),
-      );
+      expect(sent.slice(1).map(({ timeoutMs }) => timeoutMs)).toEqual(timeouts);
+      // A renewal must not reach a lease with the same id in another store.
+      for (const { lease, pin } of sent.slice(1))
+        expect([lease, pin === sent[0].pin]).toEqual([7, true]);
     },
   );
 
@@ -65,6 +66,8 @@ describe("a lease", () => {
     expect([clock.delays, renewers.size, listeners()]).toEqual([[], 0, 0]);
     expect(lease.signal.reason && formatError(lease.signal.reason)).toBe(text);
     await holdings.releaseAll();
-    expect(sent.slice(1)).toEqual(Array(revocations).fill({ kind: "lease-revoke", lease: 7 }));
+    expect(sent.slice(1)).toMatchObject(
+      Array(revocations).fill({ kind: "lease-revoke", lease: 7 }),
+    );
   });
 });

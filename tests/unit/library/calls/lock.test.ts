@@ -49,7 +49,7 @@ describe("a lock", () => {
     expect(await refusalOf(lock)).toMatch(text);
     locks[0].onInput();
     await holdings.releaseAll();
-    expect([listeners(), locks[0].log]).toEqual([0, ["step"]]);
+    expect([listeners(), locks[0].state]).toEqual([0, "ended"]);
   });
 
   test("has defaults, and rounds its times", () => {
@@ -71,7 +71,7 @@ describe("a lock", () => {
       'AbortError aborted no: waiting for the lock "l" was aborted',
     );
     await expect(lock).rejects.toMatchObject({ cause: "why" });
-    expect(locks[0].log).toEqual(["step", "release", "step"]);
+    expect(locks[0].state).toBe("released");
   });
 
   test("stops if the client is closed during its wait", async () => {
@@ -79,9 +79,9 @@ describe("a lock", () => {
     const lock = holdings.lock("l", [{ signal }]);
     closing.abort();
     locks[0].onInput();
-    expect([await refusalOf(lock), locks[0].log, listenerCount(signal)]).toEqual([
+    expect([await refusalOf(lock), locks[0].state, listenerCount(signal)]).toEqual([
       closedText,
-      ["step", "stop"],
+      "stopped",
       0,
     ]);
   });
@@ -101,7 +101,7 @@ describe("a lock", () => {
     const released = track(lock[Symbol.asyncDispose]());
     void holdings.releaseAll();
     await settle();
-    expect([holder.log, released.isSettled]).toEqual([["step", "release", "step"], false]);
+    expect([holder.state, holder.releases, released.isSettled]).toEqual(["released", 1, false]);
     holder.onEnd({ kind: "released" });
     expect([await lock.end(), lock.signal.aborted]).toEqual([true, false]);
   });
@@ -135,7 +135,7 @@ describe("a lock", () => {
       const disposed = track(holdings.releaseAll(limits));
       expect(clock.delays).toEqual([ms]);
       await clock.advance(ms);
-      expect([disposed.isSettled, holder.log]).toEqual([true, ["step"]]);
+      expect([disposed.isSettled, holder.state]).toEqual([true, "requested"]);
     },
   );
 

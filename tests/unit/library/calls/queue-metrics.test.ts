@@ -1,4 +1,5 @@
 /** Bounds on the time and the requests that queue metrics take. */
+
 import { afterEach, expect, mock, test } from "bun:test";
 import { QueueMetrics } from "../../../../src/library/monitoring/queue-metrics.ts";
 import * as admin from "../../../../src/library/recipes/queue/queue-admin.ts";
@@ -6,6 +7,7 @@ import * as schedules from "../../../../src/library/recipes/queue/schedules.ts";
 import * as names from "../../../../src/library/recipes/queue-names.ts";
 import { queueKeysOf } from "../../../../src/store/operations/queue-keys.ts";
 import { restoreStubs, stub } from "../../../harness/stubs.ts";
+import { createMemoryStore } from "../memory-store.ts";
 import { gate, times } from "../recipe-support.ts";
 import { ManualClock } from "./support.ts";
 
@@ -75,11 +77,14 @@ test("the search for queues reads no values, and gives up among other keys", asy
     next: "queue/other\0",
   });
   expect(await names.queueExists({ list }, "q", options)).toBe(true);
-  expect(list.mock.calls.slice(4)).toEqual([
-    [
-      { prefix: "queue/o", from: "queue/other\0" },
-      { ...options, keysOnly: true, limit: 20 },
-    ],
-    [{ prefix: queueKeysOf("q").all }, { ...options, keysOnly: true, limit: 1 }],
-  ]);
+  expect(list.mock.calls.length).toBeLessThan(10);
+  for (const [, { timeoutMs, keysOnly, limit }] of list.mock.calls)
+    expect([timeoutMs, keysOnly, limit <= 20]).toEqual([7, true, true]);
+});
+
+test("a queue exists if it has a key, whatever other queues have", async () => {
+  const store = createMemoryStore();
+  await store.put(queueKeysOf("qq").clock);
+  const exists = (name: string) => names.queueExists(store.calls, name, {});
+  expect([await exists("q"), await exists("qq")]).toEqual([false, true]);
 });

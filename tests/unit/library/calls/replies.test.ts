@@ -1,10 +1,13 @@
 /** What the key calls send, and what they make of each reply, against a cluster that is played by a list of replies. */
+
 import { describe, expect, test } from "bun:test";
 import { BoatError, TimeoutError } from "../../../../src/library/errors.ts";
+import { keyCallsOf } from "../../../../src/library/key-calls.ts";
 import { requestsBelow } from "../../../../src/library/namespace.ts";
 import * as reads from "../../../../src/library/reads.ts";
 import { transact } from "../../../../src/library/transaction.ts";
 import * as writes from "../../../../src/library/writes.ts";
+import { createMemoryStore } from "../memory-store.ts";
 import { errorOf } from "../recipe-support.ts";
 
 function answering(...replies) {
@@ -121,28 +124,33 @@ test("an error without a request settles only if nothing was applied", async () 
   });
 });
 
-test("a namespace prefixes each key of a timed step, and leaves absent ones absent", async () => {
-  const calls = answering({ kind: "transacted", branch: "else", replies: [], revision: 1 });
-  const steps = [
-    { schedule: "s/", value: "" },
-    { take: "s/", into: "t/" },
-    { take: "s/", into: "t/", clock: "c", ranked: "r/", time: "real" },
+test("the timed steps of a namespace use only keys of that namespace", async () => {
+  const store = createMemoryStore();
+  const inside = keyCallsOf(requestsBelow(store.requests, "n/"));
+  const run = async (step) => (await inside.txn({ do: [step] })).results[0].entries.length;
+  const added = [
+    await run({ schedule: "s/", value: "" }),
+    await run({ schedule: "s/", value: "" }),
+    await run({ schedule: "r/", value: "", rank: 1, clock: "c", unique: "u" }),
   ];
-  await transact(requestsBelow(calls, "n/"), { do: steps }, {});
-  expect(calls.sent[0].success).toMatchObject([
-    { prefix: "n/s/", clock: "", unique: "", time: "real", delayMs: 0 },
-    { prefix: "n/s/", into: "n/t/", clock: "", ranked: undefined, limit: 1 },
-    { prefix: "n/s/", into: "n/t/", clock: "n/c", ranked: "n/r/" },
+  const taken = [
+    await run({ take: "s/", into: "t/" }),
+    await run({ take: "s/", into: "t/", clock: "c", ranked: "r/", time: "real", limit: 9 }),
+  ];
+  expect([added, taken]).toEqual([
+    [1, 1, 1],
+    [1, 2],
   ]);
+  const folders = (await store.names("")).map((key) => key.split("/", 2).join("/"));
+  expect(folders).toEqual(["n/c", "n/t", "n/t", "n/t", "n/u"]);
 });
 
 test("a count of 0 is a condition like any other", async () => {
-  const calls = answering({ kind: "transacted", branch: "else", replies: [], revision: 5 });
-  const result = await transact(calls, { if: [{ prefix: "p", count: 0 }], do: [] }, {});
-  expect(result).toEqual({ succeeded: false, revision: 5, results: [] });
-  expect(calls.sent[0].compare.operands).toMatchObject([
-    { kind: "number", field: "count", relation: "=", operand: 0 },
-  ]);
+  const store = createMemoryStore();
+  const ifEmpty = () => store.calls.txn({ if: [{ prefix: "p", count: 0 }], do: [] });
+  expect((await ifEmpty()).succeeded).toBe(true);
+  const { revision } = await store.put("p1");
+  expect(await ifEmpty()).toEqual({ succeeded: false, revision, results: [] });
 });
 
 test.each([

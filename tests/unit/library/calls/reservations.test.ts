@@ -1,4 +1,5 @@
 /** The parts of `transact` that decide who goes first, and whether its reads still hold. */
+
 import { describe, expect, test } from "bun:test";
 import { BoatError } from "../../../../src/library/errors.ts";
 import { Latches } from "../../../../src/library/recipes/latches.ts";
@@ -9,6 +10,7 @@ import {
   reserve,
 } from "../../../../src/library/recipes/reservations.ts";
 import { storeLimits } from "../../../../src/store/operations/command.ts";
+import { createMemoryStore } from "../memory-store.ts";
 import { times } from "../recipe-support.ts";
 
 const mayWrite = (...prefixes) => ({ writablePrefixes: async () => prefixes });
@@ -60,19 +62,40 @@ describe("a reservation", () => {
     [2000, 5000],
     [59_999, 60_000],
   ])("for a run of %d ms lasts %d ms, or until its release", async (runMs, ttlMs) => {
-    const host = hostOf({ succeeded: false }, { succeeded: true, revision: 4 }, new Error());
-    const release = await reserve(host, { reservables, runMs }, patience);
-    expect(await release()).toBeUndefined();
-    const take = {
-      if: [{ key: "r", revision: 0 }],
-      do: [{ put: "r", value: "me", ttlMs }],
-      options: { timeoutMs: 7 },
+    const store = createMemoryStore({ epoch: 2 ** 41 });
+    const release = await reserve(
+      { holder: "me", root: store.calls },
+      { reservables, runMs },
+      patience,
+    );
+    const reservation = await store.calls.get("r");
+    expect([reservation.text(), reservation.expiresAt]).toEqual(["me", 2 ** 41 + ttlMs]);
+    await release();
+    expect(await store.names("")).toEqual([]);
+  });
+
+  test("does not replace or release the reservation of another client", async () => {
+    const store = createMemoryStore();
+    await store.put("r", "other");
+    const seen = [];
+    const txn = async (change) => {
+      const result = await store.calls.txn(change);
+      seen.push((await store.calls.get("r")).text());
+      if (seen.length === 1) await store.calls.txn({ do: [{ delete: "r" }] });
+      return result;
     };
-    expect(host.sent).toMatchObject([
-      take,
-      take,
-      { if: [{ key: "r", revision: 4 }], do: [{ delete: "r" }], options: { timeoutMs: 500 } },
-    ]);
+    const host = { holder: "me", root: { ...store.calls, txn } };
+    const release = await reserve(host, { reservables, runMs: 1 }, patience);
+    await store.put("r", "successor");
+    await release();
+    expect(seen).toEqual(["other", "me", "successor"]);
+  });
+
+  test("has the timeout of its call; its release has its own, and ignores errors", async () => {
+    const host = hostOf({ succeeded: true, revision: 4 }, new Error());
+    const release = await reserve(host, { reservables, runMs: 1 }, patience);
+    expect(await release()).toBeUndefined();
+    expect(host.sent.map(({ options }) => options.timeoutMs)).toEqual([7, 500]);
   });
 
   test("is not made for no key, for a run of a minute, or in a full store", async () => {

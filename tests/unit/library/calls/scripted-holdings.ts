@@ -14,13 +14,27 @@ export function play({ replies = [], nodes = [], blockedMs = 0, timeoutMs = 5000
   const [closing, aborting] = [new AbortController(), new AbortController()];
   const [locks, sent, renewers] = [[], [], new Map()];
   stub(holders, "LockHolder", (options, listener) => {
-    const log = [];
-    locks.push({ ...listener, options, log });
+    // Like the real holder, this one sends a request only in a step.
+    const holder = { ...listener, options, state: "new", releases: 0 };
+    holder.onEnd = (outcome) => {
+      holder.state = "ended";
+      listener.onEnd(outcome);
+    };
+    const misuse = "stepped after its end";
+    const next = { new: "requested", releasing: "released", stopped: misuse, ended: misuse };
+    locks.push(holder);
     return {
       wakeAt: () => Infinity,
-      step: () => log.push("step"),
-      release: () => log.push("release"),
-      stop: () => log.push("stop"),
+      step() {
+        holder.state = next[holder.state] ?? holder.state;
+      },
+      release() {
+        holder.releases += 1;
+        holder.state = "releasing";
+      },
+      stop() {
+        holder.state = "stopped";
+      },
     };
   });
   stub(runners, "lockServicesOf", () => ({

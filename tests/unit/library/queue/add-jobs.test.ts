@@ -1,7 +1,9 @@
 /** `add` and `addMany`: options, size limits and warnings. */
+
 import { beforeEach, expect, test } from "bun:test";
 import { limitsIn, newJob } from "../../../../src/library/recipes/queue/jobs.ts";
 import { Queue } from "../../../../src/library/recipes/queue/queue.ts";
+import { takeJobs } from "../../../../src/library/recipes/queue/worker/job-source.ts";
 import { useWarnings } from "../jobs/support.ts";
 import { committed, epoch, job, keys, readable, useScriptedHost } from "./scripted-host.ts";
 
@@ -52,37 +54,37 @@ test.each([
 });
 
 test.each([
-  [{}, { delayMs: 5 }, {}, { delayMs: 5 }],
-  [{ delayMs: 0, priority: 0 }, { delayMs: 5, priority: 1 }, {}, { delayMs: 0 }],
-  [{ runAt: epoch }, { delayMs: 5, keepIdMs: 3 }, { runAt: epoch, keepIdMs: 3 }, { runAt: epoch }],
+  [{}, { delayMs: 5 }, { state: "delayed", times: { runAt: epoch + 5 } }],
   [
-    { attempts: Infinity },
-    {},
-    { attempts: 2 ** 53 - 1 },
-    { delayMs: 0, schedule: keys.ranked, rank: 2 ** 31 },
+    { delayMs: 0, priority: 0 },
+    { delayMs: 5, priority: 1 },
+    { state: "waiting", priority: 0 },
   ],
-  [
-    { keepFailedMs: 100 },
-    {},
-    { keepFailedMs: 100 },
-    { delayMs: 0, schedule: keys.ranked, rank: 2 ** 31 },
-  ],
-  [
-    { priority: -1 },
-    { group: "~" },
-    { priority: -1, group: "~" },
-    { delayMs: 0, schedule: keys.grouped, rank: 2 ** 31 - 1, group: "%7e" },
-  ],
-])("the step of a job with %j and the defaults %j", (options, defaults, fields, step) => {
-  expect(readable(create({ id: "a", ...options }, defaults).step)).toEqual({
-    schedule: keys.waiting,
-    clock: keys.clock,
-    unique: `${keys.id}a`,
-    time: "real",
-    value: { ...job, keepIdMs: 300_000, addedAt: epoch, ...fields },
-    ...step,
-  });
+  [{ runAt: epoch + 9 }, { delayMs: 5 }, { state: "delayed", times: { runAt: epoch + 9 } }],
+  [{ priority: -1 }, { group: "~" }, { state: "waiting", priority: -1, group: "~" }],
+])("the options %j override the defaults %j", async (options, defaults, shown) => {
+  s.useStore();
+  const queue = new Queue(s.host, "q", { defaults });
+  await queue.add(1, { id: "a", ...options });
+  expect(await queue.get("a")).toMatchObject({ data: 1, times: { addedAt: epoch }, ...shown });
+  expect((await queue.add(2, { id: "a", ...options })).added).toBe(false);
 });
+
+test.each([
+  [{}, { keepIdMs: 300_000 }, true],
+  [{ keepIdMs: 3, runAt: epoch }, { keepIdMs: 3, runAt: epoch }, true],
+  [{ attempts: Infinity }, { attempts: Number.MAX_SAFE_INTEGER }, false],
+  [{ keepFailedMs: 100 }, { keepFailedMs: 100 }, false],
+])(
+  "a job with %j stores %j; level 2 workers, which ignore newer rules, can take it: %p",
+  async (options, fields, isVisible) => {
+    const store = s.useStore();
+    await new Queue(s.host, "q", undefined).add(1, { id: "a", ...options });
+    expect(await store.values(keys.waiting)).toHaveLength(isVisible ? 1 : 0);
+    const { entries } = await takeJobs({ host: s.host, keys, count: 1, ttlMs: 900 });
+    expect(entries[0].json()).toMatchObject({ ...job, ...fields });
+  },
+);
 
 test("a random id has 24 digits, and its job is recent unless it has `keepIdMs`", () => {
   s.host.random.below = () => 255;

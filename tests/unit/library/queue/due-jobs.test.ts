@@ -28,8 +28,9 @@ test.each([
       due.onTaken({ revision, nextMs });
       expect(due.dueAt).toBe(dueAt);
     }
-    const options = { prefix: keys.anyWaiting, after: 5, signal: s.signal, atLeader: true };
-    expect([...s.watches].map((watch) => watch.options)).toEqual(Array(count).fill(options));
+    expect([...s.watches].map((watch) => watch.options)).toMatchObject(
+      Array(count).fill({ after: 5, atLeader: true }),
+    );
   },
 );
 

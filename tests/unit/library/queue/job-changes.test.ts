@@ -1,8 +1,9 @@
 /** `cancel` and `reschedule` of a job whose state changes during the call. */
+
 import { expect, test } from "bun:test";
 import { rescheduleJob } from "../../../../src/library/recipes/queue/job-changes.ts";
-import { needsLevel3 } from "../../../../src/library/recipes/queue/jobs.ts";
 import { Queue } from "../../../../src/library/recipes/queue/queue.ts";
+import { takeJobs } from "../../../../src/library/recipes/queue/worker/job-source.ts";
 import {
   committed,
   entry,
@@ -28,39 +29,23 @@ const queue = () => new Queue(s.host, "q", undefined);
 const lookups = () => s.sent("list").filter(([{ from }]) => from === idKey).length;
 
 test.each([
-  ["starts or ends a run", "pause the queue first", waiting, { revision: 5 }, 20, 20],
+  ["starts or ends a run", "pause the queue first", waiting, 20],
   [
     "has its lease renewed",
     "raise `ttlMs` of its worker, or call from nearer the cluster",
     running,
-    { exists: true },
     1,
-    22,
   ],
-])(
-  "`cancel` gives up on a job that %s 20 times",
-  async (event, advice, found, condition, lookupCount, lists) => {
-    s.store(pointer, found);
-    s.replies.txn = () => refused();
-    await expect(queue().cancel("a", { timeoutMs: 7 })).rejects.toThrow(
-      `cancel: job "a" ${event} between each read and the change (attempts: 20): ${advice}`,
-    );
-    const told = { put: keys.signal, value: { cancelled: found === running ? ["a"] : [] } };
-    expect(s.sent("txn").at(-1)).toEqual([
-      {
-        if: [{ key: found.key, ...condition }],
-        do: [{ delete: found.key }, { delete: idKey }, told],
-        else: [needsLevel3(keys)],
-      },
-      { timeoutMs: 7 },
-    ]);
-    expect([lookups(), s.sent("list").length, s.sent("list").at(-1)[1]]).toEqual([
-      lookupCount,
-      lists,
-      { timeoutMs: 7, keysOnly: condition.exists },
-    ]);
-  },
-);
+])("`cancel` gives up on a job that %s 20 times", async (event, advice, found, lookupCount) => {
+  s.store(pointer, found);
+  s.replies.txn = () => refused();
+  await expect(queue().cancel("a", { timeoutMs: 7 })).rejects.toThrow(
+    `cancel: job "a" ${event} between each read and the change (attempts: 20): ${advice}`,
+  );
+  expect([s.sent("txn").length, lookups()]).toEqual([20, lookupCount]);
+  for (const [, options] of [...s.sent("txn"), ...s.sent("list")])
+    expect(options.timeoutMs).toBe(7);
+});
 
 test("`reschedule` waits three times for a running job, if it can wait and is not aborted", async () => {
   s.store(pointer, running);
@@ -100,19 +85,49 @@ test.each([
   },
 );
 
+const takeOne = () => takeJobs({ host: s.host, keys, count: 1, ttlMs: 900 });
+
 test.each([
-  [
-    "pause",
-    [
-      { put: keys.paused, value: "" },
-      { put: keys.signal, value: { isPaused: true } },
-    ],
-  ],
-  ["resume", [{ delete: keys.paused }]],
-])("the transaction of `%s` needs level 3", async (call, steps) => {
-  void queue()[call]();
-  const guard = { take: keys.waiting, clock: keys.clock, into: keys.running, limit: 0, label: "" };
-  expect(await s.answer("txn", committed())).toEqual([{ do: steps, else: [guard] }, {}]);
+  ["waits", () => undefined, []],
+  ["runs", takeOne, ["a"]],
+  ["starts during the call", () => s.beforeTxn(takeOne), ["a"]],
+])(
+  "`cancel` removes a job that %s, and signals the running jobs %#",
+  async (_, prepare, cancelled) => {
+    const store = s.useStore();
+    await queue().add(1, { id: "a" });
+    await prepare();
+    expect(await queue().cancel("a")).toBe(true);
+    for (const prefix of [keys.waiting, keys.running, keys.id])
+      expect(await store.names(prefix)).toEqual([]);
+    expect(await store.values(keys.signal)).toEqual([{ cancelled }]);
+  },
+);
+
+test("`cancel` needs only one attempt if a running job reports its progress meanwhile", async () => {
+  const store = s.useStore();
+  await queue().add(1, { id: "a" });
+  const [{ key }] = (await takeOne()).entries;
+  s.beforeTxn(() => store.put(key, { ...job, progress: 1 }), Infinity);
+  expect(await queue().cancel("a")).toBe(true);
+});
+
+test("`pause` stops the takes and signals the workers, until `resume`", async () => {
+  const store = s.useStore();
+  await queue().add(1);
+  await queue().pause();
+  expect((await takeOne()).entries).toHaveLength(0);
+  expect(await store.values(keys.signal)).toEqual([{ isPaused: true }]);
+  await queue().resume();
+  expect((await takeOne()).entries).toHaveLength(1);
+});
+
+test.each(["pause", "resume", "cancel"])("`%s` needs level 3", async (call) => {
+  s.useStore({ level: 2 });
+  await queue().add(1, { id: "a" });
+  await expect(call === "cancel" ? queue().cancel("a") : queue()[call]()).rejects.toMatchObject({
+    code: "level-too-low",
+  });
 });
 
 test("`cancel` does not follow another run, and leaves a job that has ended meanwhile", async () => {

@@ -2,16 +2,7 @@
 import { expect, test } from "bun:test";
 import { findJob } from "../../../../src/library/recipes/queue/job-lookup.ts";
 import { Queue } from "../../../../src/library/recipes/queue/queue.ts";
-import {
-  entry,
-  failure,
-  job,
-  keys,
-  page,
-  runningKey,
-  stamp,
-  useScriptedHost,
-} from "./scripted-host.ts";
+import { entry, job, keys, runningKey, stamp, useScriptedHost } from "./scripted-host.ts";
 
 const s = useScriptedHost();
 const due = 2 ** 40;
@@ -52,10 +43,9 @@ test.each([
   const found = await findJob(s.root, keys, "a", { timeoutMs: 7 });
   expect([found.job?.place, s.sent("get").length]).toEqual([place, gets]);
   for (const [range, options] of [...s.sent("get"), ...s.sent("list").slice(1)]) {
-    const own = { [keys.anyRunning]: { keysOnly: true }, [keys.waiting]: { limit: 1000 } }[
-      range.prefix
-    ];
-    expect(options).toEqual({ timeoutMs: 7, at: 9, ...own });
+    expect(options).toMatchObject({ timeoutMs: 7, at: 9 });
+    // A list of values must have a limit.
+    if (range.prefix !== undefined) expect(options.keysOnly || options.limit > 0).toBe(true);
   }
 });
 
@@ -83,22 +73,25 @@ test.each([
   expect([await queue().get(id), s.sent("list").length]).toEqual([null, lists]);
 });
 
-test("the search ends at the page that has the job", async () => {
-  s.store();
+test("a job of a level 2 producer is found on the second page, and the search ends there", async () => {
   const id = "a".repeat(24);
-  const pages = [page(), page(), page([waiting], true), page([entry("k", { ...job, id })], true)];
-  s.replies.list = () => pages.shift() ?? failure("one more read");
-  expect((await findJob(s.root, keys, id, {})).job.entry.key).toBe("k");
-  expect(
-    s
-      .sent("list")
-      .slice(2)
-      .map(([range]) => range),
-  ).toEqual(
-    ["", waiting.key].map((from) => ({
-      prefix: keys.waiting,
-      from,
-      to: `${keys.waiting}010000000000`,
-    })),
+  const jobs = Array.from({ length: 3500 }, (_, at) =>
+    entry(keys.waiting + stamp(at), at === 1500 ? { ...job, id } : job),
   );
+  s.store(...jobs);
+  const { list } = s.replies;
+  let listed = 0;
+  s.replies.list = (...given) => {
+    const found = list(...given);
+    listed += found.length;
+    return found;
+  };
+  expect((await findJob(s.root, keys, id, {})).job.entry.key).toBe(jobs[1500].key);
+  expect(listed).toBeLessThan(3000);
+});
+
+test("the search for a job of a level 2 producer does not read the jobs of later levels", async () => {
+  const id = "a".repeat(24);
+  s.store(entry(keys.waiting + stamp(due), { ...job, id }));
+  expect((await findJob(s.root, keys, id, {})).job).toBeNull();
 });

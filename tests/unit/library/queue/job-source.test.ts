@@ -1,6 +1,8 @@
 /** How a worker takes jobs at each feature level. */
+
 import { expect, test } from "bun:test";
 import { readQueueTime } from "../../../../src/library/recipes/queue/older-levels.ts";
+import { Queue } from "../../../../src/library/recipes/queue/queue.ts";
 import {
   keepingLabels,
   takeAtAnyLevel,
@@ -18,47 +20,108 @@ import {
 const s = useScriptedHost();
 const tooLow = failure("level-too-low");
 const rate = { jobs: 4, windowMs: 100 };
-const level2 = {
-  take: keys.waiting,
-  clock: keys.clock,
-  into: keys.running,
-  delayMs: 900,
-  limit: 6,
-};
-const level3 = { ...level2, ranked: keys.ranked, label: `${epoch.toString(36)}~w` };
-const level4 = { ...level3, withGroups: true };
 const take = (hasBacklog, rate?) =>
   takeAtAnyLevel(
     { host: s.host, keys, count: 6, ttlMs: 900, rate },
     { hasBacklog, onError: s.onError },
   );
 
-test.each([
-  ["queue-limits", true, [level4], null],
-  ["ranked-jobs", true, [level3], 60_000],
-  ["nothing", true, [level2], 60_000],
-  ["nothing", false, [level4, level3, level2], 60_000],
-])(
-  "a worker that knows of %s tries newer steps unless it has a backlog: %p",
-  async (known, hasBacklog, steps, nextMs) => {
-    s.host.supports = (feature) => feature === known;
-    const taken = observe(take(hasBacklog));
-    for (const step of steps) {
-      const reply = step === steps.at(-1) ? committed({ entries: [1], nextMs: null }) : tooLow;
-      expect(await s.answer("txn", reply)).toEqual([{ do: [step] }, untilAnswered]);
+const queue = () => new Queue(s.host, "q", undefined);
+const addJobs = (count: number) =>
+  queue().addMany(Array.from({ length: count }, (_, data) => ({ data, id: `${data}` })));
+const dataOf = ({ entries }) => entries.map((entry) => entry.json().data);
+
+test.each([2, 3, 4])(
+  "at level %d, a take leases the oldest jobs, up to its count",
+  async (level) => {
+    const store = s.useStore({ level });
+    await addJobs(7);
+    const taken = await take(true);
+    expect([dataOf(taken), taken.admittedCount, taken.nextMs]).toEqual([[0, 1, 2, 3, 4, 5], 6, 0]);
+    expect(taken.revision).toBe(taken.entries[0].revision);
+    const expired = { take: keys.running, clock: keys.clock, into: "expired/", limit: 9 };
+    for (const [ms, count] of [
+      [899, 0],
+      [1, 6],
+    ]) {
+      s.block(ms);
+      expect((await store.calls.txn({ do: [expired] })).results[0].entries).toHaveLength(count);
     }
-    expect(taken).toEqual({ value: { entries: [1], revision: 9, admittedCount: 1, nextMs } });
   },
 );
 
-test("a label has 200 characters of ASCII, and is left out in a full store", async () => {
+test.each([
+  [2, 60_000],
+  [3, 60_000],
+  [4, null],
+])("at level %d, a worker with an empty queue asks again after %p ms", async (level, nextMs) => {
+  s.useStore({ level });
+  expect((await take(false)).nextMs).toBe(nextMs);
+  for (const [, options] of s.sent("txn")) expect(options).toEqual(untilAnswered);
+});
+
+test.each([
+  [2, true, ["plain"]],
+  [3, true, ["ranked", "plain"]],
+  [2, false, ["ranked", "plain", "grouped"]],
+])(
+  "a worker that only knows of level %d, with a backlog: %p, takes the jobs %j after an upgrade",
+  async (known, hasBacklog, expected) => {
+    s.useStore();
+    await queue().add("plain");
+    await queue().add("ranked", { priority: -1 });
+    await queue().add("grouped", { group: "g" });
+    s.host.supports = (feature) => known === 3 && feature !== "queue-limits";
+    expect(dataOf(await take(hasBacklog))).toEqual(expected);
+  },
+);
+
+test.each([2, 3, 4])("at level %d, a backlog costs one request for each take", async (level) => {
+  s.useStore({ level });
+  await take(true);
+  expect(s.sent("txn")).toHaveLength(1);
+});
+
+test.each([2, 3, 4])(
+  "at level %d, a worker starts only the jobs that its rate admits",
+  async (level) => {
+    s.useStore({ level });
+    await addJobs(20);
+    const admitted = [];
+    for (const ms of [0, 0, 200]) {
+      s.block(ms);
+      const { admittedCount, entries, blockedBy } = await take(true, rate);
+      expect(entries.length).toBeLessThanOrEqual(rate.jobs);
+      if (admittedCount === 0) expect(blockedBy).toBe("rate");
+      admitted.push(admittedCount);
+    }
+    expect(admitted).toEqual([4, 0, 4]);
+  },
+);
+
+test("a running job names its worker in printable ASCII, cut to fit into the key", async () => {
+  s.useStore();
   s.host.holder = `é ~\n${"h".repeat(200)}`;
-  void take(true, rate);
-  const label = `${epoch.toString(36)}~? ~?`.padEnd(200, "h");
-  expect((await s.answer("txn", failure("store-full")))[0].do).toEqual([
-    { ...level4, rate, label },
-  ]);
-  expect(s.sent("txn")[1][0].do).toEqual([{ ...level4, rate, label: "", time: "cluster" }]);
+  await addJobs(1);
+  await take(true);
+  const { worker, times } = await queue().get("0");
+  expect(worker).toMatch(/^\? ~\?h{150,199}$/);
+  expect(times.startedAt).toBe(epoch);
+});
+
+test("in a full store, a take does not make the store grow", async () => {
+  const store = s.useStore();
+  await addJobs(1);
+  const size = async () =>
+    (await store.calls.list({})).reduce(
+      (sum, { key, bytes }) => sum + key.length + bytes.length,
+      0,
+    );
+  const before = await size();
+  s.beforeTxn(() => failure("store-full"));
+  expect(dataOf(await take(true))).toEqual([0]);
+  expect(await queue().get("0")).toMatchObject({ state: "running" });
+  expect(await size()).toBeLessThanOrEqual(before);
 });
 
 const admission = (allowed, remaining, retryAfterMs = 0) =>
@@ -100,10 +163,7 @@ test.each([
     const [taken, entries] = [observe(take(true, rate)), [1, 2, 3, 4]];
     expect((await s.answer("txn", committed({ entries, nextMs: 7 })))[0].do[0].limit).toBe(4);
     for (const [cost, reply] of exchanges)
-      expect(await s.answer("txn", reply)).toEqual([
-        { do: [{ admit: `${keys.limit}100`, limit: 4, windowMs: 100, cost }] },
-        untilAnswered,
-      ]);
+      expect(await s.answer("txn", reply)).toMatchObject([{ do: [{ cost }] }, untilAnswered]);
     const blockedBy = admittedCount < 4 ? "rate" : undefined;
     expect(taken).toEqual({ value: { entries, revision: 9, admittedCount, nextMs, blockedBy } });
     expect(s.errors).toEqual(exchanges.flat().filter((one) => one instanceof Error));

@@ -1,4 +1,5 @@
 /** What is stored about a job after it has completed. */
+
 import { expect, test } from "bun:test";
 import { keysOfQueue } from "../../../../src/library/recipes/queue/jobs.ts";
 import {
@@ -7,6 +8,7 @@ import {
   joinCompletions,
   keepSteps,
 } from "../../../../src/library/recipes/queue/worker/kept-jobs.ts";
+import { createMemoryStore } from "../memory-store.ts";
 
 const keys = keysOfQueue("q");
 const record = { id: "a", failures: 1, expiries: 2, data: "d" };
@@ -40,25 +42,55 @@ test("a completed job keeps what `get` shows, and 16 KiB of data", () => {
   });
 });
 
-test("the steps that keep a job, or only its id", () => {
-  const value = new Uint8Array(1);
-  const steps = (fields, kept) =>
-    keepSteps(keys, { ...record, ...fields }, kept).map((step) =>
-      Object.fromEntries(Object.entries(step)),
-    );
-  const put = { put: "queue/q/:id/a", value };
-  const note = { clock: keys.clock, time: "real" };
-  const done = { ...note, schedule: keys.done, value: "a", delayMs: 9 };
-  const recent = { ...note, schedule: keys.recent, value: ["a"], delayMs: 300_000 };
-  expect(steps({}, value)).toEqual([]);
-  expect(steps({ keepIdMs: 0 }, value)).toMatchObject([{ delete: put.put }]);
-  expect(steps({ keepIdMs: 9 }, value)).toMatchObject([put, done]);
-  expect(steps({ keepIdMs: 9 }, null)).toMatchObject([done]);
-  expect(steps({ keepIdMs: 0, isRecent: true }, value)).toMatchObject([put, recent]);
-  expect(steps({ keepIdMs: 0, isRecent: true }, null)).toMatchObject([{ delete: put.put }]);
-  expect(joinCompletions(keys, [[put, recent], [done], [{ ...recent, value: ["b"] }]])).toEqual({
-    steps: [put, done, { ...recent, value: ["a", "b"] }],
-    at: [0, 1, 2],
-  });
-  expect(joinCompletions(keys, [[put]])).toStrictEqual({ steps: [put], at: [0] });
+/** Applies the steps to a store in which the ids "a", "b" and "c" are taken. */
+async function storeAfter(steps) {
+  let now = 0;
+  const store = createMemoryStore({ now: () => now });
+  for (const id of "abc") await store.put(keys.id + id, "pointer");
+  const { results } = await store.calls.txn({ do: steps });
+  /** The values of the notes below the prefix that are due at this time. */
+  async function dueAt(prefix: string, ms: number) {
+    now = ms;
+    const take = { take: prefix, clock: keys.clock, into: "due/", limit: 9 };
+    return (await store.calls.txn({ do: [take] })).results[0].entries.map((note) => note.text());
+  }
+  return { results, dueAt, id: (await store.calls.get(`${keys.id}a`))?.text() };
+}
+
+const kept = new TextEncoder().encode("kept");
+const recent = { keepIdMs: 0, isRecent: true };
+
+test.each([
+  ["of a level 2 producer", {}, kept, "pointer", null],
+  ["with `keepIdMs` 0", { keepIdMs: 0 }, kept, undefined, null],
+  ["with `keepIdMs` 9", { keepIdMs: 9 }, kept, "kept", [keys.done, 9, "a"]],
+  ["with `keepIdMs` 9 in a full store", { keepIdMs: 9 }, null, "pointer", [keys.done, 9, "a"]],
+  ["with a random id", recent, kept, "kept", [keys.recent, 300_000, '["a"]']],
+  ["with a random id in a full store", recent, null, undefined, null],
+])("what remains of a completed job %s, and for how long", async (_, fields, value, id, note) => {
+  const store = await storeAfter(keepSteps(keys, { ...record, ...fields }, value));
+  expect(store.id).toBe(id);
+  if (note !== null) {
+    const [prefix, ms, text] = note;
+    expect([await store.dueAt(prefix, ms - 1), await store.dueAt(prefix, ms)]).toEqual([
+      [],
+      [text],
+    ]);
+  }
+  for (const prefix of [keys.done, keys.recent]) expect(await store.dueAt(prefix, 1e6)).toEqual([]);
+});
+
+test("recent jobs that are completed together share one note", async () => {
+  const completions = [
+    { ...recent, id: "a" },
+    { keepIdMs: 9, id: "c" },
+    { ...recent, id: "b" },
+  ].map((fields) => keepSteps(keys, { ...record, ...fields }, kept));
+  const { steps, at } = joinCompletions(keys, completions);
+  // `at` tells each completion where its results begin.
+  expect(at.map((first) => steps[first])).toEqual(completions.map(([first]) => first));
+  const store = await storeAfter(steps);
+  expect(await store.dueAt(keys.recent, 300_000)).toEqual(['["a","b"]']);
+  expect(await store.dueAt(keys.done, 300_000)).toEqual(["c"]);
+  expect(joinCompletions(keys, [completions[1]]).steps).toEqual(completions[1]);
 });

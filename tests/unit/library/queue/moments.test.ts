@@ -1,13 +1,13 @@
 /** Moving delayed jobs after the time of day has been corrected. */
+
 import { expect, test } from "bun:test";
 import { moveMoments } from "../../../../src/library/recipes/queue/moments.ts";
-import { formatDue } from "../../../../src/store/operations/timed-command.ts";
+import { Queue } from "../../../../src/library/recipes/queue/queue.ts";
 import {
   committed,
   entry,
   epoch,
   failure,
-  job,
   keys,
   page,
   stamp,
@@ -43,41 +43,46 @@ test.each([
   },
 );
 
-test("only a job whose key is over a second from its moment is moved, and a long scan leaves a mark", async () => {
-  const key = keys.waiting + stamp(realTime + 5000);
-  const moved = { ...job, runAt: epoch + 6001 };
-  const values = ["text", job, { ...job, runAt: epoch + 6000 }, moved];
-  const pages = [
-    page(),
-    page(
-      values.map((value) => entry(key, value)),
-      true,
-    ),
-    page(),
-    page([entry(`${keys.ranked}later/x`, moved)]),
-    page(),
-  ];
-  Object.assign(s.replies, {
-    readTime: () => time(9000),
-    get: () => null,
-    list: () => pages.shift(),
-    txn: committed,
-  });
-  await moveMoments(s.root, keys, 0);
-  expect(s.sent("list").slice(1, 3)).toEqual(
-    [keys.waiting + formatDue(realTime + 1), `${key}\0`].map((from) => [
-      { prefix: keys.waiting, from },
-      { limit: 200 },
-    ]),
-  );
-  expect(s.sent("txn").flat()).toEqual([
-    {
-      if: [{ key, revision: 5 }],
-      do: [
-        { delete: key },
-        { schedule: keys.waiting, clock: keys.clock, value: moved, runAt: moved.runAt },
-      ],
-    },
-    { do: [{ put: keys.moments, value: "9000" }] },
+const hourMs = 3_600_000;
+const queue = () => new Queue(s.host, "q", undefined);
+const runAt = epoch + hourMs;
+const dueTimeOf = async (id: string) => (await queue().get(id)).times.runAt;
+
+test("after the clocks are set back, jobs with `runAt` keep their time, on every page", async () => {
+  const store = s.useStore();
+  await queue().addMany(Array.from({ length: 201 }, (_, at) => ({ data: 1, id: `${at}`, runAt })));
+  await queue().add(1, { id: "ranked", runAt, priority: 1 });
+  await queue().add(1, { id: "delayed", delayMs: hourMs });
+  await store.put(keys.waiting + stamp(epoch + hourMs, 1e6), "not a job");
+  store.setTimeOfDay(epoch - 9000);
+  expect(await moveMoments(s.root, keys, 0)).toBe(9000);
+  expect(await Promise.all(["0", "199", "200", "ranked", "delayed"].map(dueTimeOf))).toEqual([
+    ...Array(4).fill(runAt),
+    runAt - 9000,
   ]);
+  expect((await queue().counts()).delayed).toBe(204);
+
+  // The long scan has left a mark, which spares the next worker its own scan.
+  const reads = s.sent("list").length;
+  expect([await moveMoments(s.root, keys, 0), s.sent("list").length]).toEqual([9000, reads]);
+});
+
+test.each([
+  [1000, runAt - 1000],
+  [1001, runAt],
+])("a job is moved only if it is more than a second off: %d ms", async (offMs, dueAt) => {
+  const store = s.useStore();
+  await queue().add(1, { id: "a", runAt });
+  store.setTimeOfDay(epoch - offMs);
+  await moveMoments(s.root, keys, -5000);
+  expect(await dueTimeOf("a")).toBe(dueAt);
+});
+
+test("a job that is cancelled while it is being moved stays cancelled", async () => {
+  const store = s.useStore();
+  await queue().add(1, { id: "a", runAt });
+  store.setTimeOfDay(epoch - 9000);
+  s.beforeTxn(() => queue().cancel("a"));
+  await moveMoments(s.root, keys, 0);
+  expect(await store.names(keys.waiting)).toEqual([]);
 });

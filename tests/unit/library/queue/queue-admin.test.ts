@@ -1,28 +1,28 @@
 /** The calls with which an operator manages a queue. */
-import { beforeEach, expect, test } from "bun:test";
-import { needsLevel4 } from "../../../../src/library/recipes/queue/jobs.ts";
+import { expect, test } from "bun:test";
 import { Queue } from "../../../../src/library/recipes/queue/queue.ts";
-import { cluster, everything, failed, realTime } from "./queue-contents.ts";
-import { committed, entry, epoch, job, keys, refused, useScriptedHost } from "./scripted-host.ts";
+import { everything, failed } from "./queue-contents.ts";
+import { job, keys, useScriptedHost } from "./scripted-host.ts";
 
 const s = useScriptedHost();
 const queue = () => new Queue(s.host, "q", undefined);
-beforeEach(() => {
-  Object.assign(s.replies, {
-    readClock: () => cluster,
-    readTime: () => ({ realTime, unixMs: epoch }),
-  });
+
+test("`setLimits` stores only finite limits, and wakes the workers each time", async () => {
+  const store = s.useStore();
+  for (const [limits, stored] of [
+    [{ runningPerGroup: 2, running: Infinity }, [{ runningPerGroup: 2 }]],
+    [{ running: Infinity }, []],
+  ]) {
+    await queue().setLimits(limits);
+    expect(await store.values(keys.limits)).toEqual(stored);
+    const woken = await store.calls.list({ prefix: keys.wake });
+    expect(woken[0].revision).toBe(woken.revision);
+  }
 });
 
-test.each([
-  [{ running: Infinity }, { delete: keys.limits }],
-  [{ runningPerGroup: 2 }, { put: keys.limits, value: { runningPerGroup: 2 } }],
-])("`setLimits` stores the finite limits, and wakes the workers (%#)", async (limits, step) => {
-  void queue().setLimits(limits);
-  expect(await s.answer("txn", committed())).toEqual([
-    { do: [step, { put: keys.wake, value: "" }], else: [needsLevel4(keys)] },
-    {},
-  ]);
+test("`setLimits` needs level 4", async () => {
+  s.useStore({ level: 3 });
+  await expect(queue().setLimits({ running: 1 })).rejects.toMatchObject({ code: "level-too-low" });
 });
 
 test("`failed` returns the jobs after an id, up to the limit", async () => {
@@ -37,12 +37,13 @@ test("`failed` returns the jobs after an id, up to the limit", async () => {
 });
 
 test("`retry` gives a job all its attempts, unless it has changed or is unknown", async () => {
-  const key = `${keys.failed}a`;
-  s.store(entry(key, { ...job, failures: 3, expiries: 1, error: "no", progress: 1 }));
-  const count = queue().retry("a");
-  expect((await s.answer("txn", refused()))[0]).toEqual({
-    if: [{ key, revision: 5 }],
-    do: [{ delete: key }, { schedule: keys.waiting, clock: keys.clock, value: job, delayMs: 0 }],
-  });
-  expect([await count, await queue().retry("b")]).toEqual([0, 0]);
+  const store = s.useStore();
+  const fail = () =>
+    store.put(`${keys.failed}a`, { ...job, failures: 3, expiries: 1, error: "no", progress: 1 });
+  await fail();
+  s.beforeTxn(fail);
+  expect([await queue().retry("a"), await queue().retry("b")]).toEqual([0, 0]);
+  expect(await queue().retry("a")).toBe(1);
+  expect(await store.values(keys.waiting)).toEqual([job]);
+  expect(await queue().counts()).toEqual({ waiting: 1, delayed: 0, running: 0, failed: 0 });
 });

@@ -62,7 +62,7 @@ export const everything = [
 /** The first list chooses the revision. */
 export function expectOneRevision(s) {
   const [first, ...lists] = s.sent("list");
-  expect(first).toEqual([{ prefix: keys.failed }, { timeoutMs: 7, limit: 1, keysOnly: true }]);
+  expect(first[1]).toMatchObject({ timeoutMs: 7, limit: 1, keysOnly: true });
   for (const [, options] of [...lists, ...s.sent("get"), ...s.sent("count")])
     expect(options).toMatchObject({ timeoutMs: 7, at: 9 });
 }

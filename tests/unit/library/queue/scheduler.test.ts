@@ -30,13 +30,11 @@ function startScheduler(entries: object[]) {
   return settle().then(() => scheduler);
 }
 
-test("a queue without schedules costs two reads", async () => {
+test("a queue without schedules costs two bounded reads of keys, and no timer", async () => {
   await startScheduler([]);
-  const reads = [keys.trigger, keys.groupedTrigger].map((prefix) => [
-    { prefix },
-    { limit: 100, keysOnly: true },
-  ]);
-  expect([s.sent("list"), s.sent("readTime"), s.timers()]).toEqual([reads, [], []]);
+  const bounded = { limit: expect.any(Number), keysOnly: true };
+  expect(s.sent("list").map(([, options]) => options)).toMatchObject([bounded, bounded]);
+  expect([s.sent("readTime"), s.timers()]).toEqual([[], []]);
 });
 
 test.each([

@@ -1,6 +1,7 @@
 /** The transactions that create, trigger and remove schedules. */
+
 import { beforeEach, expect, test } from "bun:test";
-import { needsLevel3, needsLevel4 } from "../../../../src/library/recipes/queue/jobs.ts";
+import { Queue } from "../../../../src/library/recipes/queue/queue.ts";
 import {
   listSchedules,
   removeSchedule,
@@ -8,6 +9,7 @@ import {
   runTrigger,
   setSchedule,
 } from "../../../../src/library/recipes/queue/schedules.ts";
+import { takeJobs } from "../../../../src/library/recipes/queue/worker/job-source.ts";
 import { timedNameKey } from "../../../../src/store/operations/queue-keys.ts";
 import { useWarnings } from "../jobs/support.ts";
 import {
@@ -44,31 +46,49 @@ beforeEach(() => {
   s.replies.readTime = () => ({ unixMs: s.host.unixMs(), realTime: s.host.clock.now() });
 });
 
+/** A real store that has the schedule with these fields, and its trigger. */
+async function storeWith(fields = {}) {
+  const store = s.useStore();
+  const value = { ...schedule, ...fields };
+  await store.put(key, value);
+  if (value.nextAt !== null) await store.put(tick(value.nextAt - epoch));
+  return store;
+}
+const triggersIn = async (store, prefix = keys.trigger) =>
+  (await store.calls.list({ prefix })).map((one) => one.key);
+const wasSignalled = async (store) => (await store.calls.get(keys.signal)) !== null;
+
 test.each([
-  [{}, keys.trigger, needsLevel3],
-  [{ group: "g" }, keys.groupedTrigger, needsLevel4],
+  [{}, keys.trigger, 3],
+  [{ group: "g" }, keys.groupedTrigger, 4],
 ])(
-  "a new schedule with %j gets its trigger, and wakes the workers",
-  async (options, prefix, guard) => {
-    const result = repeat({ ...options, timeoutMs: 7 });
-    await s.answer("get", null);
-    const value = { ...schedule, rules: { ...rules, ...options }, nextAt: epoch + 1000 };
-    expect(await s.answer("txn", committed())).toEqual([
-      {
-        if: [{ key, revision: 0 }],
-        do: [
-          { put: tick(1000, prefix), value: "" },
-          { put: key, value },
-          { delete: reserved },
-          { put: keys.signal, value: {} },
-        ],
-        else: [guard(keys)],
-      },
-      { timeoutMs: 7 },
+  "a new schedule with %j gets its trigger, wakes the workers, and needs its feature level",
+  async (options, prefix, level) => {
+    const older = s.useStore({ level: level - 1 });
+    s.replies.readTime = () => ({ unixMs: epoch });
+    await expect(repeat(options)).rejects.toMatchObject({ code: "level-too-low" });
+    expect(await older.names("")).toEqual([]);
+
+    const store = s.useStore({ level });
+    await store.put(reserved);
+    expect(await repeat({ ...options, timeoutMs: 7 })).toEqual({
+      changed: true,
+      nextAt: epoch + 1000,
+    });
+    expect(await store.values(key)).toEqual([
+      { ...schedule, rules: { ...rules, ...options }, nextAt: epoch + 1000 },
     ]);
-    expect(await result).toEqual({ changed: true, nextAt: epoch + 1000 });
+    expect(await triggersIn(store, prefix)).toEqual([tick(1000, prefix)]);
+    expect([await wasSignalled(store), await store.names(reserved)]).toEqual([true, []]);
+    expect(s.sent("txn").at(-1)[1].timeoutMs).toBe(7);
   },
 );
+
+test("`repeat` keeps the next run of a schedule that another client creates during the call", async () => {
+  const store = s.useStore();
+  s.beforeTxn(() => store.put(key, schedule));
+  expect(await repeat()).toEqual({ changed: false, nextAt: epoch });
+});
 
 test.each([
   [{}, false, epoch],
@@ -79,11 +99,10 @@ test.each([
   [{ timing: {}, lastAt: epoch - 50 }, true, epoch + 1000],
   [{ timing: {}, lastAt: epoch + 50 }, true, epoch + 1000],
 ])("`repeat` of a schedule that had %j", async (fields, changed, nextAt) => {
-  Object.assign(s.replies, { get: () => stored(fields), txn: committed });
+  const store = await storeWith(fields);
   expect(await repeat()).toEqual({ changed, nextAt });
-  expect(s.sent("txn").map(([change]) => change.do.length)).toEqual(
-    changed ? [nextAt === null ? 3 : 5] : [],
-  );
+  expect(await triggersIn(store)).toEqual(nextAt === null ? [] : [tick(nextAt - epoch)]);
+  expect(await wasSignalled(store)).toBe(changed);
 });
 
 test("after a small step back of the clocks, a new `cron` begins after the last job", async () => {
@@ -125,12 +144,8 @@ test.each([
   ],
   [{ rules: { overlap: "skip" } }, { overlap: "skip", skipped: 0 }],
 ])("a schedule with %j shows %j", async (fields, shown) => {
-  const listed = listSchedules(s.host, keys, {});
-  expect(await s.answer("list", [stored(fields)])).toEqual([
-    { prefix: keys.repeat, from: keys.repeat },
-    {},
-  ]);
-  expect(await listed).toStrictEqual([
+  await storeWith(fields);
+  expect(await listSchedules(s.host, keys, {})).toStrictEqual([
     { name: "s", data: 1, everyMs: 1000, nextAt: epoch, ...shown },
   ]);
 });
@@ -140,43 +155,39 @@ test.each([
   [{ nextAt: epoch + 1e6, rewoundFrom: 3 }, 3],
   [{ nextAt: null, lastAt: epoch + 1e6 }, undefined],
 ])("a schedule with %j is moved back, and remembers %p", async (fields, rewoundFrom) => {
-  const isMoved = observe(rewindSchedules(s.root, keys));
-  expect(await s.answer("list", [entry(key, "text"), stored(), stored(fields)])).toEqual([
-    { prefix: keys.repeat },
+  const store = await storeWith(fields);
+  await store.put(`${keys.repeat}malformed`, "text");
+  expect(await rewindSchedules(s.root, keys)).toBe(true);
+  expect(await store.values(key)).toEqual([
+    { ...schedule, ...fields, nextAt: epoch + 1000, rewoundFrom },
   ]);
-  const [change] = await s.answer("txn", committed());
-  const value = { ...schedule, ...fields, nextAt: epoch + 1000, rewoundFrom };
-  expect([isMoved, change.if, change.do.slice(-3)]).toEqual([
-    { value: true },
-    [{ key, revision: 5 }],
-    [
-      { put: tick(1000), value: "" },
-      { put: key, value },
-      { put: keys.signal, value: {} },
-    ],
-  ]);
+  expect([await triggersIn(store), await wasSignalled(store)]).toEqual([[tick(1000)], true]);
+  expect(await rewindSchedules(s.root, keys)).toBe(false);
 });
 
+test("a schedule that is removed while it is moved back stays removed", async () => {
+  const store = await storeWith({ nextAt: epoch + 1e6 });
+  s.beforeTxn(() => removeSchedule(s.host, keys, "s", {}));
+  await rewindSchedules(s.root, keys);
+  expect([await store.names(key), await triggersIn(store)]).toEqual([[], []]);
+});
+
+const runTick = (ms = 0, prefix = keys.trigger) =>
+  runTrigger(s.root, keys, { key: tick(ms, prefix), now: epoch + ms });
+
 test.each([
-  [null, committed(1), true],
-  [stored({ nextAt: 1 }), refused(null), true],
-  [null, refused({}), false],
+  ["has been removed", () => undefined, true, []],
+  ["has another time", (store) => store.put(key, { ...schedule, nextAt: 1 }), true, []],
+  ["is reserved", (store) => store.put(reserved), false, [tick()]],
+  ["is created meanwhile", (store) => s.beforeTxn(() => store.put(key, schedule)), true, [tick()]],
 ])(
-  "an outdated trigger is deleted, unless its schedule is reserved (%#)",
-  async (found, reply, value) => {
-    const result = trigger();
-    await s.answer("get", found);
-    expect(await s.answer("txn", reply)).toEqual([
-      {
-        if: [
-          { key, revision: found ? 5 : 0 },
-          { key: reserved, revision: 0 },
-        ],
-        do: [{ delete: tick() }],
-        else: [{ get: reserved }],
-      },
-    ]);
-    expect(result).toEqual({ value });
+  "an outdated trigger whose schedule %s adds no job; it is settled: %p",
+  async (_, prepare, isSettled, triggers) => {
+    const store = s.useStore();
+    await store.put(tick());
+    await prepare(store);
+    expect(await runTick()).toBe(isSettled);
+    expect([await triggersIn(store), await store.names(keys.waiting)]).toEqual([triggers, []]);
   },
 );
 
@@ -197,30 +208,58 @@ test.each([
   },
 );
 
+const queue = () => new Queue(s.host, "q", undefined);
+
 test.each([
-  [undefined, [refused({})], false, 0],
-  [undefined, [refused(null)], true, 0],
-  ["wait", [committed(1)], true, 1],
-  ["wait", [refused({})], false, 1],
-  ["skip", [refused(null), committed(1)], true, 2],
-  ["skip", [refused(null), refused({})], false, 2],
+  [undefined, "waiting", 2, undefined],
+  ["wait", "waiting", 1, 1],
+  ["wait", "running", 2, 0],
+  ["skip", "waiting", 1, 1],
+  ["skip", "running", 1, 1],
 ])(
-  "with the overlap %p, a moment is skipped only because of an open run (%#)",
-  async (overlap, replies, value, count) => {
-    const result = trigger();
-    await s.answer("get", stored({ rules: { overlap }, skipped: 4 }));
-    for (const [at, reply] of replies.entries())
-      expect(written(await s.answer("txn", reply)).skipped).toBe(4 + at);
-    const conditions = [`${keys.grouped}ready/`, keys.place].map((prefix) => ({
-      prefix: `${prefix}%schedule:s~`,
-      exists: false,
-    }));
-    expect([result, s.sent("txn")[0][0].if.slice(2)]).toEqual([
-      { value },
-      conditions.slice(0, count),
+  "with the overlap %p and a previous job that is %s, there are %d jobs and %p skipped runs",
+  async (overlap, state, jobs, skipped) => {
+    s.useStore();
+    await repeat({ overlap });
+    const prefix = overlap === undefined ? keys.trigger : keys.groupedTrigger;
+    expect(await runTick(1000, prefix)).toBe(true);
+    if (state === "running") await takeJobs({ host: s.host, keys, count: 1, ttlMs: 9000 });
+    expect(await runTick(2000, prefix)).toBe(true);
+    const { waiting, running } = await queue().counts();
+    const [listed] = await listSchedules(s.host, keys, {});
+    expect([waiting + running, listed.skipped, listed.nextAt]).toEqual([
+      jobs,
+      skipped,
+      epoch + 3000,
     ]);
   },
 );
+
+test.each([undefined, "wait", "skip"])(
+  "with the overlap %p, neither a reservation nor a faster worker counts as a skipped run",
+  async (overlap) => {
+    const store = await storeWith({ rules: { overlap }, skipped: 4 });
+    await store.put(reserved);
+    expect(await runTick()).toBe(false);
+    await store.calls.txn({ do: [{ delete: reserved }] });
+    s.beforeTxn(() => runTick());
+    expect(await runTick()).toBe(true);
+    expect(await store.values(key)).toMatchObject([{ skipped: 4, nextAt: epoch + 1000 }]);
+    expect((await queue().counts()).waiting).toBe(1);
+  },
+);
+
+test("a run is not counted as skipped if the schedule is reserved before that is stored", async () => {
+  const store = await storeWith({ rules: { overlap: "skip" }, skipped: 4 });
+  await runTick();
+  let count = 0;
+  s.beforeTxn(() => ++count === 2 && store.put(reserved), 2);
+  expect(await runTick(1000)).toBe(false);
+  expect(await runTick(1000)).toBe(false);
+  await store.calls.txn({ do: [{ delete: reserved }] });
+  expect(await runTick(1000)).toBe(true);
+  expect(await store.values(key)).toMatchObject([{ skipped: 5 }]);
+});
 
 test.each([
   ["waiting", 500, 1, 2],
@@ -256,14 +295,10 @@ test.each([
   },
 );
 
-test("`removeSchedule` deletes a schedule with its trigger, at any revision", async () => {
-  s.store(stored());
-  const results = Promise.all(
-    ["s", "unknown"].map((name) => removeSchedule(s.host, keys, name, {})),
-  );
-  expect((await s.answer("txn", committed()))[0]).toEqual({
-    if: [{ key, exists: true }],
-    do: [{ delete: tick() }, { delete: key }],
-  });
-  expect(await results).toEqual([true, false]);
+test("`removeSchedule` deletes a schedule with its trigger, even if it has just changed", async () => {
+  const store = await storeWith();
+  s.beforeTxn(() => store.put(key, { ...schedule, data: 2 }));
+  const remove = () => removeSchedule(s.host, keys, "s", {});
+  expect(await Promise.all([remove(), remove()])).toEqual([false, true]);
+  expect([await store.names(""), await remove()]).toEqual([[], false]);
 });

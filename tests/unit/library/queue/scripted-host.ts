@@ -1,9 +1,14 @@
-/** A `Host` without a cluster: the test sets its clock, answers its requests and feeds its watches. */
+/**
+ * A `Host` without a cluster. The test sets its clock and feeds its watches. It either answers the
+ * requests itself, or lets a real store answer them (`useStore`).
+ */
+
 import { beforeEach, expect } from "bun:test";
 import { BoatError } from "../../../../src/library/errors.ts";
 import { Latches } from "../../../../src/library/recipes/latches.ts";
 import { queueKeysOf } from "../../../../src/store/operations/queue-keys.ts";
 import { formatDue } from "../../../../src/store/operations/timed-command.ts";
+import { createMemoryStore } from "../memory-store.ts";
 
 export const keys = queueKeysOf("q");
 export const job = { id: "a", failures: 0, expiries: 0, data: 1 };
@@ -151,6 +156,30 @@ function createScript() {
       request.resolve(reply);
       await settle();
       return readable(request.given);
+    },
+    /** From now on, a real store answers all requests. Returns that store. */
+    useStore({ level = 4 } = {}) {
+      const store = createMemoryStore({ level, now: () => now, epoch });
+      Object.assign(replies, store.calls);
+      const features = { "time-of-day": 3, "ranked-jobs": 3, "queue-limits": 4 };
+      // Random ids must differ.
+      let drawn = 0;
+      host.random.below = (bound: number) => drawn++ % bound;
+      host.supports = (feature) => level >= features[feature];
+      return store;
+    },
+    /**
+     * Runs `interfere` before each of the next `count` transactions. If it returns an error, the
+     * transaction fails with that error and is not applied.
+     */
+    beforeTxn(interfere: () => unknown, count = 1) {
+      const { txn } = replies;
+      let left = count;
+      replies.txn = async (...given) => {
+        const error = left-- > 0 ? await interfere() : null;
+        if (error instanceof Error) throw error;
+        return txn(...given);
+      };
     },
     /** Answers all reads from these entries. */
     store(...entries: { key: string }[]) {

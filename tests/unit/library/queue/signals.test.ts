@@ -11,7 +11,6 @@ test.each(["abort", "close"])(
     const [seen, { signal }] = [[], s];
     const onSignal = (...given) => seen.push(given);
     const following = observe(followSignals(s.host, keys, { after: 3, signal, onSignal }));
-    const options = { prefix: keys.signal, signal, atLeader: true };
     const first = s.watchOf(keys.signal);
     await first.start();
     const valid = [{ cancelled: ["a"] }, { isPaused: true }];
@@ -26,11 +25,10 @@ test.each(["abort", "close"])(
     await s.advance(1000);
     const second = s.watchOf(keys.signal);
     await second.start();
-    expect([first.options, second.options, seen]).toEqual([
-      { ...options, after: 3 },
-      options,
-      [[{}, 0]],
-    ]);
+    // The second watch begins at the present, so the worker must assume that it has missed a signal.
+    expect([first.options.after, second.options.after, seen]).toEqual([3, undefined, [[{}, 0]]]);
+    // A follower would deliver the signal later.
+    expect([first.options.atLeader, second.options.atLeader]).toEqual([true, true]);
     await second.emit(failure("closed"));
     await s[end]();
     expect(following).toStrictEqual({ value: undefined });

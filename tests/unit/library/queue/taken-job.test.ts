@@ -1,5 +1,8 @@
 /** The lease of a job, and each change of its key. */
+
 import { expect, test } from "bun:test";
+import { Queue } from "../../../../src/library/recipes/queue/queue.ts";
+import { takeJobs } from "../../../../src/library/recipes/queue/worker/job-source.ts";
 import { LongLeases } from "../../../../src/library/recipes/queue/worker/long-leases.ts";
 import { TakenJob } from "../../../../src/library/recipes/queue/worker/taken-job.ts";
 import {
@@ -22,7 +25,6 @@ import {
 
 const s = useScriptedHost();
 const key = runningKey();
-const returned = keys.waiting + stamp(7);
 const renewed = committed(1, { entries: [{ key: runningKey(1200) }] });
 const lost = (reason: string) => [`job "a" may run elsewhere: ${reason}`, "job-lost", "no"];
 const late = lost("its lease was not renewed in time");
@@ -31,9 +33,6 @@ const blocked = (ms: number) =>
     `its lease of 900 ms has ended while the event loop was blocked or the process was suspended, for at least ${ms} ms. Raise \`ttlMs\`, or compute in a worker thread`,
   );
 const take = (fields = {}) => new TakenJob(s.host, keys, entry(key, { ...job, ...fields }));
-const stepsOf = async (reply) => (await s.answer("txn", reply))[0].do.slice(1);
-const complete = (taken, conditions = [], isWhole = true) =>
-  observe(taken.complete(conditions, [{ put: "k" }], { send: s.root.txn, isWhole }));
 
 function hold(longLeases = new LongLeases()) {
   const taken = take();
@@ -41,30 +40,69 @@ function hold(longLeases = new LongLeases()) {
   return taken;
 }
 
+const queue = () => new Queue(s.host, "q", undefined);
+const takeNext = async () =>
+  (await takeJobs({ host: s.host, keys, count: 1, ttlMs: 900 })).entries[0];
+
+/** Job "a" of a real store, taken with a lease of 900 ms. Its record also has these fields. */
+async function takeStored(fields = {}) {
+  const store = s.useStore();
+  await queue().add(1, { id: "a" });
+  const [{ key: waiting }] = await store.calls.list({ prefix: keys.waiting });
+  await store.put(waiting, { ...job, ...fields });
+  const taken = new TakenJob(s.host, keys, await takeNext());
+  return { store, taken };
+}
+
+async function holdStored() {
+  const stored = await takeStored();
+  await stored.taken.hold(900, 0, new LongLeases());
+  return stored;
+}
+
+/** Does what another worker does when it finds the lease expired. Returns whether it was. */
+async function returnIfExpired(store): Promise<boolean> {
+  const step = { take: keys.running, clock: keys.clock, into: keys.running, label: "" };
+  const [{ entries }] = (await store.calls.txn({ do: [step] })).results;
+  for (const one of entries) await new TakenJob(s.host, keys, one).giveBack();
+  return entries.length > 0;
+}
+
+/** Completes the job and writes the key "k", on the condition that "k" does not exist yet. */
+const complete = (taken) =>
+  taken.complete([{ key: "k", exists: false }], [{ increment: "k" }], {
+    send: s.root.txn,
+    isWhole: true,
+  });
+
 test("a lease is renewed a third of its time after the last request was sent", async () => {
   const taken = hold();
   await s.advance(350);
   expect(s.timers()).toEqual([550]);
-  const renewal = {
-    schedule: keys.running,
-    arrival: key.slice(keys.running.length + 12),
-    clock: keys.clock,
-    delayMs: 900,
-    value: job,
-  };
   for (const reply of [failure("no-answer", "unknown"), renewed])
-    expect(await s.answer("txn", reply)).toEqual([
-      { if: [{ key, revision: 5 }], do: [{ delete: key }, renewal], else: [] },
-      untilAnswered,
-    ]);
+    expect((await s.answer("txn", reply))[1]).toEqual(untilAnswered);
   expect([s.timers(), taken.isLate(1199), taken.isLate(1200)]).toEqual([[250], false, true]);
-  void taken.giveBack();
-  expect((await s.answer("txn", committed()))[0].if).toEqual([
-    { key: runningKey(1200), revision: 9 },
-  ]);
-  const completion = complete(taken);
-  await settle();
-  expect([completion, s.timers(), taken.loss]).toEqual([{ value: "left" }, [], null]);
+});
+
+test("each renewal extends the lease by its whole time, and the job can still be found", async () => {
+  const { store, taken } = await holdStored();
+  await s.advance(1200);
+  taken.drop();
+  expect(await queue().get("a")).toMatchObject({ state: "running", data: 1, worker: "w" });
+  s.block(899);
+  expect(await returnIfExpired(store)).toBe(false);
+  s.block(1);
+  expect(await returnIfExpired(store)).toBe(true);
+});
+
+test("a job that is returned after renewals keeps its place, and cannot be completed", async () => {
+  const { store, taken } = await holdStored();
+  await queue().add(2);
+  await s.advance(600);
+  await taken.giveBack();
+  expect([await complete(taken), s.timers(), taken.loss]).toEqual(["left", [], null]);
+  expect(await store.names(keys.running)).toEqual([]);
+  expect((await takeNext()).json()).toEqual(job);
 });
 
 test.each([
@@ -152,21 +190,26 @@ test.each([renewed, refused()])(
 );
 
 test("only the latest progress waits for a request; a renewal keeps it, and a return does not", async () => {
-  const taken = hold();
+  const { store, taken } = await holdStored();
+  const [slow, before] = [Promise.withResolvers(), s.sent("txn").length];
+  s.beforeTxn(() => slow.promise);
   for (const progress of [1, 2, 3]) {
     void taken.setProgress(progress);
     await settle();
   }
-  for (const progress of [1, 3])
-    expect(await stepsOf(committed())).toEqual([{ put: key, value: { ...job, progress } }]);
+  slow.resolve();
+  await settle();
+  expect(s.sent("txn")).toHaveLength(before + 2);
+  expect((await queue().get("a")).progress).toBe(3);
+  await taken.setProgress(4);
   await s.advance(300);
-  expect((await s.answer("txn", renewed))[0]).toMatchObject({
-    if: [{ key, revision: 9 }],
-    do: [{}, { delayMs: 900, value: { progress: 3 } }],
-  });
-  void taken.giveBack();
-  expect(await stepsOf(committed())).toEqual([{ put: returned, value: job }]);
-  const tooLong = await Promise.try(() => taken.setProgress("x".repeat(9999))).catch(whole);
+  expect(await store.values(keys.running)).toEqual([{ ...job, progress: 4 }]);
+  await taken.giveBack();
+  expect(await store.values(keys.waiting)).toEqual([job]);
+});
+
+test("a progress value that is too long is rejected", async () => {
+  const tooLong = await Promise.try(() => take().setProgress("x".repeat(9999))).catch(whole);
   expect(tooLong).toEqual([
     "progress: `value` must be at most 10000 characters of JSON",
     "value-too-long",
@@ -174,92 +217,111 @@ test("only the latest progress waits for a request; a renewal keeps it, and a re
   ]);
 });
 
+test("a completion applies its steps and removes the job", async () => {
+  const { store, taken } = await holdStored();
+  expect(await complete(taken)).toEqual([1]);
+  expect([taken.isCompleted, s.timers(), await store.names(keys.running)]).toEqual([true, [], []]);
+});
+
+const runningJob = async (store) => (await store.calls.list({ prefix: keys.running }))[0].key;
+const writeK = (store) => store.put("k", "other");
+
 test.each([
-  [["result"], committed(1, "result"), false],
-  ["conflict", refused({ revision: 5 }), false],
-  ["left", refused({ revision: 5 }), true],
-  ["left", refused({ revision: 6 }), false],
-  ["left", refused(null), false],
-])("a completion with a condition has the outcome %j (%#)", async (value, reply, isCancelled) => {
-  const taken = hold();
-  const completion = complete(taken, [{ key: "k" }]);
-  await settle();
-  if (isCancelled) taken.onCancelled();
-  expect(await s.answer("txn", reply)).toEqual([
-    {
-      if: [{ key, revision: 5 }, { key: "k" }],
-      do: [{ delete: key }, { put: "k" }],
-      else: [{ get: key }],
-    },
-  ]);
-  expect([completion, taken.isCompleted, s.timers()]).toEqual([
-    { value },
-    reply.succeeded,
-    value === "conflict" ? [300] : [],
-  ]);
+  ["its condition fails", "conflict", writeK],
+  [
+    "its condition fails and it is cancelled",
+    "left",
+    (store, taken) => writeK(store).then(() => taken.onCancelled()),
+  ],
+  ["its key was rewritten", "left", async (store) => store.put(await runningJob(store), job)],
+  [
+    "its key is gone",
+    "left",
+    async (store) => store.calls.txn({ do: [{ delete: await runningJob(store) }] }),
+  ],
+])("a completion changes nothing if %s, and has the outcome %j", async (_, outcome, interfere) => {
+  const { store, taken } = await holdStored();
+  s.beforeTxn(() => interfere(store, taken));
+  expect([await complete(taken), taken.isCompleted]).toEqual([outcome, false]);
+  expect((await store.calls.get("k"))?.text()).not.toBe("1");
+  expect(s.timers()).toEqual(outcome === "conflict" ? [300] : []);
 });
 
 test.each([
-  ["it waits again", committed(1, "result"), ["result"]],
-  ["it is taken meanwhile", refused(), "left"],
-  ["it is taken", null, "left"],
-])("after a blocked event loop, a job is completed in the queue: %s", async (_, reply, value) => {
-  const taken = hold();
-  s.block(1000);
-  const completion = complete(taken, [{ key: "k" }]);
-  const settled = observe(taken.settled);
-  await s.answer("txn", refused(null));
-  expect([whole(taken.blockError), settled]).toStrictEqual([blocked(700), {}]);
-  expect(await s.answer("get", reply && { revision: 8 })).toEqual([returned, untilAnswered]);
-  if (reply !== null)
-    expect((await s.answer("txn", reply))[0]).toEqual({
-      if: [{ key: returned, revision: 8 }, { key: "k" }],
-      do: [{ delete: returned }, { put: "k" }],
-    });
-  expect(completion).toEqual({ value });
-});
+  ["it still waits", true, () => undefined],
+  ["another worker has taken it", false, takeNext],
+  ["its condition fails", false, writeK],
+  [
+    "another worker takes it between the read and the commit",
+    false,
+    (store) => {
+      s.replies.get = (key) => store.calls.get(key).finally(takeNext);
+    },
+  ],
+])(
+  "a job that was returned while the event loop was blocked is completed if %s: %p",
+  async (_, isCompleted, interfere) => {
+    const { store, taken } = await holdStored();
+    s.block(1000);
+    await returnIfExpired(store);
+    await interfere(store);
+    const completion = observe(complete(taken));
+    await taken.settled;
+    expect(whole(taken.blockError)).toEqual(blocked(700));
+    expect(completion.value).toEqual(isCompleted ? [1] : "left");
+    expect((await store.calls.get("k"))?.text() === "1").toBe(isCompleted);
+    if (isCompleted) expect(await store.names(keys.waiting)).toEqual([]);
+    for (const [, options] of s.sent("get")) expect(options).toEqual(untilAnswered);
+  },
+);
 
 const error = { attempt: 2, message: "no" };
 
-test("in a full store, a retry does not keep its error", async () => {
-  void take({ progress: 1, errors: ["first"] }).retryAfter(50, error);
-  const retry = (errors) => [
-    {
-      schedule: keys.waiting,
-      clock: keys.clock,
-      delayMs: 50,
-      value: { ...job, failures: 2, errors },
-    },
-  ];
-  expect(await stepsOf(failure("store-full"))).toEqual(retry(["first", error]));
-  expect(await stepsOf(committed())).toEqual(retry(["first"]));
-  void take({ failures: 2, errors: ["first"] }).retryAfter(50);
-  expect(await stepsOf(committed())).toEqual(retry(["first"]));
+test.each([
+  ["keeps its error", {}, error, 0, ["first", error]],
+  ["in a full store does not keep its error", {}, error, 1, ["first"]],
+  ["without an error costs no attempt", { failures: 2 }, undefined, 0, ["first"]],
+])("a retry %s", async (_, fields, given, refusals, errors) => {
+  const { store, taken } = await takeStored({ ...fields, progress: 1, errors: ["first"] });
+  s.beforeTxn(() => failure("store-full"), refusals);
+  await taken.retryAfter(50, given);
+  expect(await store.values(keys.waiting)).toEqual([{ ...job, failures: 2, errors }]);
+  s.block(49);
+  expect(await takeNext()).toBeUndefined();
+  s.block(1);
+  expect(await takeNext()).toBeDefined();
 });
 
 test.each([
-  [{ keepIdMs: 0 }, undefined, {}, []],
-  [{}, 700, { ttlMs: 700 }, []],
-  [
-    { keepIdMs: 0, keepFailedMs: 200 },
-    700,
-    { ttlMs: 200 },
-    [{ put: `${keys.id}a`, value: "", ttlMs: 200 }],
-  ],
+  [{ keepIdMs: 0 }, undefined, undefined, undefined],
+  [{}, 700, epoch + 700, undefined],
+  [{ keepIdMs: 0, keepFailedMs: 200 }, 700, epoch + 200, epoch + 200],
 ])(
-  "the keys of a failed job with %j end together; a full store gets a bare record",
-  async (fields, workerMs, expiry, idSteps) => {
-    void take({ ...fields, expiries: 3, progress: 1 }).fail(error, workerMs);
-    const [put, bare] = [`${keys.failed}a`, { ...job, ...fields, failures: 2 }];
-    const end = { startedAt: 36, worker: "w", finishedAt: epoch };
-    expect(await stepsOf(failure("store-full"))).toStrictEqual([
-      { put, value: { ...bare, progress: 1, error: "no", errors: [error], end }, ...expiry },
-      { put: `${keys.failure}${stamp(epoch).slice(0, 12)}-a`, value: "", ...expiry },
-      ...idSteps,
+  "the keys of a failed job with %j and the worker's `keepFailedMs` %p expire together",
+  async (fields, workerMs, expiresAt, idExpiresAt) => {
+    const { store, taken } = await takeStored({ ...fields, expiries: 3, progress: 1 });
+    await taken.fail(error, workerMs);
+    const end = { startedAt: epoch, worker: "w", finishedAt: epoch };
+    expect(await store.values(keys.failed)).toEqual([
+      { ...job, ...fields, failures: 2, progress: 1, error: "no", errors: [error], end },
     ]);
-    expect(await stepsOf(committed())).toEqual([{ put, value: bare }]);
+    const expiryOf = async (prefix) =>
+      (await store.calls.list({ prefix })).map((one) => one.expiresAt);
+    expect(await Promise.all([keys.failed, keys.failure, keys.id].map(expiryOf))).toEqual([
+      [expiresAt],
+      [expiresAt],
+      [idExpiresAt],
+    ]);
   },
 );
+
+test("a job that fails in a full store gets a bare record", async () => {
+  const { store, taken } = await takeStored({ expiries: 3, progress: 1 });
+  s.beforeTxn(() => failure("store-full"));
+  await taken.fail(error, 700);
+  expect(await store.values(keys.failed)).toEqual([{ ...job, failures: 2 }]);
+  expect(await store.names(keys.running)).toEqual([]);
+});
 
 test("each handler gets its own copy of the data, and a group only if there is one", () => {
   const taken = take({ data: [1] });

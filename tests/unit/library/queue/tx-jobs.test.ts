@@ -1,18 +1,8 @@
 /** Adding and cancelling jobs inside `transact`. */
 import { expect, test } from "bun:test";
-import { needsLevel3 } from "../../../../src/library/recipes/queue/jobs.ts";
 import { Queue } from "../../../../src/library/recipes/queue/queue.ts";
 import { TxJobs } from "../../../../src/library/recipes/queue/tx-jobs.ts";
-import {
-  entry,
-  failure,
-  job,
-  keys,
-  readable,
-  settle,
-  stamp,
-  useScriptedHost,
-} from "./scripted-host.ts";
+import { entry, failure, job, keys, settle, stamp, useScriptedHost } from "./scripted-host.ts";
 
 const s = useScriptedHost();
 const due = 2 ** 40;
@@ -21,43 +11,59 @@ const record = { ...job, keepIdMs: 9 };
 const waiting = entry(keys.waiting + stamp(due), record);
 const queue = () => new Queue(s.host, "q", undefined);
 
+/** Job "a" is at this place. The transaction adds "a" twice and "b", and then cancels "a". */
+async function addAndCancel(place: string, level = 4) {
+  const store = s.useStore({ level });
+  await store.put("k", record);
+  await store.put(idKey);
+  const found = { place, entry: await store.calls.get("k"), record };
+  const reserved = { steps: 0 };
+  const jobs = new TxJobs(s.host, {
+    reserve: (steps) => (reserved.steps += steps.length),
+    find: () => settle().then(() => found),
+  });
+  for (const id of "aab") jobs.add(queue(), 1, { id, onDuplicate: s.onError });
+  const cancelled = jobs.cancel(queue(), "a");
+  await jobs.after();
+  const commit = () => store.calls.txn({ if: jobs.conditions, do: jobs.steps() });
+  return { store, jobs, cancelled, commit, reserved };
+}
+
 test.each([
-  ["queued", [{ key: "k", revision: 5 }], []],
-  ["running", [{ key: "k", exists: true }], ["a"]],
-  ["failed", [{ key: "k", revision: 5 }], null],
-  ["completed", [], null],
+  ["queued", true, [{ cancelled: [] }]],
+  ["running", true, [{ cancelled: ["a"] }]],
+  ["failed", false, []],
+  ["completed", false, []],
 ])(
-  "the conditions and steps of `tx.cancel` for a %s job, also if it is not awaited",
-  async (place, conditions, cancelled) => {
-    const reserved = [];
-    const jobs = new TxJobs(s.host, {
-      reserve: (steps, call) => reserved.push([call, steps.length]),
-      find: () => settle().then(() => ({ place, entry: entry("k"), record })),
-    });
-    for (const id of "aab") jobs.add(queue(), 1, { id, onDuplicate: s.onError });
-    const result = jobs.cancel(queue(), "a");
-    await jobs.after();
-    const added = { unique: `${keys.id}b` };
-    expect(readable(jobs.steps())).toMatchObject(
-      cancelled === null
-        ? [added]
-        : [
-            needsLevel3(keys),
-            { put: keys.signal, value: { cancelled } },
-            added,
-            { delete: "k" },
-            { delete: idKey },
-          ],
-    );
-    jobs.onCommitted([1, ...jobs.steps().map((step) => (step.unique ? { entries: [] } : 1))]);
-    expect([await result, readable(jobs.conditions), s.errors, reserved.slice(2)]).toEqual([
-      cancelled !== null,
-      conditions,
-      ["b"],
-      [["tx.add", 1], ...(cancelled ? [["tx.cancel", 2]] : [])],
-    ]);
+  "`tx.cancel` of a %s job returns %p, even if it is not awaited",
+  async (place, result, signals) => {
+    const { store, jobs, cancelled, commit, reserved } = await addAndCancel(place);
+    await store.put(`${keys.id}b`);
+    jobs.onCommitted([1, ...(await commit()).results]);
+    expect([await cancelled, s.errors]).toEqual([result, ["b"]]);
+    expect(await store.names(keys.id)).toEqual(result ? ["b"] : ["a", "b"]);
+    expect((await store.calls.get("k")) === null).toBe(result);
+    expect(await store.values(keys.signal)).toEqual(signals);
+    expect(reserved.steps).toBe(result ? 5 : 3);
   },
 );
+
+test.each([
+  ["queued", "rewritten", false],
+  ["failed", "rewritten", false],
+  ["running", "rewritten", true],
+  ["running", "deleted", false],
+  ["completed", "deleted", true],
+])("`tx.cancel` of a %s job whose key is then %s commits: %p", async (place, change, succeeded) => {
+  const { store, commit } = await addAndCancel(place);
+  await store.calls.txn({ do: [change === "deleted" ? { delete: "k" } : { put: "k", value: "" }] });
+  expect((await commit()).succeeded).toBe(succeeded);
+});
+
+test("`tx.cancel` needs level 3", async () => {
+  const { commit } = await addAndCancel("queued", 2);
+  await expect(commit()).rejects.toMatchObject({ code: "level-too-low" });
+});
 
 test("the error of a `tx.cancel` that is not awaited ends the transaction", async () => {
   const jobs = new TxJobs(s.host, { find: () => Promise.reject(failure("forbidden")) });

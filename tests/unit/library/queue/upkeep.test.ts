@@ -1,5 +1,8 @@
 /** A worker's maintenance of its queue: expired leases and old completed jobs. */
+
 import { expect, test } from "bun:test";
+import { Queue } from "../../../../src/library/recipes/queue/queue.ts";
+import { takeJobs } from "../../../../src/library/recipes/queue/worker/job-source.ts";
 import { Upkeep } from "../../../../src/library/recipes/queue/worker/upkeep.ts";
 import { itemBytes } from "../../../../src/store/operations/limits.ts";
 import {
@@ -9,8 +12,6 @@ import {
   failure,
   job,
   keys,
-  page,
-  refused,
   runningKey,
   settle,
   stamp,
@@ -23,7 +24,6 @@ const s = useScriptedHost();
 const parts = ["running", "groupedRunning", "done", "recent"];
 const answerTake = (due = {}) =>
   s.answer("txn", committed(...parts.map((part) => ({ entries: [], nextMs: null, ...due[part] }))));
-const note = (name: string, count: number) => entry(keys.recent + name, Array(count).fill(name));
 
 function start(awaitLateJobs = async () => undefined) {
   s.replies.readTime ??= () => ({});
@@ -39,18 +39,53 @@ function start(awaitLateJobs = async () => undefined) {
   return upkeep;
 }
 
-test("the due keys get a new lease, after the late jobs of the worker", async () => {
+test("expired leases are looked for only after the worker has renewed its own late jobs", async () => {
   const late = Promise.withResolvers();
   start(() => late.promise);
   await settle();
   expect(s.open()).toEqual([]);
   late.resolve();
-  const fields = { clock: keys.clock, delayMs: 900, limit: 250, label: "" };
-  expect(await answerTake()).toEqual([
-    { do: parts.map((part) => ({ take: keys[part], into: keys[part], ...fields })) },
-    untilAnswered,
-  ]);
+  expect((await answerTake())[1]).toEqual(untilAnswered);
   expect([s.timers(), s.open(), s.errors]).toEqual([[], [], []]);
+});
+
+const queue = () => new Queue(s.host, "q", undefined);
+
+/** Adds jobs, and takes them with a lease that has expired afterwards. */
+async function abandonJobs(count: number, options = {}) {
+  await queue().addMany(Array.from({ length: count }, (_, data) => ({ data, ...options })));
+  await takeJobs({ host: s.host, keys, count, ttlMs: 100 });
+  s.block(100);
+}
+
+test("all jobs with expired leases are returned in their order, also more than one request takes", async () => {
+  const store = s.useStore();
+  await abandonJobs(260);
+  await abandonJobs(1, { group: "g" });
+  start();
+  await s.advance(0);
+  expect(await queue().counts()).toMatchObject({ waiting: 261, running: 0 });
+  expect((await store.values(keys.waiting)).map(({ data, expiries }) => [data, expiries])).toEqual(
+    Array.from({ length: 260 }, (_, data) => [data, 1]),
+  );
+  expect(s.errors).toEqual([]);
+});
+
+test("a worker that dies while it returns a job delays that job by one lease", async () => {
+  const store = s.useStore();
+  await abandonJobs(1);
+  s.replies.txn = (change) => {
+    s.replies.txn = undefined;
+    return store.calls.txn(change);
+  };
+  start();
+  await settle();
+  s.replies.txn = store.calls.txn;
+  start();
+  await s.advance(899);
+  expect(await queue().counts()).toMatchObject({ waiting: 0, running: 1 });
+  await s.advance(1);
+  expect(await queue().counts()).toMatchObject({ waiting: 1, running: 0 });
 });
 
 test.each([
@@ -81,7 +116,7 @@ test("a look follows a lease after each take, and reads the time every 30 s or w
   }
   upkeep.wake();
   await answerTake();
-  expect(s.sent("readTime")).toEqual(Array(3).fill([{}, { withShifts: true }]));
+  expect(s.sent("readTime")).toHaveLength(3);
 });
 
 test("an error is reported, and the look is repeated after a second", async () => {
@@ -110,54 +145,89 @@ test.each([true, false])(
   },
 );
 
-test("completed jobs are deleted 1,000 keys at a time, until another worker was first", async () => {
+/** Stores completed jobs: one note below `prefix` for each count, with that many ids. */
+async function keepCompleted(store, prefix: string, counts: number[], delayMs = 0) {
+  for (const [at, count] of counts.entries()) {
+    const ids = Array.from({ length: count }, (_, one) => `${prefix.at(-2)}${at}-${one}`);
+    const value = prefix === keys.done ? ids[0] : ids;
+    const puts = ids.map((id) => ({ put: keys.id + id, value: "" }));
+    await store.calls.txn({
+      do: [{ schedule: prefix, clock: keys.clock, value, delayMs }, ...puts],
+    });
+  }
+}
+
+test("completed jobs are deleted after their time, about 1,000 keys in each transaction", async () => {
+  const store = s.useStore();
+  await keepCompleted(store, keys.done, [1]);
+  await keepCompleted(store, keys.recent, [997, 999, 1]);
   start();
-  const notes = [entry(`${keys.done}1`, "a"), note("b", 997), note("c", 999), note("d", 1)];
-  await answerTake({ done: { entries: notes.slice(0, 1) }, recent: { entries: notes.slice(1) } });
-  const [change] = await s.answer("txn", committed());
-  expect(change.if).toEqual(notes.slice(0, 2).map(({ key }) => ({ key, revision: 5 })));
-  expect(change.do.map((step) => step.delete)).toEqual([
-    notes[0].key,
-    `${keys.id}a`,
-    notes[1].key,
-    ...Array(997).fill(`${keys.id}b`),
-  ]);
-  await s.answer("txn", refused());
-  expect([s.open(), s.errors]).toEqual([[], []]);
+  await s.advance(0);
+  for (const prefix of [keys.id, keys.done, keys.recent])
+    expect(await store.names(prefix)).toEqual([]);
+  expect(Math.max(...s.sent("txn").map(([change]) => change.do.length))).toBe(1000);
+  expect(s.errors).toEqual([]);
 });
 
-// A round has the limit of its read, the jobs in each note, the notes that are deleted, and the reply.
+test("a worker stops deleting completed jobs if another worker was first", async () => {
+  const store = s.useStore();
+  await keepCompleted(store, keys.recent, [999, 1]);
+  let count = 0;
+  s.beforeTxn(async () => {
+    if (++count === 2) await store.put(keys.recent + (await store.names(keys.recent))[0], []);
+  }, 2);
+  start();
+  await s.advance(0);
+  expect([(await store.names(keys.id)).length, s.errors]).toEqual([1000, []]);
+});
+
+/** Two jobs of this size take an eighth of the 4 MiB for recent jobs, so 16 of them fit. */
+const largeJobBytes = (256 << 10) - itemBytes(keys.recent.length + 32, 0);
+
 test.each([
-  [0, []],
-  [3, [[3, [1, 2, 1], 2, committed()]]],
-  [3, [[3, [4], 0]]],
-  [3, [[3, [], 0]]],
-  [3, [[3, [1], 1, refused()]]],
-  [
-    102,
-    [
-      [100, [100], 1, committed()],
-      [2, [2], 1, committed()],
-    ],
-  ],
-])("of %d recent jobs beyond 4 MiB, the oldest are deleted (%#)", async (excess, rounds) => {
+  ["fit", [16], 16],
+  ["are three too many", [1, 2, 1, 15], 16],
+  ["are three too many, but the oldest note has four", [4, 15], 19],
+  ["are more than one read returns", [...Array(102).fill(1), 16], 16],
+])("if the recent jobs %s, the oldest are deleted and %j leave %d", async (_, counts, left) => {
+  const store = s.useStore();
   const upkeep = start();
-  await answerTake();
-  // Two jobs take an eighth of the space, so 16 fit. Five further jobs are kept for their ids.
-  const bytes = (256 << 10) - itemBytes(keys.recent.length + 32, 0);
-  s.replies.count = ({ prefix }) => ({ [keys.id]: 21 + excess, [keys.done]: 5 })[prefix] ?? 0;
+  await keepCompleted(store, keys.done, Array(5).fill(1), 1e6);
+  await keepCompleted(store, keys.recent, counts, 1e6);
+  const recentJobs = async () => (await store.values(keys.recent)).flat();
+  const all = await recentJobs();
+  upkeep.onKeptRecent(largeJobBytes);
+  await settle();
+  expect(await recentJobs()).toEqual(all);
+  upkeep.onKeptRecent(largeJobBytes);
+  await settle();
+  expect(await recentJobs()).toEqual(all.slice(-left));
+  expect([(await store.names(keys.id)).length, s.errors]).toEqual([left + 5, []]);
+  for (const [, { limit }] of s.sent("list")) expect(limit).toBeLessThanOrEqual(100);
+});
+
+test("the size of the recent jobs is checked again after each further eighth", async () => {
+  const store = s.useStore();
+  const upkeep = start();
   for (const _ of ["first check", "second check"]) {
-    upkeep.onKeptRecent(bytes);
+    const before = s.sent("count").length;
+    upkeep.onKeptRecent(largeJobBytes);
     await settle();
-    expect(s.open()).toEqual([]);
-    upkeep.onKeptRecent(bytes);
-    expect(await s.answer("list", page())).toEqual([{ prefix: keys.clock }, { limit: 1 }]);
-    for (const [limit, counts, deleted, reply] of rounds) {
-      const notes = counts.map((count, at) => note(`${at}`, count));
-      expect(await s.answer("list", notes)).toEqual([{ prefix: keys.recent }, { limit }]);
-      if (deleted > 0) expect((await s.answer("txn", reply))[0].if).toHaveLength(deleted);
-    }
+    expect(s.sent("count")).toHaveLength(before);
+    upkeep.onKeptRecent(largeJobBytes);
+    await settle();
+    expect(s.sent("count").length).toBeGreaterThan(before);
   }
-  for (const [, options] of s.sent("count")) expect(options).toEqual({ at: 9 });
-  expect([s.open(), s.errors]).toEqual([[], []]);
+  const { revision } = await store.calls.list({});
+  for (const [, { at }] of s.sent("count")) expect(at).toBe(revision);
+});
+
+test("trimming the recent jobs ends if another worker was first", async () => {
+  const store = s.useStore();
+  const upkeep = start();
+  await keepCompleted(store, keys.recent, [...Array(102).fill(1), 16], 1e6);
+  s.beforeTxn(async () => store.put(keys.recent + (await store.names(keys.recent))[0], ["x"]));
+  upkeep.onKeptRecent(4 << 20);
+  await settle();
+  expect([(await store.names(keys.id)).length, s.errors]).toEqual([118, []]);
 });

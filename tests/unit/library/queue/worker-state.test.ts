@@ -7,25 +7,53 @@ import {
 import { step } from "../../../../src/library/recipes/queue/worker/worker-steps.ts";
 import { paths, stateWith } from "./worker-states.ts";
 
-test.each(
-  Object.entries({
-    absent: "prefetched",
-    prefetched: "isolating running returning",
-    isolating: "running",
-    running: "committing waiting-for-space absent",
-    committing: "waiting-for-space absent",
-    "waiting-for-space": "absent",
-    returning: "absent",
-  }),
-)("a job that is %s can only become: %s", (from, successors) => {
-  for (const kind of Object.keys(paths)) {
-    const { state, jobs } = stateWith([from]);
-    const move = () => setJobState(state, jobs[0], kind === "absent" ? null : { kind });
-    if (successors.includes(kind)) move();
-    else expect(move).toThrow("a job moves to a successor of its state");
-    expect(state.counts).not.toHaveProperty("absent");
+const allStates = Object.keys(paths).filter((kind) => kind !== "absent");
+
+/** Whether a job in the state `from` can enter the state `to`. "absent" is outside the worker. */
+function canMove(from: string, to: string): boolean {
+  const { state, jobs } = stateWith([from]);
+  try {
+    setJobState(state, jobs[0], to === "absent" ? null : { kind: to });
+    return true;
+  } catch (error) {
+    expect(error.message).toContain("a job moves to a successor of its state");
+    return false;
   }
+}
+
+test("a job never returns to a state that it has been in, so its handler cannot start twice", () => {
+  const visit = (path: string[]) => {
+    for (const next of allStates.filter((kind) => canMove(path.at(-1), kind))) {
+      expect(path).not.toContain(next);
+      visit([...path, next]);
+    }
+  };
+  visit(["absent"]);
 });
+
+test("a job cannot commit before its handler has started", () => {
+  for (const from of ["absent", "prefetched", "isolating", "returning"])
+    for (const to of ["committing", "waiting-for-space"]) expect(canMove(from, to)).toBe(false);
+});
+
+test("a job is not forgotten before it has either run or been returned to the queue", () => {
+  for (const from of ["prefetched", "isolating"]) expect(canMove(from, "absent")).toBe(false);
+});
+
+test("a job whose handler has started is not returned as if it had not run", () => {
+  for (const from of ["running", "committing", "waiting-for-space"])
+    expect(canMove(from, "returning")).toBe(false);
+  expect(canMove("returning", "running")).toBe(false);
+});
+
+test.each(["running", "committing", "waiting-for-space", "returning"])(
+  "the counts return to zero when a job that is %s leaves the worker",
+  (kind) => {
+    const { state, jobs } = stateWith([kind, kind]);
+    for (const job of jobs) setJobState(state, job, null);
+    expect(state).toEqual(stateWith([]).state);
+  },
+);
 
 const besideAlone = "no job is taken beside one that runs alone";
 const startsAlone = "a job that must run alone starts when the other jobs have ended";

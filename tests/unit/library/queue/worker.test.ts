@@ -1,6 +1,8 @@
 /** A whole worker on a scripted host: its start, what wakes its parts, and what its end leaves. */
+
 import { expect, spyOn, test } from "bun:test";
 import { getEventListeners } from "node:events";
+import { Queue } from "../../../../src/library/recipes/queue/queue.ts";
 import { Worker } from "../../../../src/library/recipes/queue/worker/worker.ts";
 import { useWarnings } from "../jobs/support.ts";
 import {
@@ -81,16 +83,34 @@ test.each([
   async (given, timeoutMs, count) => {
     const started = observe(Worker.start(s.host, keys, () => 1, { timeoutMs: given }));
     if (count === 2) await notify(s.replacedListeners);
-    const probe = {
-      do: [],
-      else: [{ take: keys.waiting, clock: keys.clock, into: keys.running, limit: 0 }],
-    };
-    for (let at = 0; at < count; at++)
-      expect(await s.answer("txn", failure("forbidden"))).toEqual([probe, { timeoutMs }]);
+    for (let at = 0; at < count; at++) {
+      const [, options] = await s.answer("txn", failure("forbidden"));
+      expect(options.timeoutMs).toBe(timeoutMs);
+    }
     expect(started.error.code).toBe("forbidden");
     expectEnded();
   },
 );
+
+test("a worker fails to start on a store without queues, instead of waiting forever", async () => {
+  s.useStore({ level: 1 });
+  await expect(Worker.start(s.host, keys, () => 1, {})).rejects.toMatchObject({
+    code: "level-too-low",
+  });
+  expectEnded();
+});
+
+test("the check at the start of a worker takes no job", async () => {
+  const store = s.useStore();
+  await new Queue(s.host, "q", undefined).add(1);
+  // The first transaction is the check. Everything after it waits forever.
+  s.replies.txn = (change) => {
+    s.replies.txn = undefined;
+    return store.calls.txn(change);
+  };
+  await Worker.start(s.host, keys, () => 1, {});
+  expect(await store.names(keys.waiting)).toHaveLength(1);
+});
 
 test.each(
   Object.entries({
