@@ -19,5 +19,8 @@ Bun.plugin({
 // Clients read ./data/secret by default, and `npm start` creates that file in the checkout's root.
 process.chdir(import.meta.dir);
 
+// Many tests provoke the library's warnings on purpose. Don't print those.
+process.removeAllListeners("warning");
+
 // `bun test` does not emit "exit".
 afterAll(removeLeftovers);

@@ -92,6 +92,10 @@ test("a copy is listed, and asks no node while its revision is not compacted", a
 });
 
 test("after a compaction, a copy comes from the snapshot of a follower, and has only its range", async () => {
+  // No node has a snapshot of this revision yet.
+  await world.store.request(putOperation("a", encodeUtf8("A")));
+  revision = world.store.revision;
+  await world.cluster.advance("1s");
   isCompacted = true;
   expect(await copyOf({ prefix: "b" })).toBe("b=B");
   expect(new Set(asked.map(({ node }) => node))).toEqual(new Set([followers[0]]));

@@ -26,7 +26,7 @@ async function oldFolder(name: string, recording: Recording) {
   return { options: { data, log, shared: true, timeoutMs: 60_000 }, warnings, raised };
 }
 
-test.each([...recordings])(
+test.each(recordings.filter(({ level }) => level < latestLevel))(
   "level $level is raised once, before `open` returns to any caller",
   async (recording) => {
     const { options, warnings, raised } = await oldFolder(`level-${recording.level}`, recording);

@@ -3,7 +3,7 @@
  * notification or an early return is otherwise hidden, because a later retry corrects it. At the end are the steps of one call in each process.
  */
 
-import { describe, expect, test } from "bun:test";
+import { beforeEach, describe, expect, test } from "bun:test";
 import { must } from "../../../src/base/assert.ts";
 import { parseStoreStatus } from "../../../src/client/status/node-status.ts";
 import {
@@ -64,11 +64,18 @@ const clusters = [
 ];
 
 describe.each(clusters)("in $name", ({ rounds, seed }) => {
-  const steady = new SteadyCluster(seed);
-  for (let round = 0; round < rounds; round++) steady.disturb(round);
-  steady.replaceClient();
-  // Until then, servers send events to watchers that have ended.
-  steady.cluster.clock.advance(watcherLimits.expiryMs);
+  let steady: SteadyCluster;
+  /** What it cost to give the client its session. */
+  let firstWrite: ReturnType<SteadyCluster["costOf"]>;
+
+  beforeEach(() => {
+    steady = new SteadyCluster(seed);
+    for (let round = 0; round < rounds; round++) steady.disturb(round);
+    steady.replaceClient();
+    // Until then, servers send events to watchers that have ended.
+    steady.cluster.clock.advance(watcherLimits.expiryMs);
+    firstWrite = steady.costOf(() => steady.request(put(10)));
+  });
 
   test("idle servers send heartbeats, probes of their links, the hash of the store, and their clocks", () => {
     const seconds = 12;
@@ -85,7 +92,7 @@ describe.each(clusters)("in $name", ({ rounds, seed }) => {
   });
 
   test("the first write also registers a session", () => {
-    expect(steady.costOf(() => steady.request(put(10)))).toEqual({
+    expect(firstWrite).toEqual({
       ms: 2 * (2 * networkMs + commitMs) + 2 * networkMs,
       datagrams: ["4 append-request", "4 append-response", "2 response-batch"].sort(),
     });
@@ -95,12 +102,16 @@ describe.each(clusters)("in $name", ({ rounds, seed }) => {
     expect(steady.costOf(() => start(steady))).toEqual({ ms, datagrams: [...datagrams].sort() });
   });
 
-  test("a leadership transfer takes a message to the next leader, and an election with two syncs", () => {
+  function transferLeadership() {
     const { leader } = steady;
-    const cost = steady.costOf(() => {
+    return steady.costOf(() => {
       leader.push({ kind: "transfer-leadership", target: null });
       return () => steady.cluster.leaders().some((one) => one !== leader);
     });
+  }
+
+  test("a leadership transfer takes a message to the next leader, and an election with two syncs", () => {
+    const cost = transferLeadership();
     const election = ["2 vote-request", "2 vote-response"];
     expect(cost).toEqual({
       ms: 3 * networkMs + 2 * syncMs,
@@ -108,7 +119,8 @@ describe.each(clusters)("in $name", ({ rounds, seed }) => {
     });
   });
 
-  test("the next write is redirected, opens a channel, and confirms the new leader", () => {
+  test("a write after a transfer is redirected, opens a channel, and confirms the new leader", () => {
+    transferLeadership();
     expect(steady.costOf(() => steady.request(put(10)))).toEqual({
       ms: 2 * networkMs + 2 * networkMs + 4 * networkMs + 2 * networkMs + commitMs,
       datagrams: [...commit, "3 response-batch"],
@@ -116,6 +128,9 @@ describe.each(clusters)("in $name", ({ rounds, seed }) => {
   });
 
   test("a read at a follower takes a round trip more than at the leader, and a stale read only one", () => {
+    // The client gets a channel to a second node, and the first one becomes a follower.
+    transferLeadership();
+    steady.until(steady.request(put(10)));
     const readIndex = ["1 read-index-request", "1 read-index-response"];
     expect(steady.costOf(() => steady.request(get, { consistency: "anywhere" }))).toEqual({
       ...{ ms: 6 * networkMs, datagrams: [...readIndex, "1 response-batch"] },
