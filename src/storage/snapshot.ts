@@ -189,8 +189,24 @@ export class SnapshotDecoder {
 
   /** Returns the blocks that are complete now. They are views of `bytes` and valid until the next call. */
   push(bytes: Uint8Array): readonly SnapshotPart[] {
-    const data = this.#remainder.length === 0 ? bytes : concat([this.#remainder, bytes]);
     const parts: SnapshotPart[] = [];
+    let rest = bytes;
+    // Only the block that spans two chunks is copied. Its frame may be incomplete too, which takes a second round.
+    while (this.#remainder.length > 0 && rest.length > 0 && this.problem === null) {
+      const remainder = this.#remainder;
+      const length =
+        remainder.length < frameBytes ? frameBytes : recordBytes(payloadBytesAt(remainder, 0));
+      const missing = rest.subarray(0, length - remainder.length);
+      rest = rest.subarray(missing.length);
+      this.#readBlocks(concat([remainder, missing]), parts);
+    }
+    if (rest.length > 0) this.#readBlocks(rest, parts);
+    if (this.#isEnded && this.#remainder.length > 0) this.problem ??= "trailing-data";
+    return parts;
+  }
+
+  /** Adds the complete blocks to `parts`, and keeps what follows them. */
+  #readBlocks(data: Uint8Array, parts: SnapshotPart[]): void {
     let at = 0;
     while (this.problem === null && at + frameBytes <= data.length) {
       const length = recordBytes(payloadBytesAt(data, at));
@@ -201,8 +217,6 @@ export class SnapshotDecoder {
       at += length;
     }
     this.#remainder = data.slice(at);
-    if (this.#isEnded && this.#remainder.length > 0) this.problem ??= "trailing-data";
-    return parts;
   }
 
   #readBlock(data: Uint8Array, at: number, length: number): SnapshotPart | null {

@@ -64,7 +64,14 @@
 
 import { concat, copyRange, emptyBytes, toBinaryString } from "../base/bytes.ts";
 import { millis, type Revision, revision as toRevision } from "../base/ids.ts";
-import { readU16, readU32, readU48, writeU16, writeU32, writeU48 } from "../base/little-endian.ts";
+import {
+  joinWords,
+  readU16,
+  readU48,
+  writeU16,
+  writeU32,
+  writeU48,
+} from "../base/little-endian.ts";
 import { readItems } from "../machine/blocks.ts";
 import { deserializeSessions, serializeSessions } from "../machine/session-blocks.ts";
 import type {
@@ -77,7 +84,8 @@ import { array, oneOf, positive, struct, text } from "../protocol/schema.ts";
 import { deserializeAccess, encodeInBlocks, serializeAccess } from "./access/access-table.ts";
 import { deserializeUsers, serializeUsers } from "./access/user-operations.ts";
 import { setIdentity } from "./identity.ts";
-import type { AuthoredVersion, VersionView } from "./keys/key-table.ts";
+import type { RestoreListener } from "./keys/key-table.ts";
+import { createView, type VersionView } from "./keys/version-layout.ts";
 import { attachKey, type Lease, restoreLease } from "./leases/leases.ts";
 import {
   deserializeTtls,
@@ -146,7 +154,7 @@ function deserializeHead(store: Store, block: Uint8Array): boolean {
   if (compactRevision < emptyRevision || revision < compactRevision) return false;
   // No store gets that far, and its next writes would have no revision.
   if (revision > 2 ** 48 - 2 ** 32) return false;
-  store.keys.beginRestore(compactRevision, revision);
+  store.keys.beginRestore(compactRevision, revision, createRestoreListener(store));
   return true;
 }
 
@@ -317,9 +325,10 @@ const deserializeLeaseTags = ({ leases }: Store, block: Uint8Array): boolean =>
 const versionHeaderBytes = 28;
 const extensionBytes = 10;
 const isExtended = ({ keyLength, leaseTag, authorNumber }: VersionView): boolean =>
-  keyLength > 0xffff || leaseTag !== undefined || authorNumber !== 0;
+  keyLength > 0xffff || (leaseTag ?? 0) !== 0 || authorNumber !== 0;
 const expiriesKind = 35;
-const deletedLength = 2 ** 32 - 1;
+/** 2^32 - 1, as a signed integer. */
+const deletedLength = -1;
 
 function serializeKeys(
   { keys }: Store,
@@ -390,56 +399,67 @@ function writeVersion(view: VersionView, target: Uint8Array, at: number): void {
   copyRange(keyAndValue, target, restAt + extensionBytes);
 }
 
-const deserializeKeys = (store: Store, block: Uint8Array, expiries: PendingExpiries): boolean =>
-  readVersionsWith(block, expiries, (version) => {
-    const { size } = store.keys;
-    const { ttls } = store.leases;
-    const previous = ttls.isEmpty ? noLease : store.keys.leaseOf(version.key);
-    const isAdded = store.keys.restore(version);
-    // Here and not in `finish`, because a million keys would stop the server.
-    if (version.value !== null && version.lease !== noLease && ttls.has(version.lease))
-      ttls.attach(version.lease, version.key);
-    if (previous !== noLease && ttls.has(previous)) ttls.detachAndKeep(previous, version.key);
-    store.keyLengths += (store.keys.size - size) * version.key.length;
-    return isAdded;
-  });
+/** Attaches keys to their TTLs during the restore and not in `finish`, because a million keys would stop the server. */
+const createRestoreListener = (store: Store): RestoreListener => ({
+  onKeyAdded(key, lease) {
+    store.keyLengths += key.length;
+    if (lease !== noLease && store.leases.ttls.has(lease)) store.leases.ttls.attach(lease, key);
+  },
+  onKeyRemoved(key, lease) {
+    store.keyLengths -= key.length;
+    if (lease !== noLease && store.leases.ttls.has(lease))
+      store.leases.ttls.detachAndKeep(lease, key);
+  },
+});
 
-const readVersionsWith = (
+const deserializeKeys = ({ keys }: Store, block: Uint8Array, expiries: PendingExpiries): boolean =>
+  readVersions(block, expiries, (version) => keys.restore(version));
+
+/** Returns false if the block is malformed, or if `add` does. */
+function readVersions(
   block: Uint8Array,
   expiries: PendingExpiries,
-  add: (version: AuthoredVersion) => boolean,
-): boolean =>
-  readVersions(block, (version) =>
-    add(version.lease === noLease ? version : withExpiry(version, expiries.take())),
-  ) && expiries.isEmpty;
-
-const readVersions = (block: Uint8Array, add: (version: AuthoredVersion) => boolean): boolean =>
-  readItems(block, (at) => {
+  add: (version: VersionView) => boolean,
+): boolean {
+  const data = new DataView(block.buffer, block.byteOffset, block.length);
+  const view = createView();
+  view.bytes = block;
+  for (let at = 0; at < block.length; ) {
     const restAt = at + versionHeaderBytes;
-    const hasExtension = restAt <= block.length && readU16(block, at) === 0;
-    const keyAt = hasExtension ? restAt + extensionBytes : restAt;
-    if (keyAt > block.length) return null;
-    const keyBytes = hasExtension ? readU32(block, restAt) : readU16(block, at);
-    const valueBytes = readU32(block, at + 2);
-    const revision = readU48(block, at + 6);
-    const isDeleted = valueBytes === deletedLength;
-    const valueAt = keyAt + keyBytes;
-    const end = isDeleted ? valueAt : valueAt + valueBytes;
-    if (keyBytes === 0 || keyBytes > storeLimits.keyBytesMax || revision === 0) return null;
-    if ((valueBytes > storeLimits.valueBytesMax && !isDeleted) || end > block.length) return null;
-    const version = {
-      key: toBinaryString(block.subarray(keyAt, valueAt)),
-      value: isDeleted ? null : block.subarray(valueAt, end),
-      revision: toRevision(revision),
-      created: toRevision(readU48(block, at + 12)),
-      version: readU32(block, at + 18),
-      lease: readU48(block, at + 22),
-    };
-    if (!hasExtension) return add(version) ? end : null;
-    const tagged = withLeaseTag(version, readU16(block, restAt + 4));
-    const authorNumber = readU32(block, restAt + 6);
-    return add(authorNumber === 0 ? tagged : { ...tagged, authorNumber }) ? end : null;
-  });
+    if (restAt > block.length) return false;
+    const hasExtension = data.getUint16(at, true) === 0;
+    const keyFrom = hasExtension ? restAt + extensionBytes : restAt;
+    if (keyFrom > block.length) return false;
+    const keyLength = hasExtension ? data.getUint32(restAt, true) : data.getUint16(at, true);
+    const valueLength = data.getInt32(at + 2, true);
+    if (keyLength === 0 || keyLength > storeLimits.keyBytesMax) return false;
+    if (valueLength < deletedLength || valueLength > storeLimits.valueBytesMax) return false;
+    view.keyFrom = keyFrom;
+    view.keyLength = keyLength;
+    view.valueLength = valueLength === deletedLength ? null : valueLength;
+    view.revision = getU48(data, at + 6) as Revision;
+    view.created = getU48(data, at + 12) as Revision;
+    view.version = data.getUint32(at + 18, true);
+    view.lease = getU48(data, at + 22);
+    view.expiresAt = view.lease === noLease ? undefined : expiries.take();
+    view.leaseTag = hasExtension ? data.getUint16(restAt + 4, true) : 0;
+    view.authorNumber = hasExtension ? data.getUint32(restAt + 6, true) : 0;
+    at = keyFrom + keyLength + Math.max(0, valueLength);
+    if (at > block.length || view.revision === 0 || !add(view)) return false;
+  }
+  return expiries.isEmpty;
+}
+
+const getU48 = (data: DataView, at: number): number =>
+  joinWords(data.getUint32(at, true), data.getUint16(at + 4, true));
+
+function toKeyVersion(view: VersionView): KeyVersion {
+  const { bytes, keyFrom, keyLength, valueLength, revision, created, version, lease } = view;
+  const valueFrom = keyFrom + keyLength;
+  const key = toBinaryString(bytes, keyFrom, valueFrom);
+  const value = valueLength === null ? null : bytes.subarray(valueFrom, valueFrom + valueLength);
+  return withLeaseTag({ key, value, revision, created, version, lease }, view.leaseTag ?? 0);
+}
 
 // Owners.
 
@@ -577,6 +597,7 @@ export class StoreDeserializer implements SectionLoader<Store> {
   /** Attaches the keys to their leases, after the last block. Returns null if a lease does not exist. */
   finish(): Store | null {
     const { keys, leases } = this.store;
+    if (this.#at >= 0) keys.endRestore();
     if (leases.ttls.isHolding || !this.#expiries.isEmpty) return null;
     if (leases.byId.size === 0) return this.store;
     for (const key of keys.keysFrom("")) {
@@ -617,8 +638,8 @@ export function visitSections(visitor: SectionVisitor): (block: SectionBlock) =>
         return true;
       });
     if (name !== "keys") return visitSection(block, visitor);
-    return readVersionsWith(bytes, expiries, (version) => {
-      visitor.onVersion(withExpiry(version, moments.get(version.lease)));
+    return readVersions(bytes, expiries, (view) => {
+      visitor.onVersion(withExpiry(toKeyVersion(view), moments.get(view.lease) ?? view.expiresAt));
       return true;
     });
   };

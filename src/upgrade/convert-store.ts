@@ -6,6 +6,7 @@
 import { assert, must } from "../base/assert.ts";
 import { type LogIndex, type Millis, revision } from "../base/ids.ts";
 import { addReply, createSession } from "../machine/sessions.ts";
+import { toVersionView } from "../store/keys/key-table.ts";
 import { attachKey, restoreLease } from "../store/leases/leases.ts";
 import { noLease, type Reply } from "../store/operations/command.ts";
 import { createStore, type Store } from "../store/store.ts";
@@ -29,11 +30,12 @@ export function convertStore(
   for (const key of [...old.keys.keys()].sort()) {
     const item = must(old.keys.get(key), "the key exists");
     const version = { key, ...item, created: item.revision, version: 1 };
-    assert(keys.restore(version), "each key is added once");
+    assert(keys.restore(toVersionView(version)), "each key is added once");
     if (item.lease === noLease) continue;
     attachKey(must(leases.byId.get(item.lease), "the lease of a key exists"), key);
     leaseByRevision.set(item.revision, item.lease);
   }
+  keys.endRestore();
   // In a snapshot of format 1, the reply to a put lacks the lease.
   const withLease = (reply: Reply): Reply =>
     reply.kind === "written"

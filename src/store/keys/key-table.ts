@@ -9,31 +9,16 @@
  *
  * If a small version is replaced by one of a similar size, the old one is copied away (`SlabAllocator.append`), and the new one
  * is written in its place. So the newest versions stay in the same memory, and old ones are written and freed sequentially.
- *
- * RECORD, in a slab (slab-allocator.ts). A number is two words, the low one first.
- * A number has 48 bits. The highest 16 bits at 8, 32 and 56 together are `expiresAt` as of the write; 0: none.
- *    0  word    hash of the key, the seed for the hash of the item (content-hash.ts)
- *    4  word    hash of the item, its share of the content hash
- *    8  number  revision
- *   16  word    length of the key
- *   20  word    length of the value; -1: tombstone
- *   24  word    slab pointer + 1 of the previous version; 0: none
- *   28  word    version: number of writes since the key was created
- *   32  number  revision at which the key was created
- *   40  number  lease of the key; 0: none. Its tag (lease-tags.ts) is in the highest 16 bits.
- *   48  word    ordinal: number of earlier versions of the key, including deletions
- *   52  word    slab pointer + 1 of the last milestone: the last earlier version whose ordinal is a multiple of
- *               `milestoneDistance`; 0: none
- *   56  number  revision of the milestone
- *   64  word    position in `#changes` of the change that wrote this version, modulo 2^32
- *   68  word    author (access-table.ts); 0: none
- *   72          key, value; or instead of the value its handle in `ExternalValues`
+ * version-layout.ts has the layout of a version in memory.
  */
 
-import { assert } from "../../base/assert.ts";
+import { assert, must } from "../../base/assert.ts";
 import {
   type ByteRange,
+  concat,
   copyRange,
+  emptyBytes,
+  fromBinaryString,
   ownSlice,
   sliceForReading,
   toBinaryString,
@@ -68,6 +53,36 @@ import {
   sizeClass,
   slabIndex,
 } from "./slab-allocator.ts";
+import {
+  atAuthor,
+  atChange,
+  atCreated,
+  atItemHash,
+  atKeyHash,
+  atKeyLength,
+  atLease,
+  atMilestone,
+  atMilestoneRevision,
+  atPrevious,
+  atRevision,
+  atValueLength,
+  atVersion,
+  columns,
+  createView,
+  type ExternalValues,
+  expiryWords,
+  handleBytes,
+  headerBytes,
+  linkVersion,
+  type ReusedView,
+  readNumber,
+  tombstone,
+  uint32Range,
+  type VersionView,
+  versionOverheadBytes,
+  writeMetadata,
+} from "./version-layout.ts";
+import { VersionLoader } from "./version-loader.ts";
 
 export type WriteOptions = LeaseTag & {
   readonly expiresAt?: number | undefined;
@@ -94,64 +109,19 @@ export type VersionScan = {
   readonly changesEnd: number;
   /** Position in `#held` of the first version that is kept for this scan. */
   readonly heldBegin: number;
+  /** The keys after `key` that were deleted during the scan. The scan must still visit them. */
+  readonly deletedKeys: OrderedKeys;
 };
 
-/** A version whose key and value lie in `bytes`, one after the other. It is valid until the table changes. */
-export type VersionView = KeyMetadata & {
-  readonly authorNumber: number;
-  readonly bytes: Uint8Array;
-  readonly keyFrom: number;
-  readonly keyLength: number;
-  /** null: a deletion. */
-  readonly valueLength: number | null;
+/** Tells the owner of the table which keys exist while a snapshot is restored. It does not report every short-lived version. */
+export type RestoreListener = {
+  onKeyAdded(key: string, lease: LeaseId): void;
+  onKeyRemoved(key: string, lease: LeaseId): void;
 };
 
 /** `authorNumber`: see `KeyTable.author`; missing if it is 0. */
 export type AuthoredVersion = KeyVersion & { readonly authorNumber?: number };
 
-/** Keeps large values outside of the table. A tool that reads a store from files needs no copy of them. */
-export type ExternalValues = {
-  /** Shorter values stay in the table. At least `handleBytes`. */
-  readonly bytesMin: number;
-  /** Returns a handle below 2^48. */
-  add(value: ByteRange): number;
-  read(handle: number, length: number): Uint8Array;
-};
-
-const handleBytes = 6;
-
-const headerBytes = 72;
-/** Offsets in a record, in words. */
-const atKeyHash = 0;
-const atItemHash = 1;
-const atRevision = 2;
-const atKeyLength = 4;
-const atValueLength = 5;
-const atPrevious = 6;
-const atVersion = 7;
-const atCreated = 8;
-const atLease = 10;
-const atOrdinal = 12;
-const atMilestone = 13;
-const atMilestoneRevision = 14;
-const atChange = 16;
-const atAuthor = 17;
-const expiryWords = [atRevision + 1, atCreated + 1, atMilestoneRevision + 1] as const;
-
-/** Columns of `#changes`, in the order in which `#recordChange` writes them. They contain all that compaction needs, so it does not read the versions. */
-const columns = {
-  revisionLow: 0,
-  revisionHigh: 1,
-  /** The version that the change wrote, and the one that it replaced or `noRecord`. */
-  written: 2,
-  replaced: 3,
-  /** The share of the change in `historyBytes`. */
-  bytes: 4,
-  isDeletion: 5,
-} as const;
-
-const tombstone = -1;
-const uint32Range = 2 ** 32;
 /** Bounds the time of a slice of a snapshot: keys that have changed since `compactRevision` are visited, but not returned. */
 const scanKeysMax = 250;
 /** Versions that are freed with each write. More than one, so that a backlog shrinks. */
@@ -159,6 +129,8 @@ const releasesPerWrite = 3;
 /** Versions that one call of `reclaim` frees or moves, in about a millisecond. */
 const releasesPerReclaim = 1000;
 const movedSlabsPerReclaim = 4;
+/** Restored changes that one call of `reclaim` adds to `#deletedKeys`. */
+const indexedPerReclaim = 500;
 /** A version with more newer versions than this is not moved, because they are searched for links to it. */
 const newerVersionsMax = 16;
 /** Only records up to this size are overwritten in place. Readers get copies of such small values, so no view is overwritten. */
@@ -169,13 +141,8 @@ export const prefetchCount = 64;
 const usualRecordBytes = 160;
 /** Receives what `prefetchKeys` loads, so that the compiler does not remove the loads. */
 const prefetched = new Int32Array(prefetchCount);
-/** A search can jump from milestone to milestone. In a million versions of a key, it takes about two thousand steps. */
-const milestoneDistance = 1024;
 /** The number of writes is stored in 32 bits. It stops at the maximum. */
 export const nextVersion = (version: number): number => Math.min(version + 1, uint32Range - 1);
-
-/** What `historyBytes` counts for a version besides its key and value. It decides what is compacted, so it must not change. */
-const versionOverheadBytes = 64;
 
 export class KeyTable {
   /** See content-hash.ts. */
@@ -200,6 +167,12 @@ export class KeyTable {
   readonly #liveKeys = new OrderedKeys();
   /** Keys that do not exist now, but at an earlier revision that can be read. */
   readonly #deletedKeys = new OrderedKeys();
+  /**
+   * Deletions before this position in `#changes` come from a snapshot, and are not in `#deletedKeys` yet. Sorting them would take
+   * longer than the rest of the restore, so `reclaim` adds them later, or the first list that needs them.
+   */
+  #unindexedEnd = 0;
+  #loader: VersionLoader | null = null;
   #size = 0;
   #revision = emptyRevision;
   #compactRevision = emptyRevision;
@@ -313,6 +286,7 @@ export class KeyTable {
 
   /** Like `keysFrom`, for all revisions that can be read: also returns the keys that were deleted after the first of them. */
   readableKeysFrom(from: string): Generator<string, undefined> {
+    this.#indexDeletedKeys(Number.POSITIVE_INFINITY);
     return mergeKeys(
       this.#liveKeys.keysFrom(from),
       this.#readable(this.#deletedKeys.keysFrom(from)),
@@ -323,6 +297,7 @@ export class KeyTable {
   readableKeysBefore(end: string, revision: Revision): Generator<string, undefined> {
     const live = this.#liveKeys.keysBefore(end);
     if (revision === this.revision) return live;
+    this.#indexDeletedKeys(Number.POSITIVE_INFINITY);
     return mergeKeys(live, this.#readable(this.#deletedKeys.keysBefore(end)), true);
   }
 
@@ -333,6 +308,23 @@ export class KeyTable {
       if (this.#revisionOf(newest) > this.#compactRevision) yield key;
     }
     return undefined;
+  }
+
+  /** Continues to add restored deletions to `#deletedKeys`, the newest first. */
+  #indexDeletedKeys(changesMax: number): void {
+    for (let count = 0; count < changesMax && this.#unindexedEnd > this.#firstChange; count++) {
+      const position = --this.#unindexedEnd;
+      if (this.#changes.get(position, columns.isDeletion) === 0) continue;
+      const record = this.#changes.get(position, columns.written);
+      if (this.#newest.find(this.#keyRange(record)) === record)
+        this.#deletedKeys.add(this.keyAt(position));
+    }
+  }
+
+  /** Call this before the tombstone is replaced or freed. */
+  #removeDeletedKey(tombstoneRecord: SlabPointer, key: string): void {
+    if (this.#changeOf(tombstoneRecord) >= this.#unindexedEnd) this.#deletedKeys.remove(key);
+    if (this.#scan?.deletedKeys.has(key) === true) this.#scan.deletedKeys.remove(key);
   }
 
   /** Returns the versions of the key that can be read, up to `revision`, the newest first. Their values are views. */
@@ -373,10 +365,13 @@ export class KeyTable {
     const previousLease = isNew ? noLease : this.#leaseOf(newest);
     const valueLength = value.to - value.from;
     const historyBytes = isNew ? versionOverheadBytes : this.#historyBytesOf(newest);
+    const newKey = isNew ? toBinaryString(key.bytes, key.from, key.to) : null;
+    if (newKey !== null && newest !== noRecord) this.#removeDeletedKey(newest, newKey);
     const record =
       newest === noRecord
         ? this.#createRecord(key, valueLength)
         : this.#replaceRecord(newest, valueLength);
+    if (newKey !== null) this.#setWord(record, atKeyHash, hashKey(newKey));
     if (record !== newest) this.#newest.set(hash, { previous: newest, record });
     this.#writeMetadata(record, {
       revision,
@@ -391,10 +386,8 @@ export class KeyTable {
     const bytes = versionOverheadBytes + key.to - key.from + valueLength;
     this.liveBytes += isNew ? bytes : bytes - historyBytes;
     this.sizes.add(key, isNew ? itemBytes(key.to - key.from, valueLength) : bytes - historyBytes);
-    if (!isNew) return previousLease;
-    const keyText = toBinaryString(key.bytes, key.from, key.to);
-    this.#liveKeys.add(keyText);
-    if (newest !== noRecord) this.#deletedKeys.remove(keyText);
+    if (newKey === null) return previousLease;
+    this.#liveKeys.add(newKey);
     this.#size += 1;
     return previousLease;
   }
@@ -415,6 +408,8 @@ export class KeyTable {
     this.#setItemHash(record, 0);
     this.#liveKeys.remove(key);
     this.#deletedKeys.add(key);
+    const scan = this.#scan;
+    if (scan !== null && scan.key !== null && key > scan.key) scan.deletedKeys.add(key);
     this.#size -= 1;
     this.#recordChange(record, historyBytes);
     return previousLease;
@@ -427,7 +422,6 @@ export class KeyTable {
   #recordChange(record: SlabPointer, bytes: number): void {
     const revision = this.#revisionOf(record);
     assert(revision > this.#compactRevision, "the revision of a change is not compacted");
-    // Greater only while a snapshot is restored.
     if (this.#revision < revision) this.#revision = revision;
     this.#setWord(record, atChange, this.#changes.end);
     const isDeletion = this.#isTombstone(record) ? 1 : 0;
@@ -587,13 +581,14 @@ export class KeyTable {
     const newest = this.#newest.find(key);
     if (newest === noRecord || !this.#isTombstone(newest)) return;
     if (this.#isAfterCompaction(newest) && this.#previousOf(newest) !== noRecord) return;
-    this.#deletedKeys.remove(toBinaryString(key.bytes, key.from, key.to));
+    this.#removeDeletedKey(newest, toBinaryString(key.bytes, key.from, key.to));
     this.#newest.remove(this.#newest.bucketHash(key), newest);
     this.#slabs.free(newest);
   }
 
   /** Whether `reclaim` has work to do. */
   get canReclaim(): boolean {
+    if (this.#unindexedEnd > this.#firstChange) return true;
     return this.#hasUnreleased || (this.#scan === null && this.#slabs.isFragmented);
   }
 
@@ -608,9 +603,10 @@ export class KeyTable {
 
   /**
    * Frees some of the memory that no readable revision needs: first compacted versions, then slabs with few records. It
-   * changes nothing that a read returns, but ends the validity of views.
+   * changes nothing that a read returns, but ends the validity of views. After a restore, it also completes `#deletedKeys`.
    */
   reclaim(): void {
+    this.#indexDeletedKeys(indexedPerReclaim);
     for (let count = 0; count < releasesPerReclaim && this.#hasUnreleased; count++)
       this.#releaseNext();
     if (this.#hasUnreleased || this.#scan !== null) return;
@@ -669,6 +665,7 @@ export class KeyTable {
       change: this.#firstChange,
       changesEnd: this.#changes.end,
       heldBegin: this.#held.end,
+      deletedKeys: new OrderedKeys(),
     };
     return this.#scan;
   }
@@ -680,15 +677,16 @@ export class KeyTable {
   readScan(scan: VersionScan, bytesMin: number, visit: (version: VersionView) => void): void {
     let bytes = 0;
     let visited = 0;
+    const version = createView();
     const add = (record: SlabPointer): void => {
-      const version = this.#viewOf(record);
+      this.#readView(record, version);
       bytes += version.keyLength + (version.valueLength ?? 0);
       visit(version);
     };
     if (scan.key !== null) {
       for (const key of mergeKeys(
         this.#liveKeys.keysFrom(scan.key),
-        this.#deletedKeys.keysFrom(scan.key),
+        scan.deletedKeys.keysFrom(scan.key),
       )) {
         if (key === scan.key) continue;
         if (bytes >= bytesMin || visited === scanKeysMax) return;
@@ -726,38 +724,66 @@ export class KeyTable {
     this.#scan = null;
   }
 
-  /** Starts with a snapshot that can be read at the revisions from `compactRevision` to `revision`. */
-  beginRestore(compactRevision: Revision, revision: Revision): void {
+  /**
+   * Starts to load a snapshot that can be read at the revisions from `compactRevision` to `revision`. The table must not be read or
+   * written until `endRestore`.
+   */
+  beginRestore(
+    compactRevision: Revision,
+    revision: Revision,
+    listener: RestoreListener | null = null,
+  ): void {
     assert(this.#revision === emptyRevision, "the table is empty");
     this.#revision = revision;
     this.#compactRevision = compactRevision;
+    this.#loader = new VersionLoader({
+      slabs: this.#slabs,
+      newest: this.#newest,
+      changes: this.#changes,
+      externalValues: this.#externalValues,
+      compactRevision,
+      revision,
+      activate: (record, value) => this.#activate(record, value, listener),
+      deactivate: (record) => this.#deactivate(record, listener),
+    });
   }
 
-  /** Adds a version in the order of `readScan`. Returns false if it is invalid. */
-  restore(version: AuthoredVersion): boolean {
-    this.author = version.authorNumber ?? 0;
-    const { key, value, revision } = version;
-    const range = toScratchKey(key);
-    const newest = this.#newest.find(range);
-    if (revision > this.#compactRevision) {
-      const { begin, end } = this.#changes;
-      const last = end === begin ? this.#compactRevision : this.revisionAt(end - 1);
-      if (revision < last || revision > this.#revision) return false;
-      if (newest !== noRecord && this.#revisionOf(newest) >= revision) return false;
-      if (value === null) return this.delete(key, revision) !== null;
-      this.put(key, value, version);
-      return true;
-    }
-    if (value === null || newest !== noRecord) return false;
-    const record = this.#createRecord(range, value.length);
-    this.#writeMetadata(record, version);
-    this.#writeValue(record, { bytes: value, from: 0, to: value.length });
-    this.#newest.set(this.#newest.bucketHash(range), { previous: noRecord, record });
+  /** Adds a version in the order of `readScan`, and copies its bytes. Returns false if it is invalid. */
+  restore(version: VersionView): boolean {
+    return must(this.#loader, "a restore is in progress").add(version);
+  }
+
+  endRestore(): void {
+    const loader = must(this.#loader, "a restore is in progress");
+    loader.finish();
+    this.historyBytes = loader.historyBytes;
+    this.#unindexedEnd = this.#changes.end;
+    this.#loader = null;
+  }
+
+  /** Makes a restored version that of a live key. */
+  #activate(record: SlabPointer, value: ByteRange, listener: RestoreListener | null): void {
+    const range = this.#keyRange(record);
+    const key = toBinaryString(range.bytes, range.from, range.to);
+    const keyHash = hashKey(key);
+    this.#setWord(record, atKeyHash, keyHash);
+    this.#setItemHash(record, hashItem(keyHash, value, this.#revisionOf(record)));
     this.#liveKeys.add(key);
     this.#size += 1;
     this.liveBytes += this.#historyBytesOf(record);
-    this.sizes.add(range, itemBytes(key.length, value.length));
-    return true;
+    this.sizes.add(range, this.#itemBytesOf(record));
+    listener?.onKeyAdded(key, this.#leaseOf(record));
+  }
+
+  #deactivate(record: SlabPointer, listener: RestoreListener | null): void {
+    const range = this.#keyRange(record);
+    const key = toBinaryString(range.bytes, range.from, range.to);
+    this.#setItemHash(record, 0);
+    this.#liveKeys.remove(key);
+    this.#size -= 1;
+    this.liveBytes -= this.#historyBytesOf(record);
+    this.sizes.add(range, -this.#itemBytesOf(record));
+    listener?.onKeyRemoved(key, this.#leaseOf(record));
   }
 
   // Records
@@ -771,7 +797,6 @@ export class KeyTable {
     const begin = byteOffset(record);
     bytes.fill(0, begin, begin + headerBytes);
     copyRange(key, bytes, begin + headerBytes);
-    this.#setWord(record, atKeyHash, hashKey(toBinaryString(key.bytes, key.from, key.to)));
     this.#setWord(record, atKeyLength, keyLength);
     this.#setWord(record, atValueLength, valueLength);
     return record;
@@ -798,13 +823,7 @@ export class KeyTable {
       record = this.#slabs.allocate(newBytes);
       this.#slabs.copy({ from: newest, to: record, length: headerBytes + keyLength });
     }
-    const ordinal = this.#wordOf(record, atOrdinal);
-    if (ordinal % milestoneDistance === 0) {
-      this.#setWord(record, atMilestone, replaced + 1);
-      this.#setNumber(record, atMilestoneRevision, this.#revisionOf(record));
-    }
-    this.#setWord(record, atOrdinal, ordinal + 1);
-    this.#setWord(record, atPrevious, replaced + 1);
+    linkVersion(this.#slabs, record, replaced);
     this.#setWord(record, atValueLength, valueLength);
     return record;
   }
@@ -815,23 +834,9 @@ export class KeyTable {
     return end - ((end - this.#wordOf(record, atChange)) >>> 0);
   }
 
-  #writeMetadata(
-    record: SlabPointer,
-    { revision, created, version, lease, leaseTag = 0, expiresAt }: KeyMetadata,
-  ): void {
-    this.#setNumber(record, atRevision, revision);
-    this.#setNumber(record, atCreated, created);
-    this.#setWord(record, atVersion, version);
+  #writeMetadata(record: SlabPointer, metadata: KeyMetadata): void {
+    writeMetadata(this.#slabs.words[slabIndex(record)]!, byteOffset(record) >> 2, metadata);
     this.#setWord(record, atAuthor, this.author);
-    this.#setWord(record, atLease, lease);
-    this.#setWord(record, atLease + 1, (leaseTag << 16) | (lease / uint32Range));
-    const milestone = this.#wordOf(record, atMilestoneRevision + 1) & 0xffff;
-    this.#setWord(record, atMilestoneRevision + 1, milestone);
-    if (expiresAt === undefined) return;
-    for (let part = 0, rest = expiresAt; part < 3; part++, rest = Math.floor(rest / 0x10000)) {
-      const at = expiryWords[part]!;
-      this.#setWord(record, at, this.#wordOf(record, at) | (rest << 16));
-    }
   }
 
   #writtenExpiry(record: SlabPointer): number | undefined {
@@ -883,12 +888,7 @@ export class KeyTable {
   }
 
   #numberOf(record: SlabPointer, at: number): number {
-    return joinWords(this.#wordOf(record, at) >>> 0, this.#wordOf(record, at + 1) & 0xffff);
-  }
-
-  #setNumber(record: SlabPointer, at: number, value: number): void {
-    this.#setWord(record, at, value);
-    this.#setWord(record, at + 1, value / uint32Range);
+    return readNumber(this.#slabs.words[slabIndex(record)]!, (byteOffset(record) >> 2) + at);
   }
 
   #revisionOf(record: SlabPointer): Revision {
@@ -958,23 +958,22 @@ export class KeyTable {
     return withExpiry(withLeaseTag(item, this.#leaseTagOf(record)), this.#writtenExpiry(record));
   }
 
-  #viewOf(record: SlabPointer): VersionView {
-    const { bytes, from, to } = this.#keyRange(record);
-    const valueLength = this.#isTombstone(record) ? null : this.#valueLength(record);
-    const { revision, created, version, lease } = this.#metadataOf(record);
-    const keyLength = to - from;
-    const view = {
-      bytes,
-      authorNumber: this.#wordOf(record, atAuthor),
-      keyFrom: from,
-      keyLength,
-      valueLength,
-      revision,
-      created,
-      version,
-      lease,
-    };
-    return this.#withLease(view, record);
+  /** Overwrites `view`. A snapshot reads every version, so this creates no object. */
+  #readView(record: SlabPointer, view: ReusedView): void {
+    const words = this.#slabs.words[slabIndex(record)]!;
+    const at = byteOffset(record) >> 2;
+    const valueLength = words[at + atValueLength]!;
+    view.bytes = this.#slabs.bytes[slabIndex(record)]!;
+    view.keyFrom = byteOffset(record) + headerBytes;
+    view.keyLength = words[at + atKeyLength]!;
+    view.valueLength = valueLength === tombstone ? null : valueLength;
+    view.revision = readNumber(words, at + atRevision) as Revision;
+    view.created = readNumber(words, at + atCreated) as Revision;
+    view.version = words[at + atVersion]! >>> 0;
+    view.authorNumber = words[at + atAuthor]!;
+    view.lease = readNumber(words, at + atLease);
+    view.leaseTag = view.lease === noLease ? 0 : words[at + atLease + 1]! >>> 16;
+    view.expiresAt = view.lease === noLease ? undefined : this.#writtenExpiry(record);
   }
 
   /** Returns the version that `revision` shows, which can be a tombstone. */
@@ -1003,6 +1002,18 @@ export class KeyTable {
     for (let at = from; at < to; at++) if (stored[at + gap] !== bytes[at]) return false;
     return true;
   }
+}
+
+/** For `restore`, if the version does not come from a block of a snapshot. */
+export function toVersionView({ key, value, ...metadata }: AuthoredVersion): VersionView {
+  return {
+    ...metadata,
+    authorNumber: metadata.authorNumber ?? 0,
+    bytes: concat([fromBinaryString(key), value ?? emptyBytes]),
+    keyFrom: 0,
+    keyLength: key.length,
+    valueLength: value?.length ?? null,
+  };
 }
 
 /** The bytes of a key that was passed as a string. */

@@ -20,6 +20,10 @@ export class OrderedKeys {
     return this.#blocks.length === 0;
   }
 
+  has(key: string): boolean {
+    return this.keysFrom(key).next().value === key;
+  }
+
   add(key: string): void {
     if (this.isEmpty) this.#blocks.push(new KeyBlock());
     const blockAt = this.#findBlock(key);

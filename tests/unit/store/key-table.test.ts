@@ -5,7 +5,7 @@ import { encodeUtf8, toBinaryString, toHex } from "../../../src/base/bytes.ts";
 import { revision as toRevision } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
 import { HashIndex } from "../../../src/store/keys/hash-index.ts";
-import { KeyTable, type VersionScan } from "../../../src/store/keys/key-table.ts";
+import { KeyTable, toVersionView, type VersionScan } from "../../../src/store/keys/key-table.ts";
 import {
   byteOffset,
   noRecord,
@@ -209,7 +209,8 @@ test("a scan returns the versions from its beginning, and a table restored from 
       expect(versions).toEqual(expected);
       const restored = new KeyTable(limits);
       restored.beginRestore(compactRevision, revision);
-      for (const version of versions) expect(restored.restore(version)).toBe(true);
+      for (const version of versions) expect(restored.restore(toVersionView(version))).toBe(true);
+      restored.endRestore();
       expect([restored.contentHash, restored.historyBytes]).toEqual([contentHash, historyBytes]);
       expectEqual(restored, model);
       // Both continue in the same way.
@@ -503,8 +504,11 @@ test("the version of a key that is written more than 2^32 times stops at the max
     ["max", max - 1],
   ] as const) {
     const metadata = { revision: toRevision(2), created: toRevision(1), version, lease: 0 };
-    expect(table.restore({ key: key(name), value: value(1, 1), ...metadata })).toBe(true);
+    expect(table.restore(toVersionView({ key: key(name), value: value(1, 1), ...metadata }))).toBe(
+      true,
+    );
   }
+  table.endRestore();
   put(table, key("signed"), value(1, 2), 3);
   expect(table.peek(key("signed"))?.version).toBe(signedMax + 1);
   for (const revision of [4, 5]) {

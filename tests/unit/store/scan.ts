@@ -2,6 +2,8 @@
 import { toBinaryString } from "../../../src/base/bytes.ts";
 import type { KeyTable, VersionScan } from "../../../src/store/keys/key-table.ts";
 import type { KeyVersion } from "../../../src/store/operations/command.ts";
+import { withLeaseTag } from "../../../src/store/operations/lease-tags.ts";
+import { withExpiry } from "../../../src/store/operations/times.ts";
 
 /** Returns copies of the next versions. */
 export function readVersions(table: KeyTable, scan: VersionScan, bytesMin = 1 << 30): KeyVersion[] {
@@ -9,7 +11,9 @@ export function readVersions(table: KeyTable, scan: VersionScan, bytesMin = 1 <<
   table.readScan(scan, bytesMin, ({ bytes, keyFrom, keyLength, valueLength, ...metadata }) => {
     const valueFrom = keyFrom + keyLength;
     const value = valueLength === null ? null : bytes.slice(valueFrom, valueFrom + valueLength);
-    versions.push({ key: toBinaryString(bytes, keyFrom, valueFrom), value, ...metadata });
+    const { leaseTag, expiresAt, ...rest } = metadata;
+    const version = { key: toBinaryString(bytes, keyFrom, valueFrom), value, ...rest };
+    versions.push(withExpiry(withLeaseTag(version, leaseTag), expiresAt));
   });
   return versions;
 }

@@ -4,7 +4,7 @@
  */
 import type { ByteRange } from "../../../base/bytes.ts";
 import type { ByteSource } from "../../../storage/record-reader.ts";
-import type { ExternalValues } from "../../../store/keys/key-table.ts";
+import type { ExternalValues } from "../../../store/keys/version-layout.ts";
 
 /** Bytes, and the handle of the first one. */
 type Origin = { readonly bytes: Uint8Array; readonly handle: number };
