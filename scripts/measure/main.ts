@@ -12,6 +12,7 @@ await runSubcommand({
     "warm-up": "processor time of the first puts of new nodes, in turns with warm nodes",
     footprint: "memory, files, start time, and the gap after a leader fails",
     soak: "whether the heaps of clients and nodes level off under jobs, watches, mirrors and locks",
+    startup: "the start of a small store after few and after many jobs, beside a new store",
     watchers: "what watchers that are far behind cost the writers",
     restore: "a restore in turns with the import of release 0.1.0, and the memory of an export",
     "named-keys": "puts with 1,000 named keys, in turns with role keys alone",

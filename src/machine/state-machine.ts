@@ -39,6 +39,8 @@ export interface StateMachine<Command = unknown, Query = unknown, Reply = unknow
   readonly access?: MachineAccess<Command, Query, Reply>;
   /** For a machine whose state can be large. */
   readonly pacing?: MachinePacing;
+  /** Without it, only the size of the log causes snapshots. */
+  readonly costs?: MachineCosts;
 }
 
 /** Log index and cluster time of the entry that is applied. */
@@ -107,6 +109,14 @@ export type MachinePacing = {
   canReclaim(): boolean;
   /** Frees some unused memory, in about a millisecond. It does not change the state. */
   reclaim(): void;
+};
+
+/** Estimated times in microseconds, by which a server decides when to take a snapshot. */
+export type MachineCosts = {
+  /** The time to apply all commands again that this instance has applied. It starts at 0, also after loading a snapshot. */
+  readonly appliedUs: number;
+  /** The time to write a snapshot of the current state. It is positive. */
+  snapshotUs(): number;
 };
 
 /** A part of a snapshot. The machine chooses the kinds, from `sectionKindMin` on. */

@@ -88,6 +88,7 @@ import { PlausibilityCheck } from "./plausibility.ts";
 import { RepairServer, repairSourceOf } from "./repair/server.ts";
 import { SnapshotManager } from "./snapshots/manager.ts";
 import {
+  completeSnapshotSettings,
   defaultSnapshotSettings,
   type SnapshotSettings,
   snapshotFile,
@@ -115,6 +116,11 @@ export type ReplicaInput =
   | { readonly kind: "transfer-leadership"; readonly target: NodeId | null }
   /** The answer to `probePort`: no process listens at the address. */
   | { readonly kind: "port-refused"; readonly address: Address }
+  /**
+   * The process will stop. If a snapshot is cheap and shortens the next start, the server takes one, until
+   * `snapshots.isReadyToStop`. It keeps serving meanwhile.
+   */
+  | { readonly kind: "snapshot-before-stop" }
   /** The process will stop. A leader tries to transfer its leadership until `hasHandedOver`. */
   | { readonly kind: "hand-over" }
   /** If the server is the only member and can do so now, it raises the feature level to the highest one that it supports. */
@@ -367,9 +373,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     this.backupServer = new BackupServer({
       transport,
       snapshots,
-      hasDiskRoom: () =>
-        (settings.spareDiskBytes?.() ?? Number.POSITIVE_INFINITY) >=
-        (applier.machine.pacing?.stateBytes() ?? 0),
+      hasDiskRoom: () => this.#hasRoomForSnapshot(),
       readChanges: (query, from) =>
         definition.readChanges?.(
           applier.machine,
@@ -448,7 +452,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       if (entry.index > last) bytesAfterSnapshot += estimatedEntryBytes(entry);
     const { state, applier, counters, clientService } = this;
     return new SnapshotManager({
-      settings: { ...defaultSnapshotSettings, ...this.#settings.snapshots },
+      settings: completeSnapshotSettings(this.#settings.snapshots),
       cluster: identity.cluster,
       state,
       step: this.#step,
@@ -459,6 +463,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       counters,
       recovered: snapshot && snapshotFile(identity.node, snapshot.id, snapshot.metadata),
       bytesAfterSnapshot,
+      hasDiskRoom: () => this.#hasRoomForSnapshot(),
       onInstalled: (upTo) => {
         clientService.pendingWrites.dropWrites(upTo);
         // The service refers to the old state, which must be freed. Its clients continue as after a restart.
@@ -472,6 +477,11 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       pinnedUntil: (file) =>
         millis(Math.max(this.repairServer.pinnedUntil(file), this.backupServer.pinnedUntil(file))),
     });
+  }
+
+  #hasRoomForSnapshot(): boolean {
+    const spareBytes = this.#settings.spareDiskBytes?.() ?? Number.POSITIVE_INFINITY;
+    return spareBytes >= (this.applier.machine.pacing?.stateBytes() ?? 0);
   }
 
   get applied(): LogIndex {
@@ -651,6 +661,8 @@ export class Replica<Machine extends StateMachine = StateMachine> {
         return this.#transferLeadership(input.target);
       case "port-refused":
         return this.#leaderMonitor.onRefused(this.#now, input.address);
+      case "snapshot-before-stop":
+        return this.snapshots.prepareStop();
       case "hand-over":
         return this.#plannedStop.startHandOver(this.#now);
       case "raise-level":

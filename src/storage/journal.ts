@@ -57,6 +57,9 @@ export const extensionBytesDefault = 256 * 2 ** 10;
 /** A larger batch does not extend the file: writing its bytes twice costs more than it saves. */
 const extendingBatchBytesMax = 16 * 2 ** 10;
 
+/** A segment is closed when it has reached either size. */
+export type SegmentLimit = { readonly entries: number; readonly bytes: number };
+
 /** Write position in the active file. */
 export type ActiveSegmentState = {
   /** Counts the files of the journal, from 1. */
@@ -93,6 +96,8 @@ const noEffects: readonly DiskEffect[] = [];
 
 export class Journal {
   readonly identity: JournalIdentity;
+  /** If set, segments can be closed before they have `segmentBytesMax`. */
+  segmentLimit: SegmentLimit | null = null;
   readonly #file: string;
   /** How often the journal has been opened. Every header stores this number. */
   readonly #openCount: number;
@@ -244,8 +249,11 @@ export class Journal {
   flush(known: { readonly commitIndex: LogIndex }): readonly DiskEffect[] {
     if (this.#batch.isEmpty || this.#sync !== null) return noEffects;
     const effects: DiskEffect[] = [];
-    if (this.#activeSegment.end >= this.#segmentBytesMax)
-      effects.push(...this.cutZeros(), this.#rotate());
+    const { end, firstIndex } = this.#activeSegment;
+    const limit = this.segmentLimit;
+    const entries = this.#written.last.index - firstIndex + 1;
+    const isAtLimit = limit !== null && (end >= limit.bytes || entries >= limit.entries);
+    if (isAtLimit || end >= this.#segmentBytesMax) effects.push(...this.cutZeros(), this.#rotate());
     const bytes = this.#batch.drain();
     effects.push(this.#append(bytes, known.commitIndex));
     if (this.#shouldExtend(bytes.length)) effects.push(this.#extend());

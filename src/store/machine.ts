@@ -20,6 +20,7 @@ import type { Entry } from "../raft/types.ts";
 import type { CommandSummary, MachineDefinition } from "../replica/machine-definition.ts";
 import { StoreAccess } from "./access/store-access.ts";
 import { applyNamedPut, applyPlainPut } from "./apply-plain-put.ts";
+import { StoreCosts } from "./costs.ts";
 import { capacityFact } from "./facts/capacity.ts";
 import { clientUrlsFact } from "./facts/client-urls.ts";
 import { StoreUses } from "./facts/limit-uses.ts";
@@ -130,6 +131,7 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
   readonly access: StoreAccess;
   readonly expiry: StoreExpiry;
   readonly pacing: MachinePacing;
+  readonly costs: StoreCosts;
   #tag: { readonly of: StoreIdentity; readonly bytes: Uint8Array | null } | null = null;
   readonly #levels: LevelTable;
   readonly #chooseId: () => StoreIdCommand;
@@ -144,11 +146,12 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
     this.store = store;
     this.access = new StoreAccess(store);
     this.expiry = new StoreExpiry(store);
+    this.costs = new StoreCosts(store);
     this.pacing = {
       get hasWork() {
         return store.slices.hasWork;
       },
-      advance: () => store.slices.advance(),
+      advance: () => this.#countChanges(() => store.slices.advance()),
       prefetch: (entries) => prefetch(store, entries),
       stateBytes: () => store.keys.liveBytes + store.keys.historyBytes,
       memoryBytes: () =>
@@ -202,6 +205,7 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
   apply(bytes: Uint8Array, position: EntryPosition, decoded: StoreCommand | null): Reply | null {
     const from = commandOffset(bytes);
     const put = decoded === null ? viewPlainPut(bytes, from) : null;
+    if (put !== null) this.costs.addPlainPut(bytes.length);
     if (put !== null && from === 0) return applyPlainPut(this.store, position.time, put);
     const reply = put && applyNamedPut(this.store, position.time, put, directSerial(bytes));
     if (reply !== null) return reply;
@@ -214,7 +218,15 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
       return null;
     if (command.kind === "time") this.expiry.timeSetAt = position.index;
     this.#summaryBefore = this.#summary();
-    return beginCommand(this.store, position, command);
+    this.costs.addCommand(bytes.length);
+    return this.#countChanges(() => beginCommand(this.store, position, command));
+  }
+
+  #countChanges<Result>(work: () => Result): Result {
+    const before = this.store.keys.changesEnd;
+    const result = work();
+    this.costs.addChanges(this.store.keys.changesEnd - before);
+    return result;
   }
 
   /** The leader lists leases with its current cluster time: the time of the last applied entry would overstate their remaining TTL. */

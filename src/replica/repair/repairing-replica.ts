@@ -194,6 +194,7 @@ export class RepairingReplica {
       case "disk-room":
       case "transfer-leadership":
       case "port-refused":
+      case "snapshot-before-stop":
       case "hand-over":
       case "raise-level":
       case "prepare-stop":

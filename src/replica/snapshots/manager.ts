@@ -43,6 +43,7 @@ import {
 import type { Applier } from "../applier.ts";
 import type { Counters } from "../counters.ts";
 import { Backlog, type SnapshotWork } from "./backlog.ts";
+import { CostPolicy } from "./cost-policy.ts";
 import { FileLoader } from "./file-loader.ts";
 import { SnapshotReceiver } from "./receiver.ts";
 import { SnapshotSenderPool } from "./sender.ts";
@@ -80,6 +81,8 @@ type SnapshotManagerOptions = {
   readonly recovered: SnapshotFile | null;
   /** Size of the log entries after the snapshot. */
   readonly bytesAfterSnapshot: number;
+  /** Whether the disk has room for another snapshot. If not, the server takes none merely to shorten its start. */
+  readonly hasDiskRoom: () => boolean;
   /** The state machine was replaced by the state of a received snapshot. */
   readonly onInstalled: (upTo: LogIndex) => void;
   /** The file of an installed snapshot cannot be loaded. */
@@ -113,6 +116,9 @@ export class SnapshotManager {
   #incoming: IncomingSnapshot | null = null;
   #loader: FileLoader<StateMachine> | null = null;
   readonly #shrinkDetector: ShrinkDetector;
+  readonly #costPolicy: CostPolicy | null;
+  /** Whether a stop waits for the snapshot in progress, or for the requested one. */
+  #isStopWaiting = false;
   /** Followers that need a snapshot, and wait for one that the log continues. */
   readonly #waitingFollowers = new Set<NodeId>();
   /** Value of `journal.bytesWritten` when the size of the log was last checked. */
@@ -144,6 +150,7 @@ export class SnapshotManager {
     this.senders = new SnapshotSenderPool({ settings, state, counters, reader: this.chunkReader });
     this.#journalBytesAtSnapshot = journal.bytesWritten - options.bytesAfterSnapshot;
     this.#currentFile = recovered;
+    this.#costPolicy = settings.costRule && new CostPolicy(settings.costRule);
     this.#shrinkDetector = new ShrinkDetector({
       snapshotBytes: recovered?.id.bytes ?? 0,
       lostBytesMin: settings.everyBytes / 2,
@@ -179,6 +186,25 @@ export class SnapshotManager {
   request(index: LogIndex): void {
     if (index > this.#requestedIndex && index <= this.#options.applier.applied)
       this.#requestedIndex = index;
+  }
+
+  /** The server will stop. Takes a last snapshot, or completes the one in progress, if that is cheap. */
+  prepareStop(): void {
+    const { applier, hasDiskRoom } = this.#options;
+    const { costs } = applier.machine;
+    const policy = this.#costPolicy;
+    if (policy === null || costs === undefined || !policy.isCheapAtStop(costs)) return;
+    if (this.#incoming !== null || this.#loader !== null || !hasDiskRoom()) return;
+    this.#isStopWaiting = true;
+    if (policy.isDueAtStop(costs)) this.request(applier.applied);
+  }
+
+  /** After `prepareStop`: whether the last snapshot is active, and the files that it replaces are removed. */
+  get isReadyToStop(): boolean {
+    if (!this.#isStopWaiting) return true;
+    if (this.#writer !== null || this.#activation !== null) return false;
+    if (this.#isCleanupDue || this.#removalSync !== null) return false;
+    return this.#requestedIndex <= (this.#currentFile?.id.last.index ?? noIndex);
   }
 
   /** `pinnedUntil` has become earlier for a file. */
@@ -336,6 +362,7 @@ export class SnapshotManager {
     if (machine === true) this.#startLoading(snapshot, level);
     else applier.restore({ machine, applied: upTo, level });
     this.#shrinkDetector.reset(0);
+    this.#costPolicy?.onSnapshotInstalled();
     this.#options.step(state, now, { kind: "install-snapshot", metadata });
     this.#options.onInstalled(upTo);
   }
@@ -432,6 +459,17 @@ export class SnapshotManager {
       this.#cancelWriter();
   }
 
+  /** Size of the applied entries that stay in memory for followers that lag. */
+  get #keptLogBytes(): number {
+    const { keptBytesMax } = this.#options.settings;
+    return Math.max(keptBytesMax, this.#stateBytes * snapshotLimits.logShareMax);
+  }
+
+  get #isSoleMember(): boolean {
+    const members = memberIds(this.#options.state.membership.current);
+    return members.length === 1 && members[0] === this.#me;
+  }
+
   /** The snapshot that this server writes or loads. */
   get #work(): SnapshotWork | null {
     if (this.#loader !== null) return { kind: "loading", bytes: this.#loader.loadedBytes };
@@ -443,13 +481,10 @@ export class SnapshotManager {
    * taken, and those that a responsive follower needs, as far as the backlog has room.
    */
   #limitLog(now: Millis): void {
-    const { settings, state, applier, journal, counters } = this.#options;
+    const { state, applier, journal, counters } = this.#options;
     const { backlog } = this;
     const isUrgent = backlog.measure(journal.bytesWritten, this.#work) && backlog.isLarge;
-    const bytes = Math.min(
-      Math.max(settings.keptBytesMax, this.#stateBytes * snapshotLimits.logShareMax),
-      backlog.keptLogBytesMax,
-    );
+    const bytes = Math.min(this.#keptLogBytes, backlog.keptLogBytesMax);
     if (!isUrgent && journal.bytesWritten - this.#journalBytesAtLimit < bytes / 8) return;
     this.#journalBytesAtLimit = journal.bytesWritten;
     if (this.#activation !== null || applier.applied <= state.log.base.index) return;
@@ -502,28 +537,36 @@ export class SnapshotManager {
     const entries = entryCount(last, applier.applied);
     const bytes = journal.bytesWritten - this.#journalBytesAtSnapshot;
     const isRequested = this.#requestedIndex > last;
-    if (!isRequested && entries < settings.everyEntries && bytes < settings.everyBytes)
-      return false;
+    const { costs } = applier.machine;
+    const isCostly =
+      costs !== undefined && this.#costPolicy?.isDue(costs) === true && this.#options.hasDiskRoom();
+    const isLong = entries >= settings.everyEntries || bytes >= settings.everyBytes;
+    if (!isRequested && !isCostly && !isLong) return false;
     if (this.#loader !== null || !applier.isSettled) return false;
     // A snapshot needs the time of its last entry. After a replay, the log lacks that entry until the next one is applied.
     if (applier.applied <= state.log.base.index) return false;
     if (entries <= 0 || this.#activation !== null || this.#incoming !== null) return false;
     // Do not rewrite a large store after few changes (dissertation 5.1.2).
-    const before = isRequested ? 0 : (this.#currentFile?.id.bytes ?? 0);
+    const before = isRequested || isCostly ? 0 : (this.#currentFile?.id.bytes ?? 0);
     if (before > settings.everyBytes && bytes < before) return false;
     return memberIds(state.membership.configurationAt(applier.applied)).length > 0;
   }
 
-  /** A little of the journal is free, so that a small snapshot is never written in large slices. */
+  /** How much of the snapshot in progress should be written by now. */
   get #dueSnapshotBytes(): number {
-    const { journal, settings } = this.#options;
-    const bytes = journal.bytesWritten - this.#journalBytesAtSnapshot - settings.everyBytes / 8;
+    const { journal, settings, applier } = this.#options;
     const { bytesPerJournalByte, hurryFactor } = snapshotLimits;
-    const sliceBytes = this.backlog.isLarge ? hurryFactor * settings.sliceBytes : 0;
+    // A little of the journal is free, so that a small snapshot is not written in large slices.
+    const bytes = journal.bytesWritten - this.#journalBytesAtSnapshot - settings.everyBytes / 8;
+    const { costs } = applier.machine;
+    const dueShare = (costs && this.#costPolicy?.dueShare(costs)) ?? 0;
+    const dueBytes = Math.max(bytes * bytesPerJournalByte, dueShare * this.#writtenStateBytes);
+    const isHurried = this.backlog.isLarge || this.#isStopWaiting;
+    const sliceBytes = isHurried ? hurryFactor * settings.sliceBytes : 0;
     const writtenBytes = this.#writer?.writtenBytes ?? 0;
     // The buffer of a slice counts on a node with little memory.
     const dueBytesMax = writtenBytes + (settings.backlogBytesMax ?? Infinity) / 16;
-    return Math.max(Math.min(bytes * bytesPerJournalByte, dueBytesMax), writtenBytes + sliceBytes);
+    return Math.max(Math.min(dueBytes, dueBytesMax), writtenBytes + sliceBytes);
   }
 
   #startWriter(now: Millis): void {
@@ -533,6 +576,8 @@ export class SnapshotManager {
     this.#journalBytesAtSnapshot = journal.bytesWritten;
     this.#writtenStateBytes = this.#stateBytes;
     this.#shrinkDetector.reset(this.#writtenStateBytes);
+    const { costs } = applier.machine;
+    if (costs !== undefined) this.#costPolicy?.onSnapshotStarted(costs);
     this.#writer = new SnapshotWriter({
       me: this.#me,
       cluster,
@@ -565,6 +610,8 @@ export class SnapshotManager {
     const { state, journal, counters } = this.#options;
     this.#isCleanupDue = false;
     const currentFile = this.#currentFile;
+    const policy = this.#isSoleMember ? this.#costPolicy : null;
+    journal.segmentLimit = policy?.soleSegmentLimit(this.#stateBytes) ?? null;
     if (currentFile === null) return noEffects;
     const compactIndex = this.#compactionIndex(currentFile.id.last.index);
     if (compactIndex > state.log.base.index) {
@@ -603,10 +650,16 @@ export class SnapshotManager {
 
   /** The log may be compacted up to this index. The entries after it are kept for followers that lag a little. */
   #compactionIndex(last: LogIndex): LogIndex {
-    const { settings, state } = this.#options;
-    const retained = { entries: settings.keptEntriesMax, bytes: settings.keptBytesMax };
-    const kept = state.log.compactionPoint(last, retained);
+    const kept = this.#options.state.log.compactionPoint(last, this.#keptBeforeSnapshot);
     return minIndex(kept, this.senders.oldestNeededIndex(last));
+  }
+
+  get #keptBeforeSnapshot(): { readonly entries: number; readonly bytes: number } {
+    const { keptEntriesMax, keptBytesMax, costRule } = this.#options.settings;
+    if (costRule === null) return { entries: keptEntriesMax, bytes: keptBytesMax };
+    // Snapshots by cost are frequent, so they must not drop an entry that `#limitLog` would keep for a follower or a repair.
+    const bytes = this.#isSoleMember ? costRule.soleKeptBytes : this.#keptLogBytes;
+    return { entries: Number.POSITIVE_INFINITY, bytes };
   }
 }
 

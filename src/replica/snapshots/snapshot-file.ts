@@ -4,6 +4,7 @@ import type { NodeId } from "../../base/ids.ts";
 import type { SnapshotId, SnapshotMetadata } from "../../raft/types.ts";
 import type { DiskEffect } from "../../storage/disk.ts";
 import { snapshotName } from "../../storage/file-names.ts";
+import { type CostRule, defaultCostRule } from "./cost-policy.ts";
 
 export type SnapshotFile = {
   readonly id: SnapshotId;
@@ -26,6 +27,8 @@ export type SnapshotSettings = {
   readonly everyEntries: number;
   /** or after this many bytes of the journal. */
   readonly everyBytes: number;
+  /** When to take a snapshot earlier than that. null: never. */
+  readonly costRule: CostRule | null;
   /**
    * Maximum number and size of the entries that stay in the log although a snapshot contains them. Followers that lag a
    * little need them. They cover some seconds at full load. The size also bounds the applied entries after the snapshot.
@@ -54,6 +57,7 @@ export type SnapshotSettings = {
 export const defaultSnapshotSettings: SnapshotSettings = {
   everyEntries: 500_000,
   everyBytes: 64 << 20,
+  costRule: null,
   keptEntriesMax: 250_000,
   keptBytesMax: 32 << 20,
   blockBytes: 1 << 15,
@@ -62,6 +66,13 @@ export const defaultSnapshotSettings: SnapshotSettings = {
   chunkBytes: 1 << 18,
   secondStateBytesMax: 4 << 20,
 };
+
+/** Fills in the defaults. An operator who has chosen a number of entries gets snapshots at that interval, and none by cost. */
+export function completeSnapshotSettings(given: Partial<SnapshotSettings> = {}): SnapshotSettings {
+  const { everyEntries } = defaultSnapshotSettings;
+  const costRule = (given.everyEntries ?? everyEntries) === everyEntries ? defaultCostRule : null;
+  return { ...defaultSnapshotSettings, costRule, ...given };
+}
 
 export const snapshotLimits = {
   /** Interval between the slices of a snapshot that is written. */
