@@ -1,10 +1,11 @@
 /** Bytes that are collected before they are used. The first few MiB are in memory, and more go to a temporary file. */
 import { randomUUID } from "node:crypto";
-import { closeSync, existsSync, openSync, readSync, unlinkSync, writeFileSync } from "node:fs";
+import { closeSync, existsSync, openSync, unlinkSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { emptyBytes } from "../base/bytes.ts";
 import { errorMessage, exitCodes, OperatorError } from "../base/error.ts";
+import { readFully } from "../platform/file-io.ts";
 
 /** Less than this needs no file. */
 export const spoolBufferBytes = 4 << 20;
@@ -53,7 +54,8 @@ export class Spool implements Disposable {
       if (offset < loaded.from || offset + length > loaded.to) {
         const wanted = Math.max(length, aheadBytes);
         if (memory.length < wanted) memory = new Uint8Array(wanted);
-        const count = withFileErrors(() => readSync(this.#descriptor!, memory, 0, wanted, offset));
+        const target = memory.subarray(0, wanted);
+        const count = withFileErrors(() => readFully(this.#descriptor!, target, offset));
         loaded = { from: offset, to: offset + count };
       }
       return memory.subarray(offset - loaded.from, offset - loaded.from + length);

@@ -1,6 +1,7 @@
 /** Finds out which cluster the journals of a data folder belong to, without opening the folder. */
-import { closeSync, openSync, readdirSync, readSync } from "node:fs";
+import { closeSync, openSync, readdirSync } from "node:fs";
 import { join } from "node:path";
+import { readFully } from "../platform/file-io.ts";
 import { frameBytes, payloadBytesAt, readSegmentHeader } from "../storage/record.ts";
 
 /** A segment header with the addresses of all members is smaller. */
@@ -23,7 +24,7 @@ function readStart(path: string): Uint8Array {
   const bytes = new Uint8Array(headerBytesMax);
   const file = openSync(path, "r");
   try {
-    readSync(file, bytes);
+    readFully(file, bytes, 0);
     return bytes;
   } finally {
     closeSync(file);

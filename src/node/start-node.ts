@@ -30,8 +30,9 @@ import type { Configuration } from "../raft/types.ts";
 import { replayOptions } from "../replica/applier.ts";
 import type { AddressSettings } from "../replica/peer-addresses.ts";
 import { Replica, type ReplicaInput, type ReplicaSettings } from "../replica/replica.ts";
-import { checkNotCopied, recordLocation } from "../storage/copy-detection.ts";
+import { checkNotCopied, isJournalDeleted, recordLocation } from "../storage/copy-detection.ts";
 import { extensionBytesDefault, type Journal } from "../storage/journal.ts";
+import { LocationRecorder } from "../storage/location-recorder.ts";
 import { type OpenedJournal, openJournal, type RecoveredJournal } from "../storage/open-journal.ts";
 import { storeDefinition } from "../store/machine.ts";
 import { chooseStoreId } from "../store/operations/jump.ts";
@@ -43,7 +44,6 @@ import { findBuildOutput, guardFolder, watchFolder } from "./folder-guard.ts";
 import { discoverClusterId, type StartState, updateMembership } from "./join.ts";
 import type { BlockedLinks } from "./link-filter.ts";
 import { LinkFilter } from "./link-filter.ts";
-import { startLocationRecorder } from "./location-recorder.ts";
 import type { Logger } from "./logger.ts";
 import { release } from "./release.ts";
 import { openOrRepair, type RepairOptions } from "./repair.ts";
@@ -208,14 +208,18 @@ async function serve(
   });
   defer(() => socket.close());
   replica.channelUse = socket.limitUse;
-  // Periodically writes the journal's length to the location file, so that a restored backup is detected.
-  const locationRecorder = startLocationRecorder({
-    disk,
+  const locationRecorder: LocationRecorder = new LocationRecorder({
+    // Its syncs must neither block the event loop nor count as those of the journal.
+    disk: claim.openDisk(
+      (synced) => locationRecorder.onSynced(synced),
+      new FsyncPolicy({ isNeverInline: true }),
+    ),
+    clock: systemClock,
     node: config.id,
     journal,
     warn: log.warn,
   });
-  defer(locationRecorder.stop);
+  defer(() => locationRecorder.stop());
   const checkFolder = guardFolder(
     disk,
     config.id,
@@ -239,13 +243,12 @@ async function serve(
       monitor.beforeTurn(now, { isBusy: inputs.some(isWork), isWaking: replica.isAsleep });
     },
     afterTurn() {
+      locationRecorder.onTurn();
       if (replica.isAsleep === (stopWatching !== null)) return;
       stopWatching?.();
       stopWatching = replica.isAsleep
         ? watchFolder(disk.folder, () => driver.push({ kind: "tick" }))
         : null;
-      if (replica.isAsleep) locationRecorder.onSleep();
-      else locationRecorder.onWake();
     },
     onStopped: (error) => failed.reject(error),
   });
@@ -268,8 +271,9 @@ async function serve(
   try {
     const reason = await Promise.race([stopRequested, failed.promise]);
     if (reason === "transfer") await Promise.race([handOver(driver, replica), failed.promise]);
-    await Promise.race([completeWrites(driver, journal), failed.promise]);
-    locationRecorder.record();
+    locationRecorder.stop();
+    await Promise.race([completeWrites(driver, journal, locationRecorder), failed.promise]);
+    locationRecorder.recordNow();
   } finally {
     aborter.abort();
     log.info(`n${config.id} has stopped`);
@@ -361,6 +365,10 @@ async function openNodeJournal(
       supportedLevel: latestLevel,
     }),
   };
+  if (isJournalDeleted(disk, node))
+    options.log.warn(
+      `n${node} had a journal in ${disk.folder}, but its log files were deleted: it starts without the data that they contained`,
+    );
   checkNotCopied(disk, node);
   const transport = { ...addresses, datagramBytesMax, release };
   const opened = config.repair
@@ -404,10 +412,15 @@ async function raiseLevel(
  * Waits for the last fsync and for the journal's trailer. Without the trailer, damage to the last write could be
  * mistaken for a torn write.
  */
-async function completeWrites(driver: ReplicaDriver, journal: Journal): Promise<void> {
+async function completeWrites(
+  driver: ReplicaDriver,
+  journal: Journal,
+  locationRecorder: LocationRecorder,
+): Promise<void> {
   driver.prepareStop();
   const deadline = systemClock.now() + lastSyncTiming.waitMs;
-  while (!journal.hasTrailer && systemClock.now() < deadline) await sleep(lastSyncTiming.pollMs);
+  while ((!journal.hasTrailer || locationRecorder.isSyncing) && systemClock.now() < deadline)
+    await sleep(lastSyncTiming.pollMs);
 }
 
 const initialConfiguration = ({ peers, join }: NodeConfig): Configuration =>

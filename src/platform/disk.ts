@@ -19,11 +19,9 @@ import {
   ftruncateSync,
   openSync,
   readdirSync,
-  readSync,
   renameSync,
   statSync,
   unlinkSync,
-  writeSync,
 } from "node:fs";
 import { dirname, join, resolve } from "node:path";
 import { errorCode, errorMessage, exitCodes, OperatorError } from "../base/error.ts";
@@ -39,6 +37,7 @@ import {
 } from "../storage/disk.ts";
 import type { ByteSource } from "../storage/record-reader.ts";
 import { type DriveFlush, systemDriveFlush } from "./drive-flush.ts";
+import { readFully, writeFully } from "./file-io.ts";
 import { createFolders, inheritOwner } from "./file-owner.ts";
 import { garbageCollector } from "./garbage-collector.ts";
 
@@ -123,20 +122,19 @@ export class FileDisk implements Disk {
     withDiskErrors("create", name, () =>
       withFile(this.#path(name), flags, (descriptor) => {
         inheritOwner(this.#path(name));
-        writeAll(descriptor, bytes);
+        writeFully(descriptor, bytes, 0);
       }),
     );
   }
 
   append(name: string, bytes: Uint8Array, offset?: number): void {
-    let done = 0;
+    const progress = { bytes: 0 };
     try {
       const descriptor = this.#descriptor(name);
       const at = offset ?? fstatSync(descriptor).size;
-      while (done < bytes.length)
-        done += writeSync(descriptor, bytes, done, bytes.length - done, at + done);
+      writeFully(descriptor, bytes, at, progress);
     } catch (error) {
-      throw Object.assign(diskError("append", name, error), { appendedBytes: done });
+      throw Object.assign(diskError("append", name, error), { appendedBytes: progress.bytes });
     }
     this.#unsynced.set(name, (this.#unsynced.get(name) ?? 0) + bytes.length);
     garbageCollector.onTraffic(bytes.length);
@@ -148,7 +146,8 @@ export class FileDisk implements Disk {
       const descriptor = this.#descriptor(name);
       for (let at = fstatSync(descriptor).size; at < size; ) {
         const length = Math.min(zeroPage.length - (at % zeroPage.length), size - at);
-        at += writeSync(descriptor, zeroPage, 0, length, at);
+        writeFully(descriptor, zeroPage.subarray(0, length), at);
+        at += length;
       }
     });
   }
@@ -161,12 +160,11 @@ export class FileDisk implements Disk {
     );
   }
 
-  rewriteTail(name: string, offset: number): void {
+  rewriteTail(name: string, offset: number, bytes: Uint8Array): void {
     withDiskErrors("rewriteTail", name, () =>
-      withFile(this.#path(name), constants.O_RDWR, (descriptor) => {
-        const bytes = readAll(descriptor, offset, Number.POSITIVE_INFINITY);
-        writeAll(descriptor, bytes, offset);
-      }),
+      withFile(this.#path(name), constants.O_WRONLY, (descriptor) =>
+        writeFully(descriptor, bytes, offset),
+      ),
     );
   }
 
@@ -387,25 +385,8 @@ function syncFully(descriptor: number, driveFlush = systemDriveFlush): void {
 function readAll(descriptor: number, offset: number, length: number): Uint8Array {
   const available = Math.max(0, fstatSync(descriptor).size - offset);
   const bytes = new Uint8Array(Math.min(length, available));
-  let done = 0;
-  while (done < bytes.length) {
-    const count = readSync(descriptor, bytes, done, bytes.length - done, offset + done);
-    if (count === 0) return bytes.slice(0, done);
-    done += count;
-  }
-  return bytes;
-}
-
-/**
- * Loops because one system call may write only some of the bytes. Without an offset, writes at the descriptor's
- * position.
- */
-function writeAll(descriptor: number, bytes: Uint8Array, offset: number | null = null): void {
-  let done = 0;
-  while (done < bytes.length) {
-    const position = offset === null ? null : offset + done;
-    done += writeSync(descriptor, bytes, done, bytes.length - done, position);
-  }
+  const count = readFully(descriptor, bytes, offset);
+  return count === bytes.length ? bytes : bytes.slice(0, count);
 }
 
 /** Returns the error, or null on success. */
@@ -502,21 +483,24 @@ export const fsyncLimits = {
  *
  * On macOS, the slow flush of the drive's cache (drive-flush.ts) follows each sync, so none runs inline.
  *
- * An embedded node shares the thread pool with its application, whose work can fill it for seconds. So all its syncs run inline.
+ * An embedded node shares the thread pool with its application, whose work can fill it for seconds. So its journal's syncs run inline.
+ * A sync that nothing waits for, such as that of the location file, never does.
  */
 export class FsyncPolicy {
   readonly isAlwaysInline: boolean;
+  readonly #isNeverInline: boolean;
   #averageMs = 0;
   #fastShare = 0;
   #fastSyncsLeft: number = fsyncLimits.fastSyncsNeeded.atFirst;
 
-  constructor({ isAlwaysInline = false } = {}) {
+  constructor({ isAlwaysInline = false, isNeverInline = false } = {}) {
+    this.#isNeverInline = isNeverInline;
     this.isAlwaysInline = isAlwaysInline;
   }
 
   /** Returns how to sync this number of bytes. */
   modeFor(bytes: number): "inline" | "thread-pool" {
-    if (bytes > fsyncLimits.bytesMax) return "thread-pool";
+    if (this.#isNeverInline || bytes > fsyncLimits.bytesMax) return "thread-pool";
     const { fastShareMin, averageMsMax } = fsyncLimits;
     const isFast = this.#fastShare >= fastShareMin && this.#averageMs <= averageMsMax;
     return isFast && this.#fastSyncsLeft === 0 ? "inline" : "thread-pool";

@@ -55,13 +55,26 @@ export function measureFreeBytes(folder: string): number {
   }
 }
 
-/** The `statfs` types of ext4, XFS and overlayfs, which in containers lies on one of the two. */
-const inPlaceFileSystems: readonly number[] = [0xef53, 0x58465342, 0x794c7630];
+/** Values of `statfs`. */
+const fileSystemTypes = { ext4: 0xef53, xfs: 0x58465342, overlay: 0x794c7630 } as const;
+
+/**
+ * overlayfs reports its own type, but the other fields are those of the file system below it. Btrfs reports no inodes there, and ZFS
+ * its record size, by default 128 KiB, as the block size. Both copy on write.
+ */
+function isInPlaceFileSystem({
+  type,
+  files,
+  bsize,
+}: Pick<StatsFs, "type" | "files" | "bsize">): boolean {
+  if (type === fileSystemTypes.overlay) return !(files === 0 || bsize > 4096);
+  return type === fileSystemTypes.ext4 || type === fileSystemTypes.xfs;
+}
 
 /** Whether the folder is known to be on a disk whose file system does not copy on write. */
 export function overwritesInPlace(folder: string): boolean {
   try {
-    return process.platform === "linux" && inPlaceFileSystems.includes(statfsSync(folder).type);
+    return process.platform === "linux" && isInPlaceFileSystem(statfsSync(folder));
   } catch {
     return false;
   }

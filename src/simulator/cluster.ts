@@ -10,6 +10,7 @@ import { type RoleKeys, wellKnownKeys } from "../protocol/encryption.ts";
 import { emptyConfiguration, memberIds } from "../raft/membership.ts";
 import { defaultRaftTiming } from "../raft/state.ts";
 import type { EntryId } from "../raft/types.ts";
+import { recordLocation } from "../storage/copy-detection.ts";
 import { installRepairedJournal } from "../storage/install-repaired.ts";
 import { SnapshotEncoder } from "../storage/snapshot.ts";
 import { storeLimits } from "../store/operations/command.ts";
@@ -120,6 +121,7 @@ export class SimCluster {
       damagedSnapshots: [],
       snapshot: { id: encoder.id(), bytes },
     });
+    if (this.#settings.hasLocationFile === true) recordLocation(this.server(node).disk, node);
   }
 
   start(): void {

@@ -9,9 +9,13 @@
  *   zeros, the file keeps its size
  *   - creates, renames and removes since the last syncFolder: the first few happened, or any subset
  *
+ * Beyond that contract, it can return wrong bytes from one read (`misreads`), lose synced bytes at the end of a
+ * file (`loseEnd`), and be copied slowly while it is written (`copySlowly`).
+ *
  * Randomness and faults are passed in, so that a run is reproducible.
  */
 import { assert, must, unreachable } from "../base/assert.ts";
+import { bytesEqual } from "../base/bytes.ts";
 import type { Random } from "../base/random.ts";
 import {
   type Disk,
@@ -51,6 +55,33 @@ export type DiskFaultPlan = (operation: {
   readonly file: string;
 }) => DiskFault | null;
 
+/** Called for every read with the correct bytes, which it may change. Returns the result of the read. `count` starts at 1. */
+export type MisreadPlan = (read: {
+  readonly count: number;
+  readonly file: string;
+  readonly bytes: Uint8Array;
+}) => Uint8Array;
+
+export const misreadStyles = ["flipped-bit", "zeros", "short"] as const;
+
+/** Returns a wrong result of a read: with a flipped bit at `at`, with zeros from there on, or ending there. */
+export function misread(
+  style: (typeof misreadStyles)[number],
+  bytes: Uint8Array,
+  at: number,
+): Uint8Array {
+  switch (style) {
+    case "flipped-bit":
+      return bytes.map((byte, index) => (index === at ? byte ^ 1 : byte));
+    case "zeros":
+      return bytes.slice().fill(0, at);
+    case "short":
+      return bytes.slice(0, at);
+    default:
+      return unreachable(style);
+  }
+}
+
 type Directory = ReadonlyMap<string, SimFile>;
 type Rename = (name: string) => string;
 
@@ -72,6 +103,9 @@ type PendingSync = {
 export class SimDisk implements Disk {
   readonly folder: string;
   faults: DiskFaultPlan = () => null;
+  misreads: MisreadPlan | null = null;
+  /** Number of reads so far. */
+  readCount = 0;
   #files: Directory = new Map();
   #filesOnDisk: Directory = new Map();
   /** Since the last syncFolder, in order. */
@@ -113,7 +147,9 @@ export class SimDisk implements Disk {
   }
 
   read(name: string, offset: number, length: number): Uint8Array {
-    return this.#existingFile("read", name).read(offset, length);
+    const bytes = this.#existingFile("read", name).read(offset, length);
+    this.readCount += 1;
+    return this.misreads?.({ count: this.readCount, file: name, bytes }) ?? bytes;
   }
 
   create(name: string, bytes: Uint8Array): void {
@@ -145,9 +181,9 @@ export class SimDisk implements Disk {
     this.#existingFile("truncate", name).truncate(size);
   }
 
-  rewriteTail(name: string, offset: number): void {
+  rewriteTail(name: string, offset: number, bytes: Uint8Array): void {
     this.#writeFault("rewriteTail", name);
-    this.#existingFile("rewriteTail", name).rewriteTail(offset);
+    this.#existingFile("rewriteTail", name).rewriteTail(offset, bytes);
   }
 
   sync(name: string): void {
@@ -289,6 +325,35 @@ export class SimDisk implements Disk {
   /** Overwrites bytes at rest, like a misdirected write. */
   overwrite(name: string, at: number, bytes: Uint8Array): void {
     this.#existingFile("read", name).overwrite(at, bytes);
+  }
+
+  /** The disk has lost the synced bytes from `offset` on. The file has zeros there, or is shorter. */
+  loseEnd(name: string, offset: number, leaves: "zeros" | "nothing"): void {
+    const file = this.#existingFile("read", name);
+    if (leaves === "zeros") return file.overwrite(offset, new Uint8Array(file.size - offset));
+    file.truncate(offset);
+    file.sync(file.extent);
+  }
+
+  /**
+   * Copies the folder like `tar`: lists it once, and reads each file from its start to the size that it had when it was opened. Yields
+   * after each block, so that the caller can write meanwhile. A file that has gone when its turn comes is skipped.
+   */
+  *copySlowly(blockBytes: number): Generator<void, SimDisk> {
+    const copy = new SimDisk({ folder: this.folder, onSyncStarted: () => {} });
+    for (const name of this.list()) {
+      const file = this.#files.get(name);
+      if (file === undefined) continue;
+      const bytes = new Uint8Array(file.size);
+      for (let at = 0; at < bytes.length; at += blockBytes) {
+        bytes.set(file.read(at, Math.min(blockBytes, bytes.length - at)), at);
+        yield;
+      }
+      copy.create(name, bytes);
+      copy.sync(name);
+    }
+    copy.syncFolder();
+    return copy;
   }
 
   #persistDirectory(): void {
@@ -468,8 +533,10 @@ export class SimFile {
     this.#dirtyFrom = Math.max(this.#dirtyFrom, Math.min(end, this.#end));
   }
 
-  /** Rewrites the visible content after `offset`, so that the next sync makes it durable. */
-  rewriteTail(offset: number): void {
+  /** Rewrites the content after `offset`, so that the next sync makes it durable. Wrong bytes replace the right ones. */
+  rewriteTail(offset: number, bytes: Uint8Array): void {
+    assert(offset + bytes.length === this.size, "the bytes reach the end of the file");
+    if (!bytesEqual(bytes, this.read(offset, bytes.length))) this.overwrite(offset, bytes);
     if (offset > this.#lostWriteFrom) return;
     this.#dirtyFrom = Math.min(this.#dirtyFrom, this.#lostWriteFrom);
     this.#lostWriteFrom = Number.POSITIVE_INFINITY;

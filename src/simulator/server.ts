@@ -26,11 +26,13 @@ import type { AddressSettings } from "../replica/peer-addresses.ts";
 import { RepairingReplica } from "../replica/repair/repairing-replica.ts";
 import { Replica, type ReplicaInput, type ReplicaSettings } from "../replica/replica.ts";
 import { defaultSnapshotSettings } from "../replica/snapshots/snapshot-file.ts";
+import { checkNotCopied, recordLocation } from "../storage/copy-detection.ts";
 import { type DiskEffect, DiskError } from "../storage/disk.ts";
 import { DiskQueue } from "../storage/disk-queue.ts";
 import { withOpenErrors } from "../storage/errors.ts";
 import { installRepairedJournal, type RepairedJournal } from "../storage/install-repaired.ts";
 import type { Journal } from "../storage/journal.ts";
+import { LocationRecorder, locationOperationId } from "../storage/location-recorder.ts";
 import { openJournal, type RecoveredJournal } from "../storage/open-journal.ts";
 import { type OpenOrSalvageResult, openOrSalvage } from "../storage/salvage.ts";
 import { StoreMachine, storeDefinition } from "../store/machine.ts";
@@ -62,6 +64,8 @@ export type SimServerSettings = Pick<
   readonly segmentBytesMax: number;
   /** See `JournalOpenOptions`. */
   readonly extensionBytes?: number;
+  /** Whether the server checks and updates a location file, as a real node does. Default: false. */
+  readonly hasLocationFile?: boolean;
   /** Duration of a sync. */
   readonly syncMs: number;
   readonly keys: RoleKeys;
@@ -156,6 +160,7 @@ export class SimServer {
   readonly unixMs = (): number => this.#clock.unixMs() + this.skewMs;
   /** The disk queue of the running process. */
   #diskQueue: DiskQueue | null = null;
+  #locationRecorder: LocationRecorder | null = null;
   #settings: SimServerSettings;
   readonly #clock: SimClock;
   readonly #network: SimNetwork;
@@ -282,8 +287,39 @@ export class SimServer {
         supportedLevel: settings.supportedLevel ?? latestLevel,
       }),
     };
-    if (settings.damagedJournalPolicy === "repair") return openOrSalvage(options);
-    return { kind: "opened", ...openJournal(options) };
+    const { hasLocationFile = false } = settings;
+    if (hasLocationFile) checkNotCopied(disk, settings.id);
+    const opening: OpenOrSalvageResult<StateMachine> =
+      settings.damagedJournalPolicy === "repair"
+        ? openOrSalvage(options)
+        : { kind: "opened", ...openJournal(options) };
+    if (hasLocationFile && opening.kind === "opened") this.#startLocationRecorder(opening.journal);
+    return opening;
+  }
+
+  #startLocationRecorder(journal: Journal): void {
+    const { disk, id: node, localClock } = this;
+    recordLocation(disk, node, journal.end);
+    this.#locationRecorder = new LocationRecorder({
+      disk,
+      node,
+      journal,
+      clock: {
+        now: localClock.now,
+        scheduleAt: (time, callback) =>
+          localClock.scheduleAt(time, () => this.#crashOnPowerCut(callback)),
+      },
+      warn: () => {},
+    });
+  }
+
+  #crashOnPowerCut(useDisk: () => void): void {
+    try {
+      useDisk();
+    } catch (error) {
+      if (!(error instanceof PowerCut)) throw error;
+      this.crash(this.#random);
+    }
   }
 
   createProcess(opening: OpenOrSalvageResult<StateMachine>) {
@@ -398,6 +434,8 @@ export class SimServer {
     this.#running?.network.close();
     this.#running = null;
     this.#diskQueue = null;
+    this.#locationRecorder?.stop();
+    this.#locationRecorder = null;
     this.#inbox = [];
     this.#cancelAlarm();
     this.#resetStreamAlarm();
@@ -425,9 +463,12 @@ export class SimServer {
 
   #onSyncStarted(operationId: number): void {
     const startCount = this.#startCount;
-    this.#clock.after(this.nextSyncMs(), () => {
+    const recorder = operationId === locationOperationId ? this.#locationRecorder : null;
+    this.#clock.after(recorder === null ? this.nextSyncMs() : this.#settings.syncMs, () => {
       if (this.#running === null || this.#startCount !== startCount) return;
-      this.push(this.disk.finishSync(operationId));
+      const completed = this.disk.finishSync(operationId);
+      if (recorder === null) this.push(completed);
+      else this.#crashOnPowerCut(() => recorder.onSynced(completed));
     });
   }
 
@@ -465,6 +506,7 @@ export class SimServer {
     this.#running?.channels.send(this.localClock.now(), effects.datagrams);
     if (this.shouldCrashAt("after-send")) return this.crash(this.#random);
     this.#performDiskEffects(effects.disk);
+    this.#locationRecorder?.onTurn();
     for (const hooks of this.hooks) hooks.afterEffects?.();
     if (this.shouldCrashAt("after-write")) return this.crash(this.#random);
     this.#scheduleWakeUp(effects.wakeAt);

@@ -5,9 +5,9 @@
  *   node1.location-7   the identity of this file itself, which a copy does not have, and the durable end of the journal:
  *                      (home (file 9977873) (born 1797488559331535347) (segment 3) (bytes 41216))
  *
- * A node writes a new location file with the next number when it starts, at intervals, and when it stops, and removes the
- * older ones. If a backup is restored into an empty folder, its location file is a copy. If a backup overwrites the
- * existing files, the newest location file remains and shows that the journal was longer.
+ * A node writes a new location file with the next number when it starts, while it runs (location-recorder.ts), and when it
+ * stops, and removes the older ones. If a backup is restored into an empty folder, its location file is a copy. If a backup
+ * overwrites the existing files, or the disk loses synced writes, the newest location file shows that the journal was longer.
  *
  * The first location file is durable before the journal is created, so a crash never leaves a journal without one.
  */
@@ -15,6 +15,7 @@ import { must } from "../base/assert.ts";
 import { encodeUtf8 } from "../base/bytes.ts";
 import type { OperatorError } from "../base/error.ts";
 import type { NodeId } from "../base/ids.ts";
+import { confirmedSource, readConfirmed } from "./confirmed-reads.ts";
 import type { Disk, FileIdentity } from "./disk.ts";
 import {
   copiedJournalError,
@@ -25,6 +26,7 @@ import {
 import {
   activeSegmentName,
   closedSegmentNames,
+  completeSnapshotNames,
   locationFileName,
   locationFileNumbers,
   locationWord,
@@ -33,8 +35,9 @@ import {
 } from "./file-names.ts";
 import type { JournalEnd } from "./journal.ts";
 import { frameBytes, readChecksum, recordAlignment } from "./record.ts";
-import { fileSource, findDurabilityHeader, RecordReader } from "./record-reader.ts";
-import { scanJournal } from "./scan.ts";
+import { findDurabilityHeader, readFirstHeader } from "./record-reader.ts";
+import { type ScanResult, scanJournal } from "./scan.ts";
+import { openSegmentFile } from "./segment-files.ts";
 
 type LocationRecord = { readonly file: FileIdentity; readonly end: JournalEnd };
 
@@ -80,12 +83,21 @@ export function hasLostEnd(disk: Disk, node: NodeId, format = currentFormat): bo
   return location !== null && findLostEnd(disk, node, location.end) !== null;
 }
 
+/** Whether the location file is all that is left of a journal. `checkNotCopied` then treats the folder as a new one. */
+export function isJournalDeleted(disk: Disk, node: NodeId): boolean {
+  return withOpenErrors(disk, () => {
+    if (hasJournal(disk, node)) return false;
+    return (readNewestLocation(disk, node, currentFormat)?.end.segment ?? 0) > 0;
+  });
+}
+
 function hasJournal(disk: Disk, node: NodeId): boolean {
   const names = disk.list();
   const own = [
     activeSegmentName(node),
     repairedSegmentName(node, "complete"),
     ...closedSegmentNames(node, names),
+    ...completeSnapshotNames(node, names),
   ];
   return own.some((name) => names.includes(name));
 }
@@ -99,7 +111,7 @@ function readNewestLocation(
   const number = locationFileNumbers(node, disk.list(), word).at(-1);
   if (number === undefined) return null;
   const name = locationFileName(node, number, word);
-  const location = parseLocation(new TextDecoder().decode(disk.read(name, 0, disk.size(name))));
+  const location = parseLocation(new TextDecoder().decode(readConfirmed(disk, name)));
   if (location === null) return null;
   return {
     isOriginal: sameFile(location.file, disk.identity(name)),
@@ -116,56 +128,84 @@ function checkNotRolledBack(disk: Disk, node: NodeId, known: JournalEnd): void {
   if (error !== null) throw error;
 }
 
-function findLostEnd(disk: Disk, node: NodeId, known: JournalEnd): OperatorError | null {
-  const end = currentEnd(disk, node);
-  if (end === null || end.segment > known.segment) return null;
-  const location = { folder: disk.folder, node };
-  if (end.segment < known.segment || end.bytes < known.bytes)
-    return rolledBackJournalError(location, { end, known });
-  const cut = findCutBefore(disk, activeSegmentName(node), known.bytes);
-  if (cut === null) return null;
-  if (cut.isTornWrite) return damagedEndError(location, { offset: cut.offset, known });
-  // An older copy of an extended file can be as long as the original.
-  return rolledBackJournalError(location, { end: { ...end, bytes: cut.offset }, known });
-}
-
-/** Where opening or repairing a journal would truncate it: at a torn write, or at its zeros. */
-type Cut = { readonly offset: number; readonly isTornWrite: boolean };
-
-/** Returns null if the journal keeps all bytes before `end`, or is refused for other reasons. */
-function findCutBefore(disk: Disk, name: string, end: number): Cut | null {
-  const source = fileSource(disk, name);
-  const headerChecksum = readChecksum(source.read(0, frameBytes), 0);
-  // Usually a batch header proves the same as the location file. Then the segment is not read twice.
-  if (findDurabilityHeader(source, { offset: end - recordAlignment, headerChecksum }) !== null)
-    return null;
-  const options = { from: "any-segment", keep: "entries", policy: "salvage" } as const;
-  const scan = scanJournal([{ name, role: "active", source }], options);
-  const isTornWrite = scan.problem?.kind === "torn-write";
-  const { offset } = must(scan.end, "the active file was read").position;
-  return (scan.problem === null || isTornWrite) && offset < end ? { offset, isTornWrite } : null;
-}
-
 /** Returns null during a rotation or if the header is damaged. Opening the journal handles these cases. */
-function currentEnd(disk: Disk, node: NodeId): JournalEnd | null {
+function findLostEnd(disk: Disk, node: NodeId, known: JournalEnd): OperatorError | null {
   const name = activeSegmentName(node);
   if (!disk.list().includes(name)) return null;
-  const first = new RecordReader(fileSource(disk, name)).next();
-  if (first.kind !== "record" || first.record.kind !== "header") return null;
-  return { segment: first.record.segment, bytes: disk.size(name) };
+  const header = readFirstHeader(confirmedSource(disk, name));
+  if (header === null) return null;
+  const file = openSegmentFile(disk, name, "active");
+  const active = { segment: header.record.segment, size: file.source.size };
+  return compareEnd({ folder: disk.folder, node }, known, active, () => {
+    // Usually a batch header proves the same as the location file. Then the segment is not read twice.
+    const headerChecksum = readChecksum(file.source.read(0, frameBytes), 0);
+    const lastByte = { offset: known.bytes - recordAlignment, headerChecksum };
+    if (findDurabilityHeader(file.source, lastByte) !== null) return null;
+    return scanJournal([file], { from: "any-segment", keep: "entries", policy: "salvage" });
+  });
 }
 
-function writeLocation(disk: Disk, node: NodeId, end: JournalEnd, { word }: LocationFormat): void {
+/**
+ * Returns an error if the active segment does not reach `known`, or would be truncated before it: at a torn write, or at its zeros.
+ * Other damage is left to the caller. `scan` reads the segment; it may return null if it has another proof that the end is there.
+ */
+export function compareEnd(
+  location: { readonly folder: string; readonly node: NodeId },
+  known: JournalEnd,
+  { segment, size }: { readonly segment: number; readonly size: number },
+  scan: () => ScanResult | null,
+): OperatorError | null {
+  if (segment > known.segment) return null;
+  if (segment < known.segment || size < known.bytes)
+    return rolledBackJournalError(location, { end: { segment, bytes: size }, known });
+  const result = scan();
+  if (result === null) return null;
+  const { offset } = must(result.end, "the active file was read").position;
+  if (offset >= known.bytes) return null;
+  if (result.problem === null)
+    return rolledBackJournalError(location, { end: { segment, bytes: offset }, known });
+  return result.problem.kind === "torn-write" ? damagedEndError(location, { offset, known }) : null;
+}
+
+/** Like `recordLocation`, but throws a DiskError. */
+export function writeLocation(
+  disk: Disk,
+  node: NodeId,
+  end: JournalEnd,
+  { word } = currentFormat,
+): void {
+  const update = beginLocationUpdate(disk, node, end, word);
+  disk.sync(update.temporary);
+  disk.rename(update.temporary, update.name);
+  disk.syncFolder();
+  for (const name of update.older) disk.remove(name);
+}
+
+/** The remaining steps: sync `temporary`, rename it to `name`, sync the folder, and remove the `older` files. */
+export type LocationUpdate = {
+  readonly temporary: string;
+  readonly name: string;
+  readonly older: readonly string[];
+};
+
+/** Writes the next location file under its temporary name. */
+export function beginLocationUpdate(
+  disk: Disk,
+  node: NodeId,
+  end: JournalEnd,
+  word: string = locationWord,
+): LocationUpdate {
   const names = disk.list();
-  const older = locationFileNumbers(node, names, word);
+  const numbers = locationFileNumbers(node, names, word);
   const temporary = temporaryLocationFileName(node, word);
   if (names.includes(temporary)) disk.remove(temporary);
   disk.create(temporary, new Uint8Array(0));
   disk.append(temporary, encodeUtf8(formatLocation({ file: disk.identity(temporary), end })));
-  disk.sync(temporary);
-  disk.rename(temporary, locationFileName(node, (older.at(-1) ?? 0) + 1, word));
-  disk.syncFolder();
-  for (const number of older) disk.remove(locationFileName(node, number, word));
+  return {
+    temporary,
+    name: locationFileName(node, (numbers.at(-1) ?? 0) + 1, word),
+    older: numbers.map((number) => locationFileName(node, number, word)),
+  };
 }
 
 const formatLocation = ({ file, end }: LocationRecord): string =>

@@ -23,7 +23,13 @@ import type { Disk } from "./disk.ts";
 import type { UnrecoverableReason } from "./errors.ts";
 import type { RepairedJournal } from "./install-repaired.ts";
 import type { RecoveredSnapshot } from "./open-journal.ts";
-import { needsSnapshot, type SalvagedJournal, salvageJournal } from "./salvage.ts";
+import {
+  needsSnapshot,
+  type SalvagedJournal,
+  type SalvageResult,
+  salvageJournal,
+} from "./salvage.ts";
+import { findRemainingSegments } from "./segment-files.ts";
 import { encodeSnapshot } from "./snapshot.ts";
 
 type IndexRange = { readonly from: number; readonly to: number };
@@ -53,14 +59,23 @@ export type JournalCandidate =
 
 export type ReadableCandidate = Extract<JournalCandidate, { kind: "readable" }>;
 
+/** Unlike a repair, a recovery also uses a journal whose active file is missing. */
+export const salvageForRecovery = <Content>(
+  disk: Disk,
+  node: NodeId,
+  restore: Restore<Content>,
+): SalvageResult<Content> =>
+  salvageJournal(disk, { node, cluster: 0 }, restore, findRemainingSegments(disk, node));
+
 export function readCandidate(
   disk: Disk,
   node: NodeId,
   restore: Restore<unknown>,
 ): JournalCandidate {
-  const result = salvageJournal(disk, { node, cluster: 0 }, restore);
+  const result = salvageForRecovery(disk, node, restore);
   if (result.kind === "unrecoverable") return { kind: "unreadable", node, reason: result.reason };
-  return toCandidate(result.salvage, hasLostEnd(disk, node));
+  const lacksActiveFile = findRemainingSegments(disk, node).files.at(-1)?.role !== "active";
+  return toCandidate(result.salvage, lacksActiveFile || hasLostEnd(disk, node));
 }
 
 export function toCandidate(

@@ -35,10 +35,11 @@ export interface Disk {
   /** Truncates the file. Durable after a sync. */
   readonly truncate: (name: string, size: number) => void;
   /**
-   * Rewrites the bytes from `offset` to the end unchanged. After a failed sync the kernel may mark cached bytes as
-   * written although they never reached the disk, and later syncs skip them. Rewriting makes the next sync write them.
+   * Writes `bytes`, which the file already has from `offset` to its end. After a failed sync the kernel may mark cached
+   * bytes as written although they never reached the disk, and later syncs skip them. Rewriting makes the next sync write
+   * them. The caller reads the bytes, because it must be sure of them: a wrong read would become permanent.
    */
-  readonly rewriteTail: (name: string, offset: number) => void;
+  readonly rewriteTail: (name: string, offset: number, bytes: Uint8Array) => void;
   /** Blocks until all bytes of the file are durable. Only for rare operations, such as opening, rotation and repair. */
   readonly sync: (name: string) => void;
   /**

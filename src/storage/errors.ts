@@ -1,7 +1,8 @@
 /** Errors of the journal for the operator: the file and its problem, the evidence, and what to do. */
 
 import { unreachable } from "../base/assert.ts";
-import { OperatorError } from "../base/error.ts";
+import { shellQuote } from "../base/data-flag.ts";
+import { OperatorError, type Suggestion } from "../base/error.ts";
 import { formatClusterId, type NodeId } from "../base/ids.ts";
 import { type Disk, DiskError } from "./disk.ts";
 import { activeSegmentName } from "./file-names.ts";
@@ -17,6 +18,38 @@ type JournalLocation = { readonly folder: string; readonly node: NodeId };
 
 export const joinPath = (folder: string, name: string): string => `${folder}/${name}`;
 
+/** `cluster recover` reads a journal up to its first missing entry, and writes the result to another folder. */
+const recoverSuggestion = (
+  purpose: string,
+  { folder, node }: { readonly folder: string; readonly node: number | "NODE" },
+): Suggestion => ({
+  purpose,
+  command: "cluster recover",
+  flags: ["--from", `${node}`, "--out", "recovered", "--data", shellQuote(folder)],
+});
+
+const rescueCopySuggestion = (location: Parameters<typeof recoverSuggestion>[1]): Suggestion =>
+  recoverSuggestion(
+    "if the files were copied while the node was running, create a new cluster from their intact part",
+    location,
+  );
+
+/** `inspect` also reads files that are not named after their node. */
+function ownerOfSegment(path: string): Parameters<typeof recoverSuggestion>[1] {
+  const [, folder = ".", name = path] = /^(.*)[/\\]([^/\\]*)$/.exec(path) ?? [];
+  const node = /^node(\d+)\./.exec(name)?.[1];
+  return { folder, node: node === undefined ? "NODE" : Number(node) };
+}
+
+/** Returns how copying the files of a running node causes this problem, or null if it does not. */
+function explainHotCopy(problem: JournalProblem): string | null {
+  if (problem.kind === "damaged" && problem.isHole)
+    return "zeros are followed by later records, as in a copy that tar, rsync or cp made while the node was running";
+  if (problem.kind === "segment-order" && problem.reason === "segment-missing")
+    return "a copy that was made while the node was running can lack a file";
+  return null;
+}
+
 /** The journal has a problem other than a torn write. `readable`: the part before the problem. */
 export function unreadableJournalError(
   path: string,
@@ -24,15 +57,17 @@ export function unreadableJournalError(
   readable: string,
 ): OperatorError {
   const isIncompatible = problem.kind === "incompatible";
+  const hotCopy = explainHotCopy(problem);
   return new OperatorError({
     code: isIncompatible ? "log-incompatible" : "log-damaged",
     message: isIncompatible
       ? `this version cannot read ${path} from byte ${problem.offset}`
       : `${path} is damaged at byte ${problem.offset}`,
-    reason: `${describeProblem(problem)}; readable before it: ${readable}`,
+    reason: `${describeProblem(problem)}${hotCopy === null ? "" : `; ${hotCopy}`}; readable before it: ${readable}`,
     suggestions: isIncompatible
       ? ["use the version of rusty-boat that wrote the file, or a newer one"]
       : [
+          ...(hotCopy === null ? [] : [rescueCopySuggestion(ownerOfSegment(path))]),
           "start the node with --repair: it copies the missing entries from the other nodes",
           "leave the node stopped: the cluster works without it while a majority is running",
           "restore the files exactly as they were when the node stopped; do not use an older copy: it " +
@@ -92,6 +127,7 @@ export function unreadableSnapshotError(
         ? "start the node with the version of rusty-boat that wrote the file, or a newer one"
         : "restore the file exactly as it was when the node stopped",
       `leave node ${location.node} stopped: the cluster works without it while a majority is running`,
+      ...(reason === "missing" ? [rescueCopySuggestion(location)] : []),
       {
         command: "inspect --verify",
         args: [joinPath(location.folder, activeSegmentName(location.node))],
@@ -117,14 +153,21 @@ const snapshotProblems: Readonly<Record<SnapshotProblem, string>> = {
 };
 
 /** The active file is missing, and a crash cannot be the reason. */
-export const activeSegmentMissingError = (location: JournalLocation, name: string): OperatorError =>
+export const activeSegmentMissingError = (
+  location: JournalLocation,
+  name: string,
+  { hasClosedSegments } = { hasClosedSegments: true },
+): OperatorError =>
   new OperatorError({
     code: "log-damaged",
     message: `${joinPath(location.folder, name)} is missing`,
-    reason: "older log files of this node exist, so the active file was removed",
+    reason: `${hasClosedSegments ? "older log files of this node exist" : "a snapshot of this node exists"}, so the active file was removed`,
     suggestions: [
       "restore the file",
       `leave node ${location.node} stopped: the cluster works without it while a majority is running`,
+      hasClosedSegments
+        ? rescueCopySuggestion(location)
+        : `to give up its data, move the files node${location.node}.* out of the folder`,
     ],
     exitCode: 6,
     effect: "nothing was changed",
@@ -177,10 +220,21 @@ export const copiedJournalError = (
     suggestions: [
       { purpose: "replace the node with a new one", command: `cluster replace ${node}` },
       `if node ${node} has not run since the copy was made, accept it: run the same command once with --accept-copied-data`,
+      rescueCopySuggestion({ folder, node }),
     ],
     exitCode: 6,
     effect: "nothing was changed",
   });
+
+/** Other nodes cannot repair a lost end, because it may have contained a vote. */
+const lostEndSuggestions = ({ folder, node }: JournalLocation): readonly Suggestion[] => [
+  { purpose: "replace the node with a new one", command: `cluster replace ${node}` },
+  `restore the files of node ${node} exactly as they were when it stopped`,
+  recoverSuggestion(
+    "if it is the only node, or the files were copied while it was running, create a new cluster from what is left",
+    { folder, node },
+  ),
+];
 
 /** The journal ends before the position in its location file. */
 export const rolledBackJournalError = (
@@ -189,12 +243,26 @@ export const rolledBackJournalError = (
 ): OperatorError =>
   new OperatorError({
     code: "journal-rolled-back",
-    message: `${joinPath(folder, activeSegmentName(node))} was replaced by an older version`,
+    message: `${joinPath(folder, activeSegmentName(node))} has lost its end, or was replaced by an older version`,
     reason:
       `it ends at byte ${end.bytes} of segment ${end.segment}, but had already reached byte ${known.bytes} ` +
       `of segment ${known.segment}; the missing part may contain acknowledged writes and votes`,
+    suggestions: lostEndSuggestions({ folder, node }),
+    exitCode: 6,
+    effect: "nothing was changed",
+  });
+
+/** The only member has a snapshot of entries that its log does not reach. */
+export const snapshotAfterEndError = (
+  { folder, node }: JournalLocation,
+  { name, lastIndex }: { readonly name: string; readonly lastIndex: number },
+): OperatorError =>
+  new OperatorError({
+    code: "journal-rolled-back",
+    message: `${joinPath(folder, activeSegmentName(node))} has lost its end, or was replaced by an older version`,
+    reason: `it ends with entry ${lastIndex}, but the snapshot ${name} contains later writes`,
     suggestions: [
-      { purpose: "replace the node with a new one", command: `cluster replace ${node}` },
+      recoverSuggestion("create a new cluster from the snapshot", { folder, node }),
       `restore the files of node ${node} exactly as they were when it stopped`,
     ],
     exitCode: 6,
@@ -212,10 +280,7 @@ export const damagedEndError = (
     reason:
       `its location file shows that it was durable up to byte ${known.bytes}; ` +
       `repair is not possible: ${unrecoverableReasons["end-lost"]}`,
-    suggestions: [
-      { purpose: "replace the node with a new one", command: `cluster replace ${node}` },
-      `restore the files of node ${node} exactly as they were when it stopped`,
-    ],
+    suggestions: lostEndSuggestions({ folder, node }),
     exitCode: 6,
     effect: "nothing was changed",
   });

@@ -44,6 +44,12 @@ export function parseSnapshotName(name: string): number | null {
   return match === null ? null : Number(match[1]);
 }
 
+/** Returns the names of a node's complete snapshots, oldest first. */
+export const completeSnapshotNames = (node: NodeId, names: readonly string[]): readonly string[] =>
+  snapshotNames(node, names)
+    .filter((name) => parseSnapshotName(name) !== null)
+    .sort();
+
 /** A repaired journal that will replace a damaged one. */
 export const repairedSegmentName = (node: NodeId, state: "incomplete" | "complete"): string =>
   `node${node}.log.${state === "complete" ? "repaired" : "repairing"}`;

@@ -1,7 +1,7 @@
 /**
  * Opens a node's journal. Creates it if it does not exist, completes a rotation that a crash interrupted, and truncates
  * a torn write. Fails if the journal is damaged or belongs to another node or cluster. Nothing is changed before all
- * files have been verified.
+ * files have been verified. Bytes other than zeros are truncated only after a copy of them is durable.
  */
 
 import { assert, must } from "../base/assert.ts";
@@ -9,6 +9,7 @@ import { bytesEqual } from "../base/bytes.ts";
 import { logIndex, type NodeId, noIndex, noTerm } from "../base/ids.ts";
 import { firstLevel } from "../machine/feature-level.ts";
 import type { Restore } from "../machine/state-machine.ts";
+import { memberIds } from "../raft/membership.ts";
 import type {
   Configuration,
   Entry,
@@ -17,18 +18,22 @@ import type {
   SnapshotId,
   SnapshotMetadata,
 } from "../raft/types.ts";
+import { confirmedSource, readConfirmed } from "./confirmed-reads.ts";
 import { createTemporaryFile, type Disk } from "./disk.ts";
 import {
   describeReadablePart,
   identityMismatchError,
   joinPath,
+  snapshotAfterEndError,
   unreadableJournalError,
   unreadableSnapshotError,
   withOpenErrors,
 } from "./errors.ts";
 import {
   activeSegmentName,
+  completeSnapshotNames,
   parseClosedSegmentName,
+  parseSnapshotName,
   snapshotName,
   snapshotNames,
   temporarySegmentName,
@@ -41,6 +46,7 @@ import {
   Journal,
   segmentBytesDefault,
 } from "./journal.ts";
+import type { JournalState } from "./journal-state.ts";
 import {
   batchHeaderRecordBytes,
   encodeSegmentHeader,
@@ -181,6 +187,7 @@ function openExisting<Content>(
   }
   const logStart = findLogStart(scan, snapshot);
   if (snapshot !== null) state.setSnapshotConfiguration(snapshot.metadata);
+  checkNoSnapshotAfterEnd(disk, node, state);
   finishInterruptedRotation(disk, node, found);
   const { problem } = scan;
   const truncatedTail = problem === null ? null : backUpTornWrite(disk, node, problem.offset);
@@ -251,13 +258,27 @@ function loadRequiredSnapshot<Content>(
   id: SnapshotId,
 ): RecoveredSnapshot<Content> {
   const name = snapshotName(node, id.last.index);
-  const isThere = disk.list().includes(name);
-  const loaded = isThere ? loadSnapshot(fileSource(disk, name), id, restore) : missingSnapshot;
+  const location = { folder: disk.folder, node };
+  if (!disk.list().includes(name)) throw unreadableSnapshotError(location, name, missingSnapshot);
+  let loaded = loadSnapshot(fileSource(disk, name), id, restore);
+  // One wrong read must not start a repair.
+  if (loaded.kind !== "loaded") loaded = loadSnapshot(confirmedSource(disk, name), id, restore);
   if (loaded.kind === "loaded") return { id, metadata: loaded.header, content: loaded.content };
-  throw unreadableSnapshotError({ folder: disk.folder, node }, name, loaded);
+  throw unreadableSnapshotError(location, name, loaded);
 }
 
 const missingSnapshot = { kind: "invalid", offset: 0, reason: "missing" } as const;
+
+/**
+ * The only member commits an entry when its own disk has it, and receives no snapshots. So a snapshot after the end of its log proves
+ * that the disk has lost writes, and is their only copy.
+ */
+function checkNoSnapshotAfterEnd(disk: Disk, node: NodeId, state: JournalState): void {
+  if (memberIds(state.configuration).join() !== `${node}`) return;
+  const name = completeSnapshotNames(node, disk.list()).at(-1);
+  if (name === undefined || (parseSnapshotName(name) ?? 0) <= state.last.index) return;
+  throw snapshotAfterEndError({ folder: disk.folder, node }, { name, lastIndex: state.last.index });
+}
 
 /** Removes snapshots that are not active: older ones, and new ones whose record was not written. */
 function removeUnusedSnapshots(disk: Disk, node: NodeId, current: SnapshotId | null): void {
@@ -319,7 +340,8 @@ function finishInterruptedRotation(disk: Disk, node: NodeId, found: SegmentFiles
 /** Backs up the bytes before they are truncated. After a crash before confirmDurable(), the next start repeats this. */
 function backUpTornWrite(disk: Disk, node: NodeId, offset: number): TruncatedTail {
   const file = activeSegmentName(node);
-  const bytes = disk.read(file, offset, findStartOfZeros(fileSource(disk, file), offset) - offset);
+  const source = confirmedSource(disk, file);
+  const bytes = source.read(offset, findStartOfZeros(source, offset) - offset);
   const savedAs = backUpBytes(disk, node, { offset, bytes });
   return { file, offset, bytes: bytes.length, savedAs };
 }
@@ -354,7 +376,7 @@ function writeBackup(disk: Disk, name: string, bytes: Uint8Array): void {
 }
 
 const hasSameBytes = (disk: Disk, name: string, bytes: Uint8Array): boolean =>
-  disk.size(name) === bytes.length && bytesEqual(disk.read(name, 0, bytes.length), bytes);
+  disk.size(name) === bytes.length && bytesEqual(readConfirmed(disk, name), bytes);
 
 /**
  * Truncates what follows the records that were read: a torn write, or zeros. Syncs the records,
@@ -376,7 +398,8 @@ function confirmDurable(
   const file = activeSegmentName(node);
   if (disk.size(file) > position.offset) disk.truncate(file, position.offset);
   // If the last sync of the previous process failed, another sync could succeed without writing the bytes.
-  disk.rewriteTail(file, Math.min(scan.durableOffset, position.offset));
+  const unprovenFrom = Math.min(scan.durableOffset, position.offset);
+  disk.rewriteTail(file, unprovenFrom, readConfirmed(disk, file, unprovenFrom));
   disk.sync(file);
   assert(disk.size(file) === position.offset, "the file ends after its last record");
   const batchHeader = new Uint8Array(batchHeaderRecordBytes);

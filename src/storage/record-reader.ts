@@ -172,6 +172,17 @@ export class RecordReader {
   }
 }
 
+/** Returns the header of a segment, or null if it is invalid. Reads nothing else. */
+export function readFirstHeader(
+  source: ByteSource,
+): (LocatedRecord & { readonly record: SegmentHeader }) | null {
+  if (source.size < frameBytes) return null;
+  const length = recordBytes(payloadBytesAt(source.read(0, frameBytes), 0));
+  const first = new RecordReader({ ...source, size: Math.min(source.size, length) }).next();
+  if (first.kind !== "record" || first.record.kind !== "header") return null;
+  return { ...first, record: first.record };
+}
+
 const isKnownKind = (kind: number): boolean =>
   kind === recordKinds.header ||
   kind === recordKinds.batchHeader ||

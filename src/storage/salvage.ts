@@ -9,10 +9,11 @@ import { maxIndex, type NodeId } from "../base/ids.ts";
 import type { Restore } from "../machine/state-machine.ts";
 import { memberIds } from "../raft/membership.ts";
 import type { Configuration, SnapshotId } from "../raft/types.ts";
+import { confirmedSource } from "./confirmed-reads.ts";
 import type { Disk } from "./disk.ts";
 import type { UnrecoverableReason } from "./errors.ts";
 import { unrecoverableJournalError, withOpenErrors } from "./errors.ts";
-import { parseSnapshotName, snapshotNames } from "./file-names.ts";
+import { completeSnapshotNames } from "./file-names.ts";
 import type { RepairedJournal } from "./install-repaired.ts";
 import type { JournalState } from "./journal-state.ts";
 import {
@@ -23,9 +24,8 @@ import {
 } from "./open-journal.ts";
 import type { PartialLog } from "./partial-log.ts";
 import type { JournalIdentity } from "./record.ts";
-import { fileSource } from "./record-reader.ts";
 import { type DamagedRange, type ScanResult, type SegmentFile, scanJournal } from "./scan.ts";
-import { findSegmentFiles } from "./segment-files.ts";
+import { findSegmentFiles, type SegmentFiles } from "./segment-files.ts";
 import { loadSnapshot } from "./snapshot.ts";
 
 export type OpenOrSalvageResult<Content = unknown> =
@@ -72,7 +72,7 @@ export type SalvagedJournal<Content = unknown> = {
   readonly damagedSnapshots: readonly string[];
 };
 
-type SalvageResult<Content> =
+export type SalvageResult<Content> =
   | { readonly kind: "salvaged"; readonly salvage: SalvagedJournal<Content> }
   | { readonly kind: "unrecoverable"; readonly reason: UnrecoverableReason };
 
@@ -81,8 +81,9 @@ export function salvageJournal<Content>(
   disk: Disk,
   owner: { readonly node: NodeId; readonly cluster: number },
   restore: Restore<Content>,
+  { files }: SegmentFiles = findSegmentFiles(disk, owner.node),
 ): SalvageResult<Content> {
-  const result = salvageSegments(findSegmentFiles(disk, owner.node).files, owner);
+  const result = salvageSegments(files, owner);
   if (result.kind === "unrecoverable") return result;
   const { identity, state, log } = result.salvage;
   const { snapshot, damagedSnapshots } = findNewestSnapshot(disk, identity, restore);
@@ -163,10 +164,10 @@ function findNewestSnapshot<Content>(
   readonly snapshot: RecoveredSnapshot<Content> | null;
   readonly damagedSnapshots: readonly string[];
 } {
-  const names = snapshotNames(node, disk.list()).filter((name) => parseSnapshotName(name) !== null);
+  const names = completeSnapshotNames(node, disk.list());
   const damagedSnapshots: string[] = [];
-  for (const name of [...names].sort().reverse()) {
-    const loaded = loadSnapshot(fileSource(disk, name), null, restore);
+  for (const name of names.toReversed()) {
+    const loaded = loadSnapshot(confirmedSource(disk, name), null, restore);
     if (loaded.kind === "loaded" && loaded.header.cluster === cluster) {
       const { header: metadata, content, id } = loaded;
       return { snapshot: { id, metadata, content }, damagedSnapshots };

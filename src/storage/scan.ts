@@ -26,48 +26,24 @@ import {
   writeFrame,
 } from "./record.ts";
 import {
-  type BadRecordReason,
   type ByteSource,
-  findDurabilityHeader,
   findNextBatchHeader,
-  findStartOfZeros,
   type LocatedRecord,
   type ReadPosition,
   RecordReader,
 } from "./record-reader.ts";
+import { type RecordProblem, type SegmentFile, SegmentReader } from "./segment-reader.ts";
 
-/** A closed file is durable up to its end. The active file can end with zeros, or in a write. */
-export type SegmentFile = {
-  readonly name: string;
-  readonly role: "closed" | "active";
-  readonly source: ByteSource;
-};
+export type { SegmentFile };
 
 /** The first invalid record, at `offset` in `file`. All records before it are valid. */
 export type JournalProblem = { readonly file: string; readonly offset: number } & ProblemDetails;
 
 type ProblemDetails =
-  /** The last write was interrupted. It was never acknowledged, so it can be truncated. */
-  | { readonly kind: "torn-write"; readonly reason: BadRecordReason }
-  /** The record was durable and is invalid now. */
-  | {
-      readonly kind: "damaged";
-      readonly reason: BadRecordReason;
-      readonly proof: DurabilityProof;
-    }
-  /** The record is intact, but this version cannot decode it. */
-  | { readonly kind: "incompatible"; readonly reason: BadRecordReason }
+  | RecordProblem
   | { readonly kind: "inconsistent"; readonly inconsistency: Inconsistency }
   /** The file is intact, but it does not continue the previous one. */
   | { readonly kind: "segment-order"; readonly reason: SegmentOrderProblem };
-
-/** Why an invalid record must have been durable. */
-type DurabilityProof =
-  | { readonly kind: "batch-header"; readonly batchHeader: BatchHeader }
-  /** The file was synced before it was closed. */
-  | { readonly kind: "closed" }
-  /** A header is durable before its file gets its final name. */
-  | { readonly kind: "header" };
 
 export type SegmentOrderProblem =
   | "segment-missing"
@@ -136,7 +112,9 @@ export function* scanRecords<File extends SegmentFile>(
   const scanner = new JournalScanner(options);
   let problem: JournalProblem | null = null;
   for (const file of files) {
-    const found = yield* scanner.readFile(file);
+    // A salvage decides what to keep from bytes that have no valid checksum.
+    const source = options.policy === "salvage" ? (file.confirmed ?? file.source) : file.source;
+    const found = yield* scanner.readFile(source === file.source ? file : { ...file, source });
     if (found === null) continue;
     problem = { file: file.name, ...found };
     break;
@@ -218,7 +196,7 @@ class JournalScanner {
   *readFile<File extends SegmentFile>(
     file: File,
   ): Generator<ScannedRecord<File>, SegmentProblem | null> {
-    let reader = new RecordReader(file.source);
+    let reader = new SegmentReader(file);
     for (;;) {
       const problem = yield* this.#readRecords(file, reader);
       const { position } = reader;
@@ -230,22 +208,19 @@ class JournalScanner {
       if (next === null) return this.#skipRest(file, problem);
       const inconsistent = this.#skipDamage(file, position, next);
       if (inconsistent !== null) return { offset: next.offset, ...inconsistent };
-      reader = readerAfter(file, position, next);
+      reader = new SegmentReader(file, readerAfter(file, position, next).position);
     }
   }
 
   /** Returns the first problem, or null at the end of the file. */
   *#readRecords<File extends SegmentFile>(
     file: File,
-    reader: RecordReader,
+    reader: SegmentReader,
   ): Generator<ScannedRecord<File>, SegmentProblem | null> {
     for (;;) {
       const next = reader.next();
-      if (next.kind === "end" && next.offset > 0) return null;
-      if (next.kind !== "record") {
-        const reason = next.kind === "end" ? "truncated" : next.reason;
-        return classifyBadRecord(file, reader.position, reason);
-      }
+      if (next.kind === "end-of-log") return null;
+      if (next.kind !== "record") return { offset: reader.position.offset, ...next };
       const problem = this.#applyRecord(file, next);
       if (problem !== null) return { offset: next.offset, ...problem };
       this.#recordCount += 1;
@@ -400,34 +375,6 @@ class JournalScanner {
 const inconsistent = (inconsistency: Inconsistency | null): ProblemDetails | null =>
   inconsistency === null ? null : { kind: "inconsistent", inconsistency };
 
-/** Classifies an invalid record. Returns null if the records of the active file end here. */
-function classifyBadRecord(
-  file: SegmentFile,
-  position: ReadPosition,
-  reason: BadRecordReason,
-): SegmentProblem | null {
-  const { offset } = position;
-  if (reason === "unknown-version" || reason === "unknown-kind" || reason === "malformed") {
-    return { offset, kind: "incompatible", reason };
-  }
-  const canEndHere = file.role === "active" && offset > 0;
-  if (canEndHere && findStartOfZeros(file.source, offset) === offset) return null;
-  const proof = findDurabilityProof(file, position);
-  // A running node may have replaced the zeros since they were read, and written the proof too. So
-  // the record is read again, after the proof.
-  if (canEndHere && new RecordReader(file.source, position).next().kind === "record") return null;
-  return proof === null
-    ? { offset, kind: "torn-write", reason }
-    : { offset, kind: "damaged", reason, proof };
-}
-
-function findDurabilityProof(file: SegmentFile, position: ReadPosition): DurabilityProof | null {
-  if (position.offset === 0) return { kind: "header" };
-  if (file.role === "closed") return { kind: "closed" };
-  const batchHeader = findDurabilityHeader(file.source, position);
-  return batchHeader === null ? null : { kind: "batch-header", batchHeader };
-}
-
 const identitiesEqual = (a: JournalIdentity, b: JournalIdentity): boolean =>
   a.cluster === b.cluster && a.node === b.node && a.incarnation === b.incarnation;
 
@@ -539,15 +486,10 @@ export function* readSegment(
   file: SegmentFile,
   position?: ReadPosition,
 ): Generator<LocatedRecord, SegmentEnd, undefined> {
-  const reader = new RecordReader(file.source, position);
-  for (;;) {
-    const next = reader.next();
-    if (next.kind === "end") return { position: reader.position, problem: null };
-    if (next.kind === "bad") {
-      const { position } = reader;
-      const problem = classifyBadRecord(file, position, next.reason);
-      return { position, problem: problem === null ? null : { file: file.name, ...problem } };
-    }
-    yield next;
-  }
+  const reader = new SegmentReader(file, position);
+  let next = reader.next();
+  for (; next.kind === "record"; next = reader.next()) yield next;
+  const end = reader.position;
+  if (next.kind === "end-of-log") return { position: end, problem: null };
+  return { position: end, problem: { file: file.name, offset: end.offset, ...next } };
 }

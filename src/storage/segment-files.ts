@@ -1,12 +1,17 @@
 /** Finds the files of a node's journal in its folder. */
 
 import type { NodeId } from "../base/ids.ts";
+import { confirmedSource } from "./confirmed-reads.ts";
 import type { Disk } from "./disk.ts";
 import { activeSegmentMissingError } from "./errors.ts";
-import { activeSegmentName, closedSegmentNames, temporarySegmentName } from "./file-names.ts";
-import { fileSource } from "./record-reader.ts";
-import type { SegmentFile } from "./scan.ts";
-import { scanJournal } from "./scan.ts";
+import {
+  activeSegmentName,
+  closedSegmentNames,
+  completeSnapshotNames,
+  temporarySegmentName,
+} from "./file-names.ts";
+import { fileSource, readFirstHeader } from "./record-reader.ts";
+import type { SegmentFile } from "./segment-reader.ts";
 
 export type SegmentFiles = {
   /** In log order, the active one last. Empty if there is no journal. */
@@ -23,6 +28,17 @@ export type SegmentFiles = {
  * Throws an OperatorError if the active file is missing and a crash cannot be the reason.
  */
 export function findSegmentFiles(disk: Disk, node: NodeId): SegmentFiles {
+  const found = findRemainingSegments(disk, node);
+  if (found.files.at(-1)?.role === "active") return found;
+  const hasClosedSegments = found.files.length > 0;
+  // A new journal would remove the snapshot, which may be all that is left of the store.
+  if (!hasClosedSegments && completeSnapshotNames(node, disk.list()).length === 0) return found;
+  const location = { folder: disk.folder, node };
+  throw activeSegmentMissingError(location, activeSegmentName(node), { hasClosedSegments });
+}
+
+/** Like `findSegmentFiles`, but the active file may be missing. */
+export function findRemainingSegments(disk: Disk, node: NodeId): SegmentFiles {
   const names = disk.list();
   const temporary = names.includes(temporarySegmentName(node)) ? temporarySegmentName(node) : null;
   const closed = closedSegmentNames(node, names).map((name) =>
@@ -34,22 +50,23 @@ export function findSegmentFiles(disk: Disk, node: NodeId): SegmentFiles {
       temporary,
     };
   }
-  if (temporary === null) {
-    if (closed.length > 0)
-      throw activeSegmentMissingError({ folder: disk.folder, node }, activeSegmentName(node));
-    return { files: [], temporary };
-  }
-  const candidate = openSegmentFile(disk, temporary, "active");
-  if (closed.length === 0 && segmentNumber(candidate) <= 1) return { files: [], temporary };
-  return { files: [...closed, candidate], temporary };
+  if (temporary !== null && (closed.length > 0 || segmentNumber(disk, temporary) > 1))
+    return { files: [...closed, openSegmentFile(disk, temporary, "active")], temporary };
+  return { files: closed, temporary };
 }
 
-const openSegmentFile = (disk: Disk, name: string, role: SegmentFile["role"]): SegmentFile => ({
+/** The caller must have locked the journal. */
+export const openSegmentFile = (
+  disk: Disk,
+  name: string,
+  role: SegmentFile["role"],
+): SegmentFile => ({
   name,
   role,
   source: fileSource(disk, name),
+  confirmed: confirmedSource(disk, name),
 });
 
 /** Returns 0 if the header is not readable. */
-const segmentNumber = (file: SegmentFile): number =>
-  scanJournal([file], { from: "any-segment", keep: "nothing" }).first?.segment ?? 0;
+const segmentNumber = (disk: Disk, name: string): number =>
+  readFirstHeader(confirmedSource(disk, name))?.record.segment ?? 0;

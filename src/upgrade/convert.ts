@@ -17,6 +17,7 @@ import type { NodeId } from "../base/ids.ts";
 import { isLessUpToDate } from "../raft/log.ts";
 import { memberIds } from "../raft/membership.ts";
 import type { EntryId, SnapshotId, SnapshotMetadata } from "../raft/types.ts";
+import { confirmedSource } from "../storage/confirmed-reads.ts";
 import { checkNotCopied } from "../storage/copy-detection.ts";
 import {
   estimateLoss,
@@ -25,7 +26,6 @@ import {
 } from "../storage/disaster-recovery.ts";
 import type { Disk } from "../storage/disk.ts";
 import { unrecoverableReasons } from "../storage/errors.ts";
-import { fileSource } from "../storage/record-reader.ts";
 import { encodeSnapshot, loadSnapshot } from "../storage/snapshot.ts";
 import { firstLevelLimits } from "../store/operations/command.ts";
 import { restoreStore, storeSections } from "../store/snapshot-sections.ts";
@@ -144,7 +144,7 @@ export const isCopy = ({ problem }: Pick<NodeJournal, "problem">): boolean =>
   problem?.details.code === "journal-copied";
 
 function loadState(disk: Disk): ClusterState {
-  const source = fileSource(disk, convertedStateName);
+  const source = confirmedSource(disk, convertedStateName);
   const loaded = loadSnapshot(source, null, restoreStore);
   if (loaded.kind === "invalid") throw damagedStateError(disk.folder, loaded);
   const { id, header, content: store } = loaded;

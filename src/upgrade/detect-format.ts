@@ -174,7 +174,11 @@ function formatOfLocation(old: JournalEnd | null, current: JournalEnd | null): D
 }
 
 /** The end in the newest location file of one kind; null if there is no such file. */
-function recordedEnd({ names, open }: FolderFiles, node: NodeId, word?: string): JournalEnd | null {
+export function recordedEnd(
+  { names, open }: FolderFiles,
+  node: NodeId,
+  word?: string,
+): JournalEnd | null {
   const number = locationFileNumbers(node, names, word).at(-1);
   if (number === undefined) return null;
   const { size, read } = open(locationFileName(node, number, word));

@@ -3,6 +3,7 @@
 import { must } from "../base/assert.ts";
 import { logIndex, maxIndex, millis, type NodeId, term } from "../base/ids.ts";
 import type { SnapshotMetadata } from "../raft/types.ts";
+import { confirmedSource } from "../storage/confirmed-reads.ts";
 import { hasLostEnd } from "../storage/copy-detection.ts";
 import {
   type JournalCandidate,
@@ -18,10 +19,9 @@ import {
   snapshotNames,
 } from "../storage/file-names.ts";
 import { PartialLog } from "../storage/partial-log.ts";
-import { fileSource } from "../storage/record-reader.ts";
 import { type SalvagedJournal, salvageSegments } from "../storage/salvage.ts";
 import type { SegmentFile } from "../storage/scan.ts";
-import { findSegmentFiles } from "../storage/segment-files.ts";
+import { findSegmentFiles, openSegmentFile } from "../storage/segment-files.ts";
 import { storeSections } from "../store/snapshot-sections.ts";
 import type { Store } from "../store/store.ts";
 import { convertStore } from "./convert-store.ts";
@@ -46,7 +46,7 @@ function segmentFiles(disk: Disk, node: NodeId): readonly SegmentFile[] {
   if (names.includes(convertedJournalName(node, "complete")))
     throw interruptedConversionError(disk.folder, node);
   const name = repairedSegmentName(node, "complete");
-  if (names.includes(name)) return [{ name, role: "active", source: fileSource(disk, name) }];
+  if (names.includes(name)) return [openSegmentFile(disk, name, "active")];
   return findSegmentFiles(disk, node).files;
 }
 
@@ -69,7 +69,7 @@ function loadNewestSnapshot(
 ): Format1Snapshot | null {
   const names = snapshotNames(node, disk.list()).filter((name) => parseSnapshotName(name) !== null);
   for (const name of names.toSorted().reverse()) {
-    const loaded = loadFormat1Snapshot(fileSource(disk, name), null);
+    const loaded = loadFormat1Snapshot(confirmedSource(disk, name), null);
     if (loaded.kind === "loaded" && loaded.header.cluster === cluster) return loaded;
   }
   return null;

@@ -10,6 +10,7 @@ import { emptyBytes } from "../base/bytes.ts";
 import { type NodeId, noIndex, noTerm } from "../base/ids.ts";
 import { emptyConfiguration } from "../raft/membership.ts";
 import type { Configuration, SnapshotId } from "../raft/types.ts";
+import { confirmedSource } from "../storage/confirmed-reads.ts";
 import { checkNotCopied, recordLocation } from "../storage/copy-detection.ts";
 import type { Disk } from "../storage/disk.ts";
 import {
@@ -24,7 +25,7 @@ import {
   temporarySegmentName,
 } from "../storage/file-names.ts";
 import { encodeSegmentHeader, type SegmentHeader } from "../storage/record.ts";
-import { type ByteSource, fileSource, RecordReader } from "../storage/record-reader.ts";
+import { type ByteSource, readFirstHeader } from "../storage/record-reader.ts";
 import { clusterFileName, filesOf, hasFormat1ClusterFile } from "./detect-format.ts";
 import { convertedJournalName, convertedSnapshotName, format1Location } from "./format1-files.ts";
 
@@ -70,11 +71,8 @@ export const isReplacementInterrupted = (disk: Disk, node: NodeId): boolean =>
 /** Each step is durable before the next one begins, and is skipped if it is done. */
 export function finishReplacement(disk: Disk, node: NodeId): void {
   const complete = convertedJournalName(node, "complete");
-  const first = new RecordReader(fileSource(disk, complete)).next();
-  assert(
-    first.kind === "record" && first.record.kind === "header",
-    "the new journal was synced before it got its name",
-  );
+  const first = readFirstHeader(confirmedSource(disk, complete));
+  assert(first !== null, "the new journal was synced before it got its name");
   const { segment, snapshot } = first.record;
   if (locationFileNumbers(node, disk.list(), format1Location.word).length > 0) {
     // The folder may have been copied since the crash. The new location file must not declare it the original.
@@ -126,10 +124,10 @@ function copyOriginals(
   // The files of an earlier attempt may be incomplete, and the node may have run since.
   for (const name of filesOfNode(to.list())) to.remove(name);
   for (const name of filesOfNode(from.list()))
-    writeSynced(to, name, chunksOf(fileSource(from, name)));
+    writeSynced(to, name, chunksOf(confirmedSource(from, name)));
   // `cluster up` rewrites this file after the conversion.
   if (hasFormat1ClusterFile(filesOf(from)))
-    writeSynced(to, clusterFileName, chunksOf(fileSource(from, clusterFileName)));
+    writeSynced(to, clusterFileName, chunksOf(confirmedSource(from, clusterFileName)));
   to.syncFolder();
 }
 

@@ -78,13 +78,15 @@ export function diskContract(name: string, make: () => DiskUnderTest): void {
 
     test("rewriteTail does not change the bytes", () => {
       disk.create("a", encodeUtf8("one two"));
-      disk.rewriteTail("a", 3);
+      disk.rewriteTail("a", 3, encodeUtf8(" two"));
       disk.append("a", encodeUtf8(" three"));
-      disk.rewriteTail("a", 0);
-      disk.rewriteTail("a", disk.size("a"));
+      disk.rewriteTail("a", 0, encodeUtf8("one two three"));
+      disk.rewriteTail("a", disk.size("a"), new Uint8Array());
       disk.sync("a");
       expect(text("a")).toBe("one two three");
-      expect(failure(() => disk.rewriteTail("b", 0))).toBe("rewriteTail b: missing");
+      expect(failure(() => disk.rewriteTail("b", 0, new Uint8Array()))).toBe(
+        "rewriteTail b: missing",
+      );
     });
 
     test("alternating appends go to the correct files", () => {

@@ -4,6 +4,7 @@ import { join } from "node:path";
 import { FileDisk } from "../../src/platform/disk.ts";
 import { SimDisk } from "../../src/simulator/disk.ts";
 import type { SyncCompleted } from "../../src/storage/disk.ts";
+import { shortenTransfers } from "../harness/short-transfers.ts";
 import { diskContract } from "./disk-contract.ts";
 
 diskContract("the simulated disk", () => {
@@ -16,7 +17,7 @@ diskContract("the simulated disk", () => {
   return { disk, nextSynced: () => next.promise, dispose: () => {} };
 });
 
-diskContract("the real disk", () => {
+function realDisk() {
   const folder = mkdtempSync(join(tmpdir(), "rusty-boat-disk-"));
   const next = Promise.withResolvers<SyncCompleted>();
   const disk = new FileDisk(join(folder, "deep", "data"), next.resolve);
@@ -25,4 +26,16 @@ diskContract("the real disk", () => {
     rmSync(folder, { recursive: true });
   };
   return { disk, nextSynced: () => next.promise, dispose };
+}
+
+diskContract("the real disk", realDisk);
+
+diskContract("the real disk, with short reads and writes", () => {
+  const shortTransfers = shortenTransfers();
+  const real = realDisk();
+  const dispose = (): void => {
+    shortTransfers[Symbol.dispose]();
+    real.dispose();
+  };
+  return { ...real, dispose };
 });

@@ -159,7 +159,7 @@ export const durabilityMutants: readonly Mutant[] = [
   {
     name: "damage-treated-as-torn-write",
     why: "An invalid byte in the middle truncates all acknowledged records after it (PAR; I8, I4).",
-    file: "storage/scan.ts",
+    file: "storage/segment-reader.ts",
     before: `return batchHeader === null ? null : { kind: "batch-header", batchHeader };`,
     after: "return batchHeader === null ? null : null;",
   },
@@ -204,7 +204,7 @@ export const durabilityMutants: readonly Mutant[] = [
     name: "failed-sync-not-rewritten",
     why: "Bytes that a failed sync lost are readable until the next power cut, but are recorded as durable (P13; I8).",
     file: "storage/open-journal.ts",
-    before: `  disk.rewriteTail(file, Math.min(scan.durableOffset, position.offset));
+    before: `  disk.rewriteTail(file, unprovenFrom, readConfirmed(disk, file, unprovenFrom));
 `,
     after: "",
   },

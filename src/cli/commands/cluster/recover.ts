@@ -22,11 +22,11 @@ import {
   planRecoveredJournal,
   type ReadableCandidate,
   readCandidate,
+  salvageForRecovery,
 } from "../../../storage/disaster-recovery.ts";
 import type { Disk } from "../../../storage/disk.ts";
 import { unrecoverableReasons } from "../../../storage/errors.ts";
 import { installRepairedJournal } from "../../../storage/install-repaired.ts";
-import { salvageJournal } from "../../../storage/salvage.ts";
 import { emptyRevision } from "../../../store/operations/command.ts";
 import { recoveryJumpEntries, revokesKeys } from "../../../store/recovery-jump.ts";
 import { restoreStore, storeSections } from "../../../store/snapshot-sections.ts";
@@ -153,7 +153,7 @@ async function writeRecoveredCluster(old: Disk, from: NodeId, plan: ClusterPlan)
       // In format 1, a revision is a log index.
       return withJump(converted, { snapshotRevision: converted.base.index });
     }
-    const result = salvageJournal(disk, { node: from, cluster: 0 }, restoreStore);
+    const result = salvageForRecovery(disk, from, restoreStore);
     if (result.kind !== "salvaged") throw new TypeError("the journal has become unreadable");
     const { salvage } = result;
     const planned = planRecoveredJournal(salvage, { cluster, configuration }, storeSections);

@@ -17,10 +17,11 @@ import {
   segmentRole,
   temporarySegmentName,
 } from "../../../storage/file-names.ts";
+import type { JournalEnd } from "../../../storage/journal.ts";
 import { frameBytes, type SegmentHeader } from "../../../storage/record.ts";
 import { type ByteSource, RecordReader } from "../../../storage/record-reader.ts";
 import type { SegmentFile } from "../../../storage/scan.ts";
-import type { FolderFiles } from "../../../upgrade/detect-format.ts";
+import { type FolderFiles, recordedEnd } from "../../../upgrade/detect-format.ts";
 import {
   fileNotFoundError,
   isDirectoryError,
@@ -40,6 +41,8 @@ export type LogFiles = {
   readonly files: readonly LogFile[];
   /** The last file, if a node may still append to it. */
   readonly active: OpenFile | null;
+  /** How far the log was durable according to the location file in its folder; null if there is none. */
+  readonly durableEnd: JournalEnd | null;
   readonly close: () => void;
 };
 
@@ -61,6 +64,9 @@ export function openLogs(paths: readonly string[], scope: SearchScope): readonly
 
 function openLog(path: string, scope: SearchScope): LogFiles {
   const node = nodeOfFile(path);
+  // This comes first, because a running node records later ends.
+  const durableEnd =
+    node === null || scope === "file" ? null : recordedEnd(folderFiles(dirname(path)), node);
   const { active, closed } =
     segmentRole(path) === "active"
       ? openSegments(path, scope)
@@ -70,7 +76,7 @@ function openLog(path: string, scope: SearchScope): LogFiles {
     const files = closed.map(closedLogFile);
     if (active !== null) files.push(createLogFile(active.path, active.source()));
     if (node === null) files.forEach(checkMagic);
-    return { path, node, files, active, close };
+    return { path, node, files, active, durableEnd, close };
   } catch (error) {
     close();
     throw error;

@@ -4,6 +4,7 @@
  */
 import { basename, dirname } from "node:path";
 import { type ExitCode, exitCodes, type OperatorError } from "../../../base/error.ts";
+import { compareEnd } from "../../../storage/copy-detection.ts";
 import {
   describeReadablePart,
   identityMismatchError,
@@ -66,9 +67,18 @@ export function findStartError(scan: LogScan): OperatorError | null {
   const { node, path } = scan.log;
   const identity = scan.result.first?.identity;
   if (node === null || identity === undefined || identity.node === node)
-    return scan.error ?? findSnapshotError(scan);
+    return scan.error ?? findLostEndError(scan) ?? findSnapshotError(scan);
   const expected = { node, cluster: identity.cluster };
   return identityMismatchError({ folder: dirname(path), node }, expected, identity);
+}
+
+/** A node does not start if its location file shows that the log was longer. */
+function findLostEndError({ log, result, format }: LogScan): OperatorError | null {
+  const { node, active, durableEnd } = log;
+  if (node === null || active === null || durableEnd === null || format === 1) return null;
+  const location = { folder: dirname(log.path), node };
+  const { size } = active.source();
+  return compareEnd(location, durableEnd, { segment: result.segment, size }, () => result);
 }
 
 /** A node does not start without the snapshot to which its log refers. */

@@ -14,7 +14,6 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { OperatorError } from "../../../src/base/error.ts";
 import { nodeId } from "../../../src/base/ids.ts";
-import { startLocationRecorder } from "../../../src/node/location-recorder.ts";
 import { acceptCopiedNode } from "../../../src/node/process-host.ts";
 import { FileDisk } from "../../../src/platform/disk.ts";
 import { lockJournal } from "../../../src/platform/locks/file-lock.ts";
@@ -111,34 +110,4 @@ test("a copied folder can be accepted, but not while a node uses it", async () =
   expect(refusal(copy)).toBe("none");
   expect(await acceptCopiedNode(join(folder, "nowhere"), me)).toBe(false);
   expect(readdirSync(folder).sort()).toEqual(["copy", "data"]);
-});
-
-test("a running node records the end of its journal at intervals and on request, if it has changed", async () => {
-  run(data);
-  const disk = new FileDisk(data, () => {});
-  const locationFiles = (): readonly string[] =>
-    disk.list().filter((name) => name.includes(".location"));
-  const journal = { end: { segment: 1, bytes: 500 } };
-  const warnings: string[] = [];
-  const warn = (message: string): void => void warnings.push(message);
-  const [before] = locationFiles();
-  const recorder = startLocationRecorder({ disk, node: me, journal, everyMs: 5, warn });
-  recorder.record();
-  expect(locationFiles()).toEqual([before!]);
-  journal.end = { segment: 1, bytes: 600 };
-  const deadline = performance.now() + 5000;
-  while (locationFiles()[0] === before && performance.now() < deadline) await Bun.sleep(1);
-  const [later] = locationFiles();
-  expect(later).not.toBe(before);
-  recorder.stop();
-  journal.end = { segment: 2, bytes: 100 };
-  recorder.record();
-  expect(locationFiles()).not.toEqual([later!]);
-  rmSync(data, { recursive: true });
-  journal.end = { segment: 2, bytes: 200 };
-  recorder.record();
-  expect(warnings.join()).toContain(
-    "n1 cannot update the location file of its journal: list : missing",
-  );
-  disk.close();
 });

@@ -1,0 +1,63 @@
+/** The users of complete reads and writes, when the system transfers only a part. The disk contract runs in this way too. */
+import { afterEach, beforeEach, expect, test } from "bun:test";
+import { mkdtempSync, readFileSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { Spool } from "../../../src/backup/spool.ts";
+import { encodeUtf8 } from "../../../src/base/bytes.ts";
+import { readJournalCluster } from "../../../src/connection/journal-cluster.ts";
+import { FileDisk } from "../../../src/platform/disk.ts";
+import { DiskQueue, diskRetryMs } from "../../../src/storage/disk-queue.ts";
+import { shortenTransfers } from "../../harness/short-transfers.ts";
+import { cluster, open } from "../storage/workbench.ts";
+
+let folder: string;
+let disk: FileDisk;
+beforeEach(() => {
+  folder = mkdtempSync(join(tmpdir(), "rusty-boat-short-"));
+  disk = new FileDisk(folder, () => {});
+});
+afterEach(() => {
+  disk.close();
+  rmSync(folder, { recursive: true });
+});
+
+test("an append that fills the disk twice continues each time where it has stopped", () => {
+  const text = "abcdefghijklmnopqrstuvwxyz";
+  disk.create("a", encodeUtf8("0123"));
+  disk.extend("a", 32);
+  const queue = new DiskQueue({ disk, canWait: () => true, report: () => {} });
+  using transfers = shortenTransfers({ roomBytes: 11 });
+  queue.perform(0, [{ kind: "append", file: "a", bytes: encodeUtf8(text), offset: 4 }]);
+  transfers.room.bytes = 7;
+  queue.perform(diskRetryMs, []);
+  expect(readFileSync(join(folder, "a"), "latin1")).toBe(
+    `0123${text.slice(0, 18)}`.padEnd(32, "\0"),
+  );
+  transfers.room.bytes = 100;
+  queue.perform(2 * diskRetryMs, []);
+  expect(readFileSync(join(folder, "a"), "latin1")).toBe(`0123${text}\0\0`);
+});
+
+test("an extension over several pages reaches its size", () => {
+  disk.create("a", encodeUtf8("x"));
+  using _ = shortenTransfers();
+  disk.extend("a", 3 * 4096);
+  expect(readFileSync(join(folder, "a"), "latin1")).toBe("x".padEnd(3 * 4096, "\0"));
+});
+
+test("a journal is created, opened again, and tells its cluster", () => {
+  using _ = shortenTransfers();
+  open(disk);
+  expect(open(disk).recovered).toMatchObject({ openCount: 2, truncatedTail: null });
+  expect(readJournalCluster(folder)).toBe(cluster);
+});
+
+test("the temporary file of a restore returns what was appended", () => {
+  const parts = [1, 2, 3].map((seed) => Uint8Array.from({ length: 900 }, (_, at) => at * seed));
+  using spool = new Spool(100);
+  for (const part of parts) spool.append(part);
+  using _ = shortenTransfers();
+  const read = spool.reader(1000);
+  for (const [at, part] of parts.entries()) expect(read(at * 900, 900)).toEqual(part);
+});

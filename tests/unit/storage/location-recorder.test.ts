@@ -1,0 +1,174 @@
+/** The location file follows the journal of a running node, so that a start notices if the disk has lost synced writes. */
+import { describe, expect, test } from "bun:test";
+import { seededRandom } from "../../../src/base/random.ts";
+import { SimClock } from "../../../src/simulator/clock.ts";
+import { SimDisk } from "../../../src/simulator/disk.ts";
+import { checkNotCopied, recordLocation } from "../../../src/storage/copy-detection.ts";
+import { LocationRecorder, locationOperationId } from "../../../src/storage/location-recorder.ts";
+import { me, Workbench } from "./workbench.ts";
+
+const file = "node1.log";
+
+function runningNode({ syncMs = 5 } = {}) {
+  const clock = new SimClock();
+  const updates: number[] = [];
+  const warnings: string[] = [];
+  let timers = 0;
+  const disk: SimDisk = new SimDisk({
+    folder: "data",
+    onSyncStarted(id) {
+      if (id !== locationOperationId) return;
+      if (disk.list().includes("node1.location.new")) updates.push(clock.now());
+      clock.after(syncMs, () => recorder.onSynced(disk.finishSync(id)));
+    },
+  });
+  const bench = new Workbench(disk, 4096);
+  bench.recordState(1, me);
+  bench.syncAll();
+  const { journal } = bench;
+  recordLocation(disk, me, journal.end);
+  const recorder = new LocationRecorder({
+    disk,
+    journal,
+    node: me,
+    warn: (text) => warnings.push(text),
+    clock: {
+      now: () => clock.now(),
+      scheduleAt(time, callback) {
+        timers += 1;
+        return clock.scheduleAt(time, callback);
+      },
+    },
+  });
+  let lastWriteAt = 0;
+  function write(): void {
+    lastWriteAt = journal.end.bytes;
+    bench.recordEntry(null);
+    bench.syncAll();
+    recorder.onTurn();
+  }
+  return {
+    ...{ clock, disk, recorder, updates, warnings, write },
+    timers: () => timers,
+    writeEvery(ms: number, count: number): void {
+      for (let done = 0; done < count; done++) {
+        write();
+        clock.advance(ms);
+      }
+    },
+    /** Whether a start would notice that the last write is gone after a power cut. */
+    noticesLoss(leaves: "zeros" | "nothing" = "zeros"): boolean {
+      const left = disk.copy();
+      left.crash("lose-all");
+      left.loseEnd(file, lastWriteAt, leaves);
+      try {
+        checkNotCopied(left, me);
+        return false;
+      } catch (error) {
+        expect(error.details.code).toBe("journal-rolled-back");
+        return true;
+      }
+    },
+  };
+}
+
+test.each(["zeros", "nothing"])("an idle node notices a lost end that leaves %s", (leaves) => {
+  const node = runningNode();
+  for (let time = 0; time < 3; time++) {
+    node.write();
+    expect(node.noticesLoss(leaves)).toBe(false);
+    node.clock.advance(250);
+    expect(node.noticesLoss(leaves)).toBe(true);
+    node.clock.advance(1000);
+  }
+  expect(node.disk.list()).toEqual(["node1.location-4", file]);
+});
+
+test("a write starts no operation on the location file, and an idle node has no timer", () => {
+  const node = runningNode();
+  node.write();
+  expect(node.disk.list()).toEqual(["node1.location-1", file]);
+  node.clock.advance(1000);
+  const before = [node.timers(), node.disk.operationCount];
+  node.recorder.onTurn();
+  node.clock.advance(3_600_000);
+  node.recorder.recordNow();
+  expect([node.timers(), node.disk.operationCount]).toEqual(before);
+});
+
+test("a busy node records its end every three seconds", () => {
+  const node = runningNode();
+  node.writeEvery(50, 200);
+  expect(node.updates.map((ms) => Math.floor(ms / 1000))).toEqual([3, 6, 9]);
+});
+
+test("a slow series of writes causes at most one update a second", () => {
+  const node = runningNode();
+  node.writeEvery(300, 12);
+  expect(node.updates.length).toBeGreaterThanOrEqual(3);
+  for (const [at, time] of node.updates.slice(1).entries())
+    expect(time - node.updates[at]).toBeGreaterThanOrEqual(1000);
+});
+
+test("a write during an update is recorded by the next one, without a further turn", () => {
+  const node = runningNode({ syncMs: 100 });
+  node.writeEvery(250, 2);
+  expect(node.noticesLoss()).toBe(false);
+  node.clock.advance(1500);
+  expect(node.noticesLoss()).toBe(true);
+});
+
+test("a power cut during an update leaves a valid location file", () => {
+  const node = runningNode();
+  node.write();
+  for (const ms of [200, 5, 5]) {
+    node.clock.advance(ms);
+    for (let seed = 1; seed <= 30; seed++) {
+      const left = node.disk.copy();
+      left.crash(seededRandom(seed));
+      expect(() => checkNotCopied(left, me)).not.toThrow();
+    }
+  }
+});
+
+test.each([0, 200, 205])("a stop %i ms after a write records it, and nothing later", (ms) => {
+  const node = runningNode();
+  node.writeEvery(ms, 1);
+  node.recorder.recordNow();
+  expect(node.noticesLoss()).toBe(true);
+  const files = node.disk.list();
+  node.writeEvery(5000, 1);
+  expect(node.disk.list()).toEqual(files);
+});
+
+describe.each([
+  ["create", { kind: "refused", code: "disk-full" }],
+  ["startSync", { kind: "sync-lost" }],
+  ["startFolderSync", { kind: "sync-lost" }],
+])("if %s fails", (failing, fault) => {
+  const fail = ({ kind, file: name }) => (kind === failing && name !== file ? fault : null);
+
+  test("the node warns once for each outage, and catches up", () => {
+    const node = runningNode();
+    for (const outages of [1, 2]) {
+      node.disk.faults = fail;
+      node.writeEvery(2000, 2);
+      expect(node.warnings).toHaveLength(outages);
+      expect(node.noticesLoss()).toBe(false);
+      node.disk.faults = () => null;
+      node.writeEvery(2000, 1);
+      expect(node.noticesLoss()).toBe(true);
+      expect(node.disk.list()).toHaveLength(2);
+    }
+    expect(node.warnings[0]).toStartWith("n1 cannot update the location file of its journal: ");
+  });
+
+  test("a stop tries again", () => {
+    const node = runningNode();
+    node.disk.faults = fail;
+    node.writeEvery(2000, 1);
+    node.disk.faults = () => null;
+    node.recorder.recordNow();
+    expect(node.noticesLoss()).toBe(true);
+  });
+});

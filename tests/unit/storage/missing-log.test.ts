@@ -1,0 +1,68 @@
+/** A start never removes a snapshot that holds more than the log. */
+import { expect, test } from "bun:test";
+import {
+  checkNotCopied,
+  isJournalDeleted,
+  recordLocation,
+} from "../../../src/storage/copy-detection.ts";
+import { readCandidate } from "../../../src/storage/disaster-recovery.ts";
+import { restoreStore } from "../../../src/store/snapshot-sections.ts";
+import { me, newDisk, open, three, Workbench } from "./workbench.ts";
+
+const file = "node1.log";
+const snapshot = "node1.000000000000002.snap";
+const alone = { voters: [me], outgoing: [], learners: [] };
+
+/** Two entries and a snapshot of both. `ends` are the offsets after the entries. */
+function journalWithSnapshot(members) {
+  const bench = new Workbench(newDisk(), 4096);
+  recordLocation(bench.disk, me, bench.journal.end);
+  bench.recordState(1, me);
+  const ends = [members, null].map((body) => {
+    bench.recordEntry(body);
+    bench.syncAll();
+    return bench.journal.end.bytes;
+  });
+  bench.commitIndex = 2;
+  bench.recordSnapshot("kept");
+  bench.syncAll();
+  return { disk: bench.disk, ends };
+}
+
+test("a snapshot without a log is refused, and all files are kept", () => {
+  const { disk } = journalWithSnapshot(three);
+  disk.remove(file);
+  const files = disk.list();
+  checkNotCopied(disk, me);
+  expect(() => open(disk)).toThrow("data/node1.log is missing");
+  expect(disk.list()).toEqual(files);
+});
+
+test("a location file without log and snapshot shows that the journal was deleted", () => {
+  const { disk } = journalWithSnapshot(three);
+  disk.remove(file);
+  expect(isJournalDeleted(disk, me)).toBe(false);
+  disk.remove(snapshot);
+  expect(isJournalDeleted(disk, me)).toBe(true);
+  // The first location file of a new node exists before its journal does.
+  checkNotCopied(disk, me);
+  expect(isJournalDeleted(disk, me)).toBe(false);
+  expect(isJournalDeleted(newDisk(), me)).toBe(false);
+});
+
+test("the only member refuses a log that ends before its snapshot, which a recovery then uses", () => {
+  const { disk, ends } = journalWithSnapshot(alone);
+  disk.loseEnd(file, ends[0], "zeros");
+  expect(() => open(disk)).toThrow("has lost its end");
+  expect(readCandidate(disk, me, restoreStore)).toMatchObject({ last: { index: 2 } });
+});
+
+test.each([
+  ["the log has all its entries", alone, 1],
+  ["it may have come from a leader", three, 0],
+])("a snapshot without its record is removed if %s", (_, members, keptEntry) => {
+  const { disk, ends } = journalWithSnapshot(members);
+  disk.loseEnd(file, ends[keptEntry], "zeros");
+  expect(open(disk).recovered.entries).toHaveLength(keptEntry + 1);
+  expect(disk.list()).not.toContain(snapshot);
+});
