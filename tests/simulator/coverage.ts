@@ -21,6 +21,9 @@ export const coverageCounters = {
   "repairs-refused": "journal repairs failed: no peer had the lost data",
   "repair-requests": "repair requests from servers with damaged journals",
   "lost-tails": "servers restarted without entries that they had acknowledged",
+  misreads: "reads that returned wrong bytes once while a server started",
+  "lost-ends-refused":
+    "starts refused because the disk had lost synced writes at the end of the log",
   "match-indexes-reset": "match indexes reset because a follower had restarted",
   "swapped-disks-refused": "starts refused because the files belong to another server",
   "disks-wiped": "servers whose directory was wiped",

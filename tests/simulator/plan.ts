@@ -53,6 +53,8 @@ const scheduledFaults = {
   "wrong-time": [0.4, 5],
   "planned-stop": [0.2, 5],
   "forged-refusal": [0.2, 8],
+  misread: [0.2, 6],
+  "lost-end": [0.25, 3],
 } as const;
 
 export type ScheduledFaultKind = keyof typeof scheduledFaults;
@@ -208,6 +210,7 @@ export function drawPlan(seed: number, options: PlanOptions = {}) {
     datagramBytesMax,
     ...serverSettings,
     extensionBytes: pick(seededRandom(seed + 2 ** 45), [0, 1, 4096, 16_384]),
+    hasLocationFile: faultRates["lost-end"] > 0,
     ...workload,
     leases,
     inboxMax:
@@ -367,6 +370,8 @@ const ownStreamOffsets: Partial<Record<ScheduledFaultKind, number>> = {
   "wrong-time": 2 ** 30,
   "planned-stop": 2 ** 29,
   "forged-refusal": 2 ** 28,
+  misread: 2 ** 25 + 1,
+  "lost-end": 2 ** 24 + 1,
 };
 
 function drawFaultRates(

@@ -170,7 +170,7 @@ export class World<Model extends MachineModel = MachineModel> {
   start(server: SimServer): StartOutcome {
     const { id } = server;
     try {
-      const recovered = server.start();
+      const recovered = startWithMisreads(server);
       if (recovered === null) {
         this.#repairing.add(id);
         this.coverage.add("repairs-started");
@@ -338,4 +338,13 @@ function coverageForStop(code: string): CoverageName {
   if (code === "journal-unrepairable") return "repairs-refused";
   if (code === "release-too-old") return code;
   return code === "disk-full" || code === "store-diverged" ? code : "sync-errors";
+}
+
+/** Wrong reads end with the start, because the checkers read the same disk afterwards. */
+function startWithMisreads(server: SimServer): ReturnType<SimServer["start"]> {
+  try {
+    return server.start();
+  } finally {
+    server.disk.misreads = null;
+  }
 }

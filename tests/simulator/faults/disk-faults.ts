@@ -6,14 +6,20 @@
  * Corrupted bytes are proven durable, or in the tail. If a later record proves that they were
  * durable, the server must detect the damage. In the tail, the damage looks like a torn write: the
  * server truncates the tail and loses acknowledged entries. This is allowed only if enough other
- * servers have them.
+ * servers have them. If the location file covers a lost end, the server must refuse to start. A read
+ * that is wrong only once must have no consequences at all.
  */
 import { assert, must } from "../../../src/base/assert.ts";
 import { bytesEqual } from "../../../src/base/bytes.ts";
 import { addMs, type Millis, millis, type NodeId } from "../../../src/base/ids.ts";
 import type { Random } from "../../../src/base/random.ts";
 import { majority } from "../../../src/raft/quorum.ts";
-import { type DiskFault, sectorBytes } from "../../../src/simulator/disk.ts";
+import {
+  type DiskFault,
+  misread,
+  misreadStyles,
+  sectorBytes,
+} from "../../../src/simulator/disk.ts";
 import { pick, randomBytes } from "../../../src/simulator/distributions.ts";
 import type { CrashPoint, SimServer } from "../../../src/simulator/server.ts";
 import { activeSegmentName, closedSegmentNames } from "../../../src/storage/file-names.ts";
@@ -25,6 +31,7 @@ import {
   RecordReader,
 } from "../../../src/storage/record-reader.ts";
 import { salvageJournal } from "../../../src/storage/salvage.ts";
+import { filesOf, recordedEnd } from "../../../src/upgrade/detect-format.ts";
 import { exponential, sample, withFlippedBit } from "../chance.ts";
 import { Violation } from "../checkers/invariants.ts";
 import type { ScheduledFaultKind } from "../plan.ts";
@@ -40,6 +47,8 @@ type DiskFaultKind = Extract<
   | "disk-full"
   | "bit-rot"
   | "lost-tail"
+  | "lost-end"
+  | "misread"
   | "wipe"
   | "swap"
 >;
@@ -63,6 +72,8 @@ type PendingDiskFaults = {
   /** "started": the server requests the lost data from its peers. "failed": no peer had it. */
   repair: "not-tried" | "started" | "failed";
   isTailLost: boolean;
+  /** Whether one read of the next start returns wrong bytes. */
+  misreadsAtStart: boolean;
 };
 
 export class DiskFaultInjector {
@@ -143,6 +154,11 @@ export class DiskFaultInjector {
       case "bit-rot":
       case "lost-tail":
         return this.#damageDisk(kind, server, random);
+      case "lost-end":
+        return this.#loseEnd(server, random);
+      case "misread":
+        pending.misreadsAtStart = true;
+        return this.#world.crash(server, random);
       case "wipe":
         return random.below(4) === 0 ? this.#wipeMajority(random) : this.#wipe(server);
       case "swap":
@@ -167,6 +183,7 @@ export class DiskFaultInjector {
     const { corruption } = pending;
     if (corruption !== null && pending.repair === "failed")
       return this.#onStartRefused(server, corruption.undo);
+    if (pending.misreadsAtStart) this.#misreadOnce(server);
     const outcome = this.#world.start(server);
     if (outcome.kind === "power-cut") return "down";
     if (outcome.kind === "repairing") {
@@ -191,6 +208,40 @@ export class DiskFaultInjector {
       throw new Violation("I22", `n${server.id} refuses to start on an undamaged disk: ${code}`);
     }
     return this.#onStartRefused(server, corruption.undo);
+  }
+
+  #misreadOnce(server: SimServer): void {
+    const random = this.#random;
+    const wrongAt = server.disk.readCount + 1 + random.below(16);
+    this.#pendingFor(server).misreadsAtStart = false;
+    server.disk.misreads = ({ count, bytes }) => {
+      if (count !== wrongAt || bytes.length === 0) return bytes;
+      this.#world.coverage.add("misreads");
+      return misread(pick(random, misreadStyles), bytes, random.below(bytes.length));
+    };
+  }
+
+  /** The disk loses writes that the location file covers. They are restored after the server has refused to start. */
+  #loseEnd(server: SimServer, random: Random): void {
+    const world = this.#world;
+    if (server.replica === null || world.downReasons.has(server.id)) return;
+    this.#clearFaults(server);
+    world.crash(server, random);
+    const covered = recordsBeforeRecordedEnd(server).slice(1);
+    if (covered.length === 0) return;
+    const { disk } = server;
+    const name = activeSegmentName(server.id);
+    const { offset } = pick(random, covered);
+    const lost = disk.read(name, offset, disk.size(name));
+    disk.loseEnd(name, offset, pick(random, ["zeros", "nothing"] as const));
+    if (random.below(2) === 0) this.#misreadOnce(server);
+    const outcome = world.start(server);
+    if (outcome.kind !== "refused")
+      throw new Violation("I22", `n${server.id} starts without its log from byte ${offset} on`);
+    world.coverage.add("lost-ends-refused");
+    disk.truncate(name, offset);
+    disk.append(name, lost);
+    disk.sync(name);
   }
 
   /** The corrupted file is no longer used. */
@@ -386,6 +437,7 @@ const noPendingFaults = (): PendingDiskFaults => ({
   corruption: null,
   repair: "not-tried",
   isTailLost: false,
+  misreadsAtStart: false,
 });
 
 function renameToNode(from: NodeId, to: NodeId): (name: string) => string {
@@ -440,6 +492,15 @@ export function readActiveSegment({ disk, id }: ServerDisk): ActiveSegment | nul
     if (mark === null) return { provenDurable, provenAfterPowerCut, records };
     recordProof(mark.durableOffset, mark.offset + batchHeaderRecordBytes);
   }
+}
+
+/** The records of the active segment that were durable according to the location file. */
+function recordsBeforeRecordedEnd(serverDisk: ServerDisk): readonly LocatedRecord[] {
+  const end = recordedEnd(filesOf(serverDisk.disk), serverDisk.id);
+  const records = readActiveSegment(serverDisk)?.records ?? [];
+  const header = records[0]?.record;
+  if (header?.kind !== "header" || header.segment !== end?.segment) return [];
+  return records.filter(({ offset }) => offset < end.bytes);
 }
 
 /** The records whose durability is not proven yet. */
@@ -525,6 +586,7 @@ function corruptTail(world: World, server: SimServer): boolean {
   if (active === null || !world.durableStates.has(server.id)) return false;
   const [first] = unprovenRecords(active);
   if (first === undefined || !isTailHeldByMajority(world, server.id, active)) return false;
+  if (recordsBeforeRecordedEnd(server).some(({ offset }) => offset === first.offset)) return false;
   corruptRecord(server, first);
   // The restart is not checked, because durable data was removed on purpose.
   world.safety.exempt.add(server.id);
