@@ -94,7 +94,7 @@ export function explainElection(
     winner,
     previous,
     isTransfer: campaign?.code === "transfer-campaign-started",
-    voters: [...voters].sort(),
+    voters: [...voters].sort((a, b) => a - b),
     losers,
     startedAt,
     parts: parts.filter(({ ms }) => ms > 0),

@@ -1,6 +1,5 @@
-/** The history of the view "Queues", and its links. */
+/** The history of the view "Queues". */
 import { expect, test } from "bun:test";
-import { parseRoute } from "../../../src/page/console/route.ts";
 import { CountHistory, historyLimits } from "../../../src/page/model/count-history.ts";
 
 test("the history is bounded, and keeps its beginning and its newest samples", () => {
@@ -18,10 +17,12 @@ test("the history is bounded, and keeps its beginning and its newest samples", (
   expect(history.of("q")).toEqual([]);
 });
 
-test("a link to a queue among the locks opens its failed jobs", () => {
-  expect(parseRoute("#view=locks&queue=mail")).toMatchObject({
-    view: "queues",
-    queue: "mail",
-    state: "failed",
-  });
+test("the queue that was read longest ago is forgotten first", () => {
+  const history = new CountHistory();
+  for (let at = 0; at <= historyLimits.queuesMax; at++) {
+    history.add("watched", { at });
+    history.add(`other ${at}`, { at });
+  }
+  expect(history.of("watched")).toHaveLength(historyLimits.queuesMax + 1);
+  expect(history.of("other 0")).toEqual([]);
 });

@@ -19,3 +19,13 @@ test("a search reads the names of one step, and the next step continues behind t
   const rest = await step(full, 5000);
   expect([rest.names, rest.matches.length, rest.after]).toEqual([2500, 84, null]);
 });
+
+test("a step over long names ends when it has read its share of bytes", async () => {
+  const { read } = storeWith(numbered(3000, (n) => n.padEnd(400, "x")));
+  const query = { folder: "", text: "acme", listed: "acme" };
+  const steps = await Array.fromAsync(
+    searchNames(read, query, { from: newSearch, namesMax: 3000 }),
+  );
+  expect(steps.at(-1).names).toBeLessThan(3000);
+  expect(steps.at(-1).after).not.toBeNull();
+});

@@ -1,4 +1,5 @@
 /** What the page computes from a recording, on a simulated cluster. */
+
 import { describe, expect, test } from "bun:test";
 import { clusterAt, nodeAt } from "../../../src/page/model/cluster-view.ts";
 import { journeyOf } from "../../../src/page/model/journey.ts";
@@ -11,6 +12,7 @@ import {
   parseAction,
   Simulation,
 } from "../../simulator/page/simulation.ts";
+import { feedMessage } from "./hand-recording.ts";
 
 function run(ms: number, ...actions: readonly (readonly [number, Action])[]): Simulation {
   const timed = actions.map(([at, action]) => ({ at, action }));
@@ -126,4 +128,12 @@ test("the recording of a node whose availability keeps changing is bounded", () 
     track.add({ at, node: 1, address: "", activity: null, error: at % 2 ? "stopped" : "silent" });
   expect(track.availability.length).toBeLessThanOrEqual(60_000);
   expect(track.availability.at(-1)).toEqual({ at: 129_999, error: "stopped" });
+});
+
+test("the recording keeps a bounded number of log entries, and the newest ones", () => {
+  const track = new NodeTrack(1);
+  const entries = Array.from({ length: 45_000 }, (_, at) => ({ index: at + 1, term: 1 }));
+  track.add(feedMessage(1, 0, { entries }));
+  expect(track.entries.size).toBeLessThanOrEqual(20_000);
+  expect([track.entries.has(1), track.entries.has(45_000)]).toEqual([false, true]);
 });

@@ -1,4 +1,5 @@
 /** How the web UI shows values and names as text. */
+
 import { describe, expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { differenceOf } from "../../../src/page/model/difference.ts";
@@ -6,6 +7,7 @@ import {
   fromEditable,
   indentJson,
   keyPieces,
+  startOfKey,
   toEditable,
 } from "../../../src/page/model/value-text.ts";
 
@@ -61,4 +63,9 @@ test("bytes and invisible characters in a name are marked", () => {
   expect(pieces.map(({ text, isEscape }) => (isEscape ? `<${text}>` : text)).join("")).toBe(
     "\\xff<\\xff>ä<\\u{202e}><\\n><\\xed><\\xa0>",
   );
+});
+
+test("a key is cut before a character of up to four bytes, not inside it", () => {
+  const key = Buffer.from("a😀b").toString("latin1");
+  expect([1, 2, 3, 4, 5].map((bytes) => startOfKey(key, bytes).length)).toEqual([1, 1, 1, 1, 5]);
 });

@@ -1,0 +1,62 @@
+/** How the web UI recovers when its feed or its leader goes away. `fetch` is a fake. */
+import { afterEach, beforeEach, expect, test } from "bun:test";
+import { BoatError } from "../../../src/library/errors.ts";
+import { LiveCluster } from "../../../src/page/live/live-cluster.ts";
+import { restoreStubs, settle, stub, stubTime } from "../../harness/stubs.ts";
+import { feedMessage } from "./hand-recording.ts";
+
+beforeEach(() => {
+  globalThis.location = { origin: "http://page.test", pathname: "/" };
+});
+
+afterEach(() => {
+  restoreStubs();
+  delete globalThis.location;
+});
+
+function connect(requests = {}) {
+  const self = { role: "operator", grants: [{ prefix: "", mode: "write" }] };
+  return new LiveCluster({ key: "key", self, requests, nodes: null }, { onUpdate() {} });
+}
+
+test("the feed reconnects after each failure, and then no longer reports a problem", async () => {
+  const time = stubTime();
+  let feed: ReadableStreamDefaultController;
+  let isDown = true;
+  stub(globalThis, "fetch", async () => {
+    if (isDown) throw new TypeError();
+    return { ok: true, body: new ReadableStream({ start: (controller) => (feed = controller) }) };
+  });
+  const cluster = connect();
+  await settle();
+  expect(cluster.problem).toBe("the server does not respond");
+  isDown = false;
+  for (const node of [1, 2]) {
+    await time.advance(1000);
+    // A line can arrive in two parts.
+    const line = `${JSON.stringify({ ...feedMessage(node, 5), activity: null })}\n`;
+    for (const part of [line.slice(0, 9), line.slice(9)]) feed.enqueue(Buffer.from(part));
+    await settle();
+    expect([cluster.problem, [...cluster.recording.tracks.keys()]]).toEqual([null, [node]]);
+    feed.close();
+    await settle();
+    expect(cluster.problem).toBe("the connection has ended");
+  }
+});
+
+test("reads are stale only while the leader does not answer", async () => {
+  const time = stubTime();
+  stub(globalThis, "fetch", () => new Promise(() => {}));
+  let hasLeader = true;
+  const cluster = connect({
+    async read(_, { linearizable }) {
+      if (hasLeader || linearizable === false) return { reply: { kind: "absent" } };
+      throw new BoatError("", { code: "no-leader", applied: "no" });
+    },
+  });
+  for (hasLeader of [false, true, false, true]) {
+    await cluster.read({ kind: "get", key: "k" }, new AbortController().signal);
+    expect(cluster.isStale).toBe(!hasLeader);
+    await time.advance(3000);
+  }
+});
