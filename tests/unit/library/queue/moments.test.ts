@@ -86,3 +86,12 @@ test("a job that is cancelled while it is being moved stays cancelled", async ()
   await moveMoments(s.root, keys, 0);
   expect(await store.names(keys.waiting)).toEqual([]);
 });
+
+test("a job that is already due stays due when the clocks are set back", async () => {
+  const store = s.useStore();
+  await queue().add(1, { id: "a", runAt: epoch + 50 });
+  s.block(60);
+  store.setTimeOfDay(epoch - 9000);
+  await moveMoments(s.root, keys, 0);
+  expect((await queue().get("a")).state).toBe("waiting");
+});

@@ -162,6 +162,11 @@ function createScript() {
       const store = createMemoryStore({ level, now: () => now, epoch });
       Object.assign(replies, store.calls);
       const features = { "time-of-day": 3, "ranked-jobs": 3, "queue-limits": 4 };
+      // A named key may be allowed to read only the keys of its queue.
+      replies.list = (range, options) =>
+        (range.prefix ?? range.from)?.startsWith(keys.all)
+          ? store.calls.list(range, options)
+          : failure("not-permitted");
       // Random ids must differ.
       let drawn = 0;
       host.random.below = (bound: number) => drawn++ % bound;
