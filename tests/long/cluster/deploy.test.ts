@@ -96,7 +96,7 @@ test("the image copies nothing that the host has built, and Docker gets all that
   const copied = [...read("Dockerfile").matchAll(/^COPY (?!--from=)(.*) \S+$/gm)].flatMap(
     ([, files]) => files!.split(" "),
   );
-  const sent = read("../../../.dockerignore").match(/(?<=^!).*/gm)!;
+  const sent = read("../../.dockerignore").match(/(?<=^!).*/gm)!;
   expect(copied.sort()).toEqual(sent.sort());
   expect(copied.join()).not.toMatch(/dist|node_modules/);
 });

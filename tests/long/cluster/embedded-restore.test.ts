@@ -18,6 +18,7 @@ import { LagAlarm } from "../../../src/embedded/backup/node-backup.ts";
 import { Frames } from "../../../src/embedded/sharing/frames.ts";
 import { acceptCopiedData, type OpenOptions, open } from "../../../src/embedded.ts";
 import type { Boat } from "../../../src/index.ts";
+import { freePorts } from "../../harness/ports.ts";
 import { eventually } from "../../harness/real-cluster.ts";
 
 const root = mkdtempSync(join(tmpdir(), "rusty-boat-embedded-backup-"));
@@ -271,7 +272,8 @@ test("a restore that was interrupted is finished by the next start", async () =>
 
 test("three instances restore once, and the backup moves with the leadership", async () => {
   const { start, problems, backup } = application("three");
-  const peers = [1, 2, 3].map((id) => `${id}=127.0.0.1:2521${id}`).join();
+  const basePort = await freePorts();
+  const peers = [1, 2, 3].map((id) => `${id}=127.0.0.1:${basePort + id}`).join();
   const startAll = () =>
     Promise.all(
       [1, 2, 3].map((id) => start({ id, peers, insecure: true, heartbeatMs: 20, electionMs: 300 })),

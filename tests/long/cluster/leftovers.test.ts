@@ -25,7 +25,7 @@ test.each([
   ["a script that gets SIGTERM", ["run"], "SIGTERM"],
 ] as const)("after %s", async (_, words, signal) => {
   const file = join(temporaryFolder(), "failing.test.ts");
-  const failing = `require("bun:test").test("fails", async () => { ${program}; throw new Error(); });`;
+  const failing = `import { test } from "bun:test"; test("fails", async () => { ${program}; throw new Error(); });`;
   writeFileSync(file, signal === null ? failing : program);
   const child = Bun.spawn([process.execPath, ...words, file], { cwd: root, stderr: "ignore" });
   let output = "";
