@@ -1,6 +1,6 @@
 /** The real client with real nodes: commands, the interactive prompt, Ctrl-C, and `bench`. */
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import { writeFileSync } from "node:fs";
+import { rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { must } from "../../src/base/assert.ts";
 import { historyPath } from "../../src/cli/repl/terminal.ts";
@@ -20,7 +20,7 @@ let cluster: RealCluster;
 
 beforeAll(async () => {
   await buildExecutable();
-  cluster = await RealCluster.up({ size: 3, basePort });
+  cluster = await RealCluster.up({ size: 3, basePort, flags: ["--http=off"] });
 });
 
 afterAll(() => cluster?.destroy());
@@ -117,6 +117,7 @@ test("each key permits only what its role may do, and the errors say so", async 
 });
 
 test("the prompt completes keys, continues after errors, accepts s-expressions and saves its history", async () => {
+  rmSync(historyPath(cluster.folder), { force: true });
   const prompt = new PromptSession();
   await prompt.expectText("rusty-boat> ");
   prompt.type("put color blue\r");

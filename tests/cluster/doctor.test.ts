@@ -3,70 +3,82 @@ import { afterAll, beforeAll, expect, test } from "bun:test";
 import { readFileSync, writeFileSync } from "node:fs";
 import { freePorts } from "../harness/ports.ts";
 import { buildExecutable, eventually, RealCluster } from "../harness/real-cluster.ts";
+import { step } from "../harness/step.ts";
 
 const basePort = await freePorts();
 
 let cluster: RealCluster;
 beforeAll(async () => {
   await buildExecutable();
-  cluster = await RealCluster.up({ size: 3, basePort, flags: ["--no-repair"] });
+  cluster = await RealCluster.up({ size: 3, basePort, flags: ["--http=off", "--no-repair"] });
 });
 afterAll(() => cluster.destroy());
 
 const doctor = () => cluster.runClusterCommand("doctor");
 
-test("a follower asks for a read index after its start, by which it knows that it has caught up", async () => {
-  const client = await cluster.client();
-  // The first leader needs none, and may have changed since.
-  let asked = 0;
-  const text = await eventually("a read index", async () => {
-    const address = { host: "127.0.0.1", port: basePort + (asked++ % 3) };
-    const query = { kind: "status" };
-    const { response } = await client.submitToNode({ address, query, deadline: client.now + 5000 });
-    const status = response?.text ?? "";
-    return status.includes("(read-indexes ") && !status.includes("(catching-up)") ? status : null;
-  });
-  client.close();
-  expect(text).toMatch(/\(read-indexes [1-9]/);
-});
-
-test("all nodes follow", async () => {
-  const leader = await cluster.leader();
-  const others = [1, 2, 3].filter((id) => id !== leader);
-  // Right after the start, a node may not have received a probe yet.
-  const { stdout } = await eventually("exit 0", async () => {
-    const result = await doctor();
-    return result.exit === 0 ? result : null;
-  });
-  expect(stdout).toBe(`Node ${leader} leads, and nodes ${others.join(" and ")} follow.\n`);
-});
-
-test("a killed node, then one with a damaged journal", async () => {
-  const leader = await cluster.leader();
-  const [victim] = [1, 2, 3].filter((id) => id !== leader) as [number];
-  await cluster.runClusterCommand("kill", `${victim}`);
-  const killed = await doctor();
-  expect(killed.exit).toBe(1);
-  const [sentence, files] = killed.stdout.split("\n");
-  expect(sentence).toBe(`Node ${leader} leads, but node ${victim} does not respond (stopped).`);
-  expect(files).toMatch(
-    new RegExp(`^  node ${victim} can start with its files: they are intact up to entry \\d+`),
+test("doctor follows a cluster from its start until all nodes have stopped", async () => {
+  await step(
+    "a follower asks for a read index after its start, by which it knows that it has caught up",
+    async () => {
+      const client = await cluster.client();
+      // The first leader needs none, and may have changed since.
+      let asked = 0;
+      const text = await eventually("a read index", async () => {
+        const address = { host: "127.0.0.1", port: basePort + (asked++ % 3) };
+        const query = { kind: "status" };
+        const { response } = await client.submitToNode({
+          address,
+          query,
+          deadline: client.now + 5000,
+        });
+        const status = response?.text ?? "";
+        return status.includes("(read-indexes ") && !status.includes("(catching-up)")
+          ? status
+          : null;
+      });
+      client.close();
+      expect(text).toMatch(/\(read-indexes [1-9]/);
+    },
   );
 
-  const bytes = readFileSync(cluster.file(victim));
-  bytes[100]! ^= 0xff;
-  writeFileSync(cluster.file(victim), bytes);
-  const damaged = await doctor();
-  expect(damaged.exit).toBe(1);
-  expect(damaged.stdout).toContain(
-    `node ${victim} cannot start: ${cluster.file(victim)} is damaged`,
-  );
-});
+  await step("all nodes follow", async () => {
+    const leader = await cluster.leader();
+    const others = [1, 2, 3].filter((id) => id !== leader);
+    // Right after the start, a node may not have received a probe yet.
+    const { stdout } = await eventually("exit 0", async () => {
+      const result = await doctor();
+      return result.exit === 0 ? result : null;
+    });
+    expect(stdout).toBe(`Node ${leader} leads, and nodes ${others.join(" and ")} follow.\n`);
+  });
 
-test("all nodes are stopped", async () => {
-  await cluster.runClusterCommand("down");
-  const { exit, stdout } = await doctor();
-  expect(exit).toBe(3);
-  expect(stdout).toStartWith("No node responds: stopped.\n");
-  expect(stdout.match(/can start with its files/g)).toHaveLength(2);
+  await step("a killed node, then one with a damaged journal", async () => {
+    const leader = await cluster.leader();
+    const [victim] = [1, 2, 3].filter((id) => id !== leader) as [number];
+    await cluster.runClusterCommand("kill", `${victim}`);
+    const killed = await doctor();
+    expect(killed.exit).toBe(1);
+    const [sentence, files] = killed.stdout.split("\n");
+    expect(sentence).toBe(`Node ${leader} leads, but node ${victim} does not respond (stopped).`);
+    expect(files).toMatch(
+      new RegExp(`^  node ${victim} can start with its files: they are intact up to entry \\d+`),
+    );
+
+    const bytes = readFileSync(cluster.file(victim));
+    bytes[100]! ^= 0xff;
+    writeFileSync(cluster.file(victim), bytes);
+    const damaged = await doctor();
+    expect(damaged.exit).toBe(1);
+    expect(damaged.stdout).toContain(
+      `node ${victim} cannot start: ${cluster.file(victim)} is damaged`,
+    );
+  });
+
+  await step("all nodes are stopped", async () => {
+    await cluster.runClusterCommand("down");
+    const { exit, stdout } = await doctor();
+    expect(exit).toBe(3);
+    expect(stdout).toStartWith("No node responds: stopped.\n");
+    expect(stdout.match(/can start with its files/g)).toHaveLength(2);
+  });
 });

@@ -3,13 +3,13 @@ import { beforeAll, expect, test } from "bun:test";
 import { join } from "node:path";
 import { createApplication, packLibrary } from "../../scripts/shared/application.ts";
 import { s3Error, startS3 } from "../harness/s3-mock.ts";
+import { lacksProgram } from "../harness/skip.ts";
 
 const root = join(import.meta.dir, "../..");
 let folder: string;
-const node = Bun.which("node");
 const runtimes = [
   { name: "Bun", program: process.execPath },
-  { name: `Node.js${node === null ? ": skipped, it is not on the PATH" : ""}`, program: node },
+  { name: "Node.js", program: lacksProgram("node") ? null : Bun.which("node") },
 ];
 
 /** Its values need an upload in parts, and a temporary file. With KILL, it ends as soon as the backup has its writes. */

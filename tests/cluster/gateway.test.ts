@@ -72,7 +72,8 @@ test("keys and controls need a key that permits it", async () => {
 });
 
 test("the feed contains the elections and writes of all nodes since their start", async () => {
-  const expected = ["campaign-started", "leader-elected", "color 1", "color 2", "color 3"];
+  await execute(putOperation("fed", encodeUtf8("1")), headers());
+  const expected = ["campaign-started", "leader-elected", "fed 1", "fed 2", "fed 3"];
   const closing = new AbortController();
   const { body } = await fetch(`${url}/feed`, { headers: headers(), signal: closing.signal });
   const seen = new Set<string>();
@@ -86,8 +87,8 @@ test("the feed contains the elections and writes of all nodes since their start"
     for (const message of lines.map((line) => JSON.parse(line) as FeedMessage)) {
       for (const event of message.activity?.events ?? [])
         if (event.kind === "report") seen.add(event.code);
-      if (message.activity?.entries.some(({ key }) => key === "color"))
-        seen.add(`color ${message.node}`);
+      if (message.activity?.entries.some(({ key }) => key === "fed"))
+        seen.add(`fed ${message.node}`);
     }
     if (expected.every((name) => seen.has(name))) break;
   }

@@ -13,9 +13,9 @@ import {
   runExecutable,
   temporaryFolder,
 } from "../harness/real-cluster.ts";
+import { lacksLinux } from "../harness/skip.ts";
 
-const isLinux = process.platform === "linux";
-const skipped = isLinux ? "" : ": skipped, it needs Linux";
+const isSkipped = lacksLinux();
 const basePort = await freePorts();
 
 const wordsOf = (pid, file) =>
@@ -31,8 +31,8 @@ beforeAll(buildExecutable);
 // The test runner sets these variables, and a node would inherit them.
 for (const name of Object.keys(jitEnvironment)) delete process.env[name];
 
-test.skipIf(!isLinux)(
-  `a node keeps its pid, arguments, descriptors and an option of the operator${skipped}`,
+test.skipIf(isSkipped)(
+  "a node keeps its pid, arguments, descriptors and an option of the operator",
   async () => {
     const folder = temporaryFolder();
     const secret = join(folder, "key");
@@ -62,8 +62,8 @@ test.skipIf(!isLinux)(
   },
 );
 
-test.skipIf(!isLinux)(`the nodes of \`cluster up\` have the options${skipped}`, async () => {
-  const cluster = await RealCluster.up({ size: 1, basePort });
+test.skipIf(isSkipped)("the nodes of `cluster up` have the options", async () => {
+  const cluster = await RealCluster.up({ size: 1, basePort, flags: ["--http=off"] });
   try {
     expect(jitOptionsOf(await cluster.pid(1))).toMatchObject(jitEnvironment);
   } finally {

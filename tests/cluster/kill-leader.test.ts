@@ -17,7 +17,7 @@ let cluster: RealCluster;
 
 beforeAll(async () => {
   await buildExecutable();
-  cluster = await RealCluster.up({ size: 5, basePort: await freePorts() });
+  cluster = await RealCluster.up({ size: 5, basePort: await freePorts(), flags: ["--http=off"] });
 });
 
 afterAll(() => cluster?.destroy());
@@ -45,12 +45,7 @@ test(`the leader is killed ${kills} times under load`, async () => {
   expect(shared.counts.committed).toBeGreaterThan(500);
   sharedKeysClient.close();
   client.close();
-  await eventually("all nodes have the same log and have applied it", async () => {
-    const { nodes } = await cluster.status();
-    return new Set(nodes.map(({ last, applied }) => `${last} ${applied}`)).size === 1
-      ? "yes"
-      : null;
-  });
+  await cluster.caughtUp();
   process.stdout.write(
     `  ${counters.writes} writes, ${counters.reads} reads, ` +
       `longest time without a write ${Math.round(counters.longestGapMs)} ms; ` +

@@ -12,7 +12,7 @@ let boat: Boat;
 
 beforeAll(async () => {
   await buildExecutable();
-  cluster = await RealCluster.up({ size: 3, basePort });
+  cluster = await RealCluster.up({ size: 3, basePort, flags: ["--http=off"] });
   boat = await connect({ nodes, secretFile: cluster.secretFile });
 });
 
@@ -75,7 +75,7 @@ test("a client that knows one node continues when this node is killed", async ()
 });
 
 test("a lock aborts its signal before another client can hold it, if no node answers", async () => {
-  const outage = await RealCluster.up({ size: 1, basePort: basePort + 10 });
+  const outage = await RealCluster.up({ size: 1, basePort: basePort + 10, flags: ["--http=off"] });
   try {
     const client = await connect({
       nodes: `127.0.0.1:${basePort + 10}`,

@@ -24,7 +24,7 @@ const testsRun = `[ -d ${folder} ] && kill -0 ${process.pid}`;
 
 beforeAll(async () => {
   await buildExecutable();
-  cluster = await RealCluster.up({ size: 3, basePort: await freePorts() });
+  cluster = await RealCluster.up({ size: 3, basePort: await freePorts(), flags: ["--http=off"] });
 });
 
 afterAll(async () => {

@@ -7,7 +7,7 @@ let cluster: RealCluster;
 
 beforeAll(async () => {
   await buildExecutable();
-  cluster = await RealCluster.up({ size: 3, basePort: await freePorts() });
+  cluster = await RealCluster.up({ size: 3, basePort: await freePorts(), flags: ["--http=off"] });
 });
 
 afterAll(() => cluster?.destroy());
@@ -79,7 +79,11 @@ test("an export under load is a consistent snapshot, and can be imported into an
   const sum = accountLines.reduce((total, line) => total + Number(JSON.parse(line).value), 0);
   expect({ lines: accountLines.length, sum }).toEqual({ lines: 500, sum: 10_000 });
   expect((await moving).exit).toBe(0);
-  const other = await RealCluster.up({ size: 1, basePort: await freePorts() });
+  const other = await RealCluster.up({
+    size: 1,
+    basePort: await freePorts(),
+    flags: ["--http=off"],
+  });
   try {
     const target = ["--data", other.folder];
     const imported = await runExecutable(

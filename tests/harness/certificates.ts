@@ -1,10 +1,6 @@
 /** Self-signed certificates for 127.0.0.1 and boat.example, valid for a day. */
 import { join } from "node:path";
 
-export const hasOpenssl = Bun.which("openssl") !== null;
-/** For the name of a test. */
-export const needsOpenssl = hasOpenssl ? "" : ": skipped, there is no openssl on the PATH";
-
 export type CertificatePaths = { readonly certificate: string; readonly key: string };
 
 /** `name` is that of the files, and the common name of the certificate. */

@@ -10,10 +10,13 @@ import { decodeUtf8, encodeUtf8 } from "../../src/base/bytes.ts";
 import type { RequestId } from "../../src/client/request.ts";
 import type { Client } from "../../src/connection/client.ts";
 import { getOperation, putOperation } from "../../src/store/operations/command.ts";
-import { keyOf, request } from "./real-cluster.ts";
+import { isSoak, keyOf, request } from "./real-cluster.ts";
 
 /** State of one key. Only one client writes it: 1, 2, 3, … */
 type Counter = { readonly key: string; requested: number; acknowledged: number; lastRead: number };
+
+/** Without a soak, each client pauses between its requests, so that the load does not take all CPU time. */
+const pause = (): Promise<void> | null => (isSoak ? null : Bun.sleep(30));
 
 export class CounterWorkload {
   writes = 0;
@@ -78,6 +81,7 @@ export class CounterWorkload {
         const now = performance.now();
         this.longestGapMs = Math.max(this.longestGapMs, now - this.#lastDone);
         this.#lastDone = now;
+        await pause();
       } else if (result.kind === "unknown") retryOf = result.requestId;
     }
   }
@@ -94,6 +98,7 @@ export class CounterWorkload {
       expect(read).toBeLessThanOrEqual(counter.requested);
       counter.lastRead = Math.max(counter.lastRead, read);
       this.reads += 1;
+      await pause();
     }
   }
 }

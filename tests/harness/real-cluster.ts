@@ -2,11 +2,16 @@
 import { rmSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { temporaryFolder } from "../../scripts/shared/leftovers.ts";
+import { formatAddress } from "../../src/base/address.ts";
 import { must } from "../../src/base/assert.ts";
 import { decodeUtf8, encodeUtf8, toBinaryString } from "../../src/base/bytes.ts";
 import { millis, nodeId } from "../../src/base/ids.ts";
 import type { RequestId, RequestResult } from "../../src/client/request.ts";
+import { clusterLevel } from "../../src/client/status/cluster-level.ts";
+import type { NodeStatusReport } from "../../src/client/status/cluster-status.ts";
 import { Client } from "../../src/connection/client.ts";
+import { queryCluster } from "../../src/connection/node-client.ts";
+import { type ClusterNode, readClusterFile } from "../../src/devcluster/cluster-file.ts";
 import { followSecretFile, secretPath } from "../../src/platform/secret-file.ts";
 import type { RoleKeys } from "../../src/protocol/encryption.ts";
 import { getOperation, type Operation, putOperation } from "../../src/store/operations/command.ts";
@@ -67,7 +72,10 @@ export async function runProgram(
 
 export { temporaryFolder };
 
-/** Calls `look` until it returns a value other than null. After `withinMs`, throws an error with `what`. */
+/**
+ * Calls `look` until it returns a value other than null. After `withinMs`, throws an error with `what`.
+ * A slow `look`, such as one that starts a program, is repeated less often, to leave the CPU to the nodes.
+ */
 export async function eventually<T>(
   what: string,
   look: () => Promise<T | null> | T | null,
@@ -75,28 +83,37 @@ export async function eventually<T>(
 ): Promise<T> {
   const deadline = performance.now() + withinMs;
   for (;;) {
+    const began = performance.now();
     const result = await look();
     if (result !== null) return result;
     if (performance.now() > deadline) throw new Error(`timeout after ${withinMs} ms: ${what}`);
-    await Bun.sleep(20);
+    await Bun.sleep(Math.min(20 + 3 * (performance.now() - began), 250));
   }
 }
 
+/** The fields have the names that `cluster status --json` prints. */
 export type NodeStatus = {
-  readonly id: number;
+  readonly id: number | null;
   readonly address: string;
   readonly pid: number | null;
   readonly reachable: boolean;
   readonly role: string | null;
-  readonly term: number;
-  readonly commit: number;
-  readonly applied: number;
-  readonly last: number;
+  readonly term: number | null;
+  readonly commit: number | null;
+  readonly applied: number | null;
+  readonly last: number | null;
 };
+
+function toNodeStatus({ id, address, pid, status }: NodeStatusReport): NodeStatus {
+  const { role = null, term = null, commit = null, applied = null, last = null } = status ?? {};
+  const reachable = status !== null;
+  return { id, address: formatAddress(address), pid, reachable, role, term, commit, applied, last };
+}
 
 export type Status = {
   readonly leader: number | null;
   readonly term: number;
+  readonly level: number | null;
   readonly nodes: readonly NodeStatus[];
 };
 
@@ -162,9 +179,25 @@ export class RealCluster {
     return join(this.folder, `node${id}.log`);
   }
 
+  /** Asks the nodes from this process, which costs a fraction of a run of `cluster status`. */
   async status(): Promise<Status> {
-    const { stdout } = await runExecutable(["cluster", "status", "--json", "--data", this.folder]);
-    return JSON.parse(stdout);
+    const target = { nodes: this.#nodes, clusterId: this.clusterId, keys: this.keys };
+    const { leader, term, nodes } = await queryCluster(target, 500);
+    const level = clusterLevel(nodes.flatMap(({ status }) => status ?? []))?.level ?? null;
+    return { leader, term, level, nodes: nodes.map(toNodeStatus) };
+  }
+
+  get #nodes(): readonly ClusterNode[] {
+    return must(readClusterFile(this.folder), "the folder has a cluster.json").nodes;
+  }
+
+  /** Waits until all nodes respond and have applied the same entries. */
+  async caughtUp(): Promise<void> {
+    await eventually("all nodes have applied the same entries", async () => {
+      const { nodes } = await this.status();
+      const positions = new Set(nodes.map(({ last, applied }) => `${last} ${applied}`));
+      return (nodes.every(({ reachable }) => reachable) && positions.size === 1) || null;
+    });
   }
 
   /** Waits until a quorum has a leader other than `not`, and returns it. */
@@ -180,8 +213,7 @@ export class RealCluster {
   }
 
   async pid(id: number): Promise<number> {
-    const { nodes } = await this.status();
-    return must(nodes.find((node) => node.id === id)?.pid, `node ${id} runs`);
+    return must(this.#nodes.find((node) => node.id === id)?.pid, `node ${id} runs`);
   }
 
   /** The process of the HTTP server. */
@@ -230,6 +262,10 @@ export class RealCluster {
     this.#supervisor.kill("SIGKILL");
     await this.#supervisor.exited;
     rmSync(this.folder, { recursive: true, force: true });
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.destroy();
   }
 }
 

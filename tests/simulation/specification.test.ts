@@ -9,6 +9,7 @@ import { zeroEntryId } from "../../src/raft/log.ts";
 import type { Message } from "../../src/raft/message.ts";
 import { type RaftInput, step } from "../../src/raft/raft.ts";
 import { defaultRaftTiming, type RaftState, send } from "../../src/raft/state.ts";
+import { lacks } from "../harness/skip.ts";
 import { runSeed } from "../simulator/run.ts";
 import { runOfModel, smallestModel } from "../spec/models.ts";
 import { RaftRecorder, type RaftTrace } from "../spec/raft-recorder.ts";
@@ -17,8 +18,7 @@ import { checkTraces } from "../spec/traces.ts";
 import { RecordedCluster } from "./recorded-cluster.ts";
 
 const tlc = await prepareTlc();
-const skipReason = tlc.kind === "unavailable" ? ` (skipped: ${tlc.reason})` : "";
-const specTest = test.skipIf(skipReason !== "");
+const specTest = test.skipIf(tlc.kind === "unavailable" && lacks(`TLC (${tlc.reason})`, false));
 
 function recordRun(seed: number): RaftTrace {
   let recorder: RaftRecorder | null = null;
@@ -29,17 +29,17 @@ function recordRun(seed: number): RaftTrace {
   return must<RaftRecorder>(recorder, "the run was observed").trace;
 }
 
-specTest(`a small model violates no invariant${skipReason}`, async () => {
+specTest("a small model violates no invariant", async () => {
   const { output } = await runTlc({ ...runOfModel(smallestModel), javaFlags: shortRunFlags });
   expect(output).toContain("No error has been found");
 });
 
-specTest(`ten runs are behaviours of the specification${skipReason}`, async () => {
+specTest("ten runs are behaviours of the specification", async () => {
   const traces = Array.from({ length: 10 }, (_, at) => recordRun(at + 1));
   expect(await checkTraces(traces)).toEqual(traces.map(() => null));
 });
 
-specTest(`a step with another result is rejected${skipReason}`, async () => {
+specTest("a step with another result is rejected", async () => {
   const trace = recordRun(3);
   const at = trace.lines.findIndex(({ action }) => action === "Propose");
   const lines = trace.lines.map((line, index) =>
@@ -97,7 +97,7 @@ const changeTo = (voters: readonly number[], learners: readonly number[]): RaftI
   leaving: [],
 });
 
-specTest(`reads that a membership change completes are accepted${skipReason}`, async () => {
+specTest("reads that a membership change completes are accepted", async () => {
   const removals: Removal[] = [];
   for (const waiting of [[], [1], [2], [1, 2]])
     for (const arriving of ["nothing", "read", "repeated-request"] as const)
@@ -109,7 +109,7 @@ specTest(`reads that a membership change completes are accepted${skipReason}`, a
   expect(results.filter(({ rejection }) => rejection !== null)).toEqual([]);
 });
 
-specTest(`an effect that belongs to no action is rejected${skipReason}`, async () => {
+specTest("an effect that belongs to no action is rejected", async () => {
   const [from, to] = [nodeId(1), nodeId(2)];
   const mistakes: Record<string, (state: RaftState) => void> = {
     messages: (state) => {
@@ -142,7 +142,7 @@ specTest(`an effect that belongs to no action is rejected${skipReason}`, async (
   );
 });
 
-specTest(`only a non-member may be heard after it is wiped${skipReason}`, async () => {
+specTest("only a non-member may be heard after it is wiped", async () => {
   const envelope = { from: nodeId(2), to: nodeId(1), term: term(2) };
   const [lastEntry, index] = [zeroEntryId, logIndex(1)];
   const messages: readonly Message[] = [
@@ -176,7 +176,7 @@ specTest(`only a non-member may be heard after it is wiped${skipReason}`, async 
   ]);
 });
 
-specTest(`a step with thousands of entries is checked${skipReason}`, async () => {
+specTest("a step with thousands of entries is checked", async () => {
   const cluster = new RecordedCluster({ voters: 1, servers: 1 });
   cluster.electFirstServer();
   const commands = Array.from({ length: 3000 }, () => new Uint8Array(1));
@@ -184,7 +184,7 @@ specTest(`a step with thousands of entries is checked${skipReason}`, async () =>
   expect(await checkTraces([cluster.trace])).toEqual([null]);
 });
 
-specTest(`a sync in the same turn releases what waits only for the term${skipReason}`, async () => {
+specTest("a sync in the same turn releases what waits only for the term", async () => {
   const record = (kind: Message["kind"], syncs: readonly "sync"[]): RaftTrace => {
     const cluster = new RecordedCluster({ voters: 3, servers: 3 });
     cluster.slowDisks.add(2);

@@ -1,11 +1,11 @@
 /** Chromium for the tests of the pages. */
 import { type Browser, chromium, type Page } from "playwright-core";
+import { lacks } from "../../harness/skip.ts";
 
 const executablePath =
   process.env["CHROMIUM"] ?? Bun.which("chromium") ?? Bun.which("google-chrome");
-export const hasChromium = executablePath !== null;
-/** For the name of a test. */
-export const skipped = hasChromium ? "" : ": skipped, there is no Chromium on the PATH";
+
+export const lacksChromium = (): boolean => lacks("Chromium on the PATH", executablePath !== null);
 
 /** Ends a test that hangs. No test depends on the speed of the machine. */
 const timeoutMs = 120_000;

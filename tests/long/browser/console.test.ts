@@ -1,5 +1,5 @@
 /** The console of a real cluster with 100,000 keys: daily work with keys, locks, queues and backups. */
-import { afterAll, afterEach, beforeAll, describe, expect, test } from "bun:test";
+import { afterAll, afterEach, beforeAll, describe, expect, onTestFinished, test } from "bun:test";
 import { join } from "node:path";
 import type { Page } from "playwright-core";
 import { readClusterFile } from "../../../src/devcluster/cluster-file.ts";
@@ -7,13 +7,12 @@ import { type Boat, connect } from "../../../src/index.ts";
 import { putOperation } from "../../../src/store/operations/command.ts";
 import { freePorts } from "../../harness/ports.ts";
 import { buildExecutable, eventually, RealCluster, request } from "../../harness/real-cluster.ts";
-import { button, hasChromium, skipped, TestBrowser } from "./browser.ts";
+import { button, lacksChromium, TestBrowser } from "./browser.ts";
 
-/** The port of the page is odd, because Linux gives even ones of this range to outgoing connections. */
 const basePort = await freePorts();
 const address = `http://127.0.0.1:${basePort - 1}/`;
 
-describe.skipIf(!hasChromium)(`the console${skipped}`, () => {
+describe.skipIf(lacksChromium())("the console", () => {
   let cluster: RealCluster;
   let browser: TestBrowser;
   let boat: Boat;
@@ -48,7 +47,14 @@ describe.skipIf(!hasChromium)(`the console${skipped}`, () => {
     page = await opening;
   });
 
-  afterEach(() => expect(browser.problems.splice(0)).toEqual([]));
+  afterEach(async () => {
+    await show("#view=cluster");
+    await page.getByText("Node 1 leads").first().waitFor();
+    // Leaves only the customers. Queues and locks are keys too.
+    await boat.delete({ to: "customers/" });
+    await boat.delete({ from: "customers0" });
+    expect(browser.problems.splice(0)).toEqual([]);
+  });
 
   afterAll(async () => {
     boat?.close();
@@ -319,6 +325,12 @@ describe.skipIf(!hasChromium)(`the console${skipped}`, () => {
   });
 
   test("each view fits in 390 pixels", async () => {
+    for (const color of ["red", "blue"]) await boat.put("config/color", color, { ttlMs: 600_000 });
+    for (const name of ["mail", "reminders"]) await boat.queue(name).add({ to: "someone" });
+    await boat.queue("reminders").pause();
+    await using _lock = await boat.lock("deploy");
+    const viewport = page.viewportSize()!;
+    onTestFinished(() => page.setViewportSize(viewport));
     await page.setViewportSize({ width: 390, height: 800 });
     for (const [view, text] of [
       ["keys&name=config/color", "History"],

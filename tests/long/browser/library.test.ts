@@ -1,5 +1,5 @@
 /** The npm package in Chromium, bundled as by a web application, on a page of another site than the gateway of a real cluster. */
-import { afterAll, beforeAll, describe, expect, test } from "bun:test";
+import { afterAll, afterEach, beforeAll, describe, expect, test } from "bun:test";
 import { mkdirSync, symlinkSync } from "node:fs";
 import { join } from "node:path";
 import type { Page } from "playwright-core";
@@ -7,7 +7,7 @@ import { buildLibrary } from "../../../scripts/shared/programs.ts";
 import type * as Library from "../../../src/index.ts";
 import { freePorts } from "../../harness/ports.ts";
 import { buildExecutable, eventually, RealCluster } from "../../harness/real-cluster.ts";
-import { hasChromium, skipped, TestBrowser } from "./browser.ts";
+import { lacksChromium, TestBrowser } from "./browser.ts";
 
 /** Globals of the page. */
 declare const library: typeof Library;
@@ -32,7 +32,7 @@ async function bundleApplication(folder: string): Promise<string> {
   return Bun.$`${process.execPath} build --target=browser application.js`.cwd(folder).text();
 }
 
-describe.skipIf(!hasChromium)(`the library in a browser${skipped}`, () => {
+describe.skipIf(lacksChromium())("the library in a browser", () => {
   let cluster: RealCluster;
   let browser: TestBrowser;
   let site: Bun.Server<undefined>;
@@ -60,6 +60,8 @@ describe.skipIf(!hasChromium)(`the library in a browser${skipped}`, () => {
       { nodes: `ws://${gateway}`, secret, timeoutMs: 30_000 },
     );
   });
+
+  afterEach(() => expect(browser.problems.splice(0)).toEqual([]));
 
   afterAll(async () => {
     await browser?.close();
@@ -124,9 +126,5 @@ describe.skipIf(!hasChromium)(`the library in a browser${skipped}`, () => {
       options,
     );
     expect(message).toContain(advice);
-  });
-
-  test("the page reports no error", () => {
-    expect(browser.problems).toEqual([]);
   });
 });

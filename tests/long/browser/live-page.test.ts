@@ -3,12 +3,13 @@ import { afterAll, beforeAll, describe, expect, test } from "bun:test";
 import { readClusterFile } from "../../../src/devcluster/cluster-file.ts";
 import { freePorts } from "../../harness/ports.ts";
 import { buildExecutable, RealCluster } from "../../harness/real-cluster.ts";
-import { button, hasChromium, headline, skipped, TestBrowser } from "./browser.ts";
+import { step } from "../../harness/step.ts";
+import { button, headline, lacksChromium, TestBrowser } from "./browser.ts";
 
 const basePort = await freePorts();
 const address = `http://127.0.0.1:${basePort - 1}/`;
 
-describe.skipIf(!hasChromium)(`the page of a real cluster${skipped}`, () => {
+describe.skipIf(lacksChromium())("the page of a real cluster", () => {
   let cluster: RealCluster;
   let browser: TestBrowser;
 
@@ -26,59 +27,6 @@ describe.skipIf(!hasChromium)(`the page of a real cluster${skipped}`, () => {
   const open = (fragment: string) =>
     browser.open(`${address}${fragment}`, { allowed: new RegExp(`^(data:|${address})`) });
 
-  test("a leader is killed with a click, and the page explains the election", async () => {
-    const page = await open(`#key=${readClusterFile(cluster.folder)?.supervisor?.token}`);
-    await headline(page, /^Node \d leads, and nodes \d and \d follow\.$/);
-    expect(page.url()).toBe(address);
-    await button(page, "Kill the leader").click();
-    await button(page, "Kill it").click();
-    await headline(page, /^Node \d leads, but node \d does not respond/);
-    expect(await page.locator(".headline .badge").textContent()).toBe("Degraded");
-    expect(await page.locator(".link", { hasText: "×" }).count()).toBe(4);
-    await button(page, /^Pause node \d$/)
-      .and(page.locator(":enabled"))
-      .first()
-      .click();
-    await page.getByRole("dialog", { name: "Give up the quorum?" }).press("Escape");
-    await page
-      .locator(".cluster-events li", { hasText: /leads term \d+It campaigned after/ })
-      .first()
-      .waitFor();
-    await button(page, /^Start node \d$/).click();
-    await headline(page, /^Node \d leads, and nodes \d and \d follow\.$/);
-
-    const leader = (await cluster.leader())!;
-    await button(page, `Stop node ${leader}`).click();
-    await page.locator(".command", { hasText: `rusty-boat cluster stop ${leader}` }).waitFor();
-    await page
-      .locator(".cluster-events li", { hasText: `Node ${leader} transferred its leadership.` })
-      .waitFor();
-    await button(page, `Start node ${leader}`).click();
-    await headline(page, /^Node \d leads, and nodes \d and \d follow\.$/);
-
-    await button(page, "Put").click();
-    await page.locator(".entry", { hasText: "put hello" }).waitFor();
-    await page.locator(".summary", { hasText: /^Committed after .* had it on disk/ }).waitFor();
-    expect(await page.locator(".way tbody tr").count()).toBe(3);
-
-    await button(page, "Copy link").click();
-    await page.waitForURL(/#at=\d+&key=/);
-    const moment = await open(new URL(page.url()).hash);
-    await headline(moment, /^Node \d leads/);
-    await button(moment, "Now").click();
-    expect(moment.url()).not.toContain("key");
-    expect(await button(moment, /^(Kill|Stop|Put|Elect)/).count()).toBe(0);
-
-    const withoutKey = await open("");
-    await withoutKey
-      .getByLabel("Key")
-      .fill(`${readClusterFile(cluster.folder)?.supervisor?.token}`);
-    await button(withoutKey, "Open").click();
-    await headline(withoutKey, /^Node \d leads/);
-    expect(browser.problems).toEqual([]);
-    for (const opened of [page, moment, withoutKey]) await opened.close();
-  });
-
   const openAsOperator = () => open(`#key=${readClusterFile(cluster.folder)?.supervisor?.token}`);
 
   test("the page names the release of the nodes and the feature level", async () => {
@@ -89,22 +37,82 @@ describe.skipIf(!hasChromium)(`the page of a real cluster${skipped}`, () => {
     await page.close();
   });
 
-  test("a node is paused, isolated and elected with the keyboard, and each control shows its command", async () => {
-    const page = await openAsOperator();
-    const node = ((await cluster.leader()) % 3) + 1;
-    const healthy = /^Node \d leads, and nodes \d and \d follow\.$/;
-    const disturbed = new RegExp(`leads, but .*node ${node}`);
-    for (const [control, command, result] of [
-      ["Pause", "pause", disturbed],
-      ["Resume", "resume", healthy],
-      ["Isolate", "partition", disturbed],
-      ["Rejoin", "heal", healthy],
-      ["Elect", "transfer", new RegExp(`^Node ${node} leads`)],
-    ] as const) {
-      await button(page, `${control} node ${node}`).and(page.locator(":enabled")).press("Enter");
-      await page.locator(".command", { hasText: `rusty-boat cluster ${command}` }).waitFor();
-      await headline(page, result);
-    }
-    await page.close();
+  test("an operator disturbs the cluster from the page", async () => {
+    await step("a leader is killed with a click, and the page explains the election", async () => {
+      const page = await open(`#key=${readClusterFile(cluster.folder)?.supervisor?.token}`);
+      await headline(page, /^Node \d leads, and nodes \d and \d follow\.$/);
+      expect(page.url()).toBe(address);
+      await button(page, "Kill the leader").click();
+      await button(page, "Kill it").click();
+      await headline(page, /^Node \d leads, but node \d does not respond/);
+      expect(await page.locator(".headline .badge").textContent()).toBe("Degraded");
+      expect(await page.locator(".link", { hasText: "×" }).count()).toBe(4);
+      await button(page, /^Pause node \d$/)
+        .and(page.locator(":enabled"))
+        .first()
+        .click();
+      await page.getByRole("dialog", { name: "Give up the quorum?" }).press("Escape");
+      await page
+        .locator(".cluster-events li", { hasText: /leads term \d+It campaigned after/ })
+        .first()
+        .waitFor();
+      await button(page, /^Start node \d$/).click();
+      await headline(page, /^Node \d leads, and nodes \d and \d follow\.$/);
+
+      const leader = (await cluster.leader())!;
+      await button(page, `Stop node ${leader}`).click();
+      await page.locator(".command", { hasText: `rusty-boat cluster stop ${leader}` }).waitFor();
+      await page
+        .locator(".cluster-events li", { hasText: `Node ${leader} transferred its leadership.` })
+        .waitFor();
+      await button(page, `Start node ${leader}`).click();
+      await headline(page, /^Node \d leads, and nodes \d and \d follow\.$/);
+
+      await button(page, "Put").click();
+      await page.locator(".entry", { hasText: "put hello" }).waitFor();
+      await page.locator(".summary", { hasText: /^Committed after .* had it on disk/ }).waitFor();
+      expect(await page.locator(".way tbody tr").count()).toBe(3);
+
+      await button(page, "Copy link").click();
+      await page.waitForURL(/#at=\d+&key=/);
+      const moment = await open(new URL(page.url()).hash);
+      await headline(moment, /^Node \d leads/);
+      await button(moment, "Now").click();
+      expect(moment.url()).not.toContain("key");
+      expect(await button(moment, /^(Kill|Stop|Put|Elect)/).count()).toBe(0);
+
+      const withoutKey = await open("");
+      await withoutKey
+        .getByLabel("Key")
+        .fill(`${readClusterFile(cluster.folder)?.supervisor?.token}`);
+      await button(withoutKey, "Open").click();
+      await headline(withoutKey, /^Node \d leads/);
+      expect(browser.problems).toEqual([]);
+      for (const opened of [page, moment, withoutKey]) await opened.close();
+    });
+
+    await step(
+      "a node is paused, isolated and elected with the keyboard, and each control shows its command",
+      async () => {
+        const page = await openAsOperator();
+        const node = ((await cluster.leader()) % 3) + 1;
+        const healthy = /^Node \d leads, and nodes \d and \d follow\.$/;
+        const disturbed = new RegExp(`leads, but .*node ${node}`);
+        for (const [control, command, result] of [
+          ["Pause", "pause", disturbed],
+          ["Resume", "resume", healthy],
+          ["Isolate", "partition", disturbed],
+          ["Rejoin", "heal", healthy],
+          ["Elect", "transfer", new RegExp(`^Node ${node} leads`)],
+        ] as const) {
+          await button(page, `${control} node ${node}`)
+            .and(page.locator(":enabled"))
+            .press("Enter");
+          await page.locator(".command", { hasText: `rusty-boat cluster ${command}` }).waitFor();
+          await headline(page, result);
+        }
+        await page.close();
+      },
+    );
   });
 });

@@ -11,7 +11,8 @@ import {
   executable,
   temporaryFolder,
 } from "../../harness/real-cluster.ts";
-import { button, hasChromium, headline, skipped, TestBrowser } from "./browser.ts";
+import { lacks } from "../../harness/skip.ts";
+import { button, headline, lacksChromium, TestBrowser } from "./browser.ts";
 
 const basePort = await freePorts();
 const nginx = Bun.which("nginx", { PATH: `${process.env["PATH"]}:/usr/sbin` });
@@ -43,123 +44,120 @@ function configuration(folder: string): string {
     http { access_log off; ${temporary.join(" ")} ${documented} }`;
 }
 
-describe.skipIf(nginx === null)(
-  `behind nginx${nginx === null ? ": skipped, there is no nginx on the PATH" : ""}`,
-  () => {
-    const processes: Bun.Subprocess[] = [];
-    let folder: string;
-    let secret: string;
-    const ask = (path: string, host: string, init: RequestInit = {}) =>
-      fetch(`http://${site}${path}`, { ...init, headers: { host, ...init.headers } });
+describe.skipIf(lacks("`nginx` on the PATH", nginx !== null))("behind nginx", () => {
+  const processes: Bun.Subprocess[] = [];
+  let folder: string;
+  let secret: string;
+  const ask = (path: string, host: string, init: RequestInit = {}) =>
+    fetch(`http://${site}${path}`, { ...init, headers: { host, ...init.headers } });
 
-    beforeAll(async () => {
-      await buildExecutable();
-      folder = temporaryFolder();
-      ensureSecretFile(join(folder, "secret"));
-      secret = readFileSync(join(folder, "secret"), "utf8").trim();
-      writeFileSync(join(folder, "nginx.conf"), configuration(folder));
-      const node = [
-        ...[executable, "node", "--id=1", `--listen=127.0.0.1:${ports.node}`, `--data=${folder}`],
-        ...[
-          `--http=${upstream}`,
-          `--http-origin=https://boat.example:8443,http://${site}`,
-          "--http-path=/kept",
-        ],
-        ...[`--etcd=127.0.0.1:${ports.etcd}`, "--etcd-host=etcd.example"],
-      ];
-      for (const words of [
-        node,
-        [nginx!, "-e", join(folder, "errors"), "-c", join(folder, "nginx.conf")],
-      ])
-        processes.push(Bun.spawn(words, { stderr: "ignore" }));
-      await eventually("ready", async () =>
-        (await ask("/boat/readyz", "boat.example").catch(() => null))?.ok ? true : null,
-      );
-    });
-
-    afterAll(async () => {
-      for (const child of processes) child.kill();
-      await Promise.all(processes.map(({ exited }) => exited));
-      rmSync(folder, { recursive: true });
-    });
-
-    test("each server accepts the names of its own list, and no others", async () => {
-      const range = { method: "POST", body: '{"key":"YQ=="}' };
-      const statuses = async (host: string) => [
-        (await ask("/boat/livez", host)).status,
-        (await ask("/v3/kv/range", host, range)).status,
-      ];
-      expect(await statuses("boat.example")).toEqual([200, 403]);
-      expect(await statuses("etcd.example")).toEqual([421, 200]);
-      expect(await statuses("other.example")).toEqual([421, 403]);
-      for (const path of ["/boat/metrics", "/boat/.%5Cmetrics"])
-        expect((await ask(path, "boat.example")).status).toBe(403);
-    });
-
-    test("a page of a listed site can write, whichever host the proxy passes on", async () => {
-      for (const path of ["/boat/request", "/default/request"]) {
-        const from = async (origin: string) => {
-          const headers = { origin, authorization: `Bearer ${secret}` };
-          return (await ask(path, "boat.example:8443", { method: "POST", headers })).status;
-        };
-        // 400: the request is admitted, and has no body.
-        expect([
-          await from("https://boat.example:8443"),
-          await from("https://other.example"),
-        ]).toEqual([400, 403]);
-      }
-    });
-
-    test("HEAD has the status and the type of GET", async () => {
-      for (const path of ["", "livez", "readyz", "metrics", "status", "session", "feed", "none"]) {
-        const [head, get] = await Promise.all(
-          ["HEAD", "GET"].map(async (method) => {
-            const init = { method, headers: { authorization: `Bearer ${secret}` } };
-            const { status, headers, body } = await ask(`/default/${path}`, site, init);
-            await body?.cancel();
-            return [path, status, headers.get("content-type")];
-          }),
-        );
-        expect(head).toEqual(get!);
-      }
-    });
-
-    test("the proxy passes on the first line of a watch at once", async () => {
-      const body = '{"create_request":{"key":"YQ=="}}';
-      const reader = (await ask("/v3/watch", site, { method: "POST", body })).body!.getReader();
-      expect(Buffer.from((await reader.read()).value!).toString()).toContain('"created":true');
-      await reader.cancel();
-    });
-
-    test.each(["/boat", "/boat/", "/boat/client", "/kept", "/socket"])(
-      "the library connects to %s",
-      async (path) => {
-        await using boat = await connect({ nodes: `ws://${site}${path}`, secret });
-        await boat.put("path", path);
-        expect((await boat.get("path"))?.text()).toBe(path);
-      },
+  beforeAll(async () => {
+    await buildExecutable();
+    folder = temporaryFolder();
+    ensureSecretFile(join(folder, "secret"));
+    secret = readFileSync(join(folder, "secret"), "utf8").trim();
+    writeFileSync(join(folder, "nginx.conf"), configuration(folder));
+    const node = [
+      ...[executable, "node", "--id=1", `--listen=127.0.0.1:${ports.node}`, `--data=${folder}`],
+      ...[
+        `--http=${upstream}`,
+        `--http-origin=https://boat.example:8443,http://${site}`,
+        "--http-path=/kept",
+      ],
+      ...[`--etcd=127.0.0.1:${ports.etcd}`, "--etcd-host=etcd.example"],
+    ];
+    for (const words of [
+      node,
+      [nginx!, "-e", join(folder, "errors"), "-c", join(folder, "nginx.conf")],
+    ])
+      processes.push(Bun.spawn(words, { stderr: "ignore" }));
+    await eventually("ready", async () =>
+      (await ask("/boat/readyz", "boat.example").catch(() => null))?.ok ? true : null,
     );
+  });
 
-    test.skipIf(!hasChromium)(`the page shows the cluster and writes a key${skipped}`, async () => {
-      const browser = await TestBrowser.launch();
-      // The last one has no WebSocket.
-      for (const path of ["/boat/", "/kept", "/default/"]) {
-        expect(browser.problems).toEqual([]);
-        const allowed = new RegExp(`^(data:|http://${site}${path})`);
-        const page = await browser.open(`http://${site}${path}#key=${secret}`, { allowed });
-        // Away from `cluster up`, the page opens on the keys.
-        await button(page, "New key").waitFor();
-        await page.getByRole("link", { name: "Cluster", exact: true }).click();
-        await headline(page, /^Node 1 leads/);
-        expect(await button(page, /^(Kill|Stop|Pause|Isolate) /).count()).toBe(0);
-        await page.getByRole("link", { name: "Keys" }).click();
-        await button(page, "New key").click();
-        await page.getByLabel("Name", { exact: true }).fill(`written${path}key`);
-        await button(page, "Save").click();
-        await page.getByText(/^Saved at revision/).waitFor();
-        await page.close();
-      }
-      await browser.close();
-    });
-  },
-);
+  afterAll(async () => {
+    for (const child of processes) child.kill();
+    await Promise.all(processes.map(({ exited }) => exited));
+    rmSync(folder, { recursive: true });
+  });
+
+  test("each server accepts the names of its own list, and no others", async () => {
+    const range = { method: "POST", body: '{"key":"YQ=="}' };
+    const statuses = async (host: string) => [
+      (await ask("/boat/livez", host)).status,
+      (await ask("/v3/kv/range", host, range)).status,
+    ];
+    expect(await statuses("boat.example")).toEqual([200, 403]);
+    expect(await statuses("etcd.example")).toEqual([421, 200]);
+    expect(await statuses("other.example")).toEqual([421, 403]);
+    for (const path of ["/boat/metrics", "/boat/.%5Cmetrics"])
+      expect((await ask(path, "boat.example")).status).toBe(403);
+  });
+
+  test("a page of a listed site can write, whichever host the proxy passes on", async () => {
+    for (const path of ["/boat/request", "/default/request"]) {
+      const from = async (origin: string) => {
+        const headers = { origin, authorization: `Bearer ${secret}` };
+        return (await ask(path, "boat.example:8443", { method: "POST", headers })).status;
+      };
+      // 400: the request is admitted, and has no body.
+      expect([
+        await from("https://boat.example:8443"),
+        await from("https://other.example"),
+      ]).toEqual([400, 403]);
+    }
+  });
+
+  test("HEAD has the status and the type of GET", async () => {
+    for (const path of ["", "livez", "readyz", "metrics", "status", "session", "feed", "none"]) {
+      const [head, get] = await Promise.all(
+        ["HEAD", "GET"].map(async (method) => {
+          const init = { method, headers: { authorization: `Bearer ${secret}` } };
+          const { status, headers, body } = await ask(`/default/${path}`, site, init);
+          await body?.cancel();
+          return [path, status, headers.get("content-type")];
+        }),
+      );
+      expect(head).toEqual(get!);
+    }
+  });
+
+  test("the proxy passes on the first line of a watch at once", async () => {
+    const body = '{"create_request":{"key":"YQ=="}}';
+    const reader = (await ask("/v3/watch", site, { method: "POST", body })).body!.getReader();
+    expect(Buffer.from((await reader.read()).value!).toString()).toContain('"created":true');
+    await reader.cancel();
+  });
+
+  test.each(["/boat", "/boat/", "/boat/client", "/kept", "/socket"])(
+    "the library connects to %s",
+    async (path) => {
+      await using boat = await connect({ nodes: `ws://${site}${path}`, secret });
+      await boat.put("path", path);
+      expect((await boat.get("path"))?.text()).toBe(path);
+    },
+  );
+
+  test.skipIf(lacksChromium())("the page shows the cluster and writes a key", async () => {
+    const browser = await TestBrowser.launch();
+    // The last one has no WebSocket.
+    for (const path of ["/boat/", "/kept", "/default/"]) {
+      expect(browser.problems).toEqual([]);
+      const allowed = new RegExp(`^(data:|http://${site}${path})`);
+      const page = await browser.open(`http://${site}${path}#key=${secret}`, { allowed });
+      // Away from `cluster up`, the page opens on the keys.
+      await button(page, "New key").waitFor();
+      await page.getByRole("link", { name: "Cluster", exact: true }).click();
+      await headline(page, /^Node 1 leads/);
+      expect(await button(page, /^(Kill|Stop|Pause|Isolate) /).count()).toBe(0);
+      await page.getByRole("link", { name: "Keys" }).click();
+      await button(page, "New key").click();
+      await page.getByLabel("Name", { exact: true }).fill(`written${path}key`);
+      await button(page, "Save").click();
+      await page.getByText(/^Saved at revision/).waitFor();
+      await page.close();
+    }
+    await browser.close();
+  });
+});

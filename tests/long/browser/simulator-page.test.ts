@@ -1,13 +1,13 @@
 /** simulator.html in Chromium: the controls, and what the page shows after them. */
-import { afterAll, beforeAll, describe, expect, test } from "bun:test";
+import { afterAll, afterEach, beforeAll, describe, expect, test } from "bun:test";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { pathToFileURL } from "node:url";
 import { buildPage } from "../../../scripts/build/pages.ts";
-import { button, hasChromium, headline, skipped, TestBrowser } from "./browser.ts";
+import { button, headline, lacksChromium, TestBrowser } from "./browser.ts";
 
-describe.skipIf(!hasChromium)(`the page on the simulator${skipped}`, () => {
+describe.skipIf(lacksChromium())("the page on the simulator", () => {
   const folder = mkdtempSync(join(tmpdir(), "rusty-boat-page-"));
   const file = join(folder, "simulator.html");
   let browser: TestBrowser;
@@ -16,6 +16,9 @@ describe.skipIf(!hasChromium)(`the page on the simulator${skipped}`, () => {
     await Bun.write(file, await buildPage("simulator"));
     browser = await TestBrowser.launch();
   });
+
+  // The page reports no error, and requests nothing from other hosts.
+  afterEach(() => expect(browser.problems.splice(0)).toEqual([]));
 
   afterAll(async () => {
     await browser?.close();
@@ -106,9 +109,5 @@ describe.skipIf(!hasChromium)(`the page on the simulator${skipped}`, () => {
     const overflow = "document.documentElement.scrollWidth - document.documentElement.clientWidth";
     expect(await page.evaluate(overflow)).toBe(0);
     await page.close();
-  });
-
-  test("reports no error and requests nothing from other hosts", () => {
-    expect(browser.problems).toEqual([]);
   });
 });

@@ -1,6 +1,5 @@
 /** Real nodes at IPv6 addresses, with a name that cannot be resolved, and at the address of a lost node. */
-import { afterAll, beforeAll, expect, test } from "bun:test";
-import { rmSync } from "node:fs";
+import { afterEach, beforeAll, beforeEach, expect, test } from "bun:test";
 import { freePorts } from "../../harness/ports.ts";
 import {
   buildExecutable,
@@ -12,7 +11,7 @@ import {
 } from "../../harness/real-cluster.ts";
 
 const basePort = await freePorts();
-const folder = temporaryFolder();
+let folder: string;
 const nodes = new Map<number, Bun.Subprocess>();
 const addressOf = (id: number): string => `[::1]:${basePort + id}`;
 
@@ -48,10 +47,10 @@ const expectVoters = (...voters: readonly number[]): Promise<Status> =>
 
 beforeAll(buildExecutable);
 
-afterAll(async () => {
-  for (const id of nodes.keys()) await kill(id);
-  rmSync(folder, { recursive: true, force: true });
+beforeEach(() => {
+  folder = temporaryFolder();
 });
+afterEach(() => Promise.all([...nodes.keys()].map(kill)));
 
 test("a peer name that cannot be resolved does not stop a node", async () => {
   const peers = `--peers=1=${addressOf(1)},2=${addressOf(2)},3=node-3.invalid:${basePort + 3}`;
@@ -60,7 +59,6 @@ test("a peer name that cannot be resolved does not stop a node", async () => {
     const { stdout } = await cluster("status");
     return stdout.split('"reachable":true').length === 3 ? "yes" : null;
   });
-  for (const id of [1, 2]) await kill(id);
 });
 
 test("nodes at IPv6 addresses are joined, replaced at the same address, asked and removed", async () => {
@@ -77,7 +75,7 @@ test("nodes at IPv6 addresses are joined, replaced at the same address, asked an
 });
 
 test("`cluster add` fails if the cluster already has another node with the next id", async () => {
-  const local = await RealCluster.up({ size: 1, basePort: basePort + 10 });
+  const local = await RealCluster.up({ size: 1, basePort: basePort + 10, flags: ["--http=off"] });
   try {
     const id = local.clusterId.toString(16).padStart(12, "0");
     const flags = [
@@ -85,8 +83,6 @@ test("`cluster add` fails if the cluster already has another node with the next 
       `--cluster-id=${id}`,
       `--secret-file=${local.secretFile}`,
     ];
-    // The node of the test before has the same id.
-    await kill(2);
     start(2, ...flags, `--listen=127.0.0.1:${basePort + 19}`, `--join=127.0.0.1:${basePort + 10}`);
     await eventually("the other node 2 is a voter", async () => {
       const { stdout } = await local.runClusterCommand("status", "--json");

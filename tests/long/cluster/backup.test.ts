@@ -2,10 +2,10 @@
  * Backups and restores with real processes. `BACKUP_TEST_SECONDS=30` runs the random test at its full size: for that time, and with
  * 20 restores. The test of S3 needs `weed` of SeaweedFS on the PATH.
  */
-import { afterAll, beforeAll, expect, test } from "bun:test";
-import { readdirSync, rmSync, truncateSync, writeFileSync } from "node:fs";
+import { afterAll, afterEach, beforeAll, expect, onTestFinished, test } from "bun:test";
+import { readdirSync, truncateSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { buildRelease, hasRelease, skippedWithout } from "../../../scripts/shared/releases.ts";
+import { buildRelease } from "../../../scripts/shared/releases.ts";
 import { between, seededRandom } from "../../../src/base/random.ts";
 import type { Client } from "../../../src/connection/client.ts";
 import { joinPages, readPages } from "../../../src/connection/pages.ts";
@@ -24,37 +24,36 @@ import {
   request,
   temporaryFolder,
 } from "../../harness/real-cluster.ts";
+import { lacks, lacksRelease } from "../../harness/skip.ts";
 
 const basePort = await freePorts();
 const ports = {
   source: basePort,
-  restored: basePort + 10,
   old: basePort + 20,
-  metrics: basePort + 29,
-  s3: basePort + 39,
+  metrics: basePort + 25,
+  s3: basePort + 30,
 };
 const folder = temporaryFolder();
 const children: Bun.Subprocess[] = [];
 let source: RealCluster;
-let restored: RealCluster;
 
 beforeAll(async () => {
   await buildExecutable();
-  [source, restored] = await Promise.all([
-    RealCluster.up({ size: 3, basePort: ports.source }),
-    RealCluster.up({ size: 1, basePort: ports.restored }),
-  ]);
+  source = await RealCluster.up({ size: 3, basePort: ports.source, flags: ["--http=off"] });
 });
 
-afterAll(async () => {
+afterEach(async () => {
   for (const child of children) child.kill("SIGKILL");
-  await Promise.all([
-    source.destroy(),
-    restored.destroy(),
-    ...children.map(({ exited }) => exited),
-  ]);
-  rmSync(folder, { recursive: true, force: true });
+  await Promise.all(children.splice(0).map(({ exited }) => exited));
+  const client = await source.client();
+  await send(client, { kind: "delete-range", prefix: "", from: "", to: "" });
+  client.close();
 });
+
+afterAll(() => source.destroy());
+
+const startEmptyCluster = async (): Promise<RealCluster> =>
+  RealCluster.up({ size: 1, basePort: await freePorts(), flags: ["--http=off"] });
 
 /** The environment has nothing else, so no program finds other credentials or another endpoint. */
 const environment = {
@@ -127,6 +126,7 @@ const fullSeconds = Number(process.env["BACKUP_TEST_SECONDS"] ?? 0);
 test("under load, with kills of the leader and of the backup, a restore equals a read at its revision", async () => {
   const seed = Date.now() % 1e6;
   const random = seededRandom(seed);
+  await using restored = await startEmptyCluster();
   const [client, reader] = await Promise.all([source.client(), restored.client()]);
   const key = (): string => `k${random.below(400)}`;
   const value = (): Uint8Array =>
@@ -158,6 +158,7 @@ test("under load, with kills of the leader and of the backup, a restore equals a
     while (isLoaded) {
       if (at > 0) await send(client, operations[random.below(operations.length)]!());
       else reads.push(...[await readAll(client)].filter((read) => read !== null));
+      if (fullSeconds === 0) await Bun.sleep(at > 0 ? 200 : 40);
     }
   });
   const afterReads = (): Promise<unknown> => {
@@ -224,10 +225,12 @@ test("a prefix is restored into the running cluster, and tokens grow with each r
     { key: "user/2" },
   ]);
   await run(source, "client get token");
+  let restored: RealCluster;
+  onTestFinished(() => restored?.destroy());
   for (const line of ["cluster restore once --overwrite", "client import export.jsonl"]) {
     tokens.push(await tokenOf(source));
-    await restored.destroy();
-    restored = await RealCluster.up({ size: 1, basePort: ports.restored + tokens.length });
+    await restored?.destroy();
+    restored = await startEmptyCluster();
     await run(restored, line.replace(" --overwrite", ""));
     tokens.push(await tokenOf(restored));
     expect(JSON.parse(await run(restored, "client get user/1 --json")).lease).toBeGreaterThan(
@@ -285,8 +288,8 @@ test("an export completes although its revision is compacted again and again", a
   expect(withoutFile.stdout).toEndWith('"keys":60}\n');
 });
 
-test.skipIf(!hasRelease("f6f3598a"))(
-  `release 0.1.0 imports an export, and its nodes are exported and restored${skippedWithout("f6f3598a")}`,
+test.skipIf(lacksRelease("f6f3598a"))(
+  "release 0.1.0 imports an export, and its nodes are exported and restored",
   async () => {
     const { executable: program } = await buildRelease("f6f3598a");
     const old = await RealCluster.up({ size: 1, basePort: ports.old, program });
@@ -311,8 +314,8 @@ test.skipIf(!hasRelease("f6f3598a"))(
 
 const weed = Bun.which("weed");
 
-test.skipIf(weed === null)(
-  `a backup in S3 continues after an outage of the server${weed === null ? ": skipped, `weed` of SeaweedFS is not on the PATH" : ""}`,
+test.skipIf(lacks("`weed` of SeaweedFS on the PATH", weed !== null))(
+  "a backup in S3 continues after an outage of the server",
   async () => {
     const credentials = [
       { accessKey: environment.S3_ACCESS_KEY_ID, secretKey: environment.S3_SECRET_ACCESS_KEY },
@@ -384,6 +387,7 @@ test.skipIf(weed === null)(
           : null,
       120_000,
     );
+    await using restored = await startEmptyCluster();
     await run(restored, `cluster restore s3://backups/boat --at ${during!.revision} --overwrite`);
     const reader = await restored.client();
     expect((await readAll(reader))?.keys).toEqual(during!.keys);

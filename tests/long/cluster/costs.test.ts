@@ -63,7 +63,7 @@ let application: string;
 beforeAll(async () => {
   await buildExecutable();
   application = await createApplication(await packLibrary(), { "steps.mjs": program });
-  cluster = await RealCluster.up({ size: 1, basePort });
+  cluster = await RealCluster.up({ size: 1, basePort, flags: ["--http=off"] });
 });
 
 afterAll(() => cluster?.destroy());

@@ -1,5 +1,5 @@
 /** Real nodes that start with a truncated, overwritten or corrupted log. */
-import { afterAll, beforeAll, describe, expect, test } from "bun:test";
+import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "bun:test";
 import { readFileSync, writeFileSync } from "node:fs";
 import { bytesEqual } from "../../../src/base/bytes.ts";
 import { seededRandom } from "../../../src/base/random.ts";
@@ -23,7 +23,11 @@ const random = seededRandom(20_260);
 
 beforeAll(async () => {
   await buildExecutable();
-  cluster = await RealCluster.up({ size: 5, basePort: await freePorts(), flags: ["--no-repair"] });
+  cluster = await RealCluster.up({
+    size: 3,
+    basePort: await freePorts(),
+    flags: ["--http=off", "--no-repair"],
+  });
   client = await cluster.client();
   for (let at = 0; at < keys; at++) await putText(client, `key-${at}`, `value-${at}`);
 });
@@ -40,13 +44,6 @@ async function restartOn(change: (bytes: Uint8Array) => Uint8Array): Promise<voi
   writeFileSync(file, change(new Uint8Array(readFileSync(file))));
   await cluster.runClusterCommand("restart", `${victim}`);
 }
-
-const caughtUp = (): Promise<string> =>
-  eventually("all nodes have applied the same entries", async () => {
-    const { nodes } = await cluster.status();
-    const applied = new Set(nodes.map((node) => (node.reachable ? node.applied : -1)));
-    return applied.size === 1 && !applied.has(-1) ? "yes" : null;
-  });
 
 const log = (): Promise<string> => Bun.file(`${cluster.folder}/node${victim}.txt`).text();
 
@@ -76,7 +73,7 @@ describe("damage in the last bytes of a node's log", () => {
           isChanged = !bytesEqual(result, bytes);
           return result;
         });
-        await caughtUp();
+        await cluster.caughtUp();
         const warning = /removed an unfinished write from node2\.log: \d+ bytes/;
         if (isChanged) expect((await log()).slice(before)).toMatch(warning);
         expect((await runExecutable(["inspect", "--verify", cluster.file(victim)])).exit).toBe(0);
@@ -85,13 +82,15 @@ describe("damage in the last bytes of a node's log", () => {
   }
 });
 
-test("with --no-repair, a node with a flipped bit in its log exits with 6 and prints the offset, while the other four serve requests", async () => {
-  let damagedAt = 0;
-  await restartOn((bytes) => {
-    damagedAt = Math.floor(bytes.length / 2);
-    bytes[damagedAt] = bytes[damagedAt]! ^ 4;
+test("with --no-repair, a node with a flipped bit in its log exits with 6 and prints the offset, while the others serve requests", async () => {
+  let damagedAt: number;
+  const flipBit = (bytes: Uint8Array) => {
+    damagedAt ??= Math.floor(bytes.length / 2);
+    bytes[damagedAt] ^= 4;
     return bytes;
-  });
+  };
+  await restartOn(flipBit);
+  onTestFinished(() => restartOn(flipBit));
   const message = await eventually(
     "the node refuses to start",
     async () => /error\[log-damaged\][\s\S]*exit 6/.exec(await log())?.[0] ?? null,

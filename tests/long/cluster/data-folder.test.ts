@@ -11,12 +11,16 @@ import { rootCommand } from "../../../src/cli/commands/root.ts";
 import type { OpenOptions } from "../../../src/embedded.ts";
 import type { Answer, Call } from "../../harness/folder-program.ts";
 import { fc } from "../../harness/properties.ts";
+import { lacks } from "../../harness/skip.ts";
 import { runArgv } from "../../unit/cli/support.ts";
 
 const programPath = join(import.meta.dir, "../../harness/folder-program.ts");
 const applicationUid = 65_534;
 const probe = `process.setuid(${applicationUid}); require("node:fs").readFileSync(${JSON.stringify(programPath)}); process.chdir(${JSON.stringify(tmpdir())})`;
-const hasTwoUsers = Bun.spawnSync([process.execPath, "-e", probe]).success;
+const hasTwoUsers = !lacks(
+  "root, to run as a second user",
+  Bun.spawnSync([process.execPath, "-e", probe]).success,
+);
 
 const openings = fc.record({
   kind: fc.constant("open" as const),
@@ -225,7 +229,7 @@ const example: ValueOf<typeof steps>[] = [
   { kind: "command", line: "cluster up 1 --fresh" },
 ];
 
-test(`no acknowledged write disappears from a folder${hasTwoUsers ? "" : " (with one user: a second one needs root)"}`, async () => {
+test("no acknowledged write disappears from a folder", async () => {
   const sequences = fc.array(steps, { minLength: 10, maxLength: 14 });
   const property = fc.asyncProperty(fc.boolean(), sequences, async (isInstalled, sequence) => {
     await using machine = new Machine();

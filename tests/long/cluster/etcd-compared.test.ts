@@ -1,8 +1,8 @@
 /** The server for etcd clients responds as etcd does: to random requests, and to the command lines of `etcdctl`. */
-import { afterAll, beforeAll, expect, test } from "bun:test";
+import { afterEach, beforeAll, beforeEach, expect, test } from "bun:test";
 import { dirname, join } from "node:path";
 import { withEtcd } from "../../../scripts/shared/etcd-servers.ts";
-import { isEtcdBuilt, prepareEtcd } from "../../../scripts/shared/go-programs.ts";
+import { prepareEtcd } from "../../../scripts/shared/go-programs.ts";
 import { output } from "../../../scripts/shared/programs.ts";
 import { EtcdClient } from "../../../scripts/verify/etcd/client.ts";
 import {
@@ -19,18 +19,19 @@ import {
   RealCluster,
   temporaryFolder,
 } from "../../harness/real-cluster.ts";
+import { lacksEtcd, lacksProgram } from "../../harness/skip.ts";
 
 const basePort = await freePorts();
 const etcd = `127.0.0.1:${basePort - 1}`;
 let cluster: RealCluster;
 
-beforeAll(async () => {
-  await buildExecutable();
+beforeAll(buildExecutable);
+beforeEach(async () => {
   const flags = [`--etcd=${etcd}`, "--http=off"];
-  cluster = await RealCluster.up({ size: 3, basePort, flags });
+  cluster = await RealCluster.up({ size: 1, basePort, flags });
   await eventually("the server responds", () => fetch(`http://${etcd}/version`).catch(() => null));
 });
-afterAll(() => cluster.destroy());
+afterEach(() => cluster.destroy());
 
 test("random requests get the responses that etcd has given (bun run verify etcd-random shows a difference)", async () => {
   const client = new EtcdClient(etcd);
@@ -44,20 +45,15 @@ test("random requests get the responses that etcd has given (bun run verify etcd
 });
 
 const script = join(import.meta.dir, "../../../scripts/verify/etcd-commands.ts");
-if (!isEtcdBuilt())
-  process.stdout.write(
-    "  skipped: etcdctl, because etcd is not built (bun run verify etcd-commands)\n",
-  );
-test.skipIf(!isEtcdBuilt())("etcdctl prints the same as with etcd", async () => {
+const isEtcdMissing = lacksEtcd();
+
+test.skipIf(isEtcdMissing)("etcdctl prints the same as with etcd", async () => {
   const child = Bun.spawn([process.execPath, script, "--format", "json"], { stdout: "pipe" });
   const output = await child.stdout.text();
   expect({ exit: await child.exited, output }).toMatchObject({ exit: 0 });
 });
 
-const isJqMissing = Bun.which("jq") === null;
-if (isJqMissing)
-  process.stdout.write("  skipped: the move from etcd, because jq is not installed\n");
-test.skipIf(!isEtcdBuilt() || isJqMissing)(
+test.skipIf(isEtcdMissing || lacksProgram("jq"))(
   "docs/guides/etcd.md moves the keys of etcd",
   async () => {
     const document = await Bun.file(join(import.meta.dir, "../../../docs/guides/etcd.md")).text();
@@ -100,7 +96,7 @@ test.skipIf(!isEtcdBuilt() || isJqMissing)(
   },
 );
 
-test.skipIf(!isEtcdBuilt())(
+test.skipIf(isEtcdMissing)(
   "client import restores the keys and leases from etcdctl snapshot save",
   async () => {
     const programs = await prepareEtcd();

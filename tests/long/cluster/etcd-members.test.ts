@@ -2,19 +2,15 @@
 import { afterAll, beforeAll, describe, expect, test } from "bun:test";
 import { hostname } from "node:os";
 import { Client, credentials, type ServiceError } from "@grpc/grpc-js";
-import { isEtcdBuilt } from "../../../scripts/shared/go-programs.ts";
-import { buildRelease, hasRelease, skippedWithout } from "../../../scripts/shared/releases.ts";
+import { buildRelease } from "../../../scripts/shared/releases.ts";
 import { defaultClientUrls } from "../../../src/cli/commands/cluster/client-urls.ts";
 import { EtcdMembers } from "../../harness/etcd-members.ts";
 import { freePorts } from "../../harness/ports.ts";
 import { buildExecutable, eventually } from "../../harness/real-cluster.ts";
+import { lacksEtcd, lacksProgram, lacksRelease } from "../../harness/skip.ts";
+import { step } from "../../harness/step.ts";
 
 beforeAll(buildExecutable);
-
-if (!isEtcdBuilt())
-  process.stdout.write(
-    "  skipped: the members of etcd, because it is not built (bun run verify etcd-commands)\n",
-  );
 
 type Named = { readonly header: { readonly member_id: string; readonly cluster_id: string } };
 type Listed = Named & { readonly members: { readonly ID: string; readonly name: string }[] };
@@ -77,7 +73,7 @@ function askHealth(address: string, method: string, service = ""): Promise<strin
 }
 const serving = "0801";
 
-const systems = isEtcdBuilt() ? (["rusty-boat", "etcd"] as const) : (["rusty-boat"] as const);
+const systems = lacksEtcd() ? (["rusty-boat"] as const) : (["rusty-boat", "etcd"] as const);
 describe.each([...systems])("three members of %s", (system) => {
   let members: EtcdMembers;
   beforeAll(async () => {
@@ -168,66 +164,89 @@ describe.each([...systems])("three members of %s", (system) => {
     expect(dbSize).toBeLessThan(dbSizeQuota);
   });
 
-  test("a call is counted once, also if its client leaves", async () => {
-    for (let call = 0; call < 3; call++) await members.post(1, "lease/grant", { ID: 7, TTL: 600 });
-    const leaving = new AbortController();
-    await members.post(1, "watch", { create_request: { key: "YQ==" } }, { signal: leaving.signal });
-    leaving.abort();
-    const labels = 'grpc_method="Watch",grpc_service="etcdserverpb.Watch",grpc_type="bidi_stream"';
-    const metrics = await eventually("the watch has ended", async () => {
-      const text = await probe("/metrics");
-      return text.includes(`{grpc_code="Canceled",${labels}} 1 `) ? text : null;
+  test("a member counts its calls, loses its quorum, and is restarted", async () => {
+    await step("a call is counted once, also if its client leaves", async () => {
+      for (let call = 0; call < 3; call++)
+        await members.post(1, "lease/grant", { ID: 7, TTL: 600 });
+      const leaving = new AbortController();
+      await members.post(
+        1,
+        "watch",
+        { create_request: { key: "YQ==" } },
+        { signal: leaving.signal },
+      );
+      leaving.abort();
+      const labels =
+        'grpc_method="Watch",grpc_service="etcdserverpb.Watch",grpc_type="bidi_stream"';
+      const metrics = await eventually("the watch has ended", async () => {
+        const text = await probe("/metrics");
+        return text.includes(`{grpc_code="Canceled",${labels}} 1 `) ? text : null;
+      });
+      expect(metrics).toContain(`grpc_server_started_total{${labels}} 1 `);
     });
-    expect(metrics).toContain(`grpc_server_started_total{${labels}} 1 `);
-  });
 
-  test("without a quorum, a member knows no leader, and lists the members unless the list is to be linearizable", async () => {
-    await Promise.all([members.kill(2), members.kill(3)]);
-    type Status = { leader?: string; errors?: string[] };
-    const status = await eventually("the member has no leader", async () => {
-      const status = await json<Status>(1, "maintenance/status");
-      return status.leader === undefined ? status : null;
+    await step(
+      "without a quorum, a member knows no leader, and lists the members unless the list is to be linearizable",
+      async () => {
+        await Promise.all([members.kill(2), members.kill(3)]);
+        type Status = { leader?: string; errors?: string[] };
+        const status = await eventually("the member has no leader", async () => {
+          const status = await json<Status>(1, "maintenance/status");
+          return status.leader === undefined ? status : null;
+        });
+        expect(status.errors).toEqual(["etcdserver: no leader"]);
+        expect(await members.clientUrls(1)).toEqual(allUrls());
+        const signal = AbortSignal.timeout(200);
+        const linearizable = members.post(
+          1,
+          "cluster/member/list",
+          { linearizable: true },
+          { signal },
+        );
+        expect(await linearizable.then(({ ok }) => ok).catch(() => false)).toBeFalse();
+      },
+    );
+
+    await step("without a quorum, a member is alive, but not healthy", async () => {
+      expect(await probe("/health")).toBe('503 | {"health":"false","reason":"RAFT NO LEADER"}');
+      expect(await probe("/health?serializable=1")).toStartWith("503");
+      expect(await probe("/health?serializable=true")).toBe(healthy);
+      for (const path of [
+        "/livez",
+        "/readyz?exclude=linearizable_read",
+        "/readyz/serializable_read",
+      ])
+        expect(await probe(path)).toBe("200 | ok");
+      expect(await askHealth(members.address(1), "Check")).toBe(serving);
+      // etcd says the same after its timeout of 7 s.
+      if (system !== "etcd")
+        expect(await probe("/readyz")).toMatch(/^503 .*\[-\]linearizable_read failed/);
     });
-    expect(status.errors).toEqual(["etcdserver: no leader"]);
-    expect(await members.clientUrls(1)).toEqual(allUrls());
-    const signal = AbortSignal.timeout(200);
-    const linearizable = members.post(1, "cluster/member/list", { linearizable: true }, { signal });
-    expect(await linearizable.then(({ ok }) => ok).catch(() => false)).toBeFalse();
-  });
 
-  test("without a quorum, a member is alive, but not healthy", async () => {
-    expect(await probe("/health")).toBe('503 | {"health":"false","reason":"RAFT NO LEADER"}');
-    expect(await probe("/health?serializable=1")).toStartWith("503");
-    expect(await probe("/health?serializable=true")).toBe(healthy);
-    for (const path of ["/livez", "/readyz?exclude=linearizable_read", "/readyz/serializable_read"])
-      expect(await probe(path)).toBe("200 | ok");
-    expect(await askHealth(members.address(1), "Check")).toBe(serving);
-    // etcd says the same after its timeout of 7 s.
-    if (system !== "etcd")
-      expect(await probe("/readyz")).toMatch(/^503 .*\[-\]linearizable_read failed/);
-  });
-
-  test("without a quorum, the metrics have what the standard alerts select", async () => {
-    // etcd reports round trips only after its first measurement, which takes seconds.
-    const ofEtcd = { ...alerts, ...alertsOnlyOfEtcd, etcdMemberCommunicationSlow: [] };
-    const patterns = Object.values(system === "etcd" ? ofEtcd : alerts);
-    const metrics = await eventually("messages to a member have failed", async () => {
-      const text = await (await fetch(`${members.url(1)}/metrics`)).text();
-      return alerts["etcdMembersDown"]![0]!.test(text) ? text : null;
+    await step("without a quorum, the metrics have what the standard alerts select", async () => {
+      // etcd reports round trips only after its first measurement, which takes seconds.
+      const ofEtcd = { ...alerts, ...alertsOnlyOfEtcd, etcdMemberCommunicationSlow: [] };
+      const patterns = Object.values(system === "etcd" ? ofEtcd : alerts);
+      const metrics = await eventually("messages to a member have failed", async () => {
+        const text = await (await fetch(`${members.url(1)}/metrics`)).text();
+        return alerts["etcdMembersDown"]![0]!.test(text) ? text : null;
+      });
+      expect(patterns.flat().filter((pattern) => !pattern.test(metrics))).toEqual([]);
     });
-    expect(patterns.flat().filter((pattern) => !pattern.test(metrics))).toEqual([]);
-  });
 
-  test("the URL of a stopped member is known after a restart of all others", async () => {
-    await members.kill(1);
-    for (const n of [1, 2]) members.start(n);
-    for (const n of [1, 2]) await members.waitFor(n, "/health");
-    for (const n of [1, 2]) expect(await members.clientUrls(n)).toEqual(allUrls());
+    await step("the URL of a stopped member is known after a restart of all others", async () => {
+      await members.kill(1);
+      for (const n of [1, 2]) members.start(n);
+      for (const n of [1, 2]) await members.waitFor(n, "/health");
+      for (const n of [1, 2]) expect(await members.clientUrls(n)).toEqual(allUrls());
+    });
+    members.start(3);
+    for (const n of members.numbers) await members.waitFor(n, "/health");
   });
 });
 
-test.skipIf(!hasRelease("f6f3598a"))(
-  `beside a node of f6f3598a, the others list each other, and the URLs of --etcd-advertise${skippedWithout("f6f3598a")}`,
+test.skipIf(lacksRelease("f6f3598a"))(
+  "beside a node of f6f3598a, the others list each other, and the URLs of --etcd-advertise",
   async () => {
     const members = new EtcdMembers(await freePorts());
     try {
@@ -248,8 +267,8 @@ test.skipIf(!hasRelease("f6f3598a"))(
   },
 );
 
-test.skipIf(Bun.which("openssl") === null)(
-  "the default URL has a host that the certificate names (needs openssl)",
+test.skipIf(lacksProgram("openssl"))(
+  "the default URL has a host that the certificate names",
   () => {
     const urlFor = (host: string, names: string) => {
       const key = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout /dev/null";

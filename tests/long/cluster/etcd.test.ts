@@ -12,6 +12,7 @@ import {
   RealCluster,
   temporaryFolder,
 } from "../../harness/real-cluster.ts";
+import { lacksProgram } from "../../harness/skip.ts";
 
 const basePort = await freePorts();
 const etcd = `127.0.0.1:${basePort - 1}`;
@@ -43,8 +44,8 @@ function createCertificates(folder: string): void {
   }
 }
 
-test.skipIf(Bun.which("openssl") === null)(
-  "with a certificate authority, only clients with a certificate get an answer, as the user in its name (needs openssl)",
+test.skipIf(lacksProgram("openssl"))(
+  "with a certificate authority, only clients with a certificate get an answer, as the user in its name",
   async () => {
     const folder = temporaryFolder();
     createCertificates(folder);

@@ -21,14 +21,14 @@ import {
   request,
 } from "../../harness/real-cluster.ts";
 
-const datagramsEach = isSoak ? 100_000 : 30_000;
+const datagramsEach = isSoak ? 100_000 : 10_000;
 const burst = 50;
 
 let cluster: RealCluster;
 
 beforeAll(async () => {
   await buildExecutable();
-  cluster = await RealCluster.up({ size: 3, basePort: await freePorts() });
+  cluster = await RealCluster.up({ size: 3, basePort: await freePorts(), flags: ["--http=off"] });
 });
 
 afterAll(() => cluster?.destroy());

@@ -6,12 +6,7 @@ import net from "node:net";
 import { join } from "node:path";
 import tls from "node:tls";
 import { lockRequest, putRequest, watchRequest } from "../../../src/gateway/etcd/messages.ts";
-import {
-  type CertificatePaths,
-  createCertificate,
-  hasOpenssl,
-  needsOpenssl,
-} from "../../harness/certificates.ts";
+import { type CertificatePaths, createCertificate } from "../../harness/certificates.ts";
 import { frameTypes, GrpcPeer, grpcMessage } from "../../harness/grpc-peer.ts";
 import { freePorts } from "../../harness/ports.ts";
 import {
@@ -21,6 +16,7 @@ import {
   runExecutable,
   temporaryFolder,
 } from "../../harness/real-cluster.ts";
+import { lacksProgram } from "../../harness/skip.ts";
 
 const basePort = await freePorts();
 const ports = { http: basePort - 1, node: basePort, etcd: basePort + 1 } as const;
@@ -167,8 +163,8 @@ const connectTls = (port: number, own: CertificatePaths) =>
     socket.write("HEAD /livez HTTP/1.1\r\nhost: localhost\r\n\r\n");
   });
 
-test.skipIf(!hasOpenssl)(
-  `both gateways check their certificates, and follow the files${needsOpenssl}`,
+test.skipIf(lacksProgram("openssl"))(
+  "both gateways check their certificates, and follow the files",
   async () => {
     const [first, second] = [
       createCertificate(folder, "first"),

@@ -10,6 +10,7 @@ import {
   RealCluster,
   runExecutable,
 } from "../../harness/real-cluster.ts";
+import { step } from "../../harness/step.ts";
 
 const basePort = await freePorts();
 const [http, etcd] = [`127.0.0.1:${basePort + 9}`, `127.0.0.1:${basePort + 10}`];
@@ -115,19 +116,21 @@ test("`status` at the prompt", async () => {
   expect(await promptOutput("follower")).toContain(`127.0.0.1:${basePort + 2}`);
 });
 
-test("the members and a leadership transfer in etcd's API", async () => {
-  const { members } = (await (await post("cluster/member/list", {})).json()) as { members: [] };
-  expect(members).toHaveLength(3);
-  const targetID = 5 - (await cluster.leader(1));
-  expect((await post("maintenance/transfer-leadership", { targetID })).status).toBe(200);
-  expect(await cluster.leader()).toBe(targetID);
-});
+test("the gateways manage the members", async () => {
+  await step("the members and a leadership transfer in etcd's API", async () => {
+    const { members } = (await (await post("cluster/member/list", {})).json()) as { members: [] };
+    expect(members).toHaveLength(3);
+    const targetID = 5 - (await cluster.leader(1));
+    expect((await post("maintenance/transfer-leadership", { targetID })).status).toBe(200);
+    expect(await cluster.leader()).toBe(targetID);
+  });
 
-test("a node that was removed does not fail the health check", async () => {
-  expect((await fetch(`http://${http}/readyz`)).status).toBe(503);
-  expect(
-    (await runExecutable(["cluster", "remove", "1", "--nodes", `ws://${http}`, ...access])).exit,
-  ).toBe(0);
-  const check = async () => ((await fetch(`http://${http}/readyz`)).ok ? "ready" : null);
-  expect(await eventually("the server is ready", check)).toBe("ready");
+  await step("a node that was removed does not fail the health check", async () => {
+    expect((await fetch(`http://${http}/readyz`)).status).toBe(503);
+    expect(
+      (await runExecutable(["cluster", "remove", "1", "--nodes", `ws://${http}`, ...access])).exit,
+    ).toBe(0);
+    const check = async () => ((await fetch(`http://${http}/readyz`)).ok ? "ready" : null);
+    expect(await eventually("the server is ready", check)).toBe("ready");
+  });
 });

@@ -8,7 +8,7 @@ let cluster: RealCluster;
 
 beforeAll(async () => {
   await buildExecutable();
-  cluster = await RealCluster.up({ size: 1, basePort: await freePorts() });
+  cluster = await RealCluster.up({ size: 1, basePort: await freePorts(), flags: ["--http=off"] });
 });
 
 afterAll(() => cluster?.destroy());

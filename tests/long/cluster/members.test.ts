@@ -15,6 +15,7 @@ import {
   RealCluster,
 } from "../../harness/real-cluster.ts";
 import { SharedKeys } from "../../harness/shared-keys.ts";
+import { step } from "../../harness/step.ts";
 
 const basePort = await freePorts();
 
@@ -23,7 +24,7 @@ let cluster: RealCluster;
 beforeAll(async () => {
   await buildExecutable();
   // With the datagrams of a real network, the status of a leader does not fit into one.
-  cluster = await RealCluster.up({ size: 3, basePort, flags: ["--mtu", "1200"] });
+  cluster = await RealCluster.up({ size: 3, basePort, flags: ["--http=off", "--mtu", "1200"] });
 });
 
 afterAll(() => cluster?.destroy());
@@ -43,123 +44,131 @@ async function change(...args: readonly string[]): Promise<Outcome> {
   return JSON.parse(stdout);
 }
 
-test("the members change under load", async () => {
-  const [client, sharedKeysClient] = [await cluster.client(), await cluster.client()];
-  const counters = new CounterWorkload(client, { writers: 6, readers: 3 });
-  const shared = new SharedKeys({
-    ...{ client: sharedKeysClient, random: seededRandom(1), keys: 3, workers: 8 },
-    ...{ withinMs: 400, restMsMax: 30 },
-  });
-  const gaps: string[] = [];
-  /** Runs a change, waits until writes succeed again, and records the longest time without a write. */
-  const step = async <T>(name: string, action: () => Promise<T>): Promise<T> => {
-    counters.longestGapMs = 0;
-    const result = await action();
-    const before = counters.writes;
-    await eventually(`writes succeed after ${name}`, () =>
-      counters.writes > before + 20 ? "yes" : null,
-    );
-    gaps.push(`${name} ${Math.round(counters.longestGapMs)} ms`);
-    return result;
-  };
-  const firstLeader = await cluster.leader();
-
-  await step("add", () => change("add"));
-  const five = await step("add", () => change("add"));
-  expect(five.voters).toEqual([1, 2, 3, 4, 5]);
-
-  const [first, second] = five.voters.filter((id) => id !== firstLeader && id !== 5);
-  const lost = [must(first, "a follower"), must(second, "another follower")];
-  await step("kill two", async () => {
-    for (const id of lost) await change("kill", `${id}`);
-  });
-  await step("replace", () => change("replace", `${lost[0]}`));
-  const replaced = await step("replace", () => change("replace", `${lost[1]}`));
-  expect(replaced.voters).toHaveLength(5);
-  expect(replaced.voters).toEqual(expect.arrayContaining([5, 6, 7]));
-
-  const leader = await cluster.leader();
-  const removed = await step("remove the leader", () => change("remove", `${leader}`));
-  expect(removed.voters).not.toContain(leader);
-  expect(removed.voters).toHaveLength(4);
-
-  const successor = must(
-    removed.voters.find((id) => id !== removed.leader),
-    "another voter",
-  );
-  await step("transfer", () => change("transfer", `${successor}`));
-  const back = await step("transfer back", () => change("transfer", `${removed.leader}`));
-  expect(back.leader).toBe(removed.leader);
-
-  await counters.verify();
-  expect(await shared.verdict()).toBe("linearizable");
-  expect(shared.counts.committed).toBeGreaterThan(200);
-  client.close();
-  sharedKeysClient.close();
-  await eventually("all members have the same log and have applied it", async () => {
-    const { nodes } = await cluster.status();
-    return new Set(nodes.map(({ last, applied }) => `${last} ${applied}`)).size === 1
-      ? "yes"
-      : null;
-  });
-  process.stdout.write(
-    `  ${counters.writes} writes, ${counters.reads} reads; longest time without a write: ` +
-      `${gaps.join(", ")}; on shared keys: ${JSON.stringify(shared.counts)}\n`,
-  );
-});
-
-test("the new membership is kept after all nodes were killed and restarted", async () => {
-  const before = await cluster.status();
-  const ids = before.nodes.map(({ id }) => id);
-  for (const id of ids) expect((await cluster.runClusterCommand("kill", `${id}`)).exit).toBe(0);
-  for (const id of ids) expect((await cluster.runClusterCommand("restart", `${id}`)).exit).toBe(0);
-  await cluster.leader();
-  const { nodes } = await cluster.status();
-  expect(nodes.map(({ id }) => id)).toEqual(ids);
-});
-
-test("a node that is restarted with another address announces it and stays a member", async () => {
-  const folder = cluster.folder;
-  const [follower] = (await cluster.status()).nodes.filter(({ role }) => role !== "leader");
-  const id = must(follower, "a follower").id;
-  expect((await cluster.runClusterCommand("stop", `${id}`)).exit).toBe(0);
-  const others = (await cluster.status()).nodes.filter((node) => node.id !== id);
-  const moved = Bun.spawn(
-    [
-      ...cluster.executableArgv,
-      ...["node", `--id=${id}`, `--listen=127.0.0.1:${basePort + 30}`, `--data=${folder}`],
-      `--join=${others.map((node) => node.address).join(",")}`,
-    ],
-    { stdin: "ignore", stdout: "ignore", stderr: "ignore" },
-  );
-  try {
-    await eventually("the node has the log of the leader, at its new address", async () => {
-      const { stdout } = await cluster.runClusterCommand(
-        ...["status", "--json", "--nodes", `127.0.0.1:${basePort + 30}`],
-      );
-      const { nodes, leader } = JSON.parse(stdout === "" ? '{"nodes":[]}' : stdout);
-      const status = await cluster.status();
-      const last = status.nodes.find((node) => node.id === status.leader)?.last;
-      const report = nodes.find(
-        (node: NodeStatus) => node.address === `127.0.0.1:${basePort + 30}`,
-      );
-      return leader !== undefined && report?.last === last && report?.id === id ? "yes" : null;
+test("a cluster grows, shrinks and moves", async () => {
+  await step("the members change under load", async () => {
+    const [client, sharedKeysClient] = [await cluster.client(), await cluster.client()];
+    const counters = new CounterWorkload(client, { writers: 6, readers: 3 });
+    const shared = new SharedKeys({
+      ...{ client: sharedKeysClient, random: seededRandom(1), keys: 3, workers: 8 },
+      ...{ withinMs: 400, restMsMax: 30 },
     });
-  } finally {
-    moved.kill("SIGTERM");
-    await moved.exited;
-  }
-});
+    const gaps: string[] = [];
+    /** Runs a change, waits until writes succeed again, and records the longest time without a write. */
+    const step = async <T>(name: string, action: () => Promise<T>): Promise<T> => {
+      counters.longestGapMs = 0;
+      const result = await action();
+      const before = counters.writes;
+      await eventually(`writes succeed after ${name}`, () =>
+        counters.writes > before + 20 ? "yes" : null,
+      );
+      gaps.push(`${name} ${Math.round(counters.longestGapMs)} ms`);
+      return result;
+    };
+    const firstLeader = await cluster.leader();
 
-test("if `cluster add` times out, it does not advise a second run, which would start another node", async () => {
-  const { exit, stderr } = await cluster.runClusterCommand("add", "--timeout", "1ms");
-  expect(exit).toBe(5);
-  expect(stderr).toContain("continues to join");
-  expect(stderr).not.toContain("run the command again");
+    await step("add", () => change("add"));
+    const five = await step("add", () => change("add"));
+    expect(five.voters).toEqual([1, 2, 3, 4, 5]);
+
+    const [first, second] = five.voters.filter((id) => id !== firstLeader && id !== 5);
+    const lost = [must(first, "a follower"), must(second, "another follower")];
+    await step("kill two", async () => {
+      for (const id of lost) await change("kill", `${id}`);
+    });
+    await step("replace", () => change("replace", `${lost[0]}`));
+    const replaced = await step("replace", () => change("replace", `${lost[1]}`));
+    expect(replaced.voters).toHaveLength(5);
+    expect(replaced.voters).toEqual(expect.arrayContaining([5, 6, 7]));
+
+    const leader = await cluster.leader();
+    const removed = await step("remove the leader", () => change("remove", `${leader}`));
+    expect(removed.voters).not.toContain(leader);
+    expect(removed.voters).toHaveLength(4);
+
+    const successor = must(
+      removed.voters.find((id) => id !== removed.leader),
+      "another voter",
+    );
+    await step("transfer", () => change("transfer", `${successor}`));
+    const back = await step("transfer back", () => change("transfer", `${removed.leader}`));
+    expect(back.leader).toBe(removed.leader);
+
+    await counters.verify();
+    expect(await shared.verdict()).toBe("linearizable");
+    expect(shared.counts.committed).toBeGreaterThan(200);
+    client.close();
+    sharedKeysClient.close();
+    await cluster.caughtUp();
+    process.stdout.write(
+      `  ${counters.writes} writes, ${counters.reads} reads; longest time without a write: ` +
+        `${gaps.join(", ")}; on shared keys: ${JSON.stringify(shared.counts)}\n`,
+    );
+  });
+
+  await step("the new membership is kept after all nodes were killed and restarted", async () => {
+    const before = await cluster.status();
+    const ids = before.nodes.map(({ id }) => id);
+    for (const id of ids) expect((await cluster.runClusterCommand("kill", `${id}`)).exit).toBe(0);
+    for (const id of ids)
+      expect((await cluster.runClusterCommand("restart", `${id}`)).exit).toBe(0);
+    await cluster.leader();
+    const { nodes } = await cluster.status();
+    expect(nodes.map(({ id }) => id)).toEqual(ids);
+  });
+
+  await step(
+    "a node that is restarted with another address announces it and stays a member",
+    async () => {
+      const folder = cluster.folder;
+      const [follower] = (await cluster.status()).nodes.filter(({ role }) => role !== "leader");
+      const id = must(follower, "a follower").id;
+      expect((await cluster.runClusterCommand("stop", `${id}`)).exit).toBe(0);
+      const others = (await cluster.status()).nodes.filter((node) => node.id !== id);
+      const moved = Bun.spawn(
+        [
+          ...cluster.executableArgv,
+          ...["node", `--id=${id}`, `--listen=127.0.0.1:${basePort + 30}`, `--data=${folder}`],
+          `--join=${others.map((node) => node.address).join(",")}`,
+        ],
+        { stdin: "ignore", stdout: "ignore", stderr: "ignore" },
+      );
+      try {
+        await eventually("the node has the log of the leader, at its new address", async () => {
+          const { stdout } = await cluster.runClusterCommand(
+            ...["status", "--json", "--nodes", `127.0.0.1:${basePort + 30}`],
+          );
+          const { nodes, leader } = JSON.parse(stdout === "" ? '{"nodes":[]}' : stdout);
+          const status = await cluster.status();
+          const last = status.nodes.find((node) => node.id === status.leader)?.last;
+          const report = nodes.find(
+            (node: NodeStatus) => node.address === `127.0.0.1:${basePort + 30}`,
+          );
+          return leader !== undefined && report?.last === last && report?.id === id ? "yes" : null;
+        });
+      } finally {
+        moved.kill("SIGTERM");
+        await moved.exited;
+      }
+    },
+  );
+
+  await step(
+    "if `cluster add` times out, it does not advise a second run, which would start another node",
+    async () => {
+      const { exit, stderr } = await cluster.runClusterCommand("add", "--timeout", "1ms");
+      expect(exit).toBe(5);
+      expect(stderr).toContain("continues to join");
+      expect(stderr).not.toContain("run the command again");
+    },
+  );
 });
 
 test("`cluster remove` stops a node that an interrupted `cluster replace` has left", async () => {
-  const small = await RealCluster.up({ size: 2, basePort: basePort + 20 });
+  const small = await RealCluster.up({
+    size: 2,
+    basePort: await freePorts(),
+    flags: ["--http=off"],
+  });
   try {
     expect((await small.runClusterCommand("replace", "2", "--timeout=1ms")).exit).toBe(5);
     await eventually("node 3 has replaced node 2", async () =>
@@ -176,7 +185,11 @@ test("`cluster remove` stops a node that an interrupted `cluster replace` has le
 });
 
 test("a node that has replaced the only initial member starts again", async () => {
-  const single = await RealCluster.up({ size: 1, basePort: basePort + 20 });
+  const single = await RealCluster.up({
+    size: 1,
+    basePort: await freePorts(),
+    flags: ["--http=off"],
+  });
   try {
     for (const words of [
       ["replace", "1"],

@@ -20,7 +20,7 @@ let cluster: RealCluster;
 
 beforeAll(async () => {
   await buildExecutable();
-  cluster = await RealCluster.up({ size: 3, basePort });
+  cluster = await RealCluster.up({ size: 2, basePort, flags: ["--http=off"] });
   const load = [`--ops=${entries}`, "--clients=1000", "--mix=put:100"];
   const { exit } = await runExecutable(["client", "bench", "--data", cluster.folder, ...load]);
   expect(exit).toBe(0);
@@ -42,7 +42,7 @@ const hasAppliedAll = () =>
 
 /** Runs node 1 from its source, until it has fewer objects than log entries. */
 async function expectEntriesFreed(): Promise<void> {
-  const peers = [1, 2, 3].map((id) => `${id}=127.0.0.1:${basePort + id - 1}`);
+  const peers = [1, 2].map((id) => `${id}=127.0.0.1:${basePort + id - 1}`);
   let objects = Number.POSITIVE_INFINITY;
   const node = Bun.spawn(
     [

@@ -6,6 +6,7 @@ import {
   buildExecutable,
   eventually,
   executable,
+  putText,
   RealCluster,
   runExecutable,
   temporaryFolder,
@@ -33,9 +34,9 @@ const waitForText = (command: { readonly text: string }, text: string): Promise<
 
 test("a watch and an observer continue after all nodes were replaced", async () => {
   const basePort = await freePorts();
-  const cluster = await RealCluster.up({ size: 3, basePort });
-  const put = (value: string) =>
-    runExecutable(["client", "put", "a", value, "--data", cluster.folder]);
+  const cluster = await RealCluster.up({ size: 3, basePort, flags: ["--http=off"] });
+  const writer = await cluster.client();
+  const put = (value: string) => putText(writer, "a", value);
   const one = ["--nodes", `127.0.0.1:${basePort}`, "--secret-file", cluster.secretFile];
   const watch = startCommand("client", "watch", "a", ...one, "--from", "1");
   const observer = startCommand("client", "elect", "e", "--observe", ...one);
@@ -50,6 +51,7 @@ test("a watch and an observer continue after all nodes were replaced", async () 
       for (let count = 1; performance.now() < learnedAt; count++) {
         await put(`${id}-${count}`);
         await waitForText(watch, `put a = ${id}-${count}`);
+        await Bun.sleep(clientTiming.membersMs / 5);
       }
     }
     await put("last");
@@ -59,6 +61,7 @@ test("a watch and an observer continue after all nodes were replaced", async () 
     candidate.child.kill("SIGINT");
     await candidate.child.exited;
   } finally {
+    writer.close();
     for (const { child } of [watch, observer]) child.kill("SIGKILL");
     await cluster.destroy();
   }
@@ -66,8 +69,8 @@ test("a watch and an observer continue after all nodes were replaced", async () 
 
 test("a leader can be removed through its own address, without an effect on the cluster in the data folder", async () => {
   const basePort = await freePorts();
-  const cluster = await RealCluster.up({ size: 3, basePort });
-  const other = await RealCluster.up({ size: 3, basePort: basePort + 3 });
+  const cluster = await RealCluster.up({ size: 3, basePort, flags: ["--http=off"] });
+  const other = await RealCluster.up({ size: 3, basePort: basePort + 3, flags: ["--http=off"] });
   try {
     const leader = await cluster.leader();
     const address = `127.0.0.1:${basePort + leader - 1}`;

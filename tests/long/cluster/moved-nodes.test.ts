@@ -14,9 +14,14 @@ import {
   type Status,
   temporaryFolder,
 } from "../../harness/real-cluster.ts";
+import { lacks, lacksProgram } from "../../harness/skip.ts";
 
-const isPossible = Bun.spawnSync(["unshare", "-rmn", "ip", "link"]).success;
-const skipped = isPossible ? "" : " (skipped: `unshare -rmn` is not permitted here)";
+const isSkipped =
+  lacksProgram("unshare") ||
+  lacks(
+    "the permission for `unshare -rmn`",
+    Bun.spawnSync(["unshare", "-rmn", "ip", "link"]).success,
+  );
 
 const ids = [1, 2, 3];
 const folder = temporaryFolder();
@@ -75,7 +80,7 @@ async function waitForWrite(): Promise<void> {
 }
 
 beforeAll(async () => {
-  if (!isPossible) return;
+  if (isSkipped) return;
   await buildExecutable();
   ensureSecretFile(secretFile);
   writeFileSync(hostsFile, "");
@@ -93,8 +98,8 @@ afterAll(async () => {
   rmSync(folder, { recursive: true, force: true });
 });
 
-test.skipIf(!isPossible)(
-  `nodes that are known by name move, one by one and all at once, and need nothing but a restart${skipped}`,
+test.skipIf(isSkipped)(
+  "nodes that are known by name move, one by one and all at once, and need nothing but a restart",
   async () => {
     const moveAndRestart = async (moved: readonly number[], addressOf: (id: number) => string) => {
       for (const id of moved) await kill(id);

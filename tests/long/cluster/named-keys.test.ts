@@ -1,5 +1,5 @@
 /** Named keys on a real cluster: over UDP, the WebSocket and the HTTP routes, and with the commands of an operator. */
-import { afterAll, beforeAll, expect, test } from "bun:test";
+import { afterAll, beforeAll, expect, onTestFinished, test } from "bun:test";
 import { readdirSync, readFileSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { neededRoles } from "../../../src/gateway/server.ts";
@@ -44,6 +44,11 @@ test.each([`127.0.0.1:${basePort}`, `ws://${gateway}`])(
 );
 
 test("the HTTP routes show a named key no more than they show without a key", async () => {
+  await run("client", "put", "b/HIDDEN", "HIDDEN");
+  onTestFinished(async () => {
+    await run("client", "del", "b/HIDDEN");
+    await run("cluster", "key", "revoke", "web");
+  });
   const key = readFileSync(await keyFile("web", "create", "web", "--write", "a/"), "utf8").trim();
   for (const [route, needed] of neededRoles) {
     const [method, path] = route.split(" ");

@@ -1,7 +1,7 @@
 /** A real node with little memory: what its clients, old and new, and its operator see at the quota. */
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
-import { buildRelease, hasRelease, skippedWithout } from "../../../scripts/shared/releases.ts";
+import { buildRelease } from "../../../scripts/shared/releases.ts";
 import { type Boat, connect } from "../../../src/index.ts";
 import { freePorts } from "../../harness/ports.ts";
 import {
@@ -11,6 +11,8 @@ import {
   runExecutable,
   runProgram,
 } from "../../harness/real-cluster.ts";
+import { lacksLinux, lacksRelease } from "../../harness/skip.ts";
+import { step } from "../../harness/step.ts";
 
 const basePort = await freePorts();
 const etcd = `127.0.0.1:${basePort + 5}`;
@@ -34,83 +36,94 @@ afterAll(async () => {
 
 const getText = async (url: string): Promise<string> => (await fetch(url)).text();
 
-test("a client that writes without end gets the error, and can still take and release a lock", async () => {
-  // If the lock expired on a busy machine, the writes would use up the room that its release frees.
-  const lock = await boat.lock("report", { ttlMs: 600_000 });
-  for (let at = 0; at < 10; at++) await boat.put(`k/${at}`, value);
-  await Promise.allSettled(Array.from({ length: 1000 }, (_, at) => boat.put(`k/${at}`, value)));
-  let count = 1000;
-  for (const bytes of [value, value.subarray(0, 1000), value.subarray(0, 0)]) {
-    const fill = async (): Promise<never> => {
-      for (;;) await boat.put(`k/${count++}`, bytes);
-    };
-    await expect(fill()).rejects.toMatchObject({ code: "store-full", applied: "no" });
-    expect(await boat.get(`k/${count - 1}`)).toBeNull();
-  }
-  expect(await boat.lock("other", () => "held")).toBe("held");
-  await lock.release();
-  expect(await boat.put("small", "")).toHaveProperty("revision");
-});
-
 const largePut = ["client", "put", "large", "x".repeat(2000)];
 
-test("the command line, etcd's API, doctor and the metrics say that the store is full", async () => {
-  const refused = await runExecutable([...largePut, "--data", cluster.folder]);
-  expect([refused.exit, refused.stderr]).toEqual([1, expect.stringContaining("error[store-full]")]);
-  const call = async (path: string, body: object) =>
-    (
-      await fetch(`http://${etcd}/v3/${path}`, { method: "POST", body: JSON.stringify(body) })
-    ).json();
-  await eventually("etcd's API is served", () =>
-    getText(`http://${etcd}/health`).catch(() => null),
-  );
-  expect(await call("kv/put", { key: btoa("large"), value: btoa("x".repeat(2000)) })).toMatchObject(
-    {
-      code: 8,
-      message: "etcdserver: mvcc: database space exceeded",
+test("a store fills up, reports it, and has space again after a delete", async () => {
+  await step(
+    "a client that writes without end gets the error, and can still take and release a lock",
+    async () => {
+      // If the lock expired on a busy machine, the writes would use up the room that its release frees.
+      const lock = await boat.lock("report", { ttlMs: 600_000 });
+      for (let at = 0; at < 10; at++) await boat.put(`k/${at}`, value);
+      await Promise.allSettled(Array.from({ length: 1000 }, (_, at) => boat.put(`k/${at}`, value)));
+      let count = 1000;
+      for (const bytes of [value, value.subarray(0, 1000), value.subarray(0, 0)]) {
+        const fill = async (): Promise<never> => {
+          for (;;) await boat.put(`k/${count++}`, bytes);
+        };
+        await expect(fill()).rejects.toMatchObject({ code: "store-full", applied: "no" });
+        expect(await boat.get(`k/${count - 1}`)).toBeNull();
+      }
+      expect(await boat.lock("other", () => "held")).toBe("held");
+      await lock.release();
+      expect(await boat.put("small", "")).toHaveProperty("revision");
     },
   );
-  expect(await call("maintenance/alarm", {})).toMatchObject({ alarms: [{ alarm: "NOSPACE" }] });
-  expect(await getText(`http://${etcd}/health?serializable=true`)).toContain("ALARM NOSPACE");
-  expect(await getText(`http://${etcd}/health?exclude=NOSPACE`)).toContain('"health":"true"');
-  const doctor = await cluster.runClusterCommand("doctor");
-  expect([doctor.exit, doctor.stdout]).toEqual([
-    1,
-    expect.stringContaining("--memory-max of node 1"),
-  ]);
-  expect(doctor.stdout).toContain('The largest is prefix "k/"');
-  const du = await runExecutable(["client", "du", "--data", cluster.folder]);
-  expect(du.stdout.split("\n")[1]).toMatch(/^ +[\d.]+ MiB +\d+ {2}k\/$/);
-  const metrics = await getText(`http://127.0.0.1:${basePort - 1}/metrics`);
-  expect(metrics).toContain('rusty_boat_quota_warning{node="1"} 1');
-});
 
-test.skipIf(!hasRelease("f6f3598a"))(
-  `a client of f6f3598a learns that nothing was written${skippedWithout("f6f3598a")}`,
-  async () => {
-    const { executable } = await buildRelease("f6f3598a");
-    const { exit, stderr } = await runProgram(executable, [...largePut, "--data", cluster.folder]);
-    expect([exit, stderr]).toEqual([1, expect.stringContaining("error[lease-limit]")]);
-  },
-);
+  await step(
+    "the command line, etcd's API, doctor and the metrics say that the store is full",
+    async () => {
+      const refused = await runExecutable([...largePut, "--data", cluster.folder]);
+      expect([refused.exit, refused.stderr]).toEqual([
+        1,
+        expect.stringContaining("error[store-full]"),
+      ]);
+      const call = async (path: string, body: object) =>
+        (
+          await fetch(`http://${etcd}/v3/${path}`, { method: "POST", body: JSON.stringify(body) })
+        ).json();
+      await eventually("etcd's API is served", () =>
+        getText(`http://${etcd}/health`).catch(() => null),
+      );
+      expect(
+        await call("kv/put", { key: btoa("large"), value: btoa("x".repeat(2000)) }),
+      ).toMatchObject({
+        code: 8,
+        message: "etcdserver: mvcc: database space exceeded",
+      });
+      expect(await call("maintenance/alarm", {})).toMatchObject({ alarms: [{ alarm: "NOSPACE" }] });
+      expect(await getText(`http://${etcd}/health?serializable=true`)).toContain("ALARM NOSPACE");
+      expect(await getText(`http://${etcd}/health?exclude=NOSPACE`)).toContain('"health":"true"');
+      const doctor = await cluster.runClusterCommand("doctor");
+      expect([doctor.exit, doctor.stdout]).toEqual([
+        1,
+        expect.stringContaining("--memory-max of node 1"),
+      ]);
+      expect(doctor.stdout).toContain('The largest is prefix "k/"');
+      const du = await runExecutable(["client", "du", "--data", cluster.folder]);
+      expect(du.stdout.split("\n")[1]).toMatch(/^ +[\d.]+ MiB +\d+ {2}k\/$/);
+      const metrics = await getText(`http://127.0.0.1:${basePort - 1}/metrics`);
+      expect(metrics).toContain('rusty_boat_quota_warning{node="1"} 1');
+    },
+  );
 
-test.skipIf(process.platform !== "linux")(
-  "overwrites stay within the memory (needs Linux)",
-  async () => {
-    const keys = Array.from({ length: 10 }, (_, at) => `k/${at}`);
-    const overwrite = async (key: string): Promise<void> => {
-      for (let count = 0; count < 300; count++) await boat.put(key, value);
-    };
-    await Promise.all(keys.map(overwrite));
-    const status = readFileSync(`/proc/${await cluster.pid(1)}/status`, "utf8");
-    expect(Number(/VmHWM:\s+(\d+)/.exec(status)?.[1]) / 1024).toBeLessThan(memoryMib);
-  },
-);
+  if (!lacksRelease("f6f3598a"))
+    await step("a client of f6f3598a learns that nothing was written", async () => {
+      const { executable } = await buildRelease("f6f3598a");
+      const { exit, stderr } = await runProgram(executable, [
+        ...largePut,
+        "--data",
+        cluster.folder,
+      ]);
+      expect([exit, stderr]).toEqual([1, expect.stringContaining("error[lease-limit]")]);
+    });
 
-test("a full store starts again, and writes resume after a delete", async () => {
-  await cluster.runClusterCommand("restart", "1");
-  const options = { timeoutMs: 30_000 };
-  await expect(boat.put("new", value, options)).rejects.toMatchObject({ code: "store-full" });
-  await boat.delete({ prefix: "k/" }, options);
-  expect(await boat.put("new", value)).toHaveProperty("revision");
+  if (!lacksLinux())
+    await step("overwrites stay within the memory", async () => {
+      const keys = Array.from({ length: 10 }, (_, at) => `k/${at}`);
+      const overwrite = async (key: string): Promise<void> => {
+        for (let count = 0; count < 300; count++) await boat.put(key, value);
+      };
+      await Promise.all(keys.map(overwrite));
+      const status = readFileSync(`/proc/${await cluster.pid(1)}/status`, "utf8");
+      expect(Number(/VmHWM:\s+(\d+)/.exec(status)?.[1]) / 1024).toBeLessThan(memoryMib);
+    });
+
+  await step("a full store starts again, and writes resume after a delete", async () => {
+    await cluster.runClusterCommand("restart", "1");
+    const options = { timeoutMs: 30_000 };
+    await expect(boat.put("new", value, options)).rejects.toMatchObject({ code: "store-full" });
+    await boat.delete({ prefix: "k/" }, options);
+    expect(await boat.put("new", value)).toHaveProperty("revision");
+  });
 });

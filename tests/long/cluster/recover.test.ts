@@ -5,11 +5,11 @@ import { join } from "node:path";
 import { freePorts } from "../../harness/ports.ts";
 import {
   buildExecutable,
-  eventually,
   RealCluster,
   runExecutable,
   temporaryFolder,
 } from "../../harness/real-cluster.ts";
+import { step } from "../../harness/step.ts";
 
 const basePort = await freePorts();
 
@@ -20,14 +20,11 @@ const keys = 200;
 
 beforeAll(async () => {
   await buildExecutable();
-  old = await RealCluster.up({ size: 3, basePort });
+  old = await RealCluster.up({ size: 3, basePort, flags: ["--http=off"] });
   const puts = Array.from({ length: keys }, (_, n) => `put key-${n} value-${n}\n`).join("");
   const { exit } = await runExecutable(["client", "--data", old.folder], puts);
   expect(exit).toBe(0);
-  await eventually("all nodes have applied all entries", async () => {
-    const { nodes } = await old.status();
-    return new Set(nodes.map(({ applied }) => applied)).size === 1 ? "yes" : null;
-  });
+  await old.caughtUp();
 });
 
 afterAll(async () => {
@@ -38,86 +35,106 @@ afterAll(async () => {
 const recover = (...args: readonly string[]) =>
   runExecutable(["cluster", "recover", "--data", old.folder, ...args]);
 
-test("a running cluster cannot be recovered", async () => {
-  const { exit, stderr } = await recover("--dry-run");
-  expect(exit).toBe(7);
-  expect(stderr).toContain("error[folder-locked]");
-});
-
-test("with all logs, only the report for an up-to-date one says that nothing is lost", async () => {
-  await old.runClusterCommand("stop", "1");
-  expect((await runExecutable(["client", "put", "late", "1", "--data", old.folder])).exit).toBe(0);
-  await old.interrupt();
-  expect((await recover("--dry-run")).stdout).toContain("no acknowledged write is lost");
-  const { stdout } = await recover("--dry-run", "--from", "1");
-  expect(stdout).toContain("this log may lack any write after entry");
-  expect(stdout).not.toContain("no acknowledged write is lost");
-});
-
-test("--dry-run reports which writes may be lost, and without --from no files are written", async () => {
-  for (const id of [1, 3]) rmSync(old.file(id));
-  const before = readFileSync(old.file(2), "hex");
-  expect((await recover("--out", out)).exit).toBe(2);
-  const { exit, stdout } = await recover("--dry-run", "--json");
-  expect(exit).toBe(0);
-  expect(JSON.parse(stdout)).toMatchObject({
-    dryRun: true,
-    from: 2,
-    hasMajority: false,
-    cluster: null,
+test("a cluster is recovered from fewer and fewer logs", async () => {
+  await step("a running cluster cannot be recovered", async () => {
+    const { exit, stderr } = await recover("--dry-run");
+    expect(exit).toBe(7);
+    expect(stderr).toContain("error[folder-locked]");
   });
-  const text = (await recover("--dry-run")).stdout;
-  expect(text).toContain("possibly lost: writes after entry ");
-  expect(text).toContain("--from 2 --out recovered");
-  expect(existsSync(out)).toBe(false);
-  expect(readFileSync(old.file(2), "hex")).toBe(before);
-});
 
-test("the new cluster has all keys and accepts writes", async () => {
-  const { exit, stdout } = await recover("--from", "2", "--out", out, "--json");
-  expect(exit).toBe(0);
-  expect(JSON.parse(stdout).nodes).toEqual([1, 2, 3]);
-  expect(readdirSync(out).filter((name) => name.endsWith(".log"))).toHaveLength(3);
-  expect((await recover("--from", "2", "--out", out)).exit).toBe(2);
-  const recovered = await RealCluster.up({ size: 3, basePort, folder: out });
-  try {
-    expect(recovered.clusterId).not.toBe(old.clusterId);
-    const listed = await runExecutable([
-      "client",
-      "ls",
-      "key-",
-      "--values",
-      "--json",
-      "--data",
-      out,
-    ]);
-    expect(JSON.parse(listed.stdout).items).toHaveLength(keys);
-    expect((await runExecutable(["client", "put", "after", "all", "--data", out])).exit).toBe(0);
-    const lock = ["lock", "--data", out, "job", "--", "printenv", "RUSTY_BOAT_FENCING_TOKEN"];
-    expect(Number((await runExecutable(["client", ...lock])).stdout)).toBeGreaterThan(2 ** 32);
-    const leader = await recovered.leader();
-    await recovered.runClusterCommand("kill", `${leader}`);
-    await recovered.leader(leader);
-    expect((await runExecutable(["client", "get", "after", "--data", out])).stdout).toBe("all");
-  } finally {
-    await recovered.interrupt();
-  }
-});
+  await step(
+    "with all logs, only the report for an up-to-date one says that nothing is lost",
+    async () => {
+      await old.runClusterCommand("stop", "1");
+      expect((await runExecutable(["client", "put", "late", "1", "--data", old.folder])).exit).toBe(
+        0,
+      );
+      await old.interrupt();
+      expect((await recover("--dry-run")).stdout).toContain("no acknowledged write is lost");
+      const { stdout } = await recover("--dry-run", "--from", "1");
+      expect(stdout).toContain("this log may lack any write after entry");
+      expect(stdout).not.toContain("no acknowledged write is lost");
+    },
+  );
 
-test("a damaged log is recovered up to the damage", async () => {
-  const bytes = readFileSync(old.file(2));
-  bytes.write("X", bytes.indexOf("value-100"));
-  writeFileSync(old.file(2), bytes);
-  const plan = JSON.parse((await recover("--dry-run", "--json")).stdout);
-  expect(plan.last.index).toBeGreaterThan(10);
-  expect(plan.lost.from).toBe(plan.last.index + 1);
-  const partial = join(folder, "partial");
-  expect((await recover("--from", "2", "--size", "1", "--out", partial)).exit).toBe(0);
-  const single = await RealCluster.up({ size: 1, basePort: basePort + 10, folder: partial });
-  try {
-    const { stdout } = await runExecutable(["client", "get", "key-0", "--data", partial]);
-    expect(stdout).toBe("value-0");
-  } finally {
-    await single.destroy();
-  }
+  await step(
+    "--dry-run reports which writes may be lost, and without --from no files are written",
+    async () => {
+      for (const id of [1, 3]) rmSync(old.file(id));
+      const before = readFileSync(old.file(2), "hex");
+      expect((await recover("--out", out)).exit).toBe(2);
+      const { exit, stdout } = await recover("--dry-run", "--json");
+      expect(exit).toBe(0);
+      expect(JSON.parse(stdout)).toMatchObject({
+        dryRun: true,
+        from: 2,
+        hasMajority: false,
+        cluster: null,
+      });
+      const text = (await recover("--dry-run")).stdout;
+      expect(text).toContain("possibly lost: writes after entry ");
+      expect(text).toContain("--from 2 --out recovered");
+      expect(existsSync(out)).toBe(false);
+      expect(readFileSync(old.file(2), "hex")).toBe(before);
+    },
+  );
+
+  await step("the new cluster has all keys and accepts writes", async () => {
+    const { exit, stdout } = await recover("--from", "2", "--out", out, "--json");
+    expect(exit).toBe(0);
+    expect(JSON.parse(stdout).nodes).toEqual([1, 2, 3]);
+    expect(readdirSync(out).filter((name) => name.endsWith(".log"))).toHaveLength(3);
+    expect((await recover("--from", "2", "--out", out)).exit).toBe(2);
+    const recovered = await RealCluster.up({
+      size: 3,
+      basePort,
+      folder: out,
+      flags: ["--http=off"],
+    });
+    try {
+      expect(recovered.clusterId).not.toBe(old.clusterId);
+      const listed = await runExecutable([
+        "client",
+        "ls",
+        "key-",
+        "--values",
+        "--json",
+        "--data",
+        out,
+      ]);
+      expect(JSON.parse(listed.stdout).items).toHaveLength(keys);
+      expect((await runExecutable(["client", "put", "after", "all", "--data", out])).exit).toBe(0);
+      const lock = ["lock", "--data", out, "job", "--", "printenv", "RUSTY_BOAT_FENCING_TOKEN"];
+      expect(Number((await runExecutable(["client", ...lock])).stdout)).toBeGreaterThan(2 ** 32);
+      const leader = await recovered.leader();
+      await recovered.runClusterCommand("kill", `${leader}`);
+      await recovered.leader(leader);
+      expect((await runExecutable(["client", "get", "after", "--data", out])).stdout).toBe("all");
+    } finally {
+      await recovered.interrupt();
+    }
+  });
+
+  await step("a damaged log is recovered up to the damage", async () => {
+    const bytes = readFileSync(old.file(2));
+    bytes.write("X", bytes.indexOf("value-100"));
+    writeFileSync(old.file(2), bytes);
+    const plan = JSON.parse((await recover("--dry-run", "--json")).stdout);
+    expect(plan.last.index).toBeGreaterThan(10);
+    expect(plan.lost.from).toBe(plan.last.index + 1);
+    const partial = join(folder, "partial");
+    expect((await recover("--from", "2", "--size", "1", "--out", partial)).exit).toBe(0);
+    const single = await RealCluster.up({
+      size: 1,
+      basePort: basePort + 10,
+      folder: partial,
+      flags: ["--http=off"],
+    });
+    try {
+      const { stdout } = await runExecutable(["client", "get", "key-0", "--data", partial]);
+      expect(stdout).toBe("value-0");
+    } finally {
+      await single.destroy();
+    }
+  });
 });

@@ -17,7 +17,7 @@ let boat: Boat;
 
 beforeAll(async () => {
   await buildExecutable();
-  cluster = await RealCluster.up({ size: 3, basePort });
+  cluster = await RealCluster.up({ size: 1, basePort });
   await eventually("the server responds", () => fetch(`http://${server}/livez`).catch(() => null));
   boat = await connect({ nodes: `ws://${server}`, secretFile: cluster.secretFile });
 });

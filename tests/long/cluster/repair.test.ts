@@ -12,6 +12,7 @@ import {
   RealCluster,
   runExecutable,
 } from "../../harness/real-cluster.ts";
+import { step } from "../../harness/step.ts";
 
 const keys = 30;
 
@@ -20,7 +21,7 @@ let client: Client;
 
 beforeAll(async () => {
   await buildExecutable();
-  cluster = await RealCluster.up({ size: 3, basePort: await freePorts() });
+  cluster = await RealCluster.up({ size: 3, basePort: await freePorts(), flags: ["--http=off"] });
   client = await cluster.client();
   for (let at = 0; at < keys; at++) await putText(client, `key-${at}`, `value-${at}`);
 });
@@ -43,13 +44,6 @@ function damage(node: number, value: string): Uint8Array {
 
 const log = (node: number): Promise<string> => Bun.file(`${cluster.folder}/node${node}.txt`).text();
 
-const caughtUp = (): Promise<string> =>
-  eventually("all nodes have applied the same entries", async () => {
-    const { nodes } = await cluster.status();
-    const applied = new Set(nodes.map((node) => (node.reachable ? node.applied : -1)));
-    return applied.size === 1 && !applied.has(-1) ? "yes" : null;
-  });
-
 async function expectEqualLogs(): Promise<void> {
   const files = [1, 2, 3].map((node) => cluster.file(node));
   for (const other of files.slice(1)) {
@@ -64,52 +58,64 @@ async function expectEqualLogs(): Promise<void> {
   expect((await runExecutable(["inspect", "--verify", ...files])).exit).toBe(0);
 }
 
-test("a node with a flipped bit in its log reports the damage, fetches the entry and keeps the damaged file", async () => {
-  await cluster.runClusterCommand("stop", "2");
-  await putText(client, "meanwhile", "the others go on");
-  const damaged = damage(2, "value-7");
-  await cluster.runClusterCommand("restart", "2");
-  await caughtUp();
-  const lines = await log(2);
-  expect(lines).toMatch(/n2 has a damaged journal \(node2\.log at byte \d+ \(\d+ bytes\)\)/);
-  expect(lines).toMatch(/n2 has repaired its journal.*entries fetched: \d+ from n[13]/);
-  expect(readFileSync(`${cluster.file(2)}.damaged-1`)).toEqual(Buffer.from(damaged));
-  await expectEqualLogs();
-  expect(await getText(client, "key-7")).toBe("value-7");
-});
+test("the logs of one, two and then all three nodes are damaged", async () => {
+  await step(
+    "a node with a flipped bit in its log reports the damage, fetches the entry and keeps the damaged file",
+    async () => {
+      await cluster.runClusterCommand("stop", "2");
+      await putText(client, "meanwhile", "the others go on");
+      const damaged = damage(2, "value-7");
+      await cluster.runClusterCommand("restart", "2");
+      await cluster.caughtUp();
+      const lines = await log(2);
+      expect(lines).toMatch(/n2 has a damaged journal \(node2\.log at byte \d+ \(\d+ bytes\)\)/);
+      expect(lines).toMatch(/n2 has repaired its journal.*entries fetched: \d+ from n[13]/);
+      expect(readFileSync(`${cluster.file(2)}.damaged-1`)).toEqual(Buffer.from(damaged));
+      await expectEqualLogs();
+      expect(await getText(client, "key-7")).toBe("value-7");
+    },
+  );
 
-test("two nodes with damage in different entries repair each other while the third is down", async () => {
-  for (const node of ["1", "2", "3"]) await cluster.runClusterCommand("stop", node);
-  damage(1, "value-11");
-  damage(3, "value-12");
-  // Node 2 stays down, so that only the other damaged node has each lost entry.
-  const starting = [
-    cluster.runClusterCommand("restart", "1"),
-    cluster.runClusterCommand("restart", "3"),
-  ];
-  await Promise.all(starting);
-  await cluster.leader();
-  expect(await getText(client, "key-11")).toBe("value-11");
-  expect(await getText(client, "key-12")).toBe("value-12");
-  await cluster.runClusterCommand("restart", "2");
-  await caughtUp();
-  expect(await log(1)).toContain("entries fetched: 1 from n3");
-  expect(await log(3)).toContain("entries fetched: 1 from n1");
-  await expectEqualLogs();
-});
+  await step(
+    "two nodes with damage in different entries repair each other while the third is down",
+    async () => {
+      for (const node of ["1", "2", "3"]) await cluster.runClusterCommand("stop", node);
+      damage(1, "value-11");
+      damage(3, "value-12");
+      // Node 2 stays down, so that only the other damaged node has each lost entry.
+      const starting = [
+        cluster.runClusterCommand("restart", "1"),
+        cluster.runClusterCommand("restart", "3"),
+      ];
+      await Promise.all(starting);
+      await cluster.leader();
+      expect(await getText(client, "key-11")).toBe("value-11");
+      expect(await getText(client, "key-12")).toBe("value-12");
+      await cluster.runClusterCommand("restart", "2");
+      await cluster.caughtUp();
+      expect(await log(1)).toContain("entries fetched: 1 from n3");
+      expect(await log(3)).toContain("entries fetched: 1 from n1");
+      await expectEqualLogs();
+    },
+  );
 
-test("if the same entry is damaged on every node, all nodes exit with 6 and name the entry", async () => {
-  for (const node of ["1", "2", "3"]) await cluster.runClusterCommand("stop", node);
-  for (const node of [1, 2, 3]) damage(node, "value-20");
-  for (const node of ["1", "2", "3"]) void cluster.runClusterCommand("restart", node);
-  for (const node of [1, 2, 3]) {
-    const message = await eventually(
-      `node ${node} refuses to start`,
-      async () => /error\[journal-unrepairable\][\s\S]*exit 6/.exec(await log(node))?.[0] ?? null,
-    );
-    expect(message).toMatch(/no other node has a good copy of entry \d+: /);
-    expect(message).toContain("has a damaged copy");
-    expect(message).toContain(`rusty-boat cluster replace ${node}`);
-    expect(existsSync(`${cluster.file(node)}.repaired`)).toBe(false);
-  }
+  await step(
+    "if the same entry is damaged on every node, all nodes exit with 6 and name the entry",
+    async () => {
+      for (const node of ["1", "2", "3"]) await cluster.runClusterCommand("stop", node);
+      for (const node of [1, 2, 3]) damage(node, "value-20");
+      for (const node of ["1", "2", "3"]) void cluster.runClusterCommand("restart", node);
+      for (const node of [1, 2, 3]) {
+        const message = await eventually(
+          `node ${node} refuses to start`,
+          async () =>
+            /error\[journal-unrepairable\][\s\S]*exit 6/.exec(await log(node))?.[0] ?? null,
+        );
+        expect(message).toMatch(/no other node has a good copy of entry \d+: /);
+        expect(message).toContain("has a damaged copy");
+        expect(message).toContain(`rusty-boat cluster replace ${node}`);
+        expect(existsSync(`${cluster.file(node)}.repaired`)).toBe(false);
+      }
+    },
+  );
 });

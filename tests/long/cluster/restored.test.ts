@@ -11,12 +11,12 @@ import { freePorts } from "../../harness/ports.ts";
 import {
   buildExecutable,
   type ExecutableResult,
-  eventually,
   getText,
   putText,
   RealCluster,
   runExecutable,
 } from "../../harness/real-cluster.ts";
+import { step } from "../../harness/step.ts";
 
 const basePort = await freePorts();
 const parentFolder = mkdtempSync(join(tmpdir(), "rusty-boat-restored-"));
@@ -27,7 +27,7 @@ let client: Client;
 
 beforeAll(async () => {
   await buildExecutable();
-  cluster = await RealCluster.up({ size: 3, basePort });
+  cluster = await RealCluster.up({ size: 3, basePort, flags: ["--http=off"] });
   client = await cluster.client();
   for (let at = 0; at < 20; at++) await putText(client, `key-${at}`, `value-${at}`);
 });
@@ -55,62 +55,80 @@ function startNode1(...flags: readonly string[]): Promise<ExecutableResult> {
   ]);
 }
 
-test("a node whose files were overwritten by an older copy does not start, exit 6", async () => {
-  await cluster.runClusterCommand("stop", "1");
-  cpSync(cluster.folder, backup, { recursive: true });
-  expect((await cluster.runClusterCommand("restart", "1")).exit).toBe(0);
-  for (let at = 0; at < 20; at++) await putText(client, `later-${at}`, `value-${at}`);
-  // The copy is outdated only if node 1 has acknowledged entries since.
-  await eventually("node 1 has applied all entries", async () => {
-    const { nodes } = await cluster.status();
-    return new Set(nodes.map(({ applied }) => applied)).size === 1 ? "yes" : null;
-  });
-  await cluster.runClusterCommand("stop", "1");
-  copyFiles(backup, cluster.folder);
-  const { exit, stderr } = await startNode1();
-  expect(stderr).toContain("error[journal-rolled-back]");
-  expect(stderr).toContain("rusty-boat cluster replace 1");
-  expect(exit).toBe(6);
-  expect((await startNode1("--accept-copied-data")).exit).toBe(6);
-  await putText(client, "meanwhile", "the others go on");
-});
-
-test("a node whose files were replaced by a copy does not start, and the supervisor reports the reason", async () => {
-  for (const name of filesOf(cluster.folder)) rmSync(join(cluster.folder, name));
-  copyFiles(backup, cluster.folder);
-  const { exit, stderr } = await startNode1();
-  expect(stderr).toContain("error[journal-copied]");
-  expect(stderr).toContain("exit 6: nothing was changed");
-  expect(exit).toBe(6);
-  const restarted = await cluster.runClusterCommand("restart", "1");
-  expect(restarted.exit).toBe(7);
-  expect(restarted.stderr).toContain("node1.log is a copy");
-});
-
-test("`cluster replace` replaces the node by a new one", async () => {
-  const { exit, stdout, stderr } = await cluster.runClusterCommand("replace", "1", "--json");
-  expect(exit, stderr).toBe(0);
-  expect(JSON.parse(stdout).voters).toEqual([2, 3, 4]);
-  expect(await getText(client, "later-19")).toBe("value-19");
-});
-
-test("a renamed cluster folder can be used directly, a copied one after --accept-copied-data", async () => {
-  client.close();
-  expect(await cluster.interrupt()).toBe(0);
-  const [renamed, copy] = [join(parentFolder, "renamed"), join(parentFolder, "copy")];
-  renameSync(cluster.folder, renamed);
-  const first = await RealCluster.up({ size: 3, basePort, folder: renamed });
-  await first.interrupt();
-  cpSync(renamed, copy, { recursive: true });
-  const up = ["cluster", "up", "--data", copy];
-  const rejected = await runExecutable(up);
-  expect(rejected.exit).toBe(6);
-  expect(rejected.stderr).toContain("is a copy");
-  const { stdout } = await runExecutable([...up, "--accept-copied-data", "--json"]);
-  expect(JSON.parse(stdout)).toMatchObject({ ok: true, data: copy, accepted: [2, 3, 4] });
-  const moved = await RealCluster.up({ size: 3, basePort, folder: copy });
-  expect((await runExecutable(["client", "get", "later-19", "--data", copy])).stdout).toBe(
-    "value-19",
+test("the files of a node are restored from a copy, and then the whole folder is moved", async () => {
+  await step(
+    "a node whose files were overwritten by an older copy does not start, exit 6",
+    async () => {
+      await cluster.runClusterCommand("stop", "1");
+      cpSync(cluster.folder, backup, { recursive: true });
+      expect((await cluster.runClusterCommand("restart", "1")).exit).toBe(0);
+      for (let at = 0; at < 20; at++) await putText(client, `later-${at}`, `value-${at}`);
+      // The copy is outdated only if node 1 has acknowledged entries since.
+      await cluster.caughtUp();
+      await cluster.runClusterCommand("stop", "1");
+      copyFiles(backup, cluster.folder);
+      const { exit, stderr } = await startNode1();
+      expect(stderr).toContain("error[journal-rolled-back]");
+      expect(stderr).toContain("rusty-boat cluster replace 1");
+      expect(exit).toBe(6);
+      expect((await startNode1("--accept-copied-data")).exit).toBe(6);
+      await putText(client, "meanwhile", "the others go on");
+    },
   );
-  await moved.interrupt();
+
+  await step(
+    "a node whose files were replaced by a copy does not start, and the supervisor reports the reason",
+    async () => {
+      for (const name of filesOf(cluster.folder)) rmSync(join(cluster.folder, name));
+      copyFiles(backup, cluster.folder);
+      const { exit, stderr } = await startNode1();
+      expect(stderr).toContain("error[journal-copied]");
+      expect(stderr).toContain("exit 6: nothing was changed");
+      expect(exit).toBe(6);
+      const restarted = await cluster.runClusterCommand("restart", "1");
+      expect(restarted.exit).toBe(7);
+      expect(restarted.stderr).toContain("node1.log is a copy");
+    },
+  );
+
+  await step("`cluster replace` replaces the node by a new one", async () => {
+    const { exit, stdout, stderr } = await cluster.runClusterCommand("replace", "1", "--json");
+    expect(exit, stderr).toBe(0);
+    expect(JSON.parse(stdout).voters).toEqual([2, 3, 4]);
+    expect(await getText(client, "later-19")).toBe("value-19");
+  });
+
+  await step(
+    "a renamed cluster folder can be used directly, a copied one after --accept-copied-data",
+    async () => {
+      client.close();
+      expect(await cluster.interrupt()).toBe(0);
+      const [renamed, copy] = [join(parentFolder, "renamed"), join(parentFolder, "copy")];
+      renameSync(cluster.folder, renamed);
+      const first = await RealCluster.up({
+        size: 3,
+        basePort,
+        folder: renamed,
+        flags: ["--http=off"],
+      });
+      await first.interrupt();
+      cpSync(renamed, copy, { recursive: true });
+      const up = ["cluster", "up", "--data", copy];
+      const rejected = await runExecutable(up);
+      expect(rejected.exit).toBe(6);
+      expect(rejected.stderr).toContain("is a copy");
+      const { stdout } = await runExecutable([...up, "--accept-copied-data", "--json"]);
+      expect(JSON.parse(stdout)).toMatchObject({ ok: true, data: copy, accepted: [2, 3, 4] });
+      const moved = await RealCluster.up({
+        size: 3,
+        basePort,
+        folder: copy,
+        flags: ["--http=off"],
+      });
+      expect((await runExecutable(["client", "get", "later-19", "--data", copy])).stdout).toBe(
+        "value-19",
+      );
+      await moved.interrupt();
+    },
+  );
 });

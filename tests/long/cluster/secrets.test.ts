@@ -15,6 +15,7 @@ import {
   buildExecutable,
   eventually,
   executable,
+  putText,
   RealCluster,
   runExecutable,
   temporaryFolder,
@@ -62,7 +63,11 @@ test("the secret is in one file that only its owner can read, and in no output, 
   const inspected = [cluster.file(1), cluster.secretFile].map((file) =>
     runExecutable(["inspect", file]),
   );
-  expect(JSON.stringify(await Promise.all([cluster.status(), ...inspected]))).not.toContain(digits);
+  expect(
+    JSON.stringify(
+      await Promise.all([cluster.runClusterCommand("status", "--json"), ...inspected]),
+    ),
+  ).not.toContain(digits);
 });
 
 describe("the key of", () => {
@@ -96,6 +101,7 @@ describe("the key of", () => {
 test("the secret is replaced under load, also after an interruption, without an election", async () => {
   const oldKey = await keyFile("client");
   const client = await cluster.client();
+  await putText(client, "color", "red");
   const counters = new CounterWorkload(client, { writers: 4, readers: 2 });
   const before = await cluster.status();
   const rotate = (...flags: readonly string[]) =>
@@ -174,20 +180,25 @@ test("nodes on several hosts get the new secret when their files are copied, twi
 });
 
 test("a local cluster also waits for a member that has its own copy of the secret", async () => {
+  await using local = await RealCluster.up({
+    size: 1,
+    basePort: basePort + 20,
+    flags: ["--http=off"],
+  });
   const data = temporaryFolder();
-  copyFileSync(cluster.secretFile, join(data, "secret"));
+  copyFileSync(local.secretFile, join(data, "secret"));
   const flags = [
     "--id=9",
     `--listen=127.0.0.1:${basePort + 13}`,
-    `--join=127.0.0.1:${cluster.basePort}`,
+    `--join=127.0.0.1:${local.basePort}`,
   ];
   const node = Bun.spawn([executable, "node", ...flags, `--data=${data}`], { stderr: "ignore" });
   try {
     await eventually("the node is a member", async () => {
-      const { nodes } = await cluster.status();
+      const { nodes } = await local.status();
       return nodes.find(({ id, applied }) => id === 9 && applied > 0) ?? null;
     });
-    const { exit, stderr } = await cluster.runClusterCommand("rotate-secret", "--timeout=2s");
+    const { exit, stderr } = await local.runClusterCommand("rotate-secret", "--timeout=2s");
     expect(exit).toBe(1);
     expect(stderr).toMatch(/waited for .*node9 to accept the new secret/);
   } finally {

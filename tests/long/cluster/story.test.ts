@@ -2,7 +2,7 @@
  * The example of the README with the real executable: five nodes, a key, a killed leader, the log, a
  * restart.
  */
-import { afterAll, beforeAll, expect, test } from "bun:test";
+import { beforeAll, expect, onTestFinished, test } from "bun:test";
 import { must } from "../../../src/base/assert.ts";
 import { UserFolder } from "../../harness/installation.ts";
 import { freePorts } from "../../harness/ports.ts";
@@ -14,19 +14,11 @@ import {
   runExecutable,
   temporaryFolder,
 } from "../../harness/real-cluster.ts";
+import { step } from "../../harness/step.ts";
 
-const options = { size: 5, basePort: await freePorts() };
-let cluster: RealCluster;
+const options = { size: 5, basePort: await freePorts(), flags: ["--http=off"] };
 
-beforeAll(async () => {
-  await buildExecutable();
-  cluster = await RealCluster.up(options);
-});
-
-afterAll(() => cluster?.destroy());
-
-const client = (...args: readonly string[]) =>
-  runExecutable(["client", ...args, "--data", cluster.folder]);
+beforeAll(buildExecutable);
 
 test("the commands of the README print what it shows", async () => {
   const user = new UserFolder(temporaryFolder(), {
@@ -36,57 +28,70 @@ test("the commands of the README print what it shows", async () => {
   expect(await user.followCommands("README.md", [executable])).toBe(5);
 });
 
-test("five nodes start and elect a leader", async () => {
-  await eventually("five nodes respond, and one is the leader", async () => {
-    const { nodes, leader } = await cluster.status();
-    const responding = nodes.filter(({ reachable }) => reachable);
-    return leader !== null && responding.length === 5 ? "yes" : null;
+test("five nodes keep a key through a failover, a restart and the loss of their quorum", async () => {
+  let cluster = await RealCluster.up(options);
+  onTestFinished(() => cluster.destroy());
+  const client = (...args: readonly string[]) =>
+    runExecutable(["client", ...args, "--data", cluster.folder]);
+
+  await step("five nodes start and elect a leader", async () => {
+    await eventually("five nodes respond, and one is the leader", async () => {
+      const { nodes, leader } = await cluster.status();
+      const responding = nodes.filter(({ reachable }) => reachable);
+      return leader !== null && responding.length === 5 ? "yes" : null;
+    });
   });
-});
 
-test("a key can be written and read", async () => {
-  const put = await client("put", "hello", "world");
-  expect(put).toMatchObject({ exit: 0, stderr: "" });
-  expect(put.stdout).toMatch(/^ok {2}hello = world {2}\(revision \d+, [\d.]+ ms\)\n$/);
-  expect(await client("get", "hello")).toEqual({ exit: 0, stdout: "world", stderr: "" });
-});
+  await step("a key can be written and read", async () => {
+    const put = await client("put", "hello", "world");
+    expect(put).toMatchObject({ exit: 0, stderr: "" });
+    expect(put.stdout).toMatch(/^ok {2}hello = world {2}\(revision \d+, [\d.]+ ms\)\n$/);
+    expect(await client("get", "hello")).toEqual({ exit: 0, stdout: "world", stderr: "" });
+  });
 
-test("the key can be read after the leader was killed", async () => {
-  const leader = must((await cluster.status()).leader, "the cluster has a leader");
-  expect((await cluster.runClusterCommand("kill", `${leader}`)).exit).toBe(0);
-  expect(await client("get", "hello")).toEqual({ exit: 0, stdout: "world", stderr: "" });
-});
+  await step("the key can be read after the leader was killed", async () => {
+    const leader = must((await cluster.status()).leader, "the cluster has a leader");
+    expect((await cluster.runClusterCommand("kill", `${leader}`)).exit).toBe(0);
+    expect(await client("get", "hello")).toEqual({ exit: 0, stdout: "world", stderr: "" });
+  });
 
-test("`inspect` prints the write from the log of a node", async () => {
-  const { exit, stdout } = await runExecutable(["inspect", cluster.file(1)]);
-  expect(exit).toBe(0);
-  expect(stdout).toContain('(put "hello" "world")');
-});
+  await step("`inspect` prints the write from the log of a node", async () => {
+    const { exit, stdout } = await runExecutable(["inspect", cluster.file(1)]);
+    expect(exit).toBe(0);
+    expect(stdout).toContain('(put "hello" "world")');
+  });
 
-test("Ctrl-C stops the cluster with exit code 0, and the next `up` still has the key", async () => {
-  expect(await cluster.interrupt()).toBe(0);
-  cluster = await RealCluster.up({ ...options, folder: cluster.folder });
-  expect(await client("get", "hello")).toEqual({ exit: 0, stdout: "world", stderr: "" });
-});
-
-test("without a quorum, a write fails with a suggestion, and stale reads still work", async () => {
-  for (const id of [1, 2, 3]) await cluster.runClusterCommand("kill", `${id}`);
-  const put = await client("put", "hello", "again", "--timeout", "1500ms", "--json");
-  expect([4, 5]).toContain(put.exit);
-  const { error } = JSON.parse(put.stderr);
-  expect(error).toMatchObject({ exitCode: put.exit });
-  expect(error.suggestions.join()).toContain("rusty-boat");
-  expect((await client("get", "hello", "--stale")).stdout).toBe("world");
-});
-
-test("the client reads commands from a pipe, one per line", async () => {
-  for (const id of [1, 2, 3]) await cluster.runClusterCommand("restart", `${id}`);
-  const args = ["client", "--data", cluster.folder];
-  const result = await runExecutable(
-    args,
-    '(Set "boat" "rusty")\nget boat\n(Get . "boat")\n(Delete "boat")\n',
+  await step(
+    "Ctrl-C stops the cluster with exit code 0, and the next `up` still has the key",
+    async () => {
+      expect(await cluster.interrupt()).toBe(0);
+      cluster = await RealCluster.up({ ...options, folder: cluster.folder });
+      expect(await client("get", "hello")).toEqual({ exit: 0, stdout: "world", stderr: "" });
+    },
   );
-  expect(result.exit).toBe(0);
-  expect(result.stdout).toContain("rusty");
-  expect((await client("get", "boat")).exit).toBe(1);
+
+  await step(
+    "without a quorum, a write fails with a suggestion, and stale reads still work",
+    async () => {
+      for (const id of [1, 2, 3]) await cluster.runClusterCommand("kill", `${id}`);
+      const put = await client("put", "hello", "again", "--timeout", "1500ms", "--json");
+      expect([4, 5]).toContain(put.exit);
+      const { error } = JSON.parse(put.stderr);
+      expect(error).toMatchObject({ exitCode: put.exit });
+      expect(error.suggestions.join()).toContain("rusty-boat");
+      expect((await client("get", "hello", "--stale")).stdout).toBe("world");
+    },
+  );
+
+  await step("the client reads commands from a pipe, one per line", async () => {
+    for (const id of [1, 2, 3]) await cluster.runClusterCommand("restart", `${id}`);
+    const args = ["client", "--data", cluster.folder];
+    const result = await runExecutable(
+      args,
+      '(Set "boat" "rusty")\nget boat\n(Get . "boat")\n(Delete "boat")\n',
+    );
+    expect(result.exit).toBe(0);
+    expect(result.stdout).toContain("rusty");
+    expect((await client("get", "boat")).exit).toBe(1);
+  });
 });

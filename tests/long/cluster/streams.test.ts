@@ -8,6 +8,7 @@ import {
   runExecutable,
   temporaryFolder,
 } from "../../harness/real-cluster.ts";
+import { lacksLinux } from "../../harness/skip.ts";
 
 const basePort = await freePorts();
 
@@ -48,28 +49,25 @@ test("a node continues if the reader of its stderr exits", async () => {
   await checkNodeSurvives(node, basePort);
 });
 
-test.if(process.platform === "linux")("a node continues if the disk of its log is full", () =>
+test.skipIf(lacksLinux())("a node continues if the disk of its log is full", () =>
   checkNodeSurvives(startNode(basePort + 1, openSync("/dev/full", "w")), basePort + 1),
 );
 
-test.if(process.platform === "linux")(
-  "a command whose result cannot be written exits with 7",
-  async () => {
-    const port = basePort + 2;
-    const node = startNode(port, "pipe");
-    const target = ["--nodes", `127.0.0.1:${port}`, "--timeout", "15s"];
-    const lines = Array.from({ length: 1500 }, (_, at) => `put key${at} value`).join("\n");
-    expect((await runExecutable(["client", ...target], lines)).exit).toBe(0);
-    // An export of several pages: Bun's writer reports no error for bytes that it sends by itself between two pages.
-    for (const command of [["export"], ["elect", "jobs"]]) {
-      const full = openSync("/dev/full", "w");
-      const child = Bun.spawn([executable, "client", ...command, ...target], {
-        ...{ stdin: "ignore", stdout: full, stderr: "pipe" },
-      });
-      expect(await child.stderr.text()).toStartWith("error[stdout-failed]");
-      expect(await child.exited).toBe(7);
-    }
-    node.kill("SIGTERM");
-    await node.exited;
-  },
-);
+test.skipIf(lacksLinux())("a command whose result cannot be written exits with 7", async () => {
+  const port = basePort + 2;
+  const node = startNode(port, "pipe");
+  const target = ["--nodes", `127.0.0.1:${port}`, "--timeout", "15s"];
+  const pairs = Array.from({ length: 1500 }, (_, at) => [`key${at}`, "value"]).flat();
+  expect((await runExecutable(["client", "mput", ...pairs, ...target])).exit).toBe(0);
+  // An export of several pages: Bun's writer reports no error for bytes that it sends by itself between two pages.
+  for (const command of [["export"], ["elect", "jobs"]]) {
+    const full = openSync("/dev/full", "w");
+    const child = Bun.spawn([executable, "client", ...command, ...target], {
+      ...{ stdin: "ignore", stdout: full, stderr: "pipe" },
+    });
+    expect(await child.stderr.text()).toStartWith("error[stdout-failed]");
+    expect(await child.exited).toBe(7);
+  }
+  node.kill("SIGTERM");
+  await node.exited;
+});

@@ -51,7 +51,7 @@ test("if the supervisor is killed, all nodes end, even paused ones, and a new su
 
 test("with --detach, a node that does not start is reported with the reason and its exit code", async () => {
   const folder = temporaryFolder();
-  const up = ["cluster", "up", "3", ...inFolder(folder, basePort + 24), "--detach"];
+  const up = ["cluster", "up", "3", ...inFolder(folder, basePort + 24), "--detach", "--http=off"];
   expect((await runExecutable(up)).exit).toBe(0);
   expect((await runExecutable(["cluster", "down", "--data", folder])).exit).toBe(0);
   writeFileSync(join(folder, "node2.log"), "no log at all".repeat(100));

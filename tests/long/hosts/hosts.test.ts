@@ -3,6 +3,7 @@ import { expect, test } from "bun:test";
 import { rmSync } from "node:fs";
 import { join } from "node:path";
 import { buildExecutable, temporaryFolder } from "../../harness/real-cluster.ts";
+import { lacks } from "../../harness/skip.ts";
 
 /** Runs a command in new namespaces. Its processes end with it. */
 const inNamespaces = [
@@ -20,10 +21,8 @@ function run(...words: readonly string[]) {
 }
 
 const trial = run("ip", "link", "add", "dev", "one", "type", "veth", "peer", "name", "two");
-if (!trial.isOk)
-  process.stdout.write(`skipped: network namespaces are not permitted: ${trial.stderr}\n`);
 
-test.skipIf(!trial.isOk)(
+test.skipIf(lacks(`network namespaces (${trial.stderr})`, trial.isOk))(
   "three nodes on three hosts stay linearizable, and have a leader within 5 s after all have moved",
   async () => {
     await buildExecutable();

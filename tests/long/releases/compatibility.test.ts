@@ -21,7 +21,6 @@ import {
   hasRelease,
   type ReleaseName,
   releaseNames,
-  skippedWithout,
 } from "../../../scripts/shared/releases.ts";
 import { aliasTable } from "../../../src/cli/aliases/table.ts";
 import { methodsByGrpcPath, methodsByJsonPath } from "../../../src/gateway/etcd/services.ts";
@@ -38,6 +37,7 @@ import {
   surfacePath,
   unexpectedResults,
 } from "../../harness/result-shapes.ts";
+import { lacksRelease } from "../../harness/skip.ts";
 
 const root = join(import.meta.dir, "../../..");
 const basePort = await freePorts();
@@ -96,10 +96,7 @@ const changedFields = (old: ResultShape, current: ResultShape): readonly string[
 for (const release of releases)
   describe(`the command lines of ${release}`, () => {
     const withRelease = (name: string, run: () => Promise<void>) =>
-      test.skipIf(isSoak && !hasRelease(release))(
-        `${name}${isSoak ? skippedWithout(release) : ""}`,
-        run,
-      );
+      test.skipIf(isSoak && lacksRelease(release))(name, run);
 
     /** The results of each line with the released executable and with this one. */
     async function pairs(): Promise<
@@ -207,8 +204,8 @@ describe("the listing of the public surface", () => {
   });
 
   for (const release of isSoak ? releases : []) {
-    const name = `has the help and the exports of ${release}${skippedWithout(release)}`;
-    test.skipIf(!hasRelease(release))(name, async () => {
+    const name = `has the help and the exports of ${release}`;
+    test.skipIf(lacksRelease(release))(name, async () => {
       const { executable: program, library } = await buildRelease(release);
       const lines = [
         ...(await listHelp(program)),

@@ -2,7 +2,7 @@
 import { afterAll, beforeAll, describe, expect, test } from "bun:test";
 import { cpSync, mkdirSync, mkdtempSync, readdirSync, rmSync } from "node:fs";
 import { join } from "node:path";
-import { buildRelease, hasRelease, skippedWithout } from "../../../scripts/shared/releases.ts";
+import { buildRelease } from "../../../scripts/shared/releases.ts";
 import { ensureSecretFile } from "../../../src/platform/secret-file.ts";
 import { reserveRecordedPorts } from "../../harness/ports.ts";
 import {
@@ -21,6 +21,7 @@ import {
   readContents,
   writeFolder,
 } from "../../harness/released-data.ts";
+import { lacksRelease } from "../../harness/skip.ts";
 
 const parent = temporaryFolder();
 const newFolder = (): string => mkdtempSync(join(parent, "data-"));
@@ -84,7 +85,7 @@ for (const { name, release, hasSnapshots, basePort } of fixtures) {
   // The same as the fixture, in files that are no copy.
   if (!isSoak && !hasSnapshots) continue;
   const title = `a folder that ${release} writes ${hasSnapshots ? "with" : "without"} snapshots opens`;
-  test.skipIf(!hasRelease(release))(`${title}${skippedWithout(release)}`, async () => {
+  test.skipIf(lacksRelease(release))(title, async () => {
     const folder = newFolder();
     const secret = join(parent, "secret");
     ensureSecretFile(secret);
@@ -95,8 +96,8 @@ for (const { name, release, hasSnapshots, basePort } of fixtures) {
   });
 }
 
-test.skipIf(!hasRelease("c388a25"))(
-  `the files of a running cluster are not converted, and the originals run again${skippedWithout("c388a25")}`,
+test.skipIf(lacksRelease("c388a25"))(
+  "the files of a running cluster are not converted, and the originals run again",
   async () => {
     const folder = newFolder();
     const old = (await buildRelease("c388a25")).executable;

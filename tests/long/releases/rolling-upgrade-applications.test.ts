@@ -6,7 +6,7 @@ import { afterAll, beforeAll, describe, expect, test } from "bun:test";
 import { readdirSync } from "node:fs";
 import { join } from "node:path";
 import { waitUntilHealthy } from "../../../scripts/shared/etcd-servers.ts";
-import { buildRelease, hasRelease, skippedWithout } from "../../../scripts/shared/releases.ts";
+import { buildRelease } from "../../../scripts/shared/releases.ts";
 import { open } from "../../../src/embedded.ts";
 import { type Boat, connect } from "../../../src/index.ts";
 import { latestLevel } from "../../../src/machine/feature-level.ts";
@@ -14,6 +14,7 @@ import { EtcdJson } from "../../harness/etcd-json.ts";
 import { keepCalling, mixedCluster } from "../../harness/mixed-cluster.ts";
 import { freePorts } from "../../harness/ports.ts";
 import { buildExecutable, eventually, executable, runProgram } from "../../harness/real-cluster.ts";
+import { lacksRelease } from "../../harness/skip.ts";
 
 const basePort = await freePorts();
 const timeoutMs = 60_000;
@@ -33,7 +34,7 @@ const releases = [
 ] as const;
 
 for (const { commit, version, level } of releases)
-  describe.skipIf(!hasRelease(commit))(`a cluster of ${commit}${skippedWithout(commit)}`, () => {
+  describe.skipIf(lacksRelease(commit))(`a cluster of ${commit}`, () => {
     const hasLowerLevel = level < latestLevel;
     const cluster = mixedCluster(basePort, ["--snapshot-every", "100"]);
     const { url, secretFile, run, status } = cluster;

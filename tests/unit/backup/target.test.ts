@@ -10,6 +10,7 @@ import { BackupTarget, folderStorage, TargetError } from "../../../src/backup/ta
 import { targetType } from "../../../src/cli/commands/cluster/backup.ts";
 import * as drives from "../../../src/platform/drive-flush.ts";
 import * as owners from "../../../src/platform/file-owner.ts";
+import { lacksLinux } from "../../harness/skip.ts";
 import { full } from "./listed-files.ts";
 
 const bucketAdvice = "check the bucket, S3_ENDPOINT, S3_REGION and the credentials";
@@ -79,7 +80,7 @@ test("a folder lists only complete backup files, and keeps nothing of a failed o
   expect(await folderStorage(folder).list()).toEqual([]);
 });
 
-test.if(process.platform === "linux")(
+test.skipIf(lacksLinux())(
   "a file is synced before it gets its name, and its folder after that",
   async () => {
     const steps = [];

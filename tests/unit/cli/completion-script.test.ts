@@ -4,6 +4,7 @@ import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { rootCommand } from "../../../src/cli/commands/root.ts";
+import { lacksProgram } from "../../harness/skip.ts";
 import { runArgv } from "./support.ts";
 
 /** For each shell: a program that prints the completions of a line. `$1` is the script, the others are the words. */
@@ -15,45 +16,45 @@ const programs = {
 } as const;
 
 describe.each(Object.keys(programs) as (keyof typeof programs)[])("%s", (shell) => {
-  const isInstalled = Bun.which(shell) !== null;
-  if (!isInstalled) process.stderr.write(`skipped: ${shell} is not installed\n`);
-
-  test.skipIf(!isInstalled)("completes commands, flags, their values, and files", async () => {
-    const { stdout } = await runArgv(rootCommand, ["--completion", shell]);
-    const cwd = mkdtempSync(join(tmpdir(), "rusty-boat-completion-"));
-    using _ = { [Symbol.dispose]: () => rmSync(cwd, { recursive: true }) };
-    const script = join(cwd, ".script");
-    writeFileSync(join(cwd, "app.key"), "");
-    writeFileSync(script, stdout);
-    const complete = (...words: readonly string[]): readonly string[] => {
-      const name = shell === "fish" ? [] : [shell];
-      const argv = [shell, "-c", programs[shell], ...name, script, "rusty-boat", ...words];
-      const lines = Bun.spawnSync(argv, { cwd }).stdout.toString().trim().split("\n");
-      return lines.sort();
-    };
-    expect(complete("cl")).toEqual(["client", "cluster"]);
-    expect(complete("cluster", "re")).toEqual([
-      "recover",
-      "remove",
-      "replace",
-      "restart",
-      "restore",
-      "resume",
-    ]);
-    expect(complete("--json", "client", "put", "--tt")).toEqual(["--ttl"]);
-    expect(complete("cluster", "client-secret", "--role", "")).toEqual([
-      "client",
-      "operator",
-      "reader",
-    ]);
-    const expectingFiles = [
-      ...["client get --secret-file", "client --secret-file", "client import", "inspect"],
-      ...["--data", "cluster up --data", "cluster backup", "cluster restore", "node --http-cert"],
-      ...["client put k --file", "inspect a.log --diff", "cluster recover --out"],
-    ];
-    for (const line of expectingFiles)
-      expect(complete(...line.split(" "), ""), line).toEqual(["app.key"]);
-    expect(complete("client", "import", "--form")).toEqual(["--format"]);
-    expect(complete("client", "put", "--ttl", "")).toEqual([""]);
-  });
+  test.skipIf(lacksProgram(shell))(
+    "completes commands, flags, their values, and files",
+    async () => {
+      const { stdout } = await runArgv(rootCommand, ["--completion", shell]);
+      const cwd = mkdtempSync(join(tmpdir(), "rusty-boat-completion-"));
+      using _ = { [Symbol.dispose]: () => rmSync(cwd, { recursive: true }) };
+      const script = join(cwd, ".script");
+      writeFileSync(join(cwd, "app.key"), "");
+      writeFileSync(script, stdout);
+      const complete = (...words: readonly string[]): readonly string[] => {
+        const name = shell === "fish" ? [] : [shell];
+        const argv = [shell, "-c", programs[shell], ...name, script, "rusty-boat", ...words];
+        const lines = Bun.spawnSync(argv, { cwd }).stdout.toString().trim().split("\n");
+        return lines.sort();
+      };
+      expect(complete("cl")).toEqual(["client", "cluster"]);
+      expect(complete("cluster", "re")).toEqual([
+        "recover",
+        "remove",
+        "replace",
+        "restart",
+        "restore",
+        "resume",
+      ]);
+      expect(complete("--json", "client", "put", "--tt")).toEqual(["--ttl"]);
+      expect(complete("cluster", "client-secret", "--role", "")).toEqual([
+        "client",
+        "operator",
+        "reader",
+      ]);
+      const expectingFiles = [
+        ...["client get --secret-file", "client --secret-file", "client import", "inspect"],
+        ...["--data", "cluster up --data", "cluster backup", "cluster restore", "node --http-cert"],
+        ...["client put k --file", "inspect a.log --diff", "cluster recover --out"],
+      ];
+      for (const line of expectingFiles)
+        expect(complete(...line.split(" "), ""), line).toEqual(["app.key"]);
+      expect(complete("client", "import", "--form")).toEqual(["--format"]);
+      expect(complete("client", "put", "--ttl", "")).toEqual([""]);
+    },
+  );
 });

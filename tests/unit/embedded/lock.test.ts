@@ -18,6 +18,7 @@ import { lockJournal } from "../../../src/platform/locks/file-lock.ts";
 import * as sockets from "../../../src/platform/locks/socket-lock.ts";
 import { acquireSocketLock, findHolder } from "../../../src/platform/locks/socket-lock.ts";
 import * as formats from "../../../src/upgrade/detect-format.ts";
+import { lacksLinux } from "../../harness/skip.ts";
 import { LogWriter, register } from "../cli/inspect-support.ts";
 
 const node = nodeId(1);
@@ -82,8 +83,8 @@ test("a reboot frees the lock, except where the holder may be on another machine
   (await lockEmbeddedJournal(folder, node)).release();
 });
 
-test.skipIf(process.platform !== "linux")(
-  "a suspended holder keeps the lock when its queue of connections is full (needs Linux)",
+test.skipIf(lacksLinux())(
+  "a suspended holder keeps the lock when its queue of connections is full",
   async () => {
     const child = await startHolder();
     child.kill("SIGSTOP");

@@ -8,17 +8,13 @@ import {
   checkValidity,
   readCertificates,
 } from "../../../src/gateway/certificates.ts";
-import {
-  type CertificatePaths,
-  createCertificate,
-  hasOpenssl,
-  needsOpenssl,
-} from "../../harness/certificates.ts";
+import { type CertificatePaths, createCertificate } from "../../harness/certificates.ts";
 import { temporaryFolder } from "../../harness/real-cluster.ts";
+import { lacksProgram } from "../../harness/skip.ts";
 
 const dayMs = 86_400_000;
 
-describe.skipIf(!hasOpenssl)(`certificate files${needsOpenssl}`, () => {
+describe.skipIf(lacksProgram("openssl"))("certificate files", () => {
   let folder: string;
   let first: CertificatePaths;
   let second: CertificatePaths;

@@ -4,6 +4,7 @@
  */
 import { describe, expect, test } from "bun:test";
 import { existsSync, readdirSync, readFileSync } from "node:fs";
+import { lacks } from "../../harness/skip.ts";
 import { isLinearizable } from "../../simulator/linearizability/check.ts";
 import { initialValues, parseHistory } from "../../simulator/linearizability/parse-history.ts";
 
@@ -136,7 +137,9 @@ describe("malformed input is reported with its line", () => {
 });
 
 const oracles = `${import.meta.dir}/../../../../shared/oracles`;
-if (existsSync(oracles)) {
+if (lacks("the verdicts of other checkers in ../shared/oracles", existsSync(oracles))) {
+  test.skip("results of other checkers", () => {});
+} else {
   describe("results of other checkers", () => {
     const jepsen = `${oracles}/jepsen-etcd`;
     const verdicts = new Map(
@@ -162,6 +165,4 @@ if (existsSync(oracles)) {
       expect(verdictOn(text)).toBe(name.endsWith("-ok") ? "linearizable" : "not-linearizable");
     });
   });
-} else {
-  test.skip("others' verdicts: skipped, ../shared/oracles is not here", () => {});
 }

@@ -11,6 +11,7 @@ import {
 } from "../../../src/platform/child-process.ts";
 import { isProcessAlive, waitForExit } from "../../harness/processes.ts";
 import { eventually, temporaryFolder } from "../../harness/real-cluster.ts";
+import { lacksLinux } from "../../harness/skip.ts";
 
 const folder = temporaryFolder();
 /** Condition of shell loops. They end with this file, even if a test fails or this process is killed. */
@@ -145,7 +146,7 @@ test("if the parent is killed, the command gets SIGTERM and then SIGKILL", async
   await waitForExit(pid);
 });
 
-const testWithProc = process.platform === "linux" ? test : test.skip;
+const testWithProc = test.skipIf(lacksLinux());
 
 /** As the command of an inner `client lock`. */
 const inOwnSession = (path: string): string =>

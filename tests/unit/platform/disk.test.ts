@@ -24,6 +24,7 @@ import {
 import { openJournal } from "../../../src/storage/open-journal.ts";
 import { scanJournal } from "../../../src/storage/scan.ts";
 import { restoreStore } from "../../../src/store/snapshot-sections.ts";
+import { lacksLinux } from "../../harness/skip.ts";
 
 let folder: string;
 beforeEach(() => {
@@ -104,7 +105,7 @@ test("system errors are mapped to DiskError codes", () => {
  * On Linux, fsync and fdatasync of /dev/null and of a folder in /proc fail. So an error proves that the system call was
  * made, and that its error is reported.
  */
-describe.if(process.platform === "linux")("the operating system is asked to sync", () => {
+describe.skipIf(lacksLinux())("the operating system is asked to sync", () => {
   const fast = new FsyncPolicy();
   for (let sync = 0; sync < fsyncLimits.fastSyncsNeeded.atFirst; sync++) fast.record(0, 0);
   const policies = { "thread pool": new FsyncPolicy(), "event loop": fast } as const;
@@ -151,7 +152,7 @@ describe.if(process.platform === "linux")("the operating system is asked to sync
   });
 });
 
-test.if(process.platform === "linux")(
+test.skipIf(lacksLinux())(
   "a removed file loses its name at once, and is freed outside the event loop",
   async () => {
     const isOpen = (): boolean =>

@@ -6,27 +6,23 @@ import { join } from "node:path";
 import { FileDisk, FsyncPolicy } from "../../../src/platform/disk.ts";
 import { type DriveFlush, FcntlFlush } from "../../../src/platform/drive-flush.ts";
 import type { SyncCompleted } from "../../../src/storage/disk.ts";
+import { lacksLinux } from "../../harness/skip.ts";
 
 const folder = mkdtempSync(join(tmpdir(), "drive-flush-"));
 afterAll(() => rmSync(folder, { recursive: true }));
 
-const isLinux = process.platform === "linux";
-
-test.skipIf(!isLinux)(
-  "the result of the call is reported, from the worker too (needs Linux)",
-  async () => {
-    const call = { library: "libc.so.6", errnoFunction: "__errno_location", command: 1 };
-    const flush = new FcntlFlush(call);
-    const [open, closed] = [1, 60_000];
-    const results = [open, closed, open].map(
-      (file) => new Promise((done) => flush.start(file, done)),
-    );
-    expect(await Promise.all(results)).toMatchObject([null, { code: "EBADF" }, null]);
-    expect(() => flush.now(closed)).toThrow("EBADF");
-    // An unknown command is no failure: the file system can do no more than fsync.
-    expect(() => new FcntlFlush({ ...call, command: 9999 }).now(open)).not.toThrow();
-  },
-);
+test.skipIf(lacksLinux())("the result of the call is reported, from the worker too", async () => {
+  const call = { library: "libc.so.6", errnoFunction: "__errno_location", command: 1 };
+  const flush = new FcntlFlush(call);
+  const [open, closed] = [1, 60_000];
+  const results = [open, closed, open].map(
+    (file) => new Promise((done) => flush.start(file, done)),
+  );
+  expect(await Promise.all(results)).toMatchObject([null, { code: "EBADF" }, null]);
+  expect(() => flush.now(closed)).toThrow("EBADF");
+  // An unknown command is no failure: the file system can do no more than fsync.
+  expect(() => new FcntlFlush({ ...call, command: 9999 }).now(open)).not.toThrow();
+});
 
 test("a sync waits for the flush outside of the event loop, and fails with it", async () => {
   const error = Object.assign(new Error("EIO"), { code: "EIO" });

@@ -18,6 +18,7 @@ import { open } from "../../../src/embedded.ts";
 import { inheritOwner } from "../../../src/platform/file-owner.ts";
 import { lockJournal, lockSupervisor } from "../../../src/platform/locks/file-lock.ts";
 import { createSecret, writeSecrets } from "../../../src/platform/secret-file.ts";
+import { lacks } from "../../harness/skip.ts";
 
 const base = mkdtempSync(join(tmpdir(), "rusty-boat-owner-"));
 afterAll(() => rmSync(base, { recursive: true }));
@@ -34,9 +35,6 @@ function canChangeOwners(): boolean {
     return false;
   }
 }
-
-const isSkipped = !canChangeOwners();
-if (isSkipped) process.stderr.write("the owners of files are not tested: that needs root\n");
 
 function createFolder({ uid, gid } = user, mode = 0o755): string {
   const folder = mkdtempSync(join(base, "folder-"));
@@ -57,7 +55,7 @@ const namesIn = (folder: string): string[] =>
 const foreignIn = (folder: string): string[] =>
   namesIn(folder).filter((name) => ownerOf(join(folder, name)) !== userName);
 
-describe.skipIf(isSkipped)("as root", () => {
+describe.skipIf(lacks("root", canChangeOwners()))("as root", () => {
   test("an embedded node leaves its folders, files, socket and backup to the user", async () => {
     const folder = createFolder();
     const data = join(folder, "var", "state");

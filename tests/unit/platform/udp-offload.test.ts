@@ -5,6 +5,7 @@ import { millis } from "../../../src/base/ids.ts";
 import { openSecureSocket, thisMachine } from "../../../src/platform/secure-socket.ts";
 import { openUdpSocket } from "../../../src/platform/udp-socket.ts";
 import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
+import { lacks } from "../../harness/skip.ts";
 import { bodyOf } from "../protocol/stream-path.ts";
 
 const local = { host: "127.0.0.1", port: 0 };
@@ -16,7 +17,7 @@ afterEach(() => {
 
 const trial = await openUdpSocket(local, { onDatagram() {} });
 trial.close();
-if (!trial.acceptsSegments) process.stdout.write("skipped: this system has no UDP_SEGMENT\n");
+const lacksSegments = lacks("a kernel with UDP_SEGMENT", trial.acceptsSegments);
 
 /** Sends the buffers, and returns the sizes in which they arrive. */
 async function sizesAfter(buffers, { acceptsJoined = false } = {}) {
@@ -40,21 +41,18 @@ async function sizesAfter(buffers, { acceptsJoined = false } = {}) {
 
 const burst = { bytes: bodyOf(2500), segmentBytes: 1200 };
 
-test.skipIf(!trial.acceptsSegments)(
-  "the kernel cuts a burst, and no datagram after it",
-  async () => {
-    expect(await sizesAfter([burst, { bytes: bodyOf(3000) }])).toEqual([1200, 1200, 100, 3000]);
-  },
-);
+test.skipIf(lacksSegments)("the kernel cuts a burst, and no datagram after it", async () => {
+  expect(await sizesAfter([burst, { bytes: bodyOf(3000) }])).toEqual([1200, 1200, 100, 3000]);
+});
 
-test.skipIf(!trial.acceptsSegments)(
+test.skipIf(lacksSegments)(
   "a burst arrives as one buffer if the receiver accepts that",
   async () => {
     expect(await sizesAfter([burst], { acceptsJoined: true })).toEqual([2500]);
   },
 );
 
-test.skipIf(!trial.acceptsSegments)(
+test.skipIf(lacksSegments)(
   "a burst that the kernel refuses is sent datagram by datagram",
   async () => {
     const tooMany = { bytes: bodyOf(200 * 10), segmentBytes: 10 };
@@ -97,7 +95,7 @@ test("a datagram that is too large for the path is not reported as a refused con
     { host: "::1", port: 0 },
     { onDatagram: arrived.resolve, onConnectionRefused: () => void refusals++ },
   ).catch(() => null);
-  if (socket === null) return void process.stdout.write("skipped: no IPv6 on loopback\n");
+  if (lacks("IPv6 on loopback", socket !== null)) return;
   sockets.push(socket);
   const to = socket.address;
   // With its headers, this is more than the 65,536 bytes of loopback.

@@ -4,6 +4,7 @@ import { existsSync, readdirSync, readFileSync } from "node:fs";
 import { logIndex, nodeId } from "../../../src/base/ids.ts";
 import { majority, quorumMatchIndex, quorumValue, tallyVotes } from "../../../src/raft/quorum.ts";
 import type { Configuration } from "../../../src/raft/types.ts";
+import { lacks } from "../../harness/skip.ts";
 
 const configuration = (voters: readonly number[], outgoing: readonly number[] = []) =>
   ({
@@ -117,8 +118,8 @@ function play(command: string): string {
   return { won: "VoteWon", lost: "VoteLost", pending: "VotePending" }[result];
 }
 
-if (!existsSync(folder)) {
-  test.skip("etcd's quorum tables: skipped, ../shared/oracles/quorum is not here", () => {});
+if (lacks("etcd's quorum tables in ../shared/oracles/quorum", existsSync(folder))) {
+  test.skip("etcd's quorum tables", () => {});
 } else {
   for (const file of readdirSync(folder).sort()) {
     const all = cases(file);

@@ -1,0 +1,23 @@
+/**
+ * Conditions for `test.skipIf` and `describe.skipIf`. They print why tests are skipped, because
+ * `bun test --only-failures` does not show the names of skipped tests.
+ */
+import { isEtcdBuilt } from "../../scripts/shared/go-programs.ts";
+import { hasRelease, type ReleaseName } from "../../scripts/shared/releases.ts";
+
+/** Returns true, and says so, unless `isPresent`. `requirement` completes "some tests need …". */
+export function lacks(requirement: string, isPresent: boolean): boolean {
+  if (!isPresent) process.stderr.write(`skipped: some tests need ${requirement}\n`);
+  return !isPresent;
+}
+
+export const lacksProgram = (name: string): boolean =>
+  lacks(`\`${name}\` on the PATH`, Bun.which(name) !== null);
+
+export const lacksRelease = (name: ReleaseName): boolean =>
+  lacks(`commit ${name} in the git history`, hasRelease(name));
+
+export const lacksLinux = (): boolean => lacks("Linux", process.platform === "linux");
+
+export const lacksEtcd = (): boolean =>
+  lacks("etcd, which `bun run verify etcd-commands` builds", isEtcdBuilt());
