@@ -239,6 +239,8 @@ export class LocalCluster {
     const id = nodeId(this.#highestNodeId + 1);
     const address = addressAt(plan.file.basePort, id);
     await assertPortFree(plan, id, address);
+    // Another request may have taken this id while the port was checked.
+    if (id <= this.#highestNodeId) return this.#add(request);
     this.#highestNodeId = id;
     const { as: joinedAs, replaces } = request;
     this.#nodes.set(id, { id, address, pid: null, joinedAs, replaces });

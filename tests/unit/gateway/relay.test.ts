@@ -1,5 +1,5 @@
 /** The limits of the relay between WebSockets and UDP. */
-import { expect, test } from "bun:test";
+import { afterEach, expect, test } from "bun:test";
 import { once } from "node:events";
 import { connect } from "node:net";
 import type { ServerWebSocket } from "bun";
@@ -8,6 +8,9 @@ import type { OnDatagram } from "../../../src/base/network.ts";
 import { Relay, type RelayedClient } from "../../../src/gateway/relay.ts";
 import { openUdpSocket } from "../../../src/platform/udp-socket.ts";
 import { encodeFrame } from "../../../src/platform/websocket-network.ts";
+import { restoreStubs, stub, stubTime, track } from "../../harness/stubs.ts";
+
+afterEach(restoreStubs);
 
 const upgradeRequest = [
   ...["GET /client HTTP/1.1", "Host: localhost", "Connection: Upgrade", "Upgrade: websocket"],
@@ -96,4 +99,39 @@ test("the relay forgets its oldest address when it has learned 64 others", async
   relay.handler.open({ data: {}, send: (greeting) => sent.push(JSON.parse(greeting)) });
   expect(sent[0].nodes).toHaveLength(64);
   expect(sent[0].nodes).not.toContain("127.0.0.1:1");
+});
+
+test("a member that stays is not forgotten, however many others come and go", async () => {
+  const time = stubTime();
+  const member = (port: number) => ({ id: null, address: { host: "127.0.0.1", port } });
+  let newest = 1;
+  const relay = new Relay({
+    nodes: [member(1)],
+    datagramBytesMax: 1200,
+    findMembers: async () => [member(1), member(++newest)],
+    openSocket: async () => ({}),
+  });
+  while (newest < 70) {
+    await relay.accept(new Request("http://localhost/client"), { upgrade: () => true });
+    const greetings = [];
+    relay.handler.open({ data: {}, send: (text) => greetings.push(JSON.parse(text)) });
+    expect(greetings[0].nodes).toContain("127.0.0.1:1");
+    await time.advance(2000);
+  }
+});
+
+test("a relay that stops waits for a pause in the datagrams", async () => {
+  const time = stubTime();
+  stub(Bun, "sleep", time.sleep);
+  const relay = new Relay({ nodes: [], datagramBytesMax: 1200, findMembers: async () => [] });
+  const webSocket = { data: {}, send() {}, close() {} };
+  relay.handler.open(webSocket);
+  const drained = track(relay.drain());
+  while (time.now() < 700) {
+    relay.handler.message(webSocket, "text");
+    await time.advance(10);
+  }
+  expect(drained.isSettled).toBe(false);
+  await time.advance(300);
+  expect(drained.isSettled).toBe(true);
 });

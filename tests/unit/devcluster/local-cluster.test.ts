@@ -1,0 +1,101 @@
+/** A running local cluster whose nodes are fakes: its leader over time, and changes of its members. */
+import { afterEach, expect, test } from "bun:test";
+import { writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { temporaryFolder } from "../../../scripts/shared/leftovers.ts";
+import * as nodeClients from "../../../src/connection/node-client.ts";
+import { nodesWithJournal, readClusterFile } from "../../../src/devcluster/cluster-file.ts";
+import * as plans from "../../../src/devcluster/cluster-plan.ts";
+import * as controls from "../../../src/devcluster/control.ts";
+import { LocalCluster } from "../../../src/devcluster/local-cluster.ts";
+import * as processes from "../../../src/devcluster/node-process.ts";
+import { restoreStubs, stub, stubTime, track } from "../../harness/stubs.ts";
+
+afterEach(restoreStubs);
+
+/** Three nodes. They report what the test writes into `status`. */
+async function startCluster() {
+  const time = stubTime();
+  stub(Bun, "sleep", time.sleep);
+  stub(plans, "assertPortFree", async () => {});
+  stub(controls, "serveControl", () => ({ url: "http://127.0.0.1:1", close() {} }));
+  const spawned = stub(processes, "spawnNode", () => {
+    const { promise: exited, resolve } = Promise.withResolvers();
+    return { pid: 100, exited, send() {}, signal: () => resolve({ code: 0, signal: null }) };
+  });
+  const status = { leader: null, term: 0, quorum: "yes", nodes: [] };
+  stub(nodeClients, "queryCluster", async () => ({ ...status }));
+  const folder = temporaryFolder();
+  const nodes = [1, 2, 3].map((id) => ({ id, address: plans.addressAt(7100, id), joinedAs: null }));
+  const file = { clusterId: 7, basePort: 7100, nodes, initialNodeCount: 3, highestNodeId: 3 };
+  const events = [];
+  const cluster = new LocalCluster({
+    plan: { dataFolder: folder, isFresh: false, file: { ...file, secretFile: null } },
+    claim: { folder, beginSupervising() {} },
+    argumentsFor: ({ id }) => [id],
+    http: null,
+    etcd: null,
+    onEvent: (event) => events.push(event),
+  });
+  await cluster.start();
+  return {
+    cluster,
+    time,
+    status,
+    events,
+    startedIds: () => spawned.mock.calls.map(([[id]]) => id),
+    savedIds: () => readClusterFile(folder).nodes.map(({ id }) => id),
+  };
+}
+
+const addVoter = { kind: "add", as: "voter", replaces: null };
+
+test("each loss of the leader is reported once, and so is its return", async () => {
+  const { time, status, events } = await startCluster();
+  events.length = 0;
+  for (const leader of [1, null, null, 1, 1, null, 2]) {
+    status.leader = leader;
+    await time.advance(400);
+  }
+  expect(events.map(({ kind, node }) => `${kind} ${node ?? ""}`.trim())).toEqual([
+    "ready",
+    "leader-lost",
+    "leader 1",
+    "leader-lost",
+    "leader 2",
+  ]);
+});
+
+test("a restart waits until the node responds, however many polls that takes", async () => {
+  const { cluster, time, status } = await startCluster();
+  const restarted = track(cluster.execute({ kind: "restart", node: 2 }));
+  await time.advance(200);
+  expect(restarted.isSettled).toBe(false);
+  status.quorum = "no";
+  status.nodes = [{ id: 2, status: { members: { voters: [], learners: [] } } }];
+  await time.advance(200);
+  expect(restarted.value.states[2]).toBe("running");
+});
+
+test("a removed node is forgotten, and its id is not used again", async () => {
+  const { cluster, savedIds } = await startCluster();
+  await cluster.execute({ kind: "remove", node: 3 });
+  const { added, states } = await cluster.execute(addVoter);
+  expect([added, Object.keys(states), savedIds()]).toEqual([4, ["1", "2", "4"], [1, 2, 4]]);
+});
+
+test("two nodes that are added at the same time get different ids", async () => {
+  const { cluster, startedIds, savedIds } = await startCluster();
+  const results = await Promise.all([cluster.execute(addVoter), cluster.execute(addVoter)]);
+  expect(results.map(({ added }) => added)).toEqual([4, 5]);
+  expect([startedIds(), savedIds()]).toEqual([
+    [1, 2, 3, 4, 5],
+    [1, 2, 3, 4, 5],
+  ]);
+});
+
+test("the journals in a folder are found in the order of their node ids", () => {
+  const folder = temporaryFolder();
+  for (const id of [10, 9, 100]) writeFileSync(join(folder, `node${id}.log`), "");
+  expect(nodesWithJournal(folder)).toEqual([9, 10, 100]);
+});
