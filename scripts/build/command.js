@@ -3,5 +3,5 @@
 import { runExecutable } from "../../src/platform/run-executable.js";
 import { build, executable, isBuilt } from "./source-package.js";
 
-if (!isBuilt()) build();
+if (!isBuilt()) await build();
 runExecutable(executable);

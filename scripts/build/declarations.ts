@@ -24,7 +24,8 @@ export const hasCompiler = existsSync(tsc);
 export function writeDeclarations(folder: string): void {
   const compiler = [process.execPath, tsc];
   const { exitCode, stdout } = Bun.spawnSync(
-    [...compiler, "-p", "src/library", "--outDir", folder],
+    // `npm run check` checks the types. Here that would take twice as long as writing them.
+    [...compiler, "-p", "src/library", "--noCheck", "--outDir", folder],
     { cwd: root },
   );
   if (exitCode !== 0) throw new Error(`tsc failed: ${stdout}`);

@@ -35,8 +35,10 @@ and in browsers.`,
 
 const library = join(root, "dist", "library");
 const copiedPaths: readonly string[] = ["docs", "CHANGELOG.md", "LICENSE"];
-if (flags["if-stale"] && !isStale(library, [...codePaths, ...copiedPaths, "README.md"]))
-  process.exit(0);
+// An earlier build may have run before the development dependencies were installed.
+const lacksTypes = hasCompiler && !existsSync(join(library, "types"));
+const sources = [...codePaths, ...copiedPaths, "README.md"];
+if (flags["if-stale"] && !lacksTypes && !isStale(library, sources)) process.exit(0);
 
 const load = createRequire(import.meta.url);
 

@@ -43,5 +43,5 @@ function installDependencies() {
 // After the link is undone, the first npm runs this script again.
 if (!undoGlobalLink()) {
   if (npm.endsWith("npm-cli.js") && !existsSync(join(root, "node_modules"))) installDependencies();
-  build();
+  await build();
 }

@@ -2,7 +2,8 @@
  * Builds the root of the repository as an npm package, which is what an installation from git or from `npm pack` gets. It is
  * JavaScript because it runs on Node.js, before anything is built.
  */
-import { spawnSync } from "node:child_process";
+import { spawn, spawnSync } from "node:child_process";
+import { once } from "node:events";
 import { accessSync, constants, existsSync, readFileSync, writeFileSync } from "node:fs";
 import { createRequire } from "node:module";
 import { dirname, join } from "node:path";
@@ -54,8 +55,13 @@ function findBun() {
   );
 }
 
-/** Builds the library and the executable. Prints only to stderr. */
-export function build() {
+/**
+ * Builds the library and the executable at the same time. Prints only to stderr.
+ *
+ * npm runs `prepare` twice in the clone of an installation from git, so a part that is up to date
+ * is not built again.
+ */
+export async function build() {
   try {
     accessSync(root, constants.W_OK);
   } catch {
@@ -63,13 +69,17 @@ export function build() {
   Run this once as the owner of that folder: rusty-boat --version`);
   }
   const bun = findBun();
-  for (const part of ["library", "executable"]) {
-    const { status } = spawnSync(bun, [join(root, "scripts", "build", "main.ts"), part], {
-      cwd: root,
-      stdio: ["ignore", 2, 2],
-    });
-    if (status !== 0)
-      fail(`rusty-boat cannot be built: the build of the ${part} failed in ${root}`);
-  }
+  const flags = isBuilt() ? ["--if-stale"] : [];
+  const parts = ["library", "executable"];
+  const exitCodes = await Promise.all(
+    parts.map(async (part) => {
+      const words = [join(root, "scripts", "build", "main.ts"), part, ...flags];
+      const [code] = await once(spawn(bun, words, { cwd: root, stdio: ["ignore", 2, 2] }), "exit");
+      return code;
+    }),
+  );
+  const failed = parts.find((_, at) => exitCodes[at] !== 0);
+  if (failed !== undefined)
+    fail(`rusty-boat cannot be built: the build of the ${failed} failed in ${root}`);
   writeFileSync(platformFile, currentPlatform());
 }
