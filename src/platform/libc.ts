@@ -60,6 +60,7 @@ function load<Wanted extends Signatures>(wanted: Wanted, names = candidates[proc
 
 const execSignatures = {
   fcntl: { args: [i32, i32, i32], returns: i32 },
+  getauxval: { args: ["u64"], returns: "cstring" },
   setenv: { args: [ptr, ptr, i32], returns: i32 },
   execv: { args: [ptr, ptr], returns: i32 },
 } as const;

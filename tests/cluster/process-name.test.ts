@@ -1,0 +1,33 @@
+/** Init scripts and monitors find a node by its process name, so executing itself again must not change it. */
+import { expect, test } from "bun:test";
+import { readFileSync, symlinkSync } from "node:fs";
+import { join } from "node:path";
+import { freePorts } from "../harness/ports.ts";
+import {
+  buildExecutable,
+  executable,
+  runExecutable,
+  temporaryFolder,
+} from "../harness/real-cluster.ts";
+
+const isLinux = process.platform === "linux";
+
+test.skipIf(!isLinux)(
+  `a node that is started through a link has the name of the link${isLinux ? "" : ": skipped, it needs Linux"}`,
+  async () => {
+    await buildExecutable();
+    const folder = temporaryFolder();
+    symlinkSync(executable, join(folder, "linked-boat"));
+    const address = `127.0.0.1:${await freePorts()}`;
+    const flags = ["--id=1", `--listen=${address}`, "--data=data", "--insecure"];
+    await using node = Bun.spawn(["./linked-boat", "node", ...flags], {
+      cwd: folder,
+      env: {},
+      stderr: "ignore",
+    });
+    const put = ["client", "put", "k", "v", `--nodes=${address}`, "--timeout=60s"];
+    expect(await runExecutable(put)).toMatchObject({ exit: 0 });
+    expect(readFileSync(`/proc/${node.pid}/environ`, "utf8")).toContain("BUN_JSC_");
+    expect(readFileSync(`/proc/${node.pid}/comm`, "utf8")).toBe("linked-boat\n");
+  },
+);

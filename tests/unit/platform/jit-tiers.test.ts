@@ -1,0 +1,15 @@
+/** A node executes itself again only if it can repeat its command line exactly. */
+import { expect, test } from "bun:test";
+import { hasArguments } from "../../../src/platform/jit-tiers.ts";
+
+test.each([
+  ["the same words", ["rusty-boat", "node", "--data", "dä ta"], true],
+  ["an emulator's path in front", ["/run/rosetta/rosetta", "rb", "node", "--data", "dä ta"], false],
+  ["a repeated program name", ["rusty-boat", "rusty-boat", "node", "--data", "dä ta"], false],
+  ["a further word at the end", ["rusty-boat", "node", "--data", "dä ta", ""], false],
+  ["a missing word", ["rusty-boat", "node", "--data"], false],
+  ["words that are split differently", ["rusty-boat", "node", "--data", "dä", "ta"], false],
+])("a command line with %s", (_, words, isSame) => {
+  const commandLine = Buffer.from(`${words.join("\0")}\0`);
+  expect(hasArguments(commandLine, ["node", "--data", "dä ta"])).toBe(isSame);
+});
