@@ -3,8 +3,11 @@ import type { Boat } from "../library/boat.ts";
 
 /** The store for `new Keyv({ store })`, which calls its methods. */
 export class KeyvBoat {
-  /** Keyv 5 iterates only over stores with a dialect that it knows. */
-  readonly opts: Record<string, unknown> = { dialect: "etcd" };
+  /**
+   * Keyv 5 iterates only over stores with a dialect that it knows. Its early versions do not know
+   * this dialect, and then throw unless the store has a `url`.
+   */
+  readonly opts: Record<string, unknown> = { dialect: "etcd", url: "" };
   /** Set by Keyv, which also begins each key with it. */
   namespace?: string | undefined;
   readonly #boat: Boat;

@@ -80,7 +80,8 @@ function endSpan(started: Context, { attributes, error }: Message): void {
 
 /** A worker's requests get no span: their parent would be the span of `work`, which has ended. */
 function startCall({ attributes }: CallMessage): Context | null {
-  if (trace.getActiveSpan()?.isRecording() !== true) return null;
+  // `trace.getActiveSpan` does not exist in version 1.1 of the API, which the peer range allows.
+  if (trace.getSpan(context.active())?.isRecording() !== true) return null;
   const options = { kind: SpanKind.CLIENT, attributes };
   return startSpan(attributes["db.operation.name"], options, context.active());
 }

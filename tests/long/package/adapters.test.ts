@@ -3,7 +3,7 @@
  * has a test suite for stores, which runs here. unstorage does not publish its tests; those here make the same claims.
  */
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test } from "bun:test";
-import { rmSync, symlinkSync, writeFileSync } from "node:fs";
+import { cpSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { buildLibrary } from "../../../scripts/shared/programs.ts";
 import { KeyvBoat } from "../../../src/adapters/keyv.ts";
@@ -11,6 +11,7 @@ import { runCoordinator } from "../../../src/adapters/node-cron.ts";
 import { boatDriver } from "../../../src/adapters/unstorage.ts";
 import { type Boat, connect } from "../../../src/index.ts";
 import { examplesIn } from "../../harness/examples.ts";
+import { UserFolder } from "../../harness/installation.ts";
 import { freePorts } from "../../harness/ports.ts";
 import {
   buildExecutable,
@@ -181,6 +182,45 @@ test.skipIf(!isInstalled)(`the adapters in docs/reference/adapters.md run${skipp
   expect(storage).toContain("blue");
   expect(keyv).toContain('user: "Ada"');
 });
+
+test.skipIf(!isInstalled)(
+  `the adapters work with the lowest version in each peer range${skipped}`,
+  async () => {
+    await buildLibrary();
+    const library = join(import.meta.dir, "../../../dist/library");
+    const { peerDependencies } = await Bun.file(join(library, "package.json")).json();
+    const lowest = Object.entries(peerDependencies).map(([name, range]) => {
+      const [major, minor = 0, patch = 0] = range.match(/\d+/g);
+      return `${name}@${major}.${minor}.${patch}`;
+    });
+    const user = new UserFolder(temporaryFolder(), {
+      ...process.env,
+      RUSTY_BOAT_URL: `127.0.0.1:${basePort}`,
+      RUSTY_BOAT_SECRET_FILE: cluster.secretFile,
+    });
+    await user.call(process.execPath, "add", "--ignore-scripts", ...lowest);
+    cpSync(library, join(user.path, "node_modules", "rusty-boat"), { recursive: true });
+    const [cron, storage, keyv, tracing] = await examplesIn("reference/adapters.md");
+    const run = async (code: string): Promise<string> => {
+      writeFileSync(join(user.path, "example.ts"), `${code}\nprocess.exit();\n`);
+      return user.call(process.execPath, "example.ts");
+    };
+    const everySecond = cron.replace("0 3 * * *", "* * * * * *");
+    const untilRun = `const [task] = cron.getTasks().values();
+      await new Promise((resolve) => task.once("execution:finished", resolve));`;
+    expect(await run(everySecond + untilRun)).toContain("only this instance");
+    expect(await run(storage)).toContain("blue");
+    // The ES module of Keyv 5.0.0 fails to load, with any store.
+    const requiresKeyv = keyv.replace('import Keyv from "keyv"', 'const Keyv = require("keyv")');
+    expect(await run(requiresKeyv)).toContain('user: "Ada"');
+    const tracedJob = `const boat = await (await import("rusty-boat")).connect();
+      await boat.put("traced", "call");
+      const queue = boat.queue("lowest");
+      await queue.add("traced job");
+      console.log(await new Promise((resolve) => queue.work(({ data }) => resolve(data))));`;
+    expect(await run(tracing + tracedJob)).toContain("traced job");
+  },
+);
 
 test("OpenTelemetry: a request and its job in another process are one trace, and the retry links to it", async () => {
   const spansOf = async (role: string) => {
