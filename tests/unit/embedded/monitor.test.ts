@@ -1,8 +1,10 @@
 /** `metrics` and `health` of an embedded node, with real threads. */
 import { afterAll, expect, test } from "bun:test";
 import { mkdtempSync, rmSync } from "node:fs";
+import { createServer } from "node:http";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { embeddedExamples } from "../../../scripts/shared/application.ts";
 import { open } from "../../../src/embedded.ts";
 import { freePorts } from "../../harness/ports.ts";
 import { eventually } from "../../harness/real-cluster.ts";
@@ -66,4 +68,24 @@ test("a node that has failed is not alive, and a wrong check is refused", async 
     isOk: false,
     text: expect.stringContaining("the embedded node has failed"),
   });
+});
+
+test("the HTTP server of the guide responds with 503 once the client is closed", async () => {
+  const boat = await open({ ...common, data: join(folder, "guide") });
+  const port = basePort + 20;
+  const example = embeddedExamples().find((code) => code.startsWith("createServer"));
+  const start = new Function("createServer", "boat", `return ${example.replace("9100", port)}`);
+  await using _server = start(createServer, boat);
+  const scrape = () =>
+    Promise.all(
+      ["metrics", "readyz", "livez"].map(async (path) => {
+        const response = await fetch(`http://127.0.0.1:${port}/${path}`, { keepalive: false });
+        return `${response.status} ${await response.text()}`;
+      }),
+    );
+  const responses = (...patterns) => patterns.map((pattern) => expect.stringMatching(pattern));
+  await boat.put("key", "value");
+  expect(await scrape()).toEqual(responses(/^200 # HELP/, /^200 .*readyz/s, /^200 .*livez/s));
+  await boat.dispose();
+  expect(await scrape()).toEqual(responses(/^503 .*closed/, /^503 /, /^503 /));
 });
