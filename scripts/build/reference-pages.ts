@@ -5,7 +5,7 @@ import { placeholder, usageLine } from "../../src/cli/args/syntax-errors.ts";
 import { globalArgs, type NamedCommand, named } from "../../src/cli/command.ts";
 import { rootCommand } from "../../src/cli/commands/root.ts";
 import { formatBackupMetrics, metrics } from "../../src/client/status/metrics.ts";
-import { queueGauges } from "../../src/library/monitoring/queue-metrics.ts";
+import { queueMetricTable } from "../../src/library/monitoring/queue-metrics.ts";
 
 type Row = readonly string[];
 
@@ -118,7 +118,7 @@ export function metricsPage(): readonly string[] {
     "The same server reads these from the store, so every server of a cluster reports the same values: use `max by (queue, state)`.",
     table(
       ["metric", "type", "meaning"],
-      queueGauges.map(({ name, help }) => [code(name), "gauge", help]),
+      queueMetricTable.map(({ name, type = "gauge", help }) => [code(name), type, help]),
     ),
     "## Backup",
     "[`cluster backup --follow --metrics HOST:PORT`](backups.md#watching-a-backup) serves these. An embedded node with `backup` has the first two.",

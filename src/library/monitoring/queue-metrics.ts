@@ -29,22 +29,31 @@ type Reading = { readonly queues: readonly Queue[]; readonly isComplete: boolean
 
 const noReading: Reading = { queues: [], isComplete: false };
 
-type Gauge = {
+type QueueMetric = {
   readonly name: string;
+  /** Default: "gauge". */
+  readonly type?: "counter";
   readonly help: string;
   readonly samples: (reading: Reading) => readonly (readonly [Record<string, string>, number])[];
 };
 
 /** A queue without a value has no sample. */
 const ofEach =
-  (value: (queue: Queue) => number | undefined): Gauge["samples"] =>
+  (value: (queue: Queue) => number | undefined): QueueMetric["samples"] =>
   ({ queues }) =>
     queues.flatMap((queue) => {
       const sample = value(queue);
       return sample === undefined ? [] : [[{ queue: queue.name }, sample] as const];
     });
 
-export const queueGauges: readonly Gauge[] = [
+const skippedRuns: QueueMetric["samples"] = ({ queues }) =>
+  queues.flatMap(({ name: queue, schedules }) =>
+    schedules.flatMap(({ name: schedule, skipped }) =>
+      skipped === undefined ? [] : [[{ queue, schedule }, skipped] as const],
+    ),
+  );
+
+export const queueMetricTable: readonly QueueMetric[] = [
   {
     name: "rusty_boat_queue_jobs",
     help: "Jobs of a queue, by state: waiting, delayed, running, failed, and completed as far as they are kept.",
@@ -94,14 +103,17 @@ export const queueGauges: readonly Gauge[] = [
     samples: ofEach(({ limits }) => limits?.rate && limits.rate.windowMs / 1000),
   },
   {
+    name: "rusty_boat_queue_skipped_runs_total",
+    type: "counter",
+    help: `Runs that a schedule with \`overlap\` has skipped. Covers the first ${queueMetricLimits.schedulesMax} schedules of a queue.`,
+    samples: skippedRuns,
+  },
+  {
+    // A released name and type, which dashboards may use. Adding only `_total` to it would give
+    // the counter the same family name in OpenMetrics.
     name: "rusty_boat_queue_skipped_moments",
-    help: `Moments that a schedule with \`overlap\` has skipped. Covers the first ${queueMetricLimits.schedulesMax} schedules of a queue.`,
-    samples: ({ queues }) =>
-      queues.flatMap(({ name: queue, schedules }) =>
-        schedules.flatMap(({ name: schedule, skipped }) =>
-          skipped === undefined ? [] : [[{ queue, schedule }, skipped] as const],
-        ),
-      ),
+    help: "The same number as rusty_boat_queue_skipped_runs_total, as a gauge. Prefer the counter.",
+    samples: skippedRuns,
   },
   {
     name: "rusty_boat_queue_metrics_complete",
@@ -139,9 +151,9 @@ export class QueueMetrics {
       cancel();
     }
     const reading = ageMs() < staleMs ? this.#last.reading : noReading;
-    const lines = queueGauges.flatMap(({ name, help, samples }) => [
+    const lines = queueMetricTable.flatMap(({ name, type = "gauge", help, samples }) => [
       `# HELP ${name} ${help}`,
-      `# TYPE ${name} gauge`,
+      `# TYPE ${name} ${type}`,
       ...samples(reading).map(([labels, value]) => sampleLine(name, labels, value)),
     ]);
     return `${lines.join("\n")}\n`;

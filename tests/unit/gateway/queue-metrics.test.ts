@@ -19,7 +19,11 @@ function metrics() {
   };
   const source = new QueueMetrics(t.other, clock);
   const scrape = async () => (await source.format()).split("\n").filter((line) => /^\w/.test(line));
-  return { scrape, endWait: () => [...timers].map((call) => call()) };
+  return {
+    scrape,
+    format: () => source.format(),
+    endWait: () => [...timers].map((call) => call()),
+  };
 }
 
 test("a queue has its depth, its failures and the age of its oldest due job, under an escaped name", async () => {
@@ -64,7 +68,12 @@ test("a queue has its limits, the one that is reached, and its skipped moments",
     'rusty_boat_queue_limit_running_per_group{queue="q"} 2',
     'rusty_boat_queue_limit_rate_jobs{queue="q"} 9',
     'rusty_boat_queue_limit_rate_window_seconds{queue="q"} 0.5',
+    `rusty_boat_queue_skipped_runs_total{queue="q",schedule="single"} ${skipped}`,
     `rusty_boat_queue_skipped_moments{queue="q",schedule="single"} ${skipped}`,
+  ]);
+  expect((await metrics().format()).match(/^# TYPE .*skipped.*/gm)).toEqual([
+    "# TYPE rusty_boat_queue_skipped_runs_total counter",
+    "# TYPE rusty_boat_queue_skipped_moments gauge",
   ]);
 });
 
