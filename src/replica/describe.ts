@@ -51,6 +51,7 @@ export function describeReplica(options: {
       "node",
       state.settings.me,
       ...describeState(state),
+      ...describeSilentFollowers(state),
       ...short.addresses,
       tagged("secrets", ...options.secrets),
       ...short.software,
@@ -76,6 +77,16 @@ export function describeReplica(options: {
       ...(gatewayProblems.length === 0 ? [] : [tagged("gateway-problems", ...gatewayProblems)]),
     ),
   );
+}
+
+/** Only on a leader: the followers that have not responded for a whole election timeout. */
+function describeSilentFollowers({ role, now, settings }: RaftState): readonly SexpList[] {
+  if (role.kind !== "leader") return [];
+  const silent = [...role.followers]
+    .filter(([, { lastContactAt }]) => now - lastContactAt > settings.timing.electionMsMax)
+    .map(([id]) => id)
+    .sort((a, b) => a - b);
+  return silent.length === 0 ? [] : [tagged("silent-followers", ...silent)];
 }
 
 /** What every client asks for once a second. The full status does not fit a datagram. */

@@ -5,6 +5,7 @@ import { must } from "../../src/base/assert.ts";
 import { type NodeId, nodeId, noIndex } from "../../src/base/ids.ts";
 import type { FeedMessage } from "../../src/client/status/cluster-activity.ts";
 import { diagnoseCluster } from "../../src/client/status/diagnosis.ts";
+import { parseNodeStatus } from "../../src/client/status/node-status.ts";
 import { SimCluster } from "../../src/simulator/cluster.ts";
 import { dropOneWay } from "../../src/simulator/network.ts";
 import { putOperation } from "../../src/store/operations/command.ts";
@@ -197,6 +198,21 @@ test("a slow disk and a lossy link are named", () => {
   expect(diagnoseCluster(lossy).text).toBe(
     "Node 1 leads, but 40 % of the messages from node 3 to node 2 are lost.",
   );
+});
+
+test("a leader names a follower that it has not heard from for an election timeout", () => {
+  const cluster = startCluster(3);
+  const silentFollowers = () =>
+    parseNodeStatus(cluster.server(1).replica.describe()).silentFollowers;
+  cluster.clock.advance(30_000);
+  expect(silentFollowers()).toEqual([]);
+  cut(cluster, 3, 1);
+  cluster.clock.advance(1500);
+  expect(silentFollowers()).toEqual([3]);
+  expect(diagnose(cluster).state).toBe("degraded");
+  cluster.network.rules.clear();
+  cluster.clock.advance(1000);
+  expect(silentFollowers()).toEqual([]);
 });
 
 test("a node has lost its files", () => {

@@ -13,6 +13,7 @@ import { combineStatuses, unreachedLeader } from "./cluster-status.ts";
 import { failedChecks, formatFailedCheck, formatRemovedNode } from "./health-checks.ts";
 import { clusterLimits, formatClusterLimit, nearLimits } from "./limit-warnings.ts";
 import type { NodeStatus } from "./node-status.ts";
+import { findQuorumProblems, formatQuorumProblem } from "./quorum-problems.ts";
 
 export type Diagnosis = {
   /** `degraded`: the cluster accepts writes, but a node or a link needs attention. */
@@ -200,6 +201,8 @@ function findProblem(
   if (leader.slowdown !== undefined) return formatSlowdown(leader.slowdown);
   const [failed] = failedChecks(members.map(({ message }) => message));
   if (failed !== undefined) return formatFailedCheck(failed);
+  const [uncounted] = findQuorumProblems(statuses, leader);
+  if (uncounted !== undefined) return formatQuorumProblem(uncounted);
   const space = clusterSpace(statuses);
   if (space?.isNearlyFull === true) return `the store uses ${formatUsage(space)}`;
   const [near] = nearLimits(clusterLimits(statuses));

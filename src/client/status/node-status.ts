@@ -52,6 +52,8 @@ export type NodeStatus = {
   readonly secrets: readonly string[];
   /** Only for a leader: the match index of each follower. */
   readonly matches: ReadonlyMap<number, number>;
+  /** Only for a leader: the followers that have not responded for a whole election timeout. */
+  readonly silentFollowers: readonly number[];
   /** Only for a leader: the clocks that it has measured. */
   readonly clocks: readonly ClockSkew[];
   readonly clockJump: ClockJump | null;
@@ -166,6 +168,7 @@ export function parseNodeStatus(text: string): NodeStatus | null {
     clientUrls: clientUrlsOf(value),
     secrets: stringsIn(value, "secrets"),
     matches: matchesOf(value),
+    silentFollowers: integersIn(value, "silent-followers"),
     clocks: clockSkewsOf(value),
     clockJump: clockJumpOf(value),
     isDiskStalled: getTextField(value, "disk") === "stalled",

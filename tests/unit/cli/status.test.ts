@@ -66,6 +66,7 @@ describe("a node's description", () => {
       clocks: [],
       clockJump: null,
       matches: new Map(),
+      silentFollowers: [],
       isDiskStalled: false,
       isDiskFull: false,
       isLoading: false,
@@ -168,6 +169,7 @@ test("the JSON has the documented fields", () => {
     space: null,
     limits: [],
     restore: null,
+    quorumProblems: [],
     nodes: [
       {
         id: nodeId(1),
@@ -227,6 +229,40 @@ test("the JSON has the documented fields", () => {
         error: "connection refused",
       },
     ],
+  });
+});
+
+describe("a voter that responds but does not count toward the quorum", () => {
+  const following = (rest: string) => report(2, `(role follower) (term 7) (leader 1) ${rest}`);
+  const deafLeader = report(1, "(role leader) (term 7) (leader 1) (silent-followers 2)");
+
+  test.each([
+    [
+      "node 3 knows another data folder",
+      leader(1),
+      following("(unconfirmed-by 3) (rejected-by 3)"),
+    ],
+    ["it is waiting for node 3", leader(1), following("(unconfirmed-by 3)")],
+    ["it is waiting for node 1", refused, report(2, "(role follower) (term 0) (unconfirmed-by 1)")],
+    ["it is repairing", leader(1), report(2, "(role repairing) (term 7)")],
+    ["its disk is full", leader(1), following("(disk full)")],
+    ["a write to its journal does not complete", leader(1), following("(disk stalled)")],
+    ["it does not follow the leader", leader(1), follower(2, "none")],
+    ["the leader gets no responses from it", deafLeader, following("")],
+  ])("is reported: %s", (reason, first, second) => {
+    const { text, json } = result(first, second, follower(3, 1));
+    expect(text()).toContain("nodes reachable, 1 not counting toward the quorum\n");
+    expect(text()).toContain(`\nNode 2 does not count toward the quorum: ${reason}`);
+    expect(json().quorumProblems).toEqual([{ node: 2, reason: expect.stringContaining(reason) }]);
+  });
+
+  test("is neither a node that is down, nor a non-voter, nor a follower during an election", () => {
+    const outsider = report(4, "(role follower) (term 7) (leader none)");
+    for (const answers of [
+      [deafLeader, refused, follower(3, 1), outsider],
+      [follower(1, "none"), follower(2, "none"), follower(3, "none")],
+    ])
+      expect(result(...answers).json().quorumProblems).toEqual([]);
   });
 });
 

@@ -101,6 +101,16 @@ describe("with a leader", () => {
       [says(3, { "rejected-by": "2 1" })],
       "but node 3 may not vote, because nodes 1 and 2 know another data folder of it",
     ],
+    [
+      3,
+      [says(3, { "unconfirmed-by": "2" })],
+      "but node 3 does not count toward the quorum: it is waiting for node 2 to confirm its identity",
+    ],
+    [
+      3,
+      [says(1, { "silent-followers": "3" })],
+      "but node 3 does not count toward the quorum: the leader gets no responses from it",
+    ],
     [3, [cut(2, 3, 2500)], well],
     [3, [cut(2, 3), set(2, { uptimeMs: 2500 })], well],
     [3, [cut(2, 3, null), set(3, { uptimeMs: 2500 })], well],

@@ -27,6 +27,11 @@ import {
   nearLimits,
 } from "../../../client/status/limit-warnings.ts";
 import type { ReportedMembers } from "../../../client/status/node-status.ts";
+import {
+  findQuorumProblems,
+  formatQuorumProblem,
+  type QuorumProblem,
+} from "../../../client/status/quorum-problems.ts";
 import { hasDenied, queryCluster } from "../../../connection/node-client.ts";
 import { isNearLimit, limitKind } from "../../../machine/shared-limits.ts";
 import { duration, option } from "../../args/flag-values.ts";
@@ -166,6 +171,7 @@ function statusJson({ status, clusterId }: StatusView): object {
     space: spaceOf(status),
     limits: limitsJson(limitsOf(status)),
     restore: restoreJson(markOf(status)),
+    quorumProblems: quorumProblemsOf(status),
     nodes: status.nodes.map((node) => ({
       id: node.id,
       address: formatAddress(node.address),
@@ -196,6 +202,11 @@ const spaceOf = ({ nodes }: ClusterStatus): ClusterSpace | null =>
 
 const limitsOf = ({ nodes }: ClusterStatus): readonly ClusterLimit[] =>
   clusterLimits(nodes.flatMap(({ status }) => status ?? []));
+
+function quorumProblemsOf({ nodes, leader }: ClusterStatus): readonly QuorumProblem[] {
+  const statuses = nodes.flatMap(({ status }) => status ?? []);
+  return findQuorumProblems(statuses, statuses.find(({ id }) => id === leader) ?? null);
+}
 
 const markOf = ({ nodes }: ClusterStatus): string | null =>
   restoreMarkOf(nodes.flatMap(({ status }) => status ?? []));
@@ -269,14 +280,17 @@ function statusText(view: StatusView): string {
   const fit = (line: string): string => wrapLine(withClusterFlags(line, flags), columns);
   const { rows, footer } = statusTable(status, columns);
   const [heading = "", ...lines] = formatColumns(rows, columns);
+  const problems = quorumProblemsOf(status);
   const body = status.nodes.map((node, index) => {
     const line = lines[index] ?? "";
+    if (problems.some((problem) => problem.node === node.id)) return colors.yellow(line);
     if (node.status !== null) return node.id === status.leader ? colors.green(line) : line;
     const error = escapeControl(node.error ?? "");
     const isShort = `${line}  ${error}`.length <= columns;
     return colors.yellow(isShort ? `${line}  ${error}` : `${line}\n${fit(`  ${error}`)}`);
   });
   const warnings = [
+    ...problems.map((problem) => `N${formatQuorumProblem(problem).slice(1)}.`),
     ...removedLines(status),
     ...restoreLines(markOf(status)),
     ...spaceLines(spaceOf(status)),
@@ -361,6 +375,8 @@ function formatHeadline(status: ClusterStatus, clusterId: number): string {
   );
   const reachable = members.filter((node) => node.status !== null).length;
   const cluster = clusterId === 0 ? "cluster" : `cluster ${formatClusterId(clusterId)}`;
-  const nodes = `${reachable} of ${members.length} nodes reachable`;
+  const uncounted = quorumProblemsOf(status).length;
+  const caveat = uncounted === 0 ? "" : `, ${uncounted} not counting toward the quorum`;
+  const nodes = `${reachable} of ${members.length} nodes reachable${caveat}`;
   return `${cluster}: ${formatLeader(status)}, term ${status.term}, ${quorumLabels[status.quorum]}, ${nodes}${formatMemberChange(status.members)}`;
 }

@@ -1,0 +1,37 @@
+/**
+ * Finds the voters that answer a status request but do not count toward the quorum. They look
+ * healthy, yet the cluster survives fewer failures than its size suggests.
+ */
+import type { NodeStatus } from "./node-status.ts";
+
+export type QuorumProblem = { readonly node: number; readonly reason: string };
+
+/** `leader` is null if no leader has responded. */
+export const findQuorumProblems = (
+  statuses: readonly NodeStatus[],
+  leader: NodeStatus | null,
+): readonly QuorumProblem[] =>
+  statuses.flatMap((status) => {
+    const { voters, outgoing } = (leader ?? status).members;
+    const isVoter = voters.includes(status.id) || outgoing.includes(status.id);
+    const reason = isVoter && status.role !== "removed" ? findReason(status, leader) : null;
+    return reason === null ? [] : [{ node: status.id, reason }];
+  });
+
+function findReason(status: NodeStatus, leader: NodeStatus | null): string | null {
+  const { id, rejectedBy, unconfirmedBy } = status;
+  if (rejectedBy.length > 0)
+    return `node ${rejectedBy[0]} knows another data folder for this id. Start it on its original folder, or replace it by a node with a new id (\`node --join HOST:PORT --replaces ${id}\`)`;
+  if (unconfirmedBy.length > 0)
+    return `it is waiting for node ${unconfirmedBy[0]} to confirm its identity`;
+  if (status.role === "repairing") return "it is repairing its journal";
+  if (status.isDiskFull) return "its disk is full";
+  if (status.isDiskStalled) return "a write to its journal does not complete";
+  if (leader === null || leader.id === id) return null;
+  if (status.leader !== leader.id) return "it does not follow the leader";
+  if (leader.silentFollowers.includes(id)) return "the leader gets no responses from it";
+  return null;
+}
+
+export const formatQuorumProblem = ({ node, reason }: QuorumProblem): string =>
+  `node ${node} does not count toward the quorum: ${reason}`;
