@@ -40,6 +40,7 @@ import { nodesInFolder } from "../upgrade/detect-format.ts";
 import { type CapacityMonitor, startCapacityMonitor } from "./capacity-monitor.ts";
 import { derivedClusterId, electionMsMaxFor, type NodeConfig } from "./config.ts";
 import type { NodeClaim } from "./data-folder.ts";
+import { checkFirstStart } from "./first-start.ts";
 import { findBuildOutput, guardFolder, watchFolder } from "./folder-guard.ts";
 import { discoverClusterId, type StartState, updateMembership } from "./join.ts";
 import type { BlockedLinks } from "./link-filter.ts";
@@ -127,6 +128,7 @@ export function startNode(config: NodeConfig, log: Logger, host: NodeHost): Node
 }
 
 async function serveLocked(config: NodeConfig, log: Logger, control: NodeControl): Promise<void> {
+  await checkFirstStart(config);
   using claim = await control.host.claimFolder(config, log);
   const output = findBuildOutput(config.dataFolder);
   if (output !== null)

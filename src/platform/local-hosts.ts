@@ -1,6 +1,6 @@
 /** The addresses that stand for this machine. A machine can lack IPv4, or IPv6. */
 import { networkInterfaces } from "node:os";
-import { isWildcard } from "../base/address.ts";
+import { isLoopback, isWildcard } from "../base/address.ts";
 
 /** Empty if the system does not tell, as in some sandboxes. */
 function ownAddresses(): readonly string[] {
@@ -35,4 +35,10 @@ export function canSendTo(listenHost: string, address: string): boolean {
 export function hostToReach(host: string, own?: readonly string[]): string {
   if (!isWildcard(host)) return host;
   return host === "::" ? loopbackHost(own) : "127.0.0.1";
+}
+
+/** Whether a socket that is bound to `boundHost` receives what is sent to `host`. Both are numeric. */
+export function receivesAt(boundHost: string, host: string, own?: readonly string[]): boolean {
+  if (!isWildcard(boundHost)) return boundHost === host;
+  return canSendTo(boundHost, host) && (isLoopback(host) || (own ?? ownAddresses()).includes(host));
 }

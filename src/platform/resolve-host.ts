@@ -38,6 +38,14 @@ async function lookupHost(host: string): Promise<readonly string[]> {
   }
 }
 
+/** Like `lookupHost`, but returns no addresses if the lookup takes longer than `timeoutMs`. */
+export function lookupHostWithin(host: string, timeoutMs: number): Promise<readonly string[]> {
+  return new Promise((resolve) => {
+    const cancel = systemClock.scheduleAt(addMs(systemClock.now(), timeoutMs), () => resolve([]));
+    void lookupHost(host).then(resolve).finally(cancel);
+  });
+}
+
 type ResolvedHost = {
   /** Those of the last successful lookup. */
   addresses: readonly string[];

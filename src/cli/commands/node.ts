@@ -21,6 +21,7 @@ import {
   parsePeers,
 } from "../../node/config.ts";
 import { nodesOfUnknownFormat } from "../../node/convert-files.ts";
+import { checkFirstStart } from "../../node/first-start.ts";
 import { acceptCopiedNode } from "../../node/process-host.ts";
 import { loopbackHost } from "../../platform/local-hosts.ts";
 import { memoryLimitBytes } from "../../platform/resources.ts";
@@ -196,6 +197,7 @@ export const nodeCommand = command({
     readHttpCertificate(args);
     readEtcdCertificates(args);
     if (args.check === true) {
+      await checkFirstStart(config);
       checkCertificateDates(args);
       await warnIfEtcdIsOpen(context, args);
       await context.output.print(configResult(config));

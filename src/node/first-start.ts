@@ -1,0 +1,59 @@
+/**
+ * Refuses the first start of a node whose `--id` does not match its address in `--peers`. The other
+ * members would permanently record its data folder for that id, and then reject the right node
+ * (replica/identity-handshake.ts).
+ */
+import { type Address, addressesEqual, formatAddress } from "../base/address.ts";
+import { exitCodes, OperatorError } from "../base/error.ts";
+import type { NodeId } from "../base/ids.ts";
+import { listFolder } from "../platform/disk.ts";
+import { receivesAt } from "../platform/local-hosts.ts";
+import { lookupHostWithin } from "../platform/resolve-host.ts";
+import { nodesInFolder } from "../upgrade/detect-format.ts";
+import type { NodeConfig } from "./config.ts";
+
+/** The names of peers often do not resolve yet, and that must not hold up the start. */
+const lookupMsMax = 1000;
+
+type Settings = Pick<NodeConfig, "id" | "listen" | "advertise" | "peers" | "dataFolder">;
+
+/** A node that has a journal is not checked: it may have moved to a former address of a peer. */
+export async function checkFirstStart(
+  settings: Settings,
+  lookup = (host: string) => lookupHostWithin(host, lookupMsMax),
+): Promise<void> {
+  const { id, listen, advertise, peers, dataFolder } = settings;
+  if (peers.size < 2 || nodesInFolder(listFolder(dataFolder)).includes(id)) return;
+  const isOwn = async (address: Address): Promise<boolean> => {
+    if (address.port !== listen.port) return false;
+    if (addressesEqual(address, listen)) return true;
+    const [bound, hosts] = await Promise.all([lookup(listen.host), lookup(address.host)]);
+    return bound.some((own) => hosts.some((host) => receivesAt(own, host)));
+  };
+  const entries = await Promise.all(
+    [...peers].map(async ([peer, address]) => ({ peer, address, isOwn: await isOwn(address) })),
+  );
+  const others = entries.filter(({ peer }) => peer !== id);
+  // A machine can have the addresses of several members, such as the service IPs of Kubernetes.
+  const hasOwnAddress = entries.some(({ peer, isOwn }) => peer === id && isOwn);
+  const taken = others.find(
+    ({ address, isOwn }) => addressesEqual(address, advertise) || (isOwn && !hasOwnAddress),
+  );
+  if (taken !== undefined) throw wrongIdError(settings, taken);
+}
+
+const wrongIdError = (
+  { id, peers }: Settings,
+  { peer, address }: { readonly peer: NodeId; readonly address: Address },
+): OperatorError =>
+  new OperatorError({
+    code: "wrong-id",
+    message: `node ${id} would run at the address of node ${peer}`,
+    reason: `--peers gives ${formatAddress(address)} to node ${peer}, and ${formatAddress(peers.get(id)!)} to node ${id}`,
+    suggestions: [
+      `if this is node ${peer}: --id ${peer}`,
+      `if this is node ${id}: correct --listen, --advertise or --peers`,
+    ],
+    exitCode: exitCodes.usage,
+    effect: "nothing was changed",
+  });

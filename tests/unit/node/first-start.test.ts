@@ -1,0 +1,80 @@
+import { afterAll, expect, test } from "bun:test";
+import { mkdtempSync, readdirSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { parseAddress } from "../../../src/base/address.ts";
+import { open } from "../../../src/embedded.ts";
+import { parsePeers } from "../../../src/node/config.ts";
+import { checkFirstStart } from "../../../src/node/first-start.ts";
+import { receivesAt } from "../../../src/platform/local-hosts.ts";
+
+const folder = mkdtempSync(join(tmpdir(), "rusty-boat-"));
+afterAll(() => rmSync(folder, { recursive: true }));
+
+const names = { here: ["127.0.1.1"], there: ["192.0.2.9"], unknown: [] };
+
+/** Starts node 2, and returns the advice of the error, or null if the node may start. */
+function check(listen: string, peerList: string, { advertise = "", data = "new" } = {}) {
+  const peers = parsePeers(peerList);
+  const settings = {
+    ...{ id: 2, peers, listen: parseAddress(listen), dataFolder: join(folder, data) },
+    advertise: parseAddress(advertise) ?? peers.get(2),
+  };
+  return checkFirstStart(settings, async (host) => names[host] ?? [host]).then(
+    () => null,
+    ({ details }) => `${details.code}: ${details.suggestions[0]}`,
+  );
+}
+
+const refusal = "wrong-id: if this is node 3: --id 3";
+
+test.each([
+  ["127.0.0.1:3", "1=127.0.0.1:1,2=127.0.0.1:2,3=127.0.0.1:3"],
+  ["192.0.2.3:1", "2=192.0.2.2:1,3=192.0.2.3:1"],
+  ["0.0.0.0:3", "2=127.0.0.1:2,3=127.0.0.1:3"],
+  ["[::]:1", "2=there:1,3=here:1"],
+  ["0.0.0.0:1", "2=unknown:1,3=here:1"],
+  ["192.0.2.9:1", "2=unknown:1,3=there:1"],
+  ["there:1", "2=192.0.2.2:1,3=192.0.2.9:1"],
+  ["unknown:1", "2=there:1,3=unknown:1"],
+])("a new node 2 on %s is refused with the peers %s", async (listen, peers) => {
+  expect(await check(listen, peers)).toBe(refusal);
+});
+
+test("a new node that advertises the address of a peer is refused", async () => {
+  expect(await check("0.0.0.0:9", "2=unknown:1,3=there:1", { advertise: "there:1" })).toBe(refusal);
+});
+
+test.each([
+  ["at its own address", "127.0.0.1:2", "2=127.0.0.1:2,3=127.0.0.1:3"],
+  ["behind a forwarded port", "0.0.0.0:1", "2=192.0.2.2:1,3=192.0.2.3:1"],
+  ["whose peers have no address yet", "0.0.0.0:1", "2=unknown:1,3=there:1"],
+  ["whose machine also has the address of a peer", "0.0.0.0:1", "2=127.0.0.2:1,3=127.0.0.3:1"],
+])("a new node %s starts", async (_, listen, peers) => {
+  expect(await check(listen, peers)).toBeNull();
+});
+
+test("a node may move to the former address of a peer, but not take its folder", async () => {
+  const peers = "2=127.0.0.1:2,3=127.0.0.1:3";
+  writeFileSync(join(folder, "node3.log"), "");
+  expect(await check("127.0.0.1:3", peers, { data: "" })).toBe(refusal);
+  writeFileSync(join(folder, "node2.log"), "");
+  expect(await check("127.0.0.1:3", peers, { data: "" })).toBeNull();
+});
+
+test("a wildcard address receives at the addresses of the machine, in its IP version", () => {
+  const own = ["10.0.0.3", "fd00::3"];
+  const hosts = ["10.0.0.3", "10.0.0.4", "fd00::3"];
+  expect(hosts.map((host) => receivesAt("0.0.0.0", host, own))).toEqual([true, false, false]);
+  expect(hosts.map((host) => receivesAt("::", host, own))).toEqual([true, false, true]);
+});
+
+test("an embedded node with the wrong id is refused before it creates a journal", async () => {
+  const data = join(folder, "embedded");
+  const peers = "1=127.0.0.1:1,2=127.0.0.1:2,3=127.0.0.1:3";
+  const error = await open({ data, id: 2, peers, listen: "127.0.0.1:3", insecure: true }).catch(
+    (error) => error,
+  );
+  expect(error).toMatchObject({ code: "wrong-id", message: expect.stringContaining("`peers`") });
+  expect(readdirSync(data).filter((name) => name.endsWith(".log"))).toEqual([]);
+});
