@@ -92,7 +92,7 @@ async function soak(cluster: Cluster): Promise<readonly Series[]> {
     program: startClient(runtime, connection),
   }));
   // A client ends by itself only after an error.
-  await Promise.race([Bun.sleep(durationMs), ...clients.map(({ program }) => program.output())]);
+  await Promise.race([Bun.sleep(durationMs), ...clients.map(({ program }) => program.ended)]);
   for (const { program } of clients) program.child.kill("SIGTERM");
   for (const { name, program } of clients) say(`${name}: ${(await program.output()).trim()}`);
   return [
