@@ -114,8 +114,10 @@ export function onReleased(state: State, job: Job): void {
   const { at, options } = ending;
   if (!throwsIn(job.failures + 1, data)) return complete(state, job, at);
   job.failures += 1;
-  if (data.throws !== "permanent" && job.failures < (rules.attempts ?? options.attempts)) {
-    job.due = after(clock, options.backoffMs * 2 ** (job.failures - 1), at);
+  const isFinal = data.throws === "permanent" || options.minusOne === "constant";
+  if (!isFinal && job.failures < (rules.attempts ?? options.attempts)) {
+    const backoffMs = options.minusOne === "passed" ? 0 : options.backoffMs;
+    job.due = after(clock, backoffMs * 2 ** (job.failures - 1), at);
     return;
   }
   job.state = "failed";

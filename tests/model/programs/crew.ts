@@ -38,7 +38,7 @@ export class Crew {
   }
 
   /** A process whose worker has stopped starts the next one. */
-  start(worker: number, { isQuick, ...options }: WorkerOptions): void {
+  start(worker: number, { isQuick, minusOne, ...options }: WorkerOptions): void {
     const process = this.processes.get(worker) ?? this.#newProcess();
     this.processes.set(worker, process);
     const queue = queueOf(process.boat.namespace(namespace));
@@ -65,9 +65,26 @@ export class Crew {
     const onError = (error: unknown): void => void this.warnings.push(`${error}`);
     // Jobs that are taken ahead count as running, which only a handler that waits would show.
     const prefetch = isQuick ? {} : { prefetch: 0 };
-    const working = queue.work(handler, { ...options, ...prefetch, ttlMs: leaseMs, onError });
+    const backoffMs = minusOne === undefined ? options.backoffMs : this.#backoffOf(minusOne);
+    const working = queue.work(handler, {
+      ...options,
+      ...prefetch,
+      backoffMs,
+      ttlMs: leaseMs,
+      onError,
+    });
     process.worker = this.#testbed.await(working);
     this.#testbed.advance(upkeepMs);
+  }
+
+  #backoffOf(minusOne: "constant" | "passed"): (attempt: number, error: unknown) => number {
+    const retryTimes = new Map<unknown, number>();
+    return (_, error) => {
+      if (minusOne === "constant") return -1;
+      const now = Math.floor(this.#testbed.now);
+      if (!retryTimes.has(error)) retryTimes.set(error, now - 1);
+      return retryTimes.get(error)! - now;
+    };
   }
 
   #newProcess(): WorkerProcess {

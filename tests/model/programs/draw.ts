@@ -332,12 +332,14 @@ class Draw {
   }
 
   #work(): Step {
+    const minusOne = (["constant", "passed"] as const)[(this.#lastNumber + 2) % 6];
     return {
       kind: "work",
       worker: this.#random.below(3),
       concurrency: this.#pick(1, 1, 2, 4),
       attempts: 2,
       backoffMs: this.#pick(1500, 4000),
+      ...(minusOne !== undefined && { minusOne }),
       ...this.#maybe("quick handlers", () => ({ isQuick: true })),
     };
   }

@@ -132,7 +132,9 @@ export async function perform(caller: Caller, call: Call): Promise<unknown> {
       return (await queue.list({ state: call.state, limit: 1000 })).map(shownJob);
     case "repeat": {
       const { kind: _kind, name, data, seconds, isCron, ...options } = call;
-      const timing = isCron ? { cron: `*/${seconds} * * * * *` } : { everyMs: 1000 * seconds };
+      // Either day field matches, so both forms mean every day.
+      const days = seconds === 5 ? "* * *" : "1-31 * SUN";
+      const timing = isCron ? { cron: `*/${seconds} * * ${days}` } : { everyMs: 1000 * seconds };
       return await queue.repeat(name, data, { ...timing, ...options });
     }
     case "removeSchedule":

@@ -1,5 +1,5 @@
 /**
- * Cron expressions as BullMQ reads them. `croner` parses them and knows the time zones; it runs no
+ * Cron expressions as cron(8) and BullMQ 6 read them. `croner` parses them and knows the time zones; it runs no
  * timer here. Syntax that `croner` would refuse or read differently is rewritten before it is stored, so workers
  * of earlier releases can read the result too.
  */
@@ -29,16 +29,20 @@ export function toStandardCron(cron: string): string {
   const stepped = [...padding, ...given].map((text, at, { length }) =>
     withStandardSteps(text, cronFields.at(at - length)!),
   );
-  const texts = withStandardDays(stepped);
-  const standard = texts.join(" ");
+  const standard = stepped.join(" ");
+  const isEveryDay = matchesEveryDayByEitherField(standard);
   if (padding.length > 0)
     warnOfMeaning(
       "cron-fields",
       { text: cron, meaning: standard },
       "it has fewer than five fields",
     );
-  else if (standard !== stepped.join(" "))
-    warnOfMeaning("cron-days", { text: cron, meaning: standard }, 'a field with all days is "*"');
+  if (isEveryDay)
+    warnOfMeaning(
+      "cron-days",
+      { text: cron, meaning: stepped.with(-3, "*").with(-1, "*").join(" ") },
+      'a day matches if either day field does, unless one is "*". To restrict the days by one field, write "*" in the other',
+    );
   return standard === given.join(" ") ? cron : standard;
 }
 
@@ -70,15 +74,13 @@ function withStandardSteps(
 }
 
 /**
- * If both fields of days are restricted, either matches. For BullMQ, "1-31" is no restriction, and
- * neither is a week that ends with 7.
+ * If neither day field is "*", either one matches. So "1-31" or "1-7" overrides the other field,
+ * which is rarely the intention, and which BullMQ 5 reads differently.
  */
-function withStandardDays(texts: readonly string[]): readonly string[] {
-  const { day, dayOfWeek, starDOM, starDOW, useAndLogic } = new CronPattern(texts.join(" "));
-  if (starDOM || starDOW || useAndLogic) return texts;
-  const isWholeWeek = dayOfWeek.every((weeks) => weeks === everyWeek);
-  if (isWholeWeek && /[7*?]/.test(texts.at(-1)!)) return texts.with(-1, "*");
-  return day.every(Boolean) ? texts.with(-3, "*") : texts;
+function matchesEveryDayByEitherField(cron: string): boolean {
+  const { day, dayOfWeek, starDOM, starDOW, useAndLogic } = new CronPattern(cron);
+  if (starDOM || starDOW || useAndLogic) return false;
+  return day.every(Boolean) || dayOfWeek.every((weeks) => weeks === everyWeek);
 }
 
 /**

@@ -1,4 +1,5 @@
 /** The moments of a schedule. */
+import { storeLimits } from "../../../store/operations/command.ts";
 import { argumentError, checkArgument, checkTtl } from "../../arguments.ts";
 import { quote, shorten } from "../../errors.ts";
 import { warnOnce } from "../warnings.ts";
@@ -14,8 +15,8 @@ export type ScheduleTiming = {
   readonly everyMs?: number;
 };
 
-/** An expression that lists every value of every field has about 600. */
-const cronLengthMax = 10_000;
+/** A longer expression would not fit into the record of a schedule. */
+const cronLengthMax = storeLimits.valueBytesMax;
 const timeZoneLengthMax = 100;
 
 /** @internal Returns only the fields that are given, and the time zone of `cron`. */

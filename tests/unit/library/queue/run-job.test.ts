@@ -275,7 +275,6 @@ test.each([
   [-1, 0, undefined],
   [-2, 0, -2],
   [() => -2, 0, 0],
-  [() => -1, 0, undefined],
   [(attempt, error) => error === thrown && attempt, 3, 4],
   [() => "wrong", 2, 4000],
 ])("a backoff of %p after %d earlier failures is %p", async (backoffMs, failures, delayMs) => {

@@ -46,11 +46,6 @@ test.each([
 test.each([
   ["0 7 * *", "* 0 7 * *", "cron-fields"],
   ["MON", "* * * * MON", "cron-fields"],
-  ["0 0 1-31 * MON", "0 0 * * MON", "cron-days"],
-  ["0 0 0 */1 * 5", "0 0 0 * * 5", "cron-days"],
-  ["0 0 13 * 0-7", "0 0 13 * *", "cron-days"],
-  ["0 0 13 * 1-7", "0 0 13 * *", "cron-days"],
-  ["0 0 13 * */1", "0 0 13 * *", "cron-days"],
   ["0 0 ?/40 * *", "0 0 1 * *", "cron-step"],
 ])("%p is read as BullMQ reads it, %p, with a warning", (cron, stored, code) => {
   expect(checkTiming({ cron }, epoch)).toEqual({ cron: stored, timeZone: "UTC" });
@@ -58,8 +53,20 @@ test.each([
 });
 
 test.each([
+  "0 0 1-31 * MON",
+  "0 0 0 */1 * 5",
   "0 0 13 * 0-6",
+  "0 0 13 * 1-7",
+  "0 0 13 * */1",
   "0 0 13 * MON-SUN",
+])("%p matches every day, with a warning", (cron) => {
+  const timing = checkTiming({ cron }, epoch);
+  expect([timing.cron, warnings.map(({ code }) => code)]).toEqual([cron, ["cron-days"]]);
+  for (let last = Date.UTC(2030, 0, 1); last < Date.UTC(2030, 0, 9); last += 86_400_000)
+    expect(nextRun(timing, { last, now: last })).toBe(last + 86_400_000);
+});
+
+test.each([
   "0 0 13 * 2-7",
   "0 0 2-31 * MON",
   "0 0 1-31 * *",

@@ -1,5 +1,4 @@
 /** One attempt of a job: its handler as a transaction that also completes the job; after an error, a retry or the list of failed jobs. */
-import { checkDelay } from "../../../arguments.ts";
 import { BoatError } from "../../../errors.ts";
 import { markAbsolute } from "../../../namespace.ts";
 import { type JobMessage, within } from "../../../tracing.ts";
@@ -12,13 +11,14 @@ import { resultStep } from "../job-result.ts";
 import { runMessage, runs } from "../job-tracing.ts";
 import type { Job } from "../job-types.ts";
 import { deleteId, isFullError, type QueueKeys, unlessFull } from "../jobs.ts";
+import { chooseBackoffMs } from "./backoff.ts";
 import { type Change, type Completions, sendChange } from "./completions.ts";
 import type { FullStore } from "./full-store.ts";
 import type { Reports } from "./job-reports.ts";
 import { encodeBare, encodeCompleted, keepSteps } from "./kept-jobs.ts";
 import { announcesResults } from "./older-levels.ts";
 import type { TakenJob } from "./taken-job.ts";
-import { backoffMsDefault, type Settings } from "./work-options.ts";
+import type { Settings } from "./work-options.ts";
 
 /** What a handler gets besides its job. */
 export type JobContext = {
@@ -51,9 +51,6 @@ export type Runner = {
 /** @internal Tells the worker that the handler does not run again: its job is being completed, or waits for room in the store. */
 export type OnHandled = (waitsForRoom: boolean) => void;
 
-const backoffMsMax = 3_600_000;
-/** As in BullMQ, this backoff ends the attempts. */
-const noRetry = -1;
 /** After this many conflicts, an attempt has failed. */
 const conflictsMax = 10;
 const conflictBackoff = { firstMs: 4, maxMs: 1000 };
@@ -253,7 +250,7 @@ export class JobRun {
     const { failures } = taken.record;
     if (taken.isLastAttempt(settings.attempts) || isPermanent(thrown))
       return await this.#fail(thrown);
-    const delayMs = this.#backoffMs(failures + 1, thrown);
+    const delayMs = await chooseBackoffMs(this.#runner, failures + 1, thrown);
     if (delayMs === null) return await this.#fail(thrown);
     reports.onRetried(thrown, taken);
     await taken.retryAfter(delayMs, describeThrown(thrown, failures + 1, host.unixMs()));
@@ -265,23 +262,5 @@ export class JobRun {
     const described = describeThrown(thrown, taken.record.failures + 1, host.unixMs());
     reports.onFailed(thrown, taken, described);
     await taken.fail(described, settings.keepFailedMs);
-  }
-
-  /** null: the job has no further attempt. A function that fails is reported, and the default applies. */
-  #backoffMs(attempt: number, thrown: unknown): number | null {
-    const { settings, reports } = this.#runner;
-    const doubled = (firstMs: number): number =>
-      Math.min(firstMs * 2 ** Math.min(attempt - 1, 32), Math.max(firstMs, backoffMsMax));
-    const { backoffMs } = settings;
-    if (typeof backoffMs === "number") return backoffMs === noRetry ? null : doubled(backoffMs);
-    try {
-      const delayMs = backoffMs(attempt, thrown);
-      return delayMs === noRetry
-        ? null
-        : checkDelay(delayMs, { call: "work", name: "backoffMs()" });
-    } catch (error) {
-      reports.onError(error);
-      return doubled(backoffMsDefault);
-    }
   }
 }

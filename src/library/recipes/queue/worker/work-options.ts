@@ -31,7 +31,8 @@ export type WorkOptions<Data = unknown, Result = unknown> = CallOptions & {
   readonly attempts?: number;
   /**
    * The delay before the second attempt, which doubles with each further one, up to an hour. Or a function that gets the attempt that has
-   * failed, from 1, and returns the delay. A delay of -1 ends the attempts. Default: 1000.
+   * failed, from 1, and returns the delay. A constant -1 ends the attempts; a function that returns -1 is asked
+   * again a moment later, to tell that from a time that has just passed. Default: 1000.
    */
   readonly backoffMs?: number | ((attempt: number, error: unknown) => number);
   /** After this time, the signal of a handler is aborted and its attempt has failed. Default: no limit. */

@@ -1,0 +1,49 @@
+/** A function as `backoffMs` ends the attempts with -1, unless it computes a time that has just passed. */
+import { expect, test } from "bun:test";
+import { useBench } from "../recipe-support.ts";
+
+const t = useBench();
+
+/** Returns the time until a moment that is one millisecond before its first call. */
+function untilPassedMoment(now: () => number): () => number {
+  let retryAt: number | undefined;
+  return () => {
+    const time = now();
+    retryAt ??= time - 1;
+    return retryAt - time;
+  };
+}
+
+const answers =
+  (...delays: unknown[]) =>
+  () =>
+    delays.shift();
+
+test.each([
+  ["a constant", "failed", () => () => -1],
+  ["the end of a list", "failed", () => answers(-1)],
+  [
+    "a function that then throws",
+    "failed",
+    () => {
+      const next = answers([-1]);
+      return () => next()[0];
+    },
+  ],
+  ["a time by the system clock", "completed", () => untilPassedMoment(Date.now)],
+  [
+    "a time by the simulated clock",
+    "completed",
+    () => untilPassedMoment(() => Math.floor(t.cluster.now)),
+  ],
+  ["a time with jitter", "completed", () => answers(-1, 60_000)],
+])("after -1 from %s, the job is %s", async (_, state, createBackoff) => {
+  const queue = t.boat.queue("q");
+  await queue.add(null, { id: "a" });
+  const handler = ({ attempt }) => {
+    if (attempt === 1) throw new Error("try later");
+  };
+  await queue.work(handler, { backoffMs: createBackoff(), onError() {} });
+  await t.cluster.advance(200);
+  expect(await queue.get("a")).toMatchObject({ state, attempts: 1 });
+});
