@@ -468,7 +468,8 @@ export class Boat {
    * `ttlMs` stay. An embedded node hands over its leadership, and stops. With options, it returns
    * the jobs that it had to cut off; these run again.
    */
-  dispose(options: DisposeOptions): Promise<{ cutJobs: CutJob[] }>;
+  dispose<Outcome extends { cutJobs: CutJob[] }>(options: DisposeOptions): Promise<Outcome>;
+  // With that type parameter, `async () => {}` is still a valid test double for both overloads.
   dispose(): Promise<void>;
   async dispose(options?: DisposeOptions): Promise<unknown> {
     const resultOf = (cutJobs: CutJob[]) => (options === undefined ? undefined : { cutJobs });

@@ -18,8 +18,12 @@ await exports.work(async () => ({ lines: "many" }));
 await exports.work(() => ({ rows: "1" }));
 // @ts-expect-error: nothing
 await exports.work(async () => {});
-// @ts-expect-error: nothing in one branch
-await exports.work(async ({ attempt }) => (attempt > 1 ? { rows: 1 } : undefined));
+// @ts-expect-error: a field is missing
+await boat.queue<number, { rows: number; url: string }>("q").work(() => ({ rows: 1 }));
+// @ts-expect-error: items of another type
+await boat.queue<number, number[]>("q").work(() => ["1"]);
+// @ts-expect-error: values of another type
+await boat.queue<number, Record<string, number>>("q").work(() => ({ rows: "1" }));
 // @ts-expect-error: a word that is not in the union
 await boat.queue<number, { state: "sent" }>("q").work(async () => ({ state: "snet" }));
 // @ts-expect-error: a Date is no number

@@ -32,18 +32,73 @@ export type JobInput<Data> =
   | (Data extends unknown ? NonNullable<Data[keyof Data & typeof source]> : never);
 
 /**
- * What a handler may return besides `Result`: a value whose JSON is a `Result`, a value of an
- * unknown type, and anything if `Result` is void.
+ * What a handler may return besides `Result`: anything that can be a `Result` after JSON, such as a
+ * `string` for a union of words. Only a type that can never be one is an error.
  */
-export type OtherResult<Returned, Result> =
-  unknown extends Awaited<Returned>
-    ? Returned
-    : [Received<Awaited<Returned>>] extends [Result]
-      ? Returned
-      : IsVoid<Result> extends true
-        ? Returned
-        : never;
+export type OtherResult<Returned, Result> = Returned &
+  Allowed<Result>[IsImpossible<Awaited<Returned>, Result> extends true ? Impossible : "possible"];
 
+/**
+ * A conditional type would reject every handler in generic code, where it stays unresolved. As an
+ * index, it counts as "possible" there, because TypeScript ignores a branch that is `any`.
+ */
+type Allowed<Result> = { possible: Impossible; [impossible: string]: Result };
+// biome-ignore lint/suspicious/noExplicitAny: see `Allowed`
+type Impossible = any;
+
+type IsImpossible<Value, Result> = [Value] extends [never]
+  ? false
+  : true extends IsVoid<Result> | Overlaps<Value, Result, []>
+    ? false
+    : true;
+
+/** Includes `true` if a member of the union `Value` can be a member of `Result`. `Depth` bounds recursive types. */
+type Overlaps<Value, Result, Depth extends 0[]> = Depth["length"] extends 6
+  ? true
+  : unknown extends Value
+    ? true
+    : Value extends Result
+      ? true
+      : Value extends Nothing
+        ? undefined extends Result
+          ? true
+          : false
+        : Value extends { toJSON(): infer Converted }
+          ? Overlaps<Converted, Result, [...Depth, 0]>
+          : Result extends unknown
+            ? MembersOverlap<Value, Result, [...Depth, 0]>
+            : never;
+
+type MembersOverlap<Value, Result, Depth extends 0[]> = Result extends Primitive
+  ? Result extends Value
+    ? true
+    : false
+  : Value extends Primitive
+    ? false
+    : [keyof Value] extends [never]
+      ? true
+      : Result extends readonly (infer Wanted)[]
+        ? Value extends readonly (infer Item)[]
+          ? Overlaps<Item, Wanted, Depth> | ([Item] extends [never] ? true : false)
+          : false
+        : [WrongFields<Value, Result, Depth>] extends [never]
+          ? true
+          : false;
+
+/** The fields of `Result` that `Value` lacks, or has with a type that cannot match. */
+type WrongFields<Value, Result, Depth extends 0[]> = {
+  [Name in keyof Result]-?: true extends Overlaps<FieldOf<Value, Name>, Result[Name], Depth>
+    ? never
+    : Name;
+}[keyof Result];
+
+/** For an index signature of the result, `Name` is `string`, and any field may be the one that matches. */
+type FieldOf<Value, Name> = Name extends keyof Value
+  ? Value[Name]
+  : string extends Name
+    ? Value[keyof Value]
+    : undefined;
+
+type Primitive = string | number | boolean | null | undefined;
 type Nothing = ReturnType<() => void>;
-type Received<Value> = Value extends Nothing ? undefined : Parsed<Value>;
 type IsVoid<Result> = [Result, Nothing] extends [Nothing, Result] ? true : false;

@@ -99,7 +99,7 @@ export class Queue<Data = unknown, Result = unknown> {
    * Runs the handler for each job, until the worker is stopped. A job can be run more than once.
    * What the handler writes through `tx` is committed with the completion, exactly once.
    */
-  work<Returned = never>(
+  work<const Returned = never>(
     handler: (
       job: Job<Data>,
       context: JobContext,
