@@ -9,6 +9,7 @@ import { storeLimits } from "../store/operations/command.ts";
 import { isValidIncrement, isValidTtl } from "../store/operations/validation.ts";
 import { isSignal } from "./abort.ts";
 import { BoatError, shorten } from "./errors.ts";
+import { warnOnce } from "./recipes/warnings.ts";
 
 /** @internal An argument or one of its fields, as errors name it. */
 export type Argument = { readonly call: string; readonly name: string };
@@ -33,10 +34,24 @@ export function checkFields(
   const unknown = given === null ? null : given.find((field) => !fields.includes(field));
   if (unknown === undefined) return;
   const rule = `${what} must be an object with no other fields than: ${fields.join(", ")}`;
+  if (given === null && isIgnorable(value)) {
+    const text = `the ${tagOf(value)} is ignored: ${rule}`;
+    return warnOnce("ignored-argument", call === undefined ? text : `${call}: ${text}`);
+  }
   throw argumentError(
     unknown === null ? rule : `\`${shorten(unknown)}\` is unknown; ${rule}`,
     call,
   );
+}
+
+/**
+ * Whether a call gives the right result without this object, as `get(key, signal)` does. A Date, a
+ * Map or a Promise stands for options that would be lost.
+ */
+function isIgnorable(value: unknown): boolean {
+  if (typeof value !== "object" || value === null) return false;
+  if (Array.isArray(value) || ArrayBuffer.isView(value)) return false;
+  return !["Date", "Map", "Promise"].includes(tagOf(value));
 }
 
 /** @internal Returns null for what has no fields of its own: a Date, a Buffer, a signal. */

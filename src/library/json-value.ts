@@ -34,8 +34,6 @@ const lossesByTag = new Map<string, Loss>([
   ["WeakSet", ["a WeakSet", convert]],
 ]);
 
-/** Fields that are left out add no length, so objects that share them need a limit of their own. */
-const omittedFieldsMax = 5_000_000;
 const previewLimit: JsonLimit = { lengthMax: 100_000, rule: "" };
 const { isRawJSON } = JSON as { readonly isRawJSON?: (value: unknown) => boolean };
 
@@ -76,7 +74,6 @@ class JsonWriter {
   /** The objects that contain the current value, and the key that is being written in each. */
   readonly #ancestors: object[] = [];
   readonly #path: (string | number)[] = [];
-  #omittedFields = 0;
 
   constructor(argument: Argument, limit: JsonLimit, onLoss: "refuse" | "describe") {
     this.#argument = argument;
@@ -149,10 +146,7 @@ class JsonWriter {
     for (const key of Object.keys(object)) {
       const value = this.#convert(object[key], key);
       if (typeof value === "function") omitsMethods ??= hasData(object);
-      if (value === undefined || (typeof value === "function" && omitsMethods === true)) {
-        this.#countOmitted();
-        continue;
-      }
+      if (value === undefined || (typeof value === "function" && omitsMethods === true)) continue;
       this.#path[depth] = key;
       this.#checkRoom(key.length);
       this.text += `${isFirst ? "" : ","}${quoteString(key)}:`;
@@ -161,13 +155,6 @@ class JsonWriter {
     }
     this.text += "}";
     this.#ancestors.pop();
-  }
-
-  #countOmitted(): void {
-    this.#omittedFields += 1;
-    if (this.#omittedFields <= omittedFieldsMax) return;
-    const rule = `a value with at most ${omittedFieldsMax} fields that are undefined or methods`;
-    throw fieldError(this.#argument, rule, "value-too-long");
   }
 
   #writeLoss([what, advice]: Loss): void {

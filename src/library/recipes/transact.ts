@@ -5,14 +5,7 @@
  */
 import { checkArgument, checkOptions } from "../arguments.ts";
 import { abortError, type CallOptions, callOptions } from "../calls.ts";
-import {
-  BoatError,
-  closedError,
-  quote,
-  racesLostError,
-  racesMax,
-  TimeoutError,
-} from "../errors.ts";
+import { BoatError, closedError, quote, racesMax, TimeoutError } from "../errors.ts";
 import type { AnyTxnStep, TxnCondition } from "../transaction.ts";
 import { ExpiredReads } from "./expired-reads.ts";
 import { callAfter, type Host, sleep } from "./host.ts";
@@ -62,11 +55,7 @@ type Parts<T> = {
 const requestMsMin = 500;
 /** A call reserves what it reads after it has lost this many commits to other processes, in runs that took this long together. */
 const reservesAfter = { losses: 2, ms: 100 };
-/**
- * A writer that does not wait for reservations, such as `put` or a worker, can win every time. A
- * call without `timeoutMs` fails after it has lost this many runs, and has lasted this long.
- */
-const failsAfter = { losses: 100, ms: 10_000 };
+/** A writer that does not wait for reservations, such as `put` or a worker, can win every time. */
 const conflictWarningMs = 60_000;
 /** By the `closed` of a client: when it has last warned of conflicts. */
 const conflictWarnings = new WeakMap<AbortSignal, number>();
@@ -120,11 +109,8 @@ class Runs<T> {
   readonly #host: Host;
   readonly #parts: Parts<T>;
   readonly #options: CallOptions;
-  readonly #startedAt: number;
   readonly #deadline: number;
   #conflicts = 0;
-  /** Runs that have ended because their revision could not be read any more. */
-  #outdatedRuns = 0;
   /** What the last conflict was about, as an error says it. */
   #obstacle: string | null = null;
   /** What a run after a conflict waits for, at its first read. What the function does before that cannot conflict. */
@@ -142,8 +128,7 @@ class Runs<T> {
     this.#host = host;
     this.#parts = parts;
     this.#options = options;
-    this.#startedAt = host.clock.now();
-    this.#deadline = this.#startedAt + (options.timeoutMs ?? Number.POSITIVE_INFINITY);
+    this.#deadline = host.clock.now() + (options.timeoutMs ?? Number.POSITIVE_INFINITY);
   }
 
   async untilCommitted(): Promise<T> {
@@ -157,7 +142,6 @@ class Runs<T> {
           reservedSteps: this.#parts.reservedSteps ?? 0,
         });
         const outcome = await run(tx, () => this.#work(tx));
-        if (outcome === null) this.#outdatedRuns += 1;
         const conflict = outcome === null ? tx.outdated! : await this.#commitLatched(tx);
         if (conflict === null) return outcome!.result;
         await this.#endReservation();
@@ -331,32 +315,27 @@ class Runs<T> {
     this.#conflicts += 1;
     this.#obstacle = describeConflict(key);
     const { onConflict } = this.#parts;
-    if (onConflict === undefined) return this.#limitConflicts(this.#obstacle);
+    if (onConflict === undefined) return this.#warnOfConflicts(this.#obstacle);
     // The pause of this transaction must not keep other transactions waiting.
     this.#endLatch();
     const error = new BoatError(this.#obstacle, { code: "conflict", applied: "no" });
     await onConflict({ key, count: this.#conflicts, error });
   }
 
-  /** Ends a call that keeps losing, and warns before that. A call with a deadline ends at it. */
-  #limitConflicts(cause: string): void {
+  /** A call without a deadline continues until it commits, so it keeps saying why it has not. */
+  #warnOfConflicts(cause: string): void {
     if (this.#conflicts < racesMax || Number.isFinite(this.#deadline)) return;
     const { clock, closed } = this.#host;
     const advice =
       "let its writer use `transact` too, read it later in the function, or pause the queue of a busy job";
-    const hasLost =
-      this.#lost.count + this.#outdatedRuns >= failsAfter.losses &&
-      clock.now() - this.#startedAt >= failsAfter.ms;
-    if (hasLost && this.#options.timeoutMs === undefined)
-      throw racesLostError("transact", this.#conflicts, {
-        cause,
-        advice: `${advice}; to try longer, pass \`timeoutMs\``,
-      });
     const warnedAt = conflictWarnings.get(closed) ?? Number.NEGATIVE_INFINITY;
     if (clock.now() < warnedAt + conflictWarningMs) return;
     conflictWarnings.set(closed, clock.now());
     const text = `a call of \`transact\` has had ${this.#conflicts} conflicts, and continues`;
-    warn("transact-conflicts", `${text}: ${cause}: ${advice}`);
+    warn(
+      "transact-conflicts",
+      `${text}: ${cause}: ${advice}; to limit the call, pass \`timeoutMs\``,
+    );
   }
 }
 

@@ -7,14 +7,7 @@ import {
   incrementErrors,
   incrementValue,
 } from "../../store/operations/increment.ts";
-import {
-  argumentError,
-  checkArgument,
-  checkCount,
-  checkFields,
-  checkIncrement,
-  checkTtl,
-} from "../arguments.ts";
+import { checkArgument, checkCount, checkFields, checkIncrement, checkTtl } from "../arguments.ts";
 import type { CallOptions } from "../calls.ts";
 import {
   checkedKey,
@@ -31,6 +24,7 @@ import type { AnyTxnStep } from "../transaction.ts";
 import { encodeExpiry, type IncrementOptions, type PutOptions } from "../writes.ts";
 import type { ExpiredReads } from "./expired-reads.ts";
 import type { Host } from "./host.ts";
+import { type PendingRead, PendingReads, tooLargeError } from "./pending-reads.ts";
 import { findJob } from "./queue/job-lookup.ts";
 import type { StoredJob } from "./queue/job-types.ts";
 import type { QueueKeys } from "./queue/jobs.ts";
@@ -55,19 +49,8 @@ export type TxContext = {
 /** @internal The name of a latch begins with one of these prefixes. */
 export const latchKinds = { key: "key ", range: "range " } as const;
 
-/** Per run. These limits also apply to a read-only run, which has no commit. */
-const readLimits = { reads: 100_000, cancels: 10_000, keyLength: 32 << 20 } as const;
-/** Further calls of `get` let the caller's loop end first, which may exceed the limit. */
-const eagerReadsMax = 1000;
 /** Each read is a comparison of the commit. The "and" around them counts as one more. */
 const comparedReadsMax = storeLimits.compareNodesMax - 1;
-
-const tooLargeError = (limit: string, call: string): BoatError =>
-  argumentError(
-    `a transaction can have at most ${limit}; use several transactions`,
-    call,
-    "transaction-too-large",
-  );
 
 /** The reads and writes of a transaction. Reads show one revision, and the writes before them. Nothing is written before the function returns. */
 export class Tx {
@@ -87,9 +70,7 @@ export class Tx {
   #jobSteps = 0;
   /** Of the keys and values of all writes. */
   #bytes = 0;
-  readonly #started = { reads: 0, cancels: 0, keyLength: 0 };
-  /** Rejected. From the first read above `readLimits` on, every read that is not sent yet ends so. */
-  #refusal: Promise<never> | null = null;
+  readonly #pending = new PendingReads();
 
   /** @internal */
   constructor(host: Host, context: TxContext) {
@@ -107,29 +88,33 @@ export class Tx {
 
   /** Returns the key and its value, or null. The revision of a key that this transaction has written is 0. */
   get(key: string): Promise<Entry | null> {
-    return this.#countRead("get", [key]) ?? this.#get(key);
+    const read = { call: "get", keys: [key] } as const;
+    return this.#pending.add(read) ?? this.#get(key, read);
   }
 
-  async #get(key: string): Promise<Entry | null> {
-    this.#checkRuns("get");
-    checkedKey(key, { call: "tx.get", name: "key" });
-    const write = this.#writes.get(key);
-    if (write !== undefined && !("increment" in write)) return afterWrite(write, null);
-    if (this.#started.reads > eagerReadsMax) {
-      await null;
-      if (this.#refusal !== null) return this.#refusal;
+  async #get(key: string, read: PendingRead): Promise<Entry | null> {
+    try {
+      this.#checkRuns("get");
+      checkedKey(key, { call: "tx.get", name: "key" });
+      const write = this.#writes.get(key);
+      if (write !== undefined && !("increment" in write)) return afterWrite(write, null);
+      const [first] = await this.#read(rangeOfKey(key), 1);
+      const entry = first?.key === key ? first : null;
+      this.reads.keys.set(key, entry?.revision ?? 0);
+      if (this.#stepCount > 0) this.#checkComparisons("tx.get");
+      return write === undefined ? entry : afterWrite(write, entry);
+    } finally {
+      this.#pending.remove(read);
     }
-    const [first] = await this.#read(rangeOfKey(key), 1);
-    const entry = first?.key === key ? first : null;
-    this.reads.keys.set(key, entry?.revision ?? 0);
-    if (this.#stepCount > 0) this.#checkComparisons("tx.get");
-    return write === undefined ? entry : afterWrite(write, entry);
   }
 
   /** Returns the entries of a range, or its first `limit` ones. A key that is added to them or deleted before the commit is a conflict. */
   list(range: Range = {}, options: { readonly limit?: number } = {}): Promise<Entry[]> {
-    const bounds = [range?.prefix, range?.from, range?.to];
-    return this.#countRead("list", bounds) ?? this.#list(range, options);
+    const read = { call: "list", keys: [range?.prefix, range?.from, range?.to] } as const;
+    return (
+      this.#pending.add(read) ??
+      this.#list(range, options).finally(() => this.#pending.remove(read))
+    );
   }
 
   async #list(range: Range, options: { readonly limit?: number }): Promise<Entry[]> {
@@ -214,37 +199,15 @@ export class Tx {
     // Not async: if the caller does not await the result, its error ends the run, not the process.
     try {
       this.#checkRuns("cancel");
-      return this.#countRead("cancel", []) ?? this.jobs.cancel(queue, id);
+      return this.#pending.refusal ?? this.jobs.cancel(queue, id);
     } catch (error) {
       return Promise.reject(error);
     }
   }
 
-  /** Returns null if the read may begin. All others share one error, so a million cost nothing. */
-  #countRead(call: "get" | "list" | "cancel", keys: readonly unknown[]): Promise<never> | null {
-    if (this.#refusal !== null) return this.#refusal;
-    const started = this.#started;
-    started[call === "cancel" ? "cancels" : "reads"] += 1;
-    // A key that is too long has an error of its own.
-    for (const key of keys)
-      if (typeof key === "string" && key.length <= storeLimits.keyBytesMax)
-        started.keyLength += key.length;
-    const { reads, cancels, keyLength } = readLimits;
-    let limit: string;
-    if (started.reads > reads) limit = `${reads} reads, and ${comparedReadsMax} if it writes`;
-    else if (started.cancels > cancels)
-      limit = `${cancels} calls of \`cancel\`, of which fewer than half may find a job`;
-    else if (started.keyLength > keyLength)
-      limit = `${keyLength} characters in the keys of its reads`;
-    else return null;
-    this.#refusal = Promise.reject(tooLargeError(limit, `tx.${call}`));
-    this.#refusal.catch(() => undefined);
-    return this.#refusal;
-  }
-
   /** @internal Rejects if a read was above a limit, also if the function has not awaited it. */
   get refusal(): Promise<never> | null {
-    return this.#refusal;
+    return this.#pending.refusal;
   }
 
   get #stepCount(): number {
@@ -256,7 +219,14 @@ export class Tx {
       throw tooLargeError(`${comparedReadsMax} keys and ranges that it reads, if it writes`, call);
   }
 
-  async #findJob(keys: QueueKeys, id: string): Promise<StoredJob | null> {
+  #findJob(keys: QueueKeys, id: string): Promise<StoredJob | null> {
+    const read = { call: "cancel", keys: [] } as const;
+    return (
+      this.#pending.add(read) ?? this.#readJob(keys, id).finally(() => this.#pending.remove(read))
+    );
+  }
+
+  async #readJob(keys: QueueKeys, id: string): Promise<StoredJob | null> {
     const key = keys.id + id;
     const listed = await this.#read(rangeOfKey(key), 1, this.#host.root);
     this.reads.absoluteKeys.set(key, listed[0]?.key === key ? listed[0].revision : 0);
@@ -326,8 +296,10 @@ export class Tx {
   }
 
   async #read(range: Range, limit: number, calls = this.#host.boat): Promise<Listed> {
+    if (this.#pending.isCrowded) await null;
+    if (this.#pending.refusal !== null) return this.#pending.refusal;
     const read = (at: number): Promise<Listed> =>
-      this.#refusal ?? calls.list(range, { ...this.#context.options(), limit, at });
+      this.#pending.refusal ?? calls.list(range, { ...this.#context.options(), limit, at });
     // A read waits for the one before it only until the revision is chosen.
     const before = this.#revision ?? this.#context.beforeReads().then(() => 0);
     const listed = before.then(read);

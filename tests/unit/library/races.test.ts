@@ -181,29 +181,20 @@ test.each([
   },
 );
 
-test("`transact` ends after 100 runs that it has lost to `put`, and leaves nothing", async () => {
-  const losing = t.boat.transact(async (tx) => {
+test.each([
+  ["`put` wins", () => t.other.put("hot", "")],
+  ["its revision is compacted", async () => t.other.compact((await t.other.put("b", "")).revision)],
+])("`transact` outlasts 110 runs in which %s, and keeps warning", async (_, disturb) => {
+  let runs = 0;
+  await t.boat.transact(async (tx) => {
     await tx.get("hot");
-    await t.cluster.advance(200);
-    await t.other.put("hot", "");
-    tx.put("copy", "");
+    if (++runs <= 110) await disturb();
+    await t.cluster.advance(800);
+    await tx.get("cold");
+    tx.put("copy", runs);
   });
-  expect(await errorOf(losing)).toMatchObject({
-    code: "conflict",
-    applied: "no",
-    message: expect.stringMatching(/^transact: the key "hot" has changed .* \(attempts: 100\)/),
-  });
-  expect((await t.boat.list()).map(({ key }) => key)).toEqual(["hot"]);
-});
-
-test("`transact` ends if the revision of each run is compacted", async () => {
-  const call = t.boat.transact(async (tx) => {
-    await tx.get("a");
-    await t.other.compact((await t.other.put("other", "")).revision);
-    await t.cluster.advance(100);
-    await tx.get("b");
-  });
-  expect((await errorOf(call)).message).toContain("(attempts: 100)");
+  expect((await t.boat.get("copy")).text()).toBe("111");
+  expect(warnings.map(({ code }) => code)).toEqual(times(2, () => "transact-conflicts"));
 });
 
 test("`cancel` says so if a job runs again faster than its round trips, and the advice works", async () => {

@@ -53,7 +53,7 @@ test.each([
   ["an observed name", () => t.boat.observe(huge), "longer than 1572845 bytes"],
   ["the name of a queue", () => t.boat.queue(huge), "at most 976 bytes"],
   ["the id of a job", () => queue().result(huge), "at most 1008 bytes"],
-  ["a cron expression", () => queue().repeat("s", 0, { cron: huge }), "at most 10000 characters"],
+  ["a cron expression", () => queue().repeat("s", 0, { cron: huge }), "at most 1572864 characters"],
   ["an invalid one", () => queue().repeat("s", 0, { cron: huge.slice(0, 9000) }), "is invalid"],
   [
     "a time zone",
@@ -91,10 +91,10 @@ test.each([
 
 const argument = { call: "put", name: "value" };
 
-test("fields that JSON leaves out have a limit of their own", () => {
+test("fields that JSON leaves out count for no limit", () => {
   const empty = Object.fromEntries(times(1000, (at) => [`f${at}`, undefined]));
-  const encode = () => toJson(new Array(5001).fill(empty), argument, { lengthMax: 1e6, rule: "" });
-  expect(encode).toThrow("at most 5000000 fields that are undefined or methods");
+  const json = toJson(new Array(5001).fill(empty), argument, { lengthMax: 1e6, rule: "" });
+  expect(json).toHaveLength(3 * 5001 + 1);
 });
 
 test.each([
@@ -150,11 +150,9 @@ test("a secret is hidden before a message is shortened", async () => {
 });
 
 test.each([
-  ["reads", 100_001, (tx, at) => tx.get(`k${at}`), "100000 reads, and 9999 if it writes"],
-  ["lists", 100_001, (tx) => tx.list(), "100000 reads"],
-  ["cancels", 10_001, (tx, at, q) => tx.cancel(q, `${at}`), "10000 calls of `cancel`"],
-  ["long keys", 34, (tx) => tx.get(huge.slice(0, 1e6)), "33554432 characters"],
-])("too many %s end a transaction before one is sent", async (_, count, read, limit) => {
+  ["reads", 500_001, (tx) => tx.get("k"), "500000 unanswered reads"],
+  ["cancels", 100_001, (tx, at, q) => tx.cancel(q, `${at}`), "100000 unanswered calls of `cancel`"],
+])("too many %s at a time end a transaction before one is sent", async (_, count, read, limit) => {
   const jobs = queue();
   const requests = await requestsOf(async () => {
     const error = await errorOf(
@@ -168,18 +166,16 @@ test.each([
   expect(requests).toEqual([]);
 });
 
-test("a transaction does not commit if it has ignored a refused read", async () => {
-  const error = await errorOf(
-    t.boat.transact((tx) => {
-      tx.put("done", "");
-      for (let at = 0; at < 34; at++) tx.get(huge.slice(0, 1e6)).catch(() => undefined);
-    }),
-  );
-  expect([error.code, await t.boat.get("done")]).toEqual(["transaction-too-large", null]);
+test("a transaction may read its own writes any number of times", async () => {
+  await t.boat.transact(async (tx) => {
+    tx.put("total", 0);
+    for (let row = 0; row < 120_000; row++) tx.put("total", (await tx.get("total")).json() + 1);
+  });
+  expect((await t.boat.get("total")).json()).toBe(120_000);
 });
 
-test.each([[new Date()], [new Map()], [AbortSignal.abort()], [Promise.resolve({})]])(
-  "object %# without fields in the place of the options is refused",
+test.each([[new Date()], [new Map()], [Promise.resolve({})]])(
+  "object %# in the place of the options is refused, because they would be lost",
   async (options) => {
     for (const call of [() => queue().add(1, options), () => t.boat.put("k", "v", options)])
       expect((await errorOf(call)).message).toContain("the options must be an object");

@@ -189,17 +189,7 @@ describe("a call", () => {
   });
 
   test.each([
-    [200, 100],
-    [80, 125],
-  ])("whose runs take %d ms gives up after %d", async (ms, attempts) => {
-    const text = await refusalOf(play({ losses: Array(200).fill(ms) }).run());
-    expect(text).toStartWith(
-      `BoatError conflict no: transact: ${keyChanged} (attempts: ${attempts}): let its writer use`,
-    );
-    expect(text).toEndWith("; to try longer, pass `timeoutMs`");
-  });
-
-  test.each([
+    [undefined, [20, 80]],
     [Infinity, [20, 80]],
     [1e6, []],
   ])("with a timeout of %p warns after %j conflicts of a second", async (timeoutMs, counts) => {
@@ -338,20 +328,15 @@ describe("a run", () => {
     expect(await refusalOf(() => reader.delete("x"))).toBe(tooLarge("delete", limit));
   });
 
-  test("refuses all reads after 10,000 cancellations", async () => {
-    const tx = play().newTx();
-    tx.jobs.cancel = () => true;
-    times(10_000, () => tx.cancel());
-    expect(tx.refusal).toBeNull();
-    const text = tooLarge(
-      "cancel",
-      "10000 calls of `cancel`, of which fewer than half may find a job",
+  test("is not committed if it has ignored a refused read", async () => {
+    const key = "k".repeat(1 << 20);
+    const call = play().run((tx) => {
+      tx.put("done", "");
+      for (let count = 0; count <= 4096; count++) tx.list({ prefix: key, from: 5 }).catch(() => {});
+    });
+    expect(await refusalOf(call)).toBe(
+      tooLarge("list", "4294967296 characters in the keys of its unanswered reads"),
     );
-    expect(await Promise.all([tx.list(), tx.cancel(), tx.get("k")].map(refusalOf))).toEqual([
-      text,
-      text,
-      text,
-    ]);
   });
 
   test("keeps the TTL of the write that creates a counter", async () => {

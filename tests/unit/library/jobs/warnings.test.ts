@@ -10,6 +10,7 @@ test("the warnings for calls that are probably mistakes", async () => {
   const q = t.boat.queue("mistakes", { attempts: 2 });
   await q.add("send", { id: "a" }, {});
   await q.add(Buffer.from("a"));
+  expect(await t.boat.get("absent", AbortSignal.abort())).toBeNull();
   await t.boat.transact((tx) => tx.add(q, 1, { id: "a" }));
   for (const cron of ["7 3 * *", "7 3 1-31 * 2", "*/61 3 * * *"]) await q.repeat("s", 1, { cron });
   await q.repeat("s", 1, { cron: "7 3 * * *", timeZone: "est" });
@@ -17,9 +18,12 @@ test("the warnings for calls that are probably mistakes", async () => {
     'queue-options: queue("mistakes", options) ignores all options but `defaults`: pass them in `defaults`, or to `work` or `add`',
     'job-name: add(string, object) of the queue "mistakes": the string is the data of the job, and the object its options. Jobs have no name as in BullMQ: call add({ name, ...data })',
     'buffer-in-job: a job of the queue "mistakes" contains a Buffer. Jobs are JSON, so the handler gets { type: "Buffer", data: [numbers] }: pass buffer.toString("base64") instead',
+    expect.stringMatching(
+      /^ignored-argument: get: the AbortSignal is ignored: the options must be/,
+    ),
     'job-not-added: tx.add has added no job to the queue "mistakes", which knows the id. If that is intended, pass `onDuplicate`',
     'cron-fields: repeat: in `cron`, "7 3 * *" means "* 7 3 * *", because it has fewer than five fields',
-    'cron-days: repeat: in `cron`, "7 3 1-31 * 2" means "7 3 * * 2", because a field with all days is "*"',
+    'cron-days: repeat: in `cron`, "7 3 1-31 * 2" means "7 3 * * *", because a day matches if either day field does, unless one is "*". To restrict the days by one field, write "*" in the other',
     'cron-step: repeat: in `cron`, "*/61" means "0", because a step ends with its field. For such an interval, pass `everyMs`',
     expect.stringMatching(
       /^ambiguous-time-zone: repeat: `timeZone` "est" is ambiguous, and is taken for (America\/Panama|EST without daylight saving time)\. Write the name of the zone, such as "America\/New_York"$/,
