@@ -11,8 +11,12 @@ import { watcherLimits } from "../store/operations/watch-messages.ts";
 
 const mib = 2 ** 20;
 
-/** The runtime, its compiled code and its uncollected garbage. An application has loaded most of the runtime anyway. */
-const runtimeBytes = { process: 152 * mib, thread: 57 * mib, bunThread: 69 * mib } as const;
+/**
+ * The runtime, its compiled code and its uncollected garbage. An application has loaded most of the
+ * runtime anyway. A thread on Bun takes about 12 MiB more, but no release may lower a quota: that
+ * would make existing stores full.
+ */
+const runtimeBytes = { process: 152 * mib, thread: 57 * mib } as const;
 /** Memory for each byte of the quota: slabs have unused space, and garbage grows with the heap. */
 const memoryPerStoreByte = 1.25;
 /** The snapshot, the next snapshot, the log between them, and the log while the next snapshot is written. Older snapshots are deleted to make room. */
@@ -47,8 +51,6 @@ export function budgetsFor(machine: {
   readonly segmentBytesMax: number;
   /** The node is a thread of an application, and `memoryBytes` is what it may add. */
   readonly isEmbedded?: boolean | undefined;
-  /** A thread on Bun has more compiled code, and its allocator keeps more freed memory. */
-  readonly isBun?: boolean;
 }): Budgets {
   const share = Math.max(mib, wholeMib(Math.min(machine.memoryBytes, machine.diskBytes) / 32));
   const logBytes = Math.min(defaultSnapshotSettings.everyBytes, share);
@@ -62,8 +64,7 @@ export function budgetsFor(machine: {
   // An old version takes up to twice the size that it counts. The streams to the clients hold `pendingBytes` too, and
   // the keys of watches take `watchBytes` too.
   const budgetBytes = backlogBytes + 2 * pendingBytes + 2 * historyBytes + 2 * watchBytes;
-  const thread = machine.isBun === true ? "bunThread" : "thread";
-  const ownBytes = runtimeBytes[machine.isEmbedded === true ? thread : "process"];
+  const ownBytes = runtimeBytes[machine.isEmbedded === true ? "thread" : "process"];
   const roomBytes = (machine.memoryBytes - ownBytes - budgetBytes) / memoryPerStoreByte;
   // Locks and jobs have a reserve above the quota.
   const storeBytes = wholeMib(roomBytes - reserveBytesOf(roomBytes));

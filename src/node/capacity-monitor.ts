@@ -47,7 +47,6 @@ export async function startCapacityMonitor(config: NodeConfig): Promise<Capacity
     diskBytes: disk.roomBytes,
     segmentBytesMax,
     isEmbedded,
-    isBun: process.versions.bun !== undefined,
   });
   let isMeasuring = false;
   let measuredAt = distantPast;

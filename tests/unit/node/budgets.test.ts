@@ -44,23 +44,25 @@ test("docs/reference/limits.md has the quotas for some sizes of memory", () => {
   expect(document).toContain(`| quota | ${quotas.map(formatBytes).join(" | ")} |`);
 });
 
+// A lower quota would make existing stores full. These are the highest quotas of any release.
 test.each([
-  [512, 160],
-  [1024, 430],
-])("%d MiB of memory give a quota of at least %d MiB", (memoryMib, quotaMib) => {
-  expect(budgets(memoryMib).storeBytes).toBeGreaterThanOrEqual(quotaMib * mib);
+  [false, { 200: 4, 300: 50, 512: 162, 1024: 451 }],
+  [true, { 128: 32, 160: 51, 256: 107, 512: 258, 1024: 578 }],
+])("no quota is lower than in a release (embedded: %p)", (isEmbedded, released) => {
+  for (const [memoryMib, quotaMib] of Object.entries(released)) {
+    const machine = { diskBytes: Infinity, segmentBytesMax: mib, isEmbedded };
+    const { storeBytes } = budgetsFor({ ...machine, memoryBytes: Number(memoryMib) * mib });
+    expect(storeBytes).toBeGreaterThanOrEqual(quotaMib * mib);
+  }
 });
 
-test.each([
-  ["quota", false],
-  ["quota on Bun", true],
-])("docs/reference/limits.md has the %s of an embedded node", (row, isBun) => {
-  const machine = { diskBytes: Infinity, segmentBytesMax: mib, isEmbedded: true, isBun };
+test("docs/reference/limits.md has the quotas of an embedded node", () => {
+  const machine = { diskBytes: Infinity, segmentBytesMax: mib, isEmbedded: true };
   const quotas = [128, 160, 256, 512, 1024].map((size) =>
     formatBytes(budgetsFor({ ...machine, memoryBytes: size * mib }).storeBytes),
   );
   const document = readFileSync(join(import.meta.dir, "../../../docs/reference/limits.md"), "utf8");
-  expect(document).toContain(`| ${row} | ${quotas.join(" | ")} |`);
+  expect(document).toContain(`| quota | ${quotas.join(" | ")} |`);
 });
 
 test("a small node writes smaller slices, and loads only smaller snapshots besides its store", () => {
