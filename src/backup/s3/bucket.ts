@@ -8,6 +8,8 @@ export type Bucket = {
   /** With the bucket in the host name, for a server that refuses `url`. null: there is no choice. */
   readonly hostedUrl: string | null;
   readonly region: string;
+  /** The region in the `AWS_` variables of another account, for a server that refuses `region`. */
+  readonly otherRegion?: string;
   /** Empty, or with a slash at its end. */
   readonly prefix: string;
 };
@@ -28,13 +30,17 @@ export function findBucket(location: string, variables: Variables): Bucket {
   const prefix = path.map((part) => `${part}/`).join("");
   const endpoint = findEndpoint(variables);
   const own = withoutOtherProvider(variables);
-  const region =
-    firstSetting(own, "S3_REGION", "AWS_REGION")?.value ??
-    regionIn(endpoint) ??
-    (own["AWS_DEFAULT_REGION"] || (endpoint === null ? "us-east-1" : "auto"));
+  const region = regionOf(own, endpoint);
   if (endpoint === null) return { url: amazonUrl(name, region), hostedUrl: null, region, prefix };
-  return { ...urlsAt(endpoint, name, addressingStyleOf(own)), region, prefix };
+  const otherRegion = regionOf(variables, endpoint);
+  const urls = urlsAt(endpoint, name, addressingStyleOf(own));
+  return { ...urls, region, ...(otherRegion === region ? {} : { otherRegion }), prefix };
 }
+
+const regionOf = (variables: Variables, endpoint: URL | null): string =>
+  firstSetting(variables, "S3_REGION", "AWS_REGION")?.value ??
+  regionIn(endpoint) ??
+  (variables["AWS_DEFAULT_REGION"] || (endpoint === null ? "us-east-1" : "auto"));
 
 type AddressingStyle = "auto" | "path" | "virtual";
 

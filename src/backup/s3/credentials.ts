@@ -1,7 +1,7 @@
 /** The keys that sign requests to S3: fixed ones from variables, or expiring ones from a command, as with AWS's `credential_process`. */
 import { exec } from "node:child_process";
 import { RefusedError } from "../storage.ts";
-import { credentialSource, type Variables } from "./settings.ts";
+import { credentialOf, credentialSource, type Variables } from "./settings.ts";
 
 export type Keys = {
   readonly accessKeyId: string;
@@ -29,7 +29,7 @@ export class Credentials {
 
   constructor(variables: Variables) {
     this.#variables = variables;
-    this.#command = variables[`${credentialSource(variables)}CREDENTIAL_PROCESS`] || undefined;
+    this.#command = credentialOf(variables, "CREDENTIAL_PROCESS");
   }
 
   async get(signal?: AbortSignal): Promise<Keys> {
@@ -63,11 +63,9 @@ export class Credentials {
 
 function fixedKeys(variables: Variables): Keys {
   const source = credentialSource(variables);
-  const [accessKeyId, secretAccessKey, sessionToken] = [
-    "ACCESS_KEY_ID",
-    "SECRET_ACCESS_KEY",
-    "SESSION_TOKEN",
-  ].map((name) => variables[`${source}${name}`] || undefined);
+  const accessKeyId = credentialOf(variables, "ACCESS_KEY_ID");
+  const secretAccessKey = credentialOf(variables, "SECRET_ACCESS_KEY");
+  const sessionToken = credentialOf(variables, "SESSION_TOKEN");
   if (accessKeyId === undefined || secretAccessKey === undefined) {
     throw new RefusedError(
       `there are no credentials: set both ${source}ACCESS_KEY_ID and ${source}SECRET_ACCESS_KEY, or ${source}CREDENTIAL_PROCESS`,

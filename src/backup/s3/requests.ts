@@ -51,6 +51,10 @@ const pathStyleRefusal = /virtual.?host|path.?style|SecondLevelDomain|InvalidPat
 const wantsHostedBucket = ({ name }: S3Request, { code, message }: RefusedError): boolean =>
   pathStyleRefusal.test(`${code} ${message}`) || (name === undefined && code === "NoSuchKey");
 
+/** Servers report a wrong region by name, or only as a signature that is wrong. */
+const mayWantOtherRegion = ({ code, message }: RefusedError): boolean =>
+  /region|AuthorizationHeaderMalformed|SignatureDoesNotMatch/i.test(`${code} ${message}`);
+
 class SilenceError extends Error {}
 
 export class BucketRequests {
@@ -59,10 +63,13 @@ export class BucketRequests {
   readonly #limits: S3Limits;
   /** The URL of the bucket. It becomes `hostedUrl` when the server asks for that form. */
   #url: string;
+  /** The region of the signatures. It becomes `otherRegion` when the server refuses the first one. */
+  #region: string;
 
   constructor(bucket: Bucket, credentials: Credentials, limits: S3Limits) {
     this.bucket = bucket;
     this.#url = bucket.url;
+    this.#region = bucket.region;
     this.#credentials = credentials;
     this.#limits = limits;
   }
@@ -79,6 +86,7 @@ export class BucketRequests {
     for (let attempt = 1; ; attempt++) {
       let keys: Keys | null = null;
       const url = this.#url;
+      const region = this.#region;
       try {
         signal?.throwIfAborted();
         keys = await this.#credentials.get(signal);
@@ -88,9 +96,13 @@ export class BucketRequests {
       } catch (error) {
         signal?.throwIfAborted();
         if (error instanceof RefusedError) {
-          const { hostedUrl } = this.bucket;
+          const { hostedUrl, otherRegion = region } = this.bucket;
           if (hostedUrl !== null && url !== hostedUrl && wantsHostedBucket(request, error)) {
             this.#url = hostedUrl;
+            continue;
+          }
+          if (region !== otherRegion && mayWantOtherRegion(error)) {
+            this.#region = otherRegion;
             continue;
           }
           const isStale = keys !== null && staleKeyCodes.includes(error.code ?? "");
@@ -163,7 +175,7 @@ export class BucketRequests {
       "x-amz-content-sha256": sha256.digest("hex"),
       ...(body && { "content-md5": createHash("md5").update(body).digest("base64") }),
     };
-    const { region } = this.bucket;
+    const region = this.#region;
     const signer = new AwsV4Signer({ ...keys, method, url, headers: all, service: "s3", region });
     return (await signer.sign()).headers;
   }

@@ -11,12 +11,11 @@ export type Source = "S3_" | "AWS_";
 
 export type Setting = { readonly name: string; readonly value: string };
 
-const credentialNames = [
-  "ACCESS_KEY_ID",
-  "SECRET_ACCESS_KEY",
-  "SESSION_TOKEN",
-  "CREDENTIAL_PROCESS",
-] as const;
+type CredentialName =
+  | "ACCESS_KEY_ID"
+  | "SECRET_ACCESS_KEY"
+  | "SESSION_TOKEN"
+  | "CREDENTIAL_PROCESS";
 
 const awsEndpointNames = ["AWS_ENDPOINT", "AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"] as const;
 
@@ -26,37 +25,36 @@ export function firstSetting(variables: Variables, ...names: readonly string[]):
   return name === undefined ? null : { name, value: variables[name]! };
 }
 
-const hasCredentials = (variables: Variables, source: Source): boolean =>
-  credentialNames.some((name) => variables[`${source}${name}`]);
-
-/** All parts of the credentials come from this source. */
-export const credentialSource = (variables: Variables): Source =>
-  hasCredentials(variables, "S3_") || !hasCredentials(variables, "AWS_") ? "S3_" : "AWS_";
+const hasAccount = (variables: Variables, source: Source): boolean =>
+  firstSetting(variables, `${source}ACCESS_KEY_ID`, `${source}CREDENTIAL_PROCESS`) !== null;
 
 /** Whether each source has an account of its own. */
 function hasTwoAccounts(variables: Variables): boolean {
   const id = variables["S3_ACCESS_KEY_ID"];
   const isSame = Boolean(id) && id === variables["AWS_ACCESS_KEY_ID"];
-  return hasCredentials(variables, "S3_") && hasCredentials(variables, "AWS_") && !isSame;
+  return hasAccount(variables, "S3_") && hasAccount(variables, "AWS_") && !isSame;
 }
 
-/** null: Amazon. Throws if the variables show that the credentials belong to another server. */
+/**
+ * A part of the credentials. The `AWS_` variables fill the gaps of the `S3_` ones, unless they are
+ * those of another account: its session token must not reach the server of the backup.
+ */
+export function credentialOf(variables: Variables, name: CredentialName): string | undefined {
+  const own = variables[`S3_${name}`] || undefined;
+  const hasOwnKeys = variables["S3_ACCESS_KEY_ID"] && variables["S3_SECRET_ACCESS_KEY"];
+  if (name === "CREDENTIAL_PROCESS" && hasOwnKeys) return own;
+  const isOtherAccount = name !== "CREDENTIAL_PROCESS" && hasTwoAccounts(variables);
+  return own ?? (isOtherAccount ? undefined : variables[`AWS_${name}`] || undefined);
+}
+
+/** The prefix of the variables that an error about missing credentials names. */
+export const credentialSource = (variables: Variables): Source =>
+  hasAccount(variables, "S3_") || !hasAccount(variables, "AWS_") ? "S3_" : "AWS_";
+
+/** null: Amazon. A provider gives one account many keys, so the credentials do not choose the server. */
 export function findEndpoint(variables: Variables): URL | null {
-  const own = firstSetting(variables, "S3_ENDPOINT");
-  const aws = firstSetting(variables, ...awsEndpointNames);
-  if (own === null) {
-    if (aws === null) return null;
-    if (!hasTwoAccounts(variables)) return parseEndpoint(aws);
-    throw new RefusedError(
-      `the credentials in the variables S3_… are not those of the server in ${aws.name}: set S3_ENDPOINT`,
-    );
-  }
-  const endpoint = parseEndpoint(own);
-  if (aws === null || credentialSource(variables) === "S3_") return endpoint;
-  if (parseEndpoint(aws).origin === endpoint.origin) return endpoint;
-  throw new RefusedError(
-    `the credentials in the variables AWS_… are those of the server in ${aws.name}, and S3_ENDPOINT names another one: set S3_ACCESS_KEY_ID and S3_SECRET_ACCESS_KEY`,
-  );
+  const setting = firstSetting(variables, "S3_ENDPOINT", ...awsEndpointNames);
+  return setting === null ? null : parseEndpoint(setting);
 }
 
 function parseEndpoint({ name, value }: Setting): URL {
@@ -65,7 +63,7 @@ function parseEndpoint({ name, value }: Setting): URL {
   throw new RefusedError(`${name} is not a URL like https://HOST:PORT`);
 }
 
-/** Leaves out the variables with `AWS_` if they describe another account and server. */
+/** Leaves out the variables with `AWS_` if they may describe another account and server. */
 export function withoutOtherProvider(variables: Variables): Variables {
   if (!variables["S3_ENDPOINT"] || !hasTwoAccounts(variables)) return variables;
   return Object.fromEntries(Object.entries(variables).filter(([name]) => !name.startsWith("AWS_")));

@@ -61,6 +61,19 @@ function bucket(answers, limits = {}) {
   return new BucketStorage("s3://b", variables, limits);
 }
 
+test.each([
+  ["AuthorizationHeaderMalformed", ["auto", "eu-1", "eu-1"]],
+  ["InvalidRegion", ["auto", "eu-1", "eu-1"]],
+  ["AccessDenied", ["auto", "auto"]],
+])("after %s, requests with two accounts are signed for %j", async (code, regions) => {
+  responses = [refusal(code)];
+  const other = { AWS_ACCESS_KEY_ID: "other", AWS_REGION: "eu-1" };
+  const storage = new BucketStorage("s3://b", { ...variables, S3_REGION: "", ...other }, {});
+  for (const name of ["a", "b"]) await time.finish(storage.remove(name, {}));
+  const regionOf = ({ headers }) => headers.get("authorization").split("/")[2];
+  expect(requests.map(regionOf)).toEqual(regions);
+});
+
 test("the pauses between eight attempts double up to 5 s, less a random part", async () => {
   const onRetry = mock();
   const { signal } = new AbortController();

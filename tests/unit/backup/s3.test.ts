@@ -43,6 +43,8 @@ test.each([
   ["b", { AWS_ENDPOINT_URL_S3: "http://a.test", AWS_ENDPOINT_URL: "x" }, "http://a.test/b auto"],
   ["b", { AWS_ENDPOINT: "http://a.test", AWS_ENDPOINT_URL_S3: "x" }, "http://a.test/b auto"],
   ["b", { S3_ENDPOINT: "http://a.test", AWS_ENDPOINT: "x" }, "http://a.test/b auto"],
+  ["b", { ...s3Keys, ...awsKeys, AWS_ENDPOINT_URL: "a.test" }, "https://a.test/b auto"],
+  ["b", { ...awsKeys, AWS_ENDPOINT: "a.test", S3_ENDPOINT: "c.test" }, "https://c.test/b auto"],
   [
     "b",
     { S3_ENDPOINT: "s3.eu-west-3.amazonaws.com" },
@@ -66,8 +68,6 @@ test.each([
   ["s3://b", { AWS_ENDPOINT_URL: "ftp://a.test" }, "AWS_ENDPOINT_URL is not a URL"],
   ["s3://b", { S3_ENDPOINT: "http://" }, "S3_ENDPOINT is not a URL"],
   ["s3://b", { S3_REGION: "a.test/" }, "is not a region"],
-  ["s3://b", { ...s3Keys, ...awsKeys, AWS_ENDPOINT_URL: "a.test" }, "set S3_ENDPOINT"],
-  ["s3://b", { ...awsKeys, AWS_ENDPOINT: "a.test", S3_ENDPOINT: "c.test" }, "names another one"],
   ["s3://b", { S3_ENDPOINT: "a.test", S3_ADDRESSING_STYLE: "host" }, "not auto, path or virtual"],
   ["s3://b", { ...virtual, S3_ENDPOINT: "127.0.0.1" }, "is not a host name"],
   ["s3://c.test#", { ...virtual, S3_ENDPOINT: "a.test" }, "is not a host name"],
@@ -194,13 +194,17 @@ test.each([
   [{ ...s3Keys, ...awsKeys, AWS_SESSION_TOKEN: "aws-token" }, "s3-id s3-key"],
   [{ ...s3Keys, S3_SESSION_TOKEN: "s3-token", ...awsKeys }, "s3-id s3-key s3-token"],
   [{ ...s3Keys, AWS_CREDENTIAL_PROCESS: "exit 127" }, "s3-id s3-key"],
-])("of %j, all parts of the keys have one source: %s", async (variables, expected) => {
+  [{ S3_ACCESS_KEY_ID: "s3-id", AWS_SECRET_ACCESS_KEY: "aws-key" }, "s3-id aws-key"],
+  [{ S3_SESSION_TOKEN: "s3-token", ...awsKeys }, "aws-id aws-key s3-token"],
+  [{ ...s3Keys, AWS_SESSION_TOKEN: "token" }, "s3-id s3-key token"],
+  [{ ...s3Keys, AWS_ACCESS_KEY_ID: "s3-id", AWS_SESSION_TOKEN: "token" }, "s3-id s3-key token"],
+  [{ ...s3Keys, AWS_CREDENTIAL_PROCESS: "exit 127", AWS_SESSION_TOKEN: "token" }, "s3-id s3-key"],
+])("of %j, all parts of the keys belong to one account: %s", async (variables, expected) => {
   expect(Object.values(await new Credentials(variables).get()).join(" ")).toBe(expected);
 });
 
 test.each([
   [{ S3_ACCESS_KEY_ID: "a", ...awsKeys }, "S3_SECRET_ACCESS_KEY"],
-  [{ S3_SESSION_TOKEN: "a", ...awsKeys }, "S3_ACCESS_KEY_ID"],
   [{ AWS_ACCESS_KEY_ID: "a" }, "AWS_SECRET_ACCESS_KEY"],
   [{}, "S3_ACCESS_KEY_ID"],
 ])("%j lacks %s", async (variables, name) => {
