@@ -22,7 +22,12 @@ import { explainDuration, parseDuration } from "../base/duration.ts";
 import { formatClusterId, formatHash, isUint48 } from "../base/ids.ts";
 import { fieldText, parseJson } from "../base/json-text.ts";
 import { parseMoment } from "../base/moment.ts";
-import { type KeyVersion, type LeaseId, noLease } from "../store/operations/command.ts";
+import {
+  type KeyVersion,
+  type LeaseId,
+  noLease,
+  storeLimits,
+} from "../store/operations/command.ts";
 import { withExpiry } from "../store/operations/times.ts";
 
 const formatName = "rusty-boat";
@@ -169,7 +174,8 @@ export function parseExportLine(text: string, value = parseObject(text)): Export
     return malformed(
       'has no "value" that is a string, a number, a boolean, an array, an object or {"b64":"…"}',
     );
-  const ttlMs = parseTtl(value["ttlMs"]);
+  const hasLease = isUint48(value["lease"]) && value["lease"] !== noLease;
+  const ttlMs = hasLease ? parseTtl(value["ttlMs"]) : parseForeignTtl(value["ttlMs"]);
   if (typeof ttlMs === "string") return malformed(`has an invalid "ttlMs": ${ttlMs}`);
   const expiresAt = parseExpiresAt(value["expiresAt"]);
   if (typeof expiresAt === "string") return malformed(`has an invalid "expiresAt": ${expiresAt}`);
@@ -189,6 +195,16 @@ function parseTtl(field: unknown): number | undefined | string {
   if (field === undefined || field === null || typeof field === "number") return field ?? undefined;
   const text = typeof field === "string" ? field.replace(/^\d+$/, "$&ms") : "";
   return parseDuration(text) ?? explainDuration(text) ?? 'write milliseconds, or "30s"';
+}
+
+/** A TTL without a lease comes from another program, which has its own range and its own ways to say "none". */
+function parseForeignTtl(field: unknown): number | undefined | string {
+  if (field === false || (typeof field === "string" && /^(|-1|none|never)$/i.test(field)))
+    return undefined;
+  const ttlMs = parseTtl(field);
+  if (typeof ttlMs !== "number") return ttlMs;
+  if (ttlMs <= 0 || ttlMs > storeLimits.leaseMsMax) return undefined;
+  return Math.max(Math.ceil(ttlMs), storeLimits.leaseMsMin);
 }
 
 /** Returns the problem if the field is invalid. */

@@ -18,16 +18,18 @@ const units: readonly (readonly [names: RegExp, ns: number])[] = [
 /** Decimal places of a number. The sum is calculated in integers, because `1.1 * 1000` is not 1100. */
 const placesMax = 12;
 const part = /(?=\.?\d)(\d*)(?:\.(\d{1,12}))?\s*([a-zµμ]+)\s*/gy;
+/** An M that stands alone, or before a unit that a minute would follow. In `1H30M` it is a minute. */
+const monthUnit = /^[\d.]+\s*M(?:$|\s*[\d.]+\s*(?:[wWdDh]|m(?:in|\b|\d)))/;
 const isoDuration = /^P((?:[\d.]+[WD])*)(?:T((?:[\d.]+[HMS])+))?$/i;
 
 /**
  * Returns the milliseconds of `250ms`, `1.5s`, `30 s`, `1h30m`, `7d`, `2 hours` or `PT30S`. Returns null for a fraction of a
- * millisecond, for a number without a unit, except 0, and for `1M`, which is a month in systemd.
+ * millisecond, for a number without a unit, except 0, and for `1M` or `1M 2w`, where M is a month in systemd.
  */
 export function parseDuration(text: string): number | null {
   const trimmed = text.trim();
   if (trimmed === "0") return 0;
-  if (/^[\d.]+\s*M$/.test(trimmed)) return null;
+  if (monthUnit.test(trimmed)) return null;
   const parts = (isoDuration.exec(trimmed)?.slice(1).join("") ?? trimmed).toLowerCase();
   let sum = 0n;
   let parsedLength = 0;
@@ -46,7 +48,7 @@ export function parseDuration(text: string): number | null {
 const durationProblems: readonly (readonly [pattern: RegExp, problem: string])[] = [
   [/^-/, "a duration cannot be negative"],
   [/^[\d.]+$/, "the number needs a unit: ms, s, m, h, d or w"],
-  [/^[\d.]+\s*M$/, "M can be a minute or a month; write m, or the number of days"],
+  [monthUnit, "M can be a minute or a month; write m, or the number of days"],
   [/\d\s*(mo|y)|^P[^T]*[MY]/i, "months and years vary in length; write the number of days"],
   [/\d,\d/, "a comma can separate thousands or decimals; leave it out, or write a point"],
   [/^\d+:\d\d/, "a colon does not tell hours from minutes; write units, like 1h30m"],

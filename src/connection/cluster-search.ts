@@ -1,7 +1,7 @@
 /**
  * The one search for the cluster that a client talks to: the nodes that the user has named, or else those of an
  * environment variable, or else `cluster.json` in the data folder, or else the default address of a first node.
- * If the user has named the data folder, only the cluster of that folder is accepted there.
+ * If the user has named the data folder, only the cluster of that folder, or of its secret, is accepted there.
  * The caller provides files and variables, because a browser has none.
  */
 import { type Address, formatAddress, parseAddress } from "../base/address.ts";
@@ -10,8 +10,10 @@ import { isNodeId } from "../base/ids.ts";
 import { defaultDatagramBytes } from "../base/network.ts";
 import { errorTable } from "../client/failure.ts";
 import type { NodeTarget } from "../client/status/cluster-status.ts";
+import { sleep } from "../platform/deferred.ts";
 import { loopbackHost } from "../platform/local-hosts.ts";
 import { resolveAddress } from "../platform/resolve-host.ts";
+import { systemClock } from "../platform/system.ts";
 import { readGreeting, WebSocketNetwork } from "../platform/websocket-network.ts";
 import type { RoleKeys } from "../protocol/encryption.ts";
 import { type ClientMachine, type ClientTarget, realMachine } from "./client.ts";
@@ -100,13 +102,34 @@ export function findCluster(search: ClusterSearch): FoundCluster {
   };
 }
 
-/** A node that `cluster up` has not started leaves only its journal. 0: no folder is named. */
+/** A node that `cluster up` has not started leaves only its journal. 0: the cluster is not checked. */
 function clusterOfNamedFolder(search: ClusterSearch): number {
   const { dataFolder, dataSource } = search;
   if (dataSource === null) return 0;
   const cluster = search.readJournalCluster(dataFolder);
-  if (cluster === null) throw new NoClusterInFolderError({ dataFolder, dataSource });
-  return cluster;
+  if (cluster !== null) return cluster;
+  // An id, or the secret in the folder, also keeps the client away from other clusters.
+  const usesSecretOfFolder =
+    search.secretFile === undefined && search.findSecretFile(dataFolder) !== null;
+  if (search.clusterId !== undefined || usesSecretOfFolder) return 0;
+  throw new NoClusterInFolderError({ dataFolder, dataSource });
+}
+
+const folderWait = { msMax: 5000, pollMs: 50 } as const;
+
+/** Repeats a search while the named folder has no cluster: a script may have started its node just before. */
+export async function awaitFolder<Found>(
+  search: () => Found | Promise<Found>,
+  timeoutMs: number = folderWait.msMax,
+): Promise<Found> {
+  const deadline = systemClock.now() + Math.min(timeoutMs, folderWait.msMax);
+  for (; ; await sleep(folderWait.pollMs)) {
+    try {
+      return await search();
+    } catch (error) {
+      if (!(error instanceof NoClusterInFolderError && systemClock.now() < deadline)) throw error;
+    }
+  }
 }
 
 export class NoClusterInFolderError extends OperatorError {

@@ -15,6 +15,7 @@ import { errorTable } from "../client/failure.ts";
 import type { ClientTarget } from "../connection/client.ts";
 import {
   addressForms,
+  awaitFolder,
   type FoundCluster,
   findCluster,
   readVariable,
@@ -31,7 +32,7 @@ export type ConnectOptions = {
    * Addresses of some nodes: `10.0.0.1:7101,10.0.0.2:7101`. The client learns the others. Or the HTTP servers of some nodes, if
    * there is no way for UDP: `wss://boat.example`. Default: the environment variable
    * RUSTY_BOAT_URL or RUSTY_BOAT_NODES, or else the cluster that `rusty-boat cluster up` has started in RUSTY_BOAT_DATA or ./data, or else 127.0.0.1:7101.
-   * A RUSTY_BOAT_DATA without a cluster is an error.
+   * A RUSTY_BOAT_DATA that has no secret, and gets no cluster within 5 s, is an error.
    */
   readonly nodes?: string | readonly string[];
   /** File with the secret of the clients. Default: RUSTY_BOAT_SECRET_FILE, or the one that `cluster up` has written. */
@@ -52,7 +53,7 @@ export async function findTarget(options: ConnectOptions): Promise<FoundTarget> 
   checkOptions(options);
   try {
     const dataFolder = variable("RUSTY_BOAT_DATA") ?? "data";
-    const found = search(options, dataFolder);
+    const found = await awaitFolder(() => search(options, dataFolder), options.timeoutMs);
     if (!hasUdp && found.gateways.length === 0) {
       throw invalidAddress(
         'a browser cannot use UDP: pass the HTTP server of a node, as in connect("wss://boat.example")',

@@ -5,6 +5,7 @@ import type { Suggestion } from "../../base/error.ts";
 import type { ClientMachine, ClientTarget } from "../../connection/client.ts";
 import {
   addressForms,
+  awaitFolder,
   type FoundCluster,
   findCluster,
   readVariable,
@@ -48,6 +49,7 @@ export type TargetFlags = {
   readonly data: string;
   /** See `CommandInput`. */
   readonly dataSource?: string | null;
+  readonly timeout?: number | undefined;
 } & {
   readonly [Name in keyof typeof targetArgs]?: string | undefined;
 };
@@ -61,10 +63,14 @@ export type Target = FoundCluster & {
 };
 
 /** RUSTY_BOAT_NODES is the variable of `--nodes`. Like it, RUSTY_BOAT_URL applies only to commands that have this flag. */
-export async function resolveTarget(
+export const resolveTarget = (
   args: TargetFlags,
-  variables: Readonly<Record<string, string | undefined>> = process.env,
-): Promise<Target> {
+  variables: Variables = process.env,
+): Promise<Target> => awaitFolder(() => findTarget(args, variables), args.timeout);
+
+type Variables = Readonly<Record<string, string | undefined>>;
+
+async function findTarget(args: TargetFlags, variables: Variables): Promise<Target> {
   const dataFolder = resolve(args.data);
   const file = readClusterFile(dataFolder);
   const { nodes, "cluster-id": id } = args;

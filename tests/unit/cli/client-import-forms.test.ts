@@ -202,7 +202,9 @@ describe("the expiry of a record", () => {
       { ttlMs: "1m", lease: 7 },
       { id: 7, ttlMs: 60_000 },
     ],
-    [{ ttlMs: 0 }, undefined],
+    ...[0, -1, "-1", false, "", "Never", "none", 2 ** 53].map((ttlMs) => [{ ttlMs }, undefined]),
+    [{ ttlMs: 7 }, { id: 0, ttlMs: 100 }],
+    [{ ttlMs: 1500.5 }, { id: 0, ttlMs: 1501 }],
     [{ ttlMs: null, expiresAt: null }, undefined],
     [
       { expiresAt, lease: 7 },
@@ -217,7 +219,7 @@ describe("the expiry of a record", () => {
   test.each([
     [{ ttlMs: "1M" }, 'an invalid "ttlMs": M can be a minute or a month'],
     [{ ttlMs: true }, 'an invalid "ttlMs": write milliseconds'],
-    [{ ttlMs: -1 }, "line 1 is invalid"],
+    [{ ttlMs: -1, lease: 7 }, "line 1 is invalid"],
     [{ expiresAt: "2040-02-30T17:00:00Z" }, 'an invalid "expiresAt": there is no such day'],
     [{ expiresAt: "2040-01-31 17:00" }, 'an invalid "expiresAt": it has no time zone'],
     [{ expiresAt: "soon" }, 'an invalid "expiresAt": write milliseconds since 1970'],

@@ -3,6 +3,7 @@ import { afterEach, expect, onTestFinished, test } from "bun:test";
 import { exitCodes } from "../../../src/base/error.ts";
 import {
   askGateways,
+  awaitFolder,
   findCluster,
   readVariable,
   resolveCluster,
@@ -10,7 +11,7 @@ import {
 import * as localHosts from "../../../src/platform/local-hosts.ts";
 import * as hosts from "../../../src/platform/resolve-host.ts";
 import * as sockets from "../../../src/platform/websocket-network.ts";
-import { restoreStubs, stub } from "../../harness/stubs.ts";
+import { restoreStubs, stub, stubTime } from "../../harness/stubs.ts";
 import { address } from "../library/calls/support.ts";
 
 afterEach(restoreStubs);
@@ -83,20 +84,42 @@ test("a blank variable is not set", () => {
   ]);
 });
 
+const withoutCluster = {
+  dataSource: "--data",
+  readClusterFile: () => null,
+  readJournalCluster: () => null,
+};
+
+test("the secret in a named folder, or an id, stands for its cluster at the default address", () => {
+  const withId = { findSecretFile: () => null, clusterId: 9 };
+  expect([find(withoutCluster), find({ ...withoutCluster, ...withId })]).toMatchObject([
+    { isDefaultAddress: true, clusterId: 0, secretFile: "d/secret" },
+    { isDefaultAddress: true, clusterId: 9, secretFile: null },
+  ]);
+});
+
+test.each([
+  [3000, undefined, 4],
+  [3000, 2000, "no-cluster"],
+  [5200, 60_000, "no-cluster"],
+])("a folder gets its node after %d ms, with the timeout %p: %p", async (ms, timeoutMs, result) => {
+  const time = stubTime();
+  const readJournalCluster = () => (time.now() >= ms ? 4 : null);
+  const search = () => find({ ...withoutCluster, findSecretFile: () => null, readJournalCluster });
+  const found = await time.finish(awaitFolder(search, timeoutMs));
+  expect(found.clusterId ?? found.details.code).toBe(result);
+});
+
 test("a named folder must have a cluster", () =>
-  expectFailure(
-    () =>
-      find({ dataSource: "--data", readClusterFile: () => null, readJournalCluster: () => null }),
-    {
-      code: "no-cluster",
-      message: "there is no cluster in d",
-      reason: expect.stringMatching(/^--data names this folder.*RUSTY_BOAT_URL$/),
-      suggestions: [
-        "correct the path in --data",
-        { purpose: "to start a new cluster there", command: "cluster up" },
-      ],
-    },
-  ));
+  expectFailure(() => find({ ...withoutCluster, secretFile: "of another folder" }), {
+    code: "no-cluster",
+    message: "there is no cluster in d",
+    reason: expect.stringMatching(/^--data names this folder.*RUSTY_BOAT_URL$/),
+    suggestions: [
+      "correct the path in --data",
+      { purpose: "to start a new cluster there", command: "cluster up" },
+    ],
+  }));
 
 test("one host name must have an address", async () => {
   stub(hosts, "resolveAddress", async ({ port }) => (port === 3 ? address(13) : null));
