@@ -70,7 +70,7 @@ const codeBlock = (code: string): string => `\`\`\`ts\n${shorten(code)}\n\`\`\``
 function rankOf({ node }: Export): number {
   if (isTypeAliasDeclaration(node)) return 3;
   if (!isClassDeclaration(node)) return 0;
-  return codeOf(node).includes(" extends ") ? 2 : 1;
+  return /\bclass \w+ extends /.test(codeOf(node)) ? 2 : 1;
 }
 
 /** A class is described by its members, a type and a function by their code. */

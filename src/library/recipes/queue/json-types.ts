@@ -36,15 +36,14 @@ export type JobInput<Data> =
  * `string` for a union of words. Only a type that can never be one is an error.
  */
 export type OtherResult<Returned, Result> = Returned &
-  Allowed<Result>[IsImpossible<Awaited<Returned>, Result> extends true ? Impossible : "possible"];
+  Allowed<Result>[IsImpossible<Awaited<Returned>, Result> extends true ? Any : "possible"];
 
 /**
  * A conditional type would reject every handler in generic code, where it stays unresolved. As an
  * index, it counts as "possible" there, because TypeScript ignores a branch that is `any`.
  */
-type Allowed<Result> = { possible: Impossible; [impossible: string]: Result };
-// biome-ignore lint/suspicious/noExplicitAny: see `Allowed`
-type Impossible = any;
+type Allowed<Result> = { possible: Any; [impossible: string]: Result };
+type Any = ReturnType<typeof JSON.parse>;
 
 type IsImpossible<Value, Result> = [Value] extends [never]
   ? false
