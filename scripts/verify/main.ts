@@ -7,6 +7,7 @@ await runSubcommand({
   testPrograms: {
     simulate: "tests/simulator/main.ts",
     recipes: "tests/model/main.ts",
+    differential: "tests/differential/main.ts",
     spec: "tests/spec/main.ts",
     mutants: "tests/mutants/run.ts",
     fuzz: "tests/fuzz/run.ts",
@@ -16,6 +17,7 @@ await runSubcommand({
     tests: "tiers of tests (also `npm test` and `npm run test:all`)",
     simulate: "simulated clusters with faults (also `bun run simulate`)",
     recipes: "transactions, queues, mirrors and rate limits on simulated clusters with faults",
+    differential: "whether the programs of a release give the same results with a later one",
     "queue-limits": "the limits and the turns of a queue, while workers and leaders are killed",
     spec: "the TLA+ specification, with TLC (also `bun run spec`)",
     mutants: "whether the tests detect seeded bugs, or a random sample of mutants",

@@ -1,0 +1,86 @@
+/** Runs the examples of a release's manual on a simulated cluster. The outcome is what they print and store. */
+import { readFileSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import type { TestCluster } from "../../src/testing.ts";
+import { type Build, outcomeOf, type Probes } from "./probe.ts";
+
+export type Example = { readonly page: string; readonly name: string; readonly code: string };
+
+/** An example that waits for another program is given up after this simulated time. */
+const exampleMs = 20_000;
+const importLine = /^import (.*) from "(.*)";?.*$/gm;
+const knownModules =
+  /^(rusty-boat(\/testing|\/embedded)?|node:(test|assert\/strict|timers\/promises))$/;
+
+/** The generated reference has only signatures. */
+export function readExamples(tree: string): Example[] {
+  const pages = [...new Bun.Glob("docs/**/*.md").scanSync(tree), "README.md"].sort();
+  return pages
+    .filter((page) => !/library\.md|internals/.test(page))
+    .flatMap((page) => {
+      const blocks = readFileSync(join(tree, page), "utf8").matchAll(/```[jt]s\n([\s\S]*?)```/g);
+      return Array.from(blocks, ([, code = ""], at) => ({
+        page,
+        name: `${page} #${at + 1}`,
+        code,
+      }));
+    });
+}
+
+const isRunnable = ({ code }: Example): boolean =>
+  !/^export /m.test(code) &&
+  [...code.matchAll(importLine)].every(([, , module = ""]) => knownModules.test(module));
+
+/** The imports and the free variables of the example become parameters. */
+function asModule({ code }: Example): string {
+  const body = code.replaceAll(importLine, (_, names: string, module: string) =>
+    names.startsWith("type ")
+      ? ""
+      : `const ${names.replaceAll(/type \w+,?/g, "")} = modules[${JSON.stringify(module)}];`,
+  );
+  return `export default async ({ modules, boat, console, process }) => { {\n${body}\n} };`;
+}
+
+async function runExample(build: Build, cluster: TestCluster, example: Example): Promise<unknown> {
+  const file = join(build.project, `${example.name.replaceAll(/\W/g, "-")}.mts`);
+  writeFileSync(file, asModule(example));
+  const printed: unknown[] = [];
+  const tests: (() => unknown)[] = [];
+  const print = (...values: unknown[]): void => void printed.push(values);
+  const connect = () => cluster.connect();
+  const modules = {
+    "rusty-boat": { ...build.library, connect },
+    "rusty-boat/embedded": { open: connect },
+    "rusty-boat/testing": { testCluster: build.testCluster },
+    "node:test": { test: (_: string, run: () => unknown) => tests.push(run) },
+    "node:assert/strict": (await import("node:assert/strict")).default,
+    "node:timers/promises": { setTimeout: (ms: number) => cluster.advance(ms) },
+  };
+  const boat = await connect();
+  const console = { log: print, error: print, warn: print };
+  const process = { env: {}, on() {}, once() {} };
+  const { default: run } = await import(file);
+  let end: unknown = "still waits";
+  void outcomeOf(() => run({ modules, boat, console, process })).then((outcome) => (end = outcome));
+  for (let ms = 0; ms < exampleMs && end === "still waits"; ms += 500) await cluster.advance(500);
+  const testOutcomes = [];
+  for (const test of tests) testOutcomes.push(await outcomeOf(test));
+  const entries = await (await connect()).list();
+  const stored = entries.filter(({ key }) => !/^(queue|lock|elect|rate-limit)\//.test(key));
+  const seen = { end, printed, testOutcomes, keys: stored.map(({ key }) => key) };
+  return await outcomeOf(() => seen).finally(() => boat.close());
+}
+
+/** The examples of a page share a cluster, because one can use the keys of an earlier one. */
+export const exampleProbes =
+  (examples: readonly Example[]): Probes =>
+  async (build) => {
+    const outcomes = new Map<string, unknown>();
+    for (const ofPage of Map.groupBy(examples.filter(isRunnable), ({ page }) => page).values()) {
+      const cluster = await build.testCluster({ nodes: 1 });
+      for (const example of ofPage)
+        outcomes.set(`example ${example.name}`, await runExample(build, cluster, example));
+      cluster.close();
+    }
+    return outcomes;
+  };

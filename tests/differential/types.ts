@@ -1,0 +1,121 @@
+/**
+ * Compiles programs against the declarations of a build: the type tests and the examples of the old
+ * release, and a grid that passes valid values in many ways to each call that has a type parameter.
+ */
+import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { root } from "../../scripts/shared/programs.ts";
+import type { Example } from "./examples.ts";
+import type { Probes } from "./probe.ts";
+
+/** A declared type, and an expression whose value is valid for it after JSON. */
+const shapes = [
+  ["number", "1"],
+  ['"a" | "b"', '"a"'],
+  ["true", "true"],
+  ["string | null", "null"],
+  ["[number, string]", '[1, "a"]'],
+  ["readonly number[]", "[1, 2]"],
+  ['{ state: "a" | "b"; rows?: number }', '{ state: "a" }'],
+  ['{ kind: "a"; size: number } | { kind: "b" }', '{ kind: "a", size: 1 }'],
+  ["{ at: string }", "{ at: new Date() }"],
+  ["{ at: Date }", "{ at: new Date() }"],
+  ["Record<string, 1 | 2>", "{ first: 1 }"],
+  ['{ items: { tag: "a" }[] }', '{ items: [{ tag: "a" }] }'],
+] as const;
+
+/** Statements that leave the value in `value`, each with another static type. */
+const ways: Readonly<Record<string, (type: string, literal: string) => string>> = {
+  inferred: (_, literal) => `let value = ${literal};`,
+  declared: (type) => `const value = some<${type}>();`,
+  optional: (type) => `const value = some<(${type}) | undefined>();`,
+  partial: (type) => `const value = some<Partial<${type}>>();`,
+  unknown: () => "const value = some<unknown>();",
+  generic: () => "const value = some<Other>();",
+};
+
+const uses: Readonly<Record<string, (type: string) => string>> = {
+  put: () => 'await boat.put("k", value);',
+  add: (type) => `await boat.queue<${type}>("q").add(value);`,
+  "tx.add": (type) => `await boat.transact((tx) => tx.add(boat.queue<${type}>("q"), value));`,
+  repeat: (type) => `await boat.queue<${type}>("q").repeat("s", value, { everyMs: 100 });`,
+  work: (type) => `await boat.queue<0, ${type}>("q").work(async () => value);`,
+  progress: () => 'await boat.queue("q").work((_, { progress }) => progress(value));',
+};
+
+/** One function in each line, after the line with the declarations. */
+const grid = shapes.flatMap(([type, literal]) =>
+  Object.entries(ways).flatMap(([way, bind]) =>
+    Object.entries(uses).map(([call, use]) => ({
+      name: `${call} of ${type}, ${way}`,
+      line: `void async function <Other>() { ${bind(type, literal)} ${use(type)} };`,
+    })),
+  ),
+);
+
+const declareBoat = 'declare global { const boat: import("rusty-boat").Boat; } export {};';
+
+function readTypeTests(tree: string): Map<string, string> {
+  const folder = join(tree, "tests", "types");
+  const names = existsSync(folder) ? readdirSync(folder) : [];
+  const read = (name: string): string =>
+    readFileSync(join(folder, name), "utf8").replaceAll("../../src/index.ts", "rusty-boat");
+  return new Map(names.map((name) => [`tests/types/${name}`, read(name)]));
+}
+
+/** An example may leave parts out. One syntax error would keep the compiler from checking any types. */
+function isValidSyntax({ code }: Example): boolean {
+  try {
+    new Bun.Transpiler({ loader: "ts" }).scan(code);
+    return true;
+  } catch {
+    return false;
+  }
+}
+
+/** Returns the errors as `file:line` with their text. */
+async function compile(folder: string, files: ReadonlyMap<string, string>) {
+  mkdirSync(folder, { recursive: true });
+  for (const [name, text] of files) writeFileSync(join(folder, name), text);
+  const flags = "--ignoreConfig --noEmit --strict --skipLibCheck --target esnext --module nodenext";
+  const types = ["--types", "node", "--typeRoots", join(root, "node_modules", "@types")];
+  const tsc = join(root, "node_modules", ".bin", "tsc");
+  const child = Bun.spawn([tsc, ...flags.split(" "), ...types, ...files.keys()], { cwd: folder });
+  const output = await child.stdout.text();
+  const errors = [...output.matchAll(/^(\S+)\((\d+),\d+\): error (TS(\d+).*)$/gm)];
+  // After a syntax error or a wrong option, the compiler checks no types.
+  const stopped = errors.some(([, , , , code]) => /^1\d{3}$/.test(code!));
+  if (stopped || /^error/m.test(output)) throw new Error(`tsc has stopped early: ${output}`);
+  return new Map(errors.map(([, file, line, text]) => [`${file}:${line}`, text!]));
+}
+
+export function typeProbes(tree: string, examples: readonly Example[]): Probes {
+  const programs = [
+    ...readTypeTests(tree),
+    ...examples
+      .filter(isValidSyntax)
+      .map(({ name, code }) => [name, `${code}\nexport {};`] as const),
+  ];
+  const files = new Map([
+    ["globals.mts", declareBoat],
+    ["grid.mts", ["declare const some: <T>() => T;", ...grid.map(({ line }) => line)].join("\n")],
+    ...programs.map(([, text], at) => [`program${at}.mts`, text] as const),
+  ]);
+  const places = [
+    ...grid.map(({ name }, at) => [name, `grid.mts:${at + 2}`] as const),
+    ...programs.flatMap(([name, text], at) =>
+      text
+        .split("\n")
+        .map(
+          (code, line) =>
+            [`${name}:${line + 1} ${code.trim()}`, `program${at}.mts:${line + 1}`] as const,
+        ),
+    ),
+  ];
+  return async ({ project }) => {
+    const errors = await compile(join(project, "types"), files);
+    const outcomeAt = (place: string): unknown =>
+      errors.has(place) ? { error: "compile", message: errors.get(place) } : "compiles";
+    return new Map(places.map(([name, place]) => [`type ${name}`, outcomeAt(place)]));
+  };
+}
