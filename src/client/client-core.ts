@@ -637,7 +637,9 @@ export class ClientCore {
     outcome: Extract<RequestOutcome, { kind: "not-leader" }>,
   ): void {
     const { leader } = outcome;
-    node.reportedRole = leader === null ? { kind: "knows-no-leader" } : { kind: "follows", leader };
+    if (leader !== null) node.reportedRole = { kind: "follows", leader };
+    else if (node.reportedRole?.kind !== "replaying")
+      node.reportedRole = { kind: "knows-no-leader" };
     const previous = this.#leaderFinder.epoch;
     const knownCount = this.#nodes.all.length;
     const hint = this.#nodes.addFromHint(outcome, this.#now);

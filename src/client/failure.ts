@@ -271,6 +271,7 @@ function explainMissingLeader(nodes: readonly NodeReport[]): string {
     reachability.kind === "answered" ? [reachability.role.kind] : [],
   );
   if (roles.includes("leads")) return "the request was not answered";
+  if (roles.every((role) => role === "replaying")) return "the cluster is still starting";
   const isLeaderUnknown = roles.every((role) => role === "knows-no-leader");
   return isLeaderUnknown ? "the nodes that answered know no leader" : "no leader answered";
 }

@@ -207,6 +207,8 @@ export type ReportedRole =
   | { readonly kind: "leads" }
   | { readonly kind: "follows"; readonly leader: NodeId }
   | { readonly kind: "knows-no-leader" }
+  /** The node is starting. It knows no leader either. */
+  | { readonly kind: "replaying" }
   | { readonly kind: "busy" }
   /** The node responded, but the response did not reveal its role. */
   | { readonly kind: "alive" };
@@ -316,6 +318,8 @@ function formatReportedRole(role: ReportedRole): string {
       return `follows ${role.leader}`;
     case "knows-no-leader":
       return "knows no leader";
+    case "replaying":
+      return "is replaying its log";
     case "busy":
       return "busy";
     case "alive":

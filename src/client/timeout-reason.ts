@@ -63,7 +63,9 @@ function isDown(node: Node, now: Millis): boolean {
 }
 
 const deniesLeadership = ({ reportedRole }: Node): boolean =>
-  reportedRole?.kind === "follows" || reportedRole?.kind === "knows-no-leader";
+  reportedRole?.kind === "follows" ||
+  reportedRole?.kind === "knows-no-leader" ||
+  reportedRole?.kind === "replaying";
 
 /** The node that has answered as the leader, or that another node follows and that has not denied it. */
 function findLeader(responding: readonly Node[], confirmed: Node | null): Node | undefined {

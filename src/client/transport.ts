@@ -232,6 +232,8 @@ export class ClientTransport {
     node.supportedLevel = status.supportedLevel;
     node.isRestoring = (status.identity?.restoreMark ?? null) !== null;
     node.slowdown = status.slowdown;
+    if (status.isReplaying === true) node.reportedRole = { kind: "replaying" };
+    else if (node.reportedRole?.kind === "replaying") node.reportedRole = null;
     node.statusAt = now;
     if (status.level > this.#nodes.levelMax) this.#nodes.levelMax = Number.POSITIVE_INFINITY;
     this.#nodes.onMembers(status.addresses, now);

@@ -3,44 +3,31 @@
  * (docs/internals/file-format.md, "Repair").
  */
 
-import type { Address } from "../base/address.ts";
 import type { OperatorError } from "../base/error.ts";
 import type { StateMachine } from "../machine/state-machine.ts";
 import { deferred } from "../platform/deferred.ts";
-import type { FileDisk } from "../platform/disk.ts";
 import { interruptibleBy } from "../platform/interruptible.ts";
 import { ReplicaDriver } from "../platform/replica-driver.ts";
-import { type Machine as HostMachine, openSecureSocket } from "../platform/secure-socket.ts";
+import { openSecureSocket } from "../platform/secure-socket.ts";
 import { systemClock, systemRandom } from "../platform/system.ts";
-import type { RoleKeys } from "../protocol/encryption.ts";
 import type { StreamTo } from "../protocol/stream/status.ts";
 import { formatDamage, formatMissingEntries } from "../replica/describe.ts";
 import type { MachineDefinition } from "../replica/machine-definition.ts";
 import { RepairingReplica } from "../replica/repair/repairing-replica.ts";
-import type { ReplicaTransportSettings } from "../replica/transport.ts";
 import { withOpenErrors } from "../storage/errors.ts";
 import { installRepairedJournal, type RepairedJournal } from "../storage/install-repaired.ts";
 import {
   type JournalOpenOptions,
   type OpenedJournal,
-  openJournal,
+  openJournalInSteps,
 } from "../storage/open-journal.ts";
-import { openOrSalvage, type SalvagedJournal } from "../storage/salvage.ts";
+import { openOrSalvageInSteps, type SalvagedJournal } from "../storage/salvage.ts";
 import type { Logger } from "./logger.ts";
+import { runReplay, type StandInOptions } from "./replay-runner.ts";
 
-export type RepairOptions<Machine extends StateMachine = StateMachine> = {
+export type RepairOptions<Machine extends StateMachine = StateMachine> = StandInOptions & {
   readonly definition: MachineDefinition<Machine>;
   readonly journal: JournalOpenOptions<Machine>;
-  readonly disk: FileDisk;
-  readonly machine: HostMachine;
-  readonly listen: Address;
-  readonly isMtuFixed: boolean;
-  /** Transport settings without cluster id and incarnation: these are read from the damaged journal. */
-  readonly transport: Omit<ReplicaTransportSettings, "cluster" | "incarnation">;
-  readonly keys: RoleKeys;
-  readonly log: Logger;
-  /** Resolves when the node must stop. */
-  readonly stopRequested: Promise<string>;
   /** `describe` returns the state of the repair, for SIGUSR1. */
   readonly onRepairStarted: (describe: () => string) => void;
 };
@@ -51,7 +38,8 @@ export type RepairOptions<Machine extends StateMachine = StateMachine> = {
 export async function openOrRepair<Machine extends StateMachine>(
   options: RepairOptions<Machine>,
 ): Promise<OpenedJournal<Machine> | "stopped"> {
-  const opened = openOrSalvage(options.journal);
+  const opened = await runReplay(openOrSalvageInSteps(options.journal), options);
+  if (opened === "stopped") return opened;
   if (opened.kind === "opened") return opened;
   const { salvage, error } = opened;
   logDamage(salvage, options.log);
@@ -64,7 +52,7 @@ export async function openOrRepair<Machine extends StateMachine>(
   options.log.warn(
     `${outcome.summary}; the damaged files were renamed to ${damagedFiles.join(", ")}`,
   );
-  return openJournal(options.journal);
+  return runReplay(openJournalInSteps(options.journal), options);
 }
 
 type RepairOutcome = { readonly replacement: RepairedJournal; readonly summary: string };

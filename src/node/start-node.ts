@@ -33,7 +33,11 @@ import { Replica, type ReplicaInput, type ReplicaSettings } from "../replica/rep
 import { checkNotCopied, isJournalDeleted, recordLocation } from "../storage/copy-detection.ts";
 import { extensionBytesDefault, type Journal } from "../storage/journal.ts";
 import { LocationRecorder } from "../storage/location-recorder.ts";
-import { type OpenedJournal, openJournal, type RecoveredJournal } from "../storage/open-journal.ts";
+import {
+  type OpenedJournal,
+  openJournalInSteps,
+  type RecoveredJournal,
+} from "../storage/open-journal.ts";
 import { storeDefinition } from "../store/machine.ts";
 import { chooseStoreId } from "../store/operations/jump.ts";
 import { nodesInFolder } from "../upgrade/detect-format.ts";
@@ -48,9 +52,12 @@ import { LinkFilter } from "./link-filter.ts";
 import type { Logger } from "./logger.ts";
 import { release } from "./release.ts";
 import { openOrRepair, type RepairOptions } from "./repair.ts";
+import { runReplay } from "./replay-runner.ts";
 
 /** A leader that stops waits up to `waitMs` for another node to take over the leadership. */
 const transferTiming = { waitMs: 1500, pollMs: 2 } as const;
+/** A node that stops waits up to `waitMs` for its last snapshot. */
+const lastSnapshotTiming = { waitMs: 2000, pollMs: 2 } as const;
 /** A node that stops waits up to `waitMs` for its last fsync. */
 const lastSyncTiming = { waitMs: 1000, pollMs: 5 } as const;
 /** The only member waits up to `waitMs` until it has applied a higher feature level. */
@@ -273,6 +280,7 @@ async function serve(
   try {
     const reason = await Promise.race([stopRequested, failed.promise]);
     if (reason === "transfer") await Promise.race([handOver(driver, replica), failed.promise]);
+    await Promise.race([takeLastSnapshot(driver, replica), failed.promise]);
     locationRecorder.stop();
     await Promise.race([completeWrites(driver, journal, locationRecorder), failed.promise]);
     locationRecorder.recordNow();
@@ -344,7 +352,7 @@ function skipElectionTimeoutIfAlone({ state }: Replica): void {
   if (isAlone) state.electionDeadline = state.now;
 }
 
-/** Returns "stopped" if the node was stopped while it asked for the cluster, or repaired the journal. */
+/** Returns "stopped" if the node was stopped while it asked for the cluster, repaired the journal, or replayed the log. */
 async function openNodeJournal(
   config: NodeConfig,
   { addresses, monitor, ...options }: OpenOptions,
@@ -373,15 +381,10 @@ async function openNodeJournal(
     );
   checkNotCopied(disk, node);
   const transport = { ...addresses, datagramBytesMax, release };
+  const standIn = { ...options, listen, transport, isMtuFixed: config.isMtuFixed };
   const opened = config.repair
-    ? await openOrRepair({
-        ...options,
-        journal,
-        listen,
-        transport,
-        isMtuFixed: config.isMtuFixed,
-      })
-    : openJournal(journal);
+    ? await openOrRepair({ ...standIn, journal })
+    : await runReplay(openJournalInSteps(journal), standIn);
   // Updates the location file before the node votes or acknowledges anything, so that an older copy of the journal is
   // detected.
   if (opened !== "stopped") recordLocation(disk, node, opened.journal.end);
@@ -395,6 +398,15 @@ async function handOver(driver: ReplicaDriver, replica: Replica): Promise<void> 
   driver.push({ kind: "hand-over" });
   const deadline = systemClock.now() + transferTiming.waitMs;
   while (!replica.hasHandedOver && systemClock.now() < deadline) await sleep(transferTiming.pollMs);
+}
+
+/** Shortens the next start, if that is cheap. The node keeps serving meanwhile. */
+async function takeLastSnapshot(driver: ReplicaDriver, { snapshots }: Replica): Promise<void> {
+  if (!snapshots.hasWorkBeforeStop) return;
+  driver.push({ kind: "snapshot-before-stop" });
+  const deadline = systemClock.now() + lastSnapshotTiming.waitMs;
+  while (!snapshots.isReadyToStop && systemClock.now() < deadline)
+    await sleep(lastSnapshotTiming.pollMs);
 }
 
 async function raiseLevel(
@@ -543,7 +555,7 @@ function logRecovery(
   else {
     const elapsed = `${Math.round(ms)} ms`;
     const snapshotIndex = recovered.snapshot?.metadata.last.index ?? 0;
-    const count = entries.length + (recovered.replayed?.applied ?? snapshotIndex) - snapshotIndex;
+    const count = entries.length + Math.max(0, recovered.base.index - snapshotIndex);
     log.info(`${name} read ${count} log entries in ${elapsed}; term ${hardState.term}`);
   }
   if (truncatedTail === null) return;

@@ -31,7 +31,12 @@ export type ShortStatus = {
   readonly level: number;
   /** Null unless the node is a leader that slows writes. */
   readonly slowdown: Slowdown | null;
+  /** The node has not finished its start. Only `parseShortStatus` sets this. */
+  readonly isReplaying?: true;
 };
+
+/** The role in the status of a node that loads its snapshot and replays its log. */
+export const replayingRole = "replaying";
 
 /** The fields in groups, because the full status has other fields between them. */
 export function formatShortStatus(
@@ -69,6 +74,7 @@ export function parseShortStatus(value: Sexp): ShortStatus | null {
     supportedLevel,
     level,
     slowdown: parseSlowdown(value),
+    ...(getTextField(value, "role") === replayingRole && { isReplaying: true }),
   };
 }
 

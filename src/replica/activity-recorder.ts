@@ -7,11 +7,17 @@
 
 import { distantPast, indexBefore, type LogIndex, type Millis, noIndex } from "../base/ids.ts";
 import { isActivityCode, type NodeEvent } from "../base/node-event.ts";
-import { type ActivityEvent, activityLimits, type RecentEntry } from "../protocol/activity.ts";
+import {
+  type ActivityEvent,
+  type ActivityRequest,
+  activityLimits,
+  type NodeActivity,
+  type RecentEntry,
+} from "../protocol/activity.ts";
 import { estimatedEntryBytes } from "../raft/log.ts";
 import { knownLeader, type Progress, type RaftState } from "../raft/state.ts";
 import type { Entry } from "../raft/types.ts";
-import { type Counters, DurationCounter } from "./counters.ts";
+import { type Counters, DurationCounter, noDurations } from "./counters.ts";
 import type { MachineDefinition } from "./machine-definition.ts";
 
 type StateEvent = Extract<ActivityEvent, { kind: "state" }>;
@@ -263,3 +269,17 @@ function summarizeEntry(definition: MachineDefinition, entry: Entry): RecentEntr
     ...(definition.summarize(entry.body) ?? { operation: "unknown", key: null }),
   };
 }
+
+/** The answer of a server that does not run Raft yet, because it repairs its journal or replays its log. */
+export const activityWithoutRaft = (
+  { id, after }: ActivityRequest,
+  server: Pick<NodeActivity, "startedAt" | "now" | "status">,
+): NodeActivity => ({
+  id,
+  ...server,
+  events: [],
+  next: after,
+  links: [],
+  entries: [],
+  durations: { sync: noDurations, commit: noDurations },
+});

@@ -143,7 +143,7 @@ export class Applier<Machine extends StateMachine = StateMachine> {
   }
 }
 
-/** Lets `openJournal` apply the entries that do not fit into memory. */
+/** Lets `openJournal` apply the committed entries. */
 export const replayOptions = <Machine extends StateMachine>(
   create: () => Machine,
   {

@@ -91,7 +91,12 @@ export function storeOf({ machine }: Replica): Store {
   return machine.store;
 }
 
-const shutdownTiming = { transferMs: 1500, lastSyncMs: 1000, pollMs: 10 } as const;
+const shutdownTiming = {
+  transferMs: 1500,
+  snapshotMs: 2000,
+  lastSyncMs: 1000,
+  pollMs: 10,
+} as const;
 
 /** A datagram as the network delivers it. The server decrypts it in its next step. */
 type EncryptedDatagram = {
@@ -371,20 +376,23 @@ export class SimServer {
     this.disk.onProcessExit();
   }
 
-  /** Stops the process as SIGTERM does (node/start-node.ts): a leader transfers its leadership, then the journal gets its trailer. */
+  /** Stops the process as SIGTERM does (node/start-node.ts): a leader hands over, a cheap snapshot is taken, and the journal gets its trailer. */
   shutDown(exit = (): void => this.kill()): void {
     const running = this.#running;
     if (running?.kind !== "replica") return exit();
     const { replica, journal } = running;
+    const completeWrites = (): void => {
+      this.push({ kind: "prepare-stop" });
+      this.#waitUntil(() => journal.hasTrailer, shutdownTiming.lastSyncMs, exit);
+    };
+    const takeSnapshot = (): void => {
+      const { snapshots } = replica;
+      if (!snapshots.hasWorkBeforeStop) return completeWrites();
+      this.push({ kind: "snapshot-before-stop" });
+      this.#waitUntil(() => snapshots.isReadyToStop, shutdownTiming.snapshotMs, completeWrites);
+    };
     this.push({ kind: "hand-over" });
-    this.#waitUntil(
-      () => replica.hasHandedOver,
-      shutdownTiming.transferMs,
-      () => {
-        this.push({ kind: "prepare-stop" });
-        this.#waitUntil(() => journal.hasTrailer, shutdownTiming.lastSyncMs, exit);
-      },
-    );
+    this.#waitUntil(() => replica.hasHandedOver, shutdownTiming.transferMs, takeSnapshot);
   }
 
   /** Calls `next` when the condition is true, at the latest after `waitMs`. Never, if the process ends before. */

@@ -7,8 +7,10 @@
 import { assert, must } from "../base/assert.ts";
 import { bytesEqual } from "../base/bytes.ts";
 import { logIndex, type NodeId, noIndex, noTerm } from "../base/ids.ts";
+import { runAllSteps, type Steps } from "../base/steps.ts";
 import { firstLevel } from "../machine/feature-level.ts";
 import type { Restore } from "../machine/state-machine.ts";
+import { estimatedEntryBytes } from "../raft/log.ts";
 import { memberIds } from "../raft/membership.ts";
 import type {
   Configuration,
@@ -57,10 +59,10 @@ import {
 } from "./record.ts";
 import { fileSource, findStartOfZeros } from "./record-reader.ts";
 import { type ReplayedState, type ReplayOptions, replayEntry } from "./replay.ts";
-import { type ScanResult, type SegmentFile, scanJournal } from "./scan.ts";
+import { type ScanResult, type SegmentFile, scanRecords } from "./scan.ts";
 import { findSegmentFiles, type SegmentFiles } from "./segment-files.ts";
 import type { SnapshotHeader } from "./snapshot.ts";
-import { loadSnapshot } from "./snapshot.ts";
+import { loadSnapshotInSteps } from "./snapshot.ts";
 
 export type JournalOpenOptions<Content = unknown> = {
   readonly disk: Disk;
@@ -95,7 +97,7 @@ export type RecoveredJournal<Content = unknown> = {
   readonly hardState: HardState;
   /** The active snapshot. Unless entries were replayed, it ends at or after `base`, and is null only if the log is complete. */
   readonly snapshot: RecoveredSnapshot<Content> | null;
-  /** The state at `base`, if that is later than the snapshot. The content of the snapshot was used for it. */
+  /** The state at `base` or at a later entry, if that is later than the snapshot. The content of the snapshot was used for it. */
   readonly replayed?: Readonly<ReplayedState<Content>>;
   /** The entry before the first one in `entries`. */
   readonly base: EntryId;
@@ -124,9 +126,23 @@ export type OpenedJournal<Content = unknown> = {
 /** Throws an OperatorError if the journal cannot be opened. */
 export const openJournal = <Content>(
   options: JournalOpenOptions<Content>,
-): OpenedJournal<Content> => withOpenErrors(options.disk, () => openOrCreate(options));
+): OpenedJournal<Content> => runAllSteps(openJournalInSteps(options));
 
-function openOrCreate<Content>(options: JournalOpenOptions<Content>): OpenedJournal<Content> {
+/** Like `openJournal`. It pauses only while it reads, so the caller can give up after any step. */
+export function* openJournalInSteps<Content>(
+  options: JournalOpenOptions<Content>,
+): Steps<OpenedJournal<Content>> {
+  const steps = openOrCreate(options);
+  for (;;) {
+    const step = withOpenErrors(options.disk, () => steps.next());
+    if (step.done === true) return step.value;
+    yield;
+  }
+}
+
+function openOrCreate<Content>(
+  options: JournalOpenOptions<Content>,
+): Steps<OpenedJournal<Content>> {
   const { disk, node } = options;
   finishInterruptedInstall(disk, node);
   const found = findSegmentFiles(disk, node);
@@ -159,16 +175,17 @@ function createJournal(options: JournalOpenOptions): void {
   disk.syncFolder();
 }
 
-function openExisting<Content>(
+function* openExisting<Content>(
   options: JournalOpenOptions<Content>,
   origin: RecoveredJournal["origin"],
   found: SegmentFiles,
-): OpenedJournal<Content> {
+): Steps<OpenedJournal<Content>> {
   const { disk, node } = options;
-  let scan = scanKeeping(options, found, () => true);
+  let scan = yield* scanKeeping(options, found, () => true);
   const first = validateFiles(options, scan);
   const state = must(scan.state, "a valid journal has a state");
-  const snapshot = state.snapshot === null ? null : loadRequiredSnapshot(options, state.snapshot);
+  const snapshot =
+    state.snapshot === null ? null : yield* loadRequiredSnapshot(options, state.snapshot);
   let replayed: ReplayedState<Content> | null = null;
   const { replay } = options;
   const snapshotIndex = snapshot?.metadata.last.index ?? noIndex;
@@ -177,15 +194,25 @@ function openExisting<Content>(
     replay !== undefined &&
     must(scan.log, "a valid journal has a log").base.index > snapshotIndex
   ) {
-    const level = snapshot?.metadata.level ?? firstLevel;
-    const content = replay.begin(snapshot?.content ?? null, level);
-    const replaying = { content, applied: snapshotIndex, level, bytes: 0 };
+    const replaying = beginReplay(replay, snapshot);
     scan = { ...scan, log: null };
-    scan = scanKeeping(options, found, (entry) => replayEntry(replay, replaying, entry));
+    scan = yield* scanKeeping(options, found, (entry) => {
+      if (entry.index <= snapshotIndex) return true;
+      const isApplied = replayEntry(replay, replaying, entry);
+      if (isApplied) replaying.bytes += estimatedEntryBytes(entry);
+      return isApplied;
+    });
     validateFiles(options, scan);
     replayed = replaying;
   }
   const logStart = findLogStart(scan, snapshot);
+  if (replay !== undefined && state.commitIndex > snapshotIndex) {
+    replayed ??= beginReplay(replay, snapshot);
+    for (const entry of logStart.entries) {
+      if (entry.index > state.commitIndex || !replayEntry(replay, replayed, entry)) break;
+      yield;
+    }
+  }
   if (snapshot !== null) state.setSnapshotConfiguration(snapshot.metadata);
   checkNoSnapshotAfterEnd(disk, node, state);
   finishInterruptedRotation(disk, node, found);
@@ -222,14 +249,29 @@ function openExisting<Content>(
   return { journal, recovered };
 }
 
+function beginReplay<Content>(
+  replay: ReplayOptions<Content>,
+  snapshot: RecoveredSnapshot<Content> | null,
+): ReplayedState<Content> {
+  const level = snapshot?.metadata.level ?? firstLevel;
+  const content = replay.begin(snapshot?.content ?? null, level);
+  return { content, applied: snapshot?.metadata.last.index ?? noIndex, level, bytes: 0 };
+}
+
 /** Keeps the entries that `replay` allows. */
-function scanKeeping(
+function* scanKeeping(
   { replay }: JournalOpenOptions,
   { files }: SegmentFiles,
   onDrop: (entry: Entry) => boolean,
-): ScanResult {
+): Steps<ScanResult> {
   const limit = replay === undefined ? {} : { limit: { bytesMax: replay.logBytesMax, onDrop } };
-  return scanJournal(files, { from: "first-segment", keep: "entries", ...limit });
+  const options = { from: "first-segment", keep: "entries", yieldsRecords: true } as const;
+  const records = scanRecords(files, { ...options, ...limit });
+  for (;;) {
+    const next = records.next();
+    if (next.done === true) return next.value;
+    if (next.value.located.record.kind === "batch-header") yield;
+  }
 }
 
 type LogStart = Pick<RecoveredJournal, "base" | "entries" | "configuration">;
@@ -253,16 +295,17 @@ function findLogStart(scan: ScanResult, snapshot: RecoveredSnapshot | null): Log
 }
 
 /** Throws if the snapshot file is missing or differs from its record. */
-function loadRequiredSnapshot<Content>(
+function* loadRequiredSnapshot<Content>(
   { disk, node, restore }: JournalOpenOptions<Content>,
   id: SnapshotId,
-): RecoveredSnapshot<Content> {
+): Steps<RecoveredSnapshot<Content>> {
   const name = snapshotName(node, id.last.index);
   const location = { folder: disk.folder, node };
   if (!disk.list().includes(name)) throw unreadableSnapshotError(location, name, missingSnapshot);
-  let loaded = loadSnapshot(fileSource(disk, name), id, restore);
+  let loaded = yield* loadSnapshotInSteps(fileSource(disk, name), id, restore);
   // One wrong read must not start a repair.
-  if (loaded.kind !== "loaded") loaded = loadSnapshot(confirmedSource(disk, name), id, restore);
+  if (loaded.kind !== "loaded")
+    loaded = yield* loadSnapshotInSteps(confirmedSource(disk, name), id, restore);
   if (loaded.kind === "loaded") return { id, metadata: loaded.header, content: loaded.content };
   throw unreadableSnapshotError(location, name, loaded);
 }

@@ -1,14 +1,13 @@
 /**
- * Applies the oldest entries of a long journal while it is opened. The log after a snapshot can be as large as the state, so
- * it must not be in memory at once.
+ * Applies the committed entries of a journal while it is opened, so that the first turn of its server is short. The log after a snapshot can be as large as the state, so it must not be in
+ * memory at once.
  */
 import { assert } from "../base/assert.ts";
 import { type FeatureLevel, indexAfter, type LogIndex } from "../base/ids.ts";
-import { estimatedEntryBytes } from "../raft/log.ts";
 import type { Entry } from "../raft/types.ts";
 
 export type ReplayOptions<Content> = {
-  /** Size of the newest entries, which are returned instead of being applied. */
+  /** Size of the newest entries, which are returned. Older ones are dropped after they were applied. */
   readonly logBytesMax: number;
   /** Returns the state to which entries are applied: that of the snapshot, or a new one. */
   begin(snapshot: Content | null, level: FeatureLevel): Content;
@@ -21,7 +20,7 @@ export type ReplayedState<Content> = {
   readonly content: Content;
   applied: LogIndex;
   level: FeatureLevel;
-  /** Size of the entries that were applied. */
+  /** Size of the entries that were applied and are not returned. */
   bytes: number;
 };
 
@@ -35,7 +34,6 @@ export function replayEntry<Content>(
   assert(entry.index === indexAfter(state.applied), "the log continues the snapshot");
   if (!options.apply(state.content, entry)) return false;
   state.applied = entry.index;
-  state.bytes += estimatedEntryBytes(entry);
   if (entry.kind === "level") state.level = entry.body;
   return true;
 }

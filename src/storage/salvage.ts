@@ -6,6 +6,7 @@
 import { assert } from "../base/assert.ts";
 import { OperatorError } from "../base/error.ts";
 import { maxIndex, type NodeId } from "../base/ids.ts";
+import { runAllSteps, type Steps } from "../base/steps.ts";
 import type { Restore } from "../machine/state-machine.ts";
 import { memberIds } from "../raft/membership.ts";
 import type { Configuration, SnapshotId } from "../raft/types.ts";
@@ -19,7 +20,7 @@ import type { JournalState } from "./journal-state.ts";
 import {
   type JournalOpenOptions,
   type OpenedJournal,
-  openJournal,
+  openJournalInSteps,
   type RecoveredSnapshot,
 } from "./open-journal.ts";
 import type { PartialLog } from "./partial-log.ts";
@@ -34,11 +35,15 @@ export type OpenOrSalvageResult<Content = unknown> =
   | { readonly kind: "damaged"; readonly salvage: SalvagedJournal; readonly error: OperatorError };
 
 /** Throws an OperatorError if the journal can be neither opened nor repaired. */
-export function openOrSalvage<Content>(
+export const openOrSalvage = <Content>(
   options: JournalOpenOptions<Content>,
-): OpenOrSalvageResult<Content> {
+): OpenOrSalvageResult<Content> => runAllSteps(openOrSalvageInSteps(options));
+
+export function* openOrSalvageInSteps<Content>(
+  options: JournalOpenOptions<Content>,
+): Steps<OpenOrSalvageResult<Content>> {
   try {
-    return { kind: "opened", ...openJournal(options) };
+    return { kind: "opened", ...(yield* openJournalInSteps(options)) };
   } catch (error) {
     if (!(error instanceof OperatorError)) throw error;
     if (error.details.code !== "log-damaged" && error.details.code !== "snapshot-damaged")

@@ -150,6 +150,9 @@ type KnownState = Pick<HeaderFields, "hardState" | "commitIndex"> &
 /** Differs from every valid count. */
 const unknownCount = -1;
 
+/** About this much of the log is dropped at a time. `onDrop` may apply it, and the caller gets no record meanwhile. */
+const droppedBytesMax = 256 << 10;
+
 class JournalScanner {
   readonly #options: ScannerOptions;
   readonly #headers: SegmentHeader[] = [];
@@ -272,7 +275,11 @@ class JournalScanner {
   /** The entry at `commitIndex` stays, because a server needs the term and the time of its last applied entry. */
   #limitLog(commitIndex: LogIndex): void {
     const { limit } = this.#options;
-    if (limit === undefined || this.#logBytes <= (limit.bytesMax * 9) / 8) return;
+    if (
+      limit === undefined ||
+      this.#logBytes - limit.bytesMax <= Math.min(limit.bytesMax / 8, droppedBytesMax)
+    )
+      return;
     this.#log?.dropOldest((entry) => {
       if (this.#logBytes <= limit.bytesMax || entry.index >= commitIndex) return false;
       if (!limit.onDrop(entry)) return false;

@@ -32,6 +32,7 @@ import { assert, must } from "../base/assert.ts";
 import { concat, emptyBytes, fromBinaryString } from "../base/bytes.ts";
 import { type FeatureLevel, featureLevel, logIndex, millis, term } from "../base/ids.ts";
 import { readU16, readU48, writeU16, writeU48 } from "../base/little-endian.ts";
+import { runAllSteps, type Steps } from "../base/steps.ts";
 import { firstLevel, latestLevel } from "../machine/feature-level.ts";
 import type { Restore, SectionLoader, SectionReader } from "../machine/state-machine.ts";
 import { type SectionBlock, sectionKindMin } from "../machine/state-machine.ts";
@@ -378,16 +379,24 @@ export class SnapshotLoader<Content> {
   }
 }
 
-export function loadSnapshot<Content>(
+export const loadSnapshot = <Content>(
   source: ByteSource,
   id: SnapshotId | null,
   restore: Restore<Content>,
   onSection?: SectionObserver,
-): LoadedSnapshot<Content> {
+): LoadedSnapshot<Content> => runAllSteps(loadSnapshotInSteps(source, id, restore, onSection));
+
+export function* loadSnapshotInSteps<Content>(
+  source: ByteSource,
+  id: SnapshotId | null,
+  restore: Restore<Content>,
+  onSection?: SectionObserver,
+): Steps<LoadedSnapshot<Content>> {
   const loader = new SnapshotLoader(restore, onSection);
   for (let at = 0; at < source.size; at += chunkBytes) {
     const bytes = source.read(at, Math.min(chunkBytes, source.size - at));
     if (!loader.push(bytes)) break;
+    yield;
   }
   return loader.finish(id);
 }

@@ -30,6 +30,8 @@ export const coverageCounters = {
   "majorities-wiped": "clusters in which a majority was wiped",
   rotations: "journal segments started",
   "snapshots-taken": "snapshots taken",
+  "snapshots-by-cost": "snapshots started because replaying the log would cost more",
+  "snapshots-at-stop": "snapshots requested by a server that stops",
   "snapshots-sliced": "snapshots written in several slices, between which the store could change",
   "snapshots-compared": "snapshots compared with the committed log",
   "snapshot-sends": "snapshot transfers started by a leader",

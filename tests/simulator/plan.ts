@@ -8,6 +8,7 @@ import { logIndex, millis, term } from "../../src/base/ids.ts";
 import { between, type Random, seededRandom } from "../../src/base/random.ts";
 import type { Capacity } from "../../src/machine/quota.ts";
 import type { RaftTiming } from "../../src/raft/state.ts";
+import type { CostRule } from "../../src/replica/snapshots/cost-policy.ts";
 import type { SnapshotSettings } from "../../src/replica/snapshots/snapshot-file.ts";
 import { type LogStart, newLog } from "../../src/simulator/cluster.ts";
 import { pick } from "../../src/simulator/distributions.ts";
@@ -268,6 +269,19 @@ function drawOldServers(random: Random): readonly number[] {
   return ids.filter(() => bernoulli(random, probability));
 }
 
+/** A simulated store costs about 5 ms to write, and a command 1 to 30 µs to replay. So these rules take a snapshot every few commands. */
+function drawCostRule(random: Random): CostRule {
+  return {
+    replayFactor: pick(random, [0.002, 0.02, 0.1, 2]),
+    replayUsMin: pick(random, [1, 100]),
+    stopReplayFactor: pick(random, [0, 0, 0.01]),
+    stopReplayUsMin: pick(random, [1, 30]),
+    stopSnapshotUsMax: pick(random, [5100, 500_000, 500_000]),
+    soleKeptBytes: pick(random, [0, 500]),
+    soleSegment: { entries: pick(random, [1, 5, 40]), bytes: pick(random, [600, 1 << 20]) },
+  };
+}
+
 function drawSnapshots(seed: number, hasLargeValues: boolean): Partial<SnapshotSettings> {
   const random = seededRandom(seed + 2 ** 33);
   const everyEntries = pickWeighted(random, [
@@ -278,7 +292,9 @@ function drawSnapshots(seed: number, hasLargeValues: boolean): Partial<SnapshotS
     [2 ** 40, 20],
   ]);
   const memory = seededRandom(seed + 2 ** 36 + 7);
+  const costs = seededRandom(seed + 2 ** 36 + 23);
   return {
+    costRule: bernoulli(costs, 0.4) ? drawCostRule(costs) : null,
     // With these limits, the log in memory often begins after the snapshot.
     ...(bernoulli(memory, 0.25)
       ? { everyBytes: pick(memory, [2000, 20_000]), keptBytesMax: pick(memory, [300, 1500]) }

@@ -119,6 +119,10 @@ function hasSentSinceFailure(
 
 function explainNoLeader(nodes: readonly ObservedNode[]): string {
   const statuses = nodes.flatMap(({ status }) => status ?? []);
+  // Such a node does not know the members yet.
+  const replaying = statuses.filter(({ role }) => role === "replaying").map(({ id }) => id);
+  if (replaying.length > 0)
+    return `No leader yet: ${formatNodes(replaying)} ${verb(replaying, "is replaying its log", "are replaying their logs")}.`;
   const newest = statuses.reduce((best, next) => (next.commit > best.commit ? next : best));
   const { voters } = newest.members;
   const needed = Math.floor(voters.length / 2) + 1;
@@ -181,6 +185,8 @@ function findProblem(
   }
   const repairing = members.find(({ status }) => status?.role === "repairing");
   if (repairing !== undefined) return `node ${repairing.id} repairs its journal`;
+  const replaying = members.find(({ status }) => status?.role === "replaying");
+  if (replaying !== undefined) return `node ${replaying.id} is replaying its log`;
   const statuses = members.flatMap(({ status }) => status ?? []);
   const fullDisks = findFullDisks(statuses);
   if (fullDisks !== null) return fullDisks;

@@ -2,7 +2,7 @@
  * How a guest (another opener of a folder, or the command line) begins to use the node of the serving process. It connects to the
  * socket that is the folder's lock (platform/locks/socket-lock.ts):
  *
- *    server ──▶ hello     version, its process, a random number
+ *    server ──▶ hello     version, its process, a random number, and whether its node is still starting
  *    server ◀── enter     the highest feature level that the guest supports, and its options
  *    server ──▶ welcome   when its node serves: how a client reaches it
  *
@@ -34,6 +34,8 @@ type Hello = {
   /** Processes in two containers can have the same pid. */
   readonly identity: string;
   readonly challenge: string;
+  /** Whether the node is still loading its snapshot and replaying its log. Missing up to release 0.4.0. */
+  readonly isStarting?: boolean;
 };
 
 export type Place = {
@@ -52,9 +54,19 @@ const proofFile = ({ folder, node, needsProof }: Place, { challenge }: Hello): s
 type Enter = { readonly supportedLevel?: number; readonly opener?: Opener | undefined };
 
 /** The side of the serving process. Resolves when the guest has entered; with null if it has left, or has no right to enter. */
-export async function receiveGuest(frames: Frames, place: Place): Promise<Enter | null> {
+export async function receiveGuest(
+  frames: Frames,
+  place: Place,
+  isStarting = false,
+): Promise<Enter | null> {
   const challenge = randomBytes(16).toString("hex");
-  const hello: Hello = { version, pid: process.pid, identity: ownIdentity(), challenge };
+  const hello: Hello = {
+    version,
+    pid: process.pid,
+    identity: ownIdentity(),
+    challenge,
+    isStarting,
+  };
   frames.sendMessage(hello);
   const entered = (await frames.nextMessage()) as Enter | null;
   if (entered === null) return null;

@@ -22,6 +22,7 @@ export class Guests {
   readonly #network: NodeNetwork;
   readonly #connections = new Map<Frames, Release>();
   readonly #host = deferred<Host>();
+  #isStarting = true;
   readonly #restored = deferred<void>();
   /** The guests that have got a welcome. null: the command line, or an earlier release. */
   readonly #welcomed = new Map<Frames, Opener | null>();
@@ -46,6 +47,7 @@ export class Guests {
 
   /** The node serves. Guests that came earlier have waited for this. */
   admit(host: Host): void {
+    this.#isStarting = false;
     this.#host.resolve(host);
   }
 
@@ -62,7 +64,7 @@ export class Guests {
   async #serve(frames: Frames): Promise<void> {
     this.#connections.set(frames, "unknown");
     void frames.closed.then(() => this.#connections.delete(frames));
-    const entered = await receiveGuest(frames, this.#place);
+    const entered = await receiveGuest(frames, this.#place, this.#isStarting);
     if (entered === null || !this.#connections.has(frames)) return frames.close();
     this.#connections.set(
       frames,

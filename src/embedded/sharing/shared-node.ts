@@ -64,6 +64,8 @@ export class SharedNode implements RunningNode {
   /** The access that the clients were given. Every later node must match it. */
   #access: Access | null = null;
   #ended = Promise.resolve();
+  /** Whether this opener waits for a node that is starting, in this process or in the one that it has greeted. */
+  #isNodeStarting = false;
 
   constructor(
     {
@@ -101,6 +103,9 @@ export class SharedNode implements RunningNode {
   /** If the serving process lacks this `backup` option, one of its guests makes the backup. */
   readonly makesBackup = (): boolean =>
     this.#role?.kind === "serving" || (this.#role !== null && this.#role.backup !== this.#backup);
+
+  /** Whether calls wait because a process has taken over the folder, and its node replays the log. */
+  readonly isReplaying = (): boolean => this.#isNodeStarting;
 
   admitOpeners(): void {
     this.#awaitsRestore = false;
@@ -191,7 +196,10 @@ export class SharedNode implements RunningNode {
       awaitsRestore: this.#awaitsRestore,
     } as const;
     const listeners = { ...this.#listeners, signal: this.#stopping.signal };
-    const { thread, result } = await NodeThread.start(task, listeners, this.#direct);
+    this.#isNodeStarting = true;
+    const { thread, result } = await NodeThread.start(task, listeners, this.#direct).finally(() => {
+      this.#isNodeStarting = false;
+    });
     if (result.kind === "serving") return { kind: "serving", thread, access: result.access };
     await thread.stop();
     this.#own = result;
@@ -206,16 +214,18 @@ export class SharedNode implements RunningNode {
     const cancelWarning = systemClock.scheduleAt(addMs(systemClock.now(), timing.warningMs), () =>
       this.#log(
         "warn",
-        `waiting for the process that has ${place.folder}: it is suspended, or its node is still starting`,
+        `waiting for the process that has ${place.folder}: ${this.#isNodeStarting ? "its node is replaying its log" : "it is suspended, or its node is still starting"}`,
       ),
     );
     try {
       const serving = await findServingProcess(place, signal);
       if (serving.kind === "unshared" && isHeld) throw unsharedError(place);
       if (serving.kind !== "serving") return null;
+      this.#isNodeStarting = serving.hello.isStarting === true;
       const welcome = await enter(serving, place, signal, this.#opener);
       return welcome && { ...welcome, kind: "guest", frames: serving.frames };
     } finally {
+      this.#isNodeStarting = false;
       cancelWarning();
     }
   }

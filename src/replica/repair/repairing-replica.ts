@@ -38,7 +38,8 @@ import {
   type SalvagedJournal,
 } from "../../storage/salvage.ts";
 import { snapshotIdsEqual } from "../../storage/snapshot.ts";
-import { Counters, noDurations } from "../counters.ts";
+import { activityWithoutRaft } from "../activity-recorder.ts";
+import { Counters } from "../counters.ts";
 import { describeRepair, formatRepairSummary } from "../describe.ts";
 import { diskFailedError, releaseTooOldError, repairFailedError } from "../errors.ts";
 import type { MachineDefinition } from "../machine-definition.ts";
@@ -217,17 +218,8 @@ export class RepairingReplica {
       case "status-request":
         return this.#transport.sendStatus({ to: from, id: message.id, text: this.describe() });
       case "activity-request": {
-        const { id, after } = message.request;
-        const durations = { sync: noDurations, commit: noDurations };
-        const nothing = { events: [], next: after, links: [], entries: [], durations };
-        const activity = {
-          id,
-          startedAt: this.#startedAt,
-          now: this.#now,
-          status: this.describe(),
-          ...nothing,
-        };
-        return this.#transport.sendActivity(from, activity);
+        const server = { startedAt: this.#startedAt, now: this.#now, status: this.describe() };
+        return this.#transport.sendActivity(from, activityWithoutRaft(message.request, server));
       }
       default:
         this.counters.add("ignored-while-repairing");

@@ -188,20 +188,29 @@ export class SnapshotManager {
       this.#requestedIndex = index;
   }
 
-  /** The server will stop. Takes a last snapshot, or completes the one in progress, if that is cheap. */
-  prepareStop(): void {
+  /** Whether a stop should wait for a snapshot, because one is due or in progress, and is cheap. */
+  get hasWorkBeforeStop(): boolean {
     const { applier, hasDiskRoom } = this.#options;
     const { costs } = applier.machine;
     const policy = this.#costPolicy;
-    if (policy === null || costs === undefined || !policy.isCheapAtStop(costs)) return;
-    if (this.#incoming !== null || this.#loader !== null || !hasDiskRoom()) return;
-    this.#isStopWaiting = true;
-    if (policy.isDueAtStop(costs)) this.request(applier.applied);
+    if (policy === null || costs === undefined || !policy.isCheapAtStop(costs)) return false;
+    if (this.#incoming !== null || this.#loader !== null || !hasDiskRoom()) return false;
+    return this.#writer !== null || this.#activation !== null || policy.isDueAtStop(costs);
   }
 
-  /** After `prepareStop`: whether the last snapshot is active, and the files that it replaces are removed. */
+  /** Hurries the snapshot in progress, and takes another one if the entries since its start are worth it. */
+  prepareStop(): void {
+    const { applier, counters } = this.#options;
+    const { costs } = applier.machine;
+    this.#isStopWaiting = true;
+    if (costs === undefined || this.#costPolicy?.isDueAtStop(costs) !== true) return;
+    counters.add("snapshots-at-stop");
+    this.request(applier.applied);
+  }
+
+  /** Whether the snapshots of `prepareStop` are active, and the files that they replace are removed. */
   get isReadyToStop(): boolean {
-    if (!this.#isStopWaiting) return true;
+    if (!this.#isStopWaiting) return false;
     if (this.#writer !== null || this.#activation !== null) return false;
     if (this.#isCleanupDue || this.#removalSync !== null) return false;
     return this.#requestedIndex <= (this.#currentFile?.id.last.index ?? noIndex);
@@ -543,8 +552,6 @@ export class SnapshotManager {
     const isLong = entries >= settings.everyEntries || bytes >= settings.everyBytes;
     if (!isRequested && !isCostly && !isLong) return false;
     if (this.#loader !== null || !applier.isSettled) return false;
-    // A snapshot needs the time of its last entry. After a replay, the log lacks that entry until the next one is applied.
-    if (applier.applied <= state.log.base.index) return false;
     if (entries <= 0 || this.#activation !== null || this.#incoming !== null) return false;
     // Do not rewrite a large store after few changes (dissertation 5.1.2).
     const before = isRequested || isCostly ? 0 : (this.#currentFile?.id.bytes ?? 0);
@@ -577,7 +584,10 @@ export class SnapshotManager {
     this.#writtenStateBytes = this.#stateBytes;
     this.#shrinkDetector.reset(this.#writtenStateBytes);
     const { costs } = applier.machine;
-    if (costs !== undefined) this.#costPolicy?.onSnapshotStarted(costs);
+    if (costs !== undefined && this.#costPolicy !== null) {
+      if (this.#costPolicy.isDue(costs)) this.#options.counters.add("snapshots-by-cost");
+      this.#costPolicy.onSnapshotStarted(costs);
+    }
     this.#writer = new SnapshotWriter({
       me: this.#me,
       cluster,

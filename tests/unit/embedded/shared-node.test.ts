@@ -42,7 +42,7 @@ function opener(given = {}, task = {}) {
     if (state.found !== "serving") return { kind: state.found };
     const { promise: closed, resolve } = Promise.withResolvers();
     seen.connections.push({ closed, close: mock(resolve), sendDatagrams() {} });
-    return { kind: "serving", frames: seen.connections.at(-1) };
+    return { kind: "serving", frames: seen.connections.at(-1), hello: state.hello ?? {} };
   });
   const network = { link: mock(), receive() {} };
   const stopping = new AbortController();
@@ -189,6 +189,32 @@ test("a wait of 5 s for the serving process is logged", async () => {
   expect(lines).toEqual([
     "warn waiting for the process that has /d: it is suspended, or its node is still starting",
   ]);
+});
+
+test("a guest knows while a node replays its log after a take-over, in another process or in its own", async () => {
+  const state = opener();
+  const { node, time, lines, enter } = state;
+  await time.finish(node.start());
+  expect(node.isReplaying()).toBe(false);
+
+  const welcome = Promise.withResolvers();
+  enter.mockImplementationOnce(() => welcome.promise);
+  await state.disconnect({ hello: { isStarting: true } });
+  await time.advance(5000);
+  expect(node.isReplaying()).toBe(true);
+  expect(lines).toEqual([
+    "warn waiting for the process that has /d: its node is replaying its log",
+  ]);
+  welcome.resolve({ access });
+  await time.advance(0);
+  expect(node.isReplaying()).toBe(false);
+
+  const start = Promise.withResolvers();
+  await state.disconnect({ ...free, starting: start.promise });
+  expect(node.isReplaying()).toBe(true);
+  start.resolve();
+  await time.advance(0);
+  expect(node.isReplaying()).toBe(false);
 });
 
 const otherOptions = `/d is open with other options: its node has the address a:1 and a secret, but this caller expects no port and no secret

@@ -198,7 +198,7 @@ test("a transfer that is too slow releases the log, and the follower gets a newe
   trio.catchUp();
 });
 
-test("a snapshot that is due right after a replay waits for the next applied entry", () => {
+test("a server has applied its committed log before its first turn, and can take a snapshot in that turn", () => {
   const trio = new Trio(noSnapshots);
   const { follower } = trio;
   trio.put(40);
@@ -214,7 +214,8 @@ test("a snapshot that is due right after a replay waits for the next applied ent
     if (this.state.settings.me !== follower.id || !isFirstTurn)
       return handle.call(this, now, inputs);
     isFirstTurn = false;
-    expect(this.applied).toBe(this.state.log.base.index);
+    expect(this.applied).toBe(this.state.commitIndex);
+    expect(this.state.log.base.index).toBeGreaterThan(0);
     this.snapshots.request(this.applied);
     // With an input, a follower postpones applying entries.
     return handle.call(this, now, [

@@ -34,15 +34,17 @@ function replay({ committed, unknown }: { committed: number; unknown: number | n
 }
 
 test.each([
-  ["the entries that do not fit", { committed: 30, unknown: null }, 25],
-  ["only entries before the commit index", { committed: 10, unknown: null }, 9],
-  ["no entry from an unknown one on", { committed: 30, unknown: 8 }, 7],
-])("applies %s, each once, and returns the others", (_, options, applied) => {
+  ["all committed entries", { committed: 28, unknown: null }, 28, 25],
+  ["only entries up to the commit index", { committed: 10, unknown: null }, 10, 9],
+  ["no entry from an unknown one on", { committed: 30, unknown: 8 }, 7, 7],
+])("applies %s, each once, and returns the newest", (_, options, applied, dropped) => {
   const { replayed, base, entries, configuration } = replay(options);
   expect(replayed?.content).toEqual(Array.from({ length: applied }, (_, at) => at + 1));
+  // The server counts the returned entries itself. The configuration has 96 bytes.
+  expect(replayed?.bytes).toBe((dropped - 1) * 1032 + 96);
   expect([base.index, entries.length, configuration]).toEqual([
-    logIndex(applied),
-    30 - applied,
+    logIndex(dropped),
+    30 - dropped,
     four,
   ]);
 });

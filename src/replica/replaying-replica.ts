@@ -1,0 +1,106 @@
+/**
+ * Stands in for a server while it loads its snapshot and replays its log. It tells clients why it cannot serve them, and ignores its
+ * peers, for which the server is still down.
+ */
+import type { Address } from "../base/address.ts";
+import type { Millis } from "../base/ids.ts";
+import type { Random } from "../base/random.ts";
+import { formatSexp, symbol, tagged } from "../base/sexpr.ts";
+import { firstLevel } from "../machine/feature-level.ts";
+import { formatShortStatus, replayingRole } from "../protocol/short-status.ts";
+import { membersRequestId } from "../protocol/status-messages.ts";
+import type { SegmentHeader } from "../storage/record.ts";
+import { activityWithoutRaft } from "./activity-recorder.ts";
+import { Counters } from "./counters.ts";
+import { softwareOf } from "./describe.ts";
+import type { ServerCodec } from "./machine-definition.ts";
+import type { ReplicaEffects, ReplicaInput } from "./replica.ts";
+import {
+  type ClientMessage,
+  ReplicaTransport,
+  type ReplicaTransportSettings,
+} from "./transport.ts";
+
+export class ReplayingReplica {
+  readonly #transport: ReplicaTransport;
+  readonly #status: string;
+  readonly #startedAt: Millis;
+
+  constructor(options: {
+    readonly settings: ReplicaTransportSettings;
+    readonly codec: ServerCodec;
+    /** The header of the active segment. */
+    readonly header: SegmentHeader;
+    readonly random: Random;
+    readonly now: Millis;
+  }) {
+    const { settings, codec, header, random, now } = options;
+    this.#startedAt = now;
+    this.#status = describeReplay(header, settings);
+    this.#transport = new ReplicaTransport({
+      // It has no address to announce to peers yet.
+      settings: { ...settings, clientAddress: null },
+      codec,
+      incarnations: header.peers,
+      configuration: header.configuration,
+      servesClients: true,
+      random,
+      counters: new Counters(),
+      report: () => undefined,
+    });
+  }
+
+  describe(): string {
+    return this.#status;
+  }
+
+  handle(now: Millis, inputs: readonly ReplicaInput[]): ReplicaEffects {
+    const transport = this.#transport;
+    for (const input of inputs) {
+      if (input.kind !== "datagram" || input.datagram.sender.role === "peer") continue;
+      for (const message of transport.receiveFromClient(now, input.datagram))
+        this.#answer(now, input.datagram.from, message);
+    }
+    const datagrams = transport.drainDatagrams(now);
+    return { datagrams, disk: [], events: [], wakeAt: transport.nextDeadline(), stop: null };
+  }
+
+  #answer(now: Millis, to: Address, message: ClientMessage): void {
+    const transport = this.#transport;
+    const text = this.#status;
+    if (message.kind === "status-request") transport.sendStatus({ to, id: message.id, text });
+    else if (message.kind === "activity-request") {
+      const times = { startedAt: this.#startedAt, now };
+      transport.sendActivity(to, activityWithoutRaft(message.request, { ...times, status: text }));
+    } else if (message.kind === "requests") {
+      // Clients of every release then try another node at once, and know that the request had no effect.
+      const outcome = { kind: "not-leader", leader: null, address: null } as const;
+      for (const { id } of message.requests) transport.respond(to, { id, outcome });
+      // The response has no field for the reason, and a client accepts a status at any time.
+      transport.sendStatus({ to, id: membersRequestId, text });
+    }
+  }
+}
+
+/** The server does not know its log and its members yet. The header can be much older than both. */
+function describeReplay(header: SegmentHeader, settings: ReplicaTransportSettings): string {
+  const { software } = formatShortStatus({
+    id: settings.me,
+    addresses: new Map(),
+    ...softwareOf(settings),
+    level: firstLevel,
+    slowdown: null,
+  });
+  return formatSexp(
+    tagged(
+      "node",
+      settings.me,
+      tagged("role", symbol(replayingRole)),
+      tagged("term", header.hardState.term),
+      tagged("commit", 0),
+      tagged("log", tagged("last", 0)),
+      ...software,
+      tagged("applied", 0),
+    ),
+  );
+}

@@ -1,0 +1,74 @@
+/** While a node replays its log, it tells its callers so, and it can be stopped. */
+
+import { expect, test } from "bun:test";
+import { nodeId } from "../../../src/base/ids.ts";
+import type { Steps } from "../../../src/base/steps.ts";
+import { connect } from "../../../src/index.ts";
+import { createLogger } from "../../../src/node/logger.ts";
+import { processHost } from "../../../src/node/process-host.ts";
+import { runReplay } from "../../../src/node/replay-runner.ts";
+import { deferred } from "../../../src/platform/deferred.ts";
+import { FileDisk } from "../../../src/platform/disk.ts";
+import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
+import { openJournal } from "../../../src/storage/open-journal.ts";
+import { storeDefinition } from "../../../src/store/machine.ts";
+import { freePorts } from "../../harness/ports.ts";
+import { temporaryFolder } from "../../harness/real-cluster.ts";
+
+/** A replay that lasts until `finish` or `stop` is called. */
+async function startReplay() {
+  const me = nodeId(1);
+  const definition = storeDefinition();
+  const disk = new FileDisk(temporaryFolder(), () => {});
+  const create = { incarnation: 5, configuration: { voters: [me], outgoing: [], learners: [] } };
+  openJournal({ disk, node: me, cluster: 7, create, restore: definition.restore });
+  const listen = { host: "127.0.0.1", port: await freePorts() };
+  let isFinished = false;
+  function* steps(): Steps<string> {
+    while (!isFinished) yield;
+    return "replayed";
+  }
+  const announced = deferred<string>();
+  const stopRequest = deferred<string>();
+  const result = runReplay(steps(), {
+    disk,
+    definition,
+    listen,
+    machine: processHost.machine,
+    isMtuFixed: false,
+    transport: { me, addresses: new Map([[me, listen]]), datagramBytesMax: 1200 },
+    keys: wellKnownKeys,
+    log: { ...createLogger("silent"), info: announced.resolve },
+    stopRequested: stopRequest.promise,
+  }).finally(() => disk.close());
+  const finish = () => {
+    isFinished = true;
+  };
+  return { listen, result, announced: announced.promise, finish, stop: stopRequest.resolve };
+}
+
+test("callers learn that the node is replaying its log, and the port is free afterwards", async () => {
+  const { listen, result, announced, finish } = await startReplay();
+  try {
+    expect(await announced).toBe("n1 is replaying its log");
+    await using boat = await connect({ nodes: `127.0.0.1:${listen.port}`, timeoutMs: 1000 });
+    const errors = await Promise.all(
+      [boat.put("a", "1"), boat.get("a")].map((call) => call.catch((error) => error)),
+    );
+    for (const error of errors) {
+      expect(error).toMatchObject({ code: "no-leader", applied: "no" });
+      expect(error.message).toMatch(/still starting.*1 is replaying its log/);
+    }
+    expect((await boat.status()).nodes).toMatchObject([{ id: 1, role: "replaying" }]);
+  } finally {
+    finish();
+  }
+  expect(await result).toBe("replayed");
+  (await Bun.udpSocket({ hostname: listen.host, port: listen.port })).close();
+});
+
+test("a stop ends the replay", async () => {
+  const { result, stop } = await startReplay();
+  stop("SIGTERM");
+  expect(await result).toBe("stopped");
+});

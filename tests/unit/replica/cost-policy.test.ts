@@ -1,0 +1,197 @@
+/** Snapshots by the cost of replaying the log: when a server takes them, and what it keeps of its log. */
+
+import { expect, test } from "bun:test";
+import { must } from "../../../src/base/assert.ts";
+import { revision } from "../../../src/base/ids.ts";
+import { defaultCostRule } from "../../../src/replica/snapshots/cost-policy.ts";
+import {
+  completeSnapshotSettings,
+  type SnapshotSettings,
+} from "../../../src/replica/snapshots/snapshot-file.ts";
+import { SimCluster } from "../../../src/simulator/cluster.ts";
+import type { SimServer } from "../../../src/simulator/server.ts";
+import {
+  getOperation,
+  type Operation,
+  putOperation,
+} from "../../../src/store/operations/command.ts";
+
+const replicaOf = ({ replica }: SimServer) => must(replica, "the server runs");
+const snapshotIndexOf = (server: SimServer) =>
+  replicaOf(server).snapshots.current?.id.last.index ?? 0;
+const countOf = (server: SimServer, name: string) => replicaOf(server).counters.get(name);
+
+class World {
+  readonly cluster: SimCluster;
+  readonly client;
+  #round = 0;
+
+  constructor(servers: number, snapshots: Partial<SnapshotSettings> = {}) {
+    const settings = { snapshots, damagedJournalPolicy: "repair" } as const;
+    this.cluster = new SimCluster({ seed: 11, servers, settings });
+    this.cluster.start();
+    this.client = this.cluster.client();
+    this.until(() => this.cluster.leaders().length === 1);
+  }
+
+  get leader(): SimServer {
+    return this.cluster.leaders()[0]!;
+  }
+
+  until(done: () => boolean): void {
+    expect(this.cluster.runUntil(done, 20_000)).toBe(true);
+  }
+
+  run(operation: Operation) {
+    const request = this.client.submit(operation);
+    this.until(() => request.result !== null);
+    return request.result?.kind === "committed" ? request.result.reply : null;
+  }
+
+  /** Each round is one entry that changes 100 keys, for which the store estimates a replay of 1 ms. */
+  work(rounds: number): void {
+    for (let count = 0; count < rounds; count++) {
+      const value = new Uint8Array([this.#round++ % 256]);
+      const success = Array.from({ length: 100 }, (_, at) => putOperation(`k${at}`, value));
+      this.run({ kind: "txn", compare: { kind: "and", operands: [] }, success, failure: [] });
+    }
+    this.cluster.clock.advance(1000);
+  }
+
+  stop(server: SimServer): void {
+    server.shutDown();
+    this.until(() => server.replica === null);
+  }
+
+  start(server: SimServer): void {
+    server.start();
+    this.until(() => this.cluster.leaders().length === 1);
+  }
+}
+
+test("a small store takes snapshots long before its log is large, and counts anew after each", () => {
+  const world = new World(1);
+  world.work(95);
+  expect(countOf(world.leader, "snapshots-taken")).toBe(0);
+  world.work(10);
+  expect(countOf(world.leader, "snapshots-taken")).toBe(1);
+  world.work(85);
+  expect(countOf(world.leader, "snapshots-taken")).toBe(1);
+  world.work(15);
+  expect(countOf(world.leader, "snapshots-taken")).toBe(2);
+});
+
+test("a larger store waits until the replay costs twice as much as writing it", () => {
+  const world = new World(1, { costRule: { ...defaultCostRule, replayUsMin: 1 } });
+  // 5 MB take about 22 ms to write, and 10 ms to replay.
+  for (let at = 0; at < 10; at++) world.run(putOperation(`large${at}`, new Uint8Array(500_000)));
+  world.work(25);
+  expect(countOf(world.leader, "snapshots-taken")).toBe(0);
+  world.work(15);
+  expect(countOf(world.leader, "snapshots-taken")).toBe(1);
+});
+
+test("the entries that a restart replays count toward the next snapshot", () => {
+  const world = new World(1);
+  const server = world.leader;
+  world.work(60);
+  server.kill();
+  world.start(server);
+  world.work(45);
+  expect(snapshotIndexOf(server)).toBeGreaterThan(0);
+});
+
+test("a chosen number of entries turns snapshots by cost off, also at a stop", () => {
+  expect(completeSnapshotSettings({ everyEntries: 500_000 }).costRule).toBe(defaultCostRule);
+  const world = new World(1, { everyEntries: 1000 });
+  const server = world.leader;
+  world.work(110);
+  world.stop(server);
+  world.start(server);
+  expect(snapshotIndexOf(server)).toBe(0);
+});
+
+test.each([
+  ["no snapshot after a few commands", 3, {}, false],
+  ["a snapshot of all its entries after more work", 15, {}, true],
+  ["no snapshot that would take long", 15, { stopSnapshotUsMax: 5000 }, false],
+])("a server that stops takes %s", (_, rounds, rule, hasSnapshot) => {
+  const world = new World(1, { costRule: { ...defaultCostRule, ...rule } });
+  const server = world.leader;
+  world.work(rounds);
+  const { applied } = replicaOf(server);
+  world.stop(server);
+  world.start(server);
+  expect(snapshotIndexOf(server)).toBe(hasSnapshot ? applied : 0);
+  // `inspect` still finds every command.
+  expect(replicaOf(server).state.log.base.index).toBe(0);
+});
+
+test("earlier revisions can be read and watched after a snapshot at a stop", () => {
+  const world = new World(1);
+  const server = world.leader;
+  const first = world.run(putOperation("color", new Uint8Array([1])));
+  const at = revision(first?.kind === "written" ? first.revision : 0);
+  world.run({ kind: "delete", key: "color" });
+  world.work(15);
+  world.stop(server);
+  world.start(server);
+  expect(snapshotIndexOf(server)).toBeGreaterThan(0);
+  const found = world.run({ ...getOperation("color"), revision: at });
+  expect(found).toMatchObject({ kind: "found", value: new Uint8Array([1]) });
+  const values: unknown[] = [];
+  const onEvents = (events: readonly { value: unknown }[]) =>
+    void values.push(...events.map(({ value }) => value));
+  world.client.watch({ prefix: "color", from: at }, { onEvents, onEnded: () => {} });
+  world.until(() => values.length === 2);
+  expect(values).toEqual([new Uint8Array([1]), null]);
+});
+
+/** A snapshot after every few rounds. */
+const eager = {
+  ...defaultCostRule,
+  replayFactor: 0.5,
+  replayUsMin: 1,
+  soleKeptBytes: 5000,
+  soleSegment: { entries: 4, bytes: 1 << 20 },
+};
+
+test("the only member removes covered segments, but keeps its last commands", () => {
+  const world = new World(1, { costRule: eager });
+  const server = world.leader;
+  for (let cycle = 0; cycle < 2; cycle++) {
+    world.work(30);
+    world.stop(server);
+    world.start(server);
+    const kept = snapshotIndexOf(server) - replicaOf(server).state.log.base.index;
+    expect(kept).toBeGreaterThanOrEqual(3);
+    expect(server.disk.list().filter((name) => name.endsWith(".log")).length).toBeLessThanOrEqual(
+      5,
+    );
+  }
+});
+
+test.each([
+  ["is within the size that a node keeps", { keptEntriesMax: 2 }, 20, 10],
+  // An eighth of 4 MB.
+  ["is within the share of a large store", { keptBytesMax: 1000 }, 20, 4_000_000],
+])(
+  "an absent follower gets entries, and no snapshot, if what it has missed %s",
+  (_, limits, rounds, storeBytes) => {
+    const world = new World(3, { costRule: { ...eager, replayFactor: 0.1 }, ...limits });
+    for (let at = 0; at < 10; at++)
+      world.run(putOperation(`large${at}`, new Uint8Array(storeBytes / 10)));
+    const follower = world.cluster.server((world.leader.id % 3) + 1);
+    for (let absence = 0; absence < 2; absence++) {
+      world.work(1);
+      const { applied } = replicaOf(follower);
+      follower.kill();
+      world.work(rounds);
+      world.cluster.clock.advance(60_000);
+      expect(snapshotIndexOf(world.leader)).toBeGreaterThan(applied + rounds / 2);
+      world.start(follower);
+      world.until(() => replicaOf(follower).applied === replicaOf(world.leader).applied);
+      expect(countOf(follower, "snapshot-receives")).toBe(0);
+    }
+  },
+);
