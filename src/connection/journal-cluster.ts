@@ -1,13 +1,14 @@
 /** Finds out which cluster the journals of a data folder belong to, without opening the folder. */
 import { closeSync, openSync, readdirSync } from "node:fs";
 import { join } from "node:path";
+import { errorCode } from "../base/error.ts";
 import { readFully } from "../platform/file-io.ts";
 import { frameBytes, payloadBytesAt, readSegmentHeader } from "../storage/record.ts";
 
 /** A segment header with the addresses of all members is smaller. */
 const headerBytesMax = 1 << 16;
 
-/** Returns null if the folder has no journal that this user can read. */
+/** Returns null if the folder has no journal, and 0 if it has one that this user may not read. */
 export function readJournalCluster(folder: string): number | null {
   try {
     const name = readdirSync(folder).findLast((one) => /^node\d+(\.\d{15})?\.log$/.test(one));
@@ -15,8 +16,8 @@ export function readJournalCluster(folder: string): number | null {
     const bytes = readStart(join(folder, name));
     const header = readSegmentHeader(bytes, frameBytes, frameBytes + payloadBytesAt(bytes, 0));
     return typeof header === "string" ? null : header.identity.cluster;
-  } catch {
-    return null;
+  } catch (error) {
+    return errorCode(error) === "EACCES" ? 0 : null;
   }
 }
 

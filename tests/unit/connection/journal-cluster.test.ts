@@ -26,3 +26,12 @@ test("an empty journal and a missing folder have no cluster", () => {
   fs.writeFileSync(folder.file("node1.log"), "");
   expect([folder.path, folder.file("missing")].map(readJournalCluster)).toEqual([null, null]);
 });
+
+test("the journal of another user is a cluster whose id is not checked", () => {
+  using folder = new Folder();
+  fs.copyFileSync(`${fixture}/node1.log`, folder.file("node1.log"));
+  using _ = spyOn(fs, "openSync").mockImplementation(() => {
+    throw Object.assign(new Error("denied"), { code: "EACCES" });
+  });
+  expect(readJournalCluster(folder.path)).toBe(0);
+});
