@@ -26,22 +26,50 @@ function undoGlobalLink() {
   return true;
 }
 
-/** npm installs no dependencies before `npm pack`, nor in the clone of a global installation. */
-function installDependencies() {
-  process.stderr.write("installing the tools for the build …\n");
-  const words = [
-    ...["ci", "--global=false", "--location=project", `--prefix=${root}`, "--no-dry-run"],
-    ...["--include=dev", "--include=optional", "--ignore-scripts", "--allow-scripts="],
-  ];
-  const { status } = spawnSync(process.execPath, [npm, ...words], {
+/**
+ * Runs npm in the root of the repository, whatever flags the calling npm has passed on.
+ * @param {...string} words
+ */
+function runNpm(...words) {
+  const flags = ["--global=false", "--location=project", `--prefix=${root}`, "--no-dry-run"];
+  const withoutScripts = ["--ignore-scripts", "--allow-scripts="];
+  const { status } = spawnSync(process.execPath, [npm, ...words, ...flags, ...withoutScripts], {
     cwd: root,
     stdio: ["ignore", 2, 2],
   });
-  if (status !== 0) fail(`rusty-boat cannot be built: npm ci failed in ${root}`);
+  if (status !== 0) fail(`rusty-boat cannot be built: npm ${words[0]} failed in ${root}`);
+}
+
+/** npm installs no dependencies before `npm pack`, nor in the clone of a global installation. */
+function installBuildTools() {
+  process.stderr.write("installing the tools for the build …\n");
+  runNpm("ci", "--include=dev", "--include=optional");
+}
+
+/**
+ * Whether a person has run `npm install` or `npm ci` in a clone. In the temporary clone of an
+ * installation from git, npm or pnpm has set one of these variables.
+ */
+const isWorkingClone = () =>
+  /^(install|ci)/.test(env["npm_command"] ?? "") &&
+  !["_PACOTE_NO_PREPARE_", "npm_package_resolved", "PNPM_SCRIPT_SRC_DIR"].some(
+    (name) => name in env,
+  );
+
+/**
+ * To install from git, npm first installs all development dependencies, and no option prevents
+ * that. So the test tools, which are most of them, are in a workspace that `.npmrc` turns off.
+ */
+function installTestTools() {
+  process.stderr.write("installing the tools for the tests …\n");
+  runNpm("install", "--workspaces", "--include-workspace-root", "--no-save");
 }
 
 // After the link is undone, the first npm runs this script again.
 if (!undoGlobalLink()) {
-  if (npm.endsWith("npm-cli.js") && !existsSync(join(root, "node_modules"))) installDependencies();
+  if (npm.endsWith("npm-cli.js")) {
+    if (!existsSync(join(root, "node_modules"))) installBuildTools();
+    if (isWorkingClone()) installTestTools();
+  }
   await build();
 }

@@ -61,7 +61,10 @@ const specifiers = Object.keys(entryPoints)
 const loadAll = `for (const name of ${JSON.stringify(specifiers)}) { require(name); import(name); }`;
 
 test("the lockfile has a checksum of each package, and no address of a registry", () => {
-  const packages = Object.entries(lockfile.packages).filter(([path]) => path !== "");
+  // The root and the workspace are folders of the repository.
+  const packages = Object.entries(lockfile.packages).filter(
+    ([path, entry]) => path.startsWith("node_modules/") && !("link" in entry),
+  );
   expect(packages.length).toBeGreaterThan(Object.keys(manifest.dependencies).length);
   const wrong = packages.filter(([, entry]) => "resolved" in entry || !("integrity" in entry));
   expect(wrong.map(([path]) => path)).toEqual([]);
