@@ -11,6 +11,7 @@ await runSubcommand({
     simulator: "dist/simulator.html, the simulator as a web page",
     reference: "the pages on exports, commands and metrics in docs/reference",
     release: "dist/release, the npm packages for all platforms",
+    "prepare-release": "the same after its checks, and the fixtures of a new version",
     screenshots: "the pictures of the page in README.md",
   },
 });

@@ -1,7 +1,7 @@
 /** `bun run build release`: packs the library and the executables. */
 
-import { copyFileSync, cpSync, mkdirSync, rmSync, writeFileSync } from "node:fs";
-import { basename, join } from "node:path";
+import { copyFileSync, cpSync, mkdirSync, renameSync, rmSync, writeFileSync } from "node:fs";
+import { basename, extname, join } from "node:path";
 import manifest from "../../package.json";
 import { parseCommandLine, toggle } from "../shared/command-line.ts";
 import { root } from "../shared/programs.ts";
@@ -18,6 +18,7 @@ registry, where anyone could publish them.`,
     "for-registry": toggle(
       "make the platforms that were built optional dependencies of the library",
     ),
+    executables: toggle("also write each executable as a plain file, for users without npm"),
     fast: toggle(
       "for a test: do not compress the executables, and use a library that is already built",
     ),
@@ -46,6 +47,10 @@ async function pack(path: string, { gzipLevel = 9, isDense = false }): Promise<v
     const tar = Bun.gunzipSync(await Bun.file(file).bytes());
     await Bun.write(file, Bun.gzipSync(tar, { library: "libdeflate", level: 12 }));
   }
+  await addChecksum(file);
+}
+
+async function addChecksum(file: string): Promise<void> {
   const content = await Bun.file(file).bytes();
   checksums.push(
     `${new Bun.CryptoHasher("sha256").update(content).digest("hex")}  ${basename(file)}`,
@@ -72,6 +77,11 @@ async function packExecutable(platform: Platform): Promise<void> {
     copyFileSync(join(root, "LICENSE"), join(built, "LICENSE"));
     await pack(built, { gzipLevel: flags.fast ? 0 : 9 });
     packedPlatforms[content.name] = version;
+    if (flags.executables) {
+      const file = join(folder, `${name}-${platform}-${version}${extname(executable)}`);
+      renameSync(join(built, executable), file);
+      await addChecksum(file);
+    }
   } else {
     process.stderr.write(`skipped ${platform}, which cannot be built: ${failure}\n`);
     process.exitCode = 1;

@@ -77,13 +77,8 @@ test("each command line has the expected exit code and output", () => {
 });
 
 /** Fields that c388a25 printed with another type, or that cannot be derived. The document must name each. */
-const lostFields: Readonly<Record<ReleaseName, readonly string[]>> = {
-  c388a25: ["condition"],
-  f6f3598a: [],
-  "10694993": [],
-  "8616dc7d": [],
-  "33629a68": [],
-};
+const lostFieldsOf = (release: ReleaseName): readonly string[] =>
+  release === "c388a25" ? ["condition"] : [];
 
 /** The old fields that are missing or have another type. */
 const changedFields = (old: ResultShape, current: ResultShape): readonly string[] =>
@@ -115,12 +110,12 @@ for (const release of releases)
 
     withRelease("print each JSON field of that release, with the same type", async () => {
       const isLost = (path: string) =>
-        lostFields[release].some((name) => path.endsWith(`.${name}`));
+        lostFieldsOf(release).some((name) => path.endsWith(`.${name}`));
       const changed = (await pairs()).flatMap(([old, current]) =>
         changedFields(old, current).flatMap((path) => (isLost(path) ? [] : `${old.line}: ${path}`)),
       );
       expect(changed).toEqual([]);
-      for (const name of lostFields[release]) expect(document).toContain(`\`${name}\``);
+      for (const name of lostFieldsOf(release)) expect(document).toContain(`\`${name}\``);
     });
 
     withRelease("print each field of the s-expressions of that release", async () => {
