@@ -26,6 +26,7 @@ await runSubcommand({
     embedded: "embedded nodes of the packed library, on Node.js and Bun, with crashes",
     frameworks:
       "the packed library in Next.js, Vite, watch modes, test runners and process managers",
+    installation: "what a new user does, with npm, pnpm and Bun, from git and from packages",
     platforms: "the package on Node.js, Bun, Deno, musl, arm64, Windows and unusual machines",
     "etcd-commands": "the outputs of etcdctl, compared with etcd",
     "etcd-kubernetes": "the API server of Kubernetes, while leaders fail",
