@@ -2,13 +2,13 @@
 import { expect, test } from "bun:test";
 import { existsSync, readFileSync } from "node:fs";
 import { dirname, join } from "node:path";
-import { Glob } from "bun";
 import { errorCodes } from "./harness/error-codes.ts";
 import { libraryPages } from "./harness/examples.ts";
+import { findFiles } from "./harness/find-files.ts";
 
 const root = join(import.meta.dir, "..");
 const filesOf = (...patterns: string[]): readonly string[] =>
-  patterns.flatMap((pattern) => [...new Glob(pattern).scanSync(root)]);
+  patterns.flatMap((pattern) => findFiles(pattern, root));
 const documents = filesOf("*.md", "docs/**/*.md", "tests/*.md");
 const read = (path: string): string => readFileSync(join(root, path), "utf8");
 

@@ -2,8 +2,8 @@
 import { expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { dirname, join } from "node:path";
-import { Glob } from "bun";
 import manifest from "../package.json";
+import { findFiles } from "./harness/find-files.ts";
 
 /** A folder imports itself and the folders before it. */
 const layers = [
@@ -80,9 +80,7 @@ const ambient =
   /\b(Date\.now|new Date|Math\.random|performance\.|setTimeout|setInterval|setImmediate|process\.|Bun\.|console\.|async |await |Promise\b)/;
 
 const root = `${import.meta.dir}/../src`;
-const files = [...new Glob("**/*.{ts,tsx}").scanSync(root)].filter(
-  (file) => !file.endsWith(".d.ts"),
-);
+const files = findFiles("**/*.{ts,tsx}", root).filter((file) => !file.endsWith(".d.ts"));
 
 const layerOf = (file: string): string => file.split("/")[0]!;
 const withoutComments = (text: string): string =>
@@ -262,7 +260,7 @@ test("no test or hook sets a time limit", async () => {
   const limit =
     /^\s*\}, ?[\d_]+\);|^(before|after)(All|Each)\(.*, ?[\d_]+\);|^setDefaultTimeout\(/m;
   const limited: string[] = [];
-  for (const file of new Glob("**/*.test.ts").scanSync(import.meta.dir)) {
+  for (const file of findFiles("**/*.test.ts", import.meta.dir)) {
     const text = await Bun.file(`${import.meta.dir}/${file}`).text();
     if (limit.test(text) && file !== "tidy.test.ts") limited.push(file);
   }

@@ -13,6 +13,7 @@ import {
   runExecutable,
   temporaryFolder,
 } from "../harness/real-cluster.ts";
+import { posixTest } from "../harness/skip.ts";
 
 const basePort = await freePorts();
 
@@ -116,39 +117,42 @@ test("each key permits only what its role may do, and the errors say so", async 
   expect(withOtherSecret.stderr).toContain("--secret-file FILE");
 });
 
-test("the prompt completes keys, continues after errors, accepts s-expressions and saves its history", async () => {
-  rmSync(historyPath(cluster.folder), { force: true });
-  const prompt = new PromptSession();
-  await prompt.expectText("rusty-boat> ");
-  prompt.type("put color blue\r");
-  await prompt.expectText("ok  color = blue");
-  await prompt.expectText("rusty-boat> ");
-  prompt.type("get col");
-  await prompt.expectText("get col");
-  // A completion is cancelled if the cluster does not respond quickly, so press Tab repeatedly.
-  const pressing = setInterval(() => prompt.type("\t"), 400);
-  await prompt.expectText("or ").finally(() => clearInterval(pressing));
-  prompt.type("\r");
-  await prompt.expectText("blue");
-  await prompt.expectText("rusty-boat> ");
-  prompt.type("get nope\r");
-  await prompt.expectText("error[no-such-key]");
-  await prompt.expectText("rusty-boat> ");
-  prompt.type('(put "x"\r');
-  await prompt.expectText("... ");
-  prompt.type('"y")\r');
-  await prompt.expectText("ok  x = y");
-  await prompt.expectText("rusty-boat> ");
-  prompt.type("never sent\u0003");
-  await prompt.expectText("^C");
-  await prompt.expectText("rusty-boat> ");
-  prompt.type("\u0004");
-  expect(await prompt.exited).toBe(0);
-  const history = await Bun.file(historyPath(cluster.folder)).text();
-  expect(history).toBe('put color blue\nget color \nget nope\n(put "x" "y")\n');
-});
+posixTest(
+  "the prompt completes keys, continues after errors, accepts s-expressions and saves its history",
+  async () => {
+    rmSync(historyPath(cluster.folder), { force: true });
+    const prompt = new PromptSession();
+    await prompt.expectText("rusty-boat> ");
+    prompt.type("put color blue\r");
+    await prompt.expectText("ok  color = blue");
+    await prompt.expectText("rusty-boat> ");
+    prompt.type("get col");
+    await prompt.expectText("get col");
+    // A completion is cancelled if the cluster does not respond quickly, so press Tab repeatedly.
+    const pressing = setInterval(() => prompt.type("\t"), 400);
+    await prompt.expectText("or ").finally(() => clearInterval(pressing));
+    prompt.type("\r");
+    await prompt.expectText("blue");
+    await prompt.expectText("rusty-boat> ");
+    prompt.type("get nope\r");
+    await prompt.expectText("error[no-such-key]");
+    await prompt.expectText("rusty-boat> ");
+    prompt.type('(put "x"\r');
+    await prompt.expectText("... ");
+    prompt.type('"y")\r');
+    await prompt.expectText("ok  x = y");
+    await prompt.expectText("rusty-boat> ");
+    prompt.type("never sent\u0003");
+    await prompt.expectText("^C");
+    await prompt.expectText("rusty-boat> ");
+    prompt.type("\u0004");
+    expect(await prompt.exited).toBe(0);
+    const history = await Bun.file(historyPath(cluster.folder)).text();
+    expect(history).toBe('put color blue\nget color \nget nope\n(put "x" "y")\n');
+  },
+);
 
-test("Ctrl-C cancels a request, and the prompt continues", async () => {
+posixTest("Ctrl-C cancels a request, and the prompt continues", async () => {
   const prompt = new PromptSession();
   await prompt.expectText("rusty-boat> ");
   const leader = await cluster.leader();
@@ -164,7 +168,7 @@ test("Ctrl-C cancels a request, and the prompt continues", async () => {
   await cluster.leader();
 });
 
-test("Ctrl-C ends a watch, and the prompt continues", async () => {
+posixTest("Ctrl-C ends a watch, and the prompt continues", async () => {
   const prompt = new PromptSession();
   await prompt.expectText("rusty-boat> ");
   prompt.type("watch seen/\r");
@@ -182,7 +186,7 @@ test("Ctrl-C ends a watch, and the prompt continues", async () => {
   expect(await prompt.exited).toBe(143);
 });
 
-test("a command that runs with a lock gets the keyboard until it ends", async () => {
+posixTest("a command that runs with a lock gets the keyboard until it ends", async () => {
   const prompt = new PromptSession();
   await prompt.expectText("rusty-boat> ");
   prompt.type(`lock a -- sh -c 'echo begun; read -r line; echo "read $line"; sleep 60'\r`);
@@ -202,14 +206,17 @@ test("a command that runs with a lock gets the keyboard until it ends", async ()
   expect(await prompt.exited).toBe(0);
 });
 
-test("with commands from a pipe, a command that runs with a lock does not read the following lines", async () => {
-  // More data than the client buffers.
-  const comments = `# ${"x".repeat(1000)}\n`.repeat(2000);
-  const stdin = `lock a -- sh -c 'cat; echo done'\n${comments}put a 1\nlock a -- sh -c 'exit 9'\nput a 2\n`;
-  const { exit, stdout } = await client([], stdin);
-  expect(exit).toBe(9);
-  expect(stdout.slice(0, 80)).toMatch(/^done\nok {2}a = 1 .*\n$/);
-});
+posixTest(
+  "with commands from a pipe, a command that runs with a lock does not read the following lines",
+  async () => {
+    // More data than the client buffers.
+    const comments = `# ${"x".repeat(1000)}\n`.repeat(2000);
+    const stdin = `lock a -- sh -c 'cat; echo done'\n${comments}put a 1\nlock a -- sh -c 'exit 9'\nput a 2\n`;
+    const { exit, stdout } = await client([], stdin);
+    expect(exit).toBe(9);
+    expect(stdout.slice(0, 80)).toMatch(/^done\nok {2}a = 1 .*\n$/);
+  },
+);
 
 test("bench exits with 1 if the throughput is below --min-ops", async () => {
   const args = ["bench", "--ops", "500", "--clients", "8", "--json"];
@@ -219,7 +226,7 @@ test("bench exits with 1 if the throughput is below --min-ops", async () => {
   expect((await client([...args, "--min-ops", "100000000"])).exit).toBe(1);
 });
 
-test("an interrupted bench prints its results and exits with 130", async () => {
+posixTest("an interrupted bench prints its results and exits with 130", async () => {
   const commit = async () => Math.max(...(await cluster.status()).nodes.map((node) => node.commit));
   const before = await commit();
   const args = ["client", "bench", "--seconds", "60", "--warmup", "0", "--json"];

@@ -14,6 +14,7 @@ import {
   runExecutable,
   temporaryFolder,
 } from "../harness/real-cluster.ts";
+import { posixTest } from "../harness/skip.ts";
 
 const basePort = await freePorts();
 const url = `http://127.0.0.1:${basePort - 1}`;
@@ -95,7 +96,7 @@ test("the feed contains the elections and writes of all nodes since their start"
   closing.abort();
 });
 
-test("a killed server is started again, and the nodes do not notice", async () => {
+posixTest("a killed server is started again, and the nodes do not notice", async () => {
   const before = await cluster.status();
   const pid = await cluster.gatewayPid();
   process.kill(pid, "SIGKILL");

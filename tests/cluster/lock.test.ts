@@ -2,7 +2,7 @@
  * `client lock` and `client elect` with real nodes: mutual exclusion while the leader is killed, signals,
  * lost locks, and killed clients.
  */
-import { afterAll, beforeAll, expect, test } from "bun:test";
+import { afterAll, beforeAll, expect } from "bun:test";
 import { existsSync, readFileSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { must } from "../../src/base/assert.ts";
@@ -16,6 +16,7 @@ import {
   RealCluster,
   temporaryFolder,
 } from "../harness/real-cluster.ts";
+import { posixTest } from "../harness/skip.ts";
 
 let cluster: RealCluster;
 const folder = temporaryFolder();
@@ -59,56 +60,62 @@ const run = (...args: readonly string[]): Promise<ExecutableResult> => start(...
 const appears = (name: string): Promise<string> =>
   eventually(`${name} is written`, () => linesOf(name)[0] ?? null);
 
-test("only one command runs at a time, with increasing tokens, while the leader is killed", async () => {
-  const critical =
-    "mkdir inside || echo shared >> violations; echo $RUSTY_BOAT_FENCING_TOKEN >> tokens; " +
-    "sleep 0.03; rmdir inside";
-  const contend = async (): Promise<void> => {
-    for (let round = 0; round < 4; round++) {
-      const { exit, stderr } = await run("lock", "a", "--ttl", "20s", "--", "sh", "-c", critical);
-      expect({ exit, stderr }).toEqual({ exit: 0, stderr: "" });
-    }
-  };
-  const all = Promise.all([contend(), contend(), contend()]);
-  await eventually("three commands have held the lock", () =>
-    linesOf("tokens").length >= 3 ? "yes" : null,
-  );
-  const leader = await cluster.leader();
-  await cluster.runClusterCommand("kill", `${leader}`);
-  await all;
-  await cluster.runClusterCommand("restart", `${leader}`);
-  const tokens = linesOf("tokens").map(Number);
-  expect(linesOf("violations")).toEqual([]);
-  expect(tokens).toHaveLength(12);
-  expect(tokens).toEqual([...new Set(tokens)].sort((a, b) => a - b));
-});
+posixTest(
+  "only one command runs at a time, with increasing tokens, while the leader is killed",
+  async () => {
+    const critical =
+      "mkdir inside || echo shared >> violations; echo $RUSTY_BOAT_FENCING_TOKEN >> tokens; " +
+      "sleep 0.03; rmdir inside";
+    const contend = async (): Promise<void> => {
+      for (let round = 0; round < 4; round++) {
+        const { exit, stderr } = await run("lock", "a", "--ttl", "20s", "--", "sh", "-c", critical);
+        expect({ exit, stderr }).toEqual({ exit: 0, stderr: "" });
+      }
+    };
+    const all = Promise.all([contend(), contend(), contend()]);
+    await eventually("three commands have held the lock", () =>
+      linesOf("tokens").length >= 3 ? "yes" : null,
+    );
+    const leader = await cluster.leader();
+    await cluster.runClusterCommand("kill", `${leader}`);
+    await all;
+    await cluster.runClusterCommand("restart", `${leader}`);
+    const tokens = linesOf("tokens").map(Number);
+    expect(linesOf("violations")).toEqual([]);
+    expect(tokens).toHaveLength(12);
+    expect(tokens).toEqual([...new Set(tokens)].sort((a, b) => a - b));
+  },
+);
 
-test("signals are forwarded to the command, its exit code is returned, and the lock is released immediately", async () => {
-  const script = `trap 'echo term >> heard; exit 9' TERM; echo up > up; while ${testsRun}; do sleep 0.02; done`;
-  const holder = start("lock", "b", "--ttl", "60s", "--", "sh", "-c", script);
-  await appears("up");
-  expect((await run("lock", "b", "--wait", "0", "--", "true")).exit).toBe(1);
-  holder.child.kill("SIGTERM");
-  expect((await holder.result).exit).toBe(9);
-  expect(linesOf("heard")).toEqual(["term"]);
-  const sleeper = start(
-    "lock",
-    "b",
-    "--ttl",
-    "60s",
-    "--",
-    "sh",
-    "-c",
-    "echo up > up2; sleep 60; :",
-  );
-  await appears("up2");
-  sleeper.child.kill("SIGINT");
-  expect((await sleeper.result).exit).toBe(130);
-  const next = await run("lock", "b", "--wait", "5s", "--", "sh", "-c", "cat; exit 3");
-  expect(next).toEqual({ exit: 3, stdout: "", stderr: "" });
-});
+posixTest(
+  "signals are forwarded to the command, its exit code is returned, and the lock is released immediately",
+  async () => {
+    const script = `trap 'echo term >> heard; exit 9' TERM; echo up > up; while ${testsRun}; do sleep 0.02; done`;
+    const holder = start("lock", "b", "--ttl", "60s", "--", "sh", "-c", script);
+    await appears("up");
+    expect((await run("lock", "b", "--wait", "0", "--", "true")).exit).toBe(1);
+    holder.child.kill("SIGTERM");
+    expect((await holder.result).exit).toBe(9);
+    expect(linesOf("heard")).toEqual(["term"]);
+    const sleeper = start(
+      "lock",
+      "b",
+      "--ttl",
+      "60s",
+      "--",
+      "sh",
+      "-c",
+      "echo up > up2; sleep 60; :",
+    );
+    await appears("up2");
+    sleeper.child.kill("SIGINT");
+    expect((await sleeper.result).exit).toBe(130);
+    const next = await run("lock", "b", "--wait", "5s", "--", "sh", "-c", "cat; exit 3");
+    expect(next).toEqual({ exit: 3, stdout: "", stderr: "" });
+  },
+);
 
-test("a signal ends a waiting client, which then leaves the queue", async () => {
+posixTest("a signal ends a waiting client, which then leaves the queue", async () => {
   const holder = start("lock", "c", "--", "sh", "-c", "echo up > held; sleep 60; :");
   await appears("held");
   const waiter = start("lock", "c", "--ttl", "60s", "--", "touch", "never");
@@ -127,73 +134,82 @@ test("a signal ends a waiting client, which then leaves the queue", async () => 
   await holder.result;
 });
 
-test("if the command cannot be executed, the lock is released", async () => {
+posixTest("if the command cannot be executed, the lock is released", async () => {
   expect((await run("lock", "d", "--", "no-such-command")).exit).toBe(127);
   expect((await run("lock", "d", "--", "/etc/passwd")).exit).toBe(126);
   expect((await run("lock", "d", "--show", "--json")).exit).toBe(1);
 });
 
-test("if the lock is lost, the command and its child processes are killed, even if they ignore signals", async () => {
-  const mortal = `sh -c 'trap "" HUP; echo $$ > mortal; while ${testsRun}; do sleep 0.02; done'; :`;
-  const args = ["client", "lock", "j", "--ttl", "1s", "--data", cluster.folder];
-  const onTerminal = Bun.spawn([executable, ...args, "--", "sh", "-c", mortal], {
-    ...{ cwd: folder, terminal: { data: () => undefined } },
-  });
-  const script =
-    `trap '' TERM; sh -c 'trap "" TERM; echo $$ > below; while ${testsRun}; do sleep 0.02; done' & ` +
-    `echo $$ > above; while ${testsRun}; do sleep 0.02; done`;
-  const holder = start("lock", "e", "--ttl", "1s", "--", "sh", "-c", script);
-  const pids = [
-    Number(await appears("above")),
-    Number(await appears("below")),
-    Number(await appears("mortal")),
-  ];
-  await Promise.all([1, 2, 3].map((id) => cluster.runClusterCommand("pause", `${id}`)));
-  try {
-    const { exit, stderr } = await holder.result;
-    expect(exit).toBe(124);
-    expect(stderr).toContain('error[lock-lost]: lock "e" was lost while the command ran');
-    expect(stderr).toContain("the command was terminated (SIGKILL)");
-    expect(await onTerminal.exited).toBe(124);
-    for (const pid of pids) await waitForExit(pid);
-  } finally {
-    await Promise.all([1, 2, 3].map((id) => cluster.runClusterCommand("resume", `${id}`)));
-  }
-  await cluster.leader();
-});
+posixTest(
+  "if the lock is lost, the command and its child processes are killed, even if they ignore signals",
+  async () => {
+    const mortal = `sh -c 'trap "" HUP; echo $$ > mortal; while ${testsRun}; do sleep 0.02; done'; :`;
+    const args = ["client", "lock", "j", "--ttl", "1s", "--data", cluster.folder];
+    const onTerminal = Bun.spawn([executable, ...args, "--", "sh", "-c", mortal], {
+      ...{ cwd: folder, terminal: { data: () => undefined } },
+    });
+    const script =
+      `trap '' TERM; sh -c 'trap "" TERM; echo $$ > below; while ${testsRun}; do sleep 0.02; done' & ` +
+      `echo $$ > above; while ${testsRun}; do sleep 0.02; done`;
+    const holder = start("lock", "e", "--ttl", "1s", "--", "sh", "-c", script);
+    const pids = [
+      Number(await appears("above")),
+      Number(await appears("below")),
+      Number(await appears("mortal")),
+    ];
+    await Promise.all([1, 2, 3].map((id) => cluster.runClusterCommand("pause", `${id}`)));
+    try {
+      const { exit, stderr } = await holder.result;
+      expect(exit).toBe(124);
+      expect(stderr).toContain('error[lock-lost]: lock "e" was lost while the command ran');
+      expect(stderr).toContain("the command was terminated (SIGKILL)");
+      expect(await onTerminal.exited).toBe(124);
+      for (const pid of pids) await waitForExit(pid);
+    } finally {
+      await Promise.all([1, 2, 3].map((id) => cluster.runClusterCommand("resume", `${id}`)));
+    }
+    await cluster.leader();
+  },
+);
 
-test("if the client is killed, its command is killed, and the lock expires with its lease", async () => {
-  const script = "echo $$ > killed; sleep 60; :";
-  const holder = start("lock", "f", "--ttl", "1s", "--", "sh", "-c", script);
-  const pid = Number(await appears("killed"));
-  holder.child.kill("SIGKILL");
-  await holder.result;
-  await waitForExit(pid);
-  expect((await run("lock", "f", "--", "true")).exit).toBe(0);
-});
+posixTest(
+  "if the client is killed, its command is killed, and the lock expires with its lease",
+  async () => {
+    const script = "echo $$ > killed; sleep 60; :";
+    const holder = start("lock", "f", "--ttl", "1s", "--", "sh", "-c", script);
+    const pid = Number(await appears("killed"));
+    holder.child.kill("SIGKILL");
+    await holder.result;
+    await waitForExit(pid);
+    expect((await run("lock", "f", "--", "true")).exit).toBe(0);
+  },
+);
 
-test("if the client is suspended, its command is suspended and does not continue without the lock", async () => {
-  const script = `while ${testsRun}; do echo x >> count; sleep 0.01; done`;
-  const holder = start("lock", "g", "--ttl", "1s", "--", "sh", "-c", script);
-  await appears("count");
-  holder.child.kill("SIGTSTP");
-  const counts = await run(
-    "lock",
-    "g",
-    "--",
-    "sh",
-    "-c",
-    "wc -l < count; sleep 0.1; wc -l < count",
-  );
-  expect(counts.exit).toBe(0);
-  const [before, after] = counts.stdout.trim().split("\n").map(Number);
-  expect(before).toBe(must(after, "the output has two lines"));
-  holder.child.kill("SIGCONT");
-  expect((await holder.result).exit).toBe(124);
-  expect(linesOf("count")).toHaveLength(must(after, "the output has two lines"));
-});
+posixTest(
+  "if the client is suspended, its command is suspended and does not continue without the lock",
+  async () => {
+    const script = `while ${testsRun}; do echo x >> count; sleep 0.01; done`;
+    const holder = start("lock", "g", "--ttl", "1s", "--", "sh", "-c", script);
+    await appears("count");
+    holder.child.kill("SIGTSTP");
+    const counts = await run(
+      "lock",
+      "g",
+      "--",
+      "sh",
+      "-c",
+      "wc -l < count; sleep 0.1; wc -l < count",
+    );
+    expect(counts.exit).toBe(0);
+    const [before, after] = counts.stdout.trim().split("\n").map(Number);
+    expect(before).toBe(must(after, "the output has two lines"));
+    holder.child.kill("SIGCONT");
+    expect((await holder.result).exit).toBe(124);
+    expect(linesOf("count")).toHaveLength(must(after, "the output has two lines"));
+  },
+);
 
-test("`elect --observe` prints every leader", async () => {
+posixTest("`elect --observe` prints every leader", async () => {
   const observer = Bun.spawn([executable, "client", "elect", "h", "--observe", "--sexpr"], {
     ...{ stdin: "ignore", stdout: Bun.file(file("leaders")), stderr: "ignore" },
     env: { ...process.env, NO_COLOR: "1", RUSTY_BOAT_DATA: cluster.folder },
@@ -225,7 +241,7 @@ test("`elect --observe` prints every leader", async () => {
   expect(leaders[3]).toContain("(leader null)");
 });
 
-test("on a terminal, the command reads the keyboard and gets SIGINT once", async () => {
+posixTest("on a terminal, the command reads the keyboard and gets SIGINT once", async () => {
   let screen = "";
   const decoder = new TextDecoder();
   const script =

@@ -9,11 +9,10 @@ import {
   runExecutable,
   temporaryFolder,
 } from "../harness/real-cluster.ts";
+import { lacksLinux } from "../harness/skip.ts";
 
-const isLinux = process.platform === "linux";
-
-test.skipIf(!isLinux)(
-  `a node that is started through a link has the name of the link${isLinux ? "" : ": skipped, it needs Linux"}`,
+test.skipIf(lacksLinux())(
+  "a node that is started through a link has the name of the link",
   async () => {
     await buildExecutable();
     const folder = temporaryFolder();

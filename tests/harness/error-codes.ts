@@ -1,7 +1,7 @@
 /** The error codes of the library and the command line, found in the text of the source. */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
-import { Glob } from "bun";
+import { findFiles } from "./find-files.ts";
 
 const src = join(import.meta.dir, "../../src");
 
@@ -31,7 +31,7 @@ export function errorCodes(folders = /^/): {
   readonly codes: ReadonlyMap<string, string>;
   readonly isInSource: (code: string) => boolean;
 } {
-  const files = [...new Glob("**/*.ts").scanSync(src)]
+  const files = findFiles("**/*.ts", src)
     .filter((file) => !/^(simulator|raft|protocol|page|gateway\/etcd)\//.test(file))
     .filter((file) => folders.test(file))
     .map((file) => [file, readFileSync(join(src, file), "utf8")] as const);

@@ -2,6 +2,7 @@
  * Conditions for `test.skipIf` and `describe.skipIf`. They print why tests are skipped, because
  * `bun test --only-failures` does not show the names of skipped tests.
  */
+import { test } from "bun:test";
 import { isEtcdBuilt } from "../../scripts/shared/go-programs.ts";
 import { hasRelease, type ReleaseName } from "../../scripts/shared/releases.ts";
 
@@ -18,6 +19,12 @@ export const lacksRelease = (name: ReleaseName): boolean =>
   lacks(`commit ${name} in the git history`, hasRelease(name));
 
 export const lacksLinux = (): boolean => lacks("Linux", process.platform === "linux");
+
+/** A test that cannot run on Windows. */
+export function posixTest(name: string, body: () => unknown): void {
+  const requirement = "the signals, shell, terminals or file modes of POSIX";
+  test.skipIf(lacks(requirement, process.platform !== "win32"))(name, body);
+}
 
 export const lacksEtcd = (): boolean =>
   lacks("etcd, which `bun run verify etcd-commands` builds", isEtcdBuilt());

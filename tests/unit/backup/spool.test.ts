@@ -4,6 +4,7 @@ import { Spool, TemporaryFileError } from "../../../src/backup/spool.ts";
 import { concat } from "../../../src/base/bytes.ts";
 import { exitCodes } from "../../../src/base/error.ts";
 import { fc } from "../../harness/properties.ts";
+import { posixTest } from "../../harness/skip.ts";
 
 const { TMPDIR = "" } = process.env;
 afterEach(() => {
@@ -44,22 +45,25 @@ test("a file of several MiB is read in chunks that stay valid", () => {
   expect(Buffer.from(concat([...spool.chunks()])).equals(bytes)).toBe(true);
 });
 
-test("a file is needed only for more than the buffer holds, and its failure loses nothing", async () => {
-  process.env["TMPDIR"] = "/dev/null/folder";
-  using spool = new Spool(4);
-  spool.append(Uint8Array.of(1, 2, 3));
-  spool.append(Uint8Array.of(4));
-  const failure = Promise.try(() => spool.append(Uint8Array.of(5)));
-  await expect(failure).rejects.toBeInstanceOf(TemporaryFileError);
-  await expect(failure).rejects.toMatchObject({
-    details: {
-      ...{ code: "temporary-file-failed", exitCode: exitCodes.environment },
-      message: "cannot use a temporary file in /dev/null/folder",
-      suggestions: [expect.stringContaining("TMPDIR")],
-    },
-  });
-  expect([...concat([...spool.chunks()])]).toEqual([1, 2, 3, 4]);
-});
+posixTest(
+  "a file is needed only for more than the buffer holds, and its failure loses nothing",
+  async () => {
+    process.env["TMPDIR"] = "/dev/null/folder";
+    using spool = new Spool(4);
+    spool.append(Uint8Array.of(1, 2, 3));
+    spool.append(Uint8Array.of(4));
+    const failure = Promise.try(() => spool.append(Uint8Array.of(5)));
+    await expect(failure).rejects.toBeInstanceOf(TemporaryFileError);
+    await expect(failure).rejects.toMatchObject({
+      details: {
+        ...{ code: "temporary-file-failed", exitCode: exitCodes.environment },
+        message: "cannot use a temporary file in /dev/null/folder",
+        suggestions: [expect.stringContaining("TMPDIR")],
+      },
+    });
+    expect([...concat([...spool.chunks()])]).toEqual([1, 2, 3, 4]);
+  },
+);
 
 const lengths = (lists) => lists.map(({ length }) => length);
 

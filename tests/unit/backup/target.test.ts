@@ -10,7 +10,7 @@ import { BackupTarget, folderStorage, TargetError } from "../../../src/backup/ta
 import { targetType } from "../../../src/cli/commands/cluster/backup.ts";
 import * as drives from "../../../src/platform/drive-flush.ts";
 import * as owners from "../../../src/platform/file-owner.ts";
-import { lacksLinux } from "../../harness/skip.ts";
+import { lacksLinux, posixTest } from "../../harness/skip.ts";
 import { full } from "./listed-files.ts";
 
 const bucketAdvice = "check the bucket, S3_ENDPOINT, S3_REGION and the credentials";
@@ -59,26 +59,29 @@ test("a store without an id finds its files after an upgrade", async () => {
   expect(await Promise.all(counts)).toEqual([1, 0, 0, 1]);
 });
 
-test("a folder lists only complete backup files, and keeps nothing of a failed one", async () => {
-  const folder = mkdtempSync(join(tmpdir(), "target-"));
-  using _ = { [Symbol.dispose]: () => rmSync(folder, { recursive: true }) };
-  const target = new BackupTarget(folder);
-  const failure = new Error("no more blocks");
-  function* failing() {
-    yield new Uint8Array(1);
-    throw failure;
-  }
-  await expect(target.write(full(1).name, failing())).rejects.toBe(failure);
-  expect(readdirSync(folder)).toEqual([]);
-  const written = await target.write(full(1).name, [new Uint8Array(2), new Uint8Array(3)]);
-  expect(written).toEqual({ name: full(1).name, bytes: 5 });
-  writeFileSync(join(folder, "notes"), "");
-  symlinkSync("gone", join(folder, full(2).name));
-  expect(await folderStorage(folder).list()).toEqual([written]);
-  await target.remove(written.name);
-  await target.remove(written.name);
-  expect(await folderStorage(folder).list()).toEqual([]);
-});
+posixTest(
+  "a folder lists only complete backup files, and keeps nothing of a failed one",
+  async () => {
+    const folder = mkdtempSync(join(tmpdir(), "target-"));
+    using _ = { [Symbol.dispose]: () => rmSync(folder, { recursive: true }) };
+    const target = new BackupTarget(folder);
+    const failure = new Error("no more blocks");
+    function* failing() {
+      yield new Uint8Array(1);
+      throw failure;
+    }
+    await expect(target.write(full(1).name, failing())).rejects.toBe(failure);
+    expect(readdirSync(folder)).toEqual([]);
+    const written = await target.write(full(1).name, [new Uint8Array(2), new Uint8Array(3)]);
+    expect(written).toEqual({ name: full(1).name, bytes: 5 });
+    writeFileSync(join(folder, "notes"), "");
+    symlinkSync("gone", join(folder, full(2).name));
+    expect(await folderStorage(folder).list()).toEqual([written]);
+    await target.remove(written.name);
+    await target.remove(written.name);
+    expect(await folderStorage(folder).list()).toEqual([]);
+  },
+);
 
 test.skipIf(lacksLinux())(
   "a file is synced before it gets its name, and its folder after that",

@@ -11,6 +11,7 @@ import { type KeyVersion, storeLimits } from "../../../src/store/operations/comm
 import { chooseJump } from "../../../src/store/operations/jump.ts";
 import { keyVersion } from "../../harness/key-versions.ts";
 import { fc } from "../../harness/properties.ts";
+import { posixTest } from "../../harness/skip.ts";
 import { client, clusterWith, FakeCluster } from "./client-support.ts";
 
 const folder = mkdtempSync(join(tmpdir(), "rusty-boat-export-"));
@@ -288,7 +289,7 @@ describe("import", () => {
     expect(contents(cluster)).toBe("a=1 b=\xff\0");
   });
 
-  test("reads a pipe that can be read only once, such as <(zcat backup.gz)", async () => {
+  posixTest("reads a pipe that can be read only once, such as <(zcat backup.gz)", async () => {
     const cluster = new FakeCluster();
     const pipe = join(folder, "pipe");
     Bun.spawnSync(["mkfifo", pipe]);
@@ -299,7 +300,7 @@ describe("import", () => {
     expect(await writer.exited).toBe(0);
   });
 
-  test("ends at a signal while it waits for input, and writes nothing more", async () => {
+  posixTest("ends at a signal while it waits for input, and writes nothing more", async () => {
     const cluster = new FakeCluster();
     const pipe = join(folder, "slow-pipe");
     Bun.spawnSync(["mkfifo", pipe]);

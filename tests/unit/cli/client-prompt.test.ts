@@ -16,6 +16,7 @@ import {
 } from "../../../src/cli/repl/terminal.ts";
 import { Connection } from "../../../src/connection/connection.ts";
 import { keyVersion } from "../../harness/key-versions.ts";
+import { posixTest } from "../../harness/skip.ts";
 import { client, FakeCluster, watchOf } from "./client-support.ts";
 
 describe("a line", () => {
@@ -260,7 +261,7 @@ describe("the history", () => {
   afterAll(() => rmSync(root, { recursive: true }));
   const newFolder = () => mkdtempSync(join(root, "data-"));
 
-  test("is saved, readable only by the owner", () => {
+  posixTest("is saved, readable only by the owner", () => {
     const folder = newFolder();
     const first = new InputHistory(folder);
     first.add("put color blue");
@@ -270,7 +271,7 @@ describe("the history", () => {
     expect(statSync(historyPath(folder)).mode & 0o777).toBe(0o600);
   });
 
-  test("removes the permissions of other users from an existing file", () => {
+  posixTest("removes the permissions of other users from an existing file", () => {
     const folder = newFolder();
     writeFileSync(historyPath(folder), "get a\n", { mode: 0o644 });
     expect(new InputHistory(folder).lines).toEqual(["get a"]);
@@ -286,7 +287,7 @@ describe("the history", () => {
     expect(new InputHistory(folder).lines).toEqual(["get a", "get b", "get c"]);
   });
 
-  test("keeps the newest lines and skips lines that are too long", () => {
+  posixTest("keeps the newest lines and skips lines that are too long", () => {
     const folder = newFolder();
     const lines = Array.from({ length: 2 * historyLimits.linesMax + 1 }, (_, at) => `get ${at}`);
     writeFileSync(historyPath(folder), `${lines.join("\n")}\n`, { mode: 0o644 });

@@ -15,6 +15,7 @@ import {
   writeHardStateRecord,
 } from "../../../src/storage/record.ts";
 import { restoreStore } from "../../../src/store/snapshot-sections.ts";
+import { posixTest } from "../../harness/skip.ts";
 import { Folder, inspect, LogWriter, put, register, sampleLogWithTail } from "./inspect-support.ts";
 
 /** Opens the journal as a node does. Returns the error, or the offset at which the node truncated the log. */
@@ -309,7 +310,7 @@ describe("files that are not logs", () => {
     expect(stderr).toContain("data/node1.log is damaged at byte 0");
   });
 
-  test("a device: exit 2", async () => {
+  posixTest("a device: exit 2", async () => {
     using folder = new Folder();
     expect(await problem(folder, "/dev/null")).toMatchObject({ code: "not-a-file", exitCode: 2 });
   });

@@ -8,6 +8,7 @@ import { join } from "node:path";
 import { rootCommand } from "../../../src/cli/commands/root.ts";
 import { runCommandLine } from "../../../src/cli/run.ts";
 import { FileDisk } from "../../../src/platform/disk.ts";
+import { posixTest } from "../../harness/skip.ts";
 import { Folder, inspect, LogWriter, put, register, sampleLogWithTail } from "./inspect-support.ts";
 
 const deadlineMs = 5000;
@@ -280,7 +281,7 @@ describe("the real program", () => {
   const spawn = (command: string) =>
     Bun.spawn(["sh", "-c", command], { stdout: "pipe", stderr: "pipe", stdin: "ignore" });
 
-  test("prints no error if the pipe is closed", async () => {
+  posixTest("prints no error if the pipe is closed", async () => {
     const log = sampleLogWithTail();
     for (let n = 0; n < 200; n++) log.write([put(`k${n}`, "v".repeat(1000))]);
     using folder = Folder.of(log);
@@ -291,7 +292,7 @@ describe("the real program", () => {
     expect(await new Response(shell.stderr).text()).toBe("exit 0\n");
   });
 
-  test("exits with 130 on Ctrl-C", async () => {
+  posixTest("exits with 130 on Ctrl-C", async () => {
     using folder = Folder.of(sampleLogWithTail());
     const args = [main, "inspect", folder.file("node1.log"), "--follow"];
     const child = Bun.spawn([process.execPath, ...args], { stdout: "pipe", stdin: "ignore" });

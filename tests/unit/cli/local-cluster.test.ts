@@ -40,6 +40,7 @@ import {
 import { callControl, serveControl } from "../../../src/devcluster/control.ts";
 import { lastLines, lastLogLines, readNewLines } from "../../../src/devcluster/node-process.ts";
 import type { SupervisedNode } from "../../../src/devcluster/supervisor.ts";
+import { posixTest } from "../../harness/skip.ts";
 import { runArgv } from "./support.ts";
 
 const parentFolder = mkdtempSync(join(tmpdir(), "rusty-boat-local-"));
@@ -78,7 +79,7 @@ const file = (parts: Partial<ClusterFile> = {}): ClusterFile => ({
 });
 
 describe("cluster.json", () => {
-  test("is read as it was written, and only its owner can read it", () => {
+  posixTest("is read as it was written, and only its owner can read it", () => {
     const folder = newFolder();
     writeClusterFile(folder, file());
     expect(readClusterFile(folder)).toEqual(file());
@@ -296,16 +297,19 @@ describe("reading a log", () => {
   });
 });
 
-test("a data folder that cannot be created is an error with exit 7, also with --detach", async () => {
-  const link = join(newFolder(), "data");
-  symlinkSync("nowhere/at/all", link);
-  const args = ["cluster", "up", "--detach", "--data", link, "--json"];
-  const { exit, stderr } = await runArgv(rootCommand, args);
-  expect({ exitCode: exit, code: JSON.parse(stderr).error.code }).toEqual({
-    exitCode: 7,
-    code: "folder-unusable",
-  });
-});
+posixTest(
+  "a data folder that cannot be created is an error with exit 7, also with --detach",
+  async () => {
+    const link = join(newFolder(), "data");
+    symlinkSync("nowhere/at/all", link);
+    const args = ["cluster", "up", "--detach", "--data", link, "--json"];
+    const { exit, stderr } = await runArgv(rootCommand, args);
+    expect({ exitCode: exit, code: JSON.parse(stderr).error.code }).toEqual({
+      exitCode: 7,
+      code: "folder-unusable",
+    });
+  },
+);
 
 test("`down` succeeds if no cluster is running", async () => {
   const args = ["cluster", "down", "--data", newFolder()];

@@ -9,6 +9,7 @@ import { derivedClusterId, type NodeConfig, nodeArguments } from "../../../src/n
 import { memoryLimitBytes } from "../../../src/platform/resources.ts";
 import { formatSecret, parseSecret } from "../../../src/platform/secret-text.ts";
 import { keysOf, type Role, roles } from "../../../src/protocol/encryption.ts";
+import { posixTest } from "../../harness/skip.ts";
 import { runArgv } from "./support.ts";
 
 const folder = mkdtempSync(join(tmpdir(), "rusty-boat-flags-"));
@@ -257,17 +258,20 @@ describe("secrets", () => {
     }
   });
 
-  test("that are created as an error suggests are accepted, and overwrite no other one", async () => {
-    const { stderr } = await runCheck(["--id=1", "--data=no-such-folder"]);
-    const { suggestions }: { suggestions: string[] } = JSON.parse(stderr).error;
-    const script = /create a secret: (.*)/.exec(suggestions.join("\n"))?.[1];
-    const cwd = mkdtempSync(join(folder, "suggested-"));
-    Bun.spawnSync(["sh", "-c", `umask 022; ${script}`], { cwd });
-    expect((await check("--id=1", `--data=${cwd}`)).secretFile).toBe(join(cwd, "secret"));
-    const first = readFileSync(join(cwd, "secret"), "utf8");
-    Bun.spawnSync(["sh", "-c", `${script}`], { cwd });
-    expect(readFileSync(join(cwd, "secret"), "utf8")).toBe(first);
-  });
+  posixTest(
+    "that are created as an error suggests are accepted, and overwrite no other one",
+    async () => {
+      const { stderr } = await runCheck(["--id=1", "--data=no-such-folder"]);
+      const { suggestions }: { suggestions: string[] } = JSON.parse(stderr).error;
+      const script = /create a secret: (.*)/.exec(suggestions.join("\n"))?.[1];
+      const cwd = mkdtempSync(join(folder, "suggested-"));
+      Bun.spawnSync(["sh", "-c", `umask 022; ${script}`], { cwd });
+      expect((await check("--id=1", `--data=${cwd}`)).secretFile).toBe(join(cwd, "secret"));
+      const first = readFileSync(join(cwd, "secret"), "utf8");
+      Bun.spawnSync(["sh", "-c", `${script}`], { cwd });
+      expect(readFileSync(join(cwd, "secret"), "utf8")).toBe(first);
+    },
+  );
 
   test("in the data folder are found without a flag", async () => {
     writeFileSync(join(folder, "secret"), `peer:${digits}\n`, { mode: 0o600 });

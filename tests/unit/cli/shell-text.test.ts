@@ -2,6 +2,7 @@
 import { expect, test } from "bun:test";
 import { shellQuote } from "../../../src/cli/output/format-values.ts";
 import { splitLines } from "../../../src/cli/repl/script.ts";
+import { posixTest } from "../../harness/skip.ts";
 
 test("lines end with LF or CRLF, also if a piece ends between CR and LF", async () => {
   async function* pieces() {
@@ -16,7 +17,7 @@ test("lines end with LF or CRLF, also if a piece ends between CR and LF", async 
   ]);
 });
 
-test("a shell reads each quoted argument as the original text", () => {
+posixTest("a shell reads each quoted argument as the original text", () => {
   const texts = ["plain", "", "two words", "it's", "'a' and 'b'", '"$HOME"', "*", "a\\b", "a\nb"];
   const { stdout } = Bun.spawnSync(["sh", "-c", `printf '%s|' ${texts.map(shellQuote).join(" ")}`]);
   expect(stdout.toString().split("|").slice(0, -1)).toEqual(texts);

@@ -1,6 +1,7 @@
 /** `Signals`. */
 import { expect, test } from "bun:test";
 import { duplicateSignalMs, Signals } from "../../../src/cli/signals.ts";
+import { posixTest } from "../../harness/skip.ts";
 
 test("a signal that arrives twice at once is delivered once; a later one is delivered again", async () => {
   let now = 0;
@@ -18,7 +19,7 @@ test("a signal that arrives twice at once is delivered once; a later one is deli
   }
 });
 
-test("a signal to the process is delivered and does not end it", async () => {
+posixTest("a signal to the process is delivered and does not end it", async () => {
   const signals = new Signals();
   try {
     const next = signals.next();

@@ -19,6 +19,7 @@ import { Boat, connect } from "../../../src/index.ts";
 import { acquireSocketLock } from "../../../src/platform/locks/socket-lock.ts";
 import { freePorts } from "../../harness/ports.ts";
 import { eventually } from "../../harness/real-cluster.ts";
+import { posixTest } from "../../harness/skip.ts";
 
 const basePort = await freePorts();
 const folder = mkdtempSync(join(tmpdir(), "rusty-boat-shared-"));
@@ -71,45 +72,51 @@ test("one of four guests starts a thread for the take-over", async () => {
   expect([threads, sums.toSorted()]).toEqual([1, [1, 2, 3, 4]]);
 });
 
-test("a holder without the option serves guests and the command line, and names the option", async () => {
-  const data = at("plain");
-  const holder = await open({ ...common, data, shared: false });
-  await expect(open({ data })).rejects.toMatchObject({
-    code: "folder-locked",
-    message: expect.stringMatching(/this process has opened it.*`shared: true`/s),
-  });
-  expect(statSync(join(data, ".node1.lock")).mode & 0o777).toBe(0o700);
-  await expect(
-    open({ ...common, data, listen: `127.0.0.1:${basePort}`, insecure: true }),
-  ).rejects.toThrow(
-    `its node has no port and no secret, but this caller expects the address 127.0.0.1:${basePort}`,
-  );
+posixTest(
+  "a holder without the option serves guests and the command line, and names the option",
+  async () => {
+    const data = at("plain");
+    const holder = await open({ ...common, data, shared: false });
+    await expect(open({ data })).rejects.toMatchObject({
+      code: "folder-locked",
+      message: expect.stringMatching(/this process has opened it.*`shared: true`/s),
+    });
+    expect(statSync(join(data, ".node1.lock")).mode & 0o777).toBe(0o700);
+    await expect(
+      open({ ...common, data, listen: `127.0.0.1:${basePort}`, insecure: true }),
+    ).rejects.toThrow(
+      `its node has no port and no secret, but this caller expects the address 127.0.0.1:${basePort}`,
+    );
 
-  const target = await endpointOf(await resolveTarget({ data }));
-  await using command = await Boat.open(target, common.timeoutMs);
-  const large = "x".repeat(1 << 20);
-  await command.put("large", large);
-  const gateway = new Gateway({
-    ...{ ...target, clusterId: target.cluster, listen: { host: "127.0.0.1", port: 0 } },
-    ...{ tls: null, ownNode: null, hasSecret: false, origins: [], path: "", token: null },
-    ...{ control: async () => {}, controlsProcesses: false },
-  });
-  await using page = await connect({ nodes: `ws://127.0.0.1:${gateway.port}`, timeoutMs: 60_000 });
-  expect(await page.count()).toBe(1);
-  page.close();
-  await gateway.drain();
+    const target = await endpointOf(await resolveTarget({ data }));
+    await using command = await Boat.open(target, common.timeoutMs);
+    const large = "x".repeat(1 << 20);
+    await command.put("large", large);
+    const gateway = new Gateway({
+      ...{ ...target, clusterId: target.cluster, listen: { host: "127.0.0.1", port: 0 } },
+      ...{ tls: null, ownNode: null, hasSecret: false, origins: [], path: "", token: null },
+      ...{ control: async () => {}, controlsProcesses: false },
+    });
+    await using page = await connect({
+      nodes: `ws://127.0.0.1:${gateway.port}`,
+      timeoutMs: 60_000,
+    });
+    expect(await page.count()).toBe(1);
+    page.close();
+    await gateway.drain();
 
-  await holder.dispose();
-  const stopped = await resolveTarget({ data });
-  expect(stopped.source).toContain("no application has open");
-  expect(embeddedAdvice(stopped)).toMatchObject([
-    expect.stringContaining("start the application"),
-    { command: "inspect", args: [join(data, "node1.log")] },
-  ]);
-  await using early = await Boat.open(await endpointOf(stopped), common.timeoutMs);
-  await using _ = await open({ ...common, data });
-  for (const boat of [command, early]) expect((await boat.get("large"))?.text()).toBe(large);
-});
+    await holder.dispose();
+    const stopped = await resolveTarget({ data });
+    expect(stopped.source).toContain("no application has open");
+    expect(embeddedAdvice(stopped)).toMatchObject([
+      expect.stringContaining("start the application"),
+      { command: "inspect", args: [join(data, "node1.log")] },
+    ]);
+    await using early = await Boat.open(await endpointOf(stopped), common.timeoutMs);
+    await using _ = await open({ ...common, data });
+    for (const boat of [command, early]) expect((await boat.get("large"))?.text()).toBe(large);
+  },
+);
 
 test("a guest without options takes over a node that has a port, with that port", async () => {
   const data = at("port");

@@ -11,7 +11,7 @@ import {
 } from "../../../src/platform/child-process.ts";
 import { isProcessAlive, waitForExit } from "../../harness/processes.ts";
 import { eventually, temporaryFolder } from "../../harness/real-cluster.ts";
-import { lacksLinux } from "../../harness/skip.ts";
+import { lacksLinux, posixTest } from "../../harness/skip.ts";
 
 const folder = temporaryFolder();
 /** Condition of shell loops. They end with this file, even if a test fails or this process is killed. */
@@ -48,7 +48,7 @@ function start(script: string, group: ProcessGroup = "own-group"): ChildProcess 
   return child;
 }
 
-test("a command gets its environment variables, and its exit is reported", async () => {
+posixTest("a command gets its environment variables, and its exit is reported", async () => {
   const path = newPath();
   expect(await start(`echo $TOKEN > ${path}; exit 3`).ended).toEqual({ code: 3, signal: null });
   expect(await readLine(path)).toBe("7");
@@ -63,23 +63,26 @@ test("the exit code is that of the command, or 128 plus the signal number", () =
 });
 
 for (const group of ["own-group", "shared-group"] as const) {
-  test(`${group}: if a signal ends the command, it counts as running until its child processes have ended; SIGKILL reaches them`, async () => {
-    const [parentPath, childPath] = [newPath(), newPath()];
-    const stubborn = `sh -c 'trap "" TERM; echo $$ > ${childPath}; while ${testsRun}; do sleep 0.02; done'`;
-    const child = start(`${stubborn} & echo $$ > ${parentPath}; wait; :`, group);
-    const [parent, pid] = [Number(await readLine(parentPath)), Number(await readLine(childPath))];
-    const wasAliveAtEnd = child.ended.then(() => isProcessAlive(pid));
-    child.signal("SIGTERM");
-    await waitForExit(parent);
-    // The exit of the command has been handled before that of a later one.
-    await start(":").ended;
-    expect(isProcessAlive(pid)).toBe(true);
-    child.signal("SIGKILL");
-    expect(await wasAliveAtEnd).toBe(false);
-    expect((await child.ended).signal).toBe("SIGTERM");
-  });
+  posixTest(
+    `${group}: if a signal ends the command, it counts as running until its child processes have ended; SIGKILL reaches them`,
+    async () => {
+      const [parentPath, childPath] = [newPath(), newPath()];
+      const stubborn = `sh -c 'trap "" TERM; echo $$ > ${childPath}; while ${testsRun}; do sleep 0.02; done'`;
+      const child = start(`${stubborn} & echo $$ > ${parentPath}; wait; :`, group);
+      const [parent, pid] = [Number(await readLine(parentPath)), Number(await readLine(childPath))];
+      const wasAliveAtEnd = child.ended.then(() => isProcessAlive(pid));
+      child.signal("SIGTERM");
+      await waitForExit(parent);
+      // The exit of the command has been handled before that of a later one.
+      await start(":").ended;
+      expect(isProcessAlive(pid)).toBe(true);
+      child.signal("SIGKILL");
+      expect(await wasAliveAtEnd).toBe(false);
+      expect((await child.ended).signal).toBe("SIGTERM");
+    },
+  );
 
-  test(`${group}: SIGUSR1 reaches only the command itself`, async () => {
+  posixTest(`${group}: SIGUSR1 reaches only the command itself`, async () => {
     const [parentPath, childPath] = [newPath(), newPath()];
     const child = start(
       `trap 'echo usr1 > ${parentPath}' USR1; sh -c 'echo $$ > ${childPath}; while ${testsRun}; do sleep 0.02; done' & wait; wait`,
@@ -94,18 +97,21 @@ for (const group of ["own-group", "shared-group"] as const) {
   });
 }
 
-test("in the terminal's process group, signals sent by the terminal are not sent again", async () => {
-  const path = newPath();
-  const child = start(
-    `trap 'echo int >> ${path}' INT; trap 'echo usr1 >> ${path}; exit 0' USR1; echo up >> ${path}; while ${testsRun}; do sleep 0.02; done`,
-    "shared-group",
-  );
-  await readLine(path);
-  child.signal("SIGINT");
-  child.signal("SIGUSR1");
-  await child.ended;
-  expect(await readLine(path)).toBe("up\nusr1");
-});
+posixTest(
+  "in the terminal's process group, signals sent by the terminal are not sent again",
+  async () => {
+    const path = newPath();
+    const child = start(
+      `trap 'echo int >> ${path}' INT; trap 'echo usr1 >> ${path}; exit 0' USR1; echo up >> ${path}; while ${testsRun}; do sleep 0.02; done`,
+      "shared-group",
+    );
+    await readLine(path);
+    child.signal("SIGINT");
+    child.signal("SIGUSR1");
+    await child.ended;
+    expect(await readLine(path)).toBe("up\nusr1");
+  },
+);
 
 /**
  * Runs startChildProcess in a process that the test can kill. `started` resolves when the command
@@ -133,7 +139,7 @@ function startParent(
   return { parent, started: parent.stdout.getReader().read() };
 }
 
-test("if the parent is killed, the command gets SIGTERM and then SIGKILL", async () => {
+posixTest("if the parent is killed, the command gets SIGTERM and then SIGKILL", async () => {
   const [path, signalPath] = [newPath(), newPath()];
   const { parent, started } = startParent(
     `trap 'echo term > ${signalPath}' TERM; echo $$ > ${path}; while ${testsRun}; do sleep 0.02; done`,
@@ -196,42 +202,48 @@ testWithProc(
   },
 );
 
-test("in the terminal's process group, if the parent is killed, the command and its descendants are stopped, and no other process", async () => {
-  const [parentPath, childPath, bystanderPath] = [newPath(), newPath(), newPath()];
-  const stubborn = `sh -c 'trap "" TERM; echo $$ > ${childPath}; while ${testsRun}; do sleep 0.02; done'`;
-  const { parent, started } = startParent(
-    `(${stubborn}; :) & echo $$ > ${parentPath}; wait; :`,
-    false,
-    { group: "shared-group" },
-  );
-  const bystander = start(`echo $$ > ${bystanderPath}; exec sleep 60`, "shared-group");
-  const pids = [Number(await readLine(parentPath)), Number(await readLine(childPath))];
-  const other = Number(await readLine(bystanderPath));
-  await started;
-  parent.kill("SIGKILL");
-  for (const pid of pids) await waitForExit(pid);
-  expect(isProcessAlive(other)).toBe(true);
-  bystander.signal("SIGKILL");
-});
+posixTest(
+  "in the terminal's process group, if the parent is killed, the command and its descendants are stopped, and no other process",
+  async () => {
+    const [parentPath, childPath, bystanderPath] = [newPath(), newPath(), newPath()];
+    const stubborn = `sh -c 'trap "" TERM; echo $$ > ${childPath}; while ${testsRun}; do sleep 0.02; done'`;
+    const { parent, started } = startParent(
+      `(${stubborn}; :) & echo $$ > ${parentPath}; wait; :`,
+      false,
+      { group: "shared-group" },
+    );
+    const bystander = start(`echo $$ > ${bystanderPath}; exec sleep 60`, "shared-group");
+    const pids = [Number(await readLine(parentPath)), Number(await readLine(childPath))];
+    const other = Number(await readLine(bystanderPath));
+    await started;
+    parent.kill("SIGKILL");
+    for (const pid of pids) await waitForExit(pid);
+    expect(isProcessAlive(other)).toBe(true);
+    bystander.signal("SIGKILL");
+  },
+);
 
-test("after a normal exit, the reaper does not stop background processes of the command", async () => {
-  const [path, signalPath, idPath] = [newPath(), newPath(), newPath()];
-  const script = `trap 'echo term > ${signalPath}; exit' TERM; echo $RUSTY_BOAT_COMMAND_ID > ${idPath}; echo $$ > ${path}; while ${testsRun}; do sleep 0.02; done`;
-  const { parent } = startParent(
-    `sh -c "${script.replaceAll("$", "\\$")}" & while ${testsRun} && [ ! -s ${path} ]; do :; done`,
-    true,
-  );
-  const pid = Number(await readLine(path));
-  expect(await parent.exited).toBe(0);
-  // The id of the command is an argument of its reaper, which does nothing more once it has ended.
-  const id = await readLine(idPath);
-  const processes = () => Bun.spawnSync(["ps", "-A", "-ww", "-o", "args="]).stdout.toString();
-  await eventually("the reaper has ended", () => (processes().includes(id) ? null : true));
-  expect([isProcessAlive(pid), existsSync(signalPath)]).toEqual([true, false]);
-  process.kill(pid, "SIGKILL");
-});
+posixTest(
+  "after a normal exit, the reaper does not stop background processes of the command",
+  async () => {
+    const [path, signalPath, idPath] = [newPath(), newPath(), newPath()];
+    const script = `trap 'echo term > ${signalPath}; exit' TERM; echo $RUSTY_BOAT_COMMAND_ID > ${idPath}; echo $$ > ${path}; while ${testsRun}; do sleep 0.02; done`;
+    const { parent } = startParent(
+      `sh -c "${script.replaceAll("$", "\\$")}" & while ${testsRun} && [ ! -s ${path} ]; do :; done`,
+      true,
+    );
+    const pid = Number(await readLine(path));
+    expect(await parent.exited).toBe(0);
+    // The id of the command is an argument of its reaper, which does nothing more once it has ended.
+    const id = await readLine(idPath);
+    const processes = () => Bun.spawnSync(["ps", "-A", "-ww", "-o", "args="]).stdout.toString();
+    await eventually("the reaper has ended", () => (processes().includes(id) ? null : true));
+    expect([isProcessAlive(pid), existsSync(signalPath)]).toEqual([true, false]);
+    process.kill(pid, "SIGKILL");
+  },
+);
 
-test("a command that cannot be started reports the exit code of a shell", () => {
+posixTest("a command that cannot be started reports the exit code of a shell", () => {
   const failing = (...argv: string[]) => {
     try {
       startChildProcess({

@@ -24,7 +24,7 @@ import {
 import { openJournal } from "../../../src/storage/open-journal.ts";
 import { scanJournal } from "../../../src/storage/scan.ts";
 import { restoreStore } from "../../../src/store/snapshot-sections.ts";
-import { lacksLinux } from "../../harness/skip.ts";
+import { lacksLinux, posixTest } from "../../harness/skip.ts";
 
 let folder: string;
 beforeEach(() => {
@@ -77,7 +77,7 @@ test.each([
   disk.close();
 });
 
-test("files and folders are accessible only to their owner", () => {
+posixTest("files and folders are accessible only to their owner", () => {
   const disk = new FileDisk(join(folder, "data"), () => {});
   disk.create("a", encodeUtf8("secret"));
   expect(statSync(join(folder, "data")).mode & 0o777).toBe(0o700);

@@ -13,6 +13,7 @@ import {
   writeSecrets,
 } from "../../../src/platform/secret-file.ts";
 import { keysOf } from "../../../src/protocol/encryption.ts";
+import { posixTest } from "../../harness/skip.ts";
 
 const folder = mkdtempSync(join(tmpdir(), "rusty-boat-secret-"));
 const path = join(folder, "secret");
@@ -29,30 +30,34 @@ test("a running process has the keys that the file contains now, the newest firs
   }
 });
 
-test("a process keeps its keys if the new file is damaged, missing, exposed, or for another role", () => {
-  const [secret, other] = [createSecret(), createSecret()];
-  writeSecrets(path, [secret]);
-  const problems: string[] = [];
-  const keys = followSecretFile(path, ({ details }) => problems.push(details.code));
-  const changes: readonly (() => void)[] = [
-    () => writeFileSync(path, "peer:12"),
-    () => rmSync(path),
-    () => writeSecrets(path, [deriveSecret(other.bytes, "client")]),
-    () => {
-      writeSecrets(path, [other]);
-      chmodSync(path, 0o644);
-    },
-  ];
-  for (const change of changes) {
-    change();
-    for (let time = 0; time < 2; time++) expect(keys.of("peer")).toEqual(keysOf(secret).of("peer"));
-  }
-  expect(problems).toEqual(["bad-secret", "secret-unreadable", "wrong-secret", "secret-exposed"]);
-  chmodSync(path, 0o600);
-  expect(keys.of("peer")).toEqual(keysOf(other).of("peer"));
-});
+posixTest(
+  "a process keeps its keys if the new file is damaged, missing, exposed, or for another role",
+  () => {
+    const [secret, other] = [createSecret(), createSecret()];
+    writeSecrets(path, [secret]);
+    const problems: string[] = [];
+    const keys = followSecretFile(path, ({ details }) => problems.push(details.code));
+    const changes: readonly (() => void)[] = [
+      () => writeFileSync(path, "peer:12"),
+      () => rmSync(path),
+      () => writeSecrets(path, [deriveSecret(other.bytes, "client")]),
+      () => {
+        writeSecrets(path, [other]);
+        chmodSync(path, 0o644);
+      },
+    ];
+    for (const change of changes) {
+      change();
+      for (let time = 0; time < 2; time++)
+        expect(keys.of("peer")).toEqual(keysOf(secret).of("peer"));
+    }
+    expect(problems).toEqual(["bad-secret", "secret-unreadable", "wrong-secret", "secret-exposed"]);
+    chmodSync(path, 0o600);
+    expect(keys.of("peer")).toEqual(keysOf(other).of("peer"));
+  },
+);
 
-test("for an exposed file, `chmod` is the advice only if this process could run it", () => {
+posixTest("for an exposed file, `chmod` is the advice only if this process could run it", () => {
   const file = join(folder, "exposed");
   writeSecrets(file, [createSecret()]);
   chmodSync(file, 0o644);
@@ -73,7 +78,7 @@ test("for an exposed file, `chmod` is the advice only if this process could run 
   expect(onReadOnlyMount).toEqual([expect.stringContaining("where it is mounted from"), mount]);
 });
 
-test("if the file cannot be read any more, the process keeps its keys", () => {
+posixTest("if the file cannot be read any more, the process keeps its keys", () => {
   const file = join(folder, "unreadable");
   writeSecrets(file, [createSecret()]);
   const problems: string[] = [];
