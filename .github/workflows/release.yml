@@ -1,0 +1,36 @@
+# Drafts a release for a tag such as v1.2.3. docs/internals/contributing.md has the steps around it.
+name: Release
+
+on:
+  push:
+    tags: ["v*"]
+
+permissions:
+  contents: read
+
+jobs:
+  test:
+    uses: ./.github/workflows/test.yml
+
+  release:
+    needs: test
+    runs-on: ubuntu-latest
+    timeout-minutes: 60
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          # The version is compared with those of the released commits.
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 24
+      - run: npm ci
+      - run: npm run release:prepare -- "$GITHUB_REF_NAME" --no-fixtures
+      - name: Draft the release
+        run: gh release create "$GITHUB_REF_NAME" dist/release/* --draft --verify-tag --notes-file dist/release-notes.md
+        env:
+          GH_TOKEN: ${{ github.token }}
+          GH_REPO: ${{ github.repository }}
