@@ -105,3 +105,12 @@ test.each([
     reason,
   });
 });
+
+test("lost leases and sessions are counted over all records", () => {
+  const parser = new ImportParser();
+  for (const _ of [1, 2]) {
+    parse(parser, { ...etcd, lease: 7 });
+    parse(parser, { ...http, Session: "s" });
+  }
+  expect(parser.remarks).toMatchObject({ leases: 2, sessions: 2 });
+});

@@ -1,6 +1,8 @@
 /** `client import` with lines that are small, but together larger than a log entry. */
+
 import { expect, test } from "bun:test";
 import { writeFileSync } from "node:fs";
+import { aliasTable } from "../../../src/cli/aliases/table.ts";
 import { firstLevelLimits } from "../../../src/store/operations/command.ts";
 import { client, FakeCluster } from "./client-support.ts";
 import { Folder } from "./inspect-support.ts";
@@ -25,4 +27,22 @@ test.each([
   const entries = Math.ceil(lines / linesPerEntry);
   expect(JSON.parse(stdout)).toMatchObject({ keys: lines, entries });
   expect(cluster.store.keys.size).toBe(lines);
+});
+
+test("a file with an invalid line in a later batch imports nothing", async () => {
+  using folder = new Folder();
+  const file = folder.file("export.jsonl");
+  const lines = Array.from({ length: 3000 }, (_, at) =>
+    JSON.stringify({ key: `${at}`, value: "" }),
+  );
+  writeFileSync(file, `${lines.join("\n")}\n{"key":1}\n`);
+  const cluster = new FakeCluster();
+  const { stderr } = await client(["import", file], { cluster });
+  expect([cluster.store.keys.size, stderr]).toEqual([0, expect.stringContaining("3001")]);
+  writeFileSync(file, lines.join("\n"));
+  const { stdout } = await client(["import", file, "--check", "--json"], {
+    cluster,
+    aliases: aliasTable,
+  });
+  expect(JSON.parse(stdout)).toMatchObject({ keys: 3000 });
 });

@@ -57,3 +57,11 @@ test("retry and discard need an id or --all, which the environment cannot give",
     { name: "mail", waiting: 2, delayed: 0, running: 0, failed: 0 },
   ]);
 });
+
+test("queue lists all queues, even if their counts are read in several parts", async () => {
+  const cluster = new FakeCluster();
+  for (let at = 100; at < 220; at++) cluster.write(`queue/${at}/:waiting/00000000ffff-1`, "{}");
+  const { stdout, stderr } = await client(["queue"], { cluster });
+  expect(stderr).toBe("");
+  expect(stdout.match(/ {2}\d{3}\b/g)).toHaveLength(120);
+});

@@ -68,3 +68,11 @@ test("an earlier comparison of the clocks applies to the first events, and skips
   expect(reader.request).toEqual({ after: 0, entriesAfter: logIndex(0) });
   expect(reader.read(activity({ now: millis(502) }), exchange(1501, 1541))?.now).toBe(millis(1502));
 });
+
+test("after a restart of the node, the comparison with its earlier clock is dropped", () => {
+  const reader = new NodeActivityReader();
+  reader.readClock(activity({ startedAt: 1, now: millis(500) }), exchange(1500, 1500));
+  const restarted = activity({ startedAt: 2, now: millis(510) });
+  reader.readClock(restarted, exchange(1500, 1600));
+  expect(reader.read(restarted, exchange(1500, 1600))?.now).toBe(millis(1550));
+});

@@ -1,4 +1,3 @@
-/** What `status`, `doctor` and the page say about the feature level. */
 import { expect, test } from "bun:test";
 import {
   clusterLevel,
@@ -46,4 +45,8 @@ test.each([
   const level = clusterLevel(statuses)!;
   expect([level.possible, heldBackBy(level)]).toEqual([possible, holding]);
   expect(formatLevelNote(level)).toEqual(note === null ? null : expect.stringContaining(note));
+});
+
+test("the members that hold the level back are in the order of their ids", () => {
+  expect(heldBackBy({ older: [{ id: 10 }, { id: 2 }], silent: [9] })).toEqual([2, 9, 10]);
 });

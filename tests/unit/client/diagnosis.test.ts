@@ -144,6 +144,11 @@ describe("with a leader", () => {
       [set(1, { syncMs: 11 }), set(2, { syncMs: 10 }), set(3, { syncMs: 50.4 })],
       "but the disk of node 3 is slow: a sync takes 50 ms",
     ],
+    [
+      3,
+      [set(1, { syncMs: 9 }), set(2, { syncMs: 100 }), set(3, { syncMs: 30 })],
+      "but the disk of node 2 is slow: a sync takes 100 ms",
+    ],
     [1, [set(1, { syncMs: 20 })], "but the disk of node 1 is slow: a sync takes 20 ms"],
     [3, [link(1, 2, { lostProbes: 10 }), link(1, 3, { probes: 9, lostProbes: 9 })], well],
     [

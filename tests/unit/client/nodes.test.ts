@@ -1,4 +1,5 @@
 /** What a client knows about its nodes, and how it finds the leader among them. */
+
 import { expect, test } from "bun:test";
 import { distantPast, type Millis, millis, nodeId } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
@@ -8,7 +9,7 @@ import {
   type NodeReport,
   type Reachability,
 } from "../../../src/client/request.ts";
-import { clientTiming } from "../../../src/client/timing.ts";
+import { clientLimits, clientTiming } from "../../../src/client/timing.ts";
 import { ClientTransport } from "../../../src/client/transport.ts";
 import { statusResponseSchema } from "../../../src/protocol/status-messages.ts";
 
@@ -139,4 +140,32 @@ test("a refusal that arrives at once is reported as one", () => {
   nodes.onRequestSent(node, at(10));
   node.refusedAt = at(10);
   expect(nodes.reports(at(500))).toMatchObject([{ reachability: { kind: "refused" } }]);
+});
+
+test("a node that had another secret counts as answering again once it responds", () => {
+  const { nodes } = finderOf(1);
+  const [node] = nodes.all;
+  nodes.onOtherSecret(node.address);
+  expect(nodes.reports(at(0))[0].reachability.kind).toBe("other-secret");
+  nodes.onDatagram(node, nodeId(1), at(1));
+  expect(nodes.reports(at(1))[0].reachability.kind).not.toBe("other-secret");
+});
+
+test("when a former member makes way for a new one, its address is forgotten", () => {
+  const { nodes } = finderOf(clientLimits.nodesMax);
+  const { address } = nodes.all[0];
+  const added = { id: nodeId(99), address: { host: "10.0.1.1", port: 7101 } };
+  nodes.onMembers([added], at(1));
+  expect([nodes.findByAddress(address), nodes.findByAddress(added.address).id]).toEqual([null, 99]);
+});
+
+test("after a leader was found, the next search begins with short pauses again", () => {
+  const { finder } = finderOf(3);
+  const pauseAfter = (redirects: number): number => {
+    for (let count = 0; count < redirects; count++) finder.onRedirect(finder.epoch, null, at(0));
+    return finder.resumeAt;
+  };
+  const longest = pauseAfter(10);
+  finder.onConfirmed(finder.epoch);
+  expect(pauseAfter(1)).toBeLessThan(longest / 2);
 });

@@ -479,3 +479,12 @@ test("invalid datagrams and batches of other watches are ignored", () => {
   expect(Number(harness.watch.next)).toBe(5);
   expect(harness.revisions).toEqual([]);
 });
+
+test("batches after a gap are accepted in the order of their revisions, also from 9 to 10", () => {
+  const harness = new Harness();
+  const { node } = harness.last;
+  harness.batch(node, 10, 11);
+  harness.batch(node, 8, 9);
+  harness.batch(node, 5, 7);
+  expect(harness.revisions).toEqual([5, 6, 7, 8, 9, 10, 11]);
+});

@@ -195,3 +195,30 @@ test("an old release is not sent the caller of etcd's API, but the same node is 
   harness.advance(1100);
   expect(isCallerSent()).toBe(true);
 });
+
+test("many watches that begin together are split into full subscriptions, each watch in one", () => {
+  const harness = new Harness();
+  const { filterBytesMax } = subscriptionLimits;
+  try {
+    const watches = Array.from({ length: 9 }, (_, at) => harness.watch(`w/${at}/`));
+    subscriptionLimits.filterBytesMax = 3 * watches[0].filterBytes;
+    harness.advance(50);
+    expect(harness.subscriptions.size).toBe(3);
+    for (const at of watches.keys()) harness.put(`w/${at}/k`);
+    harness.advance(3000);
+    const counts = watches.map(
+      (watch) => harness.core.watches.drainEvents(watch, harness.now).length,
+    );
+    expect(counts).toEqual(Array(9).fill(1));
+  } finally {
+    subscriptionLimits.filterBytesMax = filterBytesMax;
+  }
+});
+
+test("a watch far behind gets a subscription of its own, even if its revision has fewer digits", () => {
+  const harness = new Harness();
+  for (const from of [9, 5000, 5001])
+    harness.core.watches.add({ prefix: `${from}`, from }, harness.now);
+  harness.advance(50);
+  expect(harness.subscriptions.size).toBe(2);
+});

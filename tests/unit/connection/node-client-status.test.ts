@@ -167,3 +167,9 @@ test("a transfer repeats its term until the leader has started it, and ends at a
     null,
   ]);
 });
+
+test("reports are in the numeric order of the ids", async () => {
+  const nodes = [node(10), node(9), node(100)];
+  const status = await queryCluster({ nodes, clusterId: 7 }, 70, async () => []);
+  expect(status.nodes.map(({ id }) => id)).toEqual([9, 10, 100]);
+});

@@ -35,3 +35,8 @@ test("a silent target has two seconds to respond", async () => {
   const { result } = await transfer((now) => (now < 4000 ? refused : { kind: "done" }));
   expect(result).toEqual({ kind: "done" });
 });
+
+test("a target that falls silent again after an attempt has two more seconds", async () => {
+  const outcomes = [refused, started, refused, refused, { kind: "done" }];
+  expect((await transfer(() => outcomes.shift())).result).toEqual({ kind: "done" });
+});

@@ -105,3 +105,10 @@ test("a waiter keeps its place if the cluster does not answer for some time", as
   await cluster.advance("1s");
   expect(second.key).toBeDefined();
 });
+
+test("a waiter whose revision has two digits does not overtake one whose revision has one", async () => {
+  const { store, campaign } = await startElections();
+  const first = await campaign("job");
+  while (store.revision < 10) await proclaim(store, first.key, encodeUtf8("again"));
+  expect((await campaign("job")).key).toBeUndefined();
+});

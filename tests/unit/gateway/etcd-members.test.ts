@@ -1,12 +1,15 @@
 /** The client URLs in `member list`: a client that replaces its endpoints by those of the voters keeps a working one. */
-import { expect, test } from "bun:test";
+import { afterEach, expect, test } from "bun:test";
 import { parseAddress } from "../../../src/base/address.ts";
 import {
   clientUrlsType,
   defaultClientUrls,
 } from "../../../src/cli/commands/cluster/client-urls.ts";
 import { parseNodeStatus } from "../../../src/client/status/node-status.ts";
-import { listMembers } from "../../../src/gateway/etcd/members.ts";
+import { listMembers, MemberView, memberIds } from "../../../src/gateway/etcd/members.ts";
+import { restoreStubs, stubTime } from "../../harness/stubs.ts";
+
+afterEach(restoreStubs);
 
 const remote = '(1 "10.0.0.1:7101") (2 "10.0.0.2:7101") (3 "10.0.0.3:7101")';
 const local = '(1 "127.0.0.1:7101") (2 "127.0.0.1:7102") (3 "127.0.0.1:7103")';
@@ -72,4 +75,21 @@ test("--etcd-advertise takes URLs with a scheme, a reachable host and a port", (
   const invalid = ["", "a:1", "http://a", "http://a:0", "http://a:1/v3", "http://0.0.0.0:1"];
   for (const text of [...invalid, tooMany, `http://${"a".repeat(900)}:1`])
     expect([text, parse(text)]).toEqual([text, null]);
+});
+
+test("members are listed in the order of their ids", () => {
+  expect(memberIds({ members: { voters: [2, 10], outgoing: [2, 9], learners: [1] } })).toEqual([
+    1, 2, 9, 10,
+  ]);
+});
+
+test("each later check of a node asks it again", async () => {
+  const time = stubTime();
+  const schedule = setTimeout.getMockImplementation();
+  setTimeout.mockImplementation((...given) => Object.assign(schedule(...given), { unref() {} }));
+  const view = new MemberView({}, () => [], { node: null, urls: [] });
+  for (const isAlive of [true, false, true]) {
+    view.isAlive = async () => isAlive;
+    expect(await time.finish(view.isAliveLater())).toBe(isAlive);
+  }
 });

@@ -1,9 +1,19 @@
 /** Ranges of several pages, on a simulated cluster. `expected` follows server/etcdserver/txn/range.go of etcd 3.7.4. */
+
 import { beforeAll, expect, test } from "bun:test";
 import { concat, emptyBytes } from "../../../src/base/bytes.ts";
 import { EtcdError } from "../../../src/gateway/etcd/errors.ts";
-import { RangeResources, rangeLimits } from "../../../src/gateway/etcd/keys/range-buffers.ts";
-import { range, sendRange, sendRangeStream } from "../../../src/gateway/etcd/keys/ranges.ts";
+import {
+  RangeBuffer,
+  RangeResources,
+  rangeLimits,
+} from "../../../src/gateway/etcd/keys/range-buffers.ts";
+import {
+  RangeAllowance,
+  range,
+  sendRange,
+  sendRangeStream,
+} from "../../../src/gateway/etcd/keys/ranges.ts";
 import {
   type KeyValue,
   type RangeRequest,
@@ -216,3 +226,24 @@ test.each([[{}], [{ limit: 1 }], [{ limit: 1500, sortOrder: "DESCEND" }]] as con
     expect(await range(store, request(fields))).toMatchObject(expected(request(fields)));
   },
 );
+
+test("the ranges of one call share an allowance of memory", async () => {
+  const { store } = startGateway(undefined, { memoryBytesMax: 1 << 20 });
+  for (const [fields, bytes] of [
+    [{ limit: 2 }, 2 * 7],
+    [{}, count * 7],
+  ]) {
+    const allowance = new RangeAllowance();
+    const before = allowance.bytesLeft;
+    for (const _ of [1, 2]) await range(store, request(fields), allowance);
+    expect(before - allowance.bytesLeft).toBeGreaterThanOrEqual(2 * bytes);
+  }
+});
+
+test("a buffer that is disposed of twice frees its bytes once", () => {
+  const shared = new RangeResources({ ...rangeLimits, memoryBytesMax: 10 });
+  const buffer = new RangeBuffer(shared);
+  for (const _ of ["in memory", "in the file"]) buffer.add(new Uint8Array(10));
+  for (const _ of [1, 2]) buffer[Symbol.dispose]();
+  expect(shared).toMatchObject({ memoryBytes: 0, fileBytes: 0 });
+});

@@ -105,3 +105,13 @@ test("the status has the size of the store, and the alarms", async () => {
   });
   await cluster.close();
 });
+
+test("a value that is larger than one response arrives whole", async () => {
+  const value = "x".repeat(100_000);
+  const { error, file } = await save(async (store) => {
+    await store.request(putOperation("b", encodeUtf8(value)));
+    await store.request({ kind: "compact", revision: store.revision });
+  });
+  expect(error).toBeNull();
+  expect(decodeUtf8(file)).toContain(`"value":"${value}"`);
+});

@@ -1,4 +1,5 @@
 /** Streams of etcd's Watch service, on a simulated cluster. The right values are the responses of etcd 3.7.4. */
+
 import { expect, onTestFinished, test } from "bun:test";
 import { compact } from "../../../src/gateway/etcd/keys/writes.ts";
 import {
@@ -10,6 +11,8 @@ import {
 import { ChangeFeed } from "../../../src/gateway/etcd/watches/change-feed.ts";
 import { WatchSession } from "../../../src/gateway/etcd/watches/watches.ts";
 import { putOperation } from "../../../src/store/operations/command.ts";
+import { watcherLimits } from "../../../src/store/operations/watch-messages.ts";
+import { settle } from "../../harness/stubs.ts";
 import { simulatedEtcd } from "./simulated-etcd.ts";
 
 const upTo = (count: number) => Array.from({ length: count }, (_, at) => at);
@@ -34,6 +37,9 @@ async function startGateway(nodes = 1) {
       errors,
       create: (fields: Partial<WatchCreateRequest>) =>
         session.receive(watchRequest.create({ createRequest: watchCreateRequest.create(fields) })),
+      cancel: (watchId: number) =>
+        session.receive(watchRequest.create({ cancelRequest: { watchId } })),
+      close: () => session.close(),
       askForProgress: () => session.receive(watchRequest.create({ progressRequest: {} })),
       revisions: () => responses.flatMap(({ events }) => events.map(({ kv }) => kv!.modRevision)),
     };
@@ -183,4 +189,86 @@ test("if another server has compacted its first revision, a watch is told one at
   stream.create({ key: "k", startRevision: 3 });
   await cluster.advance("1s");
   expect(stream.responses.at(-1)).toMatchObject({ canceled: true, compactRevision: 4 });
+});
+
+test("the id of a cancelled watch can be used again", async () => {
+  const { cluster, put, open } = await startGateway();
+  const stream = open();
+  for (const _ of ["first watch", "second watch"]) {
+    stream.create({ key: "k", watchId: 7 });
+    await cluster.advance("100ms");
+    await put("k");
+    await cluster.advance("100ms");
+    stream.cancel(7);
+  }
+  expect(stream.revisions()).toEqual([2, 3]);
+});
+
+test("a stream limits its waiting requests, not all that it ever had", async () => {
+  const { open } = await startGateway();
+  const stream = open();
+  for (let round = 0; round < 3; round++) {
+    for (let at = 0; at < watcherLimits.filtersMax / 2; at++) stream.cancel(7);
+    await settle();
+  }
+  expect(stream.errors).toEqual([]);
+});
+
+test("a request for progress that arrives during the last response gets one of its own", async () => {
+  const { cluster, open } = await startGateway();
+  let requestsLeft = 0;
+  const stream = open({
+    async onSend() {
+      if (requestsLeft-- > 0) stream.askForProgress();
+      await cluster.advance("10ms");
+    },
+  });
+  stream.create({ key: "k" });
+  await cluster.advance("100ms");
+  requestsLeft = 1;
+  stream.askForProgress();
+  await cluster.advance("1s");
+  expect(stream.responses.filter(({ created }) => !created)).toHaveLength(2);
+});
+
+test("notifications of progress resume after an interval that had an event", async () => {
+  const { cluster, put, open } = await startGateway();
+  const stream = open();
+  stream.create({ key: "k", progressNotify: true });
+  await cluster.advance("100ms");
+  await put("k");
+  await cluster.advance("12s");
+  const { events, header } = stream.responses.at(-1);
+  expect([events, header.revision]).toEqual([[], 2]);
+});
+
+test("one large revision is split into fragments of at most 1 MiB", async () => {
+  const { cluster, store, put, open } = await startGateway();
+  const bytes = 400_000;
+  for (const at of upTo(5)) await put(`k${at}`, bytes);
+  await store.request({ kind: "delete-range", prefix: "k", from: "", to: "" });
+  const stream = open();
+  stream.create({ key: "k", rangeEnd: "l", startRevision: 7, prevKv: true, fragment: true });
+  await cluster.advance("1s");
+  expect(
+    stream.responses.slice(1).map(({ events, fragment }) => [events.length, fragment]),
+  ).toEqual([
+    [2, true],
+    [2, true],
+    [1, false],
+  ]);
+});
+
+test("a closed stream leaves no reader, and the next stream also notices a lost leader", async () => {
+  const { cluster, feed, open } = await startGateway();
+  const first = open({ requiresLeader: true });
+  first.create({ key: "k" });
+  await cluster.advance("100ms");
+  first.close();
+  expect(feed.readers.size).toBe(0);
+  await cluster.advance("3s");
+  const second = open({ requiresLeader: true });
+  cluster.kill(1);
+  await cluster.advance("5s");
+  expect(second.errors).toEqual(["etcdserver: no leader"]);
 });

@@ -108,7 +108,7 @@ test.each<[string, Record<string, string>, number]>([
   [
     "version 1 in a container",
     {
-      "proc/self/cgroup": "5:cpu:/\n4:memory:/docker/1f\n0::/\n",
+      "proc/self/cgroup": "11:cpu:/\n10:memory:/docker/1f\n0::/\n",
       "sys/fs/cgroup/memory/memory.limit_in_bytes": "5000\n",
     },
     5000,

@@ -35,6 +35,8 @@ describe("a claim to delete", () => {
     "node1.log.truncated-4096",
     "node1.location-7",
     "node1.location.new",
+    "node12.000000000000042.snap",
+    "node12.location-70",
     "cluster.json",
     "cluster.txt",
   ])("deletes %s", (name) => {
@@ -75,6 +77,12 @@ describe("a claim to delete", () => {
     using _ = await claimToServe(folder, 2);
     await expect(claimToDelete(folder)).rejects.toMatchObject(locked);
     (await claimToServe(folder, 1)).release();
+  });
+
+  test("also finds a node whose id has two digits", async () => {
+    const folder = newFolder();
+    using _ = await claimToServe(folder, 12);
+    await expect(claimToDelete(folder)).rejects.toMatchObject(locked);
   });
 
   test("fails while a guest takes over", async () => {

@@ -1,8 +1,12 @@
-/** When a joining node concludes from its own log that it was promoted. */
-import { expect, test } from "bun:test";
+/** How a node joins a cluster: it repeats its requests, and finds its promotion in its own log. */
+import { afterEach, expect, test } from "bun:test";
 import { logIndex, nodeId } from "../../../src/base/ids.ts";
-import { isPromoted } from "../../../src/node/join.ts";
+import * as nodeClients from "../../../src/connection/node-client.ts";
+import { discoverClusterId, isPromoted, updateMembership } from "../../../src/node/join.ts";
 import { Membership } from "../../../src/raft/membership.ts";
+import { restoreStubs, stub, stubTime } from "../../harness/stubs.ts";
+
+afterEach(restoreStubs);
 
 type Case = {
   readonly voters: readonly number[];
@@ -44,4 +48,36 @@ test.each(cases)("node 4 %s", (_, given, expected) => {
   const join = { addresses: [], as: "voter", replaces: replaced } as const;
   const state = { membership, commitIndex: logIndex(commit) };
   expect(isPromoted({ id: nodeId(4), join }, state)).toBe(expected);
+});
+
+const { signal } = new AbortController();
+
+test("a new node asks for the id of its cluster until a member knows it", async () => {
+  const time = stubTime();
+  const results = [
+    { kind: "refused" },
+    { kind: "answered", cluster: 0 },
+    { kind: "answered", cluster: 7 },
+  ];
+  stub(nodeClients, "queryStatus", async () => [results.shift()]);
+  expect(await time.finish(discoverClusterId([], {}, signal))).toBe(7);
+});
+
+test("a request to join is repeated until it is answered, and each new reason is logged once", async () => {
+  const reasons = ["busy", "busy", null, "busy"];
+  stub(nodeClients, "runAdminRequest", async () =>
+    reasons.length > 0 ? { kind: "timed-out", reason: reasons.shift() } : { kind: "done" },
+  );
+  const lines = [];
+  const join = { addresses: [], as: "learner", replaces: null };
+  await updateMembership({
+    config: { id: 4, join, advertise: { host: "127.0.0.1", port: 1 } },
+    identity: {},
+    start: { isFirstStart: true, isLogEmpty: true },
+    replica: { cluster: 7 },
+    log: { info: (line) => lines.push(line.split(": ")[1]) },
+    signal,
+    onMember: () => lines.push("member"),
+  });
+  expect(lines.slice(1)).toEqual(["busy", "no leader found", "busy", "member"]);
 });

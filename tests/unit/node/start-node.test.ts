@@ -10,8 +10,9 @@ import { createLogger } from "../../../src/node/logger.ts";
 import { processHost } from "../../../src/node/process-host.ts";
 import { startNode } from "../../../src/node/start-node.ts";
 import { garbageCollector } from "../../../src/platform/garbage-collector.ts";
+import { freePorts } from "../../harness/ports.ts";
 
-const start = (dataFolder: string, port = 0) => {
+const start = (dataFolder: string, port = 0, changes = {}) => {
   const listen = { host: "127.0.0.1", port };
   const config = {
     ...{
@@ -32,7 +33,7 @@ const start = (dataFolder: string, port = 0) => {
     },
     ...{ dataFolder, secretFile: null, repair: true, http: null, etcd: null },
   };
-  return startNode(config, createLogger("silent"), processHost);
+  return startNode({ ...config, ...changes }, createLogger("silent"), processHost);
 };
 
 test("nodes run side by side in one process, install no signal handlers, and release folder and port", async () => {
@@ -74,4 +75,17 @@ test("the garbage collector learns of each turn, so that separate turns do not a
   await node.stop();
   rmSync(folder, { recursive: true });
   expect(turns).toBeGreaterThanOrEqual(20);
+});
+
+test("a node whose peers have ids with two digits starts again with the same `--peers`", async () => {
+  const folder = mkdtempSync(join(tmpdir(), "rusty-boat-"));
+  const first = await freePorts();
+  const peers = new Map([1, 10, 9].map((id, at) => [id, { host: "127.0.0.1", port: first + at }]));
+  for (const _ of ["first start", "second start"]) {
+    const node = start(folder, first, { peers });
+    await node.listening;
+    expect(node.describe()).toMatch(/9 n?10/);
+    await node.stop();
+  }
+  rmSync(folder, { recursive: true });
 });

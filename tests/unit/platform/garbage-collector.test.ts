@@ -1,5 +1,5 @@
 /** When the garbage of the process is collected. */
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import { GarbageCollector, garbageLimits } from "../../../src/platform/garbage-collector.ts";
 import { storeDefinition } from "../../../src/store/machine.ts";
 import { encodeCommand } from "../../../src/store/operations/encoding.ts";
@@ -174,4 +174,32 @@ test("a thread has no timer, so it is also collected by turns without traffic", 
   heap.bytes = 10 * mib;
   for (let turn = 0; turn < 100; turn++) collector.onTurn();
   expect(heap.collections).toBe(1);
+});
+
+test("long work reads the resident size at intervals, not after every step", () => {
+  let reads = 0;
+  const collector = new GarbageCollector({
+    now: () => 0,
+    objectBytes: () => 0,
+    collect: () => 0,
+    residentBytes: () => ++reads,
+  });
+  for (let step = 0; step < 640; step++) collector.onWork(1024);
+  expect(reads).toBeWithin(10, 20);
+});
+
+test("the timer slows down whenever the process is idle, and many small inputs wake it", () => {
+  const timers = [];
+  using _set = spyOn(globalThis, "setTimeout").mockImplementation((call, ms) => {
+    timers.push({ call, ms });
+    return { unref() {} };
+  });
+  const { collector } = processWith(10 * mib);
+  collector.start();
+  for (const _ of ["first pause", "second pause"]) {
+    for (let check = 0; check < 8; check++) timers.at(-1).call();
+    expect(timers.at(-1).ms).toBe(garbageLimits.checkMs.idle);
+    for (let input = 0; input < 20; input++) collector.onTraffic(1024);
+    expect(timers.at(-1).ms).toBe(garbageLimits.checkMs.changing);
+  }
 });

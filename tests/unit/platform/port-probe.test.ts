@@ -23,3 +23,23 @@ test("a probe names the address whose port is closed, and not one that is open",
     for (const socket of [open, prober]) socket.close();
   }
 });
+
+test("a closed port is reported again at the next probe", async () => {
+  const local = { host: "127.0.0.1", port: 0 };
+  let refused = deferred();
+  const closed = await openUdpSocket(local, { onDatagram() {} });
+  const prober = await openUdpSocket(local, {
+    onDatagram() {},
+    onConnectionRefused: (address) => refused.resolve(address),
+  });
+  closed.close();
+  try {
+    for (const _ of ["first probe", "second probe"]) {
+      refused = deferred();
+      prober.probePort(closed.address);
+      expect(await refused.promise).toEqual(closed.address);
+    }
+  } finally {
+    prober.close();
+  }
+});

@@ -96,3 +96,22 @@ test("the timer is replaced if an earlier deadline appears", async () => {
   await runTurns(() => timers.includes(millis(200)));
   driver.stop();
 });
+
+test("each MiB of datagrams is handled at once, and each datagram only once", () => {
+  const handled = [];
+  const driver = new ReplicaDriver({
+    replica: {
+      handle(_, inputs) {
+        handled.push(inputs.length);
+        return { datagrams: [], events: [], disk: [], stop: null, wakeAt: Infinity };
+      },
+    },
+    // No turn is ever scheduled, as under a flood that keeps the event loop busy.
+    clock: { now: () => 0, scheduleAt: () => () => {}, defer() {} },
+    send() {},
+    onStopped: (error) => expect.unreachable(error),
+  });
+  for (let count = 0; count < 12; count++) driver.onDatagram({ body: new Uint8Array(1 << 18) });
+  driver.stop();
+  expect(handled).toEqual([4, 4, 4]);
+});

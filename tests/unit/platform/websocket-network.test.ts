@@ -144,3 +144,19 @@ test("the attempts continue at a bounded rate, until the client is closed", () =
   client.clock.advance(60_000);
   expect(client.sockets.length).toBe(attempts);
 });
+
+test("each new connection that falls silent is replaced as quickly as the first one", () => {
+  const client = start("works");
+  for (let lost = 0; lost < 8; lost++) {
+    client.run(1000);
+    client.sockets.at(-1).echoes = false;
+    client.run(2400);
+    expect(client.sockets).toHaveLength(lost + 2);
+  }
+});
+
+test("a connection that has opened stays, even if nothing is ever sent", () => {
+  const client = start("works");
+  client.clock.advance(600_000);
+  expect(client.sockets.map(({ isClosed }) => isClosed)).toEqual([false]);
+});

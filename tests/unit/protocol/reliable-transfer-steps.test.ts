@@ -137,6 +137,27 @@ describe("a receiver", () => {
     expect(acks().map((ack) => ack?.transferId)).toEqual([0, 2, 3, 4]);
   });
 
+  /** Starts a message of this many MiB. */
+  const start = (transferId: number, mebibytes: number, from = 1) =>
+    receive(
+      { transferId, totalBytes: mebibytes << 20, chunkSize: 1024, bytes: new Uint8Array(1024) },
+      from,
+    );
+
+  test("discards as many messages of a sender as a large one needs", () => {
+    for (const transferId of [0, 1, 2]) start(transferId, 3);
+    start(3, 5);
+    expect(acks().map(({ transferId }) => transferId)).toEqual([2, 3]);
+  });
+
+  test("discards as many stalled messages of other senders as a large one needs", () => {
+    const senders = receiverLimits.bytesMax / 2 ** 21;
+    for (let from = 1; from <= senders; from++) start(from, 2, from);
+    now = receiverTiming.evictableAfterMs;
+    start(0, 5, 99);
+    expect(acks()).toHaveLength(senders - 3 + 1);
+  });
+
   test("discards a message of which only duplicates arrive", () => {
     receive({});
     now = receiverTiming.idleMsMax;

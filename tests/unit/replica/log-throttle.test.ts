@@ -65,3 +65,11 @@ test("only small writes for upkeep or coordination go before others", () => {
   expect(kinds.map((kind) => isPreferred(smallBytesMax, kind))).toEqual([true, true, false]);
   expect(kinds.some((kind) => isPreferred(smallBytesMax + 1, kind))).toBe(false);
 });
+
+test("a second slowdown begins without the debt of the first", () => {
+  const { world, admitted } = throttleAt(1);
+  for (const step of [1, 0, 1]) {
+    world.step = step;
+    expect(admitted(1, mib)).toBeGreaterThan(0);
+  }
+});

@@ -50,3 +50,11 @@ test("the bytes of pending writes are limited", () => {
   }
   expect(count).toBe(64);
 });
+
+test("a retry is not attached to a write that was proposed in an earlier term", () => {
+  const pendingWrites = new PendingWrites();
+  pendingWrites.addWrite(write(3, 1, { term: 1, bytes: 1 }));
+  const attach = (now: number) =>
+    pendingWrites.attachRetry(origin, { session: 2, sequence: 1 }, term(now));
+  expect([attach(1), attach(3)]).toEqual([true, false]);
+});

@@ -1,5 +1,7 @@
 /** A client repeats its registration while it gets no response. */
+
 import { expect, test } from "bun:test";
+import { Registrations } from "../../../src/replica/registrations.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
 import { dropOneWay } from "../../../src/simulator/network.ts";
 import { type SimServer, storeOf } from "../../../src/simulator/server.ts";
@@ -38,4 +40,16 @@ test.each<[string, Fault]>([
   cluster.clock.advance(4000);
   expect(writes.map(({ result }) => result?.kind)).toEqual(Array(10).fill("committed"));
   expect(storeOf(server.replica!).sessions.byId.size).toBe(10);
+});
+
+test("a node remembers a bounded number of registrations, and the newest ones", () => {
+  const registrations = new Registrations();
+  const from = { host: "127.0.0.1", port: 1 };
+  for (let nonce = 0; nonce < 10_000; nonce++)
+    registrations.add(from, nonce, { index: nonce, term: 1 });
+  expect([0, 1, 9999].map((nonce) => registrations.find(from, nonce)?.index)).toEqual([
+    undefined,
+    undefined,
+    9999,
+  ]);
 });

@@ -1,4 +1,3 @@
-/** Formats 1 and 2 have the same version numbers in their segments. They must never be confused. */
 import { expect, test } from "bun:test";
 import { readdirSync } from "node:fs";
 import { nodeId } from "../../../src/base/ids.ts";
@@ -94,4 +93,8 @@ test("cluster.json of format 1 has the initial and the later members, and --fres
   });
   const names = [...readdirSync(folder.path), "converted.snap", "node1.log.converted"];
   expect(names.filter((name) => !isDataFile(name))).toEqual([]);
+});
+
+test("the nodes of a folder are in the numeric order of their ids", () => {
+  expect(nodesInFolder(["node10.log", "node100.log.repaired", "node9.log"])).toEqual([9, 10, 100]);
 });

@@ -502,3 +502,12 @@ test("a list has the new keys of its run in their places, and its limit counts n
   tx.delete("d");
   expect((await tx.list({}, { limit: 4 })).map(({ key }) => key)).toEqual([..."abce"]);
 });
+
+test("the search for a conflict continues beyond its first batch of reads", async () => {
+  const keys = Array.from({ length: 300 }, (_, at) => `k${at}`);
+  const { host, change } = play({ keys });
+  const reads = new ReadSet();
+  for (const key of keys) reads.absoluteKeys.set(key, 1);
+  change("k299");
+  expect(await reads.findChange(host, () => ({}))).toBe("k299");
+});

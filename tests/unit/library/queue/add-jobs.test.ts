@@ -111,3 +111,9 @@ test("`addMany` passes on a foreign error as it is", async () => {
   s.replies.txn = () => error;
   await expect(newQueue().addMany([{ data: 1 }])).rejects.toBe(error);
 });
+
+test("`addMany` limits the size of all its jobs together, and then adds none", async () => {
+  const jobs = Array(80).fill({ data: "x".repeat(900_000) });
+  await expect(newQueue().addMany(jobs)).rejects.toThrow("MiB of jobs");
+  expect(s.sent("txn")).toEqual([]);
+});

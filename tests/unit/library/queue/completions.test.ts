@@ -68,3 +68,11 @@ test.each([refused(), failure("store-full")])(
     ]);
   },
 );
+
+test("without an order to keep, all waiting batches are in flight together", async () => {
+  const completions = new Completions(s.root, keys, { keepsOrder: false });
+  // Completions that write the same key cannot share a batch.
+  for (let count = 0; count < 5; count++) void completions.send({ do: [{ put: "a", value: "" }] });
+  await s.answer("txn", committed());
+  expect(s.open()).toHaveLength(4);
+});

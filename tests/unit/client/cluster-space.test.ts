@@ -1,0 +1,19 @@
+/** The quota of a cluster that has not stored one yet. */
+import { expect, test } from "bun:test";
+import { clusterSpace } from "../../../src/client/status/cluster-space.ts";
+
+test("the smallest member sets the quota, even if its size has fewer digits", () => {
+  const statusOf = (id: number, memoryBytes: number) => ({
+    id,
+    term: 1,
+    commit: 1,
+    last: 1,
+    limits: [],
+    members: { voters: [1, 2], outgoing: [], learners: [] },
+    space: { usedBytes: 0, quota: null, capacity: { memoryBytes, diskBytes: 2 ** 40 } },
+  });
+  expect(clusterSpace([statusOf(1, 1_000_000_000), statusOf(2, 900_000_000)])).toMatchObject({
+    quotaBytes: 900_000_000,
+    limitedBy: [2],
+  });
+});

@@ -1,0 +1,35 @@
+/** Lease calls of etcd that need more than one request, or more than a stream may have open. */
+import { expect, test } from "bun:test";
+import { keysOfLease } from "../../../src/gateway/etcd/first-level.ts";
+import { openKeepAlive } from "../../../src/gateway/etcd/leases/leases.ts";
+import { putOperation, storeLimits } from "../../../src/store/operations/command.ts";
+import { settle } from "../../harness/stubs.ts";
+import { simulatedEtcd } from "./simulated-etcd.ts";
+
+test.each([1, 4])("at level %d, the keys of a lease are found on every page", async (level) => {
+  const { cluster, store } = await simulatedEtcd(1, level);
+  const lease = 7;
+  await store.request({ kind: "lease-grant", ttlMs: 60_000, lease });
+  const keys = ["a", "b", "c"];
+  const expiry = { kind: "lease", lease };
+  for (const key of keys) await store.request(putOperation(key, new Uint8Array(), { expiry }));
+  const request = store.request.bind(store);
+  store.request = async (operation) => {
+    if (operation.kind === "list") return request({ ...operation, limit: 1 });
+    const reply = await request(operation);
+    return { ...reply, keys: reply.keys.slice(0, 1), hasMore: reply.keys.length > 1 };
+  };
+  expect(await keysOfLease(store, lease)).toEqual(keys);
+  await cluster.close();
+});
+
+test("a keep-alive stream limits its unanswered requests, not all that it ever had", async () => {
+  const store = { header: () => ({}), renewLease: async () => 1000 };
+  const errors = [];
+  const stream = openKeepAlive(store, { send() {}, end: (error) => errors.push(error) });
+  for (let round = 0; round < 3; round++) {
+    for (let at = 0; at < storeLimits.leasesMax; at++) stream.receive({ ID: 1 });
+    await settle();
+  }
+  expect(errors).toEqual([]);
+});

@@ -1,0 +1,10 @@
+/** The random numbers of the operating system, which are fetched in pools. */
+import { expect, test } from "bun:test";
+import { systemRandom } from "../../../src/platform/system.ts";
+
+test("no number repeats, also after the pool has been refilled several times", () => {
+  const random = systemRandom();
+  const drawn = Array.from({ length: 1000 }, () => random.below(2 ** 48));
+  expect(new Set(drawn).size).toBe(drawn.length);
+  expect(drawn.every(Number.isSafeInteger)).toBe(true);
+});

@@ -1,0 +1,23 @@
+/** The lists of one transaction share the size of its reply. */
+import { expect, test } from "bun:test";
+import { listAllKeys } from "../../../src/store/operations/command.ts";
+import { put, SessionStore } from "./session-store.ts";
+
+test("a list is left for a later request once the lists before it have filled the reply", () => {
+  const session = new SessionStore();
+  session.write(put("k", Math.floor(0.4 * session.store.keys.limits.valueBytesMax)));
+  const success = Array(3).fill({ ...listAllKeys, includeValues: true });
+  const compare = { kind: "and", operands: [] };
+  const { replies } = session.write({
+    kind: "txn",
+    compare,
+    success,
+    failure: [],
+    isUnbounded: true,
+  });
+  expect(replies.map(({ items, continueAfter }) => [items.length, continueAfter])).toEqual([
+    [1, null],
+    [1, null],
+    [0, ""],
+  ]);
+});
