@@ -48,6 +48,7 @@ const warningCodes = [
   "writes-slowed",
   "clock-jumped",
   "node-removed",
+  "commits-lost",
 ] as const;
 type WarningCode = (typeof warningCodes)[number];
 

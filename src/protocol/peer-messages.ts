@@ -322,12 +322,14 @@ export const levelMessageSchema = union({
   "slow-writes": [9, { step: uint }],
   // At every level, in answer to a link probe (replica/failover/removal-monitor.ts).
   "not-a-member": [12, { index: integer<LogIndex>(0, idLimits.uint48Max) }],
+  // At every level, before a snapshot: the first entry of the leader's term (replica/lost-commit-check.ts).
+  "term-start": [15, { index: integer<LogIndex>(1, idLimits.uint48Max), term: startedTerm }],
 });
 export type LevelMessage = ValueOf<typeof levelMessageSchema>;
 /** See replica/fact-keeper.ts. */
 export type Announcement = Exclude<
   LevelMessage,
-  { kind: "request" | "response" | "slow-writes" | "not-a-member" }
+  { kind: "request" | "response" | "slow-writes" | "not-a-member" | "term-start" }
 >;
 
 /** The leader sends the hash of its store after it applied the entry at `index`, so that followers detect divergence. */

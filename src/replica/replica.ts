@@ -35,6 +35,7 @@ import type { StateMachine } from "../machine/state-machine.ts";
 import type { ActivityRequest, NodeActivity } from "../protocol/activity.ts";
 import { isChangesQuery } from "../protocol/backup-messages.ts";
 import type { DatagramToSend, ReceivedDatagram } from "../protocol/datagram.ts";
+import { lostCommitsToSexp } from "../protocol/lost-commits.ts";
 import type { LevelMessage, LinkProbe, RepairRequest } from "../protocol/peer-messages.ts";
 import type { TransferMessage } from "../protocol/reliable-transfer.ts";
 import type { ShortStatus } from "../protocol/short-status.ts";
@@ -82,6 +83,7 @@ import { IdentityHandshake } from "./identity-handshake.ts";
 import { IdlePolicy } from "./idle/idle-policy.ts";
 import { LevelKeeper } from "./level-keeper.ts";
 import { LinkMonitor } from "./link-monitor.ts";
+import { LostCommitCheck } from "./lost-commit-check.ts";
 import type { MachineDefinition, MachineService } from "./machine-definition.ts";
 import { Persister } from "./persister.ts";
 import { PlausibilityCheck } from "./plausibility.ts";
@@ -215,6 +217,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   readonly persister: Persister;
   readonly #divergenceCheck: DivergenceCheck;
   readonly #plausibilityCheck: PlausibilityCheck;
+  readonly #lostCommitCheck: LostCommitCheck;
   readonly applier: Applier<Machine>;
   readonly clientService: ClientService;
   readonly #gate: AccessGate;
@@ -300,6 +303,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     );
     const { state, applier, counters } = this;
     const transport = this.#transport;
+    this.#lostCommitCheck = new LostCommitCheck(state, transport);
     const supportedLevel = this.#supportedLevel;
     const levels = new LevelKeeper({
       state,
@@ -549,6 +553,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
         ...this.#facts.flatMap((fact) => fact.describe()),
         ...this.backupServer.describe(this.#now),
         ...this.#limitMonitor.describe(this.#now, { showsUsers }),
+        ...lostCommitsToSexp(this.#lostCommitCheck.reports),
       ],
       disk: this.#isDiskFull ? "full" : this.persister.isStalled(this.#now) ? "stalled" : null,
       isCatchingUp: this.#catchUp.isCatchingUp,
@@ -593,6 +598,11 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       entries: recentEntries(this.state, this.#definition, entriesAfter),
       durations: { sync: sync.total, commit: commit.total },
     };
+  }
+
+  /** Whether the server takes no part in Raft. It then follows no leader, and starts no election. */
+  get #isWithdrawn(): boolean {
+    return this.#isDiskFull || this.#lostCommitCheck.isAhead;
   }
 
   #otherMembers(): readonly NodeId[] {
@@ -762,6 +772,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       case "identity":
         return this.#identityHandshake.onIdentityMessage(this.#now, message.from, message.identity);
       case "store-hash": {
+        if (this.#lostCommitCheck.isAhead) return;
         const { applied, machine } = this.applier;
         return this.#divergenceCheck.onPeerHash(message.from, message.hash, {
           applied,
@@ -784,6 +795,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       return this.#levels.onMessage(from, message);
     if (message.kind === "slow-writes") return this.snapshots.backlog.onRequest(from, message.step);
     if (message.kind === "not-a-member") return this.#removal.onNotice(from, message.index);
+    if (message.kind === "term-start") return this.#lostCommitCheck.onTermStart(from, message);
     for (const fact of this.#facts) fact.onMessage(this.#now, from, message);
   }
 
@@ -795,6 +807,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     // A term or an index that no working server can have sent must not reach Raft.
     if (!this.#plausibilityCheck.accepts(this.state, message))
       return this.counters.add("dropped-implausible");
+    if (!this.#lostCommitCheck.accepts(message)) return;
     // The server must not store or acknowledge a level that it cannot apply. Raft rejects an append of an earlier term.
     const isAppend = message.kind === "append-request" && message.term >= this.state.term;
     if (isAppend && this.snapshots.backlog.refusesEntries && message.term === this.state.term)
@@ -804,6 +817,8 @@ export class Replica<Machine extends StateMachine = StateMachine> {
 
   /** If the entries are only in the journal, the peer repeats its request until a new snapshot contains them. */
   #onRepairRequest(from: NodeId, request: RepairRequest): void {
+    // The peer must not be repaired with entries that the cluster has lost.
+    if (this.#lostCommitCheck.isAhead) return;
     const { base } = this.state.log;
     const isDropped = request.kind === "entries" && request.previous.index < base.index;
     if (isDropped && !this.snapshots.isContinuedByLog) return this.snapshots.request(base.index);
@@ -860,7 +875,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     if (isPrepared) this.clientService.handleRequests(now);
     else this.clientService.holdRequests();
     const kind = this.persister.isStalled(now) ? "disk-stalled" : "tick";
-    this.#step(this.state, now, { kind: this.#isDiskFull ? "disk-full" : kind });
+    this.#step(this.state, now, { kind: this.#isWithdrawn ? "disk-full" : kind });
     this.snapshots.activateCompleted(now);
     this.backupServer.protectDisk();
     // The staleness of the state machine is computed from a recent read index.
@@ -897,6 +912,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     for (const message of this.persister.releaseMessages(messages)) {
       // If the term has changed since the message was created, the message is obsolete.
       if (message.term < this.state.term || !this.#identityHandshake.maySend(message)) continue;
+      this.#lostCommitCheck.beforeSend(message);
       this.#transport.sendMessage(message);
     }
     if (this.persister.durabilityGate.waitingCount === 0) this.#plannedStop.announceNextLeader();
@@ -948,7 +964,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     // While the disk stalls, Raft gets no ticks, so its deadline may be in the past. The server then wakes once per
     // heartbeat interval, and when the fsync completes.
     const raft =
-      this.#isDiskFull || this.persister.isStalled(this.#now)
+      this.#isWithdrawn || this.persister.isStalled(this.#now)
         ? addMs(this.#now, this.#settings.timing.heartbeatMs)
         : this.isAsleep
           ? noDeadline

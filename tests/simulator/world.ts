@@ -295,6 +295,8 @@ export class World<Model extends MachineModel = MachineModel> {
       onNodeEvent: ({ code, text }) => {
         // No fault changes the memory of a server, so such a message is a bug of its sender.
         if (code === "message-refused") throw new Violation("I12", text);
+        // The faults never lose the only copies of a committed entry, so this is a false alarm.
+        if (code === "commits-lost") throw new Violation("I22", text);
         const counter = countedEvents[code];
         if (counter !== undefined) this.coverage.add(counter);
         this.trace.add(this.now, () => tagged("logs", text));

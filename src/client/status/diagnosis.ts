@@ -5,6 +5,7 @@
 
 import { formatSlowdown } from "../../machine/slowdown.ts";
 import type { Durations, LinkReport } from "../../protocol/activity.ts";
+import { combineLostCommits, explainLostCommits } from "../../protocol/lost-commits.ts";
 import { explainRestore } from "../restore-mark.ts";
 import { type FeedMessage, statusOf } from "./cluster-activity.ts";
 import { explainSkews } from "./cluster-clocks.ts";
@@ -53,6 +54,11 @@ export function diagnoseCluster(
   if (statuses.length === 0) return broken(`No node responds: ${formatErrors(nodes)}.`);
   const { leader: leaderId, quorum } = combineStatuses(statuses);
   const leader = nodes.find(({ id }) => id === leaderId);
+  const [lost] = combineLostCommits(statuses);
+  if (lost !== undefined) {
+    const text = `${quorum === "yes" ? `Node ${leaderId} leads, but` : "No leader, and"} ${explainLostCommits(lost)}.`;
+    return { state: quorum === "yes" ? "degraded" : "broken", text };
+  }
   if (leader?.status == null || quorum !== "yes") {
     const text = quorum === "unknown" ? explainUnreachedLeader(nodes, earlier) : null;
     return text === null ? broken(explainNoLeader(nodes)) : { state: "degraded", text };

@@ -19,6 +19,7 @@ import {
 import type { Room } from "../../machine/quota.ts";
 import { type LimitUse, limitUseOfSexp } from "../../machine/shared-limits.ts";
 import type { Slowdown } from "../../machine/slowdown.ts";
+import { type LostCommits, lostCommitsOfSexp } from "../../protocol/lost-commits.ts";
 import { parseShortStatus, type ShortStatus } from "../../protocol/short-status.ts";
 import { identityOfSexp, type StoreIdentity } from "../../store/operations/identity.ts";
 import type { NodeAddress } from "../nodes.ts";
@@ -69,6 +70,8 @@ export type NodeStatus = {
   readonly unconfirmedBy: readonly number[];
   /** The members in `unconfirmedBy` that know the node with another data folder. */
   readonly rejectedBy: readonly number[];
+  /** Committed entries that the leader lacks: those of this node, or on a leader, those of its followers. */
+  readonly lostCommits: readonly LostCommits[];
   /** Why clients cannot use its HTTP server, or that for etcd. */
   readonly gatewayProblems: readonly string[];
   /** Only on a leader that slows writes. */
@@ -179,6 +182,7 @@ export function parseNodeStatus(text: string): NodeStatus | null {
     ),
     unconfirmedBy: integersIn(value, "unconfirmed-by"),
     rejectedBy: integersIn(value, "rejected-by"),
+    lostCommits: lostCommitsOfSexp(value),
     gatewayProblems: stringsIn(value, "gateway-problems"),
     release: short.release,
     level: short.level,

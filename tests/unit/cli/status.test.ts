@@ -74,6 +74,7 @@ describe("a node's description", () => {
       gatewayProblems: [],
       unconfirmedBy: [],
       rejectedBy: [],
+      lostCommits: [],
       release: "0.1.0",
       level: 1,
       supportedLevel: 1,
@@ -170,6 +171,7 @@ test("the JSON has the documented fields", () => {
     limits: [],
     restore: null,
     quorumProblems: [],
+    lostCommits: [],
     nodes: [
       {
         id: nodeId(1),
@@ -264,6 +266,18 @@ describe("a voter that responds but does not count toward the quorum", () => {
     ])
       expect(result(...answers).json().quorumProblems).toEqual([]);
   });
+});
+
+test("writes that the leader lacks are reported once, with the way to save them", () => {
+  const lost = "(lost-commits (2 (leader 1) (commit 57)))";
+  const { text, json } = result(
+    report(1, `(role leader) (term 7) (leader 1) ${lost}`),
+    report(2, `(role follower) (term 7) (leader none) ${lost}`),
+    follower(3, 1),
+  );
+  expect(text()).toContain("\nAcknowledged writes are lost: node 2 has committed entries up to 57");
+  expect(text()).toContain("`rusty-boat cluster recover --data saved --from 2 --out recovered`");
+  expect(json().lostCommits).toEqual([{ node: 2, leader: 1, commit: 57 }]);
 });
 
 describe("the first line counts only members", () => {

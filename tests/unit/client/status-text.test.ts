@@ -112,6 +112,11 @@ test.each([
   ["(receiving-snapshot (last 1 1))", { isCatchingUp: true }],
   ["(catching-up)", { isCatchingUp: true }],
   ["(unconfirmed-by 1 3)", { unconfirmedBy: [1, 3] }],
+  [
+    "(lost-commits (12 (leader 3) (commit 57)))",
+    { lostCommits: [{ node: 12, leader: 3, commit: 57 }] },
+  ],
+  ["(lost-commits 1 (2 (leader 3)) (2 (commit 5)))", {}],
   ["(rejected-by 3)", { rejectedBy: [3] }],
   ['(gateway-problems "a")', { gatewayProblems: ["a"] }],
   ["(level\n  12)", { level: 12 }],

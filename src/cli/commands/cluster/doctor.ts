@@ -23,6 +23,7 @@ import { clusterLimits } from "../../../client/status/limit-warnings.ts";
 import { ClusterObserver } from "../../../connection/cluster-observer.ts";
 import { queryCluster } from "../../../connection/node-client.ts";
 import { nodesWithJournal } from "../../../devcluster/cluster-file.ts";
+import { combineLostCommits } from "../../../protocol/lost-commits.ts";
 import { activeSegmentName } from "../../../storage/file-names.ts";
 import { resolveTarget, targetArgs } from "../../args/target.ts";
 import { command } from "../../command.ts";
@@ -37,6 +38,7 @@ import {
   levelLines,
   limitLines,
   limitsJson,
+  lostCommitLines,
   restoreJson,
   restoreLines,
   spaceLines,
@@ -75,6 +77,7 @@ export const doctorCommand = command({
     const space = clusterSpace(statuses);
     const limits = clusterLimits(statuses);
     const mark = restoreMarkOf(statuses);
+    const lostCommits = combineLostCommits(statuses);
     const clocks = mostUpToDate(statuses)?.clocks ?? [];
     const skews = explainSkews(clocks);
     const clockJump = latestClockJump(statuses);
@@ -83,6 +86,7 @@ export const doctorCommand = command({
       text: () =>
         [
           escapeControl(diagnosis.text),
+          ...lostCommitLines(lostCommits).filter(isNew),
           ...notReady
             .map(formatFailedCheck)
             .filter(isNew)
@@ -104,6 +108,7 @@ export const doctorCommand = command({
         space,
         limits: limitsJson(limits),
         restore: restoreJson(mark),
+        lostCommits,
         ...levelJson(level),
         releases,
         clocks,

@@ -34,6 +34,12 @@ import {
 } from "../../../client/status/quorum-problems.ts";
 import { hasDenied, queryCluster } from "../../../connection/node-client.ts";
 import { isNearLimit, limitKind } from "../../../machine/shared-limits.ts";
+import {
+  combineLostCommits,
+  explainLostCommits,
+  formatLostCommitsAdvice,
+  type LostCommits,
+} from "../../../protocol/lost-commits.ts";
 import { duration, option } from "../../args/flag-values.ts";
 import {
   embeddedAdvice,
@@ -171,6 +177,7 @@ function statusJson({ status, clusterId }: StatusView): object {
     space: spaceOf(status),
     limits: limitsJson(limitsOf(status)),
     restore: restoreJson(markOf(status)),
+    lostCommits: lostCommitsOf(status),
     quorumProblems: quorumProblemsOf(status),
     nodes: status.nodes.map((node) => ({
       id: node.id,
@@ -207,6 +214,16 @@ function quorumProblemsOf({ nodes, leader }: ClusterStatus): readonly QuorumProb
   const statuses = nodes.flatMap(({ status }) => status ?? []);
   return findQuorumProblems(statuses, statuses.find(({ id }) => id === leader) ?? null);
 }
+
+const lostCommitsOf = ({ nodes }: ClusterStatus): readonly LostCommits[] =>
+  combineLostCommits(nodes.flatMap(({ status }) => status ?? []));
+
+/** Two lines for each node that has committed entries which the leader lacks. */
+export const lostCommitLines = (reports: readonly LostCommits[]): readonly string[] =>
+  reports.flatMap((lost) => [
+    `A${explainLostCommits(lost).slice(1)}.`,
+    formatLostCommitsAdvice(lost),
+  ]);
 
 const markOf = ({ nodes }: ClusterStatus): string | null =>
   restoreMarkOf(nodes.flatMap(({ status }) => status ?? []));
@@ -290,6 +307,7 @@ function statusText(view: StatusView): string {
     return colors.yellow(isShort ? `${line}  ${error}` : `${line}\n${fit(`  ${error}`)}`);
   });
   const warnings = [
+    ...lostCommitLines(lostCommitsOf(status)),
     ...problems.map((problem) => `N${formatQuorumProblem(problem).slice(1)}.`),
     ...removedLines(status),
     ...restoreLines(markOf(status)),
