@@ -139,7 +139,7 @@ function findLostEnd(disk: Disk, node: NodeId, known: JournalEnd): OperatorError
   return compareEnd({ folder: disk.folder, node }, known, active, () => {
     // Usually a batch header proves the same as the location file. Then the segment is not read twice.
     const headerChecksum = readChecksum(file.source.read(0, frameBytes), 0);
-    const lastByte = { offset: known.bytes - recordAlignment, headerChecksum };
+    const lastByte = { offset: Math.max(0, known.bytes - recordAlignment), headerChecksum };
     if (findDurabilityHeader(file.source, lastByte) !== null) return null;
     return scanJournal([file], { from: "any-segment", keep: "entries", policy: "salvage" });
   });
