@@ -98,6 +98,107 @@ async function killHolders(project: Project): Promise<void> {
   say(`  from kill -9 to the next write: ${pausesMs.join(", ")} ms`);
 }
 
+const waitingJobs = 100_000;
+const reloads = 10;
+
+/**
+ * A web server that adds a job for each request. Its worker completes these, while a second queue keeps its backlog. It uses the
+ * default timeout of the library, and drains its connections when PM2 stops it.
+ */
+const webServer = `import { createServer } from "node:http";
+  import { open } from "rusty-boat/embedded";
+  const boat = await open({ data: "./state", shared: true });
+  const orders = boat.queue("orders");
+  const worker = await orders.work(() => {}, { concurrency: 8 });
+  const server = createServer((request, response) =>
+    orders.add({ path: request.url }).then(
+      () => response.end(String(process.pid)),
+      (error) => response.writeHead(500).end(error.message),
+    ),
+  );
+  server.listen(Number(process.env.PORT), "127.0.0.1", () => process.send("ready"));
+  process.on("SIGINT", async () => {
+    await new Promise((resolve) => server.close(resolve));
+    await worker.stop();
+    await boat.dispose();
+    process.exit();
+  });`;
+
+const fillBacklog = `import { open } from "rusty-boat/embedded";
+  const boat = await open({ data: "./state", timeoutMs: 60_000 });
+  const backlog = boat.queue("backlog");
+  for (let order = 0; order < ${waitingJobs}; )
+    await backlog.addMany(Array.from({ length: 2000 }, () => ({ data: { order: order++ } })));
+  await boat.dispose();`;
+
+/** Sends requests one after the other, each on a new connection, until `stop` is called. */
+class WebLoad {
+  readonly failures: string[] = [];
+  readonly durationsMs: number[] = [];
+  /** The processes that have answered. */
+  readonly pids = new Set<string>();
+  #isStopped = false;
+  readonly #clients: readonly Promise<void>[];
+
+  constructor(port: number, clients: number) {
+    this.#clients = Array.from({ length: clients }, async () => {
+      while (!this.#isStopped) {
+        await this.#request(port).catch((error: unknown) => this.failures.push(String(error)));
+        await Bun.sleep(10);
+      }
+    });
+  }
+
+  async #request(port: number): Promise<void> {
+    const startedAt = performance.now();
+    const response = await fetch(`http://127.0.0.1:${port}/`, { keepalive: false });
+    const body = await response.text();
+    if (!response.ok) throw new Error(body);
+    this.pids.add(body);
+    this.durationsMs.push(performance.now() - startedAt);
+  }
+
+  async stop(): Promise<void> {
+    this.#isStopped = true;
+    await Promise.all(this.#clients);
+  }
+}
+
+async function reloadWithBacklog(project: Project): Promise<void> {
+  project.write({ "server.js": webServer, "fill.js": fillBacklog });
+  await project.run("fill.js").output();
+  const probe = Bun.listen({ hostname: "127.0.0.1", port: 0, socket: { data() {} } });
+  const { port } = probe;
+  probe.stop(true);
+  const variables = { PM2_HOME: join(project.folder, "pm2"), PORT: `${port}` };
+  const pm2 = (line: string) => project.run(`node_modules/.bin/pm2 ${line}`, variables);
+  pm2("start server.js -i 2 --no-daemon --wait-ready --listen-timeout 60000 --kill-timeout 60000");
+  const answers = (): Promise<boolean> =>
+    fetch(`http://127.0.0.1:${port}/`, { keepalive: false }).then(
+      ({ ok }) => ok,
+      () => false,
+    );
+  await until(answers, "the first instance");
+  const load = new WebLoad(port, 8);
+  try {
+    for (let round = 1; round <= reloads; round++) {
+      await until(() => load.pids.size >= 2 * round, "answers of both instances");
+      await pm2("reload server").output();
+    }
+    await until(() => load.pids.size >= 2 * (reloads + 1), "answers of the last instances");
+  } finally {
+    await load.stop();
+  }
+  const longestMs = Math.round(load.durationsMs.reduce((a, b) => Math.max(a, b)));
+  say(
+    `  ${load.durationsMs.length} requests, ${load.failures.length} failed; the slowest took ${longestMs} ms`,
+  );
+  assert.deepEqual(load.failures, []);
+  const { waiting } = JSON.parse(await project.command("client queue show backlog --json"));
+  assert.equal(waiting, waitingJobs);
+  await pm2("stop server").output();
+}
+
 export const processRows: readonly Row[] = [
   ...([22, 24, "bun"] as const).map((runtime) => ({
     name: "node:cluster, while the holder is killed five times",
@@ -142,5 +243,11 @@ export const processRows: readonly Row[] = [
       await pm2("stop counter").output();
       notes.check({ killed: 0 });
     },
+  },
+  {
+    name: "PM2 with 100,000 waiting jobs, reloaded ten times under load",
+    runtime: 24,
+    packages: ["pm2@7.0.4"],
+    check: reloadWithBacklog,
   },
 ];
