@@ -119,8 +119,8 @@ export type ReplicaInput =
   /** The answer to `probePort`: no process listens at the address. */
   | { readonly kind: "port-refused"; readonly address: Address }
   /**
-   * The process will stop. If a snapshot is cheap and shortens the next start, the server takes one, until
-   * `snapshots.isReadyToStop`. It keeps serving meanwhile.
+   * The process will stop, and `snapshots.hasWorkBeforeStop` is true. The server takes a snapshot that shortens its next start, and
+   * keeps serving until `snapshots.isReadyToStop`.
    */
   | { readonly kind: "snapshot-before-stop" }
   /** The process will stop. A leader tries to transfer its leadership until `hasHandedOver`. */

@@ -38,6 +38,7 @@ const isReady: readonly Check[] = [
     name: "journal",
     findProblem: (status) => {
       if (status?.role === "repairing") return "it is being repaired";
+      if (status?.role === "replaying") return "it is replaying its log";
       if (status?.lostCommits.some(({ node }) => node === status.id) === true)
         return "it has committed entries that the leader lacks";
       return (status?.rejectedBy.length ?? 0) > 0
