@@ -8,6 +8,7 @@ import { rootCommand } from "./cli/commands/root.ts";
 import { formatError, toOperatorError } from "./cli/output/format-error.ts";
 import { noColors } from "./cli/output/output.ts";
 import { runCommandLine } from "./cli/run.ts";
+import { receiveKeptInputs } from "./platform/child-process.ts";
 import { garbageCollector } from "./platform/garbage-collector.ts";
 import { restartWithJitOptions } from "./platform/jit-tiers.ts";
 
@@ -35,6 +36,7 @@ function crash(thrown: unknown): never {
 process.on("uncaughtException", crash);
 process.on("unhandledRejection", crash);
 garbageCollector.start();
+receiveKeptInputs();
 
 const exit = await runCommandLine(rootCommand, {
   argv: process.argv.slice(2),

@@ -1,10 +1,10 @@
 /** The files with the certificate and the key of a gateway: read, checked, and read again when they change. */
 
 import { createPrivateKey, type KeyObject, X509Certificate } from "node:crypto";
-import { readFileSync } from "node:fs";
 import { createSecureContext } from "node:tls";
 import { errorMessage, exitCodes, OperatorError } from "../base/error.ts";
 import { decodeTextFile } from "../base/text-file.ts";
+import { readInputFile } from "../platform/input-file.ts";
 
 export type CertificateFiles = {
   /** How the names of their flags begin. */
@@ -38,7 +38,7 @@ const readFiles = ({ flag, certificate, key, clientCa }: CertificateFiles): Cert
 function readPem(name: string, path: string | undefined): string {
   try {
     if (path === undefined) throw new Error("the flag is missing");
-    return decodeTextFile(readFileSync(path));
+    return decodeTextFile(readInputFile(path));
   } catch (error) {
     throw new OperatorError({
       code: "certificate-unreadable",

@@ -16,6 +16,7 @@ import { closeSync, openSync, readdirSync, readFileSync } from "node:fs";
 import { constants } from "node:os";
 import { errorCode, errorMessage, exitCodes, OperatorError } from "../base/error.ts";
 import { inheritOwner } from "./file-owner.ts";
+import { exportKeptInputs, importKeptInputs, readPipe } from "./input-file.ts";
 import { jitEnvironment } from "./jit-tiers.ts";
 import { type OrphanReaper, startOrphanReaper } from "./orphan-reaper.ts";
 
@@ -253,6 +254,15 @@ function readPs(): readonly ProcessRow[] {
 export const describeExit = ({ code, signal }: ProcessExit): string =>
   signal ?? `exit ${code ?? "unknown"}`;
 
+/** Tells a child process that its stdin carries what its parent has read from pipes (input-file.ts). */
+const keptInputsVariable = "RUSTY_BOAT_INPUTS_ON_STDIN";
+
+/** Call it at the start of the program, before any flag's file is read. */
+export function receiveKeptInputs(): void {
+  if (process.env[keptInputsVariable] === undefined) return;
+  importKeptInputs(JSON.parse(Buffer.from(readPipe(0)).toString()));
+}
+
 /** The command that starts this program, without arguments. */
 const ownCommandLine = (): readonly string[] =>
   Bun.isStandaloneExecutable ? [process.execPath] : [process.execPath, Bun.main];
@@ -268,18 +278,20 @@ export function spawnProgram(
 ): Bun.Subprocess {
   const log = logPath === null ? 2 : openSync(logPath, "a", 0o600);
   if (logPath !== null) inheritOwner(logPath);
+  const inputs = exportKeptInputs("process");
+  const hasInputs = inputs.length > 0;
+  // Child processes get all their options as flags.
+  const variables = Object.entries({ ...jitEnvironment, ...process.env }).filter(
+    ([name]) => !name.startsWith("RUSTY_BOAT_"),
+  );
+  if (hasInputs) variables.push([keptInputsVariable, "1"]);
   try {
     return Bun.spawn([...ownCommandLine(), ...args], {
       detached: true,
-      stdin: "ignore",
+      stdin: hasInputs ? Buffer.from(JSON.stringify(inputs)) : "ignore",
       stdout: log,
       stderr: log,
-      // Child processes get all their options as flags.
-      env: Object.fromEntries(
-        Object.entries({ ...jitEnvironment, ...process.env }).filter(
-          ([name]) => !name.startsWith("RUSTY_BOAT_"),
-        ),
-      ),
+      env: Object.fromEntries(variables),
       ...options,
     });
   } finally {

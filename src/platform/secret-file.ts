@@ -2,18 +2,10 @@
  * Reads and writes secret files. A line says what its holder may do (`peer:`, `operator:`, `client:` or `reader:`), followed
  * by 64 hex digits. `peer:` is the secret of the cluster, from which the other keys are derived (protocol/encryption.ts), so a
  * client cannot compute it. While the secret is replaced, the file has two lines, the new secret first. Running processes
- * follow the file.
+ * follow the file, unless it is a pipe.
  */
 import { randomBytes } from "node:crypto";
-import {
-  accessSync,
-  constants,
-  existsSync,
-  readFileSync,
-  rmSync,
-  statSync,
-  writeFileSync,
-} from "node:fs";
+import { accessSync, constants, existsSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { errorCode, errorMessage, exitCodes, OperatorError } from "../base/error.ts";
 import { hideKeys } from "../base/safe-message.ts";
@@ -27,6 +19,13 @@ import {
   type Secret,
 } from "../protocol/encryption.ts";
 import { inheritOwner } from "./file-owner.ts";
+import {
+  exportedName,
+  isFinalInput,
+  isForeignPipe,
+  readInputFile,
+  statInputFile,
+} from "./input-file.ts";
 import { replaceFile } from "./locks/replace-file.ts";
 import { formatSecret, parseSecret, parseSecrets } from "./secret-text.ts";
 
@@ -115,12 +114,20 @@ export function readSecrets(path: string): readonly Secret[] {
   const text = readSmallFile(path);
   const secrets = parseSecrets(text);
   if (secrets !== null) return secrets;
+  if (isFinalInput(path) && text.trim() === "")
+    throw badSecretError(path, "the pipe is empty", "check the command that writes to the pipe");
   const invalid = text
     .split(/\r\n?|\n/)
     .findIndex((line) => line.trim() !== "" && parseSecret(line) === null);
   const rule = `the file must contain one line: ${roles.join(":, ")}: and 64 hex digits, or a named key`;
   const reason = invalid < 0 ? rule : `line ${invalid + 1} is invalid; ${rule}`;
   throw badSecretError(path, reason, createSecretAdvice);
+}
+
+/** Checks the secret of a cluster, and returns the name that other processes may be given for it. */
+export function exportSecretFile(path: string): string {
+  readPeerSecrets(path);
+  return exportedName(path);
 }
 
 const badSecretError = (path: string, reason: string, suggestion: string): OperatorError =>
@@ -144,6 +151,7 @@ export function followSecretFile(
   const secrets = readSecrets(path);
   const kind = secrets[0]?.kind ?? "peer";
   let keys = keysOf(...secrets);
+  if (isFinalInput(path)) return keys;
   const refresh = (): void => {
     const current = versionOf(path);
     if (current === version) return;
@@ -174,10 +182,11 @@ function versionOf(path: string): string {
 }
 
 function readSmallFile(path: string): string {
+  if (isForeignPipe(path)) throw foreignPipeError();
   try {
-    const { size, mode } = statSync(path);
+    const { size = 0, mode = 0 } = statInputFile(path) ?? {};
     if (process.platform !== "win32" && (mode & 0o007) !== 0) throw exposedError(path);
-    return size > fileBytesMax ? "" : decodeTextFile(readFileSync(path));
+    return size > fileBytesMax ? "" : decodeTextFile(readInputFile(path));
   } catch (error) {
     if (error instanceof OperatorError) throw error;
     if (error instanceof EncodingError) throw badSecretError(path, error.message, error.suggestion);
@@ -191,6 +200,15 @@ function readSmallFile(path: string): string {
     });
   }
 }
+
+const foreignPipeError = (): OperatorError =>
+  new OperatorError({
+    code: "secret-unreadable",
+    message: "the secret of the cluster is not in a file",
+    reason: "it was passed through a pipe when the cluster was started",
+    suggestions: ["pass it, or a key that is derived from it: --secret-file FILE"],
+    exitCode: exitCodes.environment,
+  });
 
 const keyAsPathError = (): OperatorError =>
   new OperatorError({

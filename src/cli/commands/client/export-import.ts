@@ -14,6 +14,7 @@ import { Spool } from "../../../backup/spool.ts";
 import { appliedState, errorMessage, exitCodes, OperatorError } from "../../../base/error.ts";
 import { formatJson } from "../../../base/safe-message.ts";
 import { restoreIncompleteError } from "../../../client/restore-mark.ts";
+import { streamInputFile } from "../../../platform/input-file.ts";
 import { type ListOperation, putOperation } from "../../../store/operations/command.ts";
 import { isPlausibleRevision } from "../../../store/operations/jump.ts";
 import { validateOperation } from "../../../store/operations/validation.ts";
@@ -314,7 +315,7 @@ function isRegularFile(path: string): boolean {
 async function* readInput(context: CommandContext, file: string): AsyncGenerator<Uint8Array> {
   if (file === "-") return yield* stdinOf({ context }, "import -");
   try {
-    yield* Bun.file(file).stream();
+    yield* streamInputFile(file);
   } catch (error) {
     throw error instanceof OperatorError ? error : unreadableFileError(file, error);
   }

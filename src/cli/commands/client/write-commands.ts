@@ -1,12 +1,12 @@
 /** `client put`, `del`, `cas`, `incr`, `mput`, `txn` and `compact`, and `client outcome` for a write without a response. */
 
-import { createReadStream } from "node:fs";
 import { concat, emptyBytes } from "../../../base/bytes.ts";
 import { errorMessage, exitCodes, OperatorError } from "../../../base/error.ts";
 import { noRevision } from "../../../base/ids.ts";
 import { formatSexp, parseSexp, SexpError } from "../../../base/sexpr.ts";
 import { formatRequestId, isAppliedReply } from "../../../client/request.ts";
 import { deleteInParts } from "../../../connection/pages.ts";
+import { streamInputFile } from "../../../platform/input-file.ts";
 import {
   type KeyRange,
   type Operation,
@@ -80,7 +80,7 @@ export const putCommand = command({
     if (source === null) throw missingValueError();
     const content =
       source === "--file"
-        ? await readValue(createReadStream(file!), file!)
+        ? await readValue(streamInputFile(file!), file!)
         : source === "--stdin"
           ? await readValue(stdinOf(call, "--stdin"), "standard input")
           : (value ?? null);

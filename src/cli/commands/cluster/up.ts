@@ -30,6 +30,7 @@ import { spawnProgram } from "../../../platform/child-process.ts";
 import { loopbackHost } from "../../../platform/local-hosts.ts";
 import {
   ensureSecretFile,
+  exportSecretFile,
   followSecretFile,
   readPeerSecrets,
   secretPath,
@@ -135,7 +136,7 @@ function parseUpFlags(args: UpFlags) {
     nodes: args.n ?? null,
     basePort: args["base-port"] ?? null,
     clusterId: args["cluster-id"] ?? null,
-    secretFile: secretFile === undefined ? null : resolve(secretFile),
+    secretFile: secretFile === undefined ? null : exportSecretFile(resolve(secretFile)),
     isFresh: args.fresh === true,
   };
 }
