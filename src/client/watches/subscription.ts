@@ -109,6 +109,9 @@ export class Subscription implements Progress {
     null;
   /** Since when nodes that are up to date have lacked the revision before `next`. */
   #missingSince: Millis | null = null;
+  /** The nodes that were left before their first response. */
+  readonly #leftUnanswered = new Set<Node>();
+  #firstResponseMs: number = watchTiming.firstResponseMs;
 
   constructor(
     host: SubscriptionHost,
@@ -204,8 +207,16 @@ export class Subscription implements Progress {
       // Perhaps another cluster runs there now.
       this.#host.transport.requestMembers(node);
     }
+    if (lastResponseAt === null) this.#leftUnanswered.add(node);
     this.cancel();
     this.#connect(now);
+  }
+
+  /** A late first response shows that the link is slow. Without more time, the subscription would switch nodes forever. */
+  #noteResponder(node: Node): void {
+    if (!this.#leftUnanswered.delete(node) || node === this.node) return;
+    if (this.#connection.lastResponseAt === null)
+      this.#firstResponseMs = Math.min(2 * this.#firstResponseMs, watchTiming.firstResponseMsMax);
   }
 
   /** On a slow link, a large batch can take longer than the timeouts. */
@@ -242,6 +253,7 @@ export class Subscription implements Progress {
 
   onEvents(node: Node, batch: WatchEvents, now: Millis): void {
     const { nodes, transport, counters } = this.#host;
+    this.#noteResponder(node);
     // The known nodes can leave the cluster at any time, so the client learns the members with its first batch.
     if (nodes.membersKnownAt === distantPast) transport.requestMembers(node);
     if (node === this.node && !this.#onResponse(batch, now)) return;
@@ -256,6 +268,7 @@ export class Subscription implements Progress {
   }
 
   onPart(node: Node, { revision, position, next, batch }: WatchPart, now: Millis): void {
+    this.#noteResponder(node);
     if (node !== this.node) return;
     const connection = this.#connection;
     this.onChunk(node, now);
@@ -292,6 +305,7 @@ export class Subscription implements Progress {
   }
 
   onEnd(node: Node, { reason, firstAvailable, denial }: WatchEnd, now: Millis): void {
+    this.#noteResponder(node);
     if (node !== this.node) return;
     if (denial !== undefined) return this.#onDenied(denial, now);
     const isCompacted = reason === "compacted" && firstAvailable > this.next;
@@ -465,14 +479,14 @@ export class Subscription implements Progress {
     const { connectedAt, lastResponseAt, laggingSince } = this.#connection;
     const silentAt =
       lastResponseAt === null
-        ? addMs(connectedAt, watchTiming.firstResponseMs)
+        ? addMs(connectedAt, this.#firstResponseMs)
         : addMs(lastResponseAt, watchTiming.silentMs);
     const canMove = this.#host.nodes.all.length > 1;
     const idleSince = millis(Math.max(connectedAt, this.#lastProgressAt));
     // The node keeps changes for a stalled subscription that another node has compacted.
     const idleAt = canMove && !this.isStalled ? addMs(idleSince, watchTiming.idleMs) : noDeadline;
     // If other nodes have refused the subscription, a lagging node gets less time.
-    const laggingMs = this.#refusal === null ? watchTiming.laggingMs : watchTiming.firstResponseMs;
+    const laggingMs = this.#refusal === null ? watchTiming.laggingMs : this.#firstResponseMs;
     const laggingAt =
       laggingSince === null || !canMove ? noDeadline : addMs(laggingSince, laggingMs);
     return minTime(minTime(silentAt, laggingAt), idleAt);

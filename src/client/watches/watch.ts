@@ -22,6 +22,8 @@ export const watchTiming = {
   retryMs: 100,
   /** If the node has not responded for the first time by then, the subscription switches nodes. */
   firstResponseMs: 350,
+  /** Each first response that arrives after the switch doubles that time, up to this maximum. */
+  firstResponseMsMax: 11_200,
   /** Interval of keep-alive requests while there are no events. */
   keepAliveMs: 500,
   /** A node that has been silent for this time is replaced by another one. */
