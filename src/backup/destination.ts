@@ -49,7 +49,13 @@ export class Destination {
     this.throwIfAborted = throwIfAborted;
     this.#options = options;
     const read = (operation: Operation) => this.send(operation);
-    this.source = new BackupSource({ read, nodes, unixMs, throwIfAborted });
+    this.source = new BackupSource({
+      read,
+      nodes,
+      unixMs,
+      throwIfAborted,
+      timeoutMs: options.timeoutMs,
+    });
   }
 
   /** Throws if there is no reply. `timeouts`: the multiple of the usual timeout that the request may take. */

@@ -12,6 +12,7 @@ import { type NodeStatus, parseNodeStatus } from "../client/status/node-status.t
 import type { Client } from "../connection/client.ts";
 import { orNoNamedKeys } from "../connection/older-levels.ts";
 import { readPages } from "../connection/pages.ts";
+import { Patience } from "../connection/patience.ts";
 import {
   type BackupAnswer,
   type BackupQuery,
@@ -47,6 +48,8 @@ type SourceOptions = {
   /** If undefined, only the store is read, and no node is asked directly. */
   readonly nodes: NodeAccess | undefined;
   readonly throwIfAborted: () => void;
+  /** The caller's timeout of one request. Default: 5 s. */
+  readonly timeoutMs?: number | undefined;
   /** Default: `Date.now`. */
   readonly unixMs?: () => number;
   readonly onProgress?: (progress: CopyProgress) => void;
@@ -60,7 +63,10 @@ export type CopyProgress =
 type Node = { readonly address: Address; readonly status: NodeStatus; readonly cluster: number };
 
 const sourceLimits = {
+  defaultTimeoutMs: 5000,
+  /** The first attempt to get the statuses. A dead node costs this much. */
   statusMs: 1000,
+  /** After these times another node is asked. They grow in proportion to a longer timeout. */
   changesMs: 3000,
   chunkMs: 20_000,
   chunksInFlight: 4,
@@ -88,6 +94,8 @@ export class BackupSource {
   readonly #options: SourceOptions;
   /** The nodes to ask for changes. The first one has answered last. */
   #serving: Node[] = [];
+  /** A timeout within which the nodes have last answered a small query. */
+  #statusMs: number = sourceLimits.statusMs;
 
   constructor(options: SourceOptions) {
     this.#options = options;
@@ -144,13 +152,13 @@ export class BackupSource {
 
   /** The statuses of the nodes that respond. */
   async statuses(): Promise<readonly NodeStatus[]> {
-    return (await Promise.all(this.#askAll())).flatMap((node) => node?.status ?? []);
+    return (await this.#findNodes(allResponses)).map(({ status }) => status);
   }
 
   /** Returns null if no node responds. */
   async clusterId(): Promise<number | null> {
-    const answered = this.#askAll().map(async (node) => (await node)?.cluster ?? Promise.reject());
-    return Promise.any(answered).catch(() => null);
+    const [node] = await this.#findNodes(firstResponse);
+    return node?.cluster ?? null;
   }
 
   async leases(): Promise<ReadonlyMap<LeaseId, ListedLease>> {
@@ -178,7 +186,7 @@ export class BackupSource {
     for (const node of this.#serving) {
       if (!knowsEndedLeases(node.status) || unknown().length === 0) continue;
       const query = { kind: "ttls", leases: unknown() } as const;
-      const answer = await this.#query(node, query, sourceLimits.statusMs);
+      const answer = await this.#query(node, query, this.#statusMs);
       const page = answer?.kind === "data" ? changePageSchema.decode(answer.bytes) : null;
       for (const { lease, ttlMs } of page?.leases ?? []) ttls.set(lease, ttlMs);
     }
@@ -308,7 +316,7 @@ export class BackupSource {
     const inFlight: Promise<BackupAnswer | null>[] = [];
     for (let offset = 0; offset < totalBytes || inFlight.length > 0; ) {
       while (offset < totalBytes && inFlight.length < sourceLimits.chunksInFlight) {
-        inFlight.push(this.#query(node, { kind: "chunk", index, offset }, sourceLimits.chunkMs));
+        inFlight.push(this.#query(node, { kind: "chunk", index, offset }, this.#scaled("chunkMs")));
         offset += backupChunkBytes;
       }
       const answer = await inFlight.shift();
@@ -325,7 +333,7 @@ export class BackupSource {
   async #awaitSnapshot(node: Node): Promise<{ index: LogIndex; bytes: number }> {
     const query = { kind: "snapshot", index: logIndex(node.status.applied) } as const;
     for (let waited = 0; waited < sourceLimits.snapshotMs; waited += sourceLimits.pollMs) {
-      const answer = await this.#query(node, query, sourceLimits.changesMs);
+      const answer = await this.#query(node, query, this.#scaled("changesMs"));
       this.throwIfAborted();
       if (answer?.kind === "snapshot") return answer;
       if (answer === null) break;
@@ -362,7 +370,7 @@ export class BackupSource {
       if (isRetry) this.#serving = await this.servingNodes();
       for (const node of this.#serving) {
         const query = { kind: "changes", ...revisions } as const;
-        const answer = await this.#query(node, query, sourceLimits.changesMs);
+        const answer = await this.#query(node, query, this.#scaled("changesMs"));
         this.throwIfAborted();
         if (answer?.kind === "gone") return null;
         if (answer?.kind !== "data") continue;
@@ -383,25 +391,48 @@ export class BackupSource {
 
   /** Tells the nodes that every write before this time is stored, for their status. A node that does not respond is left out. */
   async reportStored(revision: Revision, timeMs: number): Promise<void> {
-    const reports = this.#askAll().map(async (asked) => {
+    const reports = this.#askAll(this.#statusMs).map(async (asked) => {
       const node = await asked;
       if (node === null || !servesBackups(node.status)) return;
       const ageMs = Math.max(0, Math.ceil((this.#options.unixMs ?? Date.now)() - timeMs));
-      await this.#query(node, { kind: "stored", revision, ageMs }, sourceLimits.statusMs);
+      await this.#query(node, { kind: "stored", revision, ageMs }, this.#statusMs);
     });
     await Promise.all(reports);
   }
 
   /** The nodes that respond, and whose release serves backups. */
   async servingNodes(): Promise<Node[]> {
-    const nodes = await Promise.all(this.#askAll());
+    const nodes = await this.#findNodes(allResponses);
     this.throwIfAborted();
-    return nodes.filter((node): node is Node => node !== null && servesBackups(node.status));
+    return nodes.filter(({ status }) => servesBackups(status));
   }
 
-  #askAll(): Promise<Node | null>[] {
+  get #timeoutMs(): number {
+    return this.#options.timeoutMs ?? sourceLimits.defaultTimeoutMs;
+  }
+
+  #scaled(limit: "changesMs" | "chunkMs"): number {
+    return sourceLimits[limit] * Math.max(1, this.#timeoutMs / sourceLimits.defaultTimeoutMs);
+  }
+
+  /** Asks all nodes for their status, with more time in each attempt, until one responds. */
+  async #findNodes(collect: (asked: AskedNodes) => Promise<Node[]>): Promise<Node[]> {
+    const now = (): number => this.#options.nodes?.now ?? 0;
+    const firstAttemptMs = sourceLimits.statusMs;
+    const patience = new Patience({ timeoutMs: this.#timeoutMs, firstAttemptMs, now });
+    for (; ; patience.onSilence()) {
+      const { attemptMs } = patience;
+      const startedAt = now();
+      const nodes = await collect(this.#askAll(attemptMs));
+      if (nodes.length > 0) this.#statusMs = attemptMs;
+      const hasTimedOut = now() >= startedAt + attemptMs;
+      if (nodes.length > 0 || !hasTimedOut || patience.isOver) return nodes;
+    }
+  }
+
+  #askAll(timeoutMs: number): AskedNodes {
     return (this.#options.nodes?.report() ?? []).map(async ({ address }) => {
-      const response = await this.#ask(address, { kind: "status" }, sourceLimits.statusMs);
+      const response = await this.#ask(address, { kind: "status" }, timeoutMs);
       if (response?.kind !== "status") return null;
       const status = parseNodeStatus(response.text);
       return status && { address, status, cluster: response.cluster };
@@ -424,6 +455,17 @@ export class BackupSource {
     return result.kind === "node-response" ? result.response : null;
   }
 }
+
+type AskedNodes = readonly Promise<Node | null>[];
+
+const allResponses = async (asked: AskedNodes): Promise<Node[]> =>
+  (await Promise.all(asked)).filter((node) => node !== null);
+
+const firstResponse = (asked: AskedNodes): Promise<Node[]> =>
+  Promise.any(asked.map(async (node) => (await node) ?? Promise.reject())).then(
+    (node) => [node],
+    () => [],
+  );
 
 const deniedError = (reason: string): OperatorError =>
   new OperatorError({

@@ -78,7 +78,8 @@ export class ClusterObserver {
   async observe(learned: readonly NodeAddress[] = []): Promise<readonly FeedMessage[]> {
     const { followsMembers = true, gateways = [] } = this.#options;
     if (this.#nodes.size === 0 && gateways.length > 0)
-      for (const node of (await askGateways(gateways)).nodes) this.#add(node);
+      for (const node of (await askGateways(gateways, this.#options.timeoutMs)).nodes)
+        this.#add(node);
     const asked = new Set<ObservedNode>();
     for (;;) {
       const nodes = [...this.#nodes.values()].filter((node) => !asked.has(node));

@@ -169,9 +169,10 @@ function parseNodes(list: string | readonly string[], invalid: (text: string) =>
 /** What a client needs to reach the cluster. Skips nodes whose host name cannot be resolved; fails if no node is left. */
 export async function resolveCluster(
   found: NodeList & { readonly clusterId: number; readonly keys: RoleKeys },
+  timeoutMs?: number,
 ): Promise<ClientTarget> {
   const { nodes, gateways, clusterId: cluster, keys } = found;
-  if (gateways.length > 0) return { ...(await askGateways(gateways)), cluster, keys };
+  if (gateways.length > 0) return { ...(await askGateways(gateways, timeoutMs)), cluster, keys };
   const namedNodes = nodes.map(({ address }) => address);
   const addresses = await Promise.all(namedNodes.map(resolveAddress));
   const resolved = addresses.flatMap((address, at) =>
@@ -196,7 +197,10 @@ export const relayedMachine = (gateways: readonly string[]): ClientMachine => ({
 });
 
 /** Returns the nodes that a gateway names, and the way to them. */
-export async function askGateways(gateways: readonly string[]): Promise<{
+export async function askGateways(
+  gateways: readonly string[],
+  timeoutMs?: number,
+): Promise<{
   readonly nodes: readonly NodeTarget[];
   readonly datagramBytesMax: number;
   readonly machine: ClientMachine;
@@ -208,16 +212,18 @@ export async function askGateways(gateways: readonly string[]): Promise<{
     const suggestions = ["pass the addresses of the nodes"];
     throw new OperatorError({ ...failure, code: "no-websocket", message, reason, suggestions });
   }
-  const { gateway, greeting } = await readGreeting(gateways).catch((cause: AggregateError) => {
-    const error = new OperatorError({
-      ...failure,
-      code: errorTable.unreachable.commandLine,
-      message,
-      reason: [...new Set(cause.errors.map(errorMessage))].join("; "),
-      suggestions: ["check that a node serves HTTP at this address: node --http HOST:PORT"],
-    });
-    throw Object.assign(error, { cause });
-  });
+  const { gateway, greeting } = await readGreeting(gateways, { timeoutMs }).catch(
+    (cause: AggregateError) => {
+      const error = new OperatorError({
+        ...failure,
+        code: errorTable.unreachable.commandLine,
+        message,
+        reason: [...new Set(cause.errors.map(errorMessage))].join("; "),
+        suggestions: ["check that a node serves HTTP at this address: node --http HOST:PORT"],
+      });
+      throw Object.assign(error, { cause });
+    },
+  );
   return {
     nodes: greeting.nodes.map((text) => ({ id: null, address: parseAddress(text)!, pid: null })),
     datagramBytesMax: greeting.datagramBytesMax,

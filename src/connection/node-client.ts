@@ -32,6 +32,7 @@ import type { RoleKeys } from "../protocol/encryption.ts";
 import type { ConfigurationChange } from "../raft/configuration-change.ts";
 import { Client, type ClientTarget, realMachine } from "./client.ts";
 import { askGateways } from "./cluster-search.ts";
+import { Patience } from "./patience.ts";
 
 type NodeAccess = Pick<ClientTarget, "cluster" | "keys" | "machine">;
 
@@ -137,26 +138,59 @@ type ClusterQuery = Omit<NodeAccess, "cluster"> & {
 /** For a node in the result of `queryCluster`: whether it has refused the key of the caller. */
 export const hasDenied = (report: NodeStatusReport): boolean => "isDenied" in report;
 
+/** For a node in the result of `queryCluster`: whether the time ran out before it responded. */
+export const isSilent = (report: NodeStatusReport): boolean => "isSilent" in report;
+
 /** Asks the nodes and all members that they name. */
 export async function queryCluster(
   cluster: ClusterQuery,
   timeoutMs: number,
   query: QueryStatus = queryStatus,
 ): Promise<ClusterStatus> {
-  const { clusterId, keys, gateways = [] } = cluster;
-  const isNamed = cluster.nodes.length > 0 || gateways.length === 0;
-  const { nodes, machine } = isNamed ? cluster : await askGateways(gateways);
+  const { clusterId, keys, nodes, machine } = await withNodes(cluster, timeoutMs);
   let reports: readonly NodeStatusReport[] = [];
   for (let targets = nodes; targets.length > 0; targets = unaskedMembers(reports)) {
     const addresses = targets.map((node) => node.address);
     const results = await query({ nodes: addresses, keys, timeoutMs, machine });
     const added = targets.map((node, at) => {
       const report = toNodeStatusReport(node, results[at], clusterId);
+      if (results[at]?.kind === "silent") return { ...report, isSilent: true };
       return results[at]?.kind === "denied" ? { ...report, isDenied: true } : report;
     });
     reports = [...reports, ...added];
   }
   return clusterStatus(withoutRepetitions(reports));
+}
+
+async function withNodes(cluster: ClusterQuery, timeoutMs: number): Promise<ClusterQuery> {
+  const { nodes, gateways = [] } = cluster;
+  if (nodes.length > 0 || gateways.length === 0) return cluster;
+  return { ...cluster, ...(await askGateways(gateways, timeoutMs)) };
+}
+
+const responseCount = ({ nodes }: ClusterStatus): number =>
+  nodes.filter(({ status }) => status !== null).length;
+
+export const hasResponse = (status: ClusterStatus): boolean => responseCount(status) > 0;
+
+export const isQuorumKnown = ({ quorum }: ClusterStatus): boolean => quorum !== "unknown";
+
+/** Like `queryCluster`, but gives silent nodes more time until the status is sufficient or the time is up. */
+export async function queryPatiently(
+  given: ClusterQuery,
+  patience: Patience,
+  isSufficient: (status: ClusterStatus) => boolean,
+): Promise<ClusterStatus> {
+  const cluster = await withNodes(given, Math.max(patience.remainingMs, patience.attemptMs));
+  let best: ClusterStatus | null = null;
+  for (;;) {
+    const status = await queryCluster(cluster, patience.attemptMs);
+    if (isSufficient(status) || !status.nodes.some(isSilent)) return status;
+    // The deadline can cut the last attempt short.
+    if (best === null || responseCount(status) >= responseCount(best)) best = status;
+    if (patience.isOver) return best;
+    patience.onSilence();
+  }
 }
 
 /** One report for each node: from an address at which it has responded, or else from its first address. */
@@ -187,10 +221,12 @@ type AdminRequestOptions = {
   readonly keys: RoleKeys;
   readonly machine?: ClientTarget["machine"];
   readonly timeoutMs: number;
+  /** The timeout of the first attempt, if the caller knows that the link is slow. */
+  readonly firstAttemptMs?: number;
   readonly onWaiting?: (reason: AdminPendingReason) => void;
 };
 
-const adminTiming = { responseMs: 300, retryMs: 50 } as const;
+const adminTiming = { firstAttemptMs: 300, retryMs: 50 } as const;
 
 const transferPacing = { attemptsMax: 3, intervalMs: 3000, silentMs: 2000 } as const;
 
@@ -226,16 +262,18 @@ class TransferAttempts {
  * redirects to the leader, and updates the expected version after a conflict (see protocol/admin-messages.ts).
  */
 export async function runAdminRequest(options: AdminRequestOptions): Promise<AdminResult> {
-  const deadline = performance.now() + options.timeoutMs;
+  const { timeoutMs, firstAttemptMs = adminTiming.firstAttemptMs } = options;
+  const patience = new Patience({ timeoutMs, firstAttemptMs });
   let leader: Address | null = null;
   let attempt = 0;
   let expected: ExpectedVersion = noVersion;
   const transfer = options.action.kind === "transfer" ? new TransferAttempts() : null;
   let reason: AdminPendingReason | null = null;
-  while (performance.now() < deadline) {
+  while (!patience.isOver) {
     const nodes = options.nodes();
     const target: Address | undefined = leader ?? nodes[attempt % nodes.length];
-    const outcome = target === undefined ? null : await sendOnce(target, options, expected);
+    const outcome =
+      target === undefined ? null : await sendOnce(target, options, { expected, patience });
     switch (outcome?.kind) {
       case "done":
         return { kind: "done" };
@@ -292,11 +330,12 @@ function withExpectedVersion(action: AdminAction, expected: ExpectedVersion): Ad
 async function sendOnce(
   to: Address,
   { action, clusterId, keys, machine }: AdminRequestOptions,
-  expected: ExpectedVersion,
+  { expected, patience }: { readonly expected: ExpectedVersion; readonly patience: Patience },
 ): Promise<AdminOutcome | null> {
   const command = withExpectedVersion(action, expected);
   const node = await NodeClient.open(to, { cluster: clusterId, keys, machine });
-  const response = await node?.ask({ kind: "admin", command }, adminTiming.responseMs);
+  const response = await node?.ask({ kind: "admin", command }, patience.attemptMs);
+  if (response === null && node?.reachability.kind === "silent") patience.onSilence();
   node?.close();
   return response?.kind === "admin" ? response.outcome : null;
 }

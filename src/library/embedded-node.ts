@@ -27,7 +27,7 @@ export type EmbeddedNode = {
   /** False while another opener of the folder makes the backup. */
   readonly makesBackup: () => boolean;
   /** Only with the option `backup`. */
-  readonly backupStatus?: (() => Promise<BackupStatus>) | undefined;
+  readonly backupStatus?: ((timeoutMs: number) => Promise<BackupStatus>) | undefined;
   /** Resolves when the node has stopped. */
   readonly stop: () => Promise<void>;
 };

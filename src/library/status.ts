@@ -41,13 +41,15 @@ export type ClusterStatus = {
 export async function queryStatus(
   target: ClientTarget,
   timeoutMs: number,
-  backupStatus?: () => Promise<BackupStatus>,
+  backupStatus?: (timeoutMs: number) => Promise<BackupStatus>,
 ): Promise<ClusterStatus> {
   const { cluster: clusterId, keys, machine } = target;
   const nodes = target.nodes.map((node) => ({ ...node, pid: null }));
   const query = { nodes, clusterId, keys, machine };
-  const status = await queryCluster(query, timeoutMs);
-  const backup = await backupStatus?.();
+  const [status, backup] = await Promise.all([
+    queryCluster(query, timeoutMs),
+    backupStatus?.(timeoutMs),
+  ]);
   return {
     leader: status.leader,
     term: status.term,

@@ -60,7 +60,10 @@ export async function findTarget(options: ConnectOptions): Promise<FoundTarget> 
       );
     }
     const keys = findKeys(options, found);
-    const target = await resolveCluster({ ...found, keys: keys ?? wellKnownKeys });
+    const target = await resolveCluster(
+      { ...found, keys: keys ?? wellKnownKeys },
+      options.timeoutMs,
+    );
     // An id from the data folder is not the user's choice. A new cluster in that folder writes its own.
     const isBound = clusterIdOf(options) !== undefined;
     const mayFollow = (cluster: number): boolean =>

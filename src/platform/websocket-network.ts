@@ -23,7 +23,7 @@ const limits = {
   waitingBytesMax: 1 << 20,
   /** Datagrams that wait until a connection is open. Older ones are dropped. */
   earlyFramesMax: 32,
-  /** Time for the connection and the greeting. */
+  /** Default time for the connection and the greeting. */
   greetingMs: 5000,
   /** A connection fails if it does not open in this time, or if its datagrams get no response. Doubles up to the maximum. */
   silentMsMin: 1500,
@@ -142,8 +142,11 @@ class Link {
 /** Returns the first gateway that greets. If none does, throws an AggregateError with the reasons. */
 export async function readGreeting(
   gateways: readonly string[],
-  runtime: WebSocketRuntime = thisRuntime,
+  options: Partial<WebSocketRuntime> & { readonly timeoutMs?: number | undefined } = {},
 ): Promise<{ readonly gateway: string; readonly greeting: Greeting }> {
+  const { timeoutMs: given = 0, ...ownRuntime } = options;
+  const runtime = { ...thisRuntime, ...ownRuntime };
+  const timeoutMs = given > 0 ? given : limits.greetingMs;
   const links: Link[] = [];
   const greetings = gateways.flatMap((gateway) =>
     clientUrls(gateway).map(
@@ -160,8 +163,8 @@ export async function readGreeting(
     ),
   );
   const { clock } = runtime;
-  const cancel = clock.scheduleAt(addMs(clock.now(), limits.greetingMs), () => {
-    for (const link of links) link.fail(`no greeting within ${limits.greetingMs / 1000} s`);
+  const cancel = clock.scheduleAt(addMs(clock.now(), timeoutMs), () => {
+    for (const link of links) link.fail(`no greeting within ${timeoutMs / 1000} s`);
   });
   try {
     return await Promise.any(greetings);

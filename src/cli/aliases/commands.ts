@@ -1,11 +1,17 @@
 /** Commands of earlier releases, and variants of commands with the flags that these had (table.ts). */
 import { exitCodes, OperatorError } from "../../base/error.ts";
-import { queryCluster } from "../../connection/node-client.ts";
+import { hasResponse, queryCluster, queryPatiently } from "../../connection/node-client.ts";
 import { countIn, duration, flag, option } from "../args/flag-values.ts";
 import { resolveTarget, type TargetFlags, targetArgs } from "../args/target.ts";
 import { type Command, command } from "../command.ts";
 import { checkImport, importArgs, runImport } from "../commands/client/export-import.ts";
-import { addCommand, replaceCommand } from "../commands/cluster/members.ts";
+import type { CommandTimeout } from "../commands/cluster/command-timeout.ts";
+import {
+  addCommand,
+  memberArgs,
+  replaceCommand,
+  startChange,
+} from "../commands/cluster/members.ts";
 import { statusResult, timeoutArg } from "../commands/cluster/status.ts";
 import { pluralize } from "../output/format-values.ts";
 import { formatResult } from "../output/output.ts";
@@ -63,9 +69,9 @@ const withTargetFlags = (original: Command): Command =>
   command({
     description: original.description,
     examples: original.examples,
-    args: { ...original.args, ...targetArgs },
+    args: { ...original.args, ...memberArgs },
     async run({ args, context }) {
-      await checkIsLocalCluster(args);
+      await checkIsLocalCluster(args, startChange({ args, context }));
       return original.start!(context);
     },
   });
@@ -73,9 +79,10 @@ const withTargetFlags = (original: Command): Command =>
 export const targetedAddCommand = withTargetFlags(addCommand);
 export const targetedReplaceCommand = withTargetFlags(replaceCommand);
 
-const responseMs = 2000;
-
-async function checkIsLocalCluster(flags: TargetFlags): Promise<void> {
+async function checkIsLocalCluster(
+  flags: TargetFlags,
+  { patience, silenceMs }: CommandTimeout,
+): Promise<void> {
   const local = await resolveTarget({ data: flags.data });
   // The command reports that there is no supervisor.
   if (!local.isLocalCluster) return;
@@ -83,8 +90,8 @@ async function checkIsLocalCluster(flags: TargetFlags): Promise<void> {
   const target = await resolveTarget(flags, {});
   const { clusterId } = local;
   if (target.clusterId === 0 || target.clusterId === clusterId) {
-    const { nodes } = await queryCluster({ ...target, clusterId }, responseMs);
-    if (nodes.some(({ status }) => status !== null)) return;
+    const step = patience.limitedTo(silenceMs);
+    if (hasResponse(await queryPatiently({ ...target, clusterId }, step, hasResponse))) return;
   }
   throw new OperatorError({
     code: "no-cluster",

@@ -54,8 +54,8 @@ export class OwnNode {
   }
 
   /** Returns null if the node does not respond. */
-  async status(): Promise<NodeStatus | null> {
-    const deadline = addMs(this.client.now, statusMs);
+  async status(timeoutMs = statusMs): Promise<NodeStatus | null> {
+    const deadline = addMs(this.client.now, timeoutMs);
     const query = { kind: "status" } as const;
     const result = await this.client.submitToNode({ address: this.#address, deadline, query });
     const response = result.kind === "node-response" ? result.response : null;

@@ -17,17 +17,20 @@ export type FolderNode = Pick<Access, "nodes" | "cluster" | "secretFile"> & {
   readonly source: string;
 };
 
-const greetingMs = 5000;
+const defaultGreetingMs = 5000;
 
 /**
  * Returns null if no application has used the folder, or the executable has it now. If no application answers, the node counts as one
  * without a port: the folder may be changing hands, and some commands need only its files.
  */
-export async function findFolderNode(folder: string): Promise<FolderNode | null> {
+export async function findFolderNode(
+  folder: string,
+  timeoutMs = defaultGreetingMs,
+): Promise<FolderNode | null> {
   const nodes = embeddedNodesIn(folder);
   const [id] = nodes;
   if (id === undefined) return null;
-  const signal = AbortSignal.timeout(greetingMs);
+  const signal = AbortSignal.timeout(timeoutMs);
   for (const node of nodes) {
     const place = { folder, node };
     const serving = await findServingProcess(place, signal);

@@ -9,7 +9,7 @@ import { checkOptions, describeValue, fieldError } from "../arguments.ts";
 import { abortError, type CallOptions, type Calls, callOptions } from "../calls.ts";
 import { closedError } from "../errors.ts";
 import type { KeyCalls } from "../key-calls.ts";
-import { QueueMetrics } from "./queue-metrics.ts";
+import { QueueMetrics, queueMetricLimits } from "./queue-metrics.ts";
 
 /** Options of `health`. */
 export type HealthOptions = CallOptions & {
@@ -38,10 +38,11 @@ export class Monitor {
   async metrics(options: CallOptions): Promise<string> {
     checkOptions(options, callOptions, "metrics");
     this.#calls.checkCall(options);
+    const waitMs = options.timeoutMs ?? Math.min(this.#calls.timeoutMs, queueMetricLimits.waitMs);
     const parts = Promise.all([
       this.#observe(options),
-      this.#queues.format(),
-      this.#calls.backupStatus?.(),
+      this.#queues.format(waitMs),
+      this.#calls.backupStatus?.(options.timeoutMs ?? this.#calls.timeoutMs),
     ]);
     const [nodes, queues, backup] = await this.#wait(parts, options);
     return formatMetrics(nodes) + queues + (backup ? formatBackupMetrics(backup) : "");

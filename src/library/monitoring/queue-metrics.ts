@@ -19,7 +19,7 @@ export const queueMetricLimits = {
   partQueuesMax: 20,
   /** A reading serves all scrapes of this time. */
   freshMs: 2000,
-  /** A scrape waits this long for a reading. It then gets the previous reading, unless that is older than `staleMs`. */
+  /** By default, a scrape waits this long for a reading. It then gets the previous reading, unless that is older than `staleMs`. */
   waitMs: 1000,
   staleMs: 60_000,
 } as const;
@@ -135,8 +135,8 @@ export class QueueMetrics {
   }
 
   /** Does not fail: the metrics of the nodes matter most while the store cannot be read. */
-  async format(): Promise<string> {
-    const { freshMs, waitMs, staleMs } = queueMetricLimits;
+  async format(waitMs: number = queueMetricLimits.waitMs): Promise<string> {
+    const { freshMs, staleMs } = queueMetricLimits;
     const ageMs = (): number => this.#clock.now() - this.#last.at;
     if (ageMs() >= freshMs) {
       this.#pending ??= this.#read()

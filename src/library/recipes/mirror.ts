@@ -5,12 +5,12 @@ import { untilAborted } from "../abort.ts";
 import { checkArgument, checkOptions } from "../arguments.ts";
 import { abortError, type CallOptions, callOptions } from "../calls.ts";
 import { type Change, dated, type Entry, encodeBound, encodeKey } from "../entry.ts";
-import { BoatError, closedError } from "../errors.ts";
+import { BoatError, closedError, TimeoutError } from "../errors.ts";
 import type { Watch } from "../watch.ts";
 import { callOnAbort, type Host, notify, retryMs, sleep } from "./host.ts";
 import { type StandardSchema, type TypedEntry, toTypedEntry } from "./schema.ts";
 
-/** Options of `mirror`. `timeoutMs` applies to the first list; `signal` also closes the mirror. */
+/** Options of `mirror`. `timeoutMs` applies to the first list and to the wait for the watch; `signal` also closes the mirror. */
 export type MirrorOptions<T = unknown> = CallOptions & {
   /** Default: all keys. */
   readonly prefix?: string;
@@ -60,11 +60,10 @@ export class Mirror<T = unknown> {
     const endedError = (): Error =>
       signal?.aborted === true ? abortError(signal) : closedError(host.closed);
     try {
-      const served = mirror.#list({ ...limits, timeoutMs }).then(({ ready }) =>
-        ready.catch((error: unknown) => {
-          if (!needsNewList(error)) throw error;
-        }),
-      );
+      const deadline = limits.timeoutMs === undefined ? null : host.clock.now() + timeoutMs;
+      const served = mirror
+        .#list({ ...limits, timeoutMs })
+        .then((watch) => mirror.#waitUntilServed(watch, deadline));
       await untilAborted(served, mirror.#closed.signal, endedError);
     } catch (error) {
       mirror.close();
@@ -129,6 +128,26 @@ export class Mirror<T = unknown> {
 
   async [Symbol.asyncDispose](): Promise<void> {
     this.close();
+  }
+
+  /**
+   * `ready` has the client's timeout, which the caller's `deadline` replaces. When that has passed,
+   * the copy is usable, though not current yet.
+   */
+  async #waitUntilServed(watch: Watch, deadline: number | null): Promise<void> {
+    const host = this.#host;
+    const { signal } = this.#closed;
+    for (;;) {
+      const until = watch.ready;
+      const leftMs = (deadline ?? Number.POSITIVE_INFINITY) - host.clock.now();
+      if (!(await sleep(host, leftMs, { signal, until }))) return;
+      try {
+        return await until;
+      } catch (error) {
+        if (needsNewList(error)) return;
+        if (deadline === null || !(error instanceof TimeoutError)) throw error;
+      }
+    }
   }
 
   async #follow(): Promise<void> {

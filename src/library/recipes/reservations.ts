@@ -32,12 +32,23 @@ const reservable = (name: string, kind: "/:transact" | ":transacts"): Reservable
   name,
 });
 
+/** All calls share the request for the prefixes, so it has the client's timeout and not the caller's. */
+async function writablePrefixesWithin(
+  host: Host,
+  { signal, timeoutMs }: CallOptions,
+): Promise<readonly string[]> {
+  const until = host.writablePrefixes();
+  if (timeoutMs === undefined) return until;
+  return (await sleep(host, timeoutMs, { signal, until })) ? until : [];
+}
+
 /** The keys come last. What the key of the client may not write is left out. */
 async function reservablesOf(
   host: Host,
   { keys, inFolders }: Readonly<Record<"keys" | "inFolders", readonly string[]>>,
+  limits: CallOptions,
 ): Promise<Reservable[]> {
-  const prefixes = await host.writablePrefixes();
+  const prefixes = await writablePrefixesWithin(host, limits);
   const isUsable = (name: string): boolean =>
     name.length <= nameLengthMax && prefixes.some((prefix) => name.startsWith(prefix));
   const folders = [...new Set(inFolders.map(folderOf))].filter(isUsable).slice(0, foldersMax);
@@ -50,15 +61,23 @@ async function reservablesOf(
 }
 
 /** @internal The reservations that keep these keys of the whole store from being written. */
-export const reservablesOfWrites = (host: Host, keys: readonly string[]): Promise<Reservable[]> =>
-  reservablesOf(host, { keys, inFolders: keys });
+export const reservablesOfWrites = (
+  host: Host,
+  keys: readonly string[],
+  limits: CallOptions = {},
+): Promise<Reservable[]> => reservablesOf(host, { keys, inFolders: keys }, limits);
 
 /** @internal What a transaction reserves that has read these keys, and has listed ranges with the keys `listed`. */
 export const reservablesOfReads = (
   host: Host,
   { keys, listed }: Readonly<Record<"keys" | "listed", readonly string[]>>,
+  limits: CallOptions = {},
 ): Promise<Reservable[]> =>
-  reservablesOf(host, { keys, inFolders: keys.length > keysMax ? [...listed, ...keys] : listed });
+  reservablesOf(
+    host,
+    { keys, inFolders: keys.length > keysMax ? [...listed, ...keys] : listed },
+    limits,
+  );
 
 /** @internal */
 export const notReserved = ({ key }: Reservable): TxnCondition =>

@@ -209,7 +209,7 @@ class Runs<T> {
     await this.#latch?.ready;
     const { count, ms, longestMs: runMs } = this.#lost;
     if (count >= reservesAfter.losses && ms >= reservesAfter.ms) {
-      const reservables = await reservablesOfReads(host, this.#contended);
+      const reservables = await reservablesOfReads(host, this.#contended, this.#limits());
       const release = await reserve(host, { reservables, runMs }, this.#patience);
       if (tx.hasEnded) await release?.();
       else this.#release = release;
@@ -270,7 +270,7 @@ class Runs<T> {
     }
     // Two calls with reservations would wait for each other. A commit of a recipe without conditions can be part of a batch.
     const yields = this.#release === null && (reservedSteps === undefined || !reads.isEmpty);
-    const awaited = yields ? await reservablesOfWrites(host, tx.writtenKeys()) : [];
+    const awaited = yields ? await reservablesOfWrites(host, tx.writtenKeys(), this.#limits()) : [];
     awaited.splice(Math.max(0, conditionsMax - conditions.length));
     const runMs = host.clock.now() - this.#firstReadAt;
     for (;;) {

@@ -121,7 +121,7 @@ test("gateways are asked only while no node is known", async () => {
   expect(await observing({}, []).observe()).toEqual([]);
   const { observe } = observing({}, [], { gateways: ["g"] });
   expect([await observe(), await observe()]).toEqual([["1@1 stopped"], ["1@1 stopped"]]);
-  expect(ask.mock.calls).toEqual([[["g"]]]);
+  expect(ask.mock.calls).toEqual([[["g"], 70]]);
 });
 
 const last = 2 ** 48 - 1;

@@ -77,6 +77,7 @@ describe("a change of the members", () => {
     const waits = [];
     using _clock = spyOn(performance, "now").mockImplementation(() => now);
     using _open = spyOn(NodeClient, "open").mockImplementation(async ({ port }) => ({
+      reachability: { kind: "silent" },
       close: () => requests.push(`${requests.pop()}.`),
       async ask({ command }) {
         now += 1000;

@@ -21,6 +21,7 @@ export function sourceOf(
       return (await execute(scope, { operation, consistency, needsWholeStore: true })).reply;
     },
     nodes: scope.connection.nodes,
+    timeoutMs: scope.timeoutMs,
     throwIfAborted,
     onProgress: (state) => progress(() => formatProgress(state)),
   });

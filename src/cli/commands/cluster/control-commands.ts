@@ -30,7 +30,7 @@ import type { CommandResult } from "../../output/output.ts";
 import { throwWithoutQuorum } from "./status.ts";
 
 /** Longer than the supervisor waits for a node to stop or to respond after a restart. */
-export const controlTimeoutMs = 75_000;
+const controlTimeoutMs = 75_000;
 const downTimeoutMs = 60_000;
 const statusTimeoutMs = 500;
 
@@ -173,10 +173,14 @@ function stillRunningError(pid: number): OperatorError {
 }
 
 /** Sends a request to the supervisor of this data folder. */
-export async function requestControl(data: string, request: ControlRequest): Promise<ClusterState> {
+export async function requestControl(
+  data: string,
+  request: ControlRequest,
+  timeoutMs = controlTimeoutMs,
+): Promise<ClusterState> {
   const dataFolder = resolve(data);
   const supervisor = readClusterFile(dataFolder)?.supervisor ?? null;
-  const state = await callControl(supervisor, request, controlTimeoutMs);
+  const state = await callControl(supervisor, request, timeoutMs);
   if (state === "not-running") {
     throw new OperatorError({
       code: "no-supervisor",

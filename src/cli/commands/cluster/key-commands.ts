@@ -18,7 +18,8 @@ import {
   revokeNamedKey,
   type SendAccess,
 } from "../../../connection/named-keys.ts";
-import { queryCluster } from "../../../connection/node-client.ts";
+import { hasResponse, queryPatiently } from "../../../connection/node-client.ts";
+import { Patience } from "../../../connection/patience.ts";
 import { readPeerSecrets } from "../../../platform/secret-file.ts";
 import { formatSecret } from "../../../platform/secret-text.ts";
 import { systemRandom } from "../../../platform/system.ts";
@@ -146,8 +147,8 @@ const findMistake = (prefix: string): string | null =>
 const printKey = ({ context }: OperationScope, name: string, secret: string): Promise<void> =>
   context.output.print({ text: () => secret, json: () => ({ ok: true, name, secret }) });
 
-/** After this time, the list does without the secrets of a node. */
-const statusMs = 500;
+/** The secrets of one node are enough for the list, so the other nodes get only this time. */
+const firstAttemptMs = 500;
 
 const listCommand = command({
   description:
@@ -157,7 +158,8 @@ const listCommand = command({
   run: (call) =>
     withConnection(call, async (scope) => {
       const principals = await readPrincipals(sender(scope, "the list of named keys"));
-      const { nodes } = await queryCluster(await resolveTarget(call.args), statusMs);
+      const patience = new Patience({ timeoutMs: scope.timeoutMs, firstAttemptMs });
+      const { nodes } = await queryPatiently(await resolveTarget(call.args), patience, hasResponse);
       const secrets = nodes.flatMap(({ status }) => status?.secrets ?? []);
       const keys = principals.flatMap(({ name, grants, key, quota }) =>
         key === null ? [] : [{ name, grants, key, quota, state: stateOf(key, secrets) }],

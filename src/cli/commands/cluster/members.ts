@@ -11,11 +11,18 @@ import type { ClusterStatus } from "../../../client/status/cluster-status.ts";
 import type { ReportedMembers } from "../../../client/status/node-status.ts";
 import {
   type AdminAction,
+  hasResponse,
+  isQuorumKnown,
   queryCluster,
+  queryPatiently,
   runAdminRequest,
 } from "../../../connection/node-client.ts";
 import { readClusterFile } from "../../../devcluster/cluster-file.ts";
-import { callControl } from "../../../devcluster/control.ts";
+import {
+  type ClusterState,
+  type ControlRequest,
+  callControl,
+} from "../../../devcluster/control.ts";
 import { refusalMessages } from "../../../node/join.ts";
 import type { AdminPendingReason } from "../../../protocol/admin-messages.ts";
 import { majority } from "../../../raft/quorum.ts";
@@ -23,11 +30,11 @@ import { duration, flag, option } from "../../args/flag-values.ts";
 import { resolveTarget, type TargetFlags, targetArgs } from "../../args/target.ts";
 import { type CommandContext, command } from "../../command.ts";
 import { pluralize } from "../../output/format-values.ts";
-import { controlTimeoutMs, nodeArg, requestControl } from "./control-commands.ts";
+import { type CommandTimeout, startTimeout } from "./command-timeout.ts";
+import { nodeArg, requestControl } from "./control-commands.ts";
 import { throwIfDenied, throwWithoutQuorum } from "./status.ts";
 
-/** `unreachableMs` is enough for nodes that have just been started. */
-const pollTiming = { responseMs: 300, intervalMs: 100, unreachableMs: 5000 } as const;
+const pollTiming = { firstAttemptMs: 300, intervalMs: 100 } as const;
 
 const timeoutArg = option("Maximum time to wait for the change", duration, { default: "60s" });
 
@@ -35,7 +42,14 @@ const timeoutArg = option("Maximum time to wait for the change", duration, { def
 const startArgs = { timeout: timeoutArg } as const;
 export const memberArgs = { ...targetArgs, ...startArgs } as const;
 type MemberFlags = TargetFlags & { readonly timeout: number };
-type MemberCall = { readonly args: MemberFlags; readonly context: CommandContext };
+type MemberInput = { readonly args: MemberFlags; readonly context: CommandContext };
+type MemberCall = MemberInput & CommandTimeout;
+
+/** Starts the command's timeout. */
+export const startChange = <Input extends MemberInput>(input: Input): Input & CommandTimeout => ({
+  ...input,
+  ...startTimeout(input, pollTiming.firstAttemptMs),
+});
 
 export const addCommand = command({
   description:
@@ -48,7 +62,8 @@ export const addCommand = command({
     "rusty-boat cluster add": "add a voter",
     "rusty-boat cluster add --learner": "add a replica without a vote",
   },
-  async run(call) {
+  async run(input) {
+    const call = startChange(input);
     const as = call.args.learner === true ? "learner" : "voter";
     const node = await startNode(call, { as, replaces: null });
     const status = await waitForMember(call, node, (members) =>
@@ -64,17 +79,17 @@ export const replaceCommand = command({
   examples: {
     "rusty-boat cluster replace 3": "start a new node and remove node3",
   },
-  async run(call) {
-    const { args } = call;
-    const { node: old } = args;
-    await checkIsMember(args, old);
+  async run(input) {
+    const call = startChange(input);
+    const { node: old } = call.args;
+    await checkIsMember(call, old);
     const node = await startNode(call, { as: "voter", replaces: old });
     const status = await waitForMember(
       call,
       node,
       ({ voters, learners }) => voters.includes(node) && ![...voters, ...learners].includes(old),
     );
-    await removeFromSupervisor(args, old);
+    await removeFromSupervisor(call, old);
     return printOutcome(call, { action: "replace", node, status });
   },
 });
@@ -85,15 +100,16 @@ export const removeCommand = command({
   examples: {
     "rusty-boat cluster remove 4": "remove node4",
   },
-  async run(call) {
+  async run(input) {
+    const call = startChange(input);
     const { args } = call;
     const { node } = args;
     // After an interrupted `remove` or `replace`, the supervisor still runs a node that is not a member.
     const { isLocalCluster, nodes } = await resolveTarget(args);
-    if (!isLocalCluster || !nodes.some(({ id }) => id === node)) await checkIsMember(args, node);
+    if (!isLocalCluster || !nodes.some(({ id }) => id === node)) await checkIsMember(call, node);
     await requestChange(call, { kind: "change", changes: [{ kind: "remove", id: node }] });
-    await removeFromSupervisor(args, node);
-    const status = await waitForStableMembership(args);
+    await removeFromSupervisor(call, node);
+    const status = await waitForStableMembership(call);
     return printOutcome(call, { action: "remove", node, status });
   },
 });
@@ -104,10 +120,11 @@ export const promoteCommand = command({
   examples: {
     "rusty-boat cluster promote 4": "after cluster add --learner",
   },
-  async run(call) {
+  async run(input) {
+    const call = startChange(input);
     const { node } = call.args;
     await requestChange(call, { kind: "change", changes: [{ kind: "promote", id: node }] });
-    const status = await waitForStableMembership(call.args);
+    const status = await waitForStableMembership(call);
     return printOutcome(call, { action: "promote", node, status });
   },
 });
@@ -118,10 +135,11 @@ export const transferCommand = command({
   examples: {
     "rusty-boat cluster transfer 2": "make node2 the leader",
   },
-  async run(call) {
+  async run(input) {
+    const call = startChange(input);
     const { node } = call.args;
     await requestChange(call, { kind: "transfer", target: node });
-    const status = await pollStatusUntil(call.args, ({ leader }) => leader === node);
+    const status = await pollStatusUntil(call, ({ leader }) => leader === node);
     return printOutcome(call, { action: "transfer", node, status });
   },
 });
@@ -187,34 +205,34 @@ const formatVoters = (voters: readonly number[]): string =>
 
 /** Asks the supervisor to start a new node. The node then sends the join request itself. */
 async function startNode(
-  { args, context }: MemberCall,
+  call: MemberCall,
   options: { readonly as: "voter" | "learner"; readonly replaces: NodeId | null },
 ): Promise<NodeId> {
-  const { added } = await requestControl(args.data, { kind: "add", ...options });
+  const { added } = await askSupervisor(call, { kind: "add", ...options });
   const node = must(added, "the reply to `add` contains the id of the new node");
-  await context.messages.printLine(`started node${node}, which now joins the cluster`);
+  await call.context.messages.printLine(`started node${node}, which now joins the cluster`);
   return node;
 }
 
 /** Prints the progress of the new node until it is done and the membership change is committed. */
 async function waitForMember(
-  { args, context }: MemberCall,
+  call: MemberCall,
   node: NodeId,
   isDone: (members: ReportedMembers) => boolean,
 ): Promise<ClusterStatus> {
   let reported = "";
   const hasJoined = async (status: ClusterStatus): Promise<boolean> => {
     const { members } = status;
-    await checkIsRunning(args, node);
+    await checkIsRunning(call, node);
     if (members === null || (isDone(members) && !isAdmitted(status, node))) return false;
     const line = formatJoinProgress(status, node, isDone(members));
     if (line === null) return !members.isChanging;
-    if (line !== reported) await context.messages.printLine(line);
+    if (line !== reported) await call.context.messages.printLine(line);
     reported = line;
     return false;
   };
   const advice = `wait: node${node} continues to join, and the same command would start another node`;
-  return pollStatusUntil(args, hasJoined, advice);
+  return pollStatusUntil(call, hasJoined, advice);
 }
 
 /**
@@ -228,8 +246,8 @@ const isAdmitted = ({ nodes }: ClusterStatus, node: NodeId): boolean =>
     return [...voters, ...learners].includes(node);
   });
 
-async function checkIsRunning({ data }: MemberFlags, node: NodeId): Promise<void> {
-  const { states } = await requestControl(data, { kind: "state" });
+async function checkIsRunning(call: MemberCall, node: NodeId): Promise<void> {
+  const { states } = await askSupervisor(call, { kind: "state" });
   if (states[`${node}`] !== "failed") return;
   throw new OperatorError({
     code: "join-failed",
@@ -240,64 +258,73 @@ async function checkIsRunning({ data }: MemberFlags, node: NodeId): Promise<void
   });
 }
 
+/** Without the supervisor's reply, it is unknown whether a node was started. So it gets this time even after the deadline. */
+const controlMsMin = 2000;
+
+const controlMsOf = ({ patience }: MemberCall): number =>
+  Math.ceil(Math.max(patience.remainingMs, controlMsMin));
+
+const askSupervisor = (call: MemberCall, request: ControlRequest): Promise<ClusterState> =>
+  requestControl(call.args.data, request, controlMsOf(call));
+
 async function pollStatusUntil(
-  args: MemberFlags,
+  { args, patience }: MemberCall,
   isDone: (status: ClusterStatus) => boolean | Promise<boolean>,
   advice = retryAdvice,
 ): Promise<ClusterStatus> {
-  const { timeout: timeoutMs } = args;
-  const deadline = performance.now() + timeoutMs;
   for (;;) {
-    const status = await queryCluster(await resolveTarget(args), pollTiming.responseMs);
+    const status = await queryPatiently(await resolveTarget(args), patience, isQuorumKnown);
     if (await isDone(status)) return status;
-    if (performance.now() > deadline) throw timeoutError(timeoutMs, null, advice);
+    if (patience.isOver) throw timeoutError(args.timeout, null, advice);
     await Bun.sleep(pollTiming.intervalMs);
   }
 }
 
-const waitForStableMembership = (args: MemberFlags): Promise<ClusterStatus> =>
-  pollStatusUntil(args, ({ members }) => members !== null && !members.isChanging);
+const waitForStableMembership = (call: MemberCall): Promise<ClusterStatus> =>
+  pollStatusUntil(call, ({ members }) => members !== null && !members.isChanging);
 
 /** Call it before a change is sent: without a leader, the command then fails with a known outcome. */
-async function waitForLeader(args: MemberFlags): Promise<ClusterStatus> {
-  const startedAt = performance.now();
+async function waitForLeader({ args, patience, silenceMs }: MemberCall): Promise<ClusterStatus> {
+  let step = patience.limitedTo(silenceMs);
+  let lastReached: ClusterStatus | null = null;
   for (;;) {
     const target = await resolveTarget(args);
-    const status = await queryCluster(target, pollTiming.responseMs);
+    const status = await queryPatiently(target, step, isQuorumKnown);
     if (status.leader !== null) return status;
     throwIfDenied(status);
-    const isReachable = status.nodes.some((node) => node.status !== null);
-    const waitMs = isReachable ? args.timeout : Math.min(args.timeout, pollTiming.unreachableMs);
-    if (performance.now() - startedAt > waitMs) throwWithoutQuorum(status, target);
+    if (hasResponse(status)) {
+      lastReached = status;
+      step = patience;
+    }
+    if (step.isOver) throwWithoutQuorum(lastReached ?? status, target);
     await Bun.sleep(pollTiming.intervalMs);
   }
 }
 
 /** Sends the request and prints why it is delayed. */
-export async function requestChange(
-  { args, context }: MemberCall,
-  action: AdminAction,
-): Promise<void> {
-  const { timeout: timeoutMs } = args;
+export async function requestChange(call: MemberCall, action: AdminAction): Promise<void> {
+  const { args, context, patience } = call;
   const target = await resolveTarget(args);
   const { clusterId, keys } = target;
   // The change may remove the only node that was given.
-  const { nodes } = await waitForLeader(args);
+  const { nodes, leader } = await waitForLeader(call);
+  const leaderFirst = nodes.toSorted((a, b) => Number(b.id === leader) - Number(a.id === leader));
   let reported: AdminPendingReason | null = null;
   const outcome = await runAdminRequest({
     action,
     clusterId,
     keys,
     machine: target.machine,
-    timeoutMs,
-    nodes: () => nodes.map(({ address }) => address),
+    timeoutMs: patience.remainingMs,
+    firstAttemptMs: patience.attemptMs,
+    nodes: () => leaderFirst.map(({ address }) => address),
     onWaiting: (reason) => {
       if (reason !== reported) void context.messages.printLine(pendingReasons[reason]);
       reported = reason;
     },
   });
   if (outcome.kind === "done") return;
-  if (outcome.kind === "timed-out") throw timeoutError(timeoutMs, outcome.reason, retryAdvice);
+  if (outcome.kind === "timed-out") throw timeoutError(args.timeout, outcome.reason, retryAdvice);
   throw new OperatorError({
     code: outcome.reason,
     message: "the cluster refused the change",
@@ -327,7 +354,7 @@ function timeoutError(
 ): OperatorError {
   return new OperatorError({
     code: "change-timed-out",
-    message: `the change was not completed within ${Math.round(timeoutMs / 1000)} s`,
+    message: `the change was not completed within ${timeoutMs / 1000} s`,
     reason: reason === null ? "no leader has confirmed it" : pendingReasons[reason],
     suggestions: [{ command: "cluster status" }, advice],
     exitCode: exitCodes.outcomeUnknown,
@@ -339,9 +366,9 @@ function timeoutError(
  * The nodes accept the removal of a non-member as already done. With a mistyped id, that would look like a
  * success.
  */
-async function checkIsMember(args: MemberFlags, node: NodeId): Promise<void> {
-  await waitForLeader(args);
-  const { members } = await waitForStableMembership(args);
+async function checkIsMember(call: MemberCall, node: NodeId): Promise<void> {
+  await waitForLeader(call);
+  const { members } = await waitForStableMembership(call);
   const known = must(members, "`waitForStableMembership` waits for the members");
   if ([...known.voters, ...known.learners].includes(node)) return;
   throw new OperatorError({
@@ -354,16 +381,16 @@ async function checkIsMember(args: MemberFlags, node: NodeId): Promise<void> {
 }
 
 /** Lets the supervisor, if there is one, stop the removed node. With `--nodes`, the node can be of another cluster. */
-async function removeFromSupervisor(args: MemberFlags, node: NodeId): Promise<void> {
+async function removeFromSupervisor(call: MemberCall, node: NodeId): Promise<void> {
+  const { args, patience } = call;
   const file = readClusterFile(resolve(args.data));
   if (file === null || !file.nodes.some(({ id }) => id === node)) return;
-  const state = await callControl(file.supervisor, { kind: "state" }, controlTimeoutMs);
+  const state = await callControl(file.supervisor, { kind: "state" }, controlMsOf(call));
   if (state === "not-running") return;
   const target = await resolveTarget(args);
   if (!target.isLocalCluster) {
     const supervised = { ...target, clusterId: file.clusterId };
-    const { nodes } = await queryCluster(supervised, pollTiming.responseMs);
-    if (nodes.every(({ status }) => status === null)) return;
+    if (!hasResponse(await queryCluster(supervised, patience.attemptMs))) return;
   }
-  await requestControl(args.data, { kind: "remove", node });
+  await askSupervisor(call, { kind: "remove", node });
 }

@@ -11,8 +11,15 @@ import { formatAddress } from "../../../base/address.ts";
 import { exitCodes, OperatorError, type Suggestion } from "../../../base/error.ts";
 import type { NodeId } from "../../../base/ids.ts";
 import { pluralize } from "../../../base/plural.ts";
+import type { ClusterStatus } from "../../../client/status/cluster-status.ts";
 import { readPrincipals } from "../../../connection/named-keys.ts";
-import { queryCluster } from "../../../connection/node-client.ts";
+import {
+  hasResponse,
+  isSilent,
+  queryCluster,
+  queryPatiently,
+} from "../../../connection/node-client.ts";
+import { isPipedInput } from "../../../platform/input-file.ts";
 import {
   createSecret,
   deriveSecret,
@@ -32,6 +39,7 @@ import {
 import { type CommandContext, command } from "../../command.ts";
 import { withConnection } from "../client/context.ts";
 import { execute } from "../client/run-operation.ts";
+import { type CommandTimeout, startTimeout } from "./command-timeout.ts";
 
 export const clientSecretCommand = command({
   description: "Print a key for clients, derived from the secret of the cluster.",
@@ -74,9 +82,11 @@ export const rotateSecretCommand = command({
   },
   async run({ args, context }) {
     const path = await secretFileOf(args);
-    const rotation = { args, path, context, deadline: performance.now() + args.timeout };
+    const timeout = startTimeout({ args, context }, pollTiming.firstAttemptMs);
+    const rotation = { args, path, context, ...timeout };
     let [newest, old] = readPeerSecrets(path) as readonly [Secret, Secret?];
-    if (old === undefined && !(await isOldSecretAccepted(args, newest))) {
+    if (isPipedInput(path)) throw pipedSecretError(path);
+    if (old === undefined && !(await isOldSecretAccepted(rotation, newest))) {
       [newest, old] = [createSecret(), newest];
       writeSecrets(path, [newest, old]);
     }
@@ -102,7 +112,7 @@ export const rotateSecretCommand = command({
       if (isAtRisk && canAsk && args.yes !== true) {
         const askedAt = performance.now();
         if (!(await confirm("Remove the old secret now?"))) throw keptError();
-        rotation.deadline += performance.now() - askedAt;
+        rotation.patience.extendBy(performance.now() - askedAt);
       }
       writeSecrets(path, [newest]);
     }
@@ -117,24 +127,42 @@ export const rotateSecretCommand = command({
   },
 });
 
-const listMs = 5000;
+const pipedSecretError = (path: string): OperatorError =>
+  new OperatorError({
+    code: "secret-unwritable",
+    message: `cannot write the new secret to ${path}`,
+    reason: "it is a pipe or a file descriptor, and this command replaces a regular file",
+    suggestions: [
+      "save the secret in a file that only you can read, and pass it: --secret-file FILE",
+    ],
+    exitCode: exitCodes.environment,
+    effect: "nothing was changed",
+  });
+
+/** The list of keys takes more round trips than a status. */
+const listAttempts = 2.5;
+
+async function queryAnyNode({ args, patience, silenceMs }: Rotation): Promise<ClusterStatus> {
+  return queryPatiently(await resolveTarget(args), patience.limitedTo(silenceMs), hasResponse);
+}
 
 /** The names of the named keys that are valid, and not issued from the new secret. null: the cluster does not answer. */
 async function findKeysOfOldSecret(
-  { args, context }: Rotation,
+  rotation: Rotation,
   newId: string,
 ): Promise<readonly string[] | null> {
-  const { nodes } = await queryCluster(await resolveTarget(args), pollTiming.responseMs);
+  const { args, context, patience } = rotation;
+  const { nodes } = await queryAnyNode(rotation);
   if (nodes.every(({ status }) => status === null)) return null;
   const secrets = nodes.flatMap(({ status }) => status?.secrets ?? []);
+  const { attemptMs, remainingMs } = patience;
+  const timeout = Math.max(attemptMs, Math.min(listAttempts * attemptMs, remainingMs));
   try {
-    const principals = await withConnection(
-      { context, args: { ...args, timeout: listMs } },
-      (scope) =>
-        readPrincipals(
-          async (operation) =>
-            (await execute(scope, { name: "the list of named keys", operation })).reply,
-        ),
+    const principals = await withConnection({ context, args: { ...args, timeout } }, (scope) =>
+      readPrincipals(
+        async (operation) =>
+          (await execute(scope, { name: "the list of named keys", operation })).reply,
+      ),
     );
     return principals.flatMap(({ name, key }) => {
       if (key === null || (key.expiresAt ?? Number.POSITIVE_INFINITY) <= Date.now()) return [];
@@ -184,19 +212,18 @@ export const secretFileOf = async (args: TargetFlags): Promise<string> =>
 const idOf = (secret: Secret): string => keysOf(secret).of("peer").map(formatKeyId).join();
 
 /** The command was interrupted after it had removed the old secret from the file. */
-async function isOldSecretAccepted(args: TargetFlags, newest: Secret): Promise<boolean> {
-  const { nodes } = await queryCluster(await resolveTarget(args), pollTiming.responseMs);
+async function isOldSecretAccepted(rotation: Rotation, newest: Secret): Promise<boolean> {
+  const { nodes } = await queryAnyNode(rotation);
   const accepted = nodes.flatMap(({ status }) => status?.secrets ?? []);
   return accepted.includes(idOf(newest)) && accepted.some((id) => id !== idOf(newest));
 }
 
-const pollTiming = { responseMs: 2000, intervalMs: 200 } as const;
+const pollTiming = { firstAttemptMs: 2000, intervalMs: 200 } as const;
 
-type Rotation = {
+type Rotation = CommandTimeout & {
   readonly args: TargetFlags;
   readonly path: string;
   readonly context: CommandContext;
-  readonly deadline: number;
 };
 
 type Step = {
@@ -207,13 +234,13 @@ type Step = {
 };
 
 async function waitForNodes(
-  { args, path, context, deadline }: Rotation,
+  { args, path, context, patience }: Rotation,
   { goal, isDone, next = [] }: Step,
 ): Promise<void> {
   let reported = "";
   for (;;) {
     const target = await resolveTarget(args);
-    const { nodes } = await queryCluster(target, pollTiming.responseMs);
+    const { nodes } = await queryCluster(target, patience.attemptMs);
     // The nodes of `cluster up` share the file. A member that was started in another way can have its own copy.
     const sharesFile = (id: NodeId | null): boolean =>
       target.isLocalCluster && target.nodes.some((node) => node.id === id);
@@ -227,7 +254,8 @@ async function waitForNodes(
       .map(({ id, address }) => (id === null ? formatAddress(address) : `node${id}`))
       .join(", ");
     const hint = `copy ${path} to the machines of these nodes`;
-    if (performance.now() > deadline) throw incompleteError(`${names} ${goal}`, [hint, ...next]);
+    if (others.some(isSilent)) patience.onSilence();
+    if (patience.isOver) throw incompleteError(`${names} ${goal}`, [hint, ...next]);
     const line = `waiting for ${names} ${goal}${others.every(({ id }) => sharesFile(id)) ? "" : `: ${hint}`}`;
     if (line !== reported) await context.messages.printLine(line);
     reported = line;

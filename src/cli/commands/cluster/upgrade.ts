@@ -2,14 +2,12 @@
 import { must } from "../../../base/assert.ts";
 import { exitCodes, OperatorError } from "../../../base/error.ts";
 import { type ClusterLevel, formatHeldBack } from "../../../client/status/cluster-level.ts";
-import { queryCluster } from "../../../connection/node-client.ts";
+import type { ClusterStatus } from "../../../client/status/cluster-status.ts";
+import { queryPatiently } from "../../../connection/node-client.ts";
 import { resolveTarget } from "../../args/target.ts";
 import { command } from "../../command.ts";
-import { memberArgs, requestChange } from "./members.ts";
+import { memberArgs, requestChange, startChange } from "./members.ts";
 import { levelOf, throwWithoutQuorum } from "./status.ts";
-
-/** A member that is silent for this time holds the level back. */
-const responseMs = 2000;
 
 export const upgradeCommand = command({
   description:
@@ -19,9 +17,12 @@ export const upgradeCommand = command({
     "rusty-boat cluster upgrade --nodes 10.0.0.1:7101 --secret-file secret":
       "after the last node has the new executable",
   },
-  async run(call) {
+  async run(input) {
+    const call = startChange(input);
     const target = await resolveTarget(call.args);
-    const status = await queryCluster(target, responseMs);
+    // A member that stays silent holds the level back.
+    const patience = call.patience.limitedTo(call.silenceMs);
+    const status = await queryPatiently(target, patience, isDecided);
     throwWithoutQuorum(status, target);
     const before = must(levelOf(status), "a leader is a member");
     const { level: from, possible: level, latest } = before;
@@ -36,6 +37,16 @@ export const upgradeCommand = command({
     });
   },
 });
+
+/** Whether the response of a silent node could not change the outcome. */
+function isDecided(status: ClusterStatus): boolean {
+  if (status.quorum !== "yes") return status.quorum === "no";
+  const { level, latest } = must(levelOf(status), "a leader is a member");
+  const { voters, outgoing, learners } = must(status.members, "a leader names the members");
+  const hasResponded = (member: number): boolean =>
+    status.nodes.some((node) => node.status?.id === member);
+  return level === latest || [...voters, ...outgoing, ...learners].every(hasResponded);
+}
 
 const heldBackError = (status: ClusterLevel): OperatorError =>
   new OperatorError({
