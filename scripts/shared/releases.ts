@@ -42,10 +42,6 @@ export function hasRelease(name: ReleaseName): boolean {
 export const readReleasedFile = (name: ReleaseName, path: string): string =>
   `${Bun.spawnSync(["git", "show", `${releasedCommits[name]}:${path}`], { cwd: root }).stdout}`;
 
-/** For the name of a test that needs the release. */
-export const skippedWithout = (name: ReleaseName): string =>
-  hasRelease(name) ? "" : `: skipped, the history of this clone lacks commit ${name}`;
-
 async function run(words: readonly string[], cwd: string): Promise<void> {
   const child = Bun.spawn([...words], { cwd, stdin: "ignore", stdout: "pipe", stderr: "pipe" });
   const [stdout, stderr] = await Promise.all([child.stdout.text(), child.stderr.text()]);

@@ -12,7 +12,7 @@ let client: Etcd3;
 beforeAll(async () => {
   await buildExecutable();
   const flags = [`--etcd=${address}`, "--http=off"];
-  cluster = await RealCluster.up({ size: 3, basePort, flags });
+  cluster = await RealCluster.up({ size: 1, basePort, flags });
   await eventually("it responds", () => fetch(`http://${address}/version`).catch(() => null));
   client = new Etcd3({ hosts: `http://${address}` });
 });

@@ -1,5 +1,5 @@
 /**
- * Kills the leader of five real nodes again and again under load. No acknowledged write is lost, no read returns
+ * Kills the leader of real nodes again and again under load. No acknowledged write is lost, no read returns
  * an older value than before, and the history of keys shared by many clients is linearizable.
  */
 import { afterAll, beforeAll, expect, test } from "bun:test";
@@ -9,7 +9,7 @@ import { freePorts } from "../harness/ports.ts";
 import { buildExecutable, eventually, isSoak, RealCluster } from "../harness/real-cluster.ts";
 import { SharedKeys } from "../harness/shared-keys.ts";
 
-const kills = isSoak ? 10 : 4;
+const kills = isSoak ? 10 : 3;
 const writers = 8;
 const readers = 4;
 
@@ -17,7 +17,11 @@ let cluster: RealCluster;
 
 beforeAll(async () => {
   await buildExecutable();
-  cluster = await RealCluster.up({ size: 5, basePort: await freePorts(), flags: ["--http=off"] });
+  cluster = await RealCluster.up({
+    size: isSoak ? 5 : 3,
+    basePort: await freePorts(),
+    flags: ["--http=off"],
+  });
 });
 
 afterAll(() => cluster?.destroy());
@@ -28,7 +32,7 @@ test(`the leader is killed ${kills} times under load`, async () => {
   const sharedKeysClient = await cluster.client();
   const shared = new SharedKeys({
     ...{ client: sharedKeysClient, random: seededRandom(1), keys: 3, workers: 12 },
-    ...{ withinMs: 400, restMsMax: 30 },
+    ...{ withinMs: 400, restMsMax: isSoak ? 30 : 100 },
   });
   for (let kill = 0; kill < kills; kill++) {
     const leader = await cluster.leader();

@@ -1,16 +1,38 @@
 /** Transactions, counters, lists, export and history with the real executable, while a node is killed. */
-import { afterAll, beforeAll, expect, test } from "bun:test";
+import { afterAll, afterEach, beforeAll, expect, test } from "bun:test";
+import { type Boat, connect } from "../../src/index.ts";
 import { freePorts } from "../harness/ports.ts";
 import { buildExecutable, RealCluster, runExecutable } from "../harness/real-cluster.ts";
 
 let cluster: RealCluster;
+let boat: Boat;
 
 beforeAll(async () => {
   await buildExecutable();
   cluster = await RealCluster.up({ size: 3, basePort: await freePorts(), flags: ["--http=off"] });
+  const nodes = `127.0.0.1:${cluster.basePort}`;
+  boat = await connect({ nodes, secretFile: cluster.secretFile, timeoutMs: 30_000 });
 });
 
-afterAll(() => cluster?.destroy());
+afterEach(() => boat.delete({ prefix: "" }, { inParts: true }));
+
+afterAll(async () => {
+  boat?.close();
+  await cluster?.destroy();
+});
+
+/** Repeats `write` until `read` has finished, and returns the result of `read`. */
+async function whileWriting<T>(write: (count: number) => Promise<unknown>, read: () => Promise<T>) {
+  let isReading = true;
+  const reading = read().finally(() => {
+    isReading = false;
+  });
+  const writeRepeatedly = async () => {
+    for (let count = 0; isReading; count++) await write(count);
+  };
+  const [result] = await Promise.all([reading, writeRepeatedly()]);
+  return result;
+}
 
 const client = (words: readonly string[], stdin = "") =>
   runExecutable(["client", ...words, "--data", cluster.folder], stdin);
@@ -39,46 +61,43 @@ test("a list of several pages is a consistent snapshot, while keys are deleted a
   });
   expect((await client([], batches.join(""))).exit).toBe(0);
   // Each transaction deletes the first key and adds one after the last, so there are always 4000 keys.
-  const moves = Array.from({ length: 600 }, (_, n) => {
-    return `(do (delete "${name(n)}") (put "${name(4000 + n)}" "v"))\n`;
+  const move = (n: number) =>
+    boat.txn({ do: [{ delete: name(n) }, { put: name(4000 + n), value: "v" }] });
+  const firstKeys = new Set<string>();
+  await whileWriting(move, async () => {
+    while (firstKeys.size < 3) {
+      const { exit, stdout } = await client(["ls", "m/", "--json"]);
+      expect(exit).toBe(0);
+      const { items } = JSON.parse(stdout);
+      expect(items).toHaveLength(4000);
+      firstKeys.add(items[0].key);
+    }
   });
-  const moving = client([], moves.join(""));
-  let lists = 0;
-  let isMoving = true;
-  void moving.then(() => {
-    isMoving = false;
-  });
-  while (isMoving) {
-    const { exit, stdout } = await client(["ls", "m/", "--json"]);
-    expect(exit).toBe(0);
-    const { items } = JSON.parse(stdout);
-    expect(items).toHaveLength(4000);
-    lists += 1;
-  }
-  expect((await moving).exit).toBe(0);
-  expect(lists).toBeGreaterThan(1);
-  const range = await client(["ls", "--from", name(4590), "--to", name(4595)]);
+  const range = await client(["ls", "--from", name(3990), "--to", name(3995)]);
   expect(range.stdout.split("\n")).toHaveLength(6);
 });
 
 test("an export under load is a consistent snapshot, and can be imported into another cluster", async () => {
-  const accounts = Array.from({ length: 100 }, (_, n) => `(put "account/${n}" "100")`);
-  const padding = Array.from({ length: 400 }, (_, n) => `(put "account/x${n}" "0")`);
-  expect((await client([], `(do ${accounts.join(" ")})\n(do ${padding.join(" ")})\n`)).exit).toBe(
-    0,
-  );
+  // The padding spreads the accounts over several pages.
+  const accounts = Array.from({ length: 100 }, (_, n) => ({ put: `account/${n}`, value: "100" }));
+  const padding = Array.from({ length: 2400 }, (_, n) => ({
+    put: `account/${n % 100}/${n}`,
+    value: "0",
+  }));
+  await boat.txn({ do: [...accounts, ...padding] });
   // Transfers between the accounts keep the sum of 10,000.
-  const transfers = Array.from({ length: 400 }, (_, n) => {
-    const [from, to] = [n % 100, (n * 37 + 11) % 100];
-    return `(do (incr "account/${from}" -5) (incr "account/${to}" 5))\n`;
-  });
-  const moving = client([], transfers.join(""));
-  const exported = await client(["export"]);
+  const transfer = (n: number) =>
+    boat.txn({
+      do: [
+        { increment: `account/${n % 100}`, by: -5 },
+        { increment: `account/${(n * 37 + 11) % 100}`, by: 5 },
+      ],
+    });
+  const exported = await whileWriting(transfer, () => client(["export"]));
   expect(exported.exit).toBe(0);
   const accountLines = exported.stdout.split("\n").filter((line) => line.includes('"account/'));
   const sum = accountLines.reduce((total, line) => total + Number(JSON.parse(line).value), 0);
-  expect({ lines: accountLines.length, sum }).toEqual({ lines: 500, sum: 10_000 });
-  expect((await moving).exit).toBe(0);
+  expect({ lines: accountLines.length, sum }).toEqual({ lines: 2500, sum: 10_000 });
   const other = await RealCluster.up({
     size: 1,
     basePort: await freePorts(),

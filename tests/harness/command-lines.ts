@@ -6,7 +6,7 @@
 import { cpSync, readdirSync, readFileSync, rmSync, truncateSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { type ReleaseName, releaseNames } from "../../scripts/shared/releases.ts";
-import { eventually, temporaryFolder } from "./real-cluster.ts";
+import { eventually, jitVariables, temporaryFolder } from "./real-cluster.ts";
 
 export type CommandLine = {
   /**
@@ -309,7 +309,7 @@ export async function runCommandLines(options: {
     );
     const child = Bun.spawn([program, ...words], {
       cwd: folder,
-      env: { PATH: process.env["PATH"], RUSTY_BOAT_JSON: "1", ...environment },
+      env: { ...jitVariables, PATH: process.env["PATH"], RUSTY_BOAT_JSON: "1", ...environment },
       stdin: new Blob([fill(stdin)]),
       stderr: "pipe",
       // Ends a command that hangs.

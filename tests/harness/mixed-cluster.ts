@@ -1,11 +1,13 @@
 /** Three `node` processes, each of which can run the executable of another release. */
 import { rmSync } from "node:fs";
 import { join } from "node:path";
-import { ensureSecretFile } from "../../src/platform/secret-file.ts";
+import { nodeId } from "../../src/base/ids.ts";
+import { queryCluster } from "../../src/connection/node-client.ts";
+import { ensureSecretFile, followSecretFile } from "../../src/platform/secret-file.ts";
 import { eventually, executable, isSoak, runProgram, temporaryFolder } from "./real-cluster.ts";
 
 /**
- * Repeats a round of calls until `isDone`. Without a soak, this load takes a quarter of the time
+ * Repeats a round of calls until `isDone`. Without a soak, this load takes a tenth of the time
  * unless the test waits for it, so that the nodes that start and stop meanwhile get a processor.
  */
 export async function keepCalling(
@@ -15,7 +17,7 @@ export async function keepCalling(
   while (!isDone()) {
     const began = performance.now();
     await round();
-    if (!isSoak && !isAwaited()) await Bun.sleep(Math.min(3 * (performance.now() - began), 500));
+    if (!isSoak && !isAwaited()) await Bun.sleep(Math.min(9 * (performance.now() - began), 500));
   }
 }
 
@@ -42,6 +44,16 @@ export function mixedCluster(basePort: number, flags: readonly string[]) {
   const status = async () =>
     JSON.parse((await run(executable, "cluster", "status", "--json")).stdout);
 
+  const query = {
+    nodes: ids.map((id) => ({
+      id: nodeId(id),
+      address: { host: "127.0.0.1", port: basePort + id },
+      pid: null,
+    })),
+    clusterId: 0,
+    keys: followSecretFile(secretFile),
+  };
+
   function start(id: number, program: string): void {
     rmSync(logOf(id).name!, { force: true });
     const streams = { stdout: logOf(id), stderr: logOf(id) };
@@ -57,9 +69,9 @@ export function mixedCluster(basePort: number, flags: readonly string[]) {
   async function caughtUp(id: number): Promise<void> {
     let target: number | undefined;
     const look = async () => {
-      const { nodes, leader } = await status();
-      target ??= nodes.find((node) => node.id === leader)?.commit;
-      const applied = nodes.find((node) => node.id === id)?.applied;
+      const { nodes, leader } = await queryCluster(query, 500);
+      target ??= nodes.find((node) => node.id === leader)?.status?.commit;
+      const applied = nodes.find((node) => node.id === id)?.status?.applied ?? -1;
       return (target !== undefined && applied >= target) || null;
     };
     await eventually(`node ${id} catches up`, look, 60_000);

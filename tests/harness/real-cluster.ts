@@ -19,7 +19,7 @@ import { getOperation, type Operation, putOperation } from "../../src/store/oper
 const root = dirname(dirname(import.meta.dir));
 
 /**
- * `RUSTY_BOAT_MTU=1200 bun run test cluster` runs the tests with the datagrams of a real network. The nodes
+ * `RUSTY_BOAT_MTU=1200 bun run verify tests cluster` runs the tests with the datagrams of a real network. The nodes
  * read the variable too.
  */
 export const datagramBytesMax = Number(process.env["RUSTY_BOAT_MTU"] ?? 60_000);
@@ -29,6 +29,11 @@ export const datagramBytesMax = Number(process.env["RUSTY_BOAT_MTU"] ?? 60_000);
  * release have the results.
  */
 export const isSoak = process.env["TEST_SOAK"] === "1";
+
+/** The JIT options of this run (scripts/verify/tests.ts), for a process that gets an environment of its own. */
+export const jitVariables = Object.fromEntries(
+  Object.entries(process.env).filter(([name]) => name.startsWith("BUN_JSC_")),
+);
 
 export const executable = join(root, "dist", "rusty-boat");
 

@@ -1,5 +1,5 @@
 /** Chromium for the tests of the pages. */
-import { type Browser, chromium, type Page } from "playwright-core";
+import { type BrowserContext, chromium, type Page } from "playwright-core";
 import { lacks } from "../../harness/skip.ts";
 
 const executablePath =
@@ -11,20 +11,27 @@ export const lacksChromium = (): boolean => lacks("Chromium on the PATH", execut
 const timeoutMs = 120_000;
 
 export class TestBrowser {
-  readonly #browser: Browser;
+  readonly #context: BrowserContext;
   /** Errors of the pages, and requests to other places than `allowed`. */
   readonly problems: string[] = [];
 
-  constructor(browser: Browser) {
-    this.#browser = browser;
+  constructor(context: BrowserContext) {
+    this.#context = context;
   }
 
   static async launch(): Promise<TestBrowser> {
-    return new TestBrowser(await chromium.launch({ executablePath: executablePath! }));
+    // An emulated GPU only costs CPU time.
+    const browser = await chromium.launch({
+      executablePath: executablePath!,
+      args: ["--disable-gpu", "--disable-software-rasterizer"],
+    });
+    // The pages are tabs of one window, because each window starts several processes of its own.
+    return new TestBrowser(await browser.newContext());
   }
 
   async open(url: string, { width = 1280, allowed = /^(file|data):/ } = {}): Promise<Page> {
-    const page = await this.#browser.newPage({ viewport: { width, height: 900 } });
+    const page = await this.#context.newPage();
+    await page.setViewportSize({ width, height: 900 });
     page.setDefaultTimeout(timeoutMs);
     page.on("pageerror", (error) => this.problems.push(String(error)));
     page.on("console", (message) => {
@@ -38,7 +45,7 @@ export class TestBrowser {
   }
 
   close(): Promise<void> {
-    return this.#browser.close();
+    return this.#context.browser()!.close();
   }
 }
 

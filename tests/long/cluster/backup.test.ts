@@ -20,6 +20,7 @@ import {
   buildExecutable,
   eventually,
   executable,
+  jitVariables,
   RealCluster,
   request,
   temporaryFolder,
@@ -64,7 +65,7 @@ const environment = {
 };
 
 function start(words: readonly string[], changed: Record<string, string> = {}) {
-  const env = { ...environment, ...changed };
+  const env = { ...jitVariables, ...environment, ...changed };
   const child = Bun.spawn([...words], { cwd: folder, env, stdout: "pipe", stderr: "pipe" });
   children.push(child);
   const texts = Promise.all([child.stdout.text(), child.stderr.text(), child.exited]);

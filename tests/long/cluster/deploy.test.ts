@@ -8,6 +8,7 @@ import {
   buildExecutable,
   eventually,
   executable,
+  jitVariables,
   runExecutable,
   temporaryFolder,
 } from "../../harness/real-cluster.ts";
@@ -50,6 +51,7 @@ function startPod(index: number): void {
       .replaceAll("/etc/rusty-boat/secret", secretFile)
       .replaceAll("/etc/", `${folder}/`);
   const env = {
+    ...jitVariables,
     ...Object.fromEntries(container.env.map(({ name, value = "" }) => [name, here(value)])),
     ...{ POD_NAME: name, RUSTY_BOAT_ID: `${index}`, RUSTY_BOAT_DATA: join(folder, name) },
     PATH: `${dirname(executable)}:${process.env["PATH"]}`,

@@ -1,4 +1,4 @@
-/** `open` with `backup` and `restoreIfEmpty`. tests/cluster/embedded-backup.test.ts has the package on Node.js, and kills. */
+/** `open` with `backup` and `restoreIfEmpty`. embedded-backup.test.ts has the package on Node.js, and kills. */
 import { afterAll, afterEach, expect, spyOn, test } from "bun:test";
 import {
   cpSync,

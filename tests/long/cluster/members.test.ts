@@ -11,6 +11,7 @@ import { freePorts } from "../../harness/ports.ts";
 import {
   buildExecutable,
   eventually,
+  isSoak,
   type NodeStatus,
   RealCluster,
 } from "../../harness/real-cluster.ts";
@@ -50,7 +51,7 @@ test("a cluster grows, shrinks and moves", async () => {
     const counters = new CounterWorkload(client, { writers: 6, readers: 3 });
     const shared = new SharedKeys({
       ...{ client: sharedKeysClient, random: seededRandom(1), keys: 3, workers: 8 },
-      ...{ withinMs: 400, restMsMax: 30 },
+      ...{ withinMs: 400, restMsMax: isSoak ? 30 : 100 },
     });
     const gaps: string[] = [];
     /** Runs a change, waits until writes succeed again, and records the longest time without a write. */

@@ -12,8 +12,9 @@ import {
   runExecutable,
 } from "../../harness/real-cluster.ts";
 
-/** An entry that was read from the journal consists of two objects. A node without entries has fewer than this number. */
-const entries = 150_000;
+const entries = 60_000;
+/** An entry that was read from the journal consists of two objects. A node without entries has about 80,000. */
+const objectsMax = 2 * entries;
 const basePort = await freePorts();
 
 let cluster: RealCluster;
@@ -40,7 +41,7 @@ const hasAppliedAll = () =>
     120_000,
   );
 
-/** Runs node 1 from its source, until it has fewer objects than log entries. */
+/** Runs node 1 from its source, until it has too few objects to still hold the log entries. */
 async function expectEntriesFreed(): Promise<void> {
   const peers = [1, 2].map((id) => `${id}=127.0.0.1:${basePort + id - 1}`);
   let objects = Number.POSITIVE_INFINITY;
@@ -55,14 +56,14 @@ async function expectEntriesFreed(): Promise<void> {
       stderr: "ignore",
       ipc: (count, child) => {
         objects = count;
-        if (objects >= entries) child.send("count");
+        if (objects >= objectsMax) child.send("count");
       },
     },
   );
   try {
     await hasAppliedAll();
     node.send("count");
-    await eventually("the entries are freed", () => objects < entries || null);
+    await eventually("the entries are freed", () => objects < objectsMax || null);
   } finally {
     node.kill();
     await node.exited;

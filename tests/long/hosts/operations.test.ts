@@ -33,7 +33,7 @@ const programs: Readonly<Record<string, string>> = {
     case $1 in stop|disable) exit;; esac
     host=127.0.0.\${MACHINE##*db-}
     start=$(sed -n "s#/var/#$MACHINE/var/#; s#/etc/#$MACHINE/etc/#; s#^ExecStart=/#$MACHINE/#p" $MACHINE/etc/systemd/system/rusty-boat.service)
-    env -i PATH=$PATH $(sed "s/0.0.0.0/$host/; s/HTTP=127.0.0.1/HTTP=$host/" $MACHINE/etc/rusty-boat/node.env) $start > $MACHINE/log 2>&1 &
+    env -i PATH=$PATH $(env | grep ^BUN_JSC_) $(sed "s/0.0.0.0/$host/; s/HTTP=127.0.0.1/HTTP=$host/" $MACHINE/etc/rusty-boat/node.env) $start > $MACHINE/log 2>&1 &
     echo $! > $MACHINE/pid`,
   journalctl: "tail -5 $MACHINE/log",
   useradd: "",

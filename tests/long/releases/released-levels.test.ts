@@ -27,6 +27,7 @@ import {
   temporaryFolder,
 } from "../../harness/real-cluster.ts";
 import { commandRunner } from "../../harness/released-data.ts";
+import { step } from "../../harness/step.ts";
 
 const basePort = await freePorts();
 const etcdAddress = `127.0.0.1:${basePort + 7}`;
@@ -61,87 +62,100 @@ describe.each([...recordings])("the files of $release", (recording) => {
     });
     afterAll(() => cluster.destroy());
 
-    test("has all keys with their revisions, history, authors and leases", async () => {
-      await using boat = await connect({ nodes, secretFile });
-      await expectApplicationData(boat, recorded, { hasRevisions: true });
-      expect(await (await etcd.logIn("root")).allKeys()).toEqual(recorded.etcdKeys);
-      const { items } = JSON.parse(await run("client lease ls --json"));
-      expect(items).toMatchObject(
-        recorded.leases.map(({ remainingMs, leftMs, ...lease }) => lease),
-      );
-    });
-
-    if (level === 2)
-      test("has turned the leases of puts into TTLs with their remaining times", async () => {
+    test("has everything that was recorded, and its application continues", async () => {
+      await step("has all keys with their revisions, history, authors and leases", async () => {
         await using boat = await connect({ nodes, secretFile });
-        const ttls = recorded.keys.filter(({ key }) => /\/ttl(-\w+)?$/.test(key));
-        expect(ttls).toHaveLength(3 * parts.length);
-        for (const { key, ttlMs } of ttls)
-          expect((await boat.get(key))!.expiresAt! - Date.now() - ttlMs).toBeWithin(
+        await expectApplicationData(boat, recorded, { hasRevisions: true });
+        expect(await (await etcd.logIn("root")).allKeys()).toEqual(recorded.etcdKeys);
+        const { items } = JSON.parse(await run("client lease ls --json"));
+        expect(items).toMatchObject(
+          recorded.leases.map(({ remainingMs, leftMs, ...lease }) => lease),
+        );
+      });
+
+      if (level === 2)
+        await step(
+          "has turned the leases of puts into TTLs with their remaining times",
+          async () => {
+            await using boat = await connect({ nodes, secretFile });
+            const ttls = recorded.keys.filter(({ key }) => /\/ttl(-\w+)?$/.test(key));
+            expect(ttls).toHaveLength(3 * parts.length);
+            for (const { key, ttlMs } of ttls)
+              expect((await boat.get(key))!.expiresAt! - Date.now() - ttlMs).toBeWithin(
+                -600_000,
+                60_000,
+              );
+            expect((await boat.get("first/leased/a"))!.expiresAt).toBeUndefined();
+          },
+        );
+
+      await step("has the named keys with their rights, and not the revoked ones", async () => {
+        await using boat = await connect({ nodes, secretFile });
+        expect(JSON.parse(JSON.stringify(await boat.namedKeys()))).toMatchObject(
+          recorded.namedKeys,
+        );
+        for (const part of parts) {
+          await using named = await connect({ nodes, secret: recorded.secrets[`${part}-key`] });
+          await named.put(`${part}/by-key`, "2");
+          expect((await named.get("config/changed"))?.text()).toBe("after the full copy");
+          await expect(named.put("config/changed", "")).rejects.toThrow("has no right to write");
+          const revoked = async () => {
+            await using boat = await connect({
+              nodes,
+              secret: recorded.secrets[`${part}-revoked`],
+            });
+            await boat.get(`${part}/color`);
+          };
+          await expect(revoked()).rejects.toThrow("was revoked");
+        }
+      });
+
+      await step(
+        "has etcd's users with their passwords and roles, and authentication is on",
+        async () => {
+          expect(await (await etcd.logIn("root")).usersAndRoles()).toEqual(recorded.etcd);
+          expect((await etcd.put("first/by-user", "2")).body["message"]).toContain(
+            "user name is empty",
+          );
+          for (const part of parts) {
+            const user = await etcd.logIn(`${part}-user`);
+            expect((await user.put(`${part}/by-user`, "2")).status).toBe(200);
+            expect((await user.put("config/changed", "")).body["message"]).toContain(
+              "permission denied",
+            );
+          }
+        },
+      );
+
+      if (level >= 3)
+        await step("has every kind of queue key, and an import continues at its mark", async () => {
+          const names: string[] = recorded.keys.map(({ key }) => key.split("/:")[1] ?? "");
+          const kinds = [...queueKeyKinds, ...(level >= 4 ? level4QueueKeyKinds : [])];
+          expect(kinds.filter((kind) => !names.some((name) => kind.test(name)))).toEqual([]);
+          await using boat = await connect({ nodes, secretFile });
+          const queue = boat.queue("imported");
+          expect(await queue.cancel("a")).toBe(true);
+          await run(["client", "import", join(recording.folder, "queue.jsonl")]);
+          expect((await queue.list({ state: "waiting" })).map(({ id }) => id)).toEqual(["b"]);
+          expect(await boat.get("queue/imported/:import")).toBeNull();
+        });
+
+      await step("has the jobs and the rate limits", async () => {
+        await using boat = await connect({ nodes, secretFile });
+        for (const part of parts) await expectApplicationToContinue(boat, part, level);
+      });
+
+      await step("has delayed jobs with their remaining times", async () => {
+        await using boat = await connect({ nodes, secretFile });
+        for (const part of parts) {
+          const { runAt, addedAt } = (await boat.queue(`${part}-mail`).get("delayed"))!.times;
+          // From level 3 on, downtime counts.
+          expect(runAt! - (level < 3 ? Date.now() : addedAt!) - 25 * yearMs).toBeWithin(
             -600_000,
             60_000,
           );
-        expect((await boat.get("first/leased/a"))!.expiresAt).toBeUndefined();
+        }
       });
-
-    test("has the named keys with their rights, and not the revoked ones", async () => {
-      await using boat = await connect({ nodes, secretFile });
-      expect(JSON.parse(JSON.stringify(await boat.namedKeys()))).toMatchObject(recorded.namedKeys);
-      for (const part of parts) {
-        await using named = await connect({ nodes, secret: recorded.secrets[`${part}-key`] });
-        await named.put(`${part}/by-key`, "2");
-        expect((await named.get("config/changed"))?.text()).toBe("after the full copy");
-        await expect(named.put("config/changed", "")).rejects.toThrow("has no right to write");
-        const revoked = async () => {
-          await using boat = await connect({ nodes, secret: recorded.secrets[`${part}-revoked`] });
-          await boat.get(`${part}/color`);
-        };
-        await expect(revoked()).rejects.toThrow("was revoked");
-      }
-    });
-
-    test("has etcd's users with their passwords and roles, and authentication is on", async () => {
-      expect(await (await etcd.logIn("root")).usersAndRoles()).toEqual(recorded.etcd);
-      expect((await etcd.put("first/by-user", "2")).body["message"]).toContain(
-        "user name is empty",
-      );
-      for (const part of parts) {
-        const user = await etcd.logIn(`${part}-user`);
-        expect((await user.put(`${part}/by-user`, "2")).status).toBe(200);
-        expect((await user.put("config/changed", "")).body["message"]).toContain(
-          "permission denied",
-        );
-      }
-    });
-
-    if (level >= 3)
-      test("has every kind of queue key, and an import continues at its mark", async () => {
-        const names: string[] = recorded.keys.map(({ key }) => key.split("/:")[1] ?? "");
-        const kinds = [...queueKeyKinds, ...(level >= 4 ? level4QueueKeyKinds : [])];
-        expect(kinds.filter((kind) => !names.some((name) => kind.test(name)))).toEqual([]);
-        await using boat = await connect({ nodes, secretFile });
-        const queue = boat.queue("imported");
-        expect(await queue.cancel("a")).toBe(true);
-        await run(["client", "import", join(recording.folder, "queue.jsonl")]);
-        expect((await queue.list({ state: "waiting" })).map(({ id }) => id)).toEqual(["b"]);
-        expect(await boat.get("queue/imported/:import")).toBeNull();
-      });
-
-    test("has the jobs and the rate limits", async () => {
-      await using boat = await connect({ nodes, secretFile });
-      for (const part of parts) await expectApplicationToContinue(boat, part, level);
-    });
-
-    test("has delayed jobs with their remaining times", async () => {
-      await using boat = await connect({ nodes, secretFile });
-      for (const part of parts) {
-        const { runAt, addedAt } = (await boat.queue(`${part}-mail`).get("delayed"))!.times;
-        // From level 3 on, downtime counts.
-        expect(runAt! - (level < 3 ? Date.now() : addedAt!) - 25 * yearMs).toBeWithin(
-          -600_000,
-          60_000,
-        );
-      }
     });
   });
 

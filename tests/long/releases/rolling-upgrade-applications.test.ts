@@ -15,6 +15,7 @@ import { keepCalling, mixedCluster } from "../../harness/mixed-cluster.ts";
 import { freePorts } from "../../harness/ports.ts";
 import { buildExecutable, eventually, executable, runProgram } from "../../harness/real-cluster.ts";
 import { lacksRelease } from "../../harness/skip.ts";
+import { step } from "../../harness/step.ts";
 
 const basePort = await freePorts();
 const timeoutMs = 60_000;
@@ -145,115 +146,134 @@ for (const { commit, version, level } of releases)
         ...readdirSync(cluster.dataOf(id)).map((name) => +(/\.(\d+)\.snap$/.exec(name)?.[1] ?? 0)),
       );
 
-    test("is upgraded node by node, with a rollback, while applications of both releases share their work", async () => {
-      await using admin = await old.connect({ nodes: url, secretFile, timeoutMs });
-      const secret = await admin.createKey("app", { write: ["app/"] });
-      const root = await new EtcdJson(old.etcdAddress).enableAuth();
-      await root.addUser("user", "app");
-      // Each server gets a token of the other one.
-      const [first, second] = await Promise.all(
-        [old, current].map(({ etcdAddress }) => new EtcdJson(etcdAddress).logIn("user")),
-      );
-      const applications = [
-        await startApplication(old, secret, second!.at(old.etcdAddress)),
-        await startApplication(current, secret, first!.at(current.etcdAddress)),
-      ];
-      const goOn = () => Promise.all(applications.map((one) => one.goOn(3)));
-      try {
-        await goOn();
-        for (const id of [1, 2]) await replace(id, current).then(goOn);
-        if (hasLowerLevel) {
-          const heldBack = await cluster.upgrade();
-          expect([heldBack.exit, heldBack.stderr]).toEqual([
-            1,
-            expect.stringContaining(`node 3 runs release ${version}`),
-          ]);
-        }
-        await replace(3, current);
-        // The old release starts from a snapshot and a log that the new one has written.
-        const before = lastSnapshot(2);
-        do await goOn();
-        while (lastSnapshot(2) === before);
-        for (const id of [2, 3]) await replace(id, old).then(goOn);
-        const heldBackBy = hasLowerLevel ? [2, 3] : [];
-        expect(await status()).toMatchObject({ level, possibleLevel: level, heldBackBy });
-        for (const id of [2, 3]) await replace(id, current);
-        if (hasLowerLevel)
-          expect((await cluster.upgrade()).stdout).toBe(
-            `raised the feature level from ${level} to ${latestLevel}\n`,
+    test("is upgraded under the applications of both releases", async () => {
+      await step(
+        "is upgraded node by node, with a rollback, while applications of both releases share their work",
+        async () => {
+          await using admin = await old.connect({ nodes: url, secretFile, timeoutMs });
+          const secret = await admin.createKey("app", { write: ["app/"] });
+          const root = await new EtcdJson(old.etcdAddress).enableAuth();
+          await root.addUser("user", "app");
+          // Each server gets a token of the other one.
+          const [first, second] = await Promise.all(
+            [old, current].map(({ etcdAddress }) => new EtcdJson(etcdAddress).logIn("user")),
           );
-        await goOn();
-      } finally {
-        await Promise.all(applications.map((one) => one.stop()));
-      }
+          const applications = [
+            await startApplication(old, secret, second!.at(old.etcdAddress)),
+            await startApplication(current, secret, first!.at(current.etcdAddress)),
+          ];
+          const goOn = () => Promise.all(applications.map((one) => one.goOn(3)));
+          try {
+            await goOn();
+            for (const id of [1, 2]) await replace(id, current).then(goOn);
+            if (hasLowerLevel) {
+              const heldBack = await cluster.upgrade();
+              expect([heldBack.exit, heldBack.stderr]).toEqual([
+                1,
+                expect.stringContaining(`node 3 runs release ${version}`),
+              ]);
+            }
+            await replace(3, current);
+            // The old release starts from a snapshot and a log that the new one has written.
+            const before = lastSnapshot(2);
+            do await goOn();
+            while (lastSnapshot(2) === before);
+            for (const id of [2, 3]) await replace(id, old).then(goOn);
+            const heldBackBy = hasLowerLevel ? [2, 3] : [];
+            expect(await status()).toMatchObject({ level, possibleLevel: level, heldBackBy });
+            for (const id of [2, 3]) await replace(id, current);
+            if (hasLowerLevel)
+              expect((await cluster.upgrade()).stdout).toBe(
+                `raised the feature level from ${level} to ${latestLevel}\n`,
+              );
+            await goOn();
+          } finally {
+            await Promise.all(applications.map((one) => one.stop()));
+          }
 
-      const rounds = applications.reduce((sum, { seen }) => sum + seen.rounds, 0);
-      const counts = applications.flatMap(({ seen }) => seen.counts).sort((a, b) => a - b);
-      expect(counts).toEqual(Array.from({ length: rounds }, (_, at) => at + 1));
-      expect((await admin.rateLimit("app/rate", rateLimit)).remaining).toBe(1_000_000 - rounds - 1);
-      expect(await embedded!.count({ prefix: "app/etcd/" })).toBe(rounds);
-      expect(await admin.history("app/etcd/old-0")).toMatchObject([{ author: "user" }]);
-      for (const { boat, mirror, worker, seen } of applications) {
-        await eventually("each job is done", () => mirror.size === rounds || null, timeoutMs);
-        await worker.stop();
-        await boat.dispose();
-        expect(seen.errors).toEqual([]);
-      }
-      const done = await admin.list({ prefix: "app/done/" });
-      expect(done.map((entry) => entry.text())).toEqual(Array(rounds).fill("x"));
+          const rounds = applications.reduce((sum, { seen }) => sum + seen.rounds, 0);
+          const counts = applications.flatMap(({ seen }) => seen.counts).sort((a, b) => a - b);
+          expect(counts).toEqual(Array.from({ length: rounds }, (_, at) => at + 1));
+          expect((await admin.rateLimit("app/rate", rateLimit)).remaining).toBe(
+            1_000_000 - rounds - 1,
+          );
+          expect(await embedded!.count({ prefix: "app/etcd/" })).toBe(rounds);
+          expect(await admin.history("app/etcd/old-0")).toMatchObject([{ author: "user" }]);
+          for (const { boat, mirror, worker, seen } of applications) {
+            await eventually("each job is done", () => mirror.size === rounds || null, timeoutMs);
+            await worker.stop();
+            await boat.dispose();
+            expect(seen.errors).toEqual([]);
+          }
+          const done = await admin.list({ prefix: "app/done/" });
+          expect(done.map((entry) => entry.text())).toEqual(Array(rounds).fill("x"));
+        },
+      );
+
+      await step(
+        "serves new connections of the old library and the old etcd server afterwards",
+        async () => {
+          await using boat = await old.connect({ nodes: url, secretFile, timeoutMs });
+          const lease = await boat.lease({ ttlMs: timeoutMs });
+          await boat.put("app/leased", "1", { lease });
+          await lease.revoke();
+          expect(await boat.get("app/leased")).toBeNull();
+          expect((await boat.status()).quorum).toBe("yes");
+          const user = await new EtcdJson(old.etcdAddress).logIn("user");
+          const { ID } = await user.call("lease/grant", { TTL: 60 });
+          await user.call("kv/put", { key: btoa("app/leased"), lease: ID });
+          expect(await boat.ttl("app/leased")).toBeGreaterThan(0);
+          expect((await user.put("other", "")).body["message"]).toContain("permission denied");
+        },
+      );
+
+      await step(
+        "lets the old library, command line and etcd server use the lease of a TTL",
+        async () => {
+          await using boat = await old.connect({ nodes: url, secretFile, timeoutMs });
+          const client = async (...words: string[]) =>
+            JSON.parse((await run(old.executable, "client", ...words, "--json")).stdout);
+          const { revision } = await boat.put("app/ttl/a", "1", { ttlMs: 600_000 });
+          const { lease } = await client("get", "app/ttl/a");
+          expect((await embedded!.get("app/ttl/a"))!.expiresAt).toBeGreaterThan(Date.now());
+          expect(await boat.ttl("app/ttl/a")).toBeWithin(500_000, 600_001);
+          const user = await new EtcdJson(old.etcdAddress).logIn("user");
+          await user.call("kv/put", { key: btoa("app/ttl/b"), lease });
+          const { grantedTTL, keys } = await user.call("lease/timetolive", {
+            ID: lease,
+            keys: true,
+          });
+          expect([grantedTTL, keys.map(atob)]).toEqual(["600", ["app/ttl/a", "app/ttl/b"]]);
+          expect(await client("lease", "keep-alive", `${lease}`)).toMatchObject({ ttlMs: 600_000 });
+          expect(await boat.list({ prefix: "app/ttl/" })).toHaveLength(2);
+          expect(await boat.history("app/ttl/a")).toHaveLength(1);
+          await user.call("lease/revoke", { ID: lease });
+          const types = [];
+          for await (const { type } of boat.watch({ prefix: "app/ttl/", after: revision - 1 }))
+            if (types.push(type) === 4) break;
+          expect(types).toEqual(["put", "put", "delete", "delete"]);
+        },
+      );
+
+      if (hasLowerLevel)
+        await step(
+          "is not opened by the old executable or the old embedded node afterwards",
+          async () => {
+            await cluster.caughtUp(2);
+            await cluster.caughtUp(3);
+            await Promise.all([cluster.stop(2), embedded!.dispose()]);
+            const tooOld = /release-too-old|snapshot-incompatible/;
+            const { exit, stderr } = await runProgram(old.executable, cluster.nodeWords(2));
+            expect([exit, stderr]).toEqual([6, expect.stringMatching(tooOld)]);
+            // If only the log has the new level, the node fails after `open` has returned.
+            const failure = await new Promise<Error>((onFailure) => {
+              const options = { data: cluster.dataOf(3), id: 3, peers: cluster.peers, secretFile };
+              old.open({ ...options, onFailure }).catch(onFailure);
+            });
+            expect(failure.cause ?? failure).toMatchObject({ code: expect.stringMatching(tooOld) });
+            embedded = await openEmbedded(current);
+            expect(await embedded.increment("after")).toBe(1);
+          },
+        );
     });
-
-    test("serves new connections of the old library and the old etcd server afterwards", async () => {
-      await using boat = await old.connect({ nodes: url, secretFile, timeoutMs });
-      const lease = await boat.lease({ ttlMs: timeoutMs });
-      await boat.put("app/leased", "1", { lease });
-      await lease.revoke();
-      expect(await boat.get("app/leased")).toBeNull();
-      expect((await boat.status()).quorum).toBe("yes");
-      const user = await new EtcdJson(old.etcdAddress).logIn("user");
-      const { ID } = await user.call("lease/grant", { TTL: 60 });
-      await user.call("kv/put", { key: btoa("app/leased"), lease: ID });
-      expect(await boat.ttl("app/leased")).toBeGreaterThan(0);
-      expect((await user.put("other", "")).body["message"]).toContain("permission denied");
-    });
-
-    test("lets the old library, command line and etcd server use the lease of a TTL", async () => {
-      await using boat = await old.connect({ nodes: url, secretFile, timeoutMs });
-      const client = async (...words: string[]) =>
-        JSON.parse((await run(old.executable, "client", ...words, "--json")).stdout);
-      const { revision } = await boat.put("app/ttl/a", "1", { ttlMs: 600_000 });
-      const { lease } = await client("get", "app/ttl/a");
-      expect((await embedded!.get("app/ttl/a"))!.expiresAt).toBeGreaterThan(Date.now());
-      expect(await boat.ttl("app/ttl/a")).toBeWithin(500_000, 600_001);
-      const user = await new EtcdJson(old.etcdAddress).logIn("user");
-      await user.call("kv/put", { key: btoa("app/ttl/b"), lease });
-      const { grantedTTL, keys } = await user.call("lease/timetolive", { ID: lease, keys: true });
-      expect([grantedTTL, keys.map(atob)]).toEqual(["600", ["app/ttl/a", "app/ttl/b"]]);
-      expect(await client("lease", "keep-alive", `${lease}`)).toMatchObject({ ttlMs: 600_000 });
-      expect(await boat.list({ prefix: "app/ttl/" })).toHaveLength(2);
-      expect(await boat.history("app/ttl/a")).toHaveLength(1);
-      await user.call("lease/revoke", { ID: lease });
-      const types = [];
-      for await (const { type } of boat.watch({ prefix: "app/ttl/", after: revision - 1 }))
-        if (types.push(type) === 4) break;
-      expect(types).toEqual(["put", "put", "delete", "delete"]);
-    });
-
-    if (hasLowerLevel)
-      test("is not opened by the old executable or the old embedded node afterwards", async () => {
-        await cluster.caughtUp(2);
-        await cluster.caughtUp(3);
-        await Promise.all([cluster.stop(2), embedded!.dispose()]);
-        const tooOld = /release-too-old|snapshot-incompatible/;
-        const { exit, stderr } = await runProgram(old.executable, cluster.nodeWords(2));
-        expect([exit, stderr]).toEqual([6, expect.stringMatching(tooOld)]);
-        // If only the log has the new level, the node fails after `open` has returned.
-        const failure = await new Promise<Error>((onFailure) => {
-          const options = { data: cluster.dataOf(3), id: 3, peers: cluster.peers, secretFile };
-          old.open({ ...options, onFailure }).catch(onFailure);
-        });
-        expect(failure.cause ?? failure).toMatchObject({ code: expect.stringMatching(tooOld) });
-        embedded = await openEmbedded(current);
-        expect(await embedded.increment("after")).toBe(1);
-      });
   });

@@ -14,11 +14,12 @@ import {
   runProgram,
 } from "../../harness/real-cluster.ts";
 import { lacksRelease } from "../../harness/skip.ts";
+import { step } from "../../harness/step.ts";
 
 const basePort = await freePorts();
 
 describe.skipIf(lacksRelease("f6f3598a"))("a cluster of f6f3598a", () => {
-  const cluster = mixedCluster(basePort, ["--snapshot-every", "1000"]);
+  const cluster = mixedCluster(basePort, ["--snapshot-every", "200"]);
   const { ids, folder, secretFile, url, nodeWords, logOf } = cluster;
   const { run, status, start, stop, caughtUp, restart } = cluster;
   let released: Release;
@@ -67,142 +68,170 @@ describe.skipIf(lacksRelease("f6f3598a"))("a cluster of f6f3598a", () => {
     expect([exit, stderr]).toEqual([4, expect.stringContaining("needs feature level 2")]);
   }
 
-  test("serves the new library, which says if a call needs a higher level", async () => {
-    await expectAllCallsToWork(connect, "new/");
-    await expectLevelTooLow();
-  });
-
-  test("is upgraded node by node, with a rollback, while an old client counts without an error", async () => {
-    await using boat = await oldLibrary.connect({ nodes: url, secretFile, timeoutMs: 30_000 });
-    const counts: number[] = [];
-    let isDone = false;
-    let target = 0;
-    const count = () =>
-      keepCalling(async () => counts.push(await boat.increment("counter")), {
-        isDone: () => isDone,
-        isAwaited: () => counts.length < target,
-      });
-    const counting = Promise.all([count(), count(), count(), count()]);
-    /** More entries than the log keeps, so that the next node needs a snapshot or starts from one. */
-    const countOn = async (by: number) => {
-      target = counts.length + by;
-      await Promise.race([
-        counting,
-        eventually("the counter grows", () => (counts.length >= target ? true : null), 60_000),
-      ]);
-    };
-    try {
-      await restart(1, executable);
-      await restart(2, executable);
-      const heldBack = await cluster.upgrade();
-      expect([heldBack.exit, heldBack.stderr]).toEqual([
-        1,
-        expect.stringContaining("node 3 runs release 0.1.0"),
-      ]);
-      expect((await run(executable, "cluster", "doctor")).stdout).toContain("held back: node 3");
-      await restart(3, executable);
-      await run(executable, "cluster", "transfer", "1");
+  test("is upgraded, and then works with old clients but not with old nodes", async () => {
+    await step("serves the new library, which says if a call needs a higher level", async () => {
+      await expectAllCallsToWork(connect, "new/");
       await expectLevelTooLow();
-      // The old executable reads the snapshots that the new one has written and sends.
-      await countOn(1100);
-      await stop(2);
-      await countOn(2200);
-      await restart(2, released.executable);
-      expect(await logOf(2).text()).toContain("snapshot");
-      expect(await status()).toMatchObject({ level: 1, possibleLevel: 1, heldBackBy: [2] });
-      await restart(2, executable);
-      expect((await cluster.upgrade()).stdout).toBe(
-        `raised the feature level from 1 to ${latestLevel}\n`,
-      );
-      await countOn(10);
-    } finally {
-      isDone = true;
-      await counting;
-    }
-    expect(counts.toSorted((a, b) => a - b)).toEqual(counts.map((_, at) => at + 1));
-    expect((await boat.get("counter"))?.text()).toBe(`${counts.length}`);
-  });
+    });
 
-  test("has the commands of level 2 afterwards, and still serves the old clients", async () => {
-    await using boat = await connect({ nodes: url, secretFile, timeoutMs: 30_000 });
-    await boat.put("k", "v", { ttlMs: 60_000 });
-    await boat.put("k", "w", { keepLease: true });
-    const stored = JSON.parse(
-      (await run(released.executable, "client", "get", "k", "--json")).stdout,
+    await step(
+      "is upgraded node by node, with a rollback, while an old client counts without an error",
+      async () => {
+        await using boat = await oldLibrary.connect({ nodes: url, secretFile, timeoutMs: 30_000 });
+        const counts: number[] = [];
+        let isDone = false;
+        let target = 0;
+        const count = () =>
+          keepCalling(async () => counts.push(await boat.increment("counter")), {
+            isDone: () => isDone,
+            isAwaited: () => counts.length < target,
+          });
+        const counting = Promise.all([count(), count(), count(), count()]);
+        /** More entries than the log keeps, so that the next node needs a snapshot or starts from one. */
+        const countOn = async (by: number) => {
+          target = counts.length + by;
+          await Promise.race([
+            counting,
+            eventually("the counter grows", () => (counts.length >= target ? true : null), 60_000),
+          ]);
+        };
+        try {
+          await restart(1, executable);
+          await restart(2, executable);
+          const heldBack = await cluster.upgrade();
+          expect([heldBack.exit, heldBack.stderr]).toEqual([
+            1,
+            expect.stringContaining("node 3 runs release 0.1.0"),
+          ]);
+          expect((await run(executable, "cluster", "doctor")).stdout).toContain(
+            "held back: node 3",
+          );
+          await restart(3, executable);
+          await run(executable, "cluster", "transfer", "1");
+          await expectLevelTooLow();
+          // The old executable reads the snapshots that the new one has written and sends.
+          await countOn(220);
+          await stop(2);
+          await countOn(440);
+          await restart(2, released.executable);
+          expect(await logOf(2).text()).toContain("snapshot");
+          expect(await status()).toMatchObject({ level: 1, possibleLevel: 1, heldBackBy: [2] });
+          await restart(2, executable);
+          expect((await cluster.upgrade()).stdout).toBe(
+            `raised the feature level from 1 to ${latestLevel}\n`,
+          );
+          await countOn(10);
+        } finally {
+          isDone = true;
+          await counting;
+        }
+        expect(counts.toSorted((a, b) => a - b)).toEqual(counts.map((_, at) => at + 1));
+        expect((await boat.get("counter"))?.text()).toBe(`${counts.length}`);
+      },
     );
-    expect(stored).toMatchObject({ value: "w", lease: expect.any(Number) });
-    await expectAllCallsToWork(oldLibrary.connect, "old/");
-    expect((await run(released.executable, "cluster", "doctor")).stdout).toMatch(/^Node \d leads/);
-    expect((await cluster.upgrade()).stdout).toBe(`the feature level is ${latestLevel} already\n`);
-  });
 
-  test("tells the old clients of data that they cannot decode, which the new ones read, watch and back up", async () => {
-    await using boat = await connect({ nodes: url, secretFile, timeoutMs: 30_000 });
-    await using old = await oldLibrary.connect({ nodes: url, secretFile, timeoutMs: 30_000 });
-    const { revision: after } = await boat.put("big/start", "");
-    const [long, value] = [`big/${"k".repeat(70_000)}`, new Uint8Array(3 << 19).fill(1)];
-    await boat.put("big/small", "");
-    await boat.put(long, "1");
-    await boat.put("big/value", value);
-    for (const read of [() => old.get("big/value"), () => old.list({ prefix: "big/k" })])
-      await expect(read()).rejects.toThrow("versions of client and nodes probably differ");
-    const seenByOld: string[] = [];
-    const follow = async () => {
-      for await (const { key } of old.watch({ prefix: "big/", after })) seenByOld.push(key);
-    };
-    await expect(follow()).rejects.toMatchObject({ code: "compacted" });
-    expect(seenByOld).toEqual(["big/small"]);
-
-    // The end of this lease is one revision of 2 MB.
-    const lease = await boat.lease({ ttlMs: 60_000 });
-    const keys = Array.from({ length: 12_000 }, (_, at) => `many/${at}`.padEnd(160, "-"));
-    for (let at = 0; at < keys.length; at += 6000)
-      await boat.txn({ do: keys.slice(at, at + 6000).map((put) => ({ put, value: "", lease })) });
-    const { revision } = await boat.put("before-the-end", "");
-    await lease.revoke();
-    for await (const { changes } of boat.watch({ prefix: "many/", after: revision }).batches()) {
-      expect(changes.map(({ key }) => key).join() === keys.sort().join()).toBe(true);
-      break;
-    }
-    for await (const { key } of boat.watch({ key: long, after })) {
-      expect(key.length).toBe(long.length);
-      break;
-    }
-    const file = join(folder, "export");
-    await Bun.write(file, (await run(executable, "client", "export", "big/")).stdout);
-    expect(await boat.delete({ prefix: "big/" })).toBe(4);
-    expect((await run(executable, "client", "import", file)).exit).toBe(0);
-    expect(Bun.hash((await boat.get("big/value")).bytes)).toBe(Bun.hash(value));
-    expect((await boat.get(long)).text()).toBe("1");
-  });
-
-  test("is not opened by the old executable afterwards, which changes nothing", async () => {
-    await using boat = await connect({ nodes: url, secretFile, timeoutMs: 30_000 });
-    for (const entries of [0, 3000]) {
-      await Promise.all(Array.from({ length: entries }, () => boat.increment("counter")));
-      await caughtUp(3);
-      await stop(3);
-      const journal = () => Bun.file(join(folder, "3", "node3.log")).bytes();
-      const before = Bun.hash(await journal());
-      expect((await runProgram(released.executable, nodeWords(3))).exit).toBe(6);
-      expect(Bun.hash(await journal())).toBe(before);
-      await restart(3, executable);
-    }
-  });
-
-  test("does not add an old node afterwards, but the same one with the new executable", async () => {
-    start(4, released.executable);
-    const leaderSays = async () => (await Promise.all(ids.map((id) => logOf(id).text()))).join("");
-    await eventually("the leader says why", async () =>
-      (await leaderSays()).includes("does not add n4") ? true : null,
+    await step(
+      "has the commands of level 2 afterwards, and still serves the old clients",
+      async () => {
+        await using boat = await connect({ nodes: url, secretFile, timeoutMs: 30_000 });
+        await boat.put("k", "v", { ttlMs: 60_000 });
+        await boat.put("k", "w", { keepLease: true });
+        const stored = JSON.parse(
+          (await run(released.executable, "client", "get", "k", "--json")).stdout,
+        );
+        expect(stored).toMatchObject({ value: "w", lease: expect.any(Number) });
+        await expectAllCallsToWork(oldLibrary.connect, "old/");
+        expect((await run(released.executable, "cluster", "doctor")).stdout).toMatch(
+          /^Node \d leads/,
+        );
+        expect((await cluster.upgrade()).stdout).toBe(
+          `the feature level is ${latestLevel} already\n`,
+        );
+      },
     );
-    expect((await status()).members).toMatchObject({ voters: ids, learners: [] });
-    await stop(4);
-    start(4, executable);
-    await eventually(
-      "node 4 votes",
-      async () => ((await status()).members?.voters.includes(4) ? true : null),
-      60_000,
+
+    await step(
+      "tells the old clients of data that they cannot decode, which the new ones read, watch and back up",
+      async () => {
+        await using boat = await connect({ nodes: url, secretFile, timeoutMs: 30_000 });
+        await using old = await oldLibrary.connect({ nodes: url, secretFile, timeoutMs: 30_000 });
+        const { revision: after } = await boat.put("big/start", "");
+        const [long, value] = [`big/${"k".repeat(70_000)}`, new Uint8Array(3 << 19).fill(1)];
+        await boat.put("big/small", "");
+        await boat.put(long, "1");
+        await boat.put("big/value", value);
+        for (const read of [() => old.get("big/value"), () => old.list({ prefix: "big/k" })])
+          await expect(read()).rejects.toThrow("versions of client and nodes probably differ");
+        const seenByOld: string[] = [];
+        const follow = async () => {
+          for await (const { key } of old.watch({ prefix: "big/", after })) seenByOld.push(key);
+        };
+        await expect(follow()).rejects.toMatchObject({ code: "compacted" });
+        expect(seenByOld).toEqual(["big/small"]);
+
+        // The end of this lease is one revision of 2 MB.
+        const lease = await boat.lease({ ttlMs: 60_000 });
+        const keys = Array.from({ length: 12_000 }, (_, at) => `many/${at}`.padEnd(160, "-"));
+        for (let at = 0; at < keys.length; at += 6000)
+          await boat.txn({
+            do: keys.slice(at, at + 6000).map((put) => ({ put, value: "", lease })),
+          });
+        const { revision } = await boat.put("before-the-end", "");
+        await lease.revoke();
+        for await (const { changes } of boat
+          .watch({ prefix: "many/", after: revision })
+          .batches()) {
+          expect(changes.map(({ key }) => key).join() === keys.sort().join()).toBe(true);
+          break;
+        }
+        for await (const { key } of boat.watch({ key: long, after })) {
+          expect(key.length).toBe(long.length);
+          break;
+        }
+        const file = join(folder, "export");
+        await Bun.write(file, (await run(executable, "client", "export", "big/")).stdout);
+        expect(await boat.delete({ prefix: "big/" })).toBe(4);
+        expect((await run(executable, "client", "import", file)).exit).toBe(0);
+        expect(Bun.hash((await boat.get("big/value")).bytes)).toBe(Bun.hash(value));
+        expect((await boat.get(long)).text()).toBe("1");
+      },
+    );
+
+    await step(
+      "is not opened by the old executable afterwards, which changes nothing",
+      async () => {
+        await using boat = await connect({ nodes: url, secretFile, timeoutMs: 30_000 });
+        for (const entries of [0, 600]) {
+          await Promise.all(Array.from({ length: entries }, () => boat.increment("counter")));
+          await caughtUp(3);
+          await stop(3);
+          const journal = () => Bun.file(join(folder, "3", "node3.log")).bytes();
+          const before = Bun.hash(await journal());
+          expect((await runProgram(released.executable, nodeWords(3))).exit).toBe(6);
+          expect(Bun.hash(await journal())).toBe(before);
+          await restart(3, executable);
+        }
+      },
+    );
+
+    await step(
+      "does not add an old node afterwards, but the same one with the new executable",
+      async () => {
+        start(4, released.executable);
+        const leaderSays = async () =>
+          (await Promise.all(ids.map((id) => logOf(id).text()))).join("");
+        await eventually("the leader says why", async () =>
+          (await leaderSays()).includes("does not add n4") ? true : null,
+        );
+        expect((await status()).members).toMatchObject({ voters: ids, learners: [] });
+        await stop(4);
+        start(4, executable);
+        await eventually(
+          "node 4 votes",
+          async () => ((await status()).members?.voters.includes(4) ? true : null),
+          60_000,
+        );
+      },
     );
   });
 
@@ -217,6 +246,7 @@ describe.skipIf(lacksRelease("f6f3598a"))("a cluster of f6f3598a", () => {
       size: 3,
       basePort: basePort + 11,
       folder: old.folder,
+      flags: ["--http=off"],
     });
     try {
       await eventually("the latest level", async () =>

@@ -11,6 +11,7 @@ import { nodeDefaults } from "../../../src/node/config.ts";
 import { FileDisk, FsyncPolicy } from "../../../src/platform/disk.ts";
 import { overwritesInPlace } from "../../../src/platform/resources.ts";
 import { freePorts } from "../../harness/ports.ts";
+import { lacksLinux } from "../../harness/skip.ts";
 
 const basePort = await freePorts();
 const folder = mkdtempSync(join(tmpdir(), "rusty-boat-embedded-"));
@@ -51,28 +52,25 @@ test("the log of an open node ends with zeros where they help, and has none afte
   expect(size()).toBeLessThan(4096);
 });
 
-test.if(process.platform === "linux")(
-  "zeros help only on ext4 and XFS, also below overlayfs",
-  () => {
-    expect(overwritesInPlace(at("missing"))).toBe(false);
-    using statfs = spyOn(fs, "statfsSync");
-    const usual = { files: 65_536, bsize: 4096 };
-    const fileSystems = {
-      ext4: { type: 0xef53 },
-      xfs: { type: 0x58465342 },
-      overlay: { type: 0x794c7630 },
-      "overlay on btrfs": { type: 0x794c7630, files: 0 },
-      "overlay on zfs": { type: 0x794c7630, bsize: 131_072 },
-      btrfs: { type: 0x9123683e, files: 0 },
-      tmpfs: { type: 0x1021994 },
-    };
-    const helped = Object.entries(fileSystems).filter(([, fields]) => {
-      statfs.mockReturnValue({ ...usual, ...fields });
-      return overwritesInPlace(folder);
-    });
-    expect(helped.map(([name]) => name)).toEqual(["ext4", "xfs", "overlay"]);
-  },
-);
+test.skipIf(lacksLinux())("zeros help only on ext4 and XFS, also below overlayfs", () => {
+  expect(overwritesInPlace(at("missing"))).toBe(false);
+  using statfs = spyOn(fs, "statfsSync");
+  const usual = { files: 65_536, bsize: 4096 };
+  const fileSystems = {
+    ext4: { type: 0xef53 },
+    xfs: { type: 0x58465342 },
+    overlay: { type: 0x794c7630 },
+    "overlay on btrfs": { type: 0x794c7630, files: 0 },
+    "overlay on zfs": { type: 0x794c7630, bsize: 131_072 },
+    btrfs: { type: 0x9123683e, files: 0 },
+    tmpfs: { type: 0x1021994 },
+  };
+  const helped = Object.entries(fileSystems).filter(([, fields]) => {
+    statfs.mockReturnValue({ ...usual, ...fields });
+    return overwritesInPlace(folder);
+  });
+  expect(helped.map(([name]) => name)).toEqual(["ext4", "xfs", "overlay"]);
+});
 
 test("`open` starts no node while the last one on its folder stops, however slowly", async () => {
   const data = at("slow");

@@ -23,6 +23,7 @@ import {
 } from "../../../src/platform/local-hosts.ts";
 import { HostResolver } from "../../../src/platform/resolve-host.ts";
 import { freeBytesOf } from "../../../src/platform/resources.ts";
+import { lacks, lacksLinux } from "../../harness/skip.ts";
 import { runAs, startAs } from "../../harness/stand-ins.ts";
 
 let folder: string;
@@ -31,10 +32,10 @@ beforeEach(() => {
 });
 afterEach(() => rmSync(folder, { recursive: true }));
 
-const onLinux = describe.skipIf(process.platform !== "linux");
+const onLinux = describe.skipIf(lacksLinux());
 const disk = `const { FileDisk } = await load("platform/disk.ts");`;
 
-onLinux("Windows (needs Linux)", () => {
+onLinux("Windows", () => {
   test("creates a new folder, and a file with the name of one that was just removed", async () => {
     const code = `${disk}
       const disk = new FileDisk("a/b", () => {});
@@ -122,7 +123,7 @@ onLinux("Windows (needs Linux)", () => {
   });
 });
 
-onLinux("macOS (needs Linux)", () => {
+onLinux("macOS", () => {
   test("a suspended holder keeps its lock when its queue is full, and a killed one loses it", async () => {
     const locks = `const { acquireSocketLock, findHolder } = await load("platform/locks/socket-lock.ts");`;
     const holder = startAs(
@@ -179,14 +180,14 @@ describe("the creation time of a file", () => {
     expect(await runAs("withoutStatx", folder, code)).toBe("0n");
   });
 
-  test.skipIf(process.platform === "win32")("counts for a new file, whose times are equal", () => {
+  const lacksUnix = lacks("Unix", process.platform !== "win32");
+  test.skipIf(lacksUnix)("counts for a new file, whose times are equal", () => {
     // Until the clock of the file system has advanced.
     const timesOf = (path: string) => statSync(path, { bigint: true });
     for (let count = 0; timesOf(folder).ctimeNs === timesOf(folder).birthtimeNs; count++) {
       writeFileSync(join(folder, "tick"), "");
       rmSync(join(folder, "tick"));
-      if (count === 100_000)
-        return void process.stderr.write("skipped: this machine has no creation times\n");
+      if (lacks("a file system with creation times", count < 100_000)) return;
     }
     const path = join(folder, "data");
     mkdirSync(path);
@@ -196,7 +197,7 @@ describe("the creation time of a file", () => {
   });
 });
 
-onLinux("the parents of a data folder (needs Linux)", () => {
+onLinux("the parents of a data folder", () => {
   test("are synced if they have a new name, and only a real failure of that counts", async () => {
     const code = `
       let failure = null;

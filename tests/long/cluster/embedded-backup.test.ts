@@ -1,23 +1,24 @@
 /** The backup of an embedded node in the built package, on Node.js and Bun, with a mock of S3 on loopback. */
 import { beforeAll, expect, test } from "bun:test";
 import { join } from "node:path";
-import { createApplication, packLibrary } from "../../scripts/shared/application.ts";
-import { s3Error, startS3 } from "../harness/s3-mock.ts";
-import { lacksProgram } from "../harness/skip.ts";
+import { createApplication, packLibrary } from "../../../scripts/shared/application.ts";
+import { jitVariables } from "../../harness/real-cluster.ts";
+import { s3Error, startS3 } from "../../harness/s3-mock.ts";
+import { lacksProgram } from "../../harness/skip.ts";
 
-const root = join(import.meta.dir, "../..");
+const root = join(import.meta.dir, "../../..");
 let folder: string;
 const runtimes = [
   { name: "Bun", program: process.execPath },
   { name: "Node.js", program: lacksProgram("node") ? null : Bun.which("node") },
 ];
 
-/** Its values need an upload in parts, and a temporary file. With KILL, it ends as soon as the backup has its writes. */
+/** With LARGE, its values need an upload in parts, and a temporary file. With KILL, it ends as soon as the backup has its writes. */
 const application = `const { open } = require("rusty-boat/embedded");
-  const { DATA: data, BACKUP: backup, KILL } = process.env;
+  const { DATA: data, BACKUP: backup, KILL, LARGE } = process.env;
   open({ data, backup, restoreIfEmpty: backup !== undefined, timeoutMs: 60000, log() {} }).then(async (boat) => {
     const starts = await boat.increment("starts");
-    if (starts === 1) for (let at = 0; at < 9; at++) await boat.put("large/" + at, "x".repeat(1000000));
+    if (starts === 1) for (let at = 0; at < 9; at++) await boat.put("large/" + at, "x".repeat(LARGE ? 1000000 : 1));
     const { revision } = await boat.put("lease", "1", { ttlMs: 3600000 });
     const isLoaded = Object.keys(require.cache).some((path) => path.includes("embedded-backup"));
     console.log(starts, await boat.count(), isLoaded ? "loaded" : "not loaded");
@@ -34,7 +35,7 @@ let disks = 0;
 
 /** On a new disk. The environment has nothing else, so the program finds no other endpoint. */
 async function run(program: string, variables: Record<string, string>): Promise<string> {
-  const env = { ...variables, DATA: `disk-${++disks}`, NO_COLOR: "1" };
+  const env = { ...jitVariables, ...variables, DATA: `disk-${++disks}`, NO_COLOR: "1" };
   const child = Bun.spawn([program, "app.cjs"], { cwd: folder, env, stderr: "pipe" });
   return (await Promise.all([child.stdout.text(), child.stderr.text()])).join("").trim();
 }
@@ -42,7 +43,7 @@ async function run(program: string, variables: Record<string, string>): Promise<
 for (const { name, program } of runtimes) {
   test.skipIf(program === null)(`an application comes back from S3 twice on ${name}`, async () => {
     using s3 = startS3();
-    const variables = { ...s3.variables, BACKUP: "s3://bucket/app" };
+    const variables = { ...s3.variables, BACKUP: "s3://bucket/app", LARGE: "1" };
     expect(await run(program!, { ...variables, KILL: "1" })).toBe("1 11 loaded");
     for (const kind of ["list", "get", "part"] as const)
       s3.faults[kind] = [() => s3Error(503, "SlowDown")];

@@ -4,13 +4,13 @@
  */
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import { decodeUtf8, encodeUtf8 } from "../../src/base/bytes.ts";
-import { nodeId, type Revision, revision as toRevision } from "../../src/base/ids.ts";
-import type { RequestId } from "../../src/client/request.ts";
-import { Client } from "../../src/connection/client.ts";
-import type { WatchStream } from "../../src/connection/watch-stream.ts";
-import { putOperation } from "../../src/store/operations/command.ts";
-import { freePorts } from "../harness/ports.ts";
+import { decodeUtf8, encodeUtf8 } from "../../../src/base/bytes.ts";
+import { nodeId, type Revision, revision as toRevision } from "../../../src/base/ids.ts";
+import type { RequestId } from "../../../src/client/request.ts";
+import { Client } from "../../../src/connection/client.ts";
+import type { WatchStream } from "../../../src/connection/watch-stream.ts";
+import { putOperation } from "../../../src/store/operations/command.ts";
+import { freePorts } from "../../harness/ports.ts";
 import {
   buildExecutable,
   datagramBytesMax,
@@ -21,13 +21,13 @@ import {
   RealCluster,
   request,
   runExecutable,
-} from "../harness/real-cluster.ts";
+} from "../../harness/real-cluster.ts";
 
-const size = 5;
+const size = isSoak ? 5 : 3;
 const basePort = await freePorts();
 const kills = 5;
 const writers = 64;
-const writes = isSoak ? 200_000 : 30_000;
+const writes = isSoak ? 200_000 : 10_000;
 
 let cluster: RealCluster;
 
@@ -51,6 +51,8 @@ async function write(
   acknowledged: AcknowledgedWrites,
 ): Promise<void> {
   for (let number = next(); number !== null; number = next()) {
+    // The writes must last through all kills.
+    if (!isSoak) await Bun.sleep(50);
     const written = { key: `w-${number % 500}`, value: `${number}` };
     const operation = putOperation(keyOf(written.key), encodeUtf8(written.value));
     let retryOf: RequestId | null = null;

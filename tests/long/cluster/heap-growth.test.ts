@@ -9,17 +9,17 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { connect as connectHttp2 } from "node:http2";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { EtcdClient } from "../../scripts/verify/etcd/client.ts";
-import { boatDriver } from "../../src/adapters/unstorage.ts";
-import { ClusterObserver } from "../../src/connection/cluster-observer.ts";
-import { open } from "../../src/embedded.ts";
-import { EtcdServer } from "../../src/gateway/etcd/server.ts";
-import { Gateway } from "../../src/gateway/server.ts";
-import { type Boat, connect } from "../../src/index.ts";
-import { wellKnownKeys } from "../../src/protocol/encryption.ts";
-import { putOperation } from "../../src/store/operations/command.ts";
-import { operationSchema } from "../../src/store/operations/encoding.ts";
-import { linesOf } from "../unit/gateway/served-etcd.ts";
+import { EtcdClient } from "../../../scripts/verify/etcd/client.ts";
+import { boatDriver } from "../../../src/adapters/unstorage.ts";
+import { ClusterObserver } from "../../../src/connection/cluster-observer.ts";
+import { open } from "../../../src/embedded.ts";
+import { EtcdServer } from "../../../src/gateway/etcd/server.ts";
+import { Gateway } from "../../../src/gateway/server.ts";
+import { type Boat, connect } from "../../../src/index.ts";
+import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
+import { putOperation } from "../../../src/store/operations/command.ts";
+import { operationSchema } from "../../../src/store/operations/encoding.ts";
+import { linesOf } from "../../unit/gateway/served-etcd.ts";
 
 const roundsPerWindow = 20;
 
