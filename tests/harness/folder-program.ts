@@ -1,5 +1,5 @@
 /** An application for tests/long/cluster/data-folder.test.ts. It answers each message of its parent. */
-import { type OpenOptions, open } from "../../src/embedded.ts";
+import type { OpenOptions } from "../../src/embedded.ts";
 import type { Boat } from "../../src/index.ts";
 
 export type Call =
@@ -9,6 +9,11 @@ export type Call =
   | { readonly kind: "lock" | "list" | "dispose" };
 
 export type Answer = { readonly keys?: readonly string[]; readonly error?: string };
+
+// The built library starts faster than its source.
+const { open }: typeof import("../../src/embedded.ts") = await import(
+  `${import.meta.dir}/../../dist/library/embedded.js`
+);
 
 let boat: Boat;
 

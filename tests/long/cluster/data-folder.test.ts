@@ -3,10 +3,11 @@
  * of two users. No acknowledged write disappears unless the disk is lost, and then only those that
  * the backup did not have yet. FOLDER_RUNS sets the number of sequences. The first one is fixed.
  */
-import { expect, test } from "bun:test";
+import { beforeAll, expect, test } from "bun:test";
 import { chownSync, mkdirSync, mkdtempSync, readdirSync, renameSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { buildLibrary } from "../../../scripts/shared/programs.ts";
 import { rootCommand } from "../../../src/cli/commands/root.ts";
 import type { OpenOptions } from "../../../src/embedded.ts";
 import type { Answer, Call } from "../../harness/folder-program.ts";
@@ -21,6 +22,8 @@ const hasTwoUsers = !lacks(
   "root, to run as a second user",
   Bun.spawnSync([process.execPath, "-e", probe]).success,
 );
+
+beforeAll(buildLibrary);
 
 const openings = fc.record({
   kind: fc.constant("open" as const),

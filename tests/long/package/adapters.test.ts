@@ -20,6 +20,7 @@ import {
   runProgram,
   temporaryFolder,
 } from "../../harness/real-cluster.ts";
+import { lacks } from "../../harness/skip.ts";
 
 const packages = ["keyv@5.6.0", "@keyv/test-suite@2.1.2", "node-cron@4.6.0", "unstorage@1.17.6"];
 const folder = temporaryFolder();
@@ -28,7 +29,7 @@ const { success: isInstalled } = Bun.spawnSync(
   [process.execPath, "add", "--ignore-scripts", ...packages],
   { cwd: folder },
 );
-const skipped = isInstalled ? "" : ": skipped, the packages cannot be installed";
+const isSkipped = lacks(`${packages.join(", ")} from npm`, isInstalled);
 
 const load = (name: string) => import(Bun.resolveSync(name, folder));
 
@@ -38,7 +39,7 @@ let boat: Boat;
 
 beforeAll(async () => {
   await buildExecutable();
-  cluster = await RealCluster.up({ size: 3, basePort });
+  cluster = await RealCluster.up({ size: 3, basePort, flags: ["--http=off"] });
   boat = await connect({
     nodes: `127.0.0.1:${basePort}`,
     secretFile: cluster.secretFile,
@@ -51,8 +52,8 @@ afterAll(async () => {
   rmSync(folder, { recursive: true, force: true });
 });
 
-describe.skipIf(!isInstalled)(`keyv: its test suite${skipped}`, async () => {
-  if (!isInstalled) return;
+describe.skipIf(isSkipped)("keyv: its test suite", async () => {
+  if (isSkipped) return;
   const { default: keyvTestSuite, keyvIteratorTests } = await load("@keyv/test-suite");
   const { default: Keyv } = await load("keyv");
   const it = (name: string, run: (context: object) => unknown) =>
@@ -62,7 +63,7 @@ describe.skipIf(!isInstalled)(`keyv: its test suite${skipped}`, async () => {
   }
 });
 
-describe.skipIf(!isInstalled)(`node-cron${skipped}`, () => {
+describe.skipIf(isSkipped)("node-cron", () => {
   test("of two instances, one executes each run", async () => {
     const { schedule } = await load("node-cron");
     const other = await connect({
@@ -96,7 +97,7 @@ describe.skipIf(!isInstalled)(`node-cron${skipped}`, () => {
   });
 });
 
-describe.skipIf(!isInstalled)(`unstorage${skipped}`, () => {
+describe.skipIf(isSkipped)("unstorage", () => {
   const open = async (prefix: string) => {
     const { createStorage } = await load("unstorage");
     return createStorage({ driver: boatDriver({ boat, prefix }) });
@@ -148,7 +149,7 @@ const interfaces = `
   export const cron = (boat: Boat): RunCoordinator => runCoordinator(boat);
   export const unstorage = (boat: Boat): Driver => boatDriver({ boat });`;
 
-test.skipIf(!isInstalled)(`the adapters in docs/reference/adapters.md run${skipped}`, async () => {
+test.skipIf(isSkipped)("the adapters in docs/reference/adapters.md run", async () => {
   const run = async (...words: string[]): Promise<string> => {
     const env = {
       ...process.env,
@@ -183,44 +184,41 @@ test.skipIf(!isInstalled)(`the adapters in docs/reference/adapters.md run${skipp
   expect(keyv).toContain('user: "Ada"');
 });
 
-test.skipIf(!isInstalled)(
-  `the adapters work with the lowest version in each peer range${skipped}`,
-  async () => {
-    await buildLibrary();
-    const library = join(import.meta.dir, "../../../dist/library");
-    const { peerDependencies } = await Bun.file(join(library, "package.json")).json();
-    const lowest = Object.entries(peerDependencies).map(([name, range]) => {
-      const [major, minor = 0, patch = 0] = range.match(/\d+/g);
-      return `${name}@${major}.${minor}.${patch}`;
-    });
-    const user = new UserFolder(temporaryFolder(), {
-      ...process.env,
-      RUSTY_BOAT_URL: `127.0.0.1:${basePort}`,
-      RUSTY_BOAT_SECRET_FILE: cluster.secretFile,
-    });
-    await user.call(process.execPath, "add", "--ignore-scripts", ...lowest);
-    cpSync(library, join(user.path, "node_modules", "rusty-boat"), { recursive: true });
-    const [cron, storage, keyv, tracing] = await examplesIn("reference/adapters.md");
-    const run = async (code: string): Promise<string> => {
-      writeFileSync(join(user.path, "example.ts"), `${code}\nprocess.exit();\n`);
-      return user.call(process.execPath, "example.ts");
-    };
-    const everySecond = cron.replace("0 3 * * *", "* * * * * *");
-    const untilRun = `const [task] = cron.getTasks().values();
+test.skipIf(isSkipped)("the adapters work with the lowest version in each peer range", async () => {
+  await buildLibrary();
+  const library = join(import.meta.dir, "../../../dist/library");
+  const { peerDependencies } = await Bun.file(join(library, "package.json")).json();
+  const lowest = Object.entries(peerDependencies).map(([name, range]) => {
+    const [major, minor = 0, patch = 0] = range.match(/\d+/g);
+    return `${name}@${major}.${minor}.${patch}`;
+  });
+  const user = new UserFolder(temporaryFolder(), {
+    ...process.env,
+    RUSTY_BOAT_URL: `127.0.0.1:${basePort}`,
+    RUSTY_BOAT_SECRET_FILE: cluster.secretFile,
+  });
+  await user.call(process.execPath, "add", "--ignore-scripts", ...lowest);
+  cpSync(library, join(user.path, "node_modules", "rusty-boat"), { recursive: true });
+  const [cron, storage, keyv, tracing] = await examplesIn("reference/adapters.md");
+  const run = async (code: string): Promise<string> => {
+    writeFileSync(join(user.path, "example.ts"), `${code}\nprocess.exit();\n`);
+    return user.call(process.execPath, "example.ts");
+  };
+  const everySecond = cron.replace("0 3 * * *", "* * * * * *");
+  const untilRun = `const [task] = cron.getTasks().values();
       await new Promise((resolve) => task.once("execution:finished", resolve));`;
-    expect(await run(everySecond + untilRun)).toContain("only this instance");
-    expect(await run(storage)).toContain("blue");
-    // The ES module of Keyv 5.0.0 fails to load, with any store.
-    const requiresKeyv = keyv.replace('import Keyv from "keyv"', 'const Keyv = require("keyv")');
-    expect(await run(requiresKeyv)).toContain('user: "Ada"');
-    const tracedJob = `const boat = await (await import("rusty-boat")).connect();
+  expect(await run(everySecond + untilRun)).toContain("only this instance");
+  expect(await run(storage)).toContain("blue");
+  // The ES module of Keyv 5.0.0 fails to load, with any store.
+  const requiresKeyv = keyv.replace('import Keyv from "keyv"', 'const Keyv = require("keyv")');
+  expect(await run(requiresKeyv)).toContain('user: "Ada"');
+  const tracedJob = `const boat = await (await import("rusty-boat")).connect();
       await boat.put("traced", "call");
       const queue = boat.queue("lowest");
       await queue.add("traced job");
       console.log(await new Promise((resolve) => queue.work(({ data }) => resolve(data))));`;
-    expect(await run(tracing + tracedJob)).toContain("traced job");
-  },
-);
+  expect(await run(tracing + tracedJob)).toContain("traced job");
+});
 
 test("OpenTelemetry: a request and its job in another process are one trace, and the retry links to it", async () => {
   const spansOf = async (role: string) => {

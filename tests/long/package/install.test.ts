@@ -11,6 +11,7 @@ import { entryPoints } from "../../../scripts/build/declarations.ts";
 import { UserFolder } from "../../harness/installation.ts";
 import { freePorts } from "../../harness/ports.ts";
 import { isSoak, temporaryFolder } from "../../harness/real-cluster.ts";
+import { lacks, lacksProgram } from "../../harness/skip.ts";
 
 const root = join(import.meta.dir, "../../..");
 const folder = temporaryFolder();
@@ -19,13 +20,10 @@ const url = `git+file://${repository}`;
 const bun = process.execPath;
 const node = Bun.which("node") ?? "";
 
-const missing = ["git", "node", "npm"].find((program) => Bun.which(program) === null);
-const obstacle =
-  missing === undefined
-    ? !existsSync(join(root, ".git")) && "this is no git checkout"
-    : `${missing} is not installed`;
-const skipped = obstacle === false ? "" : `: skipped, ${obstacle}`;
-const testInstallation = test.concurrent.skipIf(obstacle !== false);
+const isSkipped =
+  ["git", "node", "npm"].some(lacksProgram) ||
+  lacks("a git checkout", existsSync(join(root, ".git")));
+const testInstallation = test.concurrent.skipIf(isSkipped);
 
 /** A user's shell has neither the settings of `npm test` nor the tools of this checkout. */
 const env = {
@@ -39,7 +37,7 @@ const env = {
 };
 
 beforeAll(async () => {
-  if (obstacle !== false) return;
+  if (isSkipped) return;
   const files = await Bun.$`git ls-files -z --cached --others --exclude-standard`.cwd(root).text();
   for (const file of files.split("\0")) {
     if (file !== "" && existsSync(join(root, file)))
@@ -78,7 +76,7 @@ test("the root of the repository has each entry point of the library", () => {
   );
 });
 
-testInstallation(`npm installs the command and the library from git${skipped}`, async () => {
+testInstallation("npm installs the command and the library from git", async () => {
   const user = new UserFolder(join(folder, "npm"), env);
   await user.call("npm", "install", "--allow-git=root", url);
   await user.call(node, "-e", loadAll);
@@ -92,7 +90,7 @@ testInstallation(`npm installs the command and the library from git${skipped}`, 
 
 // It builds twice, and takes a minute of processor time.
 if (isSoak)
-  testInstallation(`npm installs the command globally from git${skipped}`, async () => {
+  testInstallation("npm installs the command globally from git", async () => {
     const user = new UserFolder(join(folder, "global"), env);
     const prefix = join(folder, "prefix");
     await user.call("npm", "install", "--allow-git=root", "--global", `--prefix=${prefix}`, url);
@@ -103,7 +101,7 @@ if (isSoak)
     await library.call(node, "-e", loadAll);
   });
 
-testInstallation(`without a build script, the first command builds${skipped}`, async () => {
+testInstallation("without a build script, the first command builds", async () => {
   const user = new UserFolder(join(folder, "bun"), env);
   await user.call(bun, "add", url);
   const installed = join(user.path, "node_modules", "rusty-boat");

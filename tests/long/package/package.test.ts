@@ -18,6 +18,7 @@ import {
   RealCluster,
   temporaryFolder,
 } from "../../harness/real-cluster.ts";
+import { lacks, lacksProgram } from "../../harness/skip.ts";
 
 const root = join(import.meta.dir, "../../..");
 const folder = temporaryFolder();
@@ -26,11 +27,11 @@ const basePort = await freePorts();
 /** Installs a program from npm; null if that is impossible. */
 const install = (name: string, program = name.replace(/@.*/, "")): string | null => {
   const { success } = Bun.spawnSync([process.execPath, "add", "--trust", name], { cwd: folder });
-  return success ? join(folder, "node_modules", ".bin", program) : null;
+  return lacks(`${name} from npm`, success) ? null : join(folder, "node_modules", ".bin", program);
 };
 
 writeFileSync(join(folder, "package.json"), '{ "type": "module" }');
-const node = Bun.which("node");
+const node = lacksProgram("node") ? null : Bun.which("node");
 const vitest = node === null ? null : install("vitest@4.1.12");
 const jest = node === null ? null : install("jest@30.5.2");
 const esbuild = node === null ? null : install("esbuild@0.28.2");
@@ -97,28 +98,23 @@ const runtimes = [
   ["Bun", [process.execPath]],
   ["Deno", deno === null ? null : [deno, "run", "-A"]],
 ] as const;
-const skipped = (command: unknown): string =>
-  command === null ? ": skipped, it is not installed" : "";
 
 for (const [name, command] of runtimes) {
-  test.skipIf(command === null)(
-    `the examples of the library run on ${name}${skipped(command)}`,
-    async () => {
-      const output = await run([...command!, "library.js"]);
-      expect(output).toContain("only this process deploys now");
-      expect(output).toContain("worker-1 false");
-      expect(output).toContain("condition-failed");
-      expect(output).toContain("put config/color");
-      expect(output).toContain("seats left: 99");
-      expect(output).toMatch(/^(blue|green) \d+ true$/m);
-      expect(output).toContain('{"waiting":0,"delayed":1,"running":0,"failed":0}');
-      expect(output).toContain("allowed: true 99 0");
-      expect(output).toContain("red color");
-    },
-  );
+  test.skipIf(command === null)(`the examples of the library run on ${name}`, async () => {
+    const output = await run([...command!, "library.js"]);
+    expect(output).toContain("only this process deploys now");
+    expect(output).toContain("worker-1 false");
+    expect(output).toContain("condition-failed");
+    expect(output).toContain("put config/color");
+    expect(output).toContain("seats left: 99");
+    expect(output).toMatch(/^(blue|green) \d+ true$/m);
+    expect(output).toContain('{"waiting":0,"delayed":1,"running":0,"failed":0}');
+    expect(output).toContain("allowed: true 99 0");
+    expect(output).toContain("red color");
+  });
 }
 
-test.skipIf(node === null)(`the tutorial runs in an empty folder${skipped(node)}`, async () => {
+test.skipIf(node === null)("the tutorial runs in an empty folder", async () => {
   await buildExecutable();
   // The package is installed in the folder above.
   const env = { ...process.env, RUSTY_BOAT_BASE_PORT: `${basePort + 31}` };
@@ -127,16 +123,13 @@ test.skipIf(node === null)(`the tutorial runs in an empty folder${skipped(node)}
 
 const tarball = (): string => [...new Bun.Glob("*.tgz").scanSync(folder)][0]!;
 
-test.skipIf(publint === null)(`publint finds no fault${skipped(publint)}`, async () => {
+test.skipIf(publint === null)("publint finds no fault", async () => {
   expect(await run([publint!, "--strict", tarball()])).toContain("All good");
 });
 
-test.skipIf(attw === null)(
-  `the types resolve under node10, node16 and bundler${skipped(attw)}`,
-  async () => {
-    expect(await run([attw!, "--no-definitely-typed", tarball()])).toContain("No problems found");
-  },
-);
+test.skipIf(attw === null)("the types resolve under node10, node16 and bundler", async () => {
+  expect(await run([attw!, "--no-definitely-typed", tarball()])).toContain("No problems found");
+});
 
 test("a client from a CommonJS module has the type that an ES module expects", async () => {
   writeFileSync(join(folder, "opens.cts"), 'export { connect } from "rusty-boat";');
@@ -176,37 +169,28 @@ const sameClasses = `
   console.log(require("rusty-boat/package.json").name);`;
 
 for (const [name, command] of runtimes) {
-  test.skipIf(command === null)(
-    `import and require give the same classes on ${name}${skipped(command)}`,
-    async () => {
-      writeFileSync(join(folder, "same-classes.js"), sameClasses);
-      expect(await run([...command!, "same-classes.js"])).toBe("rusty-boat\n");
-    },
-  );
+  test.skipIf(command === null)(`import and require give the same classes on ${name}`, async () => {
+    writeFileSync(join(folder, "same-classes.js"), sameClasses);
+    expect(await run([...command!, "same-classes.js"])).toBe("rusty-boat\n");
+  });
 }
 
-test.skipIf(node === null)(
-  `require needs nothing that Node.js 20.15 lacks${skipped(node)}`,
-  async () => {
-    const program = `delete process.getBuiltinModule;
+test.skipIf(node === null)("require needs nothing that Node.js 20.15 lacks", async () => {
+  const program = `delete process.getBuiltinModule;
       require("rusty-boat/testing").testCluster().then((cluster) => console.log(cluster.now > 0));`;
-    const flag = "--no-experimental-require-module";
-    const hasFlag = Bun.spawnSync([node!, flag, "-e", "0"]).success;
-    expect(await run([node!, ...(hasFlag ? [flag] : []), "-e", program])).toBe("true\n");
-  },
-);
+  const flag = "--no-experimental-require-module";
+  const hasFlag = Bun.spawnSync([node!, flag, "-e", "0"]).success;
+  expect(await run([node!, ...(hasFlag ? [flag] : []), "-e", program])).toBe("true\n");
+});
+
+test.skipIf(esbuild === null)("an application that is bundled as an ES module runs", async () => {
+  const flags = ["--bundle", "--platform=node", "--format=esm", "--outfile=bundled.js"];
+  await run([esbuild!, ...flags, "library.js"]);
+  expect(await run([node!, "bundled.js"])).toContain("only this process deploys now");
+});
 
 test.skipIf(esbuild === null)(
-  `an application that is bundled as an ES module runs${skipped(esbuild)}`,
-  async () => {
-    const flags = ["--bundle", "--platform=node", "--format=esm", "--outfile=bundled.js"];
-    await run([esbuild!, ...flags, "library.js"]);
-    expect(await run([node!, "bundled.js"])).toContain("only this process deploys now");
-  },
-);
-
-test.skipIf(esbuild === null)(
-  `an embedded node keeps its data between Node.js, Bun and a bundle${skipped(esbuild)}`,
+  "an embedded node keeps its data between Node.js, Bun and a bundle",
   async () => {
     const program = "embedded.js";
     writeFileSync(join(folder, program), embeddedExamples()[0]!);
@@ -221,8 +205,8 @@ test.skipIf(esbuild === null)(
 
 const node24 = findNode(24);
 
-test.skipIf(node24 === null)(
-  `an embedded node runs under node --watch${node24 === null ? " (skipped: Node.js 24 is not installed)" : ""}`,
+test.skipIf(lacks("Node.js 24", node24 !== null))(
+  "an embedded node runs under node --watch",
   async () => {
     writeFileSync(
       join(folder, "watched.js"),
@@ -272,7 +256,7 @@ const runners = [
 ] as const;
 
 for (const { name, module, command } of runners) {
-  test.skipIf(command === null)(`testCluster works under ${name}${skipped(command)}`, async () => {
+  test.skipIf(command === null)(`testCluster works under ${name}`, async () => {
     const examples = await examplesIn("guides/testing.md");
     const files = examples.map((_, at) => `./${module.replace(":", "-")}-${at}.test.js`);
     for (const [at, code] of examples.entries())
@@ -283,12 +267,10 @@ for (const { name, module, command } of runners) {
   });
 }
 
-test.skipIf(jest === null)(
-  `testCluster works under Jest without flags${skipped(jest)}`,
-  async () => {
-    writeFileSync(
-      join(folder, "simulated.test.cjs"),
-      `const { ConditionFailedError } = require("rusty-boat");
+test.skipIf(jest === null)("testCluster works under Jest without flags", async () => {
+  writeFileSync(
+    join(folder, "simulated.test.cjs"),
+    `const { ConditionFailedError } = require("rusty-boat");
     const { testCluster } = require("rusty-boat/testing");
     jest.setTimeout(60000);
     test("a counter survives its leader", async () => {
@@ -305,13 +287,12 @@ test.skipIf(jest === null)(
       const connecting = require("rusty-boat").connect({ secretFile: "missing" });
       await expect(connecting).rejects.toThrow("the secret file missing cannot be read");
     });`,
-    );
-    expect(await run([jest!, "simulated.test.cjs"])).toContain("2 passed");
-  },
-);
+  );
+  expect(await run([jest!, "simulated.test.cjs"])).toContain("2 passed");
+});
 
 test.skipIf(node === null)(
-  `a datagram that is sent directly before the socket is closed arrives on Node.js${skipped(node)}`,
+  "a datagram that is sent directly before the socket is closed arrives on Node.js",
   async () => {
     await writeProgram(
       "datagram.js",
@@ -330,35 +311,32 @@ test.skipIf(node === null)(
   },
 );
 
-test.skipIf(node === null)(
-  `the package talks to real nodes on Node.js${skipped(node)}`,
-  async () => {
-    await buildExecutable();
-    const cluster = await RealCluster.up({ size: 3, basePort });
-    try {
-      const [example = ""] = await examplesIn("reference/package.md");
-      await writeProgram("real.js", example);
-      const env = {
-        RUSTY_BOAT_URL: `127.0.0.1:${basePort}`,
-        RUSTY_BOAT_SECRET_FILE: cluster.secretFile,
-      };
-      for (const [, command] of runtimes) {
-        if (command === null) continue;
-        expect(await run([...command, "real.js"], env)).toContain("only this process deploys now");
-      }
-      if (jest === null) return;
-      writeFileSync(
-        join(folder, "real.test.cjs"),
-        `jest.setTimeout(60000);
+test.skipIf(node === null)("the package talks to real nodes on Node.js", async () => {
+  await buildExecutable();
+  const cluster = await RealCluster.up({ size: 3, basePort, flags: ["--http=off"] });
+  try {
+    const [example = ""] = await examplesIn("reference/package.md");
+    await writeProgram("real.js", example);
+    const env = {
+      RUSTY_BOAT_URL: `127.0.0.1:${basePort}`,
+      RUSTY_BOAT_SECRET_FILE: cluster.secretFile,
+    };
+    for (const [, command] of runtimes) {
+      if (command === null) continue;
+      expect(await run([...command, "real.js"], env)).toContain("only this process deploys now");
+    }
+    if (jest === null) return;
+    writeFileSync(
+      join(folder, "real.test.cjs"),
+      `jest.setTimeout(60000);
         test("reads", async () => {
           const boat = await require("rusty-boat").connect();
           expect((await boat.get("config/color")).text()).toBe("blue");
           boat.close();
         });`,
-      );
-      expect(await run([jest, "real.test.cjs"], env)).toContain("1 passed");
-    } finally {
-      await cluster.destroy();
-    }
-  },
-);
+    );
+    expect(await run([jest, "real.test.cjs"], env)).toContain("1 passed");
+  } finally {
+    await cluster.destroy();
+  }
+});

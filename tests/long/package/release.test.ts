@@ -3,33 +3,41 @@
  * loopback interface.
  */
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import { readdirSync, rmSync } from "node:fs";
+import { cpSync, readdirSync, rmSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { version } from "../../../package.json";
 import { currentPlatform } from "../../../src/platform/run-executable.js";
 import { UserFolder } from "../../harness/installation.ts";
 import { freePorts } from "../../harness/ports.ts";
 import { temporaryFolder } from "../../harness/real-cluster.ts";
+import { lacksProgram } from "../../harness/skip.ts";
 
 const basePort = await freePorts();
 const root = join(import.meta.dir, "../../..");
-const release = join(root, "dist", "release");
 const folder = temporaryFolder();
-const node = Bun.which("node");
+/** The packages without `--for-registry`. They are copied, because a test builds dist/release again. */
+const release = join(folder, "release");
+const built = join(root, "dist", "release");
+const node = lacksProgram("node") ? null : Bun.which("node");
 const bun = process.execPath;
 const platform = currentPlatform();
 const libraryFile = `rusty-boat-${version}.tgz`;
 const executableFile = `rusty-boat-${platform}-${version}.tgz`;
-const withoutNode = node === null ? ": skipped, Node.js is not installed" : "";
 
 function buildPackages(...flags: string[]): void {
-  const built = Bun.spawnSync([bun, "scripts/build/release.ts", platform, "--fast", ...flags], {
-    cwd: root,
-  });
-  expect({ success: built.success, stderr: `${built.stderr}` }).toMatchObject({ success: true });
+  const { success, stderr } = Bun.spawnSync(
+    [bun, "scripts/build/release.ts", platform, "--fast", ...flags],
+    {
+      cwd: root,
+    },
+  );
+  expect({ success, stderr: `${stderr}` }).toMatchObject({ success: true });
 }
 
-beforeAll(() => buildPackages());
+beforeAll(() => {
+  buildPackages();
+  cpSync(built, release, { recursive: true });
+});
 
 afterAll(() => rmSync(folder, { recursive: true, force: true }));
 
@@ -44,7 +52,7 @@ async function serveRegistry(
     port: 0,
     fetch({ url }) {
       const path = decodeURIComponent(new URL(url).pathname.slice(1));
-      if (path.endsWith(".tgz")) return new Response(Bun.file(join(release, path)));
+      if (path.endsWith(".tgz")) return new Response(Bun.file(join(built, path)));
       lookups.push(path);
       const document = documents.get(path);
       return document === undefined
@@ -53,7 +61,7 @@ async function serveRegistry(
     },
   });
   for (const file of published) {
-    const bytes = await Bun.file(join(release, file)).bytes();
+    const bytes = await Bun.file(join(built, file)).bytes();
     const files = await new Bun.Archive(bytes).files();
     const manifest = JSON.parse((await files.get("package/package.json")?.text()) ?? "");
     const { name, version } = manifest;
@@ -94,7 +102,7 @@ const users = [
 
 for (const { name, runtime, basePort, install, reinstall, execute } of users) {
   test.concurrent.skipIf(runtime === null)(
-    `${name} installs the files, again from its lockfile, and looks up no name of ours${runtime === null ? withoutNode : ""}`,
+    `${name} installs the files, again from its lockfile, and looks up no name of ours`,
     async () => {
       const lookups: string[] = [];
       await using registry = await serveRegistry([], lookups);
@@ -119,7 +127,7 @@ for (const { name, runtime, basePort, install, reinstall, execute } of users) {
 }
 
 test.skipIf(node === null)(
-  `built for a registry, the library brings the executable, and names only platforms that were built${withoutNode}`,
+  "built for a registry, the library brings the executable, and names only platforms that were built",
   async () => {
     buildPackages("--for-registry");
     const lookups: string[] = [];

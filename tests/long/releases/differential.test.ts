@@ -1,43 +1,38 @@
 /** Programs of the last two releases give the same results with this checkout (tests/differential). */
 import { expect, test } from "bun:test";
-import { hasRelease, releaseNames, skippedWithout } from "../../../scripts/shared/releases.ts";
+import { releaseNames } from "../../../scripts/shared/releases.ts";
 import { compareReleases } from "../../differential/compare.ts";
+import { lacksRelease } from "../../harness/skip.ts";
 
 const seeds = [1, 2, 3, 4, 5, 6, 7, 8, 9, 10];
 
 for (const old of releaseNames.slice(-2)) {
-  test.skipIf(!hasRelease(old))(
-    `the programs of ${old} keep their results${skippedWithout(old)}`,
-    async () => {
-      const { breaks, counts } = await compareReleases({ old, new: null, seeds });
-      expect(breaks).toEqual([]);
-      // A probe that the release refuses compares nothing.
-      const countsMin = {
-        examples: 35,
-        types: 500,
-        programs: 10,
-        options: 250,
-        cron: 100,
-        volume: 4,
-      };
-      for (const [kind, count] of Object.entries(countsMin))
-        expect(counts[kind]).toBeGreaterThanOrEqual(count);
-    },
-  );
+  test.skipIf(lacksRelease(old))(`the programs of ${old} keep their results`, async () => {
+    const { breaks, counts } = await compareReleases({ old, new: null, seeds });
+    expect(breaks).toEqual([]);
+    // A probe that the release refuses compares nothing.
+    const countsMin = {
+      examples: 35,
+      types: 500,
+      programs: 10,
+      options: 250,
+      cron: 100,
+      volume: 4,
+    };
+    for (const [kind, count] of Object.entries(countsMin))
+      expect(counts[kind]).toBeGreaterThanOrEqual(count);
+  });
 }
 
-test.skipIf(!hasRelease("8616dc7d"))(
-  `the check finds the breaks of 0.4.0${skippedWithout("8616dc7d")}`,
-  async () => {
-    const kinds = ["types", "options", "cron"];
-    const { breaks } = await compareReleases({ old: "8616dc7d", new: "33629a68", seeds, kinds });
-    const known = [
-      /^cron /,
-      /^option work.*backoffMs: a countdown from -1/,
-      /^type work of .*TS2322|TS2345/,
-    ];
-    expect(breaks).toEqual(
-      expect.arrayContaining(known.map((pattern) => expect.stringMatching(pattern))),
-    );
-  },
-);
+test.skipIf(lacksRelease("8616dc7d"))("the check finds the breaks of 0.4.0", async () => {
+  const kinds = ["types", "options", "cron"];
+  const { breaks } = await compareReleases({ old: "8616dc7d", new: "33629a68", seeds, kinds });
+  const known = [
+    /^cron /,
+    /^option work.*backoffMs: a countdown from -1/,
+    /^type work of .*TS2322|TS2345/,
+  ];
+  expect(breaks).toEqual(
+    expect.arrayContaining(known.map((pattern) => expect.stringMatching(pattern))),
+  );
+});
