@@ -1,11 +1,11 @@
 /** Complete reads and writes of an open file. One system call may transfer only some of the bytes. Both throw system errors. */
-import fs from "node:fs";
+import { readSync, writeSync } from "node:fs";
 
 /** Fills `bytes` from `offset` of the file. Returns their number, which is lower only at the end of the file. */
 export function readFully(descriptor: number, bytes: Uint8Array, offset: number): number {
   let done = 0;
   while (done < bytes.length) {
-    const count = fs.readSync(descriptor, bytes, done, bytes.length - done, offset + done);
+    const count = readSync(descriptor, bytes, done, bytes.length - done, offset + done);
     if (count === 0) break;
     done += count;
   }
@@ -21,6 +21,6 @@ export function writeFully(
 ): void {
   while (progress.bytes < bytes.length) {
     const done = progress.bytes;
-    progress.bytes += fs.writeSync(descriptor, bytes, done, bytes.length - done, offset + done);
+    progress.bytes += writeSync(descriptor, bytes, done, bytes.length - done, offset + done);
   }
 }

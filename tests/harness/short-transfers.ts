@@ -1,6 +1,6 @@
 /** Makes the reads and writes of platform/file-io.ts transfer only some of their bytes, as system calls may. */
 import { spyOn } from "bun:test";
-import fs from "node:fs";
+import * as fs from "node:fs";
 
 /** Each call transfers a third of what was asked for, and at least one byte. After `roomBytes`, writes fail with ENOSPC. */
 export function shortenTransfers({ roomBytes = Number.POSITIVE_INFINITY } = {}) {

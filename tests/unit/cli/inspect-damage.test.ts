@@ -6,6 +6,7 @@ import { OperatorError } from "../../../src/base/error.ts";
 import { nodeId, term } from "../../../src/base/ids.ts";
 import { readFailedError } from "../../../src/cli/commands/inspect/errors.ts";
 import { SimDisk } from "../../../src/simulator/disk.ts";
+import { recordLocation } from "../../../src/storage/copy-detection.ts";
 import { DiskError } from "../../../src/storage/disk.ts";
 import { openJournal } from "../../../src/storage/open-journal.ts";
 import {
@@ -376,4 +377,21 @@ describe("flags", () => {
     expect(exit).toBe(2);
     expect(stderr).toContain("needs FILE");
   });
+});
+
+test.each(["zeros", "nothing"])("--verify reports a lost end that leaves %s", async (leaves) => {
+  const { disk } = sampleLogWithTail();
+  const bytes = disk.size("node1.log");
+  const verify = async () => {
+    using folder = new Folder();
+    copyInto(disk, folder);
+    const { exit, stderr } = await inspect(folder, ["data/node1.log", "--verify", "--json"]);
+    return exit === 0 ? "valid" : JSON.parse(stderr).error.code;
+  };
+  recordLocation(disk, nodeId(1), { segment: 1, bytes });
+  disk.extend("node1.log", 8192);
+  expect(await verify()).toBe("valid");
+  const lastBatch = Buffer.from(disk.read("node1.log", 0, bytes)).lastIndexOf("MARK") - 8;
+  disk.loseEnd("node1.log", lastBatch, leaves);
+  expect(await verify()).toBe("journal-rolled-back");
 });

@@ -1,15 +1,17 @@
 /** The start and the orderly stop of a node. */
 
 import { expect, spyOn, test } from "bun:test";
-import { mkdtempSync, rmSync } from "node:fs";
+import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { folderFiles } from "../../../src/cli/commands/inspect/log-files.ts";
 import { connect } from "../../../src/index.ts";
 import { nodeDefaults } from "../../../src/node/config.ts";
 import { createLogger } from "../../../src/node/logger.ts";
 import { processHost } from "../../../src/node/process-host.ts";
 import { startNode } from "../../../src/node/start-node.ts";
 import { garbageCollector } from "../../../src/platform/garbage-collector.ts";
+import { recordedEnd } from "../../../src/upgrade/detect-format.ts";
 import { freePorts } from "../../harness/ports.ts";
 
 const start = (dataFolder: string, port = 0, changes = {}) => {
@@ -88,4 +90,21 @@ test("a node whose peers have ids with two digits starts again with the same `--
     await node.stop();
   }
   rmSync(folder, { recursive: true });
+});
+
+test("a running node records a write in its location file, without a further request", async () => {
+  const folder = mkdtempSync(join(tmpdir(), "rusty-boat-"));
+  const node = start(folder);
+  const { port } = (await node.listening)!;
+  await using boat = await connect({ nodes: `127.0.0.1:${port}`, timeoutMs: 60_000 });
+  await boat.put("k", "the value");
+  const offset = readFileSync(join(folder, "node1.log")).indexOf("the value");
+  const recordedBytes = () => recordedEnd(folderFiles(folder), 1)?.bytes ?? 0;
+  const deadline = performance.now() + 30_000;
+  while (recordedBytes() <= offset && performance.now() < deadline) await Bun.sleep(20);
+  const recordedWhileRunning = recordedBytes();
+  await node.stop();
+  rmSync(folder, { recursive: true });
+  expect(offset).toBeGreaterThan(0);
+  expect(recordedWhileRunning).toBeGreaterThan(offset);
 });
