@@ -41,6 +41,8 @@ export interface Network {
   readonly send: (datagrams: readonly OutgoingDatagram[]) => void;
   /** Asks whether a process listens at the numeric address. The answer, if any, is a refusal, which goes to the socket's owner. */
   readonly probePort?: (to: Address) => void;
+  /** For the link to an embedded node: whether it is missing because that node still replays its log. */
+  readonly isNodeReplaying?: () => boolean;
   /** No datagram is received after this call. */
   readonly close: () => void;
 }

@@ -75,6 +75,8 @@ import {
 import { Watches } from "./watches/watches.ts";
 
 type ClientCoreOptions = ClientTransportOptions & {
+  /** See `Network`. */
+  readonly isNodeReplaying?: (() => boolean) | undefined;
   /** At least one. Numeric addresses, not host names: responses are matched by address. */
   readonly nodes: readonly NodeAddress[];
   /** Size of the session window, which limits the writes in flight. Default: the cluster's limit. Tests use less. */
@@ -139,8 +141,10 @@ export class ClientCore {
   readonly #waitingForLevel = new Set<PendingRequest>();
   readonly #stores = new StoreTracker(() => this.#nodes.all.length);
   readonly #storeChanges: StoreChanges;
+  readonly #isNodeReplaying: ClientCoreOptions["isNodeReplaying"];
 
   constructor(options: ClientCoreOptions, now: Millis) {
+    this.#isNodeReplaying = options.isNodeReplaying;
     this.#nodes = new Nodes(options.nodes);
     this.#leaderFinder = new LeaderFinder(this.#nodes, options.random);
     this.#readNode = this.#leaderFinder.target;
@@ -340,7 +344,13 @@ export class ClientCore {
 
   report(now: Millis): readonly NodeReport[] {
     this.#advanceTo(now);
-    return this.#nodes.reports(this.#now);
+    return this.#reports();
+  }
+
+  #reports(): readonly NodeReport[] {
+    const reports = this.#nodes.reports(this.#now);
+    if (this.#isNodeReplaying?.() !== true) return reports;
+    return reports.map((report) => ({ ...report, reachability: { kind: "replaying" } }));
   }
 
   get levelMax(): number {
@@ -893,7 +903,7 @@ export class ClientCore {
       this.#nodes.levelMax = Math.min(this.#nodes.levelMax, reason.level - 1);
     this.#waitingForLevel.delete(pending);
     acknowledgeSequence(pending);
-    const nodes = this.#nodes.reports(this.#now);
+    const nodes = this.#reports();
     const { requestId } = pending;
     this.#requests.complete(pending, { kind: "rejected", reason, requestId, nodes });
   }
@@ -906,7 +916,7 @@ export class ClientCore {
     const { session, requestId } = pending;
     if (reason !== "deadline") acknowledgeSequence(pending);
     else if (session !== null && requestId !== null) session.markUnknown(requestId.sequence);
-    const nodes = this.#nodes.reports(this.#now);
+    const nodes = this.#reports();
     const blockedMs = this.stalls.blockedMsSince(pending.submittedAt, this.#now);
     const result = {
       kind: "unknown",

@@ -220,6 +220,8 @@ export type Reachability =
   /** No process listens at its address (ICMP port unreachable). */
   | { readonly kind: "refused" }
   | { readonly kind: "silent"; readonly forMs: number }
+  /** An embedded node without a port cannot answer yet, but its folder shows that it is replaying its log. */
+  | { readonly kind: "replaying" }
   /** A node of another cluster responds at its address. */
   | { readonly kind: "other-cluster"; readonly cluster: number }
   /** A node responds, but its secret differs from the client's. */
@@ -298,6 +300,8 @@ export function formatReachability(reachability: Reachability): string {
       return "refused";
     case "silent":
       return `silent for ${formatRoundedDuration(reachability.forMs)}`;
+    case "replaying":
+      return formatReportedRole(reachability);
     case "answered":
       return formatReportedRole(reachability.role);
     case "other-cluster":

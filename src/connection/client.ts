@@ -114,7 +114,9 @@ export class Client {
     const { clock } = machineOf(target);
     const streamTo: StreamTo = (to, receiver) => socket.streamTo(to, receiver);
     const probePort = (address: Address): void => socket.probePort?.(address);
-    const core = new ClientCore({ ...coreOptions(target), streamTo, probePort }, clock.now());
+    const isNodeReplaying = (): boolean => socket.isNodeReplaying?.() === true;
+    const options = { ...coreOptions(target), streamTo, probePort, isNodeReplaying };
+    const core = new ClientCore(options, clock.now());
     const socket = await openSocket(target, core, () => client.#loop.schedule());
     const client = new Client(core, socket, clock, target.keys);
     machineOf(target).onOpened?.(client);

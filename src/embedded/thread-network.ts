@@ -93,6 +93,8 @@ export class NodeNetwork {
 
 /** The side of the clients. The node answers at every address, because its log can have one from a time when it had a port. */
 export class ClientNetwork {
+  /** See `Network`. The owner of the link sets it. */
+  isNodeReplaying = (): boolean => false;
   #send: SendBatch | null = null;
   /** Each socket has a port for each address that it has sent to. */
   readonly #receivers = new Map<number, (bytes: Uint8Array) => void>();
@@ -115,6 +117,7 @@ export class ClientNetwork {
     this.#sockets.add(events);
     return {
       address,
+      isNodeReplaying: () => this.isNodeReplaying(),
       send: (datagrams) => {
         if (datagrams.length > 0) this.#send?.(toBatch(datagrams, portOf));
       },

@@ -78,7 +78,7 @@ export const tuningArgs = {
     { default: formatSize(nodeDefaults.segmentBytesMax) },
   ),
   "snapshot-every": option(
-    "Number of log entries after which a node takes a snapshot",
+    "Number of log entries after which a node takes a snapshot; with the default, it also takes one earlier if that shortens its start",
     countIn({ min: 1, max: nodeLimits.snapshotEntriesMax }),
     { valueHint: "entries", default: `${nodeDefaults.snapshotEntries}` },
   ),

@@ -81,6 +81,7 @@ export class SharedNode implements RunningNode {
     this.#awaitsRestore = awaitsRestore;
     this.#opener = { tuning: tuningOf(settings), network: networkSettings(settings), backup };
     this.#network = network;
+    network.isNodeReplaying = () => this.#isNodeStarting;
     this.#direct = direct;
     this.#listeners = listeners;
   }
@@ -103,9 +104,6 @@ export class SharedNode implements RunningNode {
   /** If the serving process lacks this `backup` option, one of its guests makes the backup. */
   readonly makesBackup = (): boolean =>
     this.#role?.kind === "serving" || (this.#role !== null && this.#role.backup !== this.#backup);
-
-  /** Whether calls wait because a process has taken over the folder, and its node replays the log. */
-  readonly isReplaying = (): boolean => this.#isNodeStarting;
 
   admitOpeners(): void {
     this.#awaitsRestore = false;

@@ -7,13 +7,18 @@ import { folder, place, says } from "./fake-folder.ts";
 afterEach(restoreStubs);
 
 const machine = expect.objectContaining({ openSocket: expect.any(Function) });
-const served = { cluster: 7, source: "the application that has /no/folder open" };
+const served = {
+  cluster: 7,
+  isReplaying: false,
+  source: "the application that has /no/folder open",
+};
 const unserved = (why) => ({
   id: 2,
   nodes: [{ id: 2, address: { host: "127.0.0.1", port: 0 } }],
   cluster: 0,
   secretFile: "key",
   machine,
+  isReplaying: false,
   source: `/no/folder, ${why}`,
 });
 
@@ -26,8 +31,23 @@ test.each([
 ])("the command line finds %s", async (_, answers, expected) => {
   const { time, access, states } = folder(answers);
   access.hasPort = expected?.hasPort;
-  expect(await time.finish(findFolderNode(place.folder))).toEqual(expected);
+  const found = await time.finish(findFolderNode(place.folder));
+  expect(found && { ...found }).toEqual(expected);
   expect(states()).not.toContain("open");
+});
+
+test("if a process takes over a free folder during a command, the command learns that its node is replaying", async () => {
+  const { guests, host } = folder(["free", "free"], { isServing: false });
+  const node = await findFolderNode(place.folder);
+  const socket = await node.machine.openSocket(to, listener());
+  await settle(socket.send([{ to, bytes: Uint8Array.of(1) }]));
+  expect([node.isReplaying, node.source]).toEqual([
+    true,
+    "/no/folder, whose node is replaying its log",
+  ]);
+  await settle(guests.admit(host));
+  expect([node.isReplaying, node.source]).toEqual([false, served.source]);
+  socket.close();
 });
 
 test("a folder without a seal, or one that cannot be read, has no embedded node", async () => {

@@ -195,26 +195,26 @@ test("a guest knows while a node replays its log after a take-over, in another p
   const state = opener();
   const { node, time, lines, enter } = state;
   await time.finish(node.start());
-  expect(node.isReplaying()).toBe(false);
+  expect(state.network.isNodeReplaying()).toBe(false);
 
   const welcome = Promise.withResolvers();
   enter.mockImplementationOnce(() => welcome.promise);
   await state.disconnect({ hello: { isStarting: true } });
   await time.advance(5000);
-  expect(node.isReplaying()).toBe(true);
+  expect(state.network.isNodeReplaying()).toBe(true);
   expect(lines).toEqual([
     "warn waiting for the process that has /d: its node is replaying its log",
   ]);
   welcome.resolve({ access });
   await time.advance(0);
-  expect(node.isReplaying()).toBe(false);
+  expect(state.network.isNodeReplaying()).toBe(false);
 
   const start = Promise.withResolvers();
   await state.disconnect({ ...free, starting: start.promise });
-  expect(node.isReplaying()).toBe(true);
+  expect(state.network.isNodeReplaying()).toBe(true);
   start.resolve();
   await time.advance(0);
-  expect(node.isReplaying()).toBe(false);
+  expect(state.network.isNodeReplaying()).toBe(false);
 });
 
 const otherOptions = `/d is open with other options: its node has the address a:1 and a secret, but this caller expects no port and no secret
