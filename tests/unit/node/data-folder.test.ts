@@ -3,7 +3,6 @@ import { afterAll, describe, expect, test } from "bun:test";
 import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { Glob } from "bun";
 import { nodeId } from "../../../src/base/ids.ts";
 import { rootCommand } from "../../../src/cli/commands/root.ts";
 import { writeClusterFile } from "../../../src/devcluster/cluster-file.ts";
@@ -12,6 +11,7 @@ import { claimEmbeddedFolder } from "../../../src/embedded/lock.ts";
 import { FolderClaim, isDataFile } from "../../../src/node/data-folder.ts";
 import { executableLocks as locks } from "../../../src/node/executable-claim.ts";
 import { lockTakeOver } from "../../../src/platform/locks/take-over-lock.ts";
+import { findFiles } from "../../harness/find-files.ts";
 import { runArgv } from "../cli/support.ts";
 
 const root = mkdtempSync(join(tmpdir(), "rusty-boat-claim-"));
@@ -160,7 +160,7 @@ describe.each([
 test("only the owner of a data folder creates one, opens its disk, or takes its locks", () => {
   const src = join(import.meta.dir, "../../../src");
   const use = /new FileDisk\(|\b(createDataFolder|lockJournal|lockSupervisor|flockJournals)\b/;
-  const users = [...new Glob("**/*.ts").scanSync(src)].filter(
+  const users = findFiles("**/*.ts", src).filter(
     (file) => !file.startsWith("platform/") && use.test(readFileSync(join(src, file), "utf8")),
   );
   expect(users.sort()).toEqual([
