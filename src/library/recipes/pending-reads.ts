@@ -12,8 +12,7 @@ const pendingLimits = { reads: 500_000, cancels: 100_000, keyLength: 2 ** 32 } a
 /** Further reads wait for a microtask, so that a loop which exceeds a limit sends nothing. */
 const eagerReadsMax = 1000;
 
-/** @internal */
-export type PendingRead = {
+type PendingRead = {
   readonly call: "get" | "list" | "cancel";
   /** The key, or the bounds of the range, as the caller has passed them. */
   readonly keys: readonly unknown[];

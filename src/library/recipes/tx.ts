@@ -24,7 +24,7 @@ import type { AnyTxnStep } from "../transaction.ts";
 import { encodeExpiry, type IncrementOptions, type PutOptions } from "../writes.ts";
 import type { ExpiredReads } from "./expired-reads.ts";
 import type { Host } from "./host.ts";
-import { type PendingRead, PendingReads, tooLargeError } from "./pending-reads.ts";
+import { PendingReads, tooLargeError } from "./pending-reads.ts";
 import { findJob } from "./queue/job-lookup.ts";
 import type { StoredJob } from "./queue/job-types.ts";
 import type { QueueKeys } from "./queue/jobs.ts";
@@ -49,6 +49,7 @@ export type TxContext = {
 /** @internal The name of a latch begins with one of these prefixes. */
 export const latchKinds = { key: "key ", range: "range " } as const;
 
+const nextMicrotask = Promise.resolve();
 /** Each read is a comparison of the commit. The "and" around them counts as one more. */
 const comparedReadsMax = storeLimits.compareNodesMax - 1;
 
@@ -88,15 +89,18 @@ export class Tx {
 
   /** Returns the key and its value, or null. The revision of a key that this transaction has written is 0. */
   get(key: string): Promise<Entry | null> {
-    const read = { call: "get", keys: [key] } as const;
-    return this.#pending.add(read) ?? this.#get(key, read);
+    const refusal = this.#pending.add({ call: "get", keys: [key] });
+    if (refusal !== null) return refusal;
+    const write = this.#writes.get(key);
+    if (!this.#pending.isCrowded) return this.#get(key, write);
+    // A closure takes a fraction of the memory of a read that has begun.
+    return nextMicrotask.then(() => this.#pending.refusal ?? this.#get(key, write));
   }
 
-  async #get(key: string, read: PendingRead): Promise<Entry | null> {
+  async #get(key: string, write: Write | undefined): Promise<Entry | null> {
     try {
       this.#checkRuns("get");
       checkedKey(key, { call: "tx.get", name: "key" });
-      const write = this.#writes.get(key);
       if (write !== undefined && !("increment" in write)) return afterWrite(write, null);
       const [first] = await this.#read(rangeOfKey(key), 1);
       const entry = first?.key === key ? first : null;
@@ -104,7 +108,7 @@ export class Tx {
       if (this.#stepCount > 0) this.#checkComparisons("tx.get");
       return write === undefined ? entry : afterWrite(write, entry);
     } finally {
-      this.#pending.remove(read);
+      this.#pending.remove({ call: "get", keys: [key] });
     }
   }
 
