@@ -6,7 +6,10 @@
  */
 import { isDeepStrictEqual } from "node:util";
 import { assert, must } from "../base/assert.ts";
+import { formatBytes } from "../base/byte-size.ts";
 import { errorMessage } from "../base/error.ts";
+import { quotaWarningShare } from "../machine/quota.ts";
+import { budgetsFor } from "../node/budgets.ts";
 import type { NodeConfig } from "../node/config.ts";
 import type { Logger } from "../node/logger.ts";
 import type { Admission, NodeHandle } from "../node/start-node.ts";
@@ -78,7 +81,7 @@ export class HeldNode {
     if (this.#state !== "serving") return false;
     const former = this.run.settings;
     const formerTuning = this.#tuning;
-    this.#tuning = mergeTuning(formerTuning, tuning);
+    this.#tuning = this.#withRoomForStore(mergeTuning(formerTuning, tuning));
     // Without `shared`, the application does not expect another program to open a port for it.
     const mayAddNetwork = this.#task.isShared === true && !hasNetworkSettings(former);
     const settings = this.#withTuning({ ...former, ...(mayAddNetwork && network) });
@@ -96,6 +99,19 @@ export class HeldNode {
       this.#ended.reject(error);
     }
     return this.run.settings !== former;
+  }
+
+  /** A script with a small `memoryBytes` must not make the store of a running application full. */
+  #withRoomForStore(tuning: Tuning): Tuning {
+    const { memoryBytes, ...others } = tuning;
+    const { config, admission } = this.run;
+    if (memoryBytes === undefined || !(memoryBytes < config.memoryBytesMax)) return tuning;
+    const quotaBytes = budgetsFor({ ...config, memoryBytes, diskBytes: Infinity }).storeBytes;
+    if (admission.storeBytes() < quotaWarningShare * quotaBytes) return tuning;
+    this.#log.warn(
+      `another opener passes a \`memoryBytes\` of ${formatBytes(memoryBytes)}, which is too small for this store, so the node keeps its memory`,
+    );
+    return others;
   }
 
   #withTuning(settings: Settings): Settings {

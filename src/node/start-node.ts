@@ -80,6 +80,8 @@ export type Admission = {
   readonly level: FeatureLevel | null;
   /** If the node is the only member, raises the level to the latest one. Resolves with false if that has not succeeded in time. */
   readonly raiseLevel: () => Promise<boolean>;
+  /** The present size of the store, as the quota counts it. */
+  readonly storeBytes: () => number;
 };
 
 export type NodeHandle = {
@@ -273,6 +275,7 @@ async function serve(
       members: memberIds(replica.state.membership.current),
       level: start.isLogEmpty ? null : replica.levelInLog(),
       raiseLevel: () => raiseLevel(driver, replica, signal),
+      storeBytes: () => replica.applier.machine.pacing?.memoryBytes() ?? 0,
     });
   updateMembership({ config, identity, start, replica, log, keys, signal, onMember }).catch(
     failed.reject,

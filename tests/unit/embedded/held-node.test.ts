@@ -95,3 +95,20 @@ test.each([
   await settle();
   expect([handles.length, ended]).toEqual([count, { isSettled: true }]);
 });
+
+test.each([
+  [25, true],
+  [26, false],
+])(
+  "with a store of %d MiB, a guest lowers the memory to 128 MiB: %p",
+  async (storeMib, isLowered) => {
+    const { node, log } = hold();
+    await node.start();
+    Object.assign(node.run, {
+      config: { memoryBytesMax: 1 << 30, segmentBytesMax: 1 << 20, isEmbedded: true },
+      admission: { storeBytes: () => storeMib << 20 },
+    });
+    expect(await node.adopt(memory(128 << 20), {})).toBe(isLowered);
+    expect(log.warn).toHaveBeenCalledTimes(isLowered ? 0 : 1);
+  },
+);
