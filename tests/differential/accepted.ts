@@ -33,7 +33,7 @@ export const accepted: readonly Accepted[] = [
   },
   {
     releases: ["33629a68"],
-    pattern: /^cron "\S+ \S+ ((\*|1-31)\/1|1-31) |^cron "(\S+ ){4}((\*|[01]-7|[01])\/1|[01]-7)"/,
+    pattern: /^cron "\S+ \S+ ((\*|1|1-31)\/1|1-31) |^cron "(\S+ ){4}((\*|[01]-7|[01])\/1|[01]-7)"/,
     reason:
       "A day field with all days counted as `*`. In cron(8) and BullMQ 6, either field matches.",
   },

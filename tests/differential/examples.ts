@@ -12,6 +12,16 @@ const importLine = /^import (.*) from "(.*)";?.*$/gm;
 const knownModules =
   /^(rusty-boat(\/testing|\/embedded)?|node:(test|assert\/strict|timers\/promises))$/;
 
+/** An example may leave parts out. Then it is no program. */
+function isValidSyntax({ code }: Example): boolean {
+  try {
+    new Bun.Transpiler({ loader: "ts" }).scan(code);
+    return true;
+  } catch {
+    return false;
+  }
+}
+
 /** The generated reference has only signatures. */
 export function readExamples(tree: string): Example[] {
   const pages = [...new Bun.Glob("docs/**/*.md").scanSync(tree), "README.md"].sort();
@@ -24,7 +34,8 @@ export function readExamples(tree: string): Example[] {
         name: `${page} #${at + 1}`,
         code,
       }));
-    });
+    })
+    .filter(isValidSyntax);
 }
 
 const isRunnable = ({ code }: Example): boolean =>

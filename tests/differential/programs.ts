@@ -37,6 +37,9 @@ class Player {
 
   async take(step: Step): Promise<unknown> {
     if ("call" in step) return await this.take(step.call);
+    // The other form of the model lists all days, which 0.4.0 misread. cron.ts compares those.
+    if (step.kind === "repeat" && step.isCron && step.seconds !== 5)
+      return await this.take({ ...step, seconds: 5 });
     switch (step.kind) {
       case "work":
         return await this.#work(step);
@@ -66,7 +69,12 @@ class Player {
       default: {
         const mirror = async () => (this.#mirror ??= await this.#boat.mirror({ prefix: "k/" }));
         const { timeOfDay } = this.#cluster;
-        return await perform({ boat: this.#boat, other: this.#other, mirror, timeOfDay }, step);
+        const reply = await perform(
+          { boat: this.#boat, other: this.#other, mirror, timeOfDay },
+          step,
+        );
+        // Any of the racing transactions may win.
+        return step.kind === "race" ? (reply as number[]).toSorted((a, b) => a - b) : reply;
       }
     }
   }
@@ -111,7 +119,9 @@ async function play(build: Build, seed: number, earlier?: readonly StepOutcome[]
     const startMs = timing.firstMs + at * timing.stepMs;
     await cluster.advance(Math.max(0, startMs - cluster.now));
     const isSkipped = isRefusal(earlier?.[at]?.reply);
-    const reply = isSkipped ? null : await outcomeOf(() => player.take(step));
+    // The write of another client has happened before the refusal.
+    const taken = isSkipped ? (step.kind === "transact" ? step.meanwhile : undefined) : step;
+    const reply = taken && (await outcomeOf(() => player.take(taken)));
     await cluster.advance(Math.max(0, startMs + timing.settleMs - cluster.now));
     outcomes.push({ kind: step.kind, reply, starts: player.starts.splice(0).sort() });
   }

@@ -63,16 +63,6 @@ function readTypeTests(tree: string): Map<string, string> {
   return new Map(names.map((name) => [`tests/types/${name}`, read(name)]));
 }
 
-/** An example may leave parts out. One syntax error would keep the compiler from checking any types. */
-function isValidSyntax({ code }: Example): boolean {
-  try {
-    new Bun.Transpiler({ loader: "ts" }).scan(code);
-    return true;
-  } catch {
-    return false;
-  }
-}
-
 /** Returns the errors as `file:line` with their text. */
 async function compile(folder: string, files: ReadonlyMap<string, string>) {
   mkdirSync(folder, { recursive: true });
@@ -92,9 +82,7 @@ async function compile(folder: string, files: ReadonlyMap<string, string>) {
 export function typeProbes(tree: string, examples: readonly Example[]): Probes {
   const programs = [
     ...readTypeTests(tree),
-    ...examples
-      .filter(isValidSyntax)
-      .map(({ name, code }) => [name, `${code}\nexport {};`] as const),
+    ...examples.map(({ name, code }) => [name, `${code}\nexport {};`] as const),
   ];
   const files = new Map([
     ["globals.mts", declareBoat],
