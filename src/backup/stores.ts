@@ -7,7 +7,7 @@ import type { Moment } from "./moment.ts";
 import type { StoredFile } from "./storage.ts";
 
 /** The times of the first and the last file. */
-const startMs = ({ files }: Catalog): number =>
+export const startMs = ({ files }: Catalog): number =>
   files.reduce((first, { timeMs }) => Math.min(first, timeMs), Number.POSITIVE_INFINITY);
 const endMs = ({ files }: Catalog): number =>
   files.reduce((last, { timeMs }) => Math.max(last, timeMs), 0);
@@ -112,7 +112,7 @@ export function obsoleteEarlierFiles(
 }
 
 /** The stores that no successor has replaced. Only these have a latest moment. */
-function unreplacedStores(withKeys: readonly Catalog[]): readonly Catalog[] {
+export function unreplacedStores(withKeys: readonly Catalog[]): readonly Catalog[] {
   // A store that was lost before its first full copy cannot be restored, but its parent can.
   const candidates = withKeys.filter(
     ({ fulls, owner }) => fulls.length > 0 || !withKeys.some((other) => isParentOf(owner, other)),

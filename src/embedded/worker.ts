@@ -16,6 +16,7 @@ import { hostToReach } from "../platform/local-hosts.ts";
 import { thisMachine } from "../platform/secure-socket.ts";
 import { acceptCopy } from "../storage/copy-detection.ts";
 import { nodesInFolder } from "../upgrade/detect-format.ts";
+import { noteEarlierRelease } from "./backup/checked-stores.ts";
 import { toNodeConfig } from "./config.ts";
 import { DirectServer, isBatch } from "./direct-route.ts";
 import { describeFailure } from "./failure.ts";
@@ -88,6 +89,7 @@ async function runNode(
     await node.stop({ transfersLeadership: false });
     throw portNeededError(config.id, members);
   }
+  if (level !== null) noteEarlierRelease(config.dataFolder, level);
   if (isAlone && level !== null && level < latestLevel) {
     const current = { raiseLevel: () => node.run.admission.raiseLevel() };
     const raised = raiseLevel({ node: current, guests, log, folder: config.dataFolder, level });

@@ -16,9 +16,9 @@ import type { BackupStatus } from "../../library/status.ts";
 import { describeFailure } from "../failure.ts";
 import type { Failure } from "../messages.ts";
 import type { LogEntry } from "../options.ts";
+import { CheckedStores } from "./checked-stores.ts";
 import { OwnNode } from "./own-node.ts";
 import { restoreIfEmpty } from "./restore-if-empty.ts";
-import { CheckedStores } from "./store-check.ts";
 
 const timing = {
   /** Interval at which the node is asked whether it leads. */

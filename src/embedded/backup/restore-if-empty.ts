@@ -9,7 +9,7 @@ import { formatTime } from "../../backup/backup-file.ts";
 import type { Catalog } from "../../backup/catalog.ts";
 import { Destination } from "../../backup/destination.ts";
 import { restoreBackup } from "../../backup/restore/restore.ts";
-import { lastSuccessor, storeWord } from "../../backup/stores.ts";
+import { storeWord } from "../../backup/stores.ts";
 import { type BackupTarget, TargetError } from "../../backup/target.ts";
 import { unreachable } from "../../base/assert.ts";
 import { exitCodes, OperatorError } from "../../base/error.ts";
@@ -21,8 +21,9 @@ import { listAllKeys } from "../../store/operations/command.ts";
 import { noIdentity, type StoreIdentity } from "../../store/operations/identity.ts";
 import { isLockEntry } from "../../store/operations/limits.ts";
 import type { LogEntry } from "../options.ts";
+import type { CheckedStores } from "./checked-stores.ts";
 import type { OwnNode } from "./own-node.ts";
-import { type CheckedStores, findLack, findReplacement } from "./store-check.ts";
+import { findLack, findLatestStore, findReplacement } from "./store-check.ts";
 
 const timing = {
   pollMs: 100,
@@ -158,7 +159,7 @@ class Examiner {
       return { kind: "unknown", reason: "another instance restores the store" };
     if (page.items.length > 0)
       return { kind: "stray", lack, keys: page.items.map(({ key }) => key) };
-    return { kind: "empty", source: lastSuccessor(saved, target.location)?.owner.id, isUsed };
+    return { kind: "empty", source: (await findLatestStore(target, saved))?.owner.id, isUsed };
   }
 
   /** An instance that has its data may start before the other instances, although its store can be behind the backup. */
@@ -176,7 +177,9 @@ class Examiner {
     // If the store has got its id by an upgrade, its earlier files have no id.
     const ids = [identity.id, ...(identity.unnamedUntil > 1 ? [noStore] : [])];
     const isSaved = saved.some(({ owner }) => ids.includes(owner.id));
-    return isUsed && isSaved && findReplacement(identity, revision, saved) === undefined;
+    if (!isUsed || !isSaved) return false;
+    const { target } = this.#context;
+    return (await findReplacement({ identity, revision, target }, saved)) === undefined;
   }
 
   #withoutBackup({ id }: StoreIdentity, isUsed: boolean): StoreState {

@@ -14,6 +14,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { BackupTarget } from "../../../src/backup/target.ts";
 import { Client } from "../../../src/connection/client.ts";
+import { noteEarlierRelease } from "../../../src/embedded/backup/checked-stores.ts";
 import { LagAlarm } from "../../../src/embedded/backup/node-backup.ts";
 import { Frames } from "../../../src/embedded/sharing/frames.ts";
 import { acceptCopiedData, type OpenOptions, open } from "../../../src/embedded.ts";
@@ -54,6 +55,11 @@ function application(name: string) {
 
 const contentOf = async (boat: Boat): Promise<string> =>
   (await boat.list({ prefix: "" })).map((entry) => `${entry.key}=${entry.text()}`).join(" ");
+
+async function writeAndEnd(opening: Promise<Boat>): Promise<void> {
+  await using boat = await opening;
+  await boat.increment("writes");
+}
 
 const untilStored = (boat: Boat, revision: number) =>
   eventually(
@@ -204,7 +210,7 @@ test("after a build step that has left a key, `open` fails, and its advice keeps
 
 test("a disk that returns after a restore, or as an older copy, is refused", async () => {
   const { start, pathOf } = await afterLoss("returned");
-  await (await start({ disk: "new" })).dispose();
+  await writeAndEnd(start({ disk: "new" }));
   await expect(start({ disk: "lost" })).rejects.toMatchObject({
     ...lacksData,
     message: expect.stringContaining("the backup has continued with store"),
@@ -226,8 +232,38 @@ test("a restored store without files of its own is refused after a later restore
   };
   await restoreWithoutFiles("first");
   await restoreWithoutFiles("first");
-  await (await start({ disk: "second" })).dispose();
+  await writeAndEnd(start({ disk: "second" }));
   await expect(start({ disk: "first" })).rejects.toMatchObject(lacksData);
+});
+
+test("trials of the backup neither lock the application out, nor hide its later writes", async () => {
+  const { start } = application("trials");
+  {
+    await using boat = await start({ disk: "app" });
+    await boat.queue("mail").add("later", { delayMs: 60_000, group: "ann" });
+    await boat.queue("mail").add("now");
+    await boat.put("session", "", { ttlMs: 100 });
+  }
+  {
+    await using trial = await start();
+    await trial.lock("build", () => undefined);
+  }
+  await (await start()).dispose();
+  await writeAndEnd(start({ disk: "app" }));
+  await using recovered = await start();
+  expect((await recovered.get("writes"))?.text()).toBe("1");
+});
+
+test("the folder of an earlier release opens while its target is down", async () => {
+  const { start, pathOf, backup } = application("updated");
+  await writeAndEnd(start({ disk: "app", backup: undefined, restoreIfEmpty: false }));
+  writeFileSync(backup, "not a folder");
+  await expect(start({ disk: "app" })).rejects.toMatchObject({ code: "backup-target-failed" });
+  noteEarlierRelease(pathOf("app"), 4);
+  await expect(start({ disk: "app" })).rejects.toMatchObject({ code: "backup-target-failed" });
+  noteEarlierRelease(pathOf("app"), 3);
+  await writeAndEnd(start({ disk: "app" }));
+  expect(readdirSync(pathOf("app"))).not.toContain("backup.earlier.checked");
 });
 
 test("a new store without `restoreIfEmpty` leaves the target alone, and says so", async () => {

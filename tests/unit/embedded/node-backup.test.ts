@@ -7,10 +7,10 @@ import { OlderStoreError, OtherStoreError } from "../../../src/backup/writing/ow
 import { OperatorError } from "../../../src/base/error.ts";
 import * as statuses from "../../../src/client/status/node-status.ts";
 import { Client } from "../../../src/connection/client.ts";
+import { CheckedStores } from "../../../src/embedded/backup/checked-stores.ts";
 import { NodeBackup } from "../../../src/embedded/backup/node-backup.ts";
 import { OwnNode } from "../../../src/embedded/backup/own-node.ts";
 import * as restoring from "../../../src/embedded/backup/restore-if-empty.ts";
-import { CheckedStores } from "../../../src/embedded/backup/store-check.ts";
 import * as embedded from "../../../src/library/embedded-node.ts";
 import { restoreStubs, stub, stubTime, track } from "../../harness/stubs.ts";
 

@@ -1,17 +1,20 @@
 /** Which store has replaced the store of a folder, and the record that a store was compared with a target. */
-import { afterAll, afterEach, expect, test } from "bun:test";
+import { afterAll, afterEach, beforeEach, expect, test } from "bun:test";
 import { createHash } from "node:crypto";
 import { mkdtempSync, readdirSync, rmSync, statSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { Catalog } from "../../../src/backup/catalog.ts";
-import { CheckedStores, findLack } from "../../../src/embedded/backup/store-check.ts";
+import * as copies from "../../../src/backup/unchanged-copies.ts";
+import { CheckedStores } from "../../../src/embedded/backup/checked-stores.ts";
+import { findLack } from "../../../src/embedded/backup/store-check.ts";
 import * as owners from "../../../src/platform/file-owner.ts";
 import { restoreStubs, stub } from "../../harness/stubs.ts";
 
 const folder = mkdtempSync(join(tmpdir(), "rusty-boat-checked-"));
 afterAll(() => rmSync(folder, { recursive: true }));
 afterEach(restoreStubs);
+beforeEach(() => stub(copies, "withoutUnchangedCopies", async (_, catalogs) => catalogs));
 
 const saved = (id, parent, to, kind = "full") =>
   new Catalog([{ kind, from: to, to, timeMs: to, owner: { id, parent } }]);

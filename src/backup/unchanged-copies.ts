@@ -1,0 +1,139 @@
+/**
+ * Finds the stores on a target that were restored and then not written, as in a trial of the backup
+ * or a build step. Such a store has no data that its parent lacks. Its files do not say where the
+ * restore ended, so its keys are compared with the history of the parent.
+ */
+import { createHash } from "node:crypto";
+import { toBinaryString } from "../base/bytes.ts";
+import { type KeyVersion, noLease } from "../store/operations/command.ts";
+import { isLockEntry } from "../store/operations/limits.ts";
+import {
+  cutAtTimes,
+  parsePointer,
+  parseQueueKey,
+  pointerBytesMax,
+  type QueueKeyKind,
+} from "../store/operations/queue-keys.ts";
+import { DamagedBackupError } from "./backup-file.ts";
+import type { Catalog } from "./catalog.ts";
+import { loadBackup } from "./load.ts";
+import { isParentOf, startMs } from "./stores.ts";
+import type { BackupTarget } from "./target.ts";
+
+/** Keys that the store, a restore or an idle worker writes for the order of a queue. */
+const bookkeepingKinds: readonly QueueKeyKind[] = [
+  ...(["clock", "signal", "restored", "wake", "moments", "reserved"] as const),
+  ...(["place", "turns", "group", "lastTurns"] as const),
+];
+
+/** A caller may ask many times about one listing. */
+const verdicts = new WeakMap<Catalog, boolean>();
+
+/** A copy stays in the list if one of its own successors has changed. */
+export async function withoutUnchangedCopies(
+  target: BackupTarget,
+  catalogs: readonly Catalog[],
+): Promise<readonly Catalog[]> {
+  let remaining = catalogs;
+  // The newest store first, so that a successor is removed before its parent is examined.
+  for (const store of catalogs.toReversed()) {
+    const parent = catalogs.find((other) => isParentOf(store.owner, other));
+    if (parent === undefined || remaining.some(({ owner }) => isParentOf(owner, store))) continue;
+    if (!verdicts.has(store)) verdicts.set(store, await isCopy(target, { store, parent }));
+    if (verdicts.get(store) === true) remaining = remaining.filter((other) => other !== store);
+  }
+  return remaining;
+}
+
+type Pair = { readonly store: Catalog; readonly parent: Catalog };
+
+async function isCopy(target: BackupTarget, { store, parent }: Pair): Promise<boolean> {
+  const restoredAtMs = startMs(store);
+  const full = parent.fulls.findLast(({ timeMs }) => timeMs <= restoredAtMs);
+  if (full === undefined || store.fulls.length === 0) return false;
+  try {
+    const difference = new Difference(await readDigests(target, store));
+    for await (const block of target.read(full))
+      if (block.kind === "page") difference.apply(block.items);
+    if (difference.isEmpty) return true;
+    // The parent may have been running, so the restore can have ended at any of these pages.
+    for (const file of parent.changes.filter(({ to }) => to > full.to)) {
+      for await (const block of target.read(file)) {
+        if (block.kind !== "page") continue;
+        difference.apply(block.items.filter(({ revision }) => revision > full.to));
+        if (difference.isEmpty) return true;
+      }
+      if (file.timeMs > restoredAtMs) break;
+    }
+    return false;
+  } catch (error) {
+    if (error instanceof DamagedBackupError) return false;
+    throw error;
+  }
+}
+
+/** The latest keys of the store, each with a digest of its value. */
+async function readDigests(target: BackupTarget, store: Catalog): Promise<Map<string, string>> {
+  const files = target.with({ store: store.owner.id });
+  using copy = (await loadBackup(files, { moment: { kind: "latest" }, prefix: "" })).copy;
+  const digests = new Map<string, string>();
+  for (const page of copy.pages()) {
+    for (const { key, value } of page) {
+      const name = stableName(key);
+      if (name !== null) digests.set(name, digestOf(key, value!));
+    }
+  }
+  return digests;
+}
+
+/** The keys in which a copy differs from its parent, while the parent's history is replayed. */
+class Difference {
+  readonly #copy: ReadonlyMap<string, string>;
+  readonly #names: Set<string>;
+
+  constructor(copy: ReadonlyMap<string, string>) {
+    this.#copy = copy;
+    this.#names = new Set(copy.keys());
+  }
+
+  get isEmpty(): boolean {
+    return this.#names.size === 0;
+  }
+
+  apply(versions: readonly KeyVersion[]): void {
+    // A job that gets another deadline has the same stable name before and after that revision.
+    const deletesFirst = versions.toSorted(
+      (a, b) => a.revision - b.revision || Number(a.value !== null) - Number(b.value !== null),
+    );
+    for (const { key, value, lease } of deletesFirst) {
+      const name = stableName(key);
+      if (name === null) continue;
+      const copied = this.#copy.get(name);
+      // A key with a lease may have expired in the copy.
+      const isEqual =
+        copied === undefined
+          ? value === null || lease !== noLease
+          : value !== null && copied === digestOf(key, value);
+      if (isEqual) this.#names.delete(name);
+      else this.#names.add(name);
+    }
+  }
+}
+
+/** The key without the deadlines that a restore corrects (job-keys.ts). null: it is not data. */
+function stableName(key: string): string | null {
+  if (isLockEntry(key)) return null;
+  const parsed = parseQueueKey(key);
+  if (parsed === null) return key;
+  if (bookkeepingKinds.includes(parsed.kind)) return null;
+  const times = cutAtTimes(key, parsed);
+  return times === null ? key : times.head + times.middle + times.tail;
+}
+
+function digestOf(key: string, value: Uint8Array): string {
+  const isPointer =
+    parseQueueKey(key)?.kind === "id" &&
+    value.length <= pointerBytesMax &&
+    parsePointer(toBinaryString(value)) !== null;
+  return isPointer ? "" : createHash("sha256").update(value).digest("base64").slice(0, 16);
+}
