@@ -1,12 +1,19 @@
 /** The files and errors of a backup target. */
+
 import { expect, spyOn, test } from "bun:test";
 import { mkdtempSync, readdirSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import * as fs from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { temporaryFolder } from "../../../scripts/shared/leftovers.ts";
 import { isTargetLocation } from "../../../src/backup/location.ts";
 import { BucketStorage } from "../../../src/backup/s3/bucket-storage.ts";
-import { BackupTarget, folderStorage, TargetError } from "../../../src/backup/target.ts";
+import {
+  BackupTarget,
+  folderStorage,
+  readFileChunks,
+  TargetError,
+} from "../../../src/backup/target.ts";
 import { targetType } from "../../../src/cli/commands/cluster/backup.ts";
 import * as drives from "../../../src/platform/drive-flush.ts";
 import * as owners from "../../../src/platform/file-owner.ts";
@@ -141,4 +148,12 @@ test("a URL that is not one of S3 is no folder", () => {
   for (const word of ["", "s3://", "s3:/b", "S3://b", "gs://b", "https://b/c"])
     expect(targetType.parse(word)).toBeNull();
   for (const word of ["b", "/b", "./gs://b", "C:/b"]) expect(targetType.parse(word)).not.toBeNull();
+});
+
+test("a file that is larger than one read is read completely", async () => {
+  const path = join(temporaryFolder(), "large");
+  await Bun.write(path, new Uint8Array(5 << 20));
+  const sizes = (await Array.fromAsync(readFileChunks(path))).map(({ length }) => length);
+  expect(sizes.length).toBeGreaterThan(1);
+  expect(sizes.reduce((sum, size) => sum + size)).toBe(5 << 20);
 });

@@ -20,6 +20,9 @@ test("a signal that arrives twice at once is delivered once; a later one is deli
 });
 
 posixTest("a signal to the process is delivered and does not end it", async () => {
+  // After an earlier file has created a temporary folder, the harness would exit at this signal.
+  const others = process.listeners("SIGTERM");
+  process.removeAllListeners("SIGTERM");
   const signals = new Signals();
   try {
     const next = signals.next();
@@ -27,6 +30,7 @@ posixTest("a signal to the process is delivered and does not end it", async () =
     expect(await next).toBe("SIGTERM");
   } finally {
     signals.close();
+    for (const listener of others) process.on("SIGTERM", listener);
   }
 });
 
@@ -40,4 +44,18 @@ test("a signal that arrives again after the first one was handled does not end t
   now = duplicateSignalMs;
   signals.close();
   expect(process.listenerCount("SIGINT")).toBe(before);
+});
+
+test("a second signal that arrives while the first one is handled is not lost", async () => {
+  let now = 0;
+  const signals = new Signals(() => now);
+  try {
+    const first = signals.next();
+    signals.raise("SIGINT");
+    now = duplicateSignalMs;
+    signals.raise("SIGTERM");
+    expect([await first, Bun.peek(signals.next())]).toEqual(["SIGINT", "SIGTERM"]);
+  } finally {
+    signals.close();
+  }
 });

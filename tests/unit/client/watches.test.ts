@@ -203,7 +203,7 @@ test("many watches that begin together are split into full subscriptions, each w
     const watches = Array.from({ length: 9 }, (_, at) => harness.watch(`w/${at}/`));
     subscriptionLimits.filterBytesMax = 3 * watches[0].filterBytes;
     harness.advance(50);
-    expect(harness.subscriptions.size).toBe(3);
+    expect([harness.subscriptions.size, harness.filters.length]).toEqual([3, 3]);
     for (const at of watches.keys()) harness.put(`w/${at}/k`);
     harness.advance(3000);
     const counts = watches.map(

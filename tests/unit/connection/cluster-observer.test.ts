@@ -161,3 +161,8 @@ test("a socket that opens after `close` is closed, and asks nothing", async () =
   await observed;
   expect({ asked, closed }).toEqual({ asked: [], closed: [1] });
 });
+
+test("node 10 comes after node 9", async () => {
+  const { observe } = observing({ 9: running(9), 10: running(10) }, [node(10), node(9)]);
+  expect(await observe()).toEqual(["9@9 ok", "10@10 ok"]);
+});
