@@ -5,11 +5,12 @@ import { removeLeftovers } from "../../scripts/shared/leftovers.ts";
 /** Only ends a test that hangs: no test depends on the speed of the machine. Replaces `--timeout`. */
 const timeoutMs = Number(process.env["TEST_TIMEOUT_MS"] ?? 600_000);
 
-// Bun resets the timeout for each file, but runs this module only once. So set it as each file loads.
+// Bun runs this module only once for several files, so the plugin prepares each file as it loads.
 Bun.plugin({
-  name: "default timeout",
+  name: "prepare each test file",
   setup(build) {
     build.onLoad({ filter: /\.test\.ts$/ }, async ({ path }) => {
+      removeLeftovers();
       setDefaultTimeout(timeoutMs);
       return { contents: await Bun.file(path).text(), loader: "ts" };
     });
