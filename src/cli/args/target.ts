@@ -49,6 +49,7 @@ export type TargetFlags = {
   readonly data: string;
   /** See `CommandInput`. */
   readonly dataSource?: string | null;
+  /** The command's `--timeout`, if it has one. It also limits the wait for a gateway or an application. */
   readonly timeout?: number | undefined;
 } & {
   readonly [Name in keyof typeof targetArgs]?: string | undefined;
@@ -56,6 +57,7 @@ export type TargetFlags = {
 
 export type Target = FoundCluster & {
   readonly keys: RoleKeys;
+  readonly timeoutMs?: number | undefined;
   /** Only if the nodes are reached through gateways, or through the socket of an embedded node's folder. */
   readonly machine?: ClientMachine;
   /** The log file of a node that runs in the application that has the data folder open. */
@@ -101,9 +103,9 @@ async function findTarget(args: TargetFlags, variables: Variables): Promise<Targ
         example: `${source}${source === "--nodes" ? " " : "="}127.0.0.1:7101`,
       }),
   });
-  const embedded = found.isDefaultAddress ? await findFolderNode(dataFolder) : null;
+  const embedded = found.isDefaultAddress ? await findFolderNode(dataFolder, args.timeout) : null;
   if (embedded === null) {
-    const target = { ...found, keys: keysIn(found.secretFile) };
+    const target = { ...found, keys: keysIn(found.secretFile), timeoutMs: args.timeout };
     return found.gateways.length === 0
       ? target
       : { ...target, machine: relayedMachine(found.gateways) };
@@ -139,6 +141,6 @@ const keysIn = (secretFile: string | null): RoleKeys =>
 
 /** What a client needs to reach the nodes of this target. */
 export async function endpointOf(target: Target): Promise<ClientTarget> {
-  const endpoint = await resolveCluster(target);
+  const endpoint = await resolveCluster(target, target.timeoutMs);
   return { ...endpoint, machine: endpoint.machine ?? target.machine };
 }

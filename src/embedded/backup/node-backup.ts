@@ -137,11 +137,11 @@ export class NodeBackup {
   }
 
   /** On a follower, the status is what the leader's backup has reported to this node. */
-  async status(): Promise<BackupStatus> {
+  async status(timeoutMs?: number): Promise<BackupStatus> {
     const own = this.#run?.backup.status();
     const error = own?.error?.message ?? this.#ended?.message ?? null;
     if (own !== undefined) return { lagMs: own.lagMs, revision: own.revision, error };
-    const reported = (await this.#node.status())?.backup;
+    const reported = (await this.#node.status(timeoutMs))?.backup;
     return {
       lagMs: reported?.ageMs ?? Number.POSITIVE_INFINITY,
       revision: reported?.revision ?? 0,
