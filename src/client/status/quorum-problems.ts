@@ -25,6 +25,7 @@ function findReason(status: NodeStatus, leader: NodeStatus | null): string | nul
   if (unconfirmedBy.length > 0)
     return `it is waiting for node ${unconfirmedBy[0]} to confirm its identity`;
   if (status.role === "repairing") return "it is repairing its journal";
+  if (status.role === "replaying") return "it is replaying its log";
   if (status.isDiskFull) return "its disk is full";
   if (status.isDiskStalled) return "a write to its journal does not complete";
   if (leader === null || leader.id === id) return null;

@@ -247,6 +247,7 @@ describe("a voter that responds but does not count toward the quorum", () => {
     ["it is waiting for node 3", leader(1), following("(unconfirmed-by 3)")],
     ["it is waiting for node 1", refused, report(2, "(role follower) (term 0) (unconfirmed-by 1)")],
     ["it is repairing", leader(1), report(2, "(role repairing) (term 7)")],
+    ["it is replaying", leader(1), report(2, "(role replaying) (term 7)")],
     ["its disk is full", leader(1), following("(disk full)")],
     ["a write to its journal does not complete", leader(1), following("(disk stalled)")],
     ["it does not follow the leader", leader(1), follower(2, "none")],
