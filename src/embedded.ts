@@ -23,6 +23,7 @@ import { type ClientWays, SharedNode } from "./embedded/sharing/shared-node.ts";
 import { ClientNetwork } from "./embedded/thread-network.ts";
 import { Boat, BoatError } from "./index.ts";
 import type { EmbeddedNode } from "./library/embedded-node.ts";
+import { isExportedPipe } from "./platform/input-file.ts";
 import { systemClock } from "./platform/system.ts";
 
 export type { LogEntry, OpenOptions } from "./embedded/options.ts";
@@ -48,6 +49,7 @@ export async function open(options: OpenOptions): Promise<Boat> {
     queueMicrotask(() => (options.log ?? printProblems)({ level: "warn", message }));
   const node = {
     ...access,
+    secretFile: readableSecretFile(access, settings),
     folder: settings.data,
     ways,
     failed,
@@ -84,6 +86,10 @@ async function startNode(
   assert(result.kind === "serving", "without `shared`, a folder that is held is an error");
   return { running: thread, access: result.access, makesBackup: () => true };
 }
+
+/** A guest cannot read the pipe from which the serving process has its secret. */
+const readableSecretFile = ({ secretFile }: Access, own: Settings): string | null =>
+  secretFile !== null && isExportedPipe(secretFile) ? (own.secretFile ?? secretFile) : secretFile;
 
 /** Returns the error of all further calls. */
 function reportFailure(

@@ -2,6 +2,7 @@
 import type { OperatorErrorDetails } from "../base/error.ts";
 import type { NodeId } from "../base/ids.ts";
 import type { NodeAddress } from "../client/nodes.ts";
+import type { KeptInputs } from "../platform/input-file.ts";
 import type { Batch, DirectAccess } from "./direct-route.ts";
 import type { Settings } from "./options.ts";
 import type { NetworkSettings, Tuning } from "./sharing/folder-settings.ts";
@@ -21,6 +22,9 @@ export type Task = {
   /** The serving process checks or restores the store first. Other openers wait for "admit-openers". */
   readonly awaitsRestore?: boolean;
 };
+
+/** `inputs`: what the application's thread has read from pipes. */
+export type WorkerData = Task & { readonly inputs?: KeptInputs };
 
 export type Access = {
   readonly nodes: readonly NodeAddress[];

@@ -6,10 +6,11 @@ import { withDataFlag } from "../base/data-flag.ts";
 import { toSafeMessage } from "../base/safe-message.ts";
 import { AbortError, type BoatError } from "../index.ts";
 import { deferred } from "../platform/deferred.ts";
+import { exportKeptInputs } from "../platform/input-file.ts";
 import { type DirectClients, isBatch } from "./direct-route.ts";
 import { toBoatError, withOptionNames } from "./errors.ts";
 import { describeFailure } from "./failure.ts";
-import type { Failure, FromNode, Results, Task, ToNode } from "./messages.ts";
+import type { Failure, FromNode, Results, Task, ToNode, WorkerData } from "./messages.ts";
 import type { LogEntry, OpenOptions } from "./options.ts";
 
 export type Listeners = Pick<OpenOptions, "log" | "signal">;
@@ -52,7 +53,8 @@ export class NodeThread implements RunningNode {
     const { NODE_OPTIONS: _, WATCH_REPORT_DEPENDENCIES: __, ...env } = process.env;
     // On Node.js, the young generation alone would grow to 48 MiB. `smol` has a similar effect on Bun.
     const resourceLimits = { maxYoungGenerationSizeMb: 6 };
-    const options = { workerData: task, execArgv: [], env, name: "rusty-boat", resourceLimits };
+    const workerData: WorkerData = { ...task, inputs: exportKeptInputs("thread") };
+    const options = { workerData, execArgv: [], env, name: "rusty-boat", resourceLimits };
     this.#worker = startWorker(Object.assign(options, { smol: true }));
     this.#worker.on("message", (message: FromNode) => this.#onMessage(message));
     this.#worker.on("error", (error) => this.#end(describeFailure(error)));

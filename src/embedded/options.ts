@@ -5,6 +5,7 @@
 import { resolve } from "node:path";
 import { isTargetLocation } from "../backup/location.ts";
 import { Boat, BoatError } from "../index.ts";
+import { exportSecretFile } from "../platform/secret-file.ts";
 
 /** A line of the log of an embedded node. */
 export type LogEntry = { readonly level: "info" | "warn" | "error"; readonly message: string };
@@ -114,8 +115,18 @@ export function toSettings(options: OpenOptions, call: string): Settings {
   return {
     ...Object.fromEntries(settingNames.map((name) => [name, toCopyable(options[name])])),
     data: resolve(data),
-    ...(secretFile === undefined ? {} : { secretFile: resolve(secretFile) }),
+    ...(secretFile === undefined ? {} : { secretFile: prepareSecretFile(resolve(secretFile)) }),
   };
+}
+
+/** A pipe can be read only once. This thread reads it, and each thread of the node gets its content. */
+function prepareSecretFile(path: string): string {
+  try {
+    return exportSecretFile(path);
+  } catch {
+    // The node's thread reports what is wrong with the file.
+    return path;
+  }
 }
 
 /** @internal The application may change its working directory. */

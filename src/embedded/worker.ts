@@ -12,6 +12,7 @@ import type { Logger } from "../node/logger.ts";
 import { type NodeHandle, startNode } from "../node/start-node.ts";
 import { listFolder } from "../platform/disk.ts";
 import { freeStartupMemory } from "../platform/garbage-collector.ts";
+import { importKeptInputs } from "../platform/input-file.ts";
 import { hostToReach } from "../platform/local-hosts.ts";
 import { thisMachine } from "../platform/secure-socket.ts";
 import { acceptCopy } from "../storage/copy-detection.ts";
@@ -22,7 +23,7 @@ import { DirectServer, isBatch } from "./direct-route.ts";
 import { describeFailure } from "./failure.ts";
 import { HeldNode } from "./held-node.ts";
 import { claimEmbeddedFolder, explainHeld, FolderHeldError } from "./lock.ts";
-import type { Access, FromNode, Held, Task, ToNode } from "./messages.ts";
+import type { Access, FromNode, Held, Task, ToNode, WorkerData } from "./messages.ts";
 import { raiseLevel } from "./raise-level.ts";
 import { networkSettings, tuningOf } from "./sharing/folder-settings.ts";
 import { Guests } from "./sharing/guests.ts";
@@ -147,12 +148,13 @@ async function acceptCopiedJournal({ dataFolder, id }: NodeConfig): Promise<void
   post({ kind: "ready", result: acceptCopy(claim.openDisk(), id) });
 }
 
-async function run(task: Task): Promise<void> {
+async function run({ inputs = [], ...task }: WorkerData): Promise<void> {
+  importKeptInputs(inputs);
   const config = toNodeConfig(task.settings, task.call);
   return task.call === "open" ? serve(config, task) : acceptCopiedJournal(config);
 }
 
-run(workerData as Task).then(
+run(workerData as WorkerData).then(
   () => post({ kind: "stopped", failure: null }),
   (error: unknown) => post({ kind: "stopped", failure: describeFailure(error) }),
 );
