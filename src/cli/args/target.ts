@@ -62,6 +62,8 @@ export type Target = FoundCluster & {
   readonly machine?: ClientMachine;
   /** The log file of a node that runs in the application that has the data folder open. */
   readonly embeddedLog?: string;
+  /** Whether that node is still starting. */
+  readonly isReplaying?: () => boolean;
 };
 
 /** RUSTY_BOAT_NODES is the variable of `--nodes`. Like it, RUSTY_BOAT_URL applies only to commands that have this flag. */
@@ -119,7 +121,10 @@ async function findTarget(args: TargetFlags, variables: Variables): Promise<Targ
     isDefaultAddress: false,
     nodes: embedded.nodes.map((node) => ({ ...node, pid: null })),
     clusterId: id === undefined ? embedded.cluster : found.clusterId,
-    source: embedded.source,
+    get source() {
+      return embedded.source;
+    },
+    isReplaying: () => embedded.isReplaying,
     embeddedLog: join(args.data, activeSegmentName(embedded.id)),
     ...(machine === null ? {} : { machine }),
   };
@@ -128,11 +133,14 @@ async function findTarget(args: TargetFlags, variables: Variables): Promise<Targ
 /** What to do if no node responds. Null unless the node is embedded. */
 export const embeddedAdvice = ({
   embeddedLog,
-}: Pick<Target, "embeddedLog">): readonly Suggestion[] | null =>
+  isReplaying,
+}: Pick<Target, "embeddedLog" | "isReplaying">): readonly Suggestion[] | null =>
   embeddedLog === undefined
     ? null
     : [
-        "start the application: the node runs inside it",
+        isReplaying?.() === true
+          ? "wait until the node has started: repeat the command, or pass a longer --timeout"
+          : "start the application: the node runs inside it",
         { purpose: "read the files without it", command: "inspect", args: [embeddedLog] },
       ];
 

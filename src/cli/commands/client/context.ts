@@ -155,9 +155,14 @@ async function openConnection(flags: TargetFlags): Promise<CommandConnection> {
   return {
     cluster: new Connection(client),
     nodes: client,
-    source: target.source,
+    // Both can change while the command waits for an embedded node.
+    get source() {
+      return target.source;
+    },
+    get embeddedAdvice() {
+      return embeddedAdvice(target);
+    },
     isLocalCluster: target.isLocalCluster,
-    embeddedAdvice: embeddedAdvice(target),
     openWatch: async (watch) => client.watch(watch),
     members: () => members.known,
     interruptedBy,
