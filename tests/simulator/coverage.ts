@@ -197,7 +197,10 @@ export const coverageCounters = {
 } as const;
 
 /** Situations that occur in fewer than one of 50 seeds. */
-const rareCounters: ReadonlySet<string> = new Set<CoverageName>(["repairs-refused"]);
+const rareCounters: ReadonlySet<string> = new Set<CoverageName>([
+  "snapshots-at-stop",
+  "repairs-refused",
+]);
 
 export type CoverageName = keyof typeof coverageCounters;
 

@@ -165,6 +165,7 @@ test("the only member removes covered segments, but keeps its last commands", ()
     world.start(server);
     const kept = snapshotIndexOf(server) - replicaOf(server).state.log.base.index;
     expect(kept).toBeGreaterThanOrEqual(3);
+    expect(kept).toBeLessThan(12);
     expect(server.disk.list().filter((name) => name.endsWith(".log")).length).toBeLessThanOrEqual(
       5,
     );

@@ -22,8 +22,7 @@ function versionsOf(table: KeyTable) {
 }
 
 /** `reported`: the keys that exist according to the listener. */
-function load(source: KeyTable) {
-  const table = new KeyTable();
+function load(source: KeyTable, table = new KeyTable()) {
   const reported = new Set<string>();
   table.beginRestore(source.compactRevision, source.revision, {
     onKeyAdded: (key) => void reported.add(key),
@@ -81,3 +80,19 @@ test.each([0, 1, 10])(
     expect(totalsOf(table)).toEqual(totalsOf(source));
   },
 );
+
+test("a table that keeps its values elsewhere gets the same values and the same hash", () => {
+  const source = new KeyTable();
+  for (const key of ["replaced", "kept", "replaced"]) put(source, key, 100);
+  const values: Uint8Array[] = [];
+  const table = new KeyTable();
+  table.useExternalValues({
+    bytesMin: 64,
+    add: ({ bytes, from, to }) => values.push(bytes.slice(from, to)) - 1,
+    read: (handle) => values[handle]!,
+  });
+  load(source, table);
+  expect(totalsOf(table)).toEqual(totalsOf(source));
+  expect([...table]).toEqual([...source]);
+  expect(values).toHaveLength(3);
+});
