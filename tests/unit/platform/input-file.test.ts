@@ -47,6 +47,10 @@ test("a named pipe that every user can read is refused", () => {
   expect(read(path)).toBe(secret);
 });
 
+test("a failed read is reported, not retried", () => {
+  expect(() => readInputFile(folder)).toThrow("EISDIR");
+});
+
 test("an endless input is refused", () => {
   expect(() => readInputFile("/dev/zero")).toThrow("more than 16 MiB");
 });
