@@ -10,6 +10,16 @@ import { emptyBytes, toBinaryString } from "../../base/bytes.ts";
 /** A block is split if its keys are longer in total, unless it has only one key. */
 const blockBytesMax = 8192;
 
+/** The key of the current search. A search reads its characters several times, which is faster from an array than from a string. */
+const sought = { characters: new Uint16Array(256), length: 0 };
+
+function seek(key: string): void {
+  sought.length = key.length;
+  if (key.length > sought.characters.length) sought.characters = new Uint16Array(key.length);
+  const { characters } = sought;
+  for (let at = 0; at < key.length; at++) characters[at] = key.charCodeAt(at);
+}
+
 export class OrderedKeys {
   /** Blocks are not empty, and all keys of a block are less than those of the next one. */
   readonly #blocks: KeyBlock[] = [];
@@ -28,7 +38,7 @@ export class OrderedKeys {
     if (this.isEmpty) this.#blocks.push(new KeyBlock());
     const blockAt = this.#findBlock(key);
     const block = this.#blocks[blockAt]!;
-    block.add(key);
+    block.add();
     if (block.usedBytes > blockBytesMax && block.count > 1) {
       const second = block.split();
       this.#blocks.splice(blockAt + 1, 0, second);
@@ -39,7 +49,7 @@ export class OrderedKeys {
   remove(key: string): void {
     const blockAt = this.#findBlock(key);
     const block = must(this.#blocks[blockAt], "a removed key is in a block");
-    block.remove(key);
+    block.remove();
     if (block.count === 0) {
       this.#blocks.splice(blockAt, 1);
       this.#counts.splice(blockAt, 1);
@@ -51,7 +61,7 @@ export class OrderedKeys {
     const firstBlock = this.#findBlock(from);
     for (let blockAt = firstBlock; blockAt < this.#blocks.length; blockAt++) {
       const block = this.#blocks[blockAt]!;
-      const first = blockAt === firstBlock ? block.lowerBound(from) : 0;
+      const first = blockAt === firstBlock ? block.lowerBound() : 0;
       for (let at = first; at < block.count; at++) yield block.keyAt(at);
     }
   }
@@ -62,7 +72,7 @@ export class OrderedKeys {
     const lastBlock = this.#findBlock(end);
     for (let blockAt = lastBlock; blockAt >= 0; blockAt--) {
       const block = this.#blocks[blockAt]!;
-      const count = blockAt === lastBlock ? block.lowerBound(end) : block.count;
+      const count = blockAt === lastBlock ? block.lowerBound() : block.count;
       for (let at = count - 1; at >= 0; at--) yield block.keyAt(at);
     }
   }
@@ -71,20 +81,31 @@ export class OrderedKeys {
   countBetween(from: string, end: string): number {
     if (this.isEmpty || from >= end) return 0;
     const first = this.#findBlock(from);
+    const skipped = this.#blocks[first]!.lowerBound();
     const last = this.#findBlock(end);
-    let count = this.#blocks[last]!.lowerBound(end) - this.#blocks[first]!.lowerBound(from);
+    let count = this.#blocks[last]!.lowerBound() - skipped;
     for (let blockAt = first; blockAt < last; blockAt++) count += this.#counts[blockAt]!;
     return count;
   }
 
-  /** Returns the position of the last block whose first key is <= `key`, or 0. */
+  /** Returns the position of the last block whose first key is <= `key`, or 0. The methods of blocks then refer to this key. */
   #findBlock(key: string): number {
+    seek(key);
     let low = 0;
     let high = this.#blocks.length - 1;
+    let sharedBelow = 0;
+    let sharedAbove = 0;
     // A snapshot is restored in the order of its keys, so the last block is tried first.
     for (let middle = high; low < high; middle = (low + high + 1) >>> 1) {
-      if (this.#blocks[middle]!.compare(0, key) <= 0) low = middle;
-      else high = middle - 1;
+      const order = this.#blocks[middle]!.compare(0, Math.min(sharedBelow, sharedAbove));
+      if (order === 0) return middle;
+      if (order < 0) {
+        low = middle;
+        sharedBelow = ~order;
+      } else {
+        high = middle - 1;
+        sharedAbove = order - 1;
+      }
     }
     return low;
   }
@@ -108,48 +129,68 @@ class KeyBlock {
     return toBinaryString(this.#bytes, this.#offsets[at], this.#offsets[at + 1]);
   }
 
-  /** The result is negative if the key at this position is less than `key`, and 0 if they are equal. */
-  compare(at: number, key: string): number {
+  /**
+   * Compares the key at this position with the sought one. The result is negative if it is less, and 0 if they are equal. Its magnitude
+   * is one more than the length of their common prefix, of which `sharedBytes` are known: a binary search can skip what the sought key
+   * shares with both its bounds. `~n` is `-n - 1` without a negative zero, which would make the runtime use floating-point indexes.
+   */
+  compare(at: number, sharedBytes = 0): number {
+    const bytes = this.#bytes;
+    const { characters } = sought;
     const from = this.#offsets[at]!;
     const length = this.#offsets[at + 1]! - from;
-    for (let byte = 0; byte < length && byte < key.length; byte++) {
-      const difference = this.#bytes[from + byte]! - key.charCodeAt(byte);
-      if (difference !== 0) return difference;
+    const end = Math.min(length, sought.length);
+    for (let byte = sharedBytes; byte < end; byte++) {
+      const difference = bytes[from + byte]! - characters[byte]!;
+      if (difference !== 0) return difference < 0 ? ~byte : byte + 1;
     }
-    return length - key.length;
+    if (length === sought.length) return 0;
+    return length < sought.length ? ~end : end + 1;
   }
 
-  /** Returns the position of the first key that is >= `key`. Tries the last key first, as `#findBlock` does. */
-  lowerBound(key: string): number {
+  /** Returns the position of the first key that is >= the sought one. Tries the last key first, as `#findBlock` does. */
+  lowerBound(): number {
     let low = 0;
     let high = this.count;
+    let sharedBelow = 0;
+    let sharedAbove = 0;
     for (let middle = high - 1; low < high; middle = (low + high) >>> 1) {
-      if (this.compare(middle, key) < 0) low = middle + 1;
-      else high = middle;
+      const order = this.compare(middle, Math.min(sharedBelow, sharedAbove));
+      if (order === 0) return middle;
+      if (order < 0) {
+        low = middle + 1;
+        sharedBelow = ~order;
+      } else {
+        high = middle;
+        sharedAbove = order - 1;
+      }
     }
     return low;
   }
 
-  add(key: string): void {
+  add(): void {
     const { count, usedBytes } = this;
-    const at = this.lowerBound(key);
-    assert(at === count || this.compare(at, key) !== 0, "a key is added once");
-    this.#reserve(usedBytes + key.length);
+    const at = this.lowerBound();
+    assert(at === count || this.compare(at) !== 0, "a key is added once");
+    this.#reserve(usedBytes + sought.length);
     const offsets = this.#offsets;
     const from = offsets[at]!;
-    this.#bytes.copyWithin(from + key.length, from, usedBytes);
-    for (let byte = 0; byte < key.length; byte++) this.#bytes[from + byte] = key.charCodeAt(byte);
-    offsets.push(usedBytes + key.length);
-    for (let moved = count; moved > at; moved--) offsets[moved] = offsets[moved - 1]! + key.length;
+    this.#bytes.copyWithin(from + sought.length, from, usedBytes);
+    for (let byte = 0; byte < sought.length; byte++)
+      this.#bytes[from + byte] = sought.characters[byte]!;
+    offsets.push(usedBytes + sought.length);
+    for (let moved = count; moved > at; moved--)
+      offsets[moved] = offsets[moved - 1]! + sought.length;
   }
 
-  remove(key: string): void {
+  remove(): void {
     const { count, usedBytes } = this;
-    const at = this.lowerBound(key);
-    assert(at < count && this.compare(at, key) === 0, "a removed key exists");
+    const at = this.lowerBound();
+    assert(at < count && this.compare(at) === 0, "a removed key exists");
     const offsets = this.#offsets;
     this.#bytes.copyWithin(offsets[at]!, offsets[at + 1]!, usedBytes);
-    for (let moved = at; moved < count; moved++) offsets[moved] = offsets[moved + 1]! - key.length;
+    for (let moved = at; moved < count; moved++)
+      offsets[moved] = offsets[moved + 1]! - sought.length;
     offsets.pop();
     if (4 * this.usedBytes < this.#bytes.length) this.#keepFirst(this.count);
   }
