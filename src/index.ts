@@ -32,19 +32,17 @@ export type { HistoryOptions, ListOptions, Version } from "./library/reads.ts";
 export type { CutJob, DisposeOptions } from "./library/recipes/disposal.ts";
 export type { Mirror, MirrorOptions, MirrorUpdate } from "./library/recipes/mirror.ts";
 export type { AddedJob, NewJob, QueueOptions } from "./library/recipes/queue/add-jobs.ts";
+export type { BulkOptions } from "./library/recipes/queue/bulk-changes.ts";
+export type { FailedJob, FailedOptions } from "./library/recipes/queue/failed-jobs.ts";
 export { type JobError, PermanentError } from "./library/recipes/queue/job-errors.ts";
 export type { JobList, JobListOptions } from "./library/recipes/queue/job-list.ts";
+export type { GroupSelector, JobSelector } from "./library/recipes/queue/job-selector.ts";
 export type { Job, JobInfo, JobState, JobTimes } from "./library/recipes/queue/job-types.ts";
 export type { JobDefaults, JobOptions, JobRules, JobTime } from "./library/recipes/queue/jobs.ts";
 export type { AsJson, JobInput } from "./library/recipes/queue/json-types.ts";
-export type { Queue } from "./library/recipes/queue/queue.ts";
-export type {
-  FailedJob,
-  FailedOptions,
-  FailedSelection,
-  QueueCounts,
-  QueueSummary,
-} from "./library/recipes/queue/queue-admin.ts";
+export type { FailedSelection, Queue } from "./library/recipes/queue/queue.ts";
+export type { QueueCounts, QueueSummary } from "./library/recipes/queue/queue-admin.ts";
+export type { GroupInfo, GroupListOptions } from "./library/recipes/queue/queue-groups.ts";
 export type { BlockedBy, QueueLimits } from "./library/recipes/queue/queue-limits.ts";
 export type { ScheduleTiming } from "./library/recipes/queue/schedule-times.ts";
 export type { Overlap, RepeatOptions, Schedule } from "./library/recipes/queue/schedules.ts";

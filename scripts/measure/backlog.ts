@@ -10,9 +10,12 @@ const { flags } = parseCommandLine({
   name: "measure backlog",
   description: `Two clusters have a queue each, a short and a long one, and take turns. A third of the jobs has a priority, and a third
 is delayed. One worker takes and completes jobs, one at a time, and each job adds another, so the length stays. Then each
-call is repeated. Exit code 1: with the long queue, one of them takes more than 1.25 times as long.`,
+call is repeated. With --groups, one more group then floods the long queue and is purged, while a worker runs the others.
+Exit code 1: with the long queue, a call takes more than 1.25 times as long, or the purge is slower than the flood.`,
   flags: {
     waiting: integer("jobs in the long queue", { default: 1_000_000 }),
+    groups: integer("groups over which the jobs are spread (default: none)"),
+    flood: integer("jobs of the group that is purged", { default: 100_000 }),
     jobs: integer("jobs in each measurement", { default: 300 }),
     calls: integer("calls of each kind in each measurement", { default: 30 }),
     nodes: integer("nodes of each cluster", { default: 1 }),
@@ -27,13 +30,16 @@ const data = { to: "a@example.org" };
 const later = { delayMs: 86_400_000 };
 const kinds = [{}, { priority: 1 }, later];
 
+const groupOf = (at: number) =>
+  flags.groups === undefined ? {} : { group: `group-${at % flags.groups}` };
+
 async function fill(boat: Boat, jobs: number): Promise<void> {
   const queue = boat.queue("jobs");
   for (let added = 0; added < jobs; added += partJobs) {
     if (added > 0 && added % 200_000 === 0) say(`${number(added)} jobs added`);
     await boat.transact((tx) => {
       for (let at = added; at < Math.min(jobs, added + partJobs); at++)
-        tx.add(queue, data, kinds[at % kinds.length]);
+        tx.add(queue, data, { ...kinds[at % kinds.length], ...groupOf(at) });
     });
   }
 }
@@ -73,7 +79,44 @@ const calls: Record<string, (queue: Queue, id: string, boat: Boat) => Promise<un
   repeat: (queue, id) => queue.repeat(id, data, { everyMs: later.delayMs }),
   schedules: (queue) => queue.schedules(),
   removeSchedule: (queue, id) => queue.removeSchedule(id),
+  ...(flags.groups === undefined ? {} : groupCalls()),
 };
+
+function groupCalls(): Record<string, (queue: Queue) => Promise<unknown>> {
+  const selector = groupOf(7);
+  return {
+    "counts of a group": (queue) => queue.counts(selector),
+    "pause, resume a group": (queue) => queue.pause(selector).then(() => queue.resume(selector)),
+    "20 largest groups": (queue) => queue.groups({ limit: 20 }),
+  };
+}
+
+type Purge = Readonly<Record<"addMs" | "purgeMs" | "otherJobs" | "longestGapMs", number>>;
+
+/** The worker runs during the flood too, so both times include it. */
+async function floodAndPurge(boat: Boat): Promise<Purge> {
+  const queue = boat.queue("jobs");
+  const group = "flood";
+  await queue.pause({ group });
+  let starts: number[] = [];
+  await using _worker = await queue.work(() => void starts.push(performance.now()), {
+    prefetch: 0,
+  });
+  const addedFrom = performance.now();
+  await queue.addMany(Array.from({ length: flags.flood }, () => ({ data, group })));
+  const purgedFrom = performance.now();
+  starts = [];
+  const count = await queue.cancel({ state: "waiting", group });
+  const end = performance.now();
+  if (count !== flags.flood) throw new Error(`the purge has deleted ${count} jobs`);
+  const times = [purgedFrom, ...starts, end];
+  return {
+    addMs: purgedFrom - addedFrom,
+    purgeMs: end - purgedFrom,
+    otherJobs: starts.length,
+    longestGapMs: Math.max(...times.slice(1).map((time, at) => time - times[at]!)),
+  };
+}
 
 /** Returns the microseconds per call. */
 async function repeatCall(boat: Boat, name: string): Promise<number> {
@@ -93,7 +136,7 @@ const rows = ["a job", ...Object.keys(calls)].map((name) => ({
 }));
 const optionsAt = (at: number) => ({ nodes: flags.nodes, basePort: flags["base-port"] + 50 * at });
 
-await withCluster(optionsAt(0), (short) =>
+const purge = await withCluster(optionsAt(0), (short) =>
   withCluster(optionsAt(1), async (long) => {
     await using first = await connect({ ...(await connectOptionsOf(short)), timeoutMs: 60_000 });
     await using second = await connect({ ...(await connectOptionsOf(long)), timeoutMs: 60_000 });
@@ -119,6 +162,7 @@ await withCluster(optionsAt(0), (short) =>
       if (waiting + delayed !== lengths[at])
         throw new Error(`the queue has ${waiting + delayed} jobs instead of ${lengths[at]}`);
     }
+    return flags.groups === undefined ? null : await floodAndPurge(second);
   }),
 );
 
@@ -132,5 +176,11 @@ const table = markdownTable(
     ratioOf(times).toFixed(2),
   ]),
 );
-process.stdout.write(`${table}\n\n${machine()}, ${loadAverage()}\n`);
-process.exit(rows.every(({ times }) => ratioOf(times) <= ratioMax) ? 0 : 1);
+const purgeText =
+  purge === null
+    ? ""
+    : `${number(flags.flood)} jobs are added in ${number(purge.addMs)} ms and purged in ${number(purge.purgeMs)} ms. ` +
+      `During the purge, ${number(purge.otherJobs)} jobs of other groups start, at most ${number(purge.longestGapMs)} ms apart.\n\n`;
+process.stdout.write(`${table}\n\n${purgeText}${machine()}, ${loadAverage()}\n`);
+const isPurgeFast = purge === null || purge.purgeMs < purge.addMs;
+process.exit(isPurgeFast && rows.every(({ times }) => ratioOf(times) <= ratioMax) ? 0 : 1);

@@ -6,6 +6,7 @@
 import { formatAddress } from "../base/address.ts";
 import { unreachable } from "../base/assert.ts";
 import { formatBytes } from "../base/byte-size.ts";
+import { decodeUtf8, fromBinaryString } from "../base/bytes.ts";
 import { withDataFlag } from "../base/data-flag.ts";
 import { type ExitCode, exitCodes } from "../base/error.ts";
 import { formatSlowdown, slowdownAdvice } from "../machine/slowdown.ts";
@@ -16,6 +17,7 @@ import {
   storeLimits,
   type TxnRefusal,
 } from "../store/operations/command.ts";
+import { parseGroup, queueNameOf } from "../store/operations/queue-keys.ts";
 import {
   type InvalidOperationReason,
   invalidOperationReasons,
@@ -116,6 +118,12 @@ export const errorTable = {
     commandLine: "store-full",
     exitCode: negative,
     advice: "delete keys, or give that node more; `rusty-boat cluster doctor` names it",
+  },
+  "group-full": {
+    library: "group-full",
+    commandLine: "group-full",
+    exitCode: negative,
+    advice: "add the job later, raise that limit, or cancel jobs of the group",
   },
   done: { library: "done", commandLine: "cancelled", exitCode: negative },
 } as const satisfies Record<string, ErrorRow>;
@@ -335,6 +343,8 @@ export type LocatedReply = Reply & { readonly folder?: string };
 
 /** The failure of a request to which the store has given this reply, and not the one that was expected. */
 export function classifyReply(reply: LocatedReply, operation?: Operation): Failure {
+  const fullGroup = explainFullGroup(reply, operation);
+  if (fullGroup !== null) return { ...errorTable["group-full"], reason: fullGroup };
   const code = "reason" in reply ? reply.reason : reply.kind;
   const rows: Readonly<Record<string, ErrorRow>> = errorTable;
   const row = rows[code] ?? { library: code, commandLine: code, exitCode: negative };
@@ -343,6 +353,16 @@ export function classifyReply(reply: LocatedReply, operation?: Operation): Failu
   if (advice !== undefined && reply.folder !== undefined)
     advice = withDataFlag(advice, reply.folder);
   return { ...row, ...(advice && { advice }), reason: explainReply(reply, operation) };
+}
+
+/** The store refuses a job of a full group as "out-of-range", which earlier releases can decode too. */
+function explainFullGroup(reply: Reply, operation: Operation | undefined): string | null {
+  if (reply.kind !== "txn-refused" || reply.reason !== "out-of-range") return null;
+  const step = operation?.kind === "txn" ? operation.success[reply.operationIndex] : operation;
+  if (step?.kind !== "schedule" || step.group === undefined) return null;
+  const quote = (name: string): string =>
+    JSON.stringify(decodeUtf8(fromBinaryString(name)) ?? name);
+  return `the group ${quote(parseGroup(step.group))} of the queue ${quote(queueNameOf(step.prefix) ?? "")} has reached the limit \`waitingPerGroup\``;
 }
 
 /** By the limit that a write has reached. */

@@ -33,6 +33,8 @@ export const featureLevels = {
   "job-traces": 4,
   /** A store with keys becomes the successor of the store that is restored over them. */
   "restored-parent": 4,
+  /** Bulk changes of jobs, paused groups, `waitingPerGroup`, and suspects in "take". */
+  "job-selectors": 5,
 } as const;
 
 export type Feature = keyof typeof featureLevels;

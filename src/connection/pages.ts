@@ -7,6 +7,7 @@ import { must } from "../base/assert.ts";
 import { noRevision } from "../base/ids.ts";
 import { type ListedReply, nextPage } from "../client/pages.ts";
 import {
+  isInRange,
   type KeyRange,
   type KeyVersion,
   type ListOperation,
@@ -15,6 +16,8 @@ import {
   type Reply,
   storeLimits,
 } from "../store/operations/command.ts";
+import { keyAfterQueue, queueKeysOf, queueNameOf } from "../store/operations/queue-keys.ts";
+import { ifSupported } from "./features.ts";
 
 type HistoryReply = Extract<Reply, { kind: "history" }>;
 
@@ -84,6 +87,9 @@ function endOfPart({ items, continueAfter }: ListedReply): string | null {
 /**
  * Deletes a range in one request if that is possible, otherwise part by part in the order of the keys. Yields the result of
  * `remove` for each part. `remove` returns null if its range has too many keys.
+ *
+ * A job has several keys, so no part ends inside a queue that the range covers. A queue that is too large for one part goes to
+ * `removeQueue`, unless the cluster's feature level is too low for that.
  */
 export async function* deleteInParts<Deleted>(
   source: {
@@ -91,10 +97,12 @@ export async function* deleteInParts<Deleted>(
       operation: Extract<Operation, { kind: "delete-range" }>,
     ) => Promise<Deleted | null>;
     readonly list: ReadPage<ListedReply>;
+    readonly removeQueue?: ((queue: string) => AsyncGenerator<Deleted, void>) | undefined;
   },
   range: KeyRange,
 ): AsyncGenerator<Deleted, void> {
   let { from, to } = range;
+  let { removeQueue } = source;
   for (;;) {
     // A part is too large if other clients have added keys since it was listed.
     const deleted = await source.remove({ kind: "delete-range", prefix: range.prefix, from, to });
@@ -109,5 +117,32 @@ export async function* deleteInParts<Deleted>(
     const isSingle = items.length === 1 && after !== null;
     const next = isSingle ? await source.list({ ...listAllKeys, ...range, after, limit: 1 }) : null;
     to = (next === null ? endOfPart(page) : next.items[0]?.key) ?? range.to;
+    const queue = to === range.to ? undefined : coveredQueue(range, to);
+    if (queue === undefined || removeQueue === undefined) continue;
+    const start = queueKeysOf(queue).all;
+    if (items[0]!.key < start) {
+      to = start;
+      continue;
+    }
+    const steps = removeQueue(queue);
+    const first = await ifSupported(steps.next());
+    if (first === null) {
+      removeQueue = undefined;
+      continue;
+    }
+    if (!first.done) yield first.value;
+    yield* steps;
+    from = keyAfterQueue(queue);
+    to = range.to;
   }
+}
+
+/** The queue of the key, if the range contains all keys of that queue. */
+function coveredQueue(range: KeyRange, key: string): string | undefined {
+  const queue = queueNameOf(key);
+  if (queue === undefined) return undefined;
+  const isCovered =
+    isInRange(range, queueKeysOf(queue).all) &&
+    (range.to === "" || keyAfterQueue(queue) <= range.to);
+  return isCovered ? queue : undefined;
 }

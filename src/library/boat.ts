@@ -3,6 +3,7 @@
 import { addMs } from "../base/ids.ts";
 import { explainNewStore, type StorePin } from "../client/known-store.ts";
 import { Client, type ClientTarget, holderOf } from "../connection/client.ts";
+import type { QueueQuery, SweepStep, SweptReply } from "../store/operations/queue-operations.ts";
 import { untilAborted } from "./abort.ts";
 import { checkFields, checkLimits, checkOptions, checkRevision } from "./arguments.ts";
 import {
@@ -32,6 +33,7 @@ import { type Health, type HealthOptions, Monitor } from "./monitoring/monitor.t
 import type { Identity, KeyOptions, NamedKey, NewKeyOptions } from "./named-keys.ts";
 import * as namedKeys from "./named-keys.ts";
 import { requestsBelow } from "./namespace.ts";
+import * as queues from "./queue-requests.ts";
 import type { Range } from "./range.ts";
 import type { HistoryOptions, ListOptions, Version } from "./reads.ts";
 import * as reads from "./reads.ts";
@@ -239,6 +241,24 @@ export class Boat {
     fields: { readonly withShifts?: true } = {},
   ): ReturnType<typeof reads.readTime> {
     return reads.readTime(this.#requests, options, fields);
+  }
+
+  /** @internal */
+  queryQueue<Topic extends QueueQuery["topic"]>(
+    query: queues.Query<Topic>,
+    options: CallOptions,
+  ): Promise<queues.QueryReply<Topic>> {
+    return queues.queryQueue(this.#requests, query, options);
+  }
+
+  /** @internal */
+  sweepQueue(step: SweepStep, options: CallOptions): Promise<SweptReply> {
+    return queues.sweepQueue(this.#requests, step, options);
+  }
+
+  /** @internal */
+  removalRequests(options: CallOptions): ReturnType<typeof queues.removalRequests> {
+    return queues.removalRequests(this.#requests, options);
   }
 
   /** Returns the time of a key that the steps `schedule` and `take` use as their `clock`, in milliseconds. */

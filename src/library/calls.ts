@@ -58,6 +58,8 @@ export const readOptions: readonly (keyof ReadOptions)[] = ["at", "linearizable"
 /** @internal What the calls for keys need. A namespace and the command line have their own. */
 export type Requests = Pick<Calls, "read" | "send"> & {
   readonly supports?: Calls["supports"] | undefined;
+  /** Whether keys get a prefix, so that `queue/…` is not the key of a queue. */
+  readonly isNamespaced?: boolean;
 };
 
 /** @internal All these requests go to one store. */

@@ -1,6 +1,15 @@
 /** The public calls of `Boat` that the recipes use for keys. The command line makes them with its own requests. */
+import type { RemovalRequests } from "../connection/queue-removal.ts";
+import type { QueueQuery, SweepStep, SweptReply } from "../store/operations/queue-operations.ts";
 import type { CallOptions, ReadOptions, Requests } from "./calls.ts";
 import type { Entry, Listed, ListedKey } from "./entry.ts";
+import {
+  type Query,
+  type QueryReply,
+  queryQueue,
+  removalRequests,
+  sweepQueue,
+} from "./queue-requests.ts";
 import type { Range } from "./range.ts";
 import { count, get, type ListOptions, list, readClock, readTime } from "./reads.ts";
 import { type AnyTxnResult, type AnyTxnStep, type Transaction, transact } from "./transaction.ts";
@@ -18,6 +27,14 @@ export type KeyCalls = {
     options?: CallOptions,
     fields?: { readonly withShifts?: true },
   ): ReturnType<typeof readTime>;
+  /** Needs nodes that support feature level 5. */
+  queryQueue<Topic extends QueueQuery["topic"]>(
+    query: Query<Topic>,
+    options: CallOptions,
+  ): Promise<QueryReply<Topic>>;
+  /** These two need the feature "job-selectors". */
+  sweepQueue(step: SweepStep, options: CallOptions): Promise<SweptReply>;
+  removalRequests(options: CallOptions): RemovalRequests;
 };
 
 /** @internal */
@@ -29,4 +46,7 @@ export const keyCallsOf = (requests: Requests): KeyCalls => ({
   txn: (transaction, options = {}) => transact(requests, transaction, options),
   readClock: (key, options = {}) => readClock(requests, key, options),
   readTime: (options = {}, fields = {}) => readTime(requests, options, fields),
+  queryQueue: (query, options) => queryQueue(requests, query, options),
+  sweepQueue: (step, options) => sweepQueue(requests, step, options),
+  removalRequests: (options) => removalRequests(requests, options),
 });

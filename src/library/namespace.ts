@@ -26,6 +26,7 @@ export function requestsBelow(requests: Requests, prefix: string): Requests {
   });
   return {
     supports: requests.supports,
+    isNamespaced: prefix !== "",
     read: (operation, options, pin) =>
       requests.read(addPrefix(prefix, operation), options, pin).then(strip),
     send: (operation, options, how) =>
@@ -82,6 +83,9 @@ function fieldsBelow(prefix: string, operation: Operation): object {
         success: operation.success.map((step) => addPrefix(prefix, step)),
         failure: operation.failure.map((step) => addPrefix(prefix, step)),
       };
+    // The keys of a queue are those of the whole store.
+    case "sweep":
+    case "queue-query":
     case "access":
     case "access-read":
     case "noop":

@@ -132,6 +132,8 @@ export type TxnTimedStep =
       readonly withGroups?: true | undefined;
       /** @internal */
       readonly rate?: { readonly jobs: number; readonly windowMs: number } | undefined;
+      /** @internal */
+      readonly suspects?: { readonly crashes: number; readonly jobs: number } | undefined;
     }
   /** Counts a call in the key `admit`, unless it exceeds the rate. With a `mode`, the result has `resetMs`. */
   | ({ readonly admit: string; readonly mode?: "count" | "look" | "refund" } & Rate);
@@ -394,6 +396,7 @@ function toTimedStep(step: TxnTimedStep, path: string): TxnOperation {
       "time",
       "withGroups",
       "rate",
+      "suspects",
     );
     const { listKeysMax } = storeLimits;
     const limit =
@@ -411,6 +414,8 @@ function toTimedStep(step: TxnTimedStep, path: string): TxnOperation {
       withGroups: step.withGroups,
       rateJobs: step.rate?.jobs,
       rateWindowMs: step.rate?.windowMs,
+      suspectCrashes: step.suspects?.crashes,
+      suspectsMax: step.suspects?.jobs,
     };
   }
   allow(

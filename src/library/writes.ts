@@ -1,6 +1,7 @@
 /** The calls that write or delete keys. */
 import { noRevision } from "../base/ids.ts";
 import { deleteInParts } from "../connection/pages.ts";
+import { removeQueueInSteps } from "../connection/queue-removal.ts";
 import {
   type KeyExpiry,
   type KeyRange,
@@ -18,10 +19,11 @@ import {
   checkRevision,
   checkTtl,
 } from "./arguments.ts";
-import { type CallOptions, callOptions, type Requests } from "./calls.ts";
+import { type CallOptions, callOptions, pinnedRequests, type Requests } from "./calls.ts";
 import { checkedKey, encodeValue, type Value } from "./entry.ts";
 import { BoatError, conditionFailedError, replyError } from "./errors.ts";
 import type { Lease } from "./lease.ts";
+import { removalRequests } from "./queue-requests.ts";
 import { encodeExplicitRange, type Range } from "./range.ts";
 import { reader } from "./reads.ts";
 
@@ -213,10 +215,18 @@ async function deleteLargeRange(
     if (reply.kind !== "range-deleted") throw replyError(reply);
     return reply.keys;
   };
+  const removeQueue = async function* (queue: string): AsyncGenerator<number, void> {
+    const requests = removalRequests(pinnedRequests(calls, pin), options);
+    for await (const { keys } of removeQueueInSteps(requests, queue)) yield keys;
+  };
   let deleted = 0;
   try {
     for await (const keys of deleteInParts(
-      { remove, list: reader(calls, options, "listed", pin) },
+      {
+        remove,
+        list: reader(calls, options, "listed", pin),
+        removeQueue: calls.isNamespaced ? undefined : removeQueue,
+      },
       range,
     ))
       deleted += keys;

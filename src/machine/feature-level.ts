@@ -20,4 +20,4 @@ export const timeLevel: FeatureLevel = featureLevel(3);
 export const momentsLevel: FeatureLevel = featureLevel(4);
 
 /** The highest level that this release supports. */
-export const latestLevel: FeatureLevel = featureLevel(4);
+export const latestLevel: FeatureLevel = featureLevel(5);

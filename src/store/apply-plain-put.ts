@@ -10,9 +10,14 @@ import { detachKey } from "./leases/leases.ts";
 import { noLease, type Reply } from "./operations/command.ts";
 import { itemBytes } from "./operations/limits.ts";
 import { decodePutKey, decodePutValue, type EncodedPut } from "./operations/plain-put.ts";
+import { queuesPrefix } from "./operations/queue-keys.ts";
 import { coversKeyBytes } from "./operations/rights.ts";
 import type { Store } from "./store.ts";
 import { markTime } from "./time/revision-times.ts";
+
+/** Two bytes of `queuesPrefix`, so that other keys need not be decoded. */
+const queueInitial = queuesPrefix.charCodeAt(0);
+const slash = queuesPrefix.charCodeAt(queuesPrefix.length - 1);
 
 export const mayWritePlainPut = ({ rights }: Actor, put: EncodedPut): boolean =>
   coversKeyBytes(rights.write, { bytes: put.bytes, from: put.keyFrom, to: put.keyTo });
@@ -61,6 +66,8 @@ function writePlainPut(store: Store, put: EncodedPut): Reply {
   const { bytes, keyFrom, keyTo, valueFrom, valueTo } = put;
   const { size } = keys;
   const revision = nextRevision(keys.revision);
+  if (bytes[keyFrom] === queueInitial && bytes[keyFrom + queuesPrefix.length - 1] === slash)
+    store.queues.beforeWrite(decodePutKey(put), decodePutValue(put));
   const previousLease = keys.putBytes(
     { bytes, from: keyFrom, to: keyTo },
     { bytes, from: valueFrom, to: valueTo },

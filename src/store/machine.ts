@@ -45,6 +45,7 @@ import { type LevelTable, levelOfCommand, levelTable, limitsAt } from "./operati
 import { isLockEntry } from "./operations/limits.ts";
 import { encodeStoreTag, storeCodec } from "./operations/messages.ts";
 import { decodePutKey, viewPlainPut } from "./operations/plain-put.ts";
+import { mustDropPayloads } from "./queues/payloads.ts";
 import { StoreDeserializer, StoreSerializer } from "./snapshot-sections.ts";
 import type { Store } from "./store.ts";
 import { beginCommand, createStore, readStore, setLevel } from "./store.ts";
@@ -277,10 +278,10 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
     return this.store.level >= identityLevel && this.store.identity.id === noStore;
   }
 
-  /** Gives the store its id, and expires leases. The store checks each deadline again when it applies the entry (leases.ts). */
+  /** Gives the store its id, expires leases, and drops the data of completed jobs. The store checks each deadline again when it applies the entry (leases.ts). */
   readonly timer: MachineTimer = {
     dueAt: () => {
-      if (this.#needsId) return millis(0);
+      if (this.#needsId || mustDropPayloads(this.store)) return millis(0);
       const { keys, leases, time, clock } = this.store;
       const { ttls } = leases;
       const ttlDueAt = ttls.isEmpty ? noDeadline : clusterTimeOf(clock, ttls.firstDeadline);

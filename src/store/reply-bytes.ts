@@ -10,6 +10,7 @@ export function replyBytes(reply: Reply): number {
     bytes += 8 * (reply.unknown.length + reply.ttlsMs.length);
   else if (reply.kind === "denied" && reply.denial.kind === "keys")
     bytes += reply.denial.from.length + reply.denial.to.length;
+  else if (reply.kind === "swept") bytes += reply.continueAfter?.length ?? 0;
   else if (reply.kind === "transacted") for (const one of reply.replies) bytes += replyBytes(one);
   else if (reply.kind === "listed" || reply.kind === "scheduled") {
     for (const { key, value } of reply.items)

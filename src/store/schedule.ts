@@ -16,7 +16,7 @@
 import { emptyBytes, fromBinaryString } from "../base/bytes.ts";
 import type { Revision } from "../base/ids.ts";
 import type { KeyView } from "./keys/keyspace.ts";
-import { type LeaseId, noLease } from "./operations/command.ts";
+import { type LeaseId, noLease, type StoredValue } from "./operations/command.ts";
 import { formatPointer, formatWaiting, queueLimitsLevel } from "./operations/queue-keys.ts";
 import { realTimeMin } from "./operations/time.ts";
 import type { TimedReply, TimedStep } from "./operations/timed-command.ts";
@@ -40,7 +40,7 @@ import { deadlineAt, realTime, type StoreClock } from "./time/clock.ts";
 export type WritableView = KeyView & {
   readonly level: number;
   readonly writeRevision: Revision;
-  readonly writes: ReadonlyMap<string, unknown>;
+  readonly writes: ReadonlyMap<string, StoredValue | null>;
   put(key: string, value: Uint8Array, lease: LeaseId): void;
   delete(key: string): void;
 };
@@ -104,8 +104,22 @@ export function dueOf(step: Schedule | Take, now: Now): number {
 }
 
 /** The time until `due`; negative if it has passed. */
-const waitMs = (due: number, now: Now): number =>
+export const waitMs = (due: number, now: Now): number =>
   due - (due >= realTimeMin && now.clock.isSet ? now.real : now.cluster);
+
+/** The time with which the stamps below `later/` are compared, from feature level 5 on. */
+export const laterTime = ({ clock, real, cluster }: Now): number => (clock.isSet ? real : cluster);
+
+/** The ranges of the stamps that are due, or of those that are not: one for each scale. */
+export function stampRanges(now: Now, isDue: boolean): readonly Record<"from" | "to", string>[] {
+  const end = "\u0100";
+  const cluster = formatDue(now.cluster + 1);
+  if (!now.clock.isSet) return [isDue ? { from: "", to: cluster } : { from: cluster, to: end }];
+  const border = formatDue(realTimeMin);
+  const real = formatDue(now.real + 1);
+  const bounds = isDue ? ["", cluster, border, real] : [cluster, border, real, end];
+  return [0, 2].map((at) => ({ from: bounds[at]!, to: bounds[at + 1]! }));
+}
 
 function schedule(view: WritableView, step: Schedule, now: Now): Outcome {
   const { prefix, unique, rank, group, value, arrival } = step;

@@ -58,6 +58,8 @@
  *
  * OWNERS BLOCK (kind 26): the leases and sessions that principals have created, from feature level 2 on; `ownersSchema`
  *
+ * QUEUE TURNS BLOCK (kind 36): the order in which groups start their jobs, from feature level 5 on; see queues/turn-blocks.ts
+ *
  * To add a part to the store's state, append a section to the list, with a kind that was never used. `serialize` runs
  * between two log entries and must not copy large data. A reader rejects unknown kinds.
  */
@@ -104,8 +106,10 @@ import {
 import { memberUrlsSchema, replySchema } from "./operations/encoding.ts";
 import { identitySchema, noIdentity, type StoreIdentity } from "./operations/identity.ts";
 import { withLeaseTag } from "./operations/lease-tags.ts";
+import { queuesPrefix } from "./operations/queue-keys.ts";
 import { withExpiry } from "./operations/times.ts";
 import { isValidTtl } from "./operations/validation.ts";
+import { deserializeTurns, restoreTurns, serializeTurns } from "./queues/turn-blocks.ts";
 import { createStore, type Store, setLevel, setQuota } from "./store.ts";
 import { momentOf, unsetClock } from "./time/clock.ts";
 import {
@@ -410,6 +414,8 @@ const createRestoreListener = (store: Store): RestoreListener => ({
     if (lease !== noLease && store.leases.ttls.has(lease))
       store.leases.ttls.detachAndKeep(lease, key);
   },
+  valuesPrefix: queuesPrefix,
+  onValue: (key, value, by) => store.queues.count(key, value, by),
 });
 
 const deserializeKeys = ({ keys }: Store, block: Uint8Array, expiries: PendingExpiries): boolean =>
@@ -533,6 +539,7 @@ const sections: readonly SnapshotSection[] = [
     deserialize: ({ sessions }, block) => deserializeSessions(sessions, replySchema, block),
   },
   { kind: 26, name: "owners", serialize: serializeOwners, deserialize: deserializeOwners },
+  { kind: 36, name: "queue-turns", serialize: serializeTurns, deserialize: deserializeTurns },
 ];
 
 /** Serializes the state that the store has now, while the store continues to change. */
@@ -598,6 +605,7 @@ export class StoreDeserializer implements SectionLoader<Store> {
   finish(): Store | null {
     const { keys, leases } = this.store;
     if (this.#at >= 0) keys.endRestore();
+    if (!restoreTurns(this.store)) return null;
     if (leases.ttls.isHolding || !this.#expiries.isEmpty) return null;
     if (leases.byId.size === 0) return this.store;
     for (const key of keys.keysFrom("")) {

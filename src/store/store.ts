@@ -86,6 +86,8 @@ import { isPlainPut } from "./operations/plain-put.ts";
 import { affectsPlaces, queueLimitsLevel } from "./operations/queue-keys.ts";
 import type { TimeCommand } from "./operations/time.ts";
 import type { UserAnswer } from "./operations/user-commands.ts";
+import { dropPayloads } from "./queues/payloads.ts";
+import { answerQueueQuery } from "./queues/queries.ts";
 import { replyBytes } from "./reply-bytes.ts";
 import {
   momentOf,
@@ -212,8 +214,11 @@ export function beginCommand(
     }
     case "request":
       return applyRequest(store, context, command, actor);
-    case "expire":
-      return expireLeases(store, context, command.leases);
+    case "expire": {
+      const reply = expireLeases(store, context, command.leases);
+      store.slices.add(1, () => dropPayloads(store, context.revision));
+      return reply;
+    }
     case "client-urls":
       store.clientUrls = command.members;
       return { kind: "done" };
@@ -325,6 +330,7 @@ function applyWrite(store: Store, context: EntryContext, operation: WriteOperati
       return applyTransaction(store, context, operation);
     case "schedule":
     case "take":
+    case "sweep":
     case "admit": {
       const compare = { kind: "and", operands: [] } as const;
       return applyWrite(store, context, {
@@ -473,6 +479,7 @@ export function readStore(
   }
   if (operation.kind === "lease-keys")
     return { kind: "lease-keys-listed", ...listLeaseKeys(leases, operation) };
+  if (operation.kind === "queue-query") return answerQueueQuery(store, operation, now);
   if (operation.kind === "sizes") return measurePrefixes(keys, operation);
   if (operation.kind === "history") return withTimesOfChanges(store, readHistory(store, operation));
   const view = viewAt(keys, operation.revision);

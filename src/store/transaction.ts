@@ -46,15 +46,23 @@ import { encodeInteger, incrementValue } from "./operations/increment.ts";
 import { joinLeaseId, withLeaseTag } from "./operations/lease-tags.ts";
 import {
   affectsPlaces,
+  parsePlacePrefix,
   parseQueueKey,
+  queueIndexLevel,
   queueLimitsLevel,
   queueOfTake,
 } from "./operations/queue-keys.ts";
 import { admit } from "./operations/throttling/rate-window.ts";
 import type { TimedReply, TimedStep } from "./operations/timed-command.ts";
 import { withExpiry } from "./operations/times.ts";
-import { type QueueView, updateQueues } from "./queues/group-index.ts";
+import { GroupCaps } from "./queues/group-cap.ts";
+import { updateQueues } from "./queues/level-4/group-index.ts";
+import { dropPayloadsOfAuthor } from "./queues/payloads.ts";
+import type { QueueTable } from "./queues/queue-table.ts";
+import type { QueueView } from "./queues/queue-view.ts";
+import { sweep } from "./queues/sweep.ts";
 import { type QueueTake, takeJobs } from "./queues/take-jobs.ts";
+import { finishJobChanges } from "./queues/transaction-end.ts";
 import { replyBytes } from "./reply-bytes.ts";
 import { applyScheduleStep } from "./schedule.ts";
 
@@ -74,7 +82,7 @@ export function applyTransaction(
   entry: EntryContext,
   transaction: Transaction,
 ): Reply {
-  const view = new TransactionView(store.keys, store.leases, transaction.isUnbounded === true);
+  const view = new TransactionView(store, transaction.isUnbounded === true);
   view.level = store.level;
   if (store.quota !== null) view.roomBytes = quotaBytesOf(store.quota) - usedBytes(store);
   const leases = new TransactionLeases(store.leases, entry);
@@ -86,7 +94,8 @@ export function applyTransaction(
     return { kind: "range-too-large" };
   if (reply.kind === "txn-refused" || !view.hasWritten) return reply;
   view.rangeKeysMax = Number.POSITIVE_INFINITY;
-  updateQueues(view);
+  if (store.level < queueIndexLevel) updateQueues(view);
+  else finishJobChanges(view, entry.clock);
   const attached = view.hasLease ? attachedKeys(view.writes) : noAttachedKeys;
   for (const [id, keys] of attached) {
     // A new lease has room for the keys of any transaction.
@@ -99,13 +108,15 @@ export function applyTransaction(
     : null;
   if (full !== null) return full;
   if (view.hasLease && !leases.prepare(attached)) return { kind: "lease-limit", of: "leases" };
+  dropPayloadsOfAuthor(store, view);
   commit(store, view);
   return reply;
 }
 
 /** The store with the writes of the transaction so far. */
 class TransactionView implements QueueView {
-  readonly #keys: KeyTable;
+  readonly committed: KeyTable;
+  readonly queues: QueueTable;
   readonly #leases: Leases;
   readonly isUnbounded: boolean;
   /** null: the key is deleted. */
@@ -117,7 +128,9 @@ class TransactionView implements QueueView {
   #orderedNewKeys: OrderedKeys | null = null;
   /** The keys that `writes` deletes, in order. Only `countBelow` needs them, and creates the set. */
   #deletedKeys: OrderedKeys | null = null;
-  readonly #jobKeys: string[] = [];
+  readonly jobKeys: string[] = [];
+  readonly commitCalls: (() => void)[] = [];
+  groupCaps: GroupCaps | null = null;
   hasIndexWork = false;
   roomBytes = Number.POSITIVE_INFINITY;
   level = 0;
@@ -134,23 +147,24 @@ class TransactionView implements QueueView {
   /** The share of the lists in it. */
   listBytes = 0;
 
-  constructor(keys: KeyTable, leases: Leases, isUnbounded: boolean) {
-    this.#keys = keys;
+  constructor({ keys, leases, queues }: Keyspace, isUnbounded: boolean) {
+    this.queues = queues;
+    this.committed = keys;
     this.#leases = leases;
     this.isUnbounded = isUnbounded;
     this.rangeKeysMax = isUnbounded ? keys.limits.comparedKeysMax : keys.limits.txnRangeKeysMax;
   }
 
   get limits(): StoreLimits {
-    return this.#keys.limits;
+    return this.committed.limits;
   }
 
   get revision(): Revision {
-    return this.hasWritten ? this.writeRevision : this.#keys.revision;
+    return this.hasWritten ? this.writeRevision : this.committed.revision;
   }
 
   get writeRevision(): Revision {
-    return nextRevision(this.#keys.revision);
+    return nextRevision(this.committed.revision);
   }
 
   get #newKeys(): OrderedKeys {
@@ -162,11 +176,11 @@ class TransactionView implements QueueView {
 
   peek(key: string): StoredValue | undefined {
     const written = this.writes.get(key);
-    return written === undefined ? this.#keys.peek(key) : (written ?? undefined);
+    return written === undefined ? this.committed.peek(key) : (written ?? undefined);
   }
 
   *keysFrom(from: string): Generator<string, undefined> {
-    for (const key of mergeKeys(this.#keys.keysFrom(from), this.#newKeys.keysFrom(from))) {
+    for (const key of mergeKeys(this.committed.keysFrom(from), this.#newKeys.keysFrom(from))) {
       this.#rangeKeys += 1;
       this.isRangeTooLarge ||= this.#rangeKeys > this.rangeKeysMax;
       if (this.isRangeTooLarge) return;
@@ -175,7 +189,7 @@ class TransactionView implements QueueView {
   }
 
   countCommitted(prefix: string): number {
-    return this.#keys.countBetween(prefix, afterPrefix(prefix));
+    return this.committed.countBetween(prefix, afterPrefix(prefix));
   }
 
   countBelow(prefix: string): number {
@@ -190,8 +204,8 @@ class TransactionView implements QueueView {
     return committed + this.#newKeys.countBetween(prefix, end) - deleted;
   }
 
-  drainJobKeys(): readonly string[] {
-    return this.#jobKeys.splice(0);
+  afterCommit(call: () => void): void {
+    this.commitCalls.push(call);
   }
 
   allowIndexWork(): void {
@@ -201,12 +215,12 @@ class TransactionView implements QueueView {
 
   #onChanged(key: string): void {
     this.hasWritten = true;
-    if (this.level >= queueLimitsLevel && affectsPlaces(key)) this.#jobKeys.push(key);
+    if (this.level >= queueLimitsLevel && affectsPlaces(key)) this.jobKeys.push(key);
   }
 
   put(key: string, value: Uint8Array, lease: LeaseId, expiresAt?: number): void {
     if (this.#deletedKeys !== null && this.writes.get(key) === null) this.#deletedKeys.remove(key);
-    const stored = this.#keys.peek(key);
+    const stored = this.committed.peek(key);
     if (stored === undefined && !this.writes.has(key)) {
       if (this.#orderedNewKeys === null) this.#unorderedNewKeys.push(key);
       else this.#orderedNewKeys.add(key);
@@ -320,7 +334,14 @@ function runOperation(
       put(operation.key, encodeInteger(result.value), lease);
       return { kind: "incremented", revision, value: result.value };
     }
+    case "sweep":
+      return sweep(view, operation, leases);
     case "schedule":
+      if (view.level >= queueIndexLevel && operation.group !== undefined) {
+        view.groupCaps ??= new GroupCaps(view);
+        // Released producers can decode this reason. No other "schedule" step is refused with it.
+        if (!view.groupCaps.admit(operation)) return "out-of-range";
+      }
       return applyScheduleStep(view, operation, leases);
     case "take": {
       const queue = view.level >= queueLimitsLevel ? queueOfTake(operation) : undefined;
@@ -402,7 +423,7 @@ function attachedKeys(writes: Writes): ReadonlyMap<LeaseId, readonly string[]> {
   return attached;
 }
 
-function commit(store: Keyspace, { writes, writeRevision }: TransactionView): void {
+function commit(store: Keyspace, { writes, writeRevision, commitCalls }: TransactionView): void {
   store.keys.advanceTo(writeRevision);
   const remaining = writes.entries();
   store.slices.add(writes.size, () => {
@@ -410,12 +431,25 @@ function commit(store: Keyspace, { writes, writeRevision }: TransactionView): vo
     if (write === null) deleteKey(store, key, writeRevision);
     else putValue(store, key, write.value, { revision: writeRevision, lease: write.lease });
   });
+  for (const call of commitCalls) store.slices.add(1, call);
+}
+
+/**
+ * A worker checks whether a run of a schedule is open by asking for a key below `place/GROUP~`. From
+ * feature level 5 on, these keys are not stored, so the index answers. Returns null for other keys.
+ */
+function holdsSlot(view: TransactionView, keys: string | KeyRange): boolean | null {
+  if (view.level < queueIndexLevel || typeof keys === "string") return null;
+  const place = parsePlacePrefix(keys.prefix);
+  if (place === null) return null;
+  const group = view.queues.indexOf(place.queue)?.groups.get(place.group);
+  return group !== undefined && group.running + group.later > 0;
 }
 
 function isCompareTrue(view: TransactionView, compare: Compare): boolean {
   switch (compare.kind) {
     case "exists":
-      return !valuesIn(view, compare.keys).next().done;
+      return holdsSlot(view, compare.keys) ?? !valuesIn(view, compare.keys).next().done;
     case "number": {
       const { field, relation, operand } = compare;
       if (field === "count")

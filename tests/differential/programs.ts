@@ -40,6 +40,7 @@ class Player {
     // The other form of the model lists all days, which 0.4.0 misread. cron.ts compares those.
     if (step.kind === "repeat" && step.isCron && step.seconds !== 5)
       return await this.take({ ...step, seconds: 5 });
+    if (step.kind === "listJobs" && step.group !== undefined) return null;
     switch (step.kind) {
       case "work":
         return await this.#work(step);
@@ -65,6 +66,13 @@ class Player {
       case "fillStore":
       case "freeStore":
       case "manyRateNames":
+      // The releases up to 0.4.0 lack these calls.
+      case "selected":
+      case "pauseGroup":
+      case "resumeGroup":
+      case "countGroup":
+      case "groups":
+      case "removeQueue":
         return null;
       default: {
         const mirror = async () => (this.#mirror ??= await this.#boat.mirror({ prefix: "k/" }));

@@ -114,6 +114,13 @@ const permitted = {
   schedule: [{ prefix: "a/due/", clock: "a/clock", unique: "a/id", delayMs: 0, value }],
   take: [{ prefix: "a/due/", clock: "a/clock", into: "a/run/", delayMs: 0, limit: 1 }],
   admit: [{ key: "a/rate", limit: 5, windowMs: 3_600_000, cost: 1 }],
+  sweep: [
+    { prefix: "queue/a/q/:", action: "remove", after: "" },
+    { prefix: "queue/a/q/:", action: "count", after: "", state: "failed" },
+  ],
+  "queue-query": ["usage", "groups", "waiting"].map((topic) => {
+    return { topic, prefix: "queue/a/q/:", group: "", after: "", limit: 10 };
+  }),
   "lease-grant": [{ ttlMs: 3_600_000, lease: 0 }],
   "lease-keep-alive": [{ lease }],
   "leases-keep-alive": [{ leases: [lease] }],
@@ -166,7 +173,7 @@ function placesOf(operation: Operation): Operation[] {
   if (!isTxnOperation(operation)) return [operation];
   const inElse = { ...when(always), success: [step], failure: [operation] };
   const inThen = { ...when(always), success: [step, operation] };
-  const isAlone = !["schedule", "take", "admit"].includes(operation.kind);
+  const isAlone = !["schedule", "take", "admit", "sweep"].includes(operation.kind);
   return [...(isAlone ? [operation] : []), inThen, inElse, { ...inThen, success: [inElse] }];
 }
 
@@ -201,6 +208,7 @@ export async function checkAllKinds(target: ClientTarget): Promise<void> {
   ];
   const foreign = (field: unknown, name: string) => {
     if (field === lease) return [fullLease, emptyLease];
+    if (field === "queue/a/q/:") return ["queue/b/q/:", "queue/ab/:"];
     if (typeof field !== "string" || !field.startsWith("a/")) return [];
     // "a" and "" include more than "a/". A later beginning only makes the range smaller.
     if (name === "from") return ["a", ""];

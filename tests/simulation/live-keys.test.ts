@@ -132,6 +132,7 @@ test("a queue arrives whole in another store, and a repetition does not bring ba
   expect((await boat.list()).map(({ key }) => key)).toEqual([
     "lock/door/a4cf12345678",
     "queue/q/:clock",
+    "queue/q/:totals",
     "rate-limit/r",
   ]);
 });

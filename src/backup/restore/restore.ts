@@ -446,7 +446,7 @@ class Restore {
     const passes: readonly Pass[] = store.hasKeys && !onlyAdds ? ["freeing", "growing"] : ["all"];
     const isWanted = ({ kind }: Difference): boolean => !onlyAdds || kind === "added";
     for (const pass of passes) await this.#writePass(work, this.#differences(work, pass), isWanted);
-    // While jobs are written, the store gives their groups new turns. A group whose turn is above
+    // At feature level 4, while jobs are written, the store gives their groups new turns. A group whose turn is above
     // the restored counter would wait until the counter reaches it. So the saved turns come last.
     if (this.#prefix === "" && !onlyAdds && writer.jobKeys.hasChangedGroups) {
       const compared = compareKeys(loaded.copy.pages(), this.#list(queuesPrefix));

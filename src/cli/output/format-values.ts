@@ -136,6 +136,8 @@ export function describeOperation(operation: Operation): string {
       return `ls ${quoteKey(operation.prefix)} --count-only`;
     case "schedule":
     case "take":
+    case "sweep":
+    case "queue-query":
       return `${operation.kind} ${quoteKey(operation.prefix)}`;
     case "admit":
       return `admit ${quoteKey(operation.key)}`;

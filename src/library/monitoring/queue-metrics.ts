@@ -3,10 +3,11 @@ import type { Clock } from "../../base/clock.ts";
 import { addMs } from "../../base/ids.ts";
 import { sampleLine } from "../../client/status/metrics.ts";
 import { deferred } from "../../platform/deferred.ts";
+import type { QueueTotals } from "../../store/operations/queue-totals.ts";
 import type { KeyCalls } from "../key-calls.ts";
 import { jobStates } from "../recipes/queue/job-types.ts";
 import { keysOfQueue } from "../recipes/queue/jobs.ts";
-import { type QueueSummary, summarizeQueue } from "../recipes/queue/queue-admin.ts";
+import { type QueueSummary, readTotals, summarizeQueue } from "../recipes/queue/queue-admin.ts";
 import { blockTexts } from "../recipes/queue/queue-texts.ts";
 import { listSchedules, type Schedule } from "../recipes/queue/schedules.ts";
 import { pageOfQueues } from "../recipes/queue-names.ts";
@@ -24,7 +25,11 @@ export const queueMetricLimits = {
   staleMs: 60_000,
 } as const;
 
-type Queue = QueueSummary & { readonly name: string; readonly schedules: readonly Schedule[] };
+type Queue = QueueSummary & {
+  readonly name: string;
+  readonly schedules: readonly Schedule[];
+  readonly totals: QueueTotals;
+};
 type Reading = { readonly queues: readonly Queue[]; readonly isComplete: boolean };
 
 const noReading: Reading = { queues: [], isComplete: false };
@@ -68,6 +73,30 @@ export const queueMetricTable: readonly QueueMetric[] = [
     samples: ofEach(({ oldestWaitingMs }) => oldestWaitingMs / 1000),
   },
   {
+    name: "rusty_boat_queue_completed_jobs_total",
+    type: "counter",
+    help: "Jobs that workers have completed, from feature level 5 on.",
+    samples: ofEach(({ totals }) => totals.completed),
+  },
+  {
+    name: "rusty_boat_queue_failed_jobs_total",
+    type: "counter",
+    help: "Jobs that have failed after their last attempt.",
+    samples: ofEach(({ totals }) => totals.failed),
+  },
+  {
+    name: "rusty_boat_queue_wait_seconds_total",
+    type: "counter",
+    help: "Time that the completed jobs were due before a worker took them for their last attempt.",
+    samples: ofEach(({ totals }) => totals.waitedMs / 1000),
+  },
+  {
+    name: "rusty_boat_queue_run_seconds_total",
+    type: "counter",
+    help: "Time from then until their handlers returned.",
+    samples: ofEach(({ totals }) => totals.ranMs / 1000),
+  },
+  {
     name: "rusty_boat_queue_paused",
     help: "1 if the queue is paused.",
     samples: ofEach(({ isPaused }) => Number(isPaused)),
@@ -91,6 +120,11 @@ export const queueMetricTable: readonly QueueMetric[] = [
     name: "rusty_boat_queue_limit_running_per_group",
     help: "The same limit for each group.",
     samples: ofEach(({ limits }) => limits?.runningPerGroup),
+  },
+  {
+    name: "rusty_boat_queue_limit_waiting_per_group",
+    help: "The most waiting and delayed jobs of each group, if the queue has this limit.",
+    samples: ofEach(({ limits }) => limits?.waitingPerGroup),
   },
   {
     name: "rusty_boat_queue_limit_rate_jobs",
@@ -165,14 +199,15 @@ export class QueueMetrics {
     const calls = { root: this.#boat, unixMs: Date.now };
     const summarize = async (name: string): Promise<Queue> => {
       const keys = keysOfQueue(name);
-      const [summary, triggerCount] = await Promise.all([
+      const [summary, totals, triggerCount] = await Promise.all([
         summarizeQueue(calls, keys, {}),
+        readTotals(this.#boat, keys),
         this.#boat.count({ prefix: keys.groupedTrigger }),
       ]);
       // Schedule records contain job data, so read them only if a schedule can skip a run.
       const page = { from: "", limit: queueMetricLimits.schedulesMax };
       const schedules = triggerCount === 0 ? [] : await listSchedules(calls, keys, {}, page);
-      return { name, schedules, ...summary };
+      return { name, schedules, totals, ...summary };
     };
     const queues: Queue[] = [];
     for (let at = 0; at < names.length; at += partQueuesMax) {

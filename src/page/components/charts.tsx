@@ -64,6 +64,10 @@ function colorOf(element: HTMLElement, property: string): string {
   return color;
 }
 
+/** Wide enough for the longest number. `labels` is null before the first drawing. */
+const axisWidth = (labels: readonly string[] | null): number =>
+  Math.max(44, ...(labels ?? []).map((label) => 12 + 7 * `${label ?? ""}`.length));
+
 export function Chart(props: {
   readonly label: string;
   readonly times: readonly number[];
@@ -96,7 +100,7 @@ export function Chart(props: {
             space: 80,
             values: (_, values) => values.map((value) => formatTime(value, 0)),
           },
-          { ...axis(), size: 44 },
+          { ...axis(), size: (_, labels) => axisWidth(labels) },
         ],
         cursor: { points: { show: false }, drag: { x: false, y: false } },
         series: [

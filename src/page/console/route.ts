@@ -7,7 +7,7 @@ import { parentOf } from "../model/folders.ts";
 
 export const views = ["cluster", "keys", "locks", "operation", "queues"] as const;
 
-const fields = ["folder", "find", "from", "name", "queue", "state"] as const;
+const fields = ["folder", "find", "from", "group", "name", "queue", "state"] as const;
 
 /** "" is the default of each field. */
 export type Route = Readonly<Record<(typeof fields)[number], string>> & {
@@ -21,6 +21,7 @@ export const routeTo = (place: Partial<Route>): Route => ({
   folder: "",
   find: "",
   from: "",
+  group: "",
   name: "",
   queue: "",
   state: "",

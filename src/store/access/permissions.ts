@@ -73,6 +73,10 @@ export function authorize(check: Check, operation: Operation): Denial | null {
       const intervals = [...prefixes.map(prefixInterval), ...keys.map(keyInterval)];
       return findDenial(intervals, (interval) => checkBoth(actor, interval));
     }
+    case "sweep":
+      return checkBoth(actor, prefixInterval(operation.prefix));
+    case "queue-query":
+      return checkKeys(actor, "read", prefixInterval(operation.prefix));
     case "txn":
       return (
         checkCompare(actor, operation.compare) ??

@@ -1,6 +1,8 @@
 /** How much of its shared limits the store uses (machine/shared-limits.ts). Nothing here is replicated. */
-import { fromBinaryString } from "../../base/bytes.ts";
+
+import { decodeUtf8, fromBinaryString } from "../../base/bytes.ts";
 import { distantPast, type Millis } from "../../base/ids.ts";
+import { toSafeMessage } from "../../base/safe-message.ts";
 import { formatSexp, stringOrBytes } from "../../base/sexpr.ts";
 import { type Capacity, quotaBytesOf, scarceResource } from "../../machine/quota.ts";
 import {
@@ -14,7 +16,11 @@ import { usedBytes } from "../keys/quota.ts";
 import { rateLimitIntervals } from "../keys/range-sizes.ts";
 import type { Lease } from "../leases/leases.ts";
 import { rateLimitPrefix, rateLimitShares, reserveLevel } from "../operations/limits.ts";
+import { parseGroup, queuesPrefix } from "../operations/queue-keys.ts";
+import { totalBytes } from "../operations/queue-operations.ts";
+import { explainUsage } from "../operations/queue-usage.ts";
 import { groupOf, LargestPrefixes } from "../operations/sizes.ts";
+import { largestGroup, measureQueues } from "../queues/queries.ts";
 import type { Store } from "../store.ts";
 
 /** A client that ends leaves its session behind. Evicting such a session does no harm, so only recent ones count. */
@@ -27,6 +33,25 @@ const nameOfPrefix = (prefix: string): string =>
     ? 'the group of keys without "/"'
     : `prefix ${formatSexp(stringOrBytes(fromBinaryString(prefix.slice(0, shownPrefixBytesMax))))}`;
 
+function describeLargestQueue(store: Store): TopUser | null {
+  const query = { kind: "queue-query", group: "", after: "", limit: 1 } as const;
+  const [usage] = measureQueues(store, { ...query, topic: "usage", prefix: queuesPrefix }).items;
+  if (usage === undefined) return null;
+  const textOf = (name: string): string =>
+    toSafeMessage(decodeUtf8(fromBinaryString(name)) ?? name);
+  const largest = largestGroup(store.queues.indexOf(usage.queue));
+  const backlog = largest && {
+    group: textOf(parseGroup(largest.name)),
+    jobs: largest.ready + largest.later,
+  };
+  const queue = textOf(usage.queue);
+  const { content, remedy } = explainUsage({ ...usage, queue }, backlog);
+  return {
+    name: `queue ${JSON.stringify(queue)} [${content}: ${remedy}]`,
+    used: totalBytes(usage),
+  };
+}
+
 /** Passes the keys below a prefix, one page with each call. */
 class PrefixSearch {
   readonly #prefix: string;
@@ -38,7 +63,8 @@ class PrefixSearch {
     this.#sizes = new LargestPrefixes(prefix, 1);
   }
 
-  advance({ keys }: Store): TopUser | null | "pending" {
+  advance(store: Store): TopUser | null | "pending" {
+    const { keys } = store;
     const prefix = this.#prefix;
     const page = measurePrefixes(keys, {
       kind: "sizes",
@@ -52,7 +78,9 @@ class PrefixSearch {
     if (page.continueAfter !== null) return "pending";
     const [top] = this.#sizes.largest();
     this.#sizes = new LargestPrefixes(prefix, 1);
-    return top === undefined ? null : { name: nameOfPrefix(top.prefix), used: top.bytes };
+    if (top === undefined) return null;
+    const queue = top.prefix === queuesPrefix ? describeLargestQueue(store) : null;
+    return queue ?? { name: nameOfPrefix(top.prefix), used: top.bytes };
   }
 }
 

@@ -117,6 +117,9 @@ export type VersionScan = {
 export type RestoreListener = {
   onKeyAdded(key: string, lease: LeaseId): void;
   onKeyRemoved(key: string, lease: LeaseId): void;
+  /** Only keys with this prefix are also reported with their values: 1 if added, -1 if removed. */
+  readonly valuesPrefix?: string;
+  onValue?(key: string, value: Uint8Array, by: 1 | -1): void;
 };
 
 /** `authorNumber`: see `KeyTable.author`; missing if it is 0. */
@@ -773,6 +776,7 @@ export class KeyTable {
     this.liveBytes += this.#historyBytesOf(record);
     this.sizes.add(range, this.#itemBytesOf(record));
     listener?.onKeyAdded(key, this.#leaseOf(record));
+    this.#reportValue(listener, key, record, 1);
   }
 
   #deactivate(record: SlabPointer, listener: RestoreListener | null): void {
@@ -784,6 +788,17 @@ export class KeyTable {
     this.liveBytes -= this.#historyBytesOf(record);
     this.sizes.add(range, -this.#itemBytesOf(record));
     listener?.onKeyRemoved(key, this.#leaseOf(record));
+    this.#reportValue(listener, key, record, -1);
+  }
+
+  #reportValue(
+    listener: RestoreListener | null,
+    key: string,
+    record: SlabPointer,
+    by: 1 | -1,
+  ): void {
+    if (listener?.valuesPrefix === undefined || !key.startsWith(listener.valuesPrefix)) return;
+    listener.onValue?.(key, this.#readValue(this.#keyRange(record), this.#valueLength(record)), by);
   }
 
   // Records

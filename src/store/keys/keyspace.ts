@@ -17,11 +17,12 @@ import {
 } from "../operations/command.ts";
 import { withLeaseTag } from "../operations/lease-tags.ts";
 import { withExpiry } from "../operations/times.ts";
+import { QueueTable } from "../queues/queue-table.ts";
 import { KeyTable } from "./key-table.ts";
 import type { SizedKeys } from "./quota.ts";
 import { Slices } from "./slices.ts";
 
-export type Keyspace = SizedKeys & { slices: Slices };
+export type Keyspace = SizedKeys & { slices: Slices; readonly queues: QueueTable };
 
 export const createKeyspace = (limits: StoreLimits, hashSeed?: number): Keyspace => {
   const keys = new KeyTable(limits, hashSeed);
@@ -34,6 +35,7 @@ export const createKeyspace = (limits: StoreLimits, hashSeed?: number): Keyspace
     reserveBase: null,
     keyQuota: null,
     slices: new Slices(),
+    queues: new QueueTable(keys),
   };
 };
 
@@ -49,6 +51,7 @@ export function putValue(
   const owner = lease === noLease ? undefined : leases.byId.get(lease);
   const hasTtl = lease !== noLease && owner === undefined;
   const expiresAt = hasTtl ? keys.expiryOf(lease) : undefined;
+  store.queues.beforeWrite(key, value);
   const previous = keys.put(key, value, { revision, lease, leaseTag: owner?.tag, expiresAt });
   if (keys.size > size) store.keyLengths += key.length;
   if (owner !== undefined) attachKey(owner, key);
@@ -59,6 +62,7 @@ export function putValue(
 /** Returns false if the key does not exist. */
 export function deleteKey(store: Keyspace, key: string, revision: Revision): boolean {
   const { keys, leases } = store;
+  store.queues.beforeWrite(key, null);
   const lease = keys.delete(key, revision);
   if (lease !== null) store.keyLengths -= key.length;
   if (lease !== null && lease !== noLease) detachKey(leases, lease, key);

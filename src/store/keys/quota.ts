@@ -117,7 +117,7 @@ function mayExceedKeyQuota(store: SizedKeys, { use, writes, growthBytes }: Exces
   const lockBytes = keys.sizes.bytesIn(intersect(keyQuota.intervals, lockIntervals));
   if (use === "lock") return lockBytes + growthBytes <= reserveBytes;
   if (level < queueLimitsLevel) return true;
-  const effect = effectOnJobs(writes, keys);
+  const effect = effectOnJobs(writes, keys, level);
   if (effect === "move") return true;
   const excessBytes = keys.sizes.bytesIn(keyQuota.intervals) + growthBytes - keyQuota.bytes;
   return excessBytes <= (effect === "control" ? reserveBytes : reserveBytes / 2);

@@ -10,6 +10,8 @@ import {
   jobStateOfKey,
   parseQueueKey,
   type QueueKeyKind,
+  queueIndexLevel,
+  queueKeysOf,
   queueLimitsLevel,
   queuesPrefix,
 } from "../operations/queue-keys.ts";
@@ -82,8 +84,8 @@ export function reserveUseOf(
   return endsRun ? "job-result" : null;
 }
 
-/** What a queue writes when a job moves. Their number does not grow with the jobs that have ended. */
-const bookkeepingKinds: ReadonlySet<QueueKeyKind | undefined> = new Set([
+/** What a queue writes when a job moves, at feature level 4. */
+const storedIndexKinds: ReadonlySet<QueueKeyKind | undefined> = new Set([
   "clock",
   "signal",
   "limit",
@@ -94,6 +96,29 @@ const bookkeepingKinds: ReadonlySet<QueueKeyKind | undefined> = new Set([
   "lastTurns",
 ] as const);
 
+/** The same from level 5 on. A queue has one key of each, so moving jobs cannot grow it without bound. */
+const singleKeyKinds: readonly QueueKeyKind[] = ["clock", "signal", "wake", "totals"];
+/** The windows of a queue's `rate` and of its workers' `limit`. */
+const windowKeysMax = 8;
+
+type StoredKeys = {
+  peek(key: string): { readonly value: Uint8Array } | undefined;
+  countBetween(from: string, end: string): number;
+};
+
+/** Returns a function that tells whether a written key belongs to the move of a job. */
+function bookkeepingAt(level: number, keys: StoredKeys): (key: string) => boolean {
+  if (level < queueIndexLevel) return (key) => storedIndexKinds.has(parseQueueKey(key)?.kind);
+  let newWindows = 0;
+  return (key) => {
+    const parsed = parseQueueKey(key);
+    if (parsed?.kind !== "limit") return parsed !== null && singleKeyKinds.includes(parsed.kind);
+    if (keys.peek(key) !== undefined) return true;
+    const prefix = queueKeysOf(parsed.queue).limit;
+    return keys.countBetween(prefix, `${prefix}\u0100`) + ++newWindows <= windowKeysMax;
+  };
+}
+
 /** Above the longest key that the library gives a job. */
 const jobKeyBytesMax = 2 << 10;
 
@@ -103,8 +128,10 @@ const jobKeyBytesMax = 2 << 10;
  */
 export function effectOnJobs(
   writes: KeyWrites,
-  keys: { peek(key: string): { readonly value: Uint8Array } | undefined },
+  keys: StoredKeys,
+  level: number,
 ): "move" | "control" | "growth" {
+  const isBookkeepingKey = bookkeepingAt(level, keys);
   let isControl = true;
   let isBookkeeping = true;
   let hasRemovedJob = false;
@@ -117,11 +144,10 @@ export function effectOnJobs(
       hasRemovedJob ||= isJob && stored !== undefined;
       continue;
     }
-    isControl &&= isControlKey(key, queueLimitsLevel);
+    isControl &&= isControlKey(key, level);
     if (isJob) isBookkeeping &&= key.length <= jobKeyBytesMax;
     else if (stored === undefined || write.value.length > stored.length)
-      isBookkeeping &&=
-        bookkeepingKinds.has(parseQueueKey(key)?.kind) && write.value.length <= controlItemBytesMax;
+      isBookkeeping &&= isBookkeepingKey(key) && write.value.length <= controlItemBytesMax;
   }
   if (hasRemovedJob && isBookkeeping && valueGrowthBytes <= 0) return "move";
   return isControl ? "control" : "growth";

@@ -14,6 +14,7 @@ import {
   type Operation,
 } from "../operations/command.ts";
 import { expiryTtlsMax } from "../operations/limits.ts";
+import { queueKeysOf, queueNameOf } from "../operations/queue-keys.ts";
 import { rangeInterval } from "../operations/rights.ts";
 import { keysOfTimedStep } from "../operations/timed-command.ts";
 import { operandsOf } from "../operations/validation.ts";
@@ -96,6 +97,13 @@ function* keysSeenBy(operation: Operation): Generator<string | KeyRange> {
       return yield operation;
     case "schedule":
       return yield* keysOfTimedStep(operation).keys;
+    case "sweep":
+      if (operation.state === "failed") yield failedJobsOf(operation.prefix);
+      return;
+    case "queue-query":
+      if (operation.topic === "groups" || operation.topic === "failed")
+        yield failedJobsOf(operation.prefix);
+      return;
     case "txn":
       yield* keysComparedBy(operation.compare);
       for (const step of [...operation.success, ...operation.failure]) yield* keysSeenBy(step);
@@ -103,6 +111,12 @@ function* keysSeenBy(operation: Operation): Generator<string | KeyRange> {
     default:
   }
 }
+
+const failedJobsOf = (prefix: string): KeyRange => ({
+  prefix: queueKeysOf(queueNameOf(prefix)!).failed,
+  from: "",
+  to: "",
+});
 
 function* keysComparedBy(compare: Compare): Generator<string | KeyRange> {
   if ("keys" in compare) yield compare.keys;

@@ -17,6 +17,13 @@ import type { Denial } from "./denial.ts";
 import type { IdentityOperation, IdentityReply, StoreIdCommand } from "./identity.ts";
 import type { IncrementError } from "./increment.ts";
 import { storeLimits } from "./limits.ts";
+import type {
+  GroupsReply,
+  QueueQuery,
+  SweepStep,
+  SweptReply,
+  UsageReply,
+} from "./queue-operations.ts";
 import type { SizesOperation, SizesReply } from "./sizes.ts";
 import type { TimeCommand, TimeOperation, TimeReply } from "./time.ts";
 import { isTimedStep, type TimedReply, type TimedStep } from "./timed-command.ts";
@@ -150,6 +157,8 @@ export type Operation =
   /** From now on, the store keeps the revisions of this time, as far as it has room (retention.ts). 0 ends that. */
   | { readonly kind: "keep-history"; readonly durationMs: number }
   | TimedStep
+  | SweepStep
+  | QueueQuery
   | IdentityOperation
   | SizesOperation
   | TimeOperation
@@ -202,6 +211,7 @@ export type ReadOperation = Extract<
       | "list"
       | "count"
       | "sizes"
+      | "queue-query"
       | "history"
       | "lease-keys"
       | "leases"
@@ -217,6 +227,7 @@ export const isReadOperation = (operation: Operation): operation is ReadOperatio
   operation.kind === "list" ||
   operation.kind === "count" ||
   operation.kind === "sizes" ||
+  operation.kind === "queue-query" ||
   operation.kind === "history" ||
   operation.kind === "lease-keys" ||
   operation.kind === "leases" ||
@@ -232,6 +243,7 @@ export const canChangeStore = (operation: Operation): boolean =>
 
 /** Renewals, revocations and deletes, also in a transaction that writes nothing else. */
 export function isUpkeep(operation: Operation): boolean {
+  if (operation.kind === "sweep") return operation.action !== "retry";
   if (operation.kind !== "txn") return upkeepKinds.has(operation.kind);
   const writes = [...operation.success, ...operation.failure].filter(canChangeStore);
   return writes.length > 0 && writes.every(isUpkeep);
@@ -328,6 +340,7 @@ export type TxnOperation = Extract<
       | "list"
       | "txn"
       | "abort"
+      | "sweep"
       | TimedStep["kind"];
   }
 >;
@@ -356,6 +369,7 @@ export const isTxnOperation = (operation: Operation): operation is TxnOperation 
     case "incr":
     case "txn":
     case "abort":
+    case "sweep":
       return true;
     default:
       return isTimedStep(operation);
@@ -552,6 +566,9 @@ export type Reply =
   /** Nothing was written. `revision` is the current revision of the key, 0 if it does not exist. */
   | { readonly kind: "condition-failed"; readonly revision: Revision }
   | TimedReply
+  | SweptReply
+  | GroupsReply
+  | UsageReply
   | IdentityReply
   | SizesReply
   | TimeReply
@@ -582,6 +599,7 @@ export type TxnOperationReply = Extract<
       | "listed"
       | "incremented"
       | "transacted"
+      | "swept"
       | TimedReply["kind"];
   }
 >;

@@ -187,6 +187,29 @@ const operationFields = {
   ],
   "restore-end": [72, { mark: markSchema, parent: optional(uint) }],
   time: [73, { withShifts: optional(boolean) }],
+  // From feature level 5 on.
+  sweep: [
+    100,
+    {
+      prefix: key,
+      action: oneOf({ count: 0, delete: 1, retry: 2, remove: 3 }),
+      after: key,
+      state: optional(oneOf({ waiting: 0, delayed: 1, running: 2, failed: 3, completed: 4 })),
+      group: optional(key),
+      olderThanMs: optional(uint),
+      untilRevision: optional(uint),
+    },
+  ],
+  "queue-query": [
+    101,
+    {
+      topic: oneOf({ usage: 0, groups: 1, waiting: 2, delayed: 3, failed: 4 }),
+      prefix: key,
+      group: key,
+      after: key,
+      limit: uint,
+    },
+  ],
 } as const;
 
 export const operationKinds: readonly string[] = Object.keys(operationFields);
@@ -220,6 +243,9 @@ export const operationSchema: Schema<Operation> = union({
       withGroups: optional(isSet),
       rateJobs: optional(uint),
       rateWindowMs: optional(uint),
+      // From feature level 5 on.
+      suspectCrashes: optional(uint),
+      suspectsMax: optional(uint),
     },
   ],
 }).convert<Operation>(
@@ -347,6 +373,7 @@ const operationReplies = {
     },
   ],
   admitted: [51, { remaining: uint, retryAfterMs: uint, resetMs: optional(uint) }],
+  swept: [100, { revision, jobs: uint, keys: uint, continueAfter: nullable(key) }],
   transacted: [
     7,
     {
@@ -434,6 +461,35 @@ export const replySchema: Schema<Reply> = union({
     {
       items: array(struct({ prefix: key, keys: uint, bytes: uint }), listKeysMax),
       continueAfter: nullable(key),
+    },
+  ],
+  "groups-listed": [
+    101,
+    {
+      items: array(
+        struct({
+          group: key,
+          waiting: uint,
+          delayed: uint,
+          running: uint,
+          failed: uint,
+          isPaused: boolean,
+        }),
+        listKeysMax,
+      ),
+      open: uint,
+      full: uint,
+      paused: uint,
+      oldestWaitingMs: uint,
+    },
+  ],
+  "queues-measured": [
+    102,
+    {
+      items: array(
+        struct({ queue: key, open: uint, failed: uint, completed: uint, other: uint }),
+        listKeysMax,
+      ),
     },
   ],
   // Only in snapshots. A response has another form (messages.ts).

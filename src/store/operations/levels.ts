@@ -9,6 +9,8 @@
  *       the value of `unique` in "schedule" and "take"; "sizes"; the reserve, the share of rate limits and the quotas of
  *       named keys (keys/quota.ts); the time of day (time.ts); TTLs in real time, and moments of expiry (leases/key-ttls.ts)
  *    4  adds limits and groups of queues (queues/), moments that follow a corrected clock, and `parent` in "restore-end"
+ *    5  keeps the index of groups in memory; adds "sweep" and "queue-query", suspects in "take", paused groups, `waitingPerGroup`
+ *       and the totals of a queue; drops the data of completed jobs when space is short (queues/)
  */
 
 import { must } from "../../base/assert.ts";
@@ -21,7 +23,7 @@ import {
   type StoreCommand,
 } from "./command.ts";
 import { firstLevelLimits, type StoreLimits, secondLevelLimits } from "./limits.ts";
-import { hasFourthLevelField, hasThirdLevelField } from "./timed-command.ts";
+import { hasFifthLevelField, hasFourthLevelField, hasThirdLevelField } from "./timed-command.ts";
 import { operandsOf, validateOperation } from "./validation.ts";
 
 const operationLevels: Readonly<Record<Operation["kind"], number>> = {
@@ -57,6 +59,8 @@ const operationLevels: Readonly<Record<Operation["kind"], number>> = {
   time: 3,
   "restore-begin": 3,
   "restore-end": 3,
+  sweep: 5,
+  "queue-query": 5,
 };
 
 export type LevelTable = {
@@ -68,7 +72,13 @@ export type LevelTable = {
 };
 
 export const levelTable: LevelTable = {
-  limits: [firstLevelLimits, secondLevelLimits, secondLevelLimits, secondLevelLimits],
+  limits: [
+    firstLevelLimits,
+    secondLevelLimits,
+    secondLevelLimits,
+    secondLevelLimits,
+    secondLevelLimits,
+  ],
   operations: operationLevels,
   commands: {
     register: 1,
@@ -122,6 +132,7 @@ function levelOfFields(operation: Operation): number {
   if (operation.kind === "access-read" && operation.query.kind === "users")
     return operation.query.query.kind === "hash" ? 3 : 2;
   if (operation.kind === "time") return operation.withShifts === undefined ? 3 : 4;
+  if (hasFifthLevelField(operation)) return 5;
   if (hasFourthLevelField(operation)) return 4;
   if (hasThirdLevelField(operation)) return 3;
   if (operation.kind === "admit") return operation.mode === undefined ? 2 : 3;

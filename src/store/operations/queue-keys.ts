@@ -29,7 +29,8 @@
  *    import                           exists while an import writes the queue (backup/live-keys.ts)
  *
  * Feature level 4 adds these. Workers of earlier releases read none of them, so they neither take
- * nor return a job of a group. The store writes the last five (store/queues/group-index.ts).
+ * nor return a job of a group. The store writes the last five, and only at level 4
+ * (store/queues/level-4/). From level 5 on, it keeps that index in memory.
  *
  *    limits                                  the limits of the queue (throttling/queue-limits.ts)
  *    limit/0                                 the starts in the window of its `rate`
@@ -44,6 +45,11 @@
  *    turn/full/LIMIT-TURN-GROUP              empty; a group with a due job and LIMIT places in use
  *    group/GROUP                             the rest of the group's key below `turn/`
  *    turn                                    the last TURN, and that of the jobs without a group
+ *
+ * Feature level 5 adds these. A delayed job with a rank then stays below `later/` until it starts.
+ *
+ *    paused/GROUP  exists while the group is paused
+ *    totals        counters of the jobs that have ended, which the store writes (queue-totals.ts)
  */
 
 import {
@@ -62,6 +68,9 @@ export const nameEnd = "/:";
 
 /** From this feature level on, queues have limits and groups. */
 export const queueLimitsLevel = 4;
+
+/** From this feature level on, the index of the groups is in memory, and jobs can be selected by group. */
+export const queueIndexLevel = 5;
 
 /** A path that ends with "/" is a prefix. */
 const paths = {
@@ -93,6 +102,8 @@ const paths = {
   turns: "turn/",
   group: "group/",
   lastTurns: "turn",
+  pausedGroup: "paused/",
+  totals: "totals",
 } as const;
 
 /** Prefixes that cover several kinds. */
@@ -124,6 +135,13 @@ const pathsByLength = (Object.entries(paths) as [QueueKeyKind, string][]).toSort
   ([, a], [, b]) => b.length - a.length,
 );
 
+const pathsByInitial = new Map(
+  pathsByLength.map(([, { 0: initial = "" }]) => [
+    initial.charCodeAt(0),
+    pathsByLength.filter(([, path]) => path.startsWith(initial)),
+  ]),
+);
+
 export type QueueKey = { readonly queue: string; readonly kind: QueueKeyKind };
 
 /** The queue in whose range a key or a prefix lies. */
@@ -147,10 +165,15 @@ export function queueOfTake({
 export function parseQueueKey(key: string): QueueKey | null {
   const queue = queueNameOf(key);
   if (queue === undefined) return null;
-  const at = queuesPrefix.length + queue.length + nameEnd.length;
-  for (const [kind, path] of pathsByLength)
+  const kind = queueKindOf(key, queuesPrefix.length + queue.length + nameEnd.length);
+  return kind === null ? null : { queue, kind };
+}
+
+/** `at`: the length of `queue/NAME/:`. */
+export function queueKindOf(key: string, at: number): QueueKeyKind | null {
+  for (const [kind, path] of pathsByInitial.get(key.charCodeAt(at)) ?? [])
     if (key.startsWith(path, at) && (path.endsWith("/") || key.length === at + path.length))
-      return { queue, kind };
+      return kind;
   return null;
 }
 
@@ -165,6 +188,8 @@ const jobPatterns = {
 const controlPatterns = {
   third: /^queue\/.*?\/:(waiting\/!paused|signal|signal\/restored|limit\/\d+)$/s,
   fourth: /^queue\/.*?\/:(waiting\/!paused|waiting_wake|signal(\/restored)?|limits|limit\/\d+)$/s,
+  fifth:
+    /^queue\/.*?\/:(waiting\/!paused|paused\/.+|waiting_wake|signal(\/restored)?|limits|limit\/\d+)$/s,
 };
 
 const runningPattern = /^queue\/.*\/:running(?:_grouped)?\//s;
@@ -178,7 +203,9 @@ export function jobStateOfKey(key: string, level: number): "running" | "other" |
 
 /** The keys that control the workers of a queue: its pause, its signals, its limits and their windows. */
 export const isControlKey = (key: string, level: number): boolean =>
-  controlPatterns[level < queueLimitsLevel ? "third" : "fourth"].test(key);
+  controlPatterns[
+    level < queueLimitsLevel ? "third" : level < queueIndexLevel ? "fourth" : "fifth"
+  ].test(key);
 
 export const isRunningKey = (key: string): boolean => runningPattern.test(key);
 
@@ -201,6 +228,10 @@ const scheduleMark = "%schedule:";
 export const formatGroup = (name: string): string =>
   name.replaceAll("%", "%25").replaceAll("~", "%7e");
 
+/** The inverse of `formatGroup`. */
+export const parseGroup = (group: string): string =>
+  group.replaceAll("%7e", "~").replaceAll("%25", "%");
+
 /** The GROUP of a schedule whose runs must not overlap. No group of a user has this form. */
 export const groupOfSchedule = (name: string): string => scheduleMark + formatGroup(name);
 
@@ -212,6 +243,13 @@ export const readyPrefix = (keys: QueueKeys, group: string): string =>
 
 /** The prefix of the places that the jobs of a group hold. */
 export const placePrefix = (keys: QueueKeys, group: string): string => `${keys.place}${group}~`;
+
+/** The inverse of `placePrefix`. Returns null for any other prefix. */
+export function parsePlacePrefix(prefix: string): { queue: string; group: string } | null {
+  const parsed = prefix.endsWith("~") ? parseQueueKey(prefix) : null;
+  if (parsed?.kind !== "place") return null;
+  return { queue: parsed.queue, group: prefix.slice(queueKeysOf(parsed.queue).place.length, -1) };
+}
 
 /** `order` is the rank of the first job of an open group, or the limit that a full one has reached. */
 export type GroupTurn = {
@@ -301,6 +339,9 @@ export function parseWaiting(keys: QueueKeys, key: string): JobPosition | null {
   }
   return position !== null && waitingPrefix(keys, position) === prefix ? position : null;
 }
+
+export const isLaterKey = (keys: QueueKeys, key: string): boolean =>
+  key.startsWith(rankedLater, (key.startsWith(keys.grouped) ? keys.grouped : keys.ranked).length);
 
 /** The prefix of the due jobs that have the rank of this key below `waiting_ranked/ready/`. */
 export const prefixOfRank = (keys: QueueKeys, key: string): string =>

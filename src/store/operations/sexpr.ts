@@ -49,6 +49,7 @@ import {
 import { type IdentityOperation, identityToSexp } from "./identity.ts";
 import { leaseTagMax } from "./lease-tags.ts";
 import { expiryRange } from "./limits.ts";
+import { queueTopics, sweptStates } from "./queue-operations.ts";
 import { admitModes } from "./timed-command.ts";
 import type { UserChange } from "./user-commands.ts";
 
@@ -97,6 +98,9 @@ const choiceFlag = (choice: string): Field<string | undefined> => ({
   parse: () => choice,
   format: (value) => (value === choice ? [] : null),
 });
+
+const choiceOptions = (name: string, choices: readonly string[]): Syntax["options"] =>
+  Object.fromEntries(choices.map((choice) => [choice, [name, choiceFlag(choice)] as const]));
 
 const repeatedField = (field: Field): Field => ({
   isRepeated: true,
@@ -287,6 +291,8 @@ const syntaxes: Readonly<
       "with-groups": ["withGroups", flagField],
       "rate-jobs": ["rateJobs", integerField("number of jobs", 1)],
       "rate-window": ["rateWindowMs", ttlMs],
+      "suspect-crashes": ["suspectCrashes", integerField("number of crashes")],
+      suspects: ["suspectsMax", integerField("number of jobs")],
       ...timeScaleOptions,
     },
     defaults: { delayMs: 0, limit: 1 },
@@ -297,9 +303,33 @@ const syntaxes: Readonly<
     values: { key, limit: integerField("limit", 1), windowMs: ttlMs },
     options: {
       cost: ["cost", integerField("cost", 1)],
-      ...Object.fromEntries(admitModes.map((mode) => [mode, ["mode", choiceFlag(mode)] as const])),
+      ...choiceOptions("mode", admitModes),
     },
     defaults: { cost: 1 },
+  },
+  sweep: {
+    usage: '(sweep "queue/mail/:" (delete) (failed) (group "acme") (older-than 60000))',
+    values: { prefix },
+    options: {
+      ...choiceOptions("action", ["count", "delete", "retry", "remove"]),
+      ...choiceOptions("state", sweptStates),
+      group: ["group", keyField("the group")],
+      "older-than": ["olderThanMs", integerField("age in milliseconds")],
+      until: ["untilRevision", revision],
+      after: ["after", key],
+    },
+    defaults: { action: "count", after: "" },
+  },
+  "queue-query": {
+    usage: '(queue-query "queue/mail/:" (groups) (limit 10))',
+    values: { prefix },
+    options: {
+      ...choiceOptions("topic", queueTopics),
+      group: ["group", keyField("the group")],
+      after: ["after", key],
+      limit: ["limit", limit],
+    },
+    defaults: { topic: "usage", group: "", after: "", limit: listKeysMax },
   },
   identity: { usage: "(identity)", values: {}, options: {}, defaults: {} },
   time: {
@@ -791,6 +821,24 @@ export function replyToSexp(reply: Reply): Sexp {
         ...blocked,
         ...items,
       );
+    }
+    case "swept": {
+      const end = symbol(reply.continueAfter === null ? "end" : "more");
+      return tagged(kind, ...numberFields(reply, ["revision", "jobs", "keys"]), end);
+    }
+    case "groups-listed": {
+      const states = ["waiting", "delayed", "running", "failed"] as const;
+      const items = reply.items.map((item) =>
+        tagged("group", keyToSexp(item.group), ...numberFields(item, states)),
+      );
+      return tagged(kind, ...items);
+    }
+    case "queues-measured": {
+      const parts = ["open", "failed", "completed", "other"] as const;
+      const items = reply.items.map((item) =>
+        tagged("queue", keyToSexp(item.queue), ...numberFields(item, parts)),
+      );
+      return tagged(kind, ...items);
     }
     case "admitted":
       return tagged(kind, ...numberFields(reply, ["remaining", "retryAfterMs", "resetMs"]));

@@ -59,6 +59,9 @@ export type TimedStep =
       /** With `withGroups`: at most so many jobs start in this window, by all steps that name it. */
       readonly rateJobs?: number | undefined;
       readonly rateWindowMs?: number | undefined;
+      /** Level 5, with `withGroups`: a job whose lease has expired this often is a suspect. The step takes at most `suspectsMax` of those. */
+      readonly suspectCrashes?: number | undefined;
+      readonly suspectsMax?: number | undefined;
     }
   /** Records `cost` in the key, unless the sum of the last `windowMs` would exceed `limit` (rate-window.ts). */
   | {
@@ -120,6 +123,12 @@ export const hasFourthLevelField = (step: { readonly kind: string }): boolean =>
     ? step.group !== undefined || (step.arrival ?? "").length > arrivalBytesMax
     : step.kind === "take" &&
       (step.withGroups ?? step.rateJobs ?? step.rateWindowMs) !== undefined);
+
+/** Whether the step has a field of level 5. */
+export const hasFifthLevelField = (step: { readonly kind: string }): boolean =>
+  isTimedStep(step) &&
+  step.kind === "take" &&
+  (step.suspectCrashes ?? step.suspectsMax) !== undefined;
 
 export const labelBytesMax = 200;
 /** An arrival with a time and a label. */

@@ -22,12 +22,14 @@ import {
 } from "./command.ts";
 import { isValidMark, restoreMarkBytesMax, successorSchema } from "./identity.ts";
 import { expiryRange } from "./limits.ts";
-import { queueKeysOf, queueOfTake } from "./queue-keys.ts";
+import { queueKeysOf, queueNameOf, queueOfTake } from "./queue-keys.ts";
+import type { QueueQuery, SweepStep } from "./queue-operations.ts";
 import { namePrefixes } from "./rights.ts";
 import {
   arrivalBytesMax,
   groupBytesMax,
   groupedArrivalBytesMax,
+  hasFifthLevelField,
   hasFourthLevelField,
   hasThirdLevelField,
   isTimedStep,
@@ -60,7 +62,7 @@ export const invalidOperationReasons = {
   "request-too-large": `the keys and values of a request can have at most ${requestBytesMax} bytes together`,
   "invalid-access": `${keyNameRule}; a named key has at most ${accessLimits.grantsMax} prefixes, with ${accessLimits.grantBytesMax / 2} bytes together, none of which is only the beginning of ${namePrefixes.join(", ")}`,
   "invalid-restore": `the mark of a restore has 1 to ${restoreMarkBytesMax} bytes, and the id of a store is from 2^44 to 2^47 - 1`,
-  "invalid-queue-step": `a group has a rank and 1 to ${groupBytesMax} bytes without "~"; a take with groups names the prefixes of one queue, and both numbers of its rate or none`,
+  "invalid-queue-step": `a group has a rank and 1 to ${groupBytesMax} bytes without "~"; a take with groups names the prefixes of one queue, and both numbers of its rate or none; a sweep names one queue, and a state unless it removes the queue`,
   "too-many-leases": `one request can renew at most ${storeLimits.renewedLeasesMax} leases`,
   "ttl-out-of-range": `the TTL of a lease must be between ${formatDuration(storeLimits.leaseMsMin)} and ${formatDuration(storeLimits.leaseMsMax)}, and a moment of expiry in milliseconds ${expiryRule}`,
 } as const;
@@ -142,6 +144,9 @@ export function validateOperation(
     case "take":
     case "admit":
       return validateTimedStep(operation, limits);
+    case "sweep":
+    case "queue-query":
+      return validateSelection(operation, limits);
     case "access":
       return isEncodable(accessChangeSchema, operation.change) ? null : "invalid-access";
     case "access-read":
@@ -208,7 +213,8 @@ function validateTimedStep(step: TimedStep, limits: StoreLimits): InvalidOperati
     if (step.group !== undefined && !isValidGroup(step)) return "invalid-queue-step";
     return arrival.length > arrivalMax ? "key-too-long" : validateValue(step.value, limits);
   }
-  if (hasFourthLevelField(step) && !isValidQueueTake(step, limits)) return "invalid-queue-step";
+  const isOfQueue = hasFourthLevelField(step) || hasFifthLevelField(step);
+  if (isOfQueue && !isValidQueueTake(step, limits)) return "invalid-queue-step";
   if ((step.label ?? "").length > labelBytesMax) return "key-too-long";
   return step.limit === 0 ? null : validateLimit(step.limit, limits);
 }
@@ -223,8 +229,32 @@ function isValidQueueTake(
   const { withGroups, ranked, rateJobs = 0, rateWindowMs = 0 } = step;
   const queue = queueOfTake(step);
   if (!withGroups || queue === undefined || ranked !== queueKeysOf(queue).ranked) return false;
+  if (!isUint48(step.suspectCrashes ?? 0) || !isUint48(step.suspectsMax ?? 0)) return false;
   if ((step.rateJobs ?? step.rateWindowMs) === undefined) return true;
   return isUint48(rateJobs) && rateJobs >= 1 && validateTtl(rateWindowMs, limits) === null;
+}
+
+function validateSelection(
+  selection: SweepStep | QueueQuery,
+  limits: StoreLimits,
+): InvalidOperationReason | null {
+  const { prefix, after, group = "" } = selection;
+  // The keys that a sweep writes are the prefix and a part of another key, or a position.
+  if (Math.max(2 * prefix.length, after.length) > limits.keyBytesMax) return "key-too-long";
+  const queue = queueNameOf(prefix);
+  const isOfQueue = queue !== undefined && queueKeysOf(queue).all === prefix;
+  if (group.length > groupBytesMax || group.includes("~")) return "invalid-queue-step";
+  if (selection.kind === "queue-query") {
+    const { topic, limit } = selection;
+    return isOfQueue || topic === "usage" ? validateLimit(limit, limits) : "invalid-queue-step";
+  }
+  const { action, state, olderThanMs, untilRevision } = selection;
+  const isValid =
+    action === "remove"
+      ? (state ?? selection.group ?? olderThanMs ?? untilRevision) === undefined
+      : state !== undefined && selection.group !== "" && (action !== "retry" || state === "failed");
+  if (!isOfQueue || !isValid) return "invalid-queue-step";
+  return validateNumber(olderThanMs ?? 0) ?? validateNumber(untilRevision ?? 0);
 }
 
 const isEncodable = <Value>(schema: Schema<Value>, value: Value): boolean =>
@@ -302,6 +332,8 @@ export function payloadBytes(part: Part, limits: StoreLimits): number {
       "value" in part ? part.value.length : 0,
     );
   }
+  if (part.kind === "sweep")
+    return part.prefix.length + part.after.length + (part.group ?? "").length;
   const keys = "keys" in part ? part.keys : "key" in part ? part.key : "prefix" in part ? part : "";
   const afterBytes = "after" in part && limits !== firstLevelLimits ? part.after.length : 0;
   const keyBytes = typeof keys === "string" ? keys.length : rangeBytes(keys);

@@ -2,55 +2,25 @@
  * The step "take" on the waiting jobs of a queue, from feature level 4 on. It decides which jobs start:
  * a job that may not start stays waiting. The limits of the queue apply to every form of the step, so
  * workers of earlier releases obey them too. Only the form `withGroups` takes the jobs of groups.
- *
- * A lower rank starts first. Within a rank, the groups take turns; the jobs without a group count as one.
+ * start-jobs.ts chooses among those, and level-4/ does at that level.
  */
 
-import { noLease } from "../operations/command.ts";
-import { itemBytes } from "../operations/limits.ts";
 import {
-  formatTurn,
-  groupedRunningKey,
-  isGroupOfSchedule,
   limitKey,
-  parseTurn,
-  parseWaiting,
   type QueueKeys,
+  queueIndexLevel,
+  queueKeysOf,
   rateKey,
-  turnPrefix,
-  waitingKey,
-  withTime,
 } from "../operations/queue-keys.ts";
-import {
-  groupedArrivalBytesMax,
-  plainRank,
-  rankedLater,
-  type TimedReply,
-  type TimedStep,
-} from "../operations/timed-command.ts";
-import {
-  byRank,
-  dueBelow,
-  dueOf,
-  firstPage,
-  type Item,
-  moveInto,
-  type Now,
-  nextDueMs,
-  type Outcome,
-  retryMsOfBlocked,
-  type Scheduled,
-  sortDue,
-  type Take,
-  take,
-} from "../schedule.ts";
-import {
-  GroupIndex,
-  type LastTurns,
-  type QueueView,
-  type ReadyJob,
-  updateQueues,
-} from "./group-index.ts";
+import { decodeLimits, type QueueLimits } from "../operations/throttling/queue-limits.ts";
+import type { TimedReply, TimedStep } from "../operations/timed-command.ts";
+import { type Now, type Outcome, retryMsOfBlocked, type Take, take } from "../schedule.ts";
+import { GroupIndex, updateQueues } from "./level-4/group-index.ts";
+import { hasFullGroup, takeWithGroups } from "./level-4/take-groups.ts";
+import { oldIndexKinds } from "./queue-table.ts";
+import type { QueueView } from "./queue-view.ts";
+import { keysAfter } from "./select-jobs.ts";
+import { startJobs } from "./start-jobs.ts";
 
 type Admit = Extract<TimedStep, { kind: "admit" }>;
 type Admitted = Extract<TimedReply, { kind: "admitted" }>;
@@ -62,11 +32,8 @@ export type QueueTake = {
   readonly admit: (step: Admit) => Admitted;
 };
 
-/** The keys of the index that one step repairs. If there are more, the reply says to ask again at once. */
-const repairedKeysMax = 1000;
-
-/** Maximum grouped jobs that one step moves in a full store, where the group index uses the reserve. */
-const fullStorePageJobs = 16;
+/** Keys of the index of level 4 that one step deletes at a later level. */
+const deletedIndexKeysMax = 1000;
 
 export function takeJobs(context: QueueTake, step: Take, now: Now): Outcome {
   const outcome = takeWithinLimits(context, step, now);
@@ -75,29 +42,33 @@ export function takeJobs(context: QueueTake, step: Take, now: Now): Outcome {
 }
 
 function takeWithinLimits({ view, queue, admit }: QueueTake, step: Take, now: Now): Outcome {
-  updateQueues(view);
-  const index = new GroupIndex(view, queue);
-  const { keys, limits } = index;
+  const hasStoredIndex = view.level < queueIndexLevel;
+  const keys = view.queues.indexOf(queue)?.keys ?? queueKeysOf(queue);
+  if (hasStoredIndex) updateQueues(view);
+  else deleteStoredIndex(view, keys);
+  const limits = decodeLimits(view.peek(keys.limits)?.value);
   if (view.peek(keys.paused) !== undefined) return { ...take(view, step, now), blockedBy: "pause" };
-  const windows = windowsOf(index, step);
+  const windows = windowsOf(keys, limits, step);
   const runningRoom =
     limits.running === undefined
       ? Number.POSITIVE_INFINITY
       : limits.running - view.countBelow(keys.anyRunning);
   const rateRoom = Math.min(...windows.map((window) => admit(window).remaining));
   const limited = { ...step, limit: Math.max(0, Math.min(step.limit, runningRoom, rateRoom)) };
-  const { items, nextMs } = step.withGroups
-    ? takeWithGroups(view, index, limited, now)
-    : take(view, limited, now);
+  const { items, nextMs } = !step.withGroups
+    ? take(view, limited, now)
+    : hasStoredIndex
+      ? takeWithGroups(view, new GroupIndex(view, queue), limited, now)
+      : startJobs(view, { queue, limits }, limited, now);
   if (items.length > 0)
     for (const window of windows) admit({ ...window, cost: items.length, mode: "count" });
   const rateLeft = windows.length === 0 ? undefined : rateRoom - items.length;
   const outcome = { items, nextMs, rateRoom: rateLeft };
-  if (nextMs !== 0) {
-    const hasFullGroup = !keysBelow(view, turnPrefix(keys, "full")).next().done;
-    return hasFullGroup ? { ...outcome, blockedBy: "running" } : outcome;
-  }
-  // The end of a run wakes the workers (group-index.ts).
+  if (nextMs !== 0)
+    return hasStoredIndex && hasFullGroup(view, keys)
+      ? { ...outcome, blockedBy: "running" }
+      : outcome;
+  // The end of a run wakes the workers (transaction-end.ts).
   if (items.length >= runningRoom)
     return { ...outcome, nextMs: retryMsOfBlocked(step), blockedBy: "running" };
   if (rateLeft !== 0) return outcome;
@@ -106,7 +77,11 @@ function takeWithinLimits({ view, queue, admit }: QueueTake, step: Take, now: No
 }
 
 /** The steps that look at the rate limit of the queue, and at the worker's rate limit. */
-function windowsOf({ keys, limits }: GroupIndex, { rateJobs, rateWindowMs }: Take): Admit[] {
+function windowsOf(
+  keys: QueueKeys,
+  limits: QueueLimits,
+  { rateJobs, rateWindowMs }: Take,
+): Admit[] {
   const look = { kind: "admit", cost: 1, mode: "look" } as const;
   const windows: Admit[] = [];
   const { rate } = limits;
@@ -119,178 +94,14 @@ function windowsOf({ keys, limits }: GroupIndex, { rateJobs, rateWindowMs }: Tak
   return windows;
 }
 
-function takeWithGroups(view: QueueView, index: GroupIndex, step: Take, now: Now): Outcome {
-  const { keys } = index;
+/** An upgrade, a restore or an import can leave these keys. Nothing reads them any more. */
+function deleteStoredIndex(view: QueueView, keys: QueueKeys): void {
+  if (!view.queues.byName.get(keys.name)?.oldIndexKeys) return;
   view.allowIndexWork();
-  const hasOpenGroup = (): boolean => !keysBelow(view, turnPrefix(keys, "open")).next().done;
-  const fittingJobs = Math.floor(view.roomBytes / indexBytesMax(keys));
-  const pageJobs = Math.min(view.limits.listKeysMax, Math.max(fullStorePageJobs, fittingJobs));
-  const sortGroups = (): boolean => {
-    if (fittingJobs >= fullStorePageJobs) return sortDueOfGroups(view, index, pageJobs, now);
-    // The index of all due jobs may not fit. So that the queue can still be emptied, some start first.
-    if (!hasOpenGroup()) sortDueOfGroups(view, index, pageJobs, now);
-    return true;
-  };
-  // The first job is known only when all jobs that may start are sorted.
-  const isReady =
-    step.limit > 0 && sortDue(view, keys.ranked, now) && sortGroups() && reopenGroups(view, index);
-  const limit = step.limit > pageJobs && hasOpenGroup() ? pageJobs : step.limit;
-  const items = isReady ? startJobs(view, index, { ...step, limit }, now) : [];
-  if (hasOpenGroup() || firstReopened(view, index).length > 0) return { items, nextMs: 0 };
-  return { items, nextMs: nextDueMs(view, step, now, [keys.grouped + rankedLater]) };
-}
-
-/** By how much one job of a group can grow the store when it becomes due and starts. */
-const indexBytesMax = ({ all }: QueueKeys): number =>
-  3 * itemBytes(all.length + groupedArrivalBytesMax, 0);
-
-/** Moves a page of the delayed jobs of groups that have become due. Returns whether this was the last page. */
-function sortDueOfGroups(view: QueueView, index: GroupIndex, limit: number, now: Now): boolean {
-  const { keys } = index;
-  const due = (): Iterator<Scheduled> & Iterable<Scheduled> =>
-    dueBelow(view, keys.grouped + rankedLater, now);
-  const page = firstPage(view, due(), { limit, into: keys.grouped });
-  if (page.length === 0) return true;
-  for (const { key, value } of page) {
-    view.delete(key);
-    const position = parseWaiting(keys, key);
-    if (position === null) {
-      // No key is lost. A worker finds out whether the value is a job.
-      view.put(keys.waiting + key.slice(keys.grouped.length), value, noLease);
-      continue;
+  let count = 0;
+  for (const kind of oldIndexKinds)
+    for (const { key } of keysAfter(view.committed, keys[kind], "")) {
+      if (count++ === deletedIndexKeysMax) return;
+      if (view.peek(key) !== undefined) view.delete(key);
     }
-    // After its backoff, the run of a schedule goes on before the next run begins.
-    const isFirst = isGroupOfSchedule(position.group!);
-    const stamp = isFirst ? withTime(position.stamp, 0) : position.stamp;
-    view.put(waitingKey(keys, { ...position, stamp }, "ready"), value, noLease);
-  }
-  index.onJobsChanged(view.drainJobKeys());
-  return due().next().done === true;
 }
-
-/** Looks at a page of the groups that were full under a lower limit. Returns whether this was the last page. */
-function reopenGroups(view: QueueView, index: GroupIndex): boolean {
-  const page = firstReopened(view, index, repairedKeysMax);
-  for (const key of page) index.repair(key);
-  return page.length < repairedKeysMax;
-}
-
-function firstReopened(view: QueueView, index: GroupIndex, limit = 1): string[] {
-  const { keys, fullOrder } = index;
-  const end = keys.turns + formatTurn({ state: "full", order: fullOrder, turn: 0, group: "" });
-  const page: string[] = [];
-  for (const key of keysBelow(view, turnPrefix(keys, "full")))
-    if (key >= end || page.push(key) === limit) break;
-  return page;
-}
-
-function* keysBelow(view: QueueView, prefix: string): Generator<string, undefined> {
-  for (const key of view.keysFrom(prefix)) {
-    if (!key.startsWith(prefix)) return;
-    if (view.peek(key) !== undefined) yield key;
-  }
-}
-
-/** A job, and the turns after its start. The last turn belongs to the job's group. */
-type Start = { readonly key: string; readonly value: Uint8Array; readonly turns: LastTurns } & (
-  | { readonly kind: "plain"; readonly entry: Scheduled }
-  | { readonly kind: "grouped"; readonly job: ReadyJob }
-);
-
-function startJobs(view: QueueView, index: GroupIndex, step: Take, now: Now): Item[] {
-  const { keys } = index;
-  const stale: string[] = [];
-  const plain = byRank(view, { prefix: keys.waiting, ranked: keys.ranked }, now);
-  const starts = firstPage(view, inTurns(index, plain, openGroups(view, index, stale)), step);
-  const run = { leaseEnd: dueOf(step, now), label: step.label ?? "" };
-  const newTurns = new Map<string, number>();
-  const items = starts.map((start): Item => {
-    const { value } = start;
-    if (start.kind === "plain") return moveInto(view, step, { ...start.entry, value }, now);
-    const key = groupedRunningKey(keys, start.job, run);
-    view.delete(start.key);
-    view.put(key, value, noLease);
-    newTurns.set(start.job.group!, start.turns.last);
-    return { key, value };
-  });
-  const turns = starts.at(-1)?.turns;
-  if (turns !== undefined && turns.last > index.readTurns().last) index.writeTurns(turns);
-  index.onJobsChanged(view.drainJobKeys(), newTurns);
-  for (const key of stale) index.repair(key);
-  return items;
-}
-
-/** A group that may start `room` further jobs, of which `first` is the next. */
-type OpenGroup = {
-  readonly turn: number;
-  readonly room: number;
-  readonly first: ReadyJob;
-  readonly others: Iterator<ReadyJob, undefined>;
-};
-
-/** Adds the keys that must be repaired to `stale`. After too many, the next group is "unknown". */
-function* openGroups(
-  view: QueueView,
-  index: GroupIndex,
-  stale: string[],
-): Generator<OpenGroup, "unknown" | undefined> {
-  const { keys } = index;
-  for (const key of keysBelow(view, turnPrefix(keys, "open"))) {
-    const rest = key.slice(keys.turns.length);
-    const group = parseTurn(rest)?.group;
-    const entry = group === undefined ? null : index.turnOf(group);
-    if (entry !== null && formatTurn(entry) === rest) {
-      const others = index.jobsOf(entry.group);
-      const first = others.next().value;
-      const room = index.roomOf(entry.group);
-      if (room > 0 && first?.rank === entry.order) {
-        yield { turn: entry.turn, room, first, others };
-        continue;
-      }
-    }
-    if (stale.push(key) === repairedKeysMax) return "unknown";
-  }
-  return undefined;
-}
-
-/** The jobs in the order of their start. A group that starts a job goes behind the other groups of its rank. */
-function* inTurns(
-  index: GroupIndex,
-  plainJobs: Iterator<Scheduled, undefined>,
-  stored: Iterator<OpenGroup, "unknown" | undefined>,
-): Generator<Start, undefined> {
-  const { keys } = index;
-  let turns = index.readTurns();
-  let plain = plainJobs.next().value;
-  let next = stored.next().value;
-  // The groups that have started a job in this step, by rank and turn.
-  const again: OpenGroup[] = [];
-  while (next !== "unknown") {
-    const group =
-      again[0] !== undefined && (next === undefined || again[0].first.rank < next.first.rank)
-        ? again[0]
-        : next;
-    const lead = plain && group && group.first.rank - rankOfPlain(keys, plain);
-    const isContested = lead === 0;
-    const isPlainFirst = isContested ? turns.plain < group!.turn : (lead ?? 1) > 0;
-    if (plain !== undefined && isPlainFirst) {
-      if (isContested) turns = { last: turns.last + 1, plain: turns.last + 1 };
-      yield { kind: "plain", key: plain.key, value: plain.value, entry: plain, turns };
-      plain = plainJobs.next().value;
-      continue;
-    }
-    if (group === undefined) return;
-    const { first: job, others } = group;
-    turns = { last: turns.last + 1, plain: turns.plain };
-    yield { kind: "grouped", key: job.key, value: job.value, job, turns };
-    if (group === next) next = stored.next().value;
-    else again.shift();
-    const first = group.room > 1 ? others.next().value : undefined;
-    if (first === undefined) continue;
-    const at = again.findLastIndex((other) => other.first.rank <= first.rank) + 1;
-    again.splice(at, 0, { turn: turns.last, room: group.room - 1, first, others });
-  }
-}
-
-const rankOfPlain = (keys: QueueKeys, { key }: Scheduled): number =>
-  parseWaiting(keys, key)?.rank ?? plainRank;

@@ -304,9 +304,36 @@ describe.skipIf(lacksChromium())("the console", () => {
     const worker = await queue.work(() => new Promise(() => undefined));
     await show("#view=queues&queue=limited");
     for (const text of ["At most 2 running per group", "of the queue is reached", "customer/7"])
-      await page.getByText(text).waitFor();
+      await page.getByText(text).first().waitFor();
     expect(await page.locator(".queue-label").textContent()).toBe("running limit");
     await worker.stop({ timeoutMs: 0 });
+  });
+
+  test("a flood of one group is capped, paused and cancelled, and the queue is removed", async () => {
+    const queue = boat.queue("hooks");
+    await queue.addMany(Array.from({ length: 1200 }, () => ({ data: {}, group: "<b>acme" })));
+    await queue.add({}, { group: "zeta" });
+    await show("#view=queues&queue=hooks");
+    await button(page, "Change").click();
+    await page.getByLabel("Waiting per group").fill("500");
+    await button(page, "Set the limits").click();
+    await page.getByText("At most 500 waiting per group").waitFor();
+    await button(page, "Pause group").first().click();
+    await button(page, "Resume group").waitFor();
+    await link("<b>acme").click();
+    await link("1,200 Waiting").waitFor();
+    await button(page, "Cancel all").click();
+    await page.getByText('Cancel 1,200 waiting jobs of group "<b>acme"?').waitFor();
+    await button(page, "Cancel the jobs").click();
+    await page.getByText("1,200 jobs cancelled.").waitFor();
+    expect(await queue.groups()).toMatchObject([
+      { group: "zeta", waiting: 1 },
+      { group: "<b>acme", waiting: 0, isPaused: true },
+    ]);
+    await button(page, "Remove queue").click();
+    await page.getByText("with 1 job?").waitFor();
+    await button(page, "Remove the queue").click();
+    await page.getByText("This queue does not exist.").waitFor();
   });
 
   test("Operation has the members, and the last backup once it has reported", async () => {
@@ -326,7 +353,8 @@ describe.skipIf(lacksChromium())("the console", () => {
 
   test("each view fits in 390 pixels", async () => {
     for (const color of ["red", "blue"]) await boat.put("config/color", color, { ttlMs: 600_000 });
-    for (const name of ["mail", "reminders"]) await boat.queue(name).add({ to: "someone" });
+    for (const name of ["mail", "reminders"])
+      await boat.queue(name).add({ to: "someone" }, { group: "customer/7" });
     await boat.queue("reminders").pause();
     await using _lock = await boat.lock("deploy");
     const viewport = page.viewportSize()!;

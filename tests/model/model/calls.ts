@@ -74,6 +74,7 @@ export type JobLimit = { readonly jobs: number; readonly windowMs: number };
 export type Limits = {
   readonly running?: number;
   readonly runningPerGroup?: number;
+  readonly waitingPerGroup?: number;
   readonly rate?: JobLimit;
 };
 
@@ -102,9 +103,16 @@ export type QueueCall =
   /** Without an id: all failed jobs. */
   | { readonly kind: "retry" | "discard"; readonly id?: string }
   | { readonly kind: "getJob"; readonly id: string }
-  | { readonly kind: "listJobs"; readonly state: ShownState }
+  | { readonly kind: "listJobs"; readonly state: ShownState; readonly group?: string }
+  | {
+      readonly kind: "selected";
+      readonly verb: "cancel" | "retry" | "discard";
+      readonly selector: { readonly state?: ShownState; readonly group?: string };
+    }
+  | { readonly kind: "pauseGroup" | "resumeGroup" | "countGroup"; readonly group: string }
+  | { readonly kind: "removeQueue" }
   | { readonly kind: "setLimits"; readonly limits: Limits }
-  | { readonly kind: "pause" | "resume" | "summary" | "limits" };
+  | { readonly kind: "pause" | "resume" | "summary" | "limits" | "groups" };
 
 export type Transact = {
   readonly kind: "transact";

@@ -4,7 +4,16 @@
  */
 import { type Call, stepsOf, type Transact } from "./calls.ts";
 import { bytesOf, callKeys, expireKeys } from "./keys.ts";
-import { add, callQueue, expireFailed, isOpen, type Job, jobsIn, resultOf } from "./queue.ts";
+import {
+  add,
+  callQueue,
+  exceedsGroupCap,
+  expireFailed,
+  isOpen,
+  type Job,
+  jobsIn,
+  resultOf,
+} from "./queue.ts";
 import { callRates, expireRates } from "./rates.ts";
 import { anything, demand, demandReply, error, matches, oneOf } from "./replies.ts";
 import { callSchedules, isAdrift, isDue } from "./schedules.ts";
@@ -33,6 +42,7 @@ export function expire(state: State): void {
 /** Applies a call, and throws if the manual does not allow its reply. */
 export function onReply(state: State, call: Call, reply: unknown): void {
   const { store, clock, room } = state;
+  if (isRefusedByGroupCap(state, call, reply)) return;
   const isRefused = matches(error("store-full"), reply);
   const before = { keyBytes: bytesOf(store.keys, namespace), jobs: [...store.queue.jobs.values()] };
   // A refused write has no effect.
@@ -45,13 +55,30 @@ export function onReply(state: State, call: Call, reply: unknown): void {
   demand(growth.least <= Math.max(0, room.most), "results", "a write exceeds the quota");
   if (reply !== unseen) demandReply(expected, reply);
   // Jobs that have started under other limits need not count for the new ones.
-  if (call.kind === "setLimits") for (const start of state.starts.times) start.windows = [];
+  if (call.kind === "setLimits" || call.kind === "removeQueue")
+    for (const start of state.starts.times) start.windows = [];
   // A group that has had no job for a moment has lost its turn.
   if (changesQueue(call)) state.starts.passedBy.clear();
 }
 
 const changesQueue = ({ kind }: Call): boolean =>
-  ["cancel", "reschedule", "transact", "setLimits"].includes(kind);
+  ["cancel", "reschedule", "transact", "setLimits", "selected", "removeQueue"].includes(kind);
+
+/** A call that would exceed `waitingPerGroup` has no effect. */
+function isRefusedByGroupCap({ store, clock }: State, call: Call, reply: unknown): boolean {
+  const isRefused = matches(error("group-full"), reply);
+  const mayAdd = call.kind === "add" || call.kind === "transact";
+  if (!isRefused && (!mayAdd || store.queue.limits.waitingPerGroup === undefined)) return false;
+  // The manual does not say whether a job that the same transaction cancels still counts.
+  if (call.kind === "transact" && call.steps.some(({ kind }) => kind === "cancel"))
+    return isRefused;
+  const changed = structuredClone(store);
+  apply(changed, clock, call, { id: "new", ...Object(reply) });
+  const added = [...changed.queue.jobs.values()].filter(({ id }) => !store.queue.jobs.has(id));
+  const isExceeded = exceedsGroupCap(changed.queue, added);
+  demand(isRefused === isExceeded, "results", `the group is ${isExceeded ? "" : "not "}full`);
+  return isRefused;
+}
 
 function apply(store: Store, clock: Clock, call: Call, chosen: Chosen): unknown {
   switch (call.kind) {
@@ -63,6 +90,9 @@ function apply(store: Store, clock: Clock, call: Call, chosen: Chosen): unknown 
       return callRates(store.rates, clock, call);
     case "add":
       return add(store.queue, clock, call, chosen.id);
+    case "removeQueue":
+      store.schedules.clear();
+      return callQueue(store.queue, clock, call);
     case "repeat":
     case "removeSchedule":
     case "schedules":
@@ -114,9 +144,15 @@ function growthOf(call: Call, before: { keyBytes: number; jobs: Job[] }, after: 
   const added = [...after.queue.jobs.keys()].filter((id) => !known.has(id)).length;
   const mayFree = call.kind === "transact" && call.steps.some(({ kind }) => kind === "cancel");
   const ttlBytes = isKeyCall(call) || call.kind === "transact" ? 40 * 4 : 0;
-  const storesMore = ["rateLimit", "refund", "repeat", "setLimits", "reschedule", "retry"].includes(
-    call.kind,
-  );
+  const storesMore = [
+    "rateLimit",
+    "refund",
+    "repeat",
+    "setLimits",
+    "reschedule",
+    "retry",
+    "selected",
+  ].includes(call.kind);
   const hasExpiry = /"(expiry|ttlMs)"/.test(JSON.stringify(call));
   return {
     least: mayFree ? 0 : keyBytes - ttlBytes + 400 * added,

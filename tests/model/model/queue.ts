@@ -32,6 +32,8 @@ export type Job = {
   queuedAt: number;
   failures: number;
   lostLeases: number;
+  /** The lost leases that surely count as crashes: its worker was killed. */
+  crashes: number;
   wasRetried: boolean;
   /** Of a failed or completed job. null: for ever. */
   keptUntil: Deadline | null;
@@ -42,6 +44,7 @@ export type Job = {
 export type Queue = {
   readonly jobs: Map<string, Job>;
   isPaused: boolean;
+  readonly pausedGroups: Set<string>;
   limits: Limits;
   arrivals: number;
 };
@@ -91,6 +94,7 @@ export function addJob(
     state: "queued",
     failures: 0,
     lostLeases: 0,
+    crashes: 0,
     wasRetried: false,
     keptUntil: null,
     mayBeBare: false,
@@ -107,13 +111,37 @@ export function add(queue: Queue, clock: Clock, call: Add, chosenId: string): un
   return { id, added };
 }
 
+/** A retried job goes to the end of the queue, with all its attempts. */
+function change(queue: Queue, clock: Clock, job: Job, call: "cancel" | "retry" | "discard"): void {
+  if (call !== "retry") return void queue.jobs.delete(job.id);
+  const again = { state: "queued", due: after(clock, 0), arrival: null, keptUntil: null };
+  Object.assign(job, again, { failures: 0, crashes: 0, wasRetried: true });
+}
+
+/** Whether a group that has got one of these jobs is above `waitingPerGroup`. */
+export const exceedsGroupCap = (queue: Queue, added: readonly Job[]): boolean =>
+  added.some(
+    ({ rules: { group } }) =>
+      group !== undefined &&
+      jobsIn(queue, "queued").filter(({ rules }) => rules.group === group).length >
+        (queue.limits.waitingPerGroup ?? Infinity),
+  );
+
 type JobCall = Exclude<QueueCall, Add | ScheduleCall>;
 
 /** Returns the reply. */
 export function callQueue(queue: Queue, clock: Clock, call: JobCall): unknown {
   const { jobs } = queue;
-  const shown = (state: ShownState) =>
-    [...jobs.values()].filter((job) => shownState(job, clock) === state);
+  const shown = (state: ShownState, group?: string) =>
+    [...jobs.values()].filter(
+      (job) => shownState(job, clock) === state && (group ?? job.rules.group) === job.rules.group,
+    );
+  const countsOf = (group: string) => ({
+    waiting: shown("waiting", group).length,
+    delayed: shown("delayed", group).length,
+    running: shown("running", group).length,
+    failed: shown("failed", group).length,
+  });
   switch (call.kind) {
     case "cancel": {
       const job = jobs.get(call.id);
@@ -129,13 +157,37 @@ export function callQueue(queue: Queue, clock: Clock, call: JobCall): unknown {
     case "retry":
     case "discard": {
       const failed = shown("failed").filter(({ id }) => id === (call.id ?? id));
-      for (const job of failed) {
-        if (call.kind === "discard") jobs.delete(job.id);
-        // It goes to the end of the queue, with all its attempts.
-        const again = { state: "queued", due: after(clock, 0), arrival: null, keptUntil: null };
-        Object.assign(job, again, { failures: 0, wasRetried: true });
-      }
+      for (const job of failed) change(queue, clock, job, call.kind);
       return failed.length;
+    }
+    case "selected": {
+      const { state, group } = call.selector;
+      const usual: ShownState[] =
+        call.verb === "cancel" ? ["waiting", "delayed", "running"] : ["failed"];
+      const selected = (state === undefined ? usual : [state]).flatMap((one) => shown(one, group));
+      for (const job of selected) change(queue, clock, job, call.verb);
+      return selected.length;
+    }
+    case "removeQueue": {
+      const { size } = jobs;
+      jobs.clear();
+      queue.pausedGroups.clear();
+      Object.assign(queue, { isPaused: false, limits: {} });
+      return size;
+    }
+    case "pauseGroup":
+      return void queue.pausedGroups.add(call.group);
+    case "resumeGroup":
+      return void queue.pausedGroups.delete(call.group);
+    case "countGroup":
+      return countsOf(call.group);
+    case "groups": {
+      const known = [...jobs.values()].filter(({ state }) => state !== "completed");
+      const names = [...known.flatMap(({ rules }) => rules.group ?? []), ...queue.pausedGroups];
+      return [...new Set(names)]
+        .sort()
+        .map((group) => ({ group, ...countsOf(group), isPaused: queue.pausedGroups.has(group) }))
+        .sort((a, b) => b.waiting + b.delayed - a.waiting - a.delayed || b.failed - a.failed);
     }
     case "pause":
     case "resume":
@@ -145,15 +197,15 @@ export function callQueue(queue: Queue, clock: Clock, call: JobCall): unknown {
       queue.limits = call.limits;
       return undefined;
     case "limits": {
-      const { running, runningPerGroup, rate } = queue.limits;
-      return { running, runningPerGroup, rate };
+      const { running, runningPerGroup, waitingPerGroup, rate } = queue.limits;
+      return { running, runningPerGroup, waitingPerGroup, rate };
     }
     case "getJob": {
       const job = jobs.get(call.id);
       return job === undefined ? null : describe(job, clock);
     }
     case "listJobs":
-      return listOf(shown(call.state), clock, call.state);
+      return listOf(shown(call.state, call.group), clock, call);
     case "summary":
       return {
         waiting: shown("waiting").length,
@@ -189,16 +241,12 @@ function describe(job: Job, clock: Clock): unknown {
   return job.mayBeBare ? oneOf(whole, { id, state }) : whole;
 }
 
-function listOf(jobs: readonly Job[], clock: Clock, state: ShownState): Any {
-  // Such a job is listed last from the end of its delay until a worker asks for a job.
-  const mayComeLast = (job: Job): boolean =>
-    job.due.from > job.queuedAt &&
-    (laneOf(job) !== "" ||
-      (job.rules.priority ?? job.rules.attempts ?? job.rules.keepFailedMs) !== undefined);
-  const isBefore = (a: Job, b: Job): boolean =>
-    state === "waiting"
-      ? laneOf(a) === laneOf(b) && isAheadOf(a, b) && !mayComeLast(a)
-      : isDueBefore(a, b);
+function listOf(
+  jobs: readonly Job[],
+  clock: Clock,
+  { state, group }: { readonly state: ShownState; readonly group?: string },
+): Any {
+  const isBefore = state === "waiting" || group !== undefined ? isAheadOf : isDueBefore;
   const isOrdered = state === "waiting" || state === "delayed";
   return new Any(`${jobs.map(({ id }) => id)} in their order`, (actual: { id: string }[]) => {
     const listed = jobs.map((job) => ({ job, at: actual.findIndex(({ id }) => id === job.id) }));

@@ -25,7 +25,6 @@ export type Situation = {
   readonly starts: Starts;
   readonly limit: JobLimit | undefined;
   readonly at: number;
-  readonly hasRoom: boolean;
   readonly takesAhead: boolean;
 };
 
@@ -41,9 +40,28 @@ function isLaneFull(job: Job, { limits }: Queue, holders: readonly Job[]): boole
 
 const holdersOf = (queue: Queue): Job[] => jobsIn(queue, "running", "ending", "abandoned");
 
+const isInPausedGroup = ({ rules: { group } }: Job, { pausedGroups }: Queue): boolean =>
+  group !== undefined && pausedGroups.has(group);
+
+/** A worker runs one suspect at a time. The model also counts leases that a graceful stop has ended. */
+const maySuspect = ({ lostLeases }: Job): boolean => lostLeases >= 2;
+
+/** In a group with one slot, no job passes a suspect. */
+function mayWaitForSuspect(job: Job, queue: Queue): boolean {
+  const hasOneSlot =
+    laneOf(job) !== "" &&
+    (job.schedule?.overlap !== undefined || queue.limits.runningPerGroup === 1);
+  const lane = hasOneSlot
+    ? jobsIn(queue, "queued").filter((one) => laneOf(one) === laneOf(job))
+    : [job];
+  return lane.some(maySuspect);
+}
+
 /** Whether the job is due, and nothing holds back its group. */
 function isSurelyReady(job: Job, { queue, at }: Situation, holders: readonly Job[]): boolean {
-  if (job.due.to > at || isLaneFull(job, queue, holders)) return false;
+  if (job.due.to > at || isLaneFull(job, queue, holders) || isInPausedGroup(job, queue))
+    return false;
+  if (holders.some(maySuspect) && mayWaitForSuspect(job, queue)) return false;
   // A run that waits for an earlier one also waits for the backoff of that one.
   if (job.schedule?.overlap === undefined) return true;
   const [first, ...later] = runsOf(queue, job.schedule.name);
@@ -69,8 +87,7 @@ export function readyJobs(situation: Situation): Job[] {
 function rivalsOf(job: Job, situation: Situation): Job[] {
   const decidedAt = situation.at - replyMs;
   const wasThere = (rival: Job): boolean =>
-    // A full store need not bring the delayed jobs of groups into their order.
-    (situation.hasRoom || laneOf(rival) + laneOf(job) === "") &&
+    !mayWaitForSuspect(rival, situation.queue) &&
     (rival.arrival === null ? rival.queuedAt : 0) <= decidedAt &&
     (situation.starts.freedAt.get(laneOf(rival)) ?? 0) <= decidedAt;
   return readyJobs(situation).filter((rival) => rival !== job && wasThere(rival));
@@ -80,6 +97,7 @@ function rivalsOf(job: Job, situation: Situation): Job[] {
 export function objectionTo(job: Job, situation: Situation): string | null {
   const { queue, starts, at } = situation;
   if (queue.isPaused) return "in a paused queue";
+  if (isInPausedGroup(job, queue)) return "in a paused group";
   if (at < job.due.from) return `${Math.round(job.due.from - at)} ms early`;
   const running = jobsIn(queue, "running");
   if (running.length >= (queue.limits.running ?? Infinity)) return "above the limit `running`";

@@ -44,7 +44,7 @@ export const newState = (timeOfDay: number): State => ({
   store: {
     keys: new Map(),
     rates: new Set(),
-    queue: { jobs: new Map(), isPaused: false, limits: {}, arrivals: 0 },
+    queue: { jobs: new Map(), isPaused: false, pausedGroups: new Set(), limits: {}, arrivals: 0 },
     schedules: new Map(),
     isShareUsed: false,
   },

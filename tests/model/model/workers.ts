@@ -14,7 +14,6 @@ export const situationOf = (state: State, { limit }: WorkerOptions, at: number):
   starts: state.starts,
   limit,
   at,
-  hasRoom: hasAmpleRoom(state),
   takesAhead: [...state.workers.values()].some(({ options }) => options.isQuick === true),
 });
 
@@ -92,6 +91,11 @@ function onStart(state: State, event: HandlerEvent & { kind: "start" }): string 
   demand(mark === job.data.mark, "results", `job ${id} starts with the data of another one`);
   demand(attempt === job.failures + 1, "results", `job ${id} starts with the attempt ${attempt}`);
   demand(roomOf(state, worker) > 0, "results", `job ${id} starts above the concurrency`);
+  const beside = [...state.runs.values()].filter((run) => run.worker === worker && !run.isRevoked);
+  const isSecond =
+    job.crashes >= 2 &&
+    beside.some((run) => run.job.crashes >= 2 && jobs.get(run.job.id) === run.job);
+  demand(!isSecond, "results", `job ${id} starts beside another suspect`);
   noteStart(job, situation);
   job.state = "running";
   state.runs.set(event.run, { worker, job, isRevoked: false });

@@ -26,6 +26,14 @@ const ids = ["a", "b", "c"];
 /** Few, so that the steps of a program meet. */
 const durationsMs = [2000, 2000, 5000, 20_000, hourMs / 2, 2 * hourMs];
 
+const ofGroups: readonly Feature[] = [
+  "groups",
+  "runningPerGroup",
+  "selectors",
+  "paused group",
+  "waitingPerGroup",
+];
+
 const ofQueueLimits: readonly Feature[] = [
   "groups",
   "running",
@@ -89,6 +97,7 @@ class Draw {
 
   #choices(): Partial<Record<Feature | "always", (() => Step)[]>> {
     const id = () => this.#pick(...ids);
+    const group = () => this.#pick("g", "h/1");
     const key = () => this.#pick(...keys);
     const nth = () => this.#random.below(6);
     const someFailed = () => this.#pick({}, { id: id() });
@@ -159,6 +168,22 @@ class Draw {
       restore: [backup, () => ({ kind: "restore", isNew: this.#pick(true, false) })],
       "full store": [() => ({ kind: "fillStore" }), () => ({ kind: "freeStore" })],
       "many rate names": [() => ({ kind: "manyRateNames" })],
+      selectors: [
+        () => this.#selected(),
+        () => this.#selected(),
+        () => this.#pick<Step[]>({ kind: "groups" }, { kind: "countGroup", group: group() }),
+        () => ({
+          kind: "listJobs",
+          state: this.#pick("waiting", "delayed", "running", "failed"),
+          group: group(),
+        }),
+      ],
+      "paused group": [
+        () => ({ kind: "pauseGroup", group: group() }),
+        () => ({ kind: "resumeGroup", group: group() }),
+      ],
+      waitingPerGroup: [setLimits],
+      "removed queue": [() => ({ kind: "removeQueue" })],
     };
   }
 
@@ -238,7 +263,12 @@ class Draw {
   }
 
   #oneRequest(): Call {
-    const add = (): Call => ({ ...this.#add(), id: `job${this.#lastNumber}` });
+    const add = (): Call => {
+      const call = { ...this.#add(), id: `job${this.#lastNumber}` };
+      const { group: _group, ...withoutGroup } = call;
+      // Whether a group is full depends on what the workers do during a fault.
+      return this.#subset.has("waitingPerGroup") ? withoutGroup : call;
+    };
     const limited = this.#subset.has("rateLimit") ? [() => this.#rateCall("rateLimit")] : [];
     return this.#pick<(() => Call)[]>(
       () => this.#put(),
@@ -270,7 +300,7 @@ class Draw {
   }
 
   #group(): JobRules {
-    const isGrouped = this.#subset.has("groups") || this.#subset.has("runningPerGroup");
+    const isGrouped = ofGroups.some((feature) => this.#subset.has(feature));
     return isGrouped ? this.#pick({}, { group: "g" }, { group: "g" }, { group: "h/1" }) : {};
   }
 
@@ -288,6 +318,20 @@ class Draw {
       ...this.#maybe("delay", () => ({ delay: this.#when() })),
       ...this.#rules(),
       ...this.#group(),
+    };
+  }
+
+  #selected(): Call {
+    const group = this.#pick("g", "h/1");
+    const state = this.#pick("waiting", "delayed", "running");
+    const failed = this.#pick({ state: "failed" }, { group });
+    return {
+      kind: "selected",
+      ...this.#pick(
+        { verb: "cancel", selector: this.#pick({ state }, { group }, { state, group }) },
+        { verb: "retry", selector: failed },
+        { verb: "discard", selector: this.#pick(failed, { state: "completed" }) },
+      ),
     };
   }
 
@@ -327,6 +371,7 @@ class Draw {
       ...this.#maybe("running", () => ({ running: this.#pick(1, 2, 3) })),
       ...this.#maybe("runningPerGroup", () => ({ runningPerGroup: this.#pick(1, 1, 2) })),
       ...this.#maybe("rate of a queue", () => ({ rate: rate() })),
+      ...this.#maybe("waitingPerGroup", () => ({ waitingPerGroup: this.#pick(1, 2, 4) })),
     };
     return { kind: "setLimits", limits };
   }

@@ -53,6 +53,10 @@ const patterns = {
   restore: /"restore"/,
   "full store": /"fillStore"/,
   "many rate names": /"manyRateNames"/,
+  selectors: /"selected"|"countGroup"|"groups"/,
+  "paused group": /"pauseGroup"/,
+  waitingPerGroup: /"waitingPerGroup"/,
+  "removed queue": /"removeQueue"/,
 } as const;
 
 export type Feature = keyof typeof patterns;

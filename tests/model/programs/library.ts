@@ -128,8 +128,20 @@ export async function perform(caller: Caller, call: Call): Promise<unknown> {
       return await queue[call.kind](call.id ?? { all: true });
     case "getJob":
       return shownJob(await queue.get(call.id));
-    case "listJobs":
-      return (await queue.list({ state: call.state, limit: 1000 })).map(shownJob);
+    case "listJobs": {
+      const { kind: _kind, ...selector } = call;
+      return (await queue.list({ ...selector, limit: 1000 })).map(shownJob);
+    }
+    case "selected":
+      return await queue[call.verb](call.selector as never);
+    case "pauseGroup":
+      return await queue.pause({ group: call.group });
+    case "resumeGroup":
+      return await queue.resume({ group: call.group });
+    case "countGroup":
+      return await queue.counts({ group: call.group });
+    case "removeQueue":
+      return await queue.remove();
     case "repeat": {
       const { kind: _kind, name, data, seconds, isCron, ...options } = call;
       // Either day field matches, so both forms mean every day.
@@ -144,6 +156,7 @@ export async function perform(caller: Caller, call: Call): Promise<unknown> {
     case "pause":
     case "resume":
     case "summary":
+    case "groups":
     case "schedules":
     case "limits":
       return await queue[call.kind]();

@@ -14,7 +14,7 @@ import {
   restore,
   unseen,
 } from "../model/model.ts";
-import { jobsIn } from "../model/queue.ts";
+import { type Job, jobsIn } from "../model/queue.ts";
 import { Broken, type Check, demand, matches, show, Undecided } from "../model/replies.ts";
 import { hasAmpleRoom, namespace, type State, unlimited } from "../model/state.ts";
 import { type Deadline, setClocks } from "../model/time.ts";
@@ -225,7 +225,7 @@ class Player {
       case "stop":
         return this.#stop(nthOf(this.#awakeWorkers(), step.nth));
       case "killWorker":
-        this.#finishSuspects();
+        this.#finishRuns(({ id }) => this.#blockedIds.has(id));
         return this.#kill(nthOf(this.#awakeWorkers(), step.nth));
       case "pauseWorker":
         return this.#pause(nthOf(this.#awakeWorkers(), step.nth));
@@ -271,7 +271,8 @@ class Player {
     const { calledAt, real } = state.clock;
     if (deadlines.some(({ from, to }) => from <= real && to > calledAt)) throw new Undecided();
     // The other client has written, although the transaction has not.
-    if ("meanwhile" in call && matches({ error: "store-full" }, reply)) throw new Undecided();
+    const isRefused = ["store-full", "group-full"].some((error) => matches({ error }, reply));
+    if ("meanwhile" in call && isRefused) throw new Undecided();
     if (fault !== undefined) {
       state.room = spanning(state.room, follower.measureRoom());
       follower.onFaultEnded();
@@ -352,16 +353,17 @@ class Player {
     return [...this.#state.runs.keys()].filter((run) => !isLost(this.#state, run));
   }
 
-  /** A job that loses its second lease runs alone, which the model leaves out. So it ends before. */
+  /** After these faults, the model cannot tell whether a lease has counted as a crash. So a job that has lost one ends before. */
   #finishSuspects(): void {
+    this.#finishRuns(({ id, lostLeases }) => lostLeases > 0 || this.#blockedIds.has(id));
+  }
+
+  #finishRuns(isSelected: (job: Job) => boolean): void {
     const { runs } = this.#state;
     for (;;) {
-      const suspect = this.#liveRuns().find((run) => {
-        const { id, lostLeases } = runs.get(run)!.job;
-        return lostLeases > 0 || this.#blockedIds.has(id);
-      });
-      if (suspect === undefined) return;
-      this.#crew.finish(suspect);
+      const run = this.#liveRuns().find((one) => isSelected(runs.get(one)!.job));
+      if (run === undefined) return;
+      this.#crew.finish(run);
       this.#follower.settle();
     }
   }
@@ -379,6 +381,8 @@ class Player {
 
   #kill(worker: number): void {
     const state = this.#state;
+    for (const run of state.runs.values())
+      if (run.worker === worker && !run.isRevoked) run.job.crashes += 1;
     revoke(state, worker);
     this.#crew.kill(worker);
     state.workers.delete(worker);
@@ -507,6 +511,7 @@ class Player {
     for (const name of store.schedules.keys()) this.#step({ kind: "removeSchedule", name });
     if (Object.keys(store.queue.limits).length > 0) this.#step({ kind: "setLimits", limits: {} });
     if (store.queue.isPaused) this.#step({ kind: "resume" });
+    for (const group of store.queue.pausedGroups) this.#step({ kind: "resumeGroup", group });
     if (store.queue.jobs.size > 0) this.#step(lastWorker);
     // The window of a limit outlasts the last job that it has counted.
     let mayHaveWindow = true;
@@ -541,7 +546,7 @@ class Player {
     const others = entries.filter((entry) => !own.includes(entry)).map(({ key }) => key);
     const isEmptyQueue =
       others.length <= 5 &&
-      others.every((key) => /\/:(clock|signal|waiting_wake|turn|limits)$/.test(key));
+      others.every((key) => /\/:(clock|signal|waiting_wake|totals|limits)$/.test(key));
     demand(isEmptyQueue, "leftovers", `the store has the keys ${show(others)}`);
     const processes = [...this.#crew.processes.values()];
     const workers = processes.flatMap(({ worker }) => worker ?? []);

@@ -72,6 +72,8 @@ function toRegisterOperations(request: RequestRecord): readonly RegisterOperatio
     case "list":
     case "count":
     case "sizes":
+    case "sweep":
+    case "queue-query":
     case "history":
     case "incr":
     case "update":

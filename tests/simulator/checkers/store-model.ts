@@ -429,6 +429,7 @@ export class StoreModel {
     }
     assert(operation.kind !== "access-read", "named keys have a simulation of their own");
     assert(operation.kind !== "sizes", "the clients of the simulator do not ask for sizes");
+    assert(operation.kind !== "queue-query", "queues have a simulation of their own");
     assert(operation.kind !== "time", "the time of day has a simulation of its own");
     if (operation.kind === "identity")
       return {
@@ -639,6 +640,7 @@ export class StoreModel {
     }
     assert(operation.kind !== "access", "named keys have a simulation of their own");
     assert(!isTimedStep(operation), "timed steps have a simulation of their own");
+    assert(operation.kind !== "sweep", "queues have a simulation of their own");
     const { key } = operation;
     const held = this.#valueAt(key, index);
     const revision = held?.revision ?? noRevision;
@@ -1009,6 +1011,7 @@ class TransactionModel {
       return { kind: "range-deleted", revision: this.#revision, keys: deleted.length };
     }
     assert(!isTimedStep(operation), "timed steps have a simulation of their own");
+    assert(operation.kind !== "sweep", "queues have a simulation of their own");
     const { key } = operation;
     const held = this.#read(key);
     switch (operation.kind) {

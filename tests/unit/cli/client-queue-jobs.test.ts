@@ -1,30 +1,15 @@
 /** The commands of `client queue` for jobs, pauses and schedules, beside the library on a simulated cluster. */
 import { expect, spyOn, test } from "bun:test";
 import { OperatorError } from "../../../src/base/error.ts";
-import { Client } from "../../../src/connection/client.ts";
 import { BoatError } from "../../../src/index.ts";
 import * as jobChanges from "../../../src/library/recipes/queue/job-changes.ts";
 import * as queueNames from "../../../src/library/recipes/queue-names.ts";
 import { gate, useBench } from "../library/recipe-support.ts";
-import { client } from "./client-support.ts";
+import { queueCommands } from "./queue-support.ts";
 
 const t = useBench();
 
-async function commandLine(options = {}) {
-  const open = spyOn(Client, "open");
-  await t.cluster.connect(options);
-  const cluster = await open.mock.results[0]!.value;
-  open.mockRestore();
-  return async (line: string, how = {}) => {
-    let hasEnded = false;
-    const result = client(["queue", ...line.split(" ")], { cluster, ...how }).finally(
-      () => (hasEnded = true),
-    );
-    while (!hasEnded) await t.cluster.advance(5);
-    const { exit, stdout, stderr } = await result;
-    return { exit, stderr, stdout: stdout.replace(/\d{4}-[\d-]+T[\d:]+Z/g, "TIME") };
-  };
-}
+const commandLine = (options = {}) => queueCommands(t, options);
 
 test("every command says that a queue does not exist, and creates none", async () => {
   await t.boat.queue("mail").add(1);
@@ -246,7 +231,7 @@ test("the limits, the reason why jobs wait, and skipped moments are shown", asyn
   await queue.work(() => gate().opened, { concurrency: 5 });
   await t.cluster.advance(100);
   expect((await run("show mail")).stdout).toMatch(
-    /\nwaits because +.* is reached\nlimits +20 running, 1 running per group, 1 start in 1m\n$/,
+    /\nwaits because +.* is reached\nlimits +20 running, 1 running per group, 1 start in 1m\nspace +\d.*, mostly .*\n$/,
   );
   await queue.setLimits({ rate });
   expect(await label()).toBe("rate limit");
@@ -261,7 +246,7 @@ test("the limits, the reason why jobs wait, and skipped moments are shown", asyn
   for (const data of [1, 2]) await calls.add(data);
   await calls.work(() => undefined, { limit: rate });
   await t.cluster.advance(100);
-  expect((await run("show calls")).stdout).toEndWith("the rate limit of a worker is reached\n");
+  expect((await run("show calls")).stdout).toContain("the rate limit of a worker is reached\n");
   await queue.repeat("digest", {}, { everyMs: 1000, overlap: "skip" });
   await t.cluster.advance(3500);
   expect((await run("schedules mail")).stdout).toMatch(

@@ -43,6 +43,10 @@ test("a queue has its depth, its failures and the age of its oldest due job, und
       ([state, count]) => `rusty_boat_queue_jobs{${label},state="${state}"} ${count}`,
     ),
     `rusty_boat_queue_oldest_due_seconds{${label}} 3`,
+    `rusty_boat_queue_completed_jobs_total{${label}} 0`,
+    `rusty_boat_queue_failed_jobs_total{${label}} 1`,
+    `rusty_boat_queue_wait_seconds_total{${label}} 0`,
+    `rusty_boat_queue_run_seconds_total{${label}} 0`,
     `rusty_boat_queue_paused{${label}} 0`,
     ...Object.entries({ pause: 0, rate: 0, running: 0, "no-worker": 1 }).map(
       ([reason, value]) => `rusty_boat_queue_blocked{${label},reason="${reason}"} ${value}`,

@@ -36,7 +36,8 @@ test("a retry of all failed jobs that loses its cluster says how many are done, 
   expect([counts, error.applied]).toEqual([[500], "unknown"]);
   expect(error.message).toStartWith("retry: at least 500 jobs are done, and a new call does the");
   t.cluster.resume(1);
-  expect(await queue.retry({ all: true })).toBe(20);
+  // The step that was under way may have been applied by now.
+  expect([0, 20]).toContain(await queue.retry({ all: true }));
   expect(await queue.counts()).toMatchObject({ ...none, waiting: 520 });
 });
 

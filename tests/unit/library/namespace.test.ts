@@ -73,6 +73,7 @@ test("the prefix of a namespace begins the names of its locks, elections, queues
     "app/listed",
     "lock/app/l/",
     "queue/app/q/:clock",
+    "queue/app/q/:totals",
     "rate-limit/app/r",
     "semaphore/app/s/",
   ]);

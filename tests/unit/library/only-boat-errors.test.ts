@@ -44,12 +44,13 @@ circular.self = circular;
 const wrong = [undefined, null, Number.NaN, Symbol("s"), 1n, {}, [null], circular, "\ud800"];
 
 function methodsOf(object) {
+  const internal = ["explainRefusal", "queryQueue", "sweepQueue", "removalRequests"];
   const names = [];
   for (let one = object; one !== Object.prototype; one = Object.getPrototypeOf(one))
     names.push(...Object.getOwnPropertyNames(one));
   return names.filter(
     (name) =>
-      !["constructor", "close", "dispose", "explainRefusal"].includes(name) &&
+      !["constructor", "close", "dispose", ...internal].includes(name) &&
       typeof object[name] === "function",
   );
 }

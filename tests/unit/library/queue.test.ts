@@ -7,7 +7,7 @@ import { errorOf, gate, requestsOf, times, useBench } from "./recipe-support.ts"
 const t = useBench();
 useWarnings();
 
-test("jobs run in the order of their arrival, and leave only the clock of the queue after five minutes", async () => {
+test("jobs run in the order of their arrival, and leave only the clock and the totals of the queue after five minutes", async () => {
   const queue = t.boat.queue<number>("q");
   await Promise.all(times(20, (at) => queue.add(at)));
   await t.other.transact((tx) => times(20, (at) => tx.add(queue, 20 + at)));
@@ -16,7 +16,10 @@ test("jobs run in the order of their arrival, and leave only the clock of the qu
   await t.cluster.advance("1s");
   expect(seen).toEqual(times(40, (at) => at));
   await t.cluster.skip("5m");
-  expect((await t.boat.list()).map(({ key }) => key)).toEqual(["queue/q/:clock"]);
+  expect((await t.boat.list()).map(({ key }) => key)).toEqual([
+    "queue/q/:clock",
+    "queue/q/:totals",
+  ]);
 });
 
 test("workers take different jobs, at most `concurrency` at a time", async () => {
@@ -205,7 +208,7 @@ test("an id adds one job, also for `keepIdMs` after its completion", async () =>
   await t.cluster.advance(2900);
   expect([await add("a", 0), await add("b", 0)]).toEqual([false, true]);
   await t.cluster.advance(1300);
-  expect([seen, await t.boat.count()]).toEqual([["a", "b", "b"], 1]);
+  expect([seen, await t.boat.count()]).toEqual([["a", "b", "b"], ["clock", "totals"].length]);
 });
 
 test("a job that throws is retried with backoff, is failed, and can be retried or discarded", async () => {

@@ -1,4 +1,4 @@
-/** A store of the latest feature level with one client session. Each command is the next log entry, and goes through its encoding. */
+/** A store, by default of the latest feature level, with one client session. Each command is the next log entry, and goes through its encoding. */
 import { must } from "../../../src/base/assert.ts";
 import { logIndex, millis } from "../../../src/base/ids.ts";
 import { latestLevel } from "../../../src/machine/feature-level.ts";
@@ -20,8 +20,8 @@ export class SessionStore {
   #index = 0;
   #sequence = 0;
 
-  constructor() {
-    this.machine.setLevel(latestLevel);
+  constructor(level = latestLevel) {
+    this.machine.setLevel(level);
     this.apply({ kind: "register", nonce: 1 });
   }
 
@@ -42,10 +42,11 @@ export class SessionStore {
 
   /** Replaces the store by the one that its snapshot contains. */
   restart(): void {
-    const [reader, loader] = [this.machine.snapshot(1000), storeDefinition().restore(latestLevel)];
+    const { level } = this.store;
+    const [reader, loader] = [this.machine.snapshot(1000), storeDefinition().restore(level)];
     for (let block = reader.next(); block !== null; block = reader.next())
       if (block.bytes.length > 0) loader.add(block);
     this.machine = must(loader.finish(), "the snapshot is valid");
-    this.machine.setLevel(latestLevel);
+    this.machine.setLevel(level);
   }
 }

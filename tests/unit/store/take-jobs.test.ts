@@ -1,7 +1,7 @@
-/** The step "take" on a queue with limits and groups: its order against a plain model, and its cost. */
+/** The step "take" on a queue with limits and groups: its limits and its cost, and the order at feature level 4. job-index.test.ts has that of level 5. */
 
 import { expect, spyOn, test } from "bun:test";
-import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
+import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { seededRandom } from "../../../src/base/random.ts";
 import { formatSexp, parseSexp } from "../../../src/base/sexpr.ts";
 import { KeyTable } from "../../../src/store/keys/key-table.ts";
@@ -11,68 +11,12 @@ import { operationSchema } from "../../../src/store/operations/encoding.ts";
 import { levelOfOperation } from "../../../src/store/operations/levels.ts";
 import {
   groupOfSchedule,
-  queueKeysOf,
   renewalOf,
   returnedKey,
 } from "../../../src/store/operations/queue-keys.ts";
 import { operationToSexp, parseOperation } from "../../../src/store/operations/sexpr.ts";
 import { validateOperation } from "../../../src/store/operations/validation.ts";
-import { SessionStore } from "./session-store.ts";
-
-const keys = queueKeysOf("q");
-const plainRank = 2 ** 31;
-const times = <T>(count: number, make: (at: number) => T): T[] =>
-  Array.from({ length: count }, (_, at) => make(at));
-
-type Job = { id: number; group?: string; priority?: number; delayMs?: number };
-
-class Queue extends SessionStore {
-  run(...success) {
-    const compare = { kind: "and", operands: [] };
-    const reply = this.write({ kind: "txn", compare, success, failure: [] });
-    while (this.store.slices.hasWork) this.store.slices.advance();
-    expect(reply.kind).toBe("transacted");
-    return reply.replies;
-  }
-
-  /** Returns the keys of the jobs. */
-  add(jobs: Job[]): string[] {
-    const steps = jobs.map(({ id, group, priority = 0, delayMs = 0 }) => {
-      const isPlain = group === undefined && priority === 0;
-      const prefix = group === undefined ? (isPlain ? keys.waiting : keys.ranked) : keys.grouped;
-      const rank = isPlain ? undefined : plainRank + priority;
-      const value = encodeUtf8(String(id));
-      return {
-        kind: "schedule",
-        prefix,
-        clock: keys.clock,
-        unique: "",
-        delayMs,
-        value,
-        rank,
-        group,
-      };
-    });
-    const added: string[] = [];
-    while (steps.length > 0)
-      for (const { items } of this.run(...steps.splice(0, 2000))) added.push(items[0].key);
-    return added;
-  }
-
-  setLimits(limits: object): void {
-    this.write(putOperation(keys.limits, encodeUtf8(JSON.stringify(limits))));
-  }
-
-  take(limit: number, fields: object = { ranked: keys.ranked, label: "0~w", withGroups: true }) {
-    const step = { kind: "take", prefix: keys.waiting, into: keys.running, clock: keys.clock };
-    const [reply] = this.run({ ...step, delayMs: 9e6, limit, ...fields });
-    return { ...reply, ids: reply.items.map(({ value }) => Number(toBinaryString(value))) };
-  }
-
-  keysBelow(prefix: string): string[] {
-    return [...this.store.keys.keysFrom(prefix)].filter((key) => key.startsWith(prefix));
-  }
-}
+import { type Job, keys, plainRank, Queue, times } from "./queue-store.ts";
 
 /** The rules, by a search of all jobs. A group gets a turn when it begins to wait, and with each start. */
 class Model {
@@ -110,82 +54,89 @@ class Model {
   }
 }
 
-test.each(times(6, (seed) => seed))("jobs start in the order of the model, seed %d", (seed) => {
-  const random = seededRandom(seed);
-  const pick = <T>(...choices: T[]): T => choices[random.below(choices.length || 1)];
-  const remove = <T>(list: T[]): T | undefined => list.splice(random.below(list.length || 1), 1)[0];
-  const queue = new Queue();
-  const model = new Model();
-  const wakeRevision = () => queue.store.keys.revisionOf(keys.wake);
-  let id = 0;
-  const actions = {
-    add() {
-      const jobs = times(pick(1, 4), () => ({
-        id: ++id,
-        group: pick(undefined, "a", "a/b", "b", "c".repeat(256)),
-        priority: pick(0, 0, 0, -1, 1),
-      }));
-      for (const [at, key] of queue.add(jobs).entries()) model.waiting.push({ ...jobs[at], key });
-    },
-    take() {
-      const limit = pick(1, 2, 9);
-      const { ids, items, nextMs, blockedBy } = queue.take(limit);
-      const started = times(limit, () => model.start()).filter(Boolean);
-      expect(ids).toEqual(started.map((job) => job.id));
-      for (const [at, job] of started.entries()) job.key = items[at].key;
-      if (model.candidates().length > 0) expect(nextMs).toBe(0);
-      else if (ids.length < limit)
-        expect([nextMs, blockedBy]).toEqual([null, model.waiting[0] && "running"]);
-    },
-    end() {
-      actions.take();
-      const wasBlocked = model.candidates().length === 0 && queue.take(1).nextMs === null;
-      const before = wakeRevision();
-      const job = remove(model.running);
-      if (job === undefined) return;
-      const step = pick(
-        { kind: "delete", key: job.key },
-        { kind: "delete-range", prefix: job.key, from: "", to: "" },
-      );
-      if (pick(true, false)) queue.run(step);
-      else expect(queue.write(step).kind).toEndWith("deleted");
-      if (wasBlocked && model.candidates().length > 0)
-        expect(wakeRevision()).toBeGreaterThan(before);
-    },
-    renew() {
-      const job = pick(...model.running);
-      if (job === undefined) return;
-      const { schedule: prefix, arrival } = renewalOf(keys, job.key);
-      const value = encodeUtf8(String(job.id));
-      const step = { kind: "schedule", prefix, arrival, clock: keys.clock, unique: "", value };
-      const replies = queue.run({ kind: "delete", key: job.key }, { ...step, delayMs: 9e6 });
-      job.key = replies[1].items[0].key;
-    },
-    giveBack() {
-      const job = remove(model.running);
-      if (job === undefined) return;
-      const key = returnedKey(keys, job.key, job.priority ? plainRank + job.priority : undefined);
-      queue.run({ kind: "delete", key: job.key }, putOperation(key, encodeUtf8(String(job.id))));
-      model.waiting.push({ ...job, key });
-    },
-    cancel() {
-      const job = remove(model.waiting);
-      if (job !== undefined) queue.run({ kind: "delete", key: job.key });
-    },
-    setLimits() {
-      model.limits = { running: pick(undefined, 2, 7), runningPerGroup: pick(undefined, 1, 1, 3) };
-      queue.setLimits(model.limits);
-    },
-  };
-  for (let step = 0; step < 400; step++) {
-    pick(...Object.values(actions), actions.add, actions.end, actions.end)();
-    model.onChanged();
-    if (step % 150 === 149) queue.restart();
-  }
-  for (const { key } of [...model.waiting, ...model.running]) queue.run({ kind: "delete", key });
-  const constant = [keys.clock, keys.limits, keys.lastTurns, keys.wake];
-  expect(queue.keysBelow("queue/").filter((key) => !constant.includes(key))).toEqual([]);
-});
+test.each(times(6, (seed) => seed))(
+  "at level 4, jobs start in the order of the model, seed %d",
+  (seed) => {
+    const random = seededRandom(seed);
+    const pick = <T>(...choices: T[]): T => choices[random.below(choices.length || 1)];
+    const remove = <T>(list: T[]): T | undefined =>
+      list.splice(random.below(list.length || 1), 1)[0];
+    const queue = new Queue(4);
+    const model = new Model();
+    const wakeRevision = () => queue.store.keys.revisionOf(keys.wake);
+    let id = 0;
+    const actions = {
+      add() {
+        const jobs = times(pick(1, 4), () => ({
+          id: ++id,
+          group: pick(undefined, "a", "a/b", "b", "c".repeat(256)),
+          priority: pick(0, 0, 0, -1, 1),
+        }));
+        for (const [at, key] of queue.add(jobs).entries()) model.waiting.push({ ...jobs[at], key });
+      },
+      take() {
+        const limit = pick(1, 2, 9);
+        const { ids, items, nextMs, blockedBy } = queue.take(limit);
+        const started = times(limit, () => model.start()).filter(Boolean);
+        expect(ids).toEqual(started.map((job) => job.id));
+        for (const [at, job] of started.entries()) job.key = items[at].key;
+        if (model.candidates().length > 0) expect(nextMs).toBe(0);
+        else if (ids.length < limit)
+          expect([nextMs, blockedBy]).toEqual([null, model.waiting[0] && "running"]);
+      },
+      end() {
+        actions.take();
+        const wasBlocked = model.candidates().length === 0 && queue.take(1).nextMs === null;
+        const before = wakeRevision();
+        const job = remove(model.running);
+        if (job === undefined) return;
+        const step = pick(
+          { kind: "delete", key: job.key },
+          { kind: "delete-range", prefix: job.key, from: "", to: "" },
+        );
+        if (pick(true, false)) queue.run(step);
+        else expect(queue.write(step).kind).toEndWith("deleted");
+        if (wasBlocked && model.candidates().length > 0)
+          expect(wakeRevision()).toBeGreaterThan(before);
+      },
+      renew() {
+        const job = pick(...model.running);
+        if (job === undefined) return;
+        const { schedule: prefix, arrival } = renewalOf(keys, job.key);
+        const value = encodeUtf8(String(job.id));
+        const step = { kind: "schedule", prefix, arrival, clock: keys.clock, unique: "", value };
+        const replies = queue.run({ kind: "delete", key: job.key }, { ...step, delayMs: 9e6 });
+        job.key = replies[1].items[0].key;
+      },
+      giveBack() {
+        const job = remove(model.running);
+        if (job === undefined) return;
+        const key = returnedKey(keys, job.key, job.priority ? plainRank + job.priority : undefined);
+        queue.run({ kind: "delete", key: job.key }, putOperation(key, encodeUtf8(String(job.id))));
+        model.waiting.push({ ...job, key });
+      },
+      cancel() {
+        const job = remove(model.waiting);
+        if (job !== undefined) queue.run({ kind: "delete", key: job.key });
+      },
+      setLimits() {
+        model.limits = {
+          running: pick(undefined, 2, 7),
+          runningPerGroup: pick(undefined, 1, 1, 3),
+        };
+        queue.setLimits(model.limits);
+      },
+    };
+    for (let step = 0; step < 400; step++) {
+      pick(...Object.values(actions), actions.add, actions.end, actions.end)();
+      model.onChanged();
+      if (step % 150 === 149) queue.restart();
+    }
+    for (const { key } of [...model.waiting, ...model.running]) queue.run({ kind: "delete", key });
+    const constant = [keys.clock, keys.limits, keys.lastTurns, keys.wake];
+    expect(queue.keysBelow("queue/").filter((key) => !constant.includes(key))).toEqual([]);
+  },
+);
 
 /** The keys that the store passes or looks up for a take of one job. */
 function costOfTake(queue: Queue): number {
@@ -245,8 +196,8 @@ test("after a change of the limit, the most urgent job starts first among more g
   expect(drain(2)).toEqual([1199, 1198]);
 });
 
-test("the most urgent of more delayed jobs than a step sorts starts first", () => {
-  const queue = new Queue();
+test("at level 4, the most urgent of more delayed jobs than a step sorts starts first", () => {
+  const queue = new Queue(4);
   queue.add(times(1200, (id) => ({ id, group: `g${id % 7}`, priority: -id, delayMs: 2 })));
   expect(queue.take(1)).toMatchObject({ ids: [], nextMs: 1 });
   expect([queue.take(1).ids, queue.take(1).ids]).toEqual([[], [1199]]);
@@ -279,7 +230,7 @@ test.each([
       ...times(5, (at) => ({ id: 3 + at })),
     ]);
     queue.setLimits({ running: 3 });
-    expect(queue.take(2).ids).toEqual([3, 1]);
+    expect(queue.take(2).ids).toEqual([1, 3]);
     const { items: _items, revision: _revision, ...reply } = queue.take(9, fields);
     expect(reply).toStrictEqual({ kind: "scheduled", ids: [4], nextMs });
     queue.setLimits({ rate: { jobs: 2, windowMs: 5000 } });
@@ -297,8 +248,8 @@ test("the tighter of two rates decides, and both count each start", () => {
   expect(queue.take(9)).toMatchObject({ ids: [2], nextMs: 4998, blockedBy: "rate", rateRoom: 0 });
 });
 
-test("the group of a schedule has one place under any limit, and no worker is told to ask again", () => {
-  const queue = new Queue();
+test("at level 4, the group of a schedule has one place under any limit, and no worker is told to ask again", () => {
+  const queue = new Queue(4);
   queue.setLimits({ runningPerGroup: 2 });
   queue.add([1, 2].map((id) => ({ id, group: groupOfSchedule("s") })));
   queue.take(9);
@@ -306,8 +257,8 @@ test("the group of a schedule has one place under any limit, and no worker is to
   expect(queue.take(9)).toMatchObject({ ids: [], nextMs: null, blockedBy: "running" });
 });
 
-test("a delete of all waiting jobs by their prefix leaves no index", () => {
-  const queue = new Queue();
+test("at level 4, a delete of all waiting jobs by their prefix leaves no index", () => {
+  const queue = new Queue(4);
   queue.add([
     { id: 1, group: "a" },
     { id: 2, group: groupOfSchedule("s"), delayMs: 9000 },
@@ -330,8 +281,8 @@ test("below level 4, the key `limits` is an ordinary one", () => {
   ]);
 });
 
-test("keys that another program has written into the index stop no job", () => {
-  const queue = new Queue();
+test("at level 4, keys that another program has written into the index stop no job", () => {
+  const queue = new Queue(4);
   queue.add([
     { id: 1, group: "a" },
     { id: 2, group: "b" },

@@ -18,7 +18,7 @@ import {
   storeLimits,
 } from "../../../store/operations/command.ts";
 import { formatIdentity, identityJson } from "../../../store/operations/identity.ts";
-import { keyToSexp } from "../../../store/operations/sexpr.ts";
+import { keyToSexp, replyToSexp } from "../../../store/operations/sexpr.ts";
 import {
   escapeControl,
   formatForTerminal,
@@ -239,6 +239,15 @@ function effectOf(operation: Operation, reply: Reply, colors: Colors): Effect | 
       const keys = result.items.map((item) => item.key);
       const lines = [`${pluralize(keys.length, "key")} scheduled`, ...keys.map(formatKey)];
       return { lines, data: { keys: keys.map(keyJson), nextMs: result.nextMs } };
+    }
+    case "sweep":
+    case "queue-query": {
+      // `client queue` has the readable form of these.
+      const result = reply.kind === "transacted" ? reply.replies[0] : reply;
+      const kinds = ["swept", "listed", "groups-listed", "queues-measured"];
+      if (result === undefined || !kinds.includes(result.kind)) return null;
+      const text = formatSexp(replyToSexp(result));
+      return { lines: [text], data: { reply: text } };
     }
     case "time": {
       if (reply.kind !== "time") return null;

@@ -288,6 +288,7 @@ function explainNegativeReply(request: FailedRequest, reply: Reply): Explanation
       return explainFailedCondition(operation, reply.revision, suggest(showValue));
     case "not-incremented":
     case "txn-refused":
+      if (code === "group-full") return suggest(advice!);
       return operation.kind === "incr" || operation.kind === "txn" ? suggest(showValue) : null;
     case "transacted":
       if (operation.kind !== "txn" || !failedWithoutElse(operation, reply)) return null;

@@ -6,6 +6,8 @@ import { noRevision } from "../../../base/ids.ts";
 import { formatSexp, parseSexp, SexpError } from "../../../base/sexpr.ts";
 import { formatRequestId, isAppliedReply } from "../../../client/request.ts";
 import { deleteInParts } from "../../../connection/pages.ts";
+import { removeQueueInSteps } from "../../../connection/queue-removal.ts";
+import { removalRequests } from "../../../library/queue-requests.ts";
 import { streamInputFile } from "../../../platform/input-file.ts";
 import {
   type KeyRange,
@@ -169,9 +171,16 @@ async function deleteLargeRange(scope: OperationScope, range: KeyRange): Promise
   };
   const list = async (operation: Operation) =>
     (await executeExpecting(scope, { operation }, "listed")).reply;
+  const send = (operation: Operation) => execute(scope, { operation });
+  const removeQueue = async function* (queue: string): AsyncGenerator<number, void> {
+    for await (const step of removeQueueInSteps(removalRequests({ read: send, send }, {}), queue)) {
+      ({ revision } = step);
+      yield step.keys;
+    }
+  };
   let keys = 0;
   try {
-    for await (const part of deleteInParts({ remove, list }, range)) {
+    for await (const part of deleteInParts({ remove, list, removeQueue }, range)) {
       keys += part;
       if (messages.isTerminal && keys % progressKeys < part)
         await messages.printLine(`${keys} keys deleted so far`);

@@ -6,7 +6,6 @@
  */
 
 import { resolve } from "node:path";
-import { createInterface } from "node:readline";
 import { formatAddress } from "../../../base/address.ts";
 import { exitCodes, OperatorError, type Suggestion } from "../../../base/error.ts";
 import type { NodeId } from "../../../base/ids.ts";
@@ -37,6 +36,7 @@ import {
   targetArgs,
 } from "../../args/target.ts";
 import { type CommandContext, command } from "../../command.ts";
+import { canAsk, confirm } from "../../confirm.ts";
 import { withConnection } from "../client/context.ts";
 import { execute } from "../client/run-operation.ts";
 import { type CommandTimeout, startTimeout } from "./command-timeout.ts";
@@ -108,8 +108,7 @@ export const rotateSecretCommand = command({
     if (old !== undefined) {
       if (args["keep-old"] === true)
         return printOutcome("all nodes accept the new secret and the old one");
-      const canAsk = context.isStdinTerminal && context.messages.isTerminal;
-      if (isAtRisk && canAsk && args.yes !== true) {
+      if (isAtRisk && canAsk(context) && args.yes !== true) {
         const askedAt = performance.now();
         if (!(await confirm("Remove the old secret now?"))) throw keptError();
         rotation.patience.extendBy(performance.now() - askedAt);
@@ -183,17 +182,6 @@ const describeEndingKeys = (names: readonly string[] | null): string =>
       : `warning: the end of the old secret cuts off ${pluralize(names.length, "named key")}: ${names.join(", ")}`,
     "  print each one again, and give it to its program: rusty-boat cluster key reissue NAME",
   ].join("\n");
-
-/** Anything but yes is no, also Ctrl-C and Ctrl-D. */
-async function confirm(question: string): Promise<boolean> {
-  const terminal = createInterface({ input: process.stdin, output: process.stderr });
-  const answer = await new Promise<string>((resolve) => {
-    terminal.on("close", () => resolve(""));
-    terminal.question(`${question} [y/N] `, resolve);
-  });
-  terminal.close();
-  return /^y(es)?$/i.test(answer.trim());
-}
 
 const keptError = (): OperatorError =>
   new OperatorError({

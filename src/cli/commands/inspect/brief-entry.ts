@@ -105,15 +105,23 @@ function purposeOfStep(step: Operation): Purpose | null {
     const what = lockKind === "elect" ? "leadership of" : lockKind;
     return { text: `asks for the ${what} "${formatName(lock)}"`, isRoutine: false };
   }
-  const queueKey = parseQueueKey(key);
+  const queueKey = parseQueueKey(step.kind === "sweep" ? `${key}signal` : key);
   if (queueKey === null) return null;
   const action = queueAction(step, queueKey.kind);
   const text = `queue ${formatName(queueKey.queue)}: ${action ?? "upkeep"}`;
   return { text, isRoutine: action === null };
 }
 
+const sweepActions = {
+  count: null,
+  delete: "deletes selected jobs",
+  retry: "retries selected jobs",
+  remove: "removes the queue",
+} as const;
+
 function queueAction(step: Operation, kind: string): string | null {
   const isWrite = step.kind === "put" || step.kind === "schedule";
+  if (step.kind === "sweep") return sweepActions[step.action];
   if (step.kind === "take")
     return step.limit > 0 && queueOfTake(step) !== undefined ? "a worker asks for jobs" : null;
   if (!isWrite && step.kind !== "delete") return null;

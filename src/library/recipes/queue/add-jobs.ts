@@ -25,6 +25,7 @@ import {
   type Producer,
   ruleOptions,
 } from "./jobs.ts";
+import { explainFullStore } from "./queue-groups.ts";
 
 /** Options of `queue`. */
 export type QueueOptions = {
@@ -138,6 +139,11 @@ async function commitJobs(
   options: CallOptions,
 ): Promise<AddedJob[]> {
   const steps = jobs.map(({ step }) => withTrace(keys, step, trace));
-  const { results } = await host.root.txn({ do: steps }, options);
-  return jobs.map(({ id }, at) => ({ id, added: (results[at] as Scheduled).entries.length > 0 }));
+  try {
+    const { results } = await host.root.txn({ do: steps }, options);
+    return jobs.map(({ id }, at) => ({ id, added: (results[at] as Scheduled).entries.length > 0 }));
+  } catch (error) {
+    await explainFullStore(host, keys, error);
+    throw error;
+  }
 }

@@ -1,10 +1,12 @@
-/** Cancelling and rescheduling a job, and pausing a queue. All need feature level 3. */
+/** Cancelling and rescheduling a job, and pausing a queue or a group. All need feature level 3. */
+import { formatGroup } from "../../../store/operations/queue-keys.ts";
 import { checkArgument, checkOptions } from "../../arguments.ts";
 import { type CallOptions, callOptions } from "../../calls.ts";
 import type { ListedKey } from "../../entry.ts";
 import { racesLostError } from "../../errors.ts";
 import type { AnyTxnStep } from "../../transaction.ts";
 import { findJob, findRenewed } from "./job-lookup.ts";
+import { checkSelectedGroup, type GroupSelector } from "./job-selector.ts";
 import type { StoredJob } from "./job-types.ts";
 import {
   attemptLimit,
@@ -15,6 +17,7 @@ import {
   type JobRecord,
   type JobTime,
   needsLevel3,
+  needsLevel5,
   type QueueCalls,
   type QueueKeys,
   type Signal,
@@ -140,11 +143,20 @@ export async function setPaused(
   { root }: QueueCalls,
   keys: QueueKeys,
   isPaused: boolean,
-  options: CallOptions,
+  selected: GroupSelector & CallOptions,
 ): Promise<void> {
-  checkOptions(options, callOptions, isPaused ? "pause" : "resume");
-  const steps = isPaused
-    ? [{ put: keys.paused, value: "" }, signalStep(keys, { isPaused })]
-    : [{ delete: keys.paused }];
-  await root.txn({ do: steps, else: [needsLevel3(keys)] }, options);
+  const call = isPaused ? "pause" : "resume";
+  checkOptions(selected, ["group", ...callOptions], call);
+  const { group: _group, ...options } = selected;
+  const group = checkSelectedGroup(selected, call);
+  const isMissing = group === undefined && "group" in selected;
+  checkArgument(!isMissing, "`group` is undefined; leave it out to mean the whole queue", call);
+  const key = group === undefined ? keys.paused : keys.pausedGroup + formatGroup(group);
+  const guard = group === undefined ? needsLevel3(keys) : needsLevel5(keys);
+  // Workers watch the pause of the queue, but not that of a group.
+  const wake = group === undefined ? [] : [{ put: keys.wake, value: "" }];
+  const change = isPaused
+    ? { do: [{ put: key, value: "" }, signalStep(keys, { isPaused })] }
+    : { do: [{ delete: key }, ...wake] };
+  await root.txn({ ...change, else: [guard] }, options);
 }

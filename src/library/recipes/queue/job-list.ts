@@ -1,13 +1,20 @@
 /** `list`: a page of the jobs in one state. Merges the key ranges of that state, and reads at most a page of each. */
-import { parseTimedName, timedNameKey } from "../../../store/operations/queue-keys.ts";
+import { ifSupported } from "../../../connection/features.ts";
+import {
+  parseTimedName,
+  parseWaiting,
+  timedNameKey,
+} from "../../../store/operations/queue-keys.ts";
 import { formatRank, plainRank } from "../../../store/operations/timed-command.ts";
 import { checkArgument, checkCount, checkOptions } from "../../arguments.ts";
 import { type CallOptions, callOptions, type ReadOptions } from "../../calls.ts";
-import { type Entry, encodeKey } from "../../entry.ts";
+import { decodeKey, type Entry, encodeKey, entryOf } from "../../entry.ts";
 import type { KeyCalls } from "../../key-calls.ts";
+import type { QueryReply } from "../../queue-requests.ts";
 import type { Range } from "../../range.ts";
 import { atOneRevision } from "../../reads.ts";
 import { bareCompletedJob, completedJob, failedJob } from "./job-lookup.ts";
+import { checkSelectedGroup, encodeGroup } from "./job-selector.ts";
 import {
   describeJob,
   type JobInfo,
@@ -30,6 +37,8 @@ import { type QueueTime, queuedRanges } from "./queue-time.ts";
 /** Options of `list` of a queue. */
 export type JobListOptions = CallOptions & {
   readonly state: JobState;
+  /** Only the jobs of this group. */
+  readonly group?: string;
   /** At most this many jobs, up to 1,000. Default: 100. */
   readonly limit?: number;
   /** `next` of the previous page. */
@@ -54,6 +63,8 @@ type Source = Range & {
 type Reader = { readonly boat: KeyCalls; readonly keys: QueueKeys; readonly at: ReadOptions };
 
 const limitMax = 1000;
+/** Running and completed jobs have no index by group, so a list of one group searches them. */
+const searchedPageJobs = 500;
 /** Far above the length of a key of a queue with an id. */
 const positionLengthMax = 10_000;
 
@@ -69,8 +80,9 @@ export async function listJobs(
 ): Promise<JobList> {
   const call = "list";
   const boat = calls.root;
-  checkOptions(options, ["state", "limit", "after", ...callOptions], call);
-  const { state, limit = 100, after = "", ...limits } = options;
+  checkOptions(options, ["state", "group", "limit", "after", ...callOptions], call);
+  const { state, group: _group, limit = 100, after = "", ...limits } = options;
+  const group = checkSelectedGroup(options, call);
   checkArgument(
     jobStates.includes(state),
     `\`state\` must be one of: ${jobStates.join(", ")}`,
@@ -79,6 +91,12 @@ export async function listJobs(
   const isPosition = typeof after === "string" && after.length <= positionLengthMax;
   checkArgument(isPosition, "`after` must be `next` of the previous page", call);
   checkCount(limit, { call, name: "limit" }, limitMax);
+  if (state === "waiting" || (group !== undefined && (state === "delayed" || state === "failed"))) {
+    const listing = listFromIndex(calls, keys, { state, group, limit, after }, limits);
+    // The keys have the waiting jobs too, but in an order that ignores the priorities of groups.
+    const jobs = await (group === undefined ? ifSupported(listing) : listing);
+    if (jobs !== null) return jobs;
+  }
   return await atOneRevision({}, async () => {
     const revision = await presentRevision(boat, keys, limits);
     const now = await readQueueTime(calls, keys, limits);
@@ -87,7 +105,7 @@ export async function listJobs(
     const isReversed = state === "failed" || state === "completed";
     const jobs: JobInfo[] = [];
     for (let position = after; ; ) {
-      const wanted = limit - jobs.length;
+      const wanted = group === undefined ? limit - jobs.length : searchedPageJobs;
       const page = await mergedPage(reader, sources, {
         after: position,
         limit: wanted + 1,
@@ -96,12 +114,54 @@ export async function listJobs(
       const found = await Promise.all(
         page.slice(0, wanted).map(({ source, entry, id }) => source.read(entry, id)),
       );
-      for (const job of found) if (job !== null) jobs.push(describeJob(keys, job, now));
+      for (const [at, job] of found.entries()) {
+        if (job === null || (group !== undefined && job.record.group !== group)) continue;
+        if (jobs.push(describeJob(keys, job, now)) < limit) continue;
+        return at + 1 < page.length ? withNext(jobs, page[at]!.position) : jobs;
+      }
       if (page.length <= wanted) return jobs;
       position = page[wanted - 1]!.position;
-      if (jobs.length === limit) return Object.defineProperty(jobs, "next", { value: position });
     }
   });
+}
+
+const withNext = (jobs: JobInfo[], next: string): JobList =>
+  Object.defineProperty(jobs, "next", { value: next });
+
+type IndexedPage = {
+  readonly state: "waiting" | "delayed" | "failed";
+  readonly group: string | undefined;
+  readonly limit: number;
+  readonly after: string;
+};
+
+/** The node finds these jobs in its index (store/queues/select-jobs.ts). A reply can end early, at a limit of the node. */
+async function listFromIndex(
+  calls: QueueCalls,
+  keys: QueueKeys,
+  { state, group, limit, after }: IndexedPage,
+  options: CallOptions,
+): Promise<JobList> {
+  const query = { topic: state, prefix: encodeKey(keys.all), group: encodeGroup(group) };
+  const entries: Entry[] = [];
+  let next: string | null = encodeKey(after);
+  while (next !== null && entries.length < limit) {
+    const page: QueryReply<typeof state> = await calls.root.queryQueue(
+      { ...query, after: next, limit: limit - entries.length },
+      options,
+    );
+    for (const item of page.items) entries.push(entryOf({ ...item, value: item.value! }));
+    next = page.continueAfter;
+  }
+  const now = await readQueueTime(calls, keys, options);
+  const jobs = entries.map((entry) => {
+    if (state === "failed") return describeJob(keys, failedJob(keys, entry), now);
+    const record =
+      parseJob(entry) ?? malformedJob(parseWaiting(keys, entry.key)?.stamp ?? entry.key, entry);
+    // The job may have become due since the node has answered.
+    return { ...describeJob(keys, { place: "queued", entry, record }, now), state };
+  });
+  return next === null ? jobs : withNext(jobs, decodeKey(next));
 }
 
 async function sourcesOf(

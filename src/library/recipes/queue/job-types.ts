@@ -49,6 +49,8 @@ export type JobInfo<Data = unknown, Result = unknown> = {
   readonly group?: string;
   /** The attempts that have failed. */
   readonly attempts: number;
+  /** How often its worker has died or lost the lease. Missing if that has not happened. */
+  readonly crashes?: number;
   readonly times: JobTimes;
   /** The oldest first. */
   readonly errors: readonly JobError[];
@@ -104,6 +106,7 @@ export function describeJob(
     priority,
     group: record.group,
     attempts: failures,
+    crashes: record.expiries || undefined,
     times: withoutUndefined({
       addedAt,
       runAt: waitMs === null ? undefined : now!.unixMs + waitMs,

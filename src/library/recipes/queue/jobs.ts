@@ -1,9 +1,9 @@
 /** The options and the record of a job, and the steps that enqueue it. store/operations/queue-keys.ts has its keys. */
 
 import { encodeUtf8 } from "../../../base/bytes.ts";
+import { groupOf, rankOf } from "../../../store/operations/job-record.ts";
 import {
   formatGroup,
-  groupOfSchedule,
   nameEnd,
   queueKeysOf,
   waitingPrefix,
@@ -90,7 +90,7 @@ export const ruleOptions: readonly (keyof JobRules)[] = [
 /** @internal */
 export const jobOptions: readonly (keyof JobOptions)[] = ["id", ...timeOptions, ...ruleOptions];
 
-/** @internal The value of a job's key, as JSON. Workers of feature level 2 keep the fields that they do not know. */
+/** @internal The value of a job's key, as JSON. store/operations/job-record.ts reads some of its fields. Workers of feature level 2 keep the fields that they do not know. */
 export type JobRecord = {
   readonly id: string;
   /** Attempts that have thrown. */
@@ -319,22 +319,6 @@ export function newJob(
 
 const momentIn = (time: DueTime): number | undefined => ("runAt" in time ? time.runAt : undefined);
 
-/** @internal The group in the keys of the job. */
-export function groupOf({ group, schedule = "", overlap }: Partial<JobRecord>): string | undefined {
-  if (overlap !== undefined) return groupOfSchedule(schedule);
-  return group === undefined ? undefined : formatGroup(group);
-}
-
-/**
- * @internal undefined: the job waits below `waiting/`. A job with rules that workers of level 2
- * would ignore gets a rank, because those workers take no ranked job.
- */
-export function rankOf(record: Omit<JobRecord, "data">): number | undefined {
-  const { priority, attempts, keepFailedMs, group, overlap } = record;
-  const isPlain = (priority ?? attempts ?? keepFailedMs ?? group ?? overlap) === undefined;
-  return isPlain ? undefined : plainRank + (priority ?? 0);
-}
-
 /** @internal With a `clock`, the step counts cluster time below feature level 3. */
 export const inRealTime = { time: "real" } as const;
 
@@ -400,6 +384,12 @@ export const needsLevel4 = (keys: QueueKeys): AnyTxnStep => ({
   withGroups: true,
 });
 
+/** @internal Takes no job. It fails below feature level 5. */
+export const needsLevel5 = (keys: QueueKeys): AnyTxnStep => ({
+  ...needsLevel4(keys),
+  suspects: { crashes: 1, jobs: 0 },
+});
+
 /** @internal Returns null if the store is full. */
 export const unlessFull = <Result>(write: Promise<Result>): Promise<Result | null> =>
   write.catch((error: unknown) => {
@@ -441,7 +431,7 @@ export async function countCompleted(
   );
 }
 
-/** @internal The value of the key `signal`. */
+/** @internal The value of the key `signal`. With `isPaused`, workers return the jobs that they have prefetched. */
 export type Signal = { readonly cancelled?: readonly string[]; readonly isPaused?: true };
 
 const isValidGroup = (group: string | undefined): boolean =>

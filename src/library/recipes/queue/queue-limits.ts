@@ -5,6 +5,7 @@ import {
   turnPrefix,
   windowOfKey,
 } from "../../../store/operations/queue-keys.ts";
+import type { GroupsReply } from "../../../store/operations/queue-operations.ts";
 import {
   decodeLimits,
   type QueueLimits,
@@ -16,13 +17,14 @@ import { checkCount, checkFields, checkOptions, checkTtl } from "../../arguments
 import { type CallOptions, callOptions, type ReadOptions } from "../../calls.ts";
 import type { KeyCalls } from "../../key-calls.ts";
 import type { Range } from "../../range.ts";
-import { needsLevel4, type QueueCalls, type QueueKeys } from "./jobs.ts";
+import { signalStep } from "./job-changes.ts";
+import { needsLevel4, needsLevel5, type QueueCalls, type QueueKeys } from "./jobs.ts";
 import { type QueueTime, queuedRanges } from "./queue-time.ts";
 
 export type { QueueLimits };
 
 /**
- * Why a queue starts none of its waiting jobs. "rate": its `rate`, or `limit` of its workers. "running": `running`, or the limits of
+ * Why a queue starts none of its waiting jobs. "pause": the queue is paused, or all groups that wait. "rate": its `rate`, or `limit` of its workers. "running": `running`, or the limits of
  * all groups that wait. "no-worker": no job holds a lease, and none has started for a second.
  */
 export type BlockedBy = "pause" | "rate" | "running" | "no-worker";
@@ -30,12 +32,13 @@ export type BlockedBy = "pause" | "rate" | "running" | "no-worker";
 /** A worker starts a job that may start within a round trip. */
 const idleMsMin = 1000;
 const windowsMax = 20;
+const countLimits = ["running", "runningPerGroup", "waitingPerGroup"] as const;
 
 function checkLimits(limits: QueueLimits): QueueLimits {
   const call = "setLimits";
-  checkFields(limits, ["running", "runningPerGroup", "rate"], call, "the limits");
+  checkFields(limits, [...countLimits, "rate"], call, "the limits");
   const checked: { -readonly [Name in keyof QueueLimits]: QueueLimits[Name] } = {};
-  for (const name of ["running", "runningPerGroup"] as const)
+  for (const name of countLimits)
     if (limits[name] !== undefined && limits[name] !== Number.POSITIVE_INFINITY)
       checked[name] = checkCount(limits[name] ?? 0, { call, name }, queueLimitMax);
   const { rate } = limits;
@@ -57,8 +60,11 @@ export async function setLimits(
   checkOptions(options, callOptions, "setLimits");
   const change =
     Object.keys(value).length === 0 ? { delete: keys.limits } : { put: keys.limits, value };
+  // Jobs that were prefetched without a rate must not start beside those that it counts.
+  const signal = value.rate === undefined ? [] : [signalStep(keys, { isPaused: true })];
+  const guard = value.waitingPerGroup === undefined ? needsLevel4(keys) : needsLevel5(keys);
   await root.txn(
-    { do: [change, { put: keys.wake, value: "" }], else: [needsLevel4(keys)] },
+    { do: [change, { put: keys.wake, value: "" }, ...signal], else: [guard] },
     options,
   );
 }
@@ -79,6 +85,8 @@ type WaitingQueue = {
   readonly limits: QueueLimits;
   readonly running: number;
   readonly now: QueueTime;
+  /** null: the node has an earlier release, and the index of the groups is in its keys. */
+  readonly groups: GroupsReply | null;
 };
 
 /** @internal Returns undefined if the next job can start. It only reads, so it needs no right to write. */
@@ -87,7 +95,7 @@ export async function findBlocker(
   queue: WaitingQueue,
   at: ReadOptions,
 ): Promise<BlockedBy | undefined> {
-  const { keys, limits, running, now } = queue;
+  const { keys, limits, running, now, groups } = queue;
   const hasKey = async (...ranges: Range[]): Promise<boolean> => {
     const first = { ...at, limit: 1, keysOnly: true };
     const pages = await Promise.all(ranges.map((range) => root.list(range, first)));
@@ -98,9 +106,12 @@ export async function findBlocker(
   const [isRateReached, hasLease, hasFreeJob, clock] = await Promise.all([
     hasFullWindow(root, queue, at),
     hasKey(leased(keys.running), leased(keys.groupedRunning)),
-    hasKey(...plain, ready, unsorted, groupedUnsorted, { prefix: turnPrefix(keys, "open") }),
+    groups === null
+      ? hasKey(...plain, ready, unsorted, groupedUnsorted, { prefix: turnPrefix(keys, "open") })
+      : groups.open > 0 || hasKey(...plain, ready, unsorted),
     root.get(keys.clock, at),
   ]);
+  if (!hasFreeJob && groups !== null && groups.paused > 0 && groups.full === 0) return "pause";
   if (isRateReached) return "rate";
   // Each start writes the clock.
   const isIdle = clock === null || now.cluster - timeOfStamp(clock.text()) >= idleMsMin;

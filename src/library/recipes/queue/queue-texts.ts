@@ -1,5 +1,6 @@
 /** The words in which the page and `client queue` describe limits, and a queue that starts no job. */
 import { formatDuration } from "../../../base/duration.ts";
+import type { Selection } from "./job-selector.ts";
 import type { QueueSummary } from "./queue-admin.ts";
 import type { Schedule } from "./schedules.ts";
 
@@ -15,11 +16,19 @@ export const blockTexts: Readonly<Record<BlockReason, Record<"label" | "reason",
 };
 
 /** @internal A pause is shown also while no job waits. */
-export const labelOfQueue = ({ isPaused, blockedBy }: QueueSummary): string | undefined =>
-  isPaused ? blockTexts.pause.label : blockedBy && blockTexts[blockedBy].label;
+export function labelOfQueue({ isPaused, blockedBy }: QueueSummary): string | undefined {
+  if (isPaused) return blockTexts.pause.label;
+  return blockedBy === "pause" ? "groups paused" : blockedBy && blockTexts[blockedBy].label;
+}
 
 /** @internal Continues "jobs wait because". */
-export function describeBlock({ blockedBy, limits, running }: QueueSummary): string | undefined {
+export function describeBlock({
+  blockedBy,
+  isPaused,
+  limits,
+  running,
+}: QueueSummary): string | undefined {
+  if (blockedBy === "pause" && !isPaused) return "each group with waiting jobs is paused";
   if (blockedBy === "running" && running < (limits?.running ?? Number.POSITIVE_INFINITY))
     return "the running limit of each group with waiting jobs is reached";
   if (blockedBy === "rate" && limits?.rate === undefined)
@@ -28,16 +37,30 @@ export function describeBlock({ blockedBy, limits, running }: QueueSummary): str
 }
 
 /** @internal `20 running`, `2 running per group`, `10 starts in 1s` */
-export function describeLimits({ limits = {} }: QueueSummary): string[] {
-  const { running, runningPerGroup, rate } = limits;
+export function describeLimits({ limits = {} }: Pick<QueueSummary, "limits">): string[] {
+  const { running, runningPerGroup, waitingPerGroup, rate } = limits;
   const parts: string[] = [];
   if (running !== undefined) parts.push(`${running} running`);
   if (runningPerGroup !== undefined) parts.push(`${runningPerGroup} running per group`);
+  if (waitingPerGroup !== undefined) parts.push(`${waitingPerGroup} waiting per group`);
   if (rate !== undefined) {
     const starts = rate.jobs === 1 ? "1 start" : `${rate.jobs} starts`;
     parts.push(`${starts} in ${formatDuration(rate.windowMs)}`);
   }
   return parts;
+}
+
+/** @internal `1,200 failed jobs of group "acme" older than 2h` */
+export function describeSelection(
+  { states, group, olderThanMs }: Selection,
+  count: number,
+): string {
+  const kinds = states.length === 1 ? states[0] : "waiting, delayed and running";
+  return [
+    `${count.toLocaleString("en")} ${kinds} ${count === 1 ? "job" : "jobs"}`,
+    ...(group === undefined ? [] : [`of group ${JSON.stringify(group)}`]),
+    ...(olderThanMs === undefined ? [] : [`older than ${formatDuration(olderThanMs)}`]),
+  ].join(" ");
 }
 
 /** @internal */

@@ -13,10 +13,19 @@ import {
   type NewJob,
   type QueueOptions,
 } from "./add-jobs.ts";
+import {
+  type BulkOptions,
+  changeJobs,
+  isSelector,
+  removeQueue,
+  resolveJobs,
+} from "./bulk-changes.ts";
+import { type FailedJob, type FailedOptions, failedJobs } from "./failed-jobs.ts";
 import { cancelJob, rescheduleJob, setPaused } from "./job-changes.ts";
 import { type JobList, type JobListOptions, listJobs } from "./job-list.ts";
 import { getJob } from "./job-lookup.ts";
 import { awaitResult } from "./job-result.ts";
+import type { GroupSelector, JobSelector } from "./job-selector.ts";
 import type { Job, JobInfo } from "./job-types.ts";
 import {
   type JobDefaults,
@@ -28,17 +37,8 @@ import {
   type QueueKeys,
 } from "./jobs.ts";
 import type { JobInput, OtherResult } from "./json-types.ts";
-import {
-  countJobs,
-  type FailedJob,
-  type FailedOptions,
-  type FailedSelection,
-  failedJobs,
-  type QueueCounts,
-  type QueueSummary,
-  resolveFailed,
-  summarizeQueue,
-} from "./queue-admin.ts";
+import { countJobs, type QueueCounts, type QueueSummary, summarizeQueue } from "./queue-admin.ts";
+import { type GroupInfo, type GroupListOptions, listGroups } from "./queue-groups.ts";
 import { type QueueLimits, readLimits, setLimits } from "./queue-limits.ts";
 import {
   listSchedules,
@@ -50,6 +50,9 @@ import {
 import type { JobContext, JobHandler } from "./worker/run-job.ts";
 import type { WorkOptions } from "./worker/work-options.ts";
 import { Worker } from "./worker/worker.ts";
+
+/** Options of `retry` and `discard`. */
+export type FailedSelection = BulkOptions;
 
 /** A queue of jobs whose data and results are JSON, from `queue`. Needs feature level 2. */
 export class Queue<Data = unknown, Result = unknown> {
@@ -117,7 +120,10 @@ export class Queue<Data = unknown, Result = unknown> {
     return getJob(this.#host, this.#keys, id, options) as Promise<JobInfo<Data, Result> | null>;
   }
 
-  /** Returns a page of the jobs in one state: waiting and delayed ones in the order of their start, failed and completed ones the latest first. */
+  /**
+   * Returns a page of the jobs in one state. Waiting jobs come by priority and then group by group, although the groups take turns
+   * when they start. Delayed jobs come the next one first, and failed and completed ones the latest first.
+   */
   list(options: JobListOptions): Promise<JobList<Data, Result>> {
     return listJobs(this.#host, this.#keys, options) as Promise<JobList<Data, Result>>;
   }
@@ -134,8 +140,28 @@ export class Queue<Data = unknown, Result = unknown> {
    * Deletes a job that is waiting, delayed or running, and returns whether there was one. A running job gets its signal, and its writes
    * through `tx` are not committed. The id can be added again. Needs feature level 3.
    */
-  cancel(id: string, options: CallOptions = {}): Promise<boolean> {
-    return cancelJob(this.#host, this.#keys, id, options);
+  cancel(id: string, options?: CallOptions): Promise<boolean>;
+  /** Deletes the selected jobs in steps, and returns their number. Jobs that are added meanwhile stay. Needs feature level 5. */
+  cancel(
+    selector: JobSelector<"waiting" | "delayed" | "running">,
+    options?: BulkOptions,
+  ): Promise<number>;
+  cancel(target: string | JobSelector, options: BulkOptions = {}): Promise<boolean | number> {
+    if (!isSelector(target)) return cancelJob(this.#host, this.#keys, target, options);
+    return changeJobs(this.#oneStore, this.#keys, { call: "cancel", selector: target }, options);
+  }
+
+  /** A call with several steps must not continue in a store that a restore has put in place. */
+  get #oneStore(): Host["root"] {
+    return this.#host.inOneStore({}).root;
+  }
+
+  /**
+   * Deletes the queue with all its jobs, schedules, limits and pauses, in steps, and returns the number of jobs. Running jobs get their
+   * signal. Workers and producers can stay: a job that is added after the last step begins a new queue. Needs feature level 5.
+   */
+  remove(options: BulkOptions = {}): Promise<number> {
+    return removeQueue(this.#oneStore, this.#keys, options);
   }
 
   /**
@@ -148,13 +174,13 @@ export class Queue<Data = unknown, Result = unknown> {
     return rescheduleJob({ ...host, sleep: pause }, this.#keys, id, options);
   }
 
-  /** No worker takes a job until `resume`. Running jobs go on, and jobs can be added. Needs feature level 3. */
-  pause(options: CallOptions = {}): Promise<void> {
+  /** No worker takes a job until `resume`. Running jobs go on, and jobs can be added. Needs feature level 3, and 5 for one `group`. */
+  pause(options: GroupSelector & CallOptions = {}): Promise<void> {
     return setPaused(this.#host, this.#keys, true, options);
   }
 
-  /** Ends a pause. */
-  resume(options: CallOptions = {}): Promise<void> {
+  /** Ends the pause of the queue, or that of one `group`. Each is independent of the other. */
+  resume(options: GroupSelector & CallOptions = {}): Promise<void> {
     return setPaused(this.#host, this.#keys, false, options);
   }
 
@@ -198,8 +224,13 @@ export class Queue<Data = unknown, Result = unknown> {
     return summarizeQueue(this.#host, this.#keys, options);
   }
 
-  /** Returns the numbers of jobs. */
-  counts(options: CallOptions = {}): Promise<QueueCounts> {
+  /** Returns the groups that have jobs or are paused, those with the most waiting and delayed jobs first. */
+  groups(options: GroupListOptions = {}): Promise<GroupInfo[]> {
+    return listGroups(this.#host.root, this.#keys, options);
+  }
+
+  /** Returns the numbers of jobs, of the queue or of one `group`. */
+  counts(options: GroupSelector & CallOptions = {}): Promise<QueueCounts> {
     return countJobs(this.#host.root, this.#keys, options);
   }
 
@@ -208,19 +239,17 @@ export class Queue<Data = unknown, Result = unknown> {
     return failedJobs(this.#host.root, this.#keys, options) as Promise<FailedJob<Data>[]>;
   }
 
-  /** Puts a failed job at the end of the queue, with all its attempts; for `{ all: true }`, every one. Returns their number. */
-  retry(id: string | { readonly all: true }, options: FailedSelection = {}): Promise<number> {
-    return resolveFailed(this.#host.root, this.#keys, { call: "retry", id: idOrAll(id) }, options);
+  /** Puts a failed job, or the selected ones, at the end of the queue, with all their attempts. Returns their number. */
+  retry(id: string | JobSelector<"failed">, options: FailedSelection = {}): Promise<number> {
+    return resolveJobs(this.#oneStore, this.#keys, { call: "retry", target: id }, options);
   }
 
-  /** Deletes a failed job, or every one. Its id can be added again. Returns their number. */
-  discard(id: string | { readonly all: true }, options: FailedSelection = {}): Promise<number> {
-    return resolveFailed(
-      this.#host.root,
-      this.#keys,
-      { call: "discard", id: idOrAll(id) },
-      options,
-    );
+  /** Deletes a failed job, or the selected failed or completed ones. Their ids can be added again. Returns their number. */
+  discard(
+    id: string | JobSelector<"failed" | "completed">,
+    options: FailedSelection = {},
+  ): Promise<number> {
+    return resolveJobs(this.#oneStore, this.#keys, { call: "discard", target: id }, options);
   }
 }
 
@@ -236,7 +265,3 @@ function mayBeNameAndData(
   const hasOption = fieldsOf(options)?.some((field) => field !== "id" && known.includes(field));
   return !hasOption && options.id !== data && /^[A-Za-z_][\w .:/-]{0,63}$/.test(data);
 }
-
-/** An id that is undefined or null by mistake must not select all jobs. */
-const idOrAll = (id: string | { readonly all: true }): string | null =>
-  typeof id === "string" ? id : id?.all === true ? null : "";

@@ -4,6 +4,7 @@
  * That changes `repeat/NAME`, perhaps faster than a distant client can read and write it. So `repeat` reserves it (reservations.ts).
  */
 
+import { groupOf } from "../../../store/operations/job-record.ts";
 import {
   groupOfSchedule,
   parseTrigger,
@@ -31,7 +32,6 @@ import {
   checkJobId,
   checkJobRules,
   encodeJob,
-  groupOf,
   type JobRecord,
   type JobRules,
   limitsIn,

@@ -1,5 +1,6 @@
 /** The jobs of a queue in one state, or the one with an id, and what an operator can do with them. */
 import { useState } from "preact/hooks";
+import { resolveJobs } from "../../../library/recipes/queue/bulk-changes.ts";
 import { cancelJob, rescheduleJob } from "../../../library/recipes/queue/job-changes.ts";
 import { listJobs } from "../../../library/recipes/queue/job-list.ts";
 import { getJob } from "../../../library/recipes/queue/job-lookup.ts";
@@ -9,20 +10,23 @@ import {
   jobStates,
 } from "../../../library/recipes/queue/job-types.ts";
 import { keysOfQueue } from "../../../library/recipes/queue/jobs.ts";
-import { type QueueSummary, resolveFailed } from "../../../library/recipes/queue/queue-admin.ts";
+import type { QueueSummary } from "../../../library/recipes/queue/queue-admin.ts";
+import { readGroup } from "../../../library/recipes/queue/queue-groups.ts";
 import { askFirst } from "../../components/confirmation.tsx";
 import { Name } from "../../components/stored-text.tsx";
 import { formatCount, formatKey, formatNumber, toKey, upperFirst } from "../../format.ts";
 import { useLoaded } from "../../loading.ts";
-import { Link, Pager, ReadingState, report, useAction, usePaging } from "../controls.tsx";
+import { Link, Pager, ReadingState, useAction, usePaging } from "../controls.tsx";
 import { navigate, route } from "../route.ts";
+import { BulkActions, doneTexts } from "./bulk-actions.tsx";
+import { GroupPause } from "./groups.tsx";
 import { JobFacts, JobSummary } from "./job.tsx";
 import { canChange, readingCalls, writingCalls } from "./queue-access.tsx";
 
 const jobsMax = 20;
 
 const orders: Readonly<Record<JobState, string>> = {
-  waiting: "In the order in which they start, except that groups take turns.",
+  waiting: "By priority, and then group by group. When they start, the groups take turns.",
   delayed: "The next one first.",
   running: "Workers take some jobs ahead of their start.",
   failed: "The newest first.",
@@ -43,19 +47,35 @@ export function Jobs({
   const state = jobStates.find((one) => one === place.state) ?? firstState;
   const id = formatKey(place.name);
   const keys = keysOfQueue(queue);
-  const [paging, setPaging] = usePaging(state);
+  const group = place.group === "" ? undefined : formatKey(place.group);
+  const ofGroup = group === undefined ? {} : { group };
+  const [paging, setPaging] = usePaging(`${state} ${place.group}`);
+  const loadedGroup = useLoaded(
+    async (read) =>
+      group === undefined ? null : await readGroup(readingCalls(read).root, keys, group, {}),
+    [group],
+  );
+  const groupInfo = loadedGroup.isCurrent ? loadedGroup.value : null;
+  // The store does not count the completed jobs of a group.
+  const counts: Partial<Record<JobState, number>> =
+    group === undefined ? summary : (groupInfo ?? {});
   const loaded = useLoaded<readonly JobInfo[] & { readonly next?: string }>(
     async (read) => {
       const calls = readingCalls(read);
       if (id === "")
-        return await listJobs(calls, keys, { state, limit: jobsMax, after: paging.from });
+        return await listJobs(calls, keys, {
+          state,
+          limit: jobsMax,
+          after: paging.from,
+          ...ofGroup,
+        });
       const job = await getJob(calls, keys, id, {});
       return job === null ? [] : [job];
     },
-    [state, id, paging.from],
+    [state, id, group, paging.from],
   );
   const jobs = loaded.isCurrent ? loaded.value : null;
-  const { isBusy, actionsFor, forAllFailed } = useJobActions(queue);
+  const { isBusy, actionsFor } = useJobActions(queue);
   const buttons = (actions: readonly Action[]) =>
     !canChange(queue) ? null : (
       <span class="actions">
@@ -66,13 +86,25 @@ export function Jobs({
         ))}
       </span>
     );
-  const find = (event: SubmitEvent): void => {
+  const find = (field: "name" | "group") => (event: SubmitEvent) => {
     event.preventDefault();
     const { value } = (event.currentTarget as HTMLFormElement).querySelector("input")!;
-    navigate({ ...place, state, name: toKey(value) });
+    navigate({ ...place, state, name: "", [field]: toKey(value) });
   };
   return (
     <section class="panel jobs" aria-label="Jobs">
+      {group === undefined ? null : (
+        <header>
+          <h2>
+            Group <Name name={place.group} />{" "}
+            {groupInfo?.isPaused ? <span class="queue-label">paused</span> : null}
+          </h2>
+          <span class="actions">
+            <Link to={{ ...place, group: "" }}>Show all groups</Link>
+            {groupInfo === null ? null : <GroupPause queue={queue} info={groupInfo} />}
+          </span>
+        </header>
+      )}
       <nav class="states" aria-label="States">
         {jobStates.map((one) => (
           <Link
@@ -80,15 +112,15 @@ export function Jobs({
             to={{ ...place, state: one, name: "" }}
             isCurrent={one === state && id === ""}
           >
-            <span class={one === "failed" && summary.failed > 0 ? "figure error" : "figure"}>
-              {formatNumber(summary[one])}
+            <span class={one === "failed" && counts.failed ? "figure error" : "figure"}>
+              {counts[one] === undefined ? "–" : formatNumber(counts[one])}
             </span>{" "}
             {upperFirst(one)}
           </Link>
         ))}
       </nav>
       <header>
-        <form onSubmit={find}>
+        <form onSubmit={find("name")}>
           <input
             key={id}
             type="search"
@@ -99,7 +131,20 @@ export function Jobs({
             defaultValue={id}
           />
         </form>
-        {id === "" && state === "failed" && summary.failed > 0 ? buttons(forAllFailed) : null}
+        <form onSubmit={find("group")}>
+          <input
+            key={group}
+            type="search"
+            aria-label="Name of a group"
+            placeholder="Show one group"
+            autocapitalize="off"
+            spellcheck={false}
+            defaultValue={group ?? ""}
+          />
+        </form>
+        {id === "" && canChange(queue) && (counts[state] ?? jobs?.length ?? 0) > 0 ? (
+          <BulkActions key={`${state} ${group}`} queue={queue} state={state} group={group} />
+        ) : null}
       </header>
       <ReadingState loaded={{ ...loaded, value: jobs }} />
       {jobs?.length === 0 ? (
@@ -127,7 +172,11 @@ export function Jobs({
       </ul>
       {id === "" && jobs !== null && (jobs.length > 0 || paging.from !== "") ? (
         <footer class="coverage">
-          <span class="note">{orders[state]}</span>
+          <span class="note">
+            {state === "delayed" && group !== undefined
+              ? "By priority, and then the next one first."
+              : orders[state]}
+          </span>
           <Pager paging={paging} first="" next={jobs.next ?? null} onChange={setPaging} />
         </footer>
       ) : null}
@@ -143,20 +192,17 @@ function useJobActions(queue: string) {
       {verb} job <Name name={toKey(id)} />?
     </>
   );
-  const resolve = async (call: "retry" | "discard", id: string | null): Promise<void> => {
+  const resolve = async (call: "retry" | "discard", id: string): Promise<void> => {
     const question = {
-      title: id === null ? "Discard all failed jobs of this queue?" : titleOf("Discard", id),
+      title: titleOf("Discard", id),
       text: "This deletes the data of the job, and no worker tries it again.",
       action: "Discard",
     };
     if (call === "discard" && !(await askFirst(question))) return;
-    const describe = (count: number): string =>
-      `${formatCount(count, "job")} ${call === "retry" ? "returned to the queue" : "discarded"}`;
-    const onProgress = (count: number): void => report(`${describe(count)} so far …`);
-    await run(
-      async () =>
-        `${describe(await resolveFailed(writingCalls().root, keys, { call, id }, { onProgress }))}.`,
-    );
+    await run(async () => {
+      const count = await resolveJobs(writingCalls().root, keys, { call, target: id }, {});
+      return `${formatCount(count, "job")} ${doneTexts[call]}.`;
+    });
   };
   const change = (text: string, call: () => Promise<boolean>): Promise<void> =>
     run(async () => {
@@ -183,9 +229,5 @@ function useJobActions(queue: string) {
       { label: "Cancel", perform: () => cancel(id) },
     ];
   };
-  const forAllFailed: readonly Action[] = [
-    { label: "Retry all", perform: () => resolve("retry", null) },
-    { label: "Discard all", perform: () => resolve("discard", null) },
-  ];
-  return { isBusy, actionsFor, forAllFailed };
+  return { isBusy, actionsFor };
 }

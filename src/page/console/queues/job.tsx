@@ -42,6 +42,9 @@ export function JobSummary({ job }: { readonly job: JobInfo }) {
       times.startedAt !== undefined &&
       `took ${formatMs(times.finishedAt - times.startedAt)}`,
     attempts > 0 && formatCount(attempts, "failed attempt"),
+    job.crashes !== undefined && (
+      <strong class="error">{formatCount(job.crashes, "crash", "crashes")}</strong>
+    ),
     priority !== 0 && `priority ${priority}`,
     group !== undefined && (
       <>
@@ -120,6 +123,7 @@ export function JobFacts({ job }: { readonly job: JobInfo }) {
     Priority: `${priority}`,
     Group: group && <Name name={toKey(group)} />,
     "Failed attempts": `${attempts}`,
+    Crashes: job.crashes,
   };
   return (
     <div class="job-facts">

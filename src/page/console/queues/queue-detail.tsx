@@ -1,15 +1,11 @@
-/** One queue: its numbers over time, its schedules, and its jobs. */
+/** One queue: its groups, jobs, limits, numbers over time, and schedules. */
 
 import { formatDuration } from "../../../base/duration.ts";
+import { removeQueue } from "../../../library/recipes/queue/bulk-changes.ts";
 import { setPaused } from "../../../library/recipes/queue/job-changes.ts";
 import { jobStates } from "../../../library/recipes/queue/job-types.ts";
 import { keysOfQueue } from "../../../library/recipes/queue/jobs.ts";
-import type { QueueSummary } from "../../../library/recipes/queue/queue-admin.ts";
-import {
-  describeBlock,
-  describeLimits,
-  describeOverlap,
-} from "../../../library/recipes/queue/queue-texts.ts";
+import { describeOverlap } from "../../../library/recipes/queue/queue-texts.ts";
 import {
   listSchedules,
   removeSchedule,
@@ -19,13 +15,15 @@ import { queueExists } from "../../../library/recipes/queue-names.ts";
 import { Chart } from "../../components/charts.tsx";
 import { askFirst } from "../../components/confirmation.tsx";
 import { Name, ValuePreview } from "../../components/stored-text.tsx";
-import { formatSpan, toKey, upperFirst } from "../../format.ts";
+import { formatCount, formatSpan, toKey, upperFirst } from "../../format.ts";
 import { useLoaded } from "../../loading.ts";
 import { chartedStates } from "../../model/count-history.ts";
 import { previewOf } from "../../model/folders.ts";
-import { Link, Pager, ReadingState, useAction, usePaging } from "../controls.tsx";
+import { Link, Pager, ReadingState, report, useAction, usePaging } from "../controls.tsx";
 import { route, routeTo } from "../route.ts";
+import { Groups } from "./groups.tsx";
 import { Jobs } from "./job-table.tsx";
+import { Limits } from "./limits.tsx";
 import {
   canChange,
   countHistory,
@@ -61,6 +59,22 @@ export function QueueDetail({ name }: { readonly name: string }) {
         ? "The queue is paused. Running jobs go on to their end."
         : "The queue runs again.";
     });
+  const remove = async (jobs: number): Promise<void> => {
+    const title = (
+      <>
+        Remove queue <Name name={toKey(name)} /> with {formatCount(jobs, "job")}?
+      </>
+    );
+    const text =
+      "This deletes its jobs, schedules, limits and pauses. A program that adds a job afterwards begins a new queue.";
+    if (!(await askFirst({ title, text, action: "Remove the queue" }))) return;
+    const onProgress = (count: number): void =>
+      report(`${formatCount(count, "job")} deleted so far …`);
+    await run(async () => {
+      const count = await removeQueue(writingCalls().root, keysOfQueue(name), { onProgress });
+      return `The queue is removed with ${formatCount(count, "job")}.`;
+    });
+  };
   const samples = countHistory().of(name);
   return (
     <>
@@ -70,9 +84,18 @@ export function QueueDetail({ name }: { readonly name: string }) {
           <Name name={toKey(name)} /> {summary === null ? null : <QueueLabel summary={summary} />}
         </h2>
         {summary?.exists && canChange(name) ? (
-          <button type="button" disabled={isBusy} onClick={() => pause(!summary.isPaused)}>
-            {summary.isPaused ? "Resume" : "Pause"}
-          </button>
+          <span class="actions">
+            <button type="button" disabled={isBusy} onClick={() => pause(!summary.isPaused)}>
+              {summary.isPaused ? "Resume" : "Pause"}
+            </button>
+            <button
+              type="button"
+              disabled={isBusy}
+              onClick={() => remove(jobStates.reduce((sum, state) => sum + summary[state], 0))}
+            >
+              Remove queue
+            </button>
+          </span>
         ) : null}
       </header>
       <ReadingState loaded={loaded} />
@@ -80,9 +103,12 @@ export function QueueDetail({ name }: { readonly name: string }) {
         <p class="empty">This queue does not exist. A queue appears with its first job.</p>
       ) : (
         <div class="queue-parts">
-          <Jobs queue={name} summary={summary} />
           <div class="stack">
-            <Limits summary={summary} />
+            <Groups queue={name} />
+            <Jobs queue={name} summary={summary} />
+          </div>
+          <div class="stack">
+            <Limits queue={name} summary={summary} />
             <section class="panel charts" aria-label="Jobs over time">
               <header>
                 <h2>Jobs over time</h2>
@@ -106,30 +132,6 @@ export function QueueDetail({ name }: { readonly name: string }) {
         </div>
       )}
     </>
-  );
-}
-
-function Limits({ summary }: { readonly summary: QueueSummary }) {
-  const reason = describeBlock(summary);
-  const limits = describeLimits(summary);
-  return (
-    <section class="panel jobs" aria-label="Limits">
-      <header>
-        <h2>Limits</h2>
-      </header>
-      {limits.length === 0 ? (
-        <p class="note">
-          None. A program sets them with <code>queue.setLimits({"{ running }"})</code>.
-        </p>
-      ) : (
-        limits.map((limit) => <p key={limit}>At most {limit}</p>)
-      )}
-      {reason === undefined ? null : (
-        <p>
-          <strong>Jobs wait because {reason}.</strong>
-        </p>
-      )}
-    </section>
   );
 }
 

@@ -8,6 +8,11 @@ export type QueueLimits = {
   readonly running?: number;
   /** The same for the jobs of each `group`. It does not apply to jobs without one. */
   readonly runningPerGroup?: number;
+  /**
+   * The most waiting and delayed jobs of each `group`. Beyond that, adding a job to the group fails
+   * with the code "group-full". Needs feature level 5.
+   */
+  readonly waitingPerGroup?: number;
   /** At most `jobs` start in any `windowMs`. */
   readonly rate?: { readonly jobs: number; readonly windowMs: number };
 };
@@ -31,12 +36,13 @@ export function decodeLimits(value: Uint8Array | undefined): QueueLimits {
   } catch {
     return {};
   }
-  const { running, runningPerGroup, rate } = fields ?? {};
+  const { running, runningPerGroup, waitingPerGroup, rate } = fields ?? {};
   const { leaseMsMin, leaseMsMax } = secondLevelLimits;
   const hasRate = isCount(rate?.jobs) && isBetween(rate.windowMs, leaseMsMin, leaseMsMax);
   return {
     ...(isCount(running) ? { running } : {}),
     ...(isCount(runningPerGroup) ? { runningPerGroup } : {}),
+    ...(isCount(waitingPerGroup) ? { waitingPerGroup } : {}),
     ...(hasRate ? { rate: { jobs: rate.jobs, windowMs: rate.windowMs } } : {}),
   };
 }

@@ -184,7 +184,7 @@ test.each([
     [{ list: {} }, "list, limit"],
     [{ increment: "k" }, "increment, by, ttlMs, expiresAt"],
     [{ admit: "k" }, "admit, limit, windowMs, cost, mode"],
-    [take, "take, clock, into, delayMs, limit, ranked, label, time, withGroups, rate"],
+    [take, "take, clock, into, delayMs, limit, ranked, label, time, withGroups, rate, suspects"],
     [schedule, "schedule, clock, value, delayMs, unique, rank, arrival, time, runAt, group"],
   ].map(([one, fields]) => ["txn", () => step({ ...one, ...x }), "`do[0]`", fields]),
 ])("%s names its fields (%#)", (name, call, what, fields) =>

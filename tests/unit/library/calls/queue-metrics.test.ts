@@ -21,6 +21,7 @@ function play({ count = 1, next = null, failures = 0 } = {}) {
   stub(admin, "summarizeQueue", async (_, { name }) =>
     Number(name) < failures ? Promise.reject(new Error()) : { limits: { running: 1 } },
   );
+  stub(admin, "readTotals", async () => ({}));
   const metrics = new QueueMetrics(
     { count: async ({ prefix }) => Number(prefix.startsWith("queue/0/")) },
     clock,

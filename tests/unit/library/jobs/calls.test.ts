@@ -69,7 +69,7 @@ test.each([{}, { priority: 3 }])(
     });
     expect(completed.times.finishedAt! - startedAt!).toBeGreaterThan(400);
     await t.cluster.skip("6m");
-    expect([await queue.get(id), await t.boat.count()]).toEqual([null, 1]);
+    expect([await queue.get(id), await t.boat.count()]).toEqual([null, ["clock", "totals"].length]);
   },
 );
 

@@ -11,6 +11,11 @@ export async function collect(queue: Queue, options = {}): Promise<unknown[]> {
   return seen;
 }
 
+/** For `restart` of the bench: nodes of a release that supports only this feature level. */
+export const atLevel = (level: number) => ({
+  prepare: (server) => server.changeRelease(level),
+});
+
 /** The warnings of the process during each test. */
 export function useWarnings(): { text: string; code: string; detail?: string }[] {
   const warnings = [];

@@ -19,7 +19,6 @@ class Driver {
   request: { count: number; revision: number; mustReturn: boolean; cancelled: string[] } | null =
     null;
   readonly undecided: Job[] = [];
-  readonly held = new Set<Job>();
   readonly running = new Set<Job>();
   readonly committing = new Set<Job>();
   readonly waitingForSpace = new Set<Job>();
@@ -43,15 +42,17 @@ class Driver {
     for (const { kind, job } of effects) {
       if (kind === "stopped") this.stoppedCount += 1;
       if (kind === "cancel") this.cancelled.add(job);
-      if (kind === "hold") this.held.add(job);
       if (kind === "run") this.#onRun(job);
-      if (kind === "return") this.#onReturn(job);
+      if (kind === "return" || kind === "postpone") this.#onReturn(job);
     }
     expect(this.running.size).toBeLessThanOrEqual(this.settings.concurrency);
     const active = [...this.running, ...this.committing];
-    if (active.some((job) => job.expiries >= 2)) expect(active).toHaveLength(1);
-    const prefetched = this.undecided.filter((job) => !this.held.has(job));
-    expect(prefetched.filter((job) => job.expiries > 0 || this.barred.has(job))).toEqual([]);
+    const suspects = [...active, ...this.undecided].filter((job) => job.expiries >= 2);
+    expect(suspects.length).toBeLessThanOrEqual(1);
+    // Only a suspect, and the jobs before it, may wait beside a job that could crash the process.
+    const afterSuspect = this.undecided.slice(this.undecided.indexOf(suspects[0]) + 1);
+    expect(afterSuspect.filter((job) => job.expiries > 0 || suspects.length > 0)).toEqual([]);
+    expect(this.undecided.filter((job) => this.barred.has(job))).toEqual([]);
     const hasEnded = this.isStopping && this.request === null && this.jobs.length === 0;
     expect(this.stoppedCount).toBe(hasEnded ? 1 : 0);
     return effects;
@@ -71,7 +72,7 @@ class Driver {
   }
 
   #barUndecided(): void {
-    for (const job of this.undecided) if (!this.held.has(job)) this.barred.add(job);
+    for (const job of this.undecided) this.barred.add(job);
     if (this.request !== null) this.request.mustReturn = true;
   }
 
@@ -97,6 +98,7 @@ class Driver {
       id: `${this.jobCount++}`,
       revision,
       expiries: one,
+      isSuspect: one >= 2,
       arrivedAt: this.now,
     }));
     this.undecided.push(...jobs);
@@ -136,8 +138,7 @@ class Driver {
   wait(ms: number): void {
     this.now += ms;
     if (prefetchDeadline(this.state) <= this.now) this.send({ kind: "timer" });
-    for (const job of this.undecided)
-      if (!this.held.has(job)) expect(this.now - job.arrivedAt).toBeLessThan(100);
+    for (const job of this.undecided) expect(this.now - job.arrivedAt).toBeLessThan(100);
   }
 
   /** The job is one of the latest, or one that the request in flight brings. */
@@ -237,14 +238,11 @@ test("a pause returns the prefetched jobs, unless they were taken after it", () 
   expect(driver.returning.size).toBe(1);
 });
 
-test("a job that must run alone waits for the jobs before it, and those after it go back", () => {
-  const driver = new Driver({ concurrency: 3, prefetch: 0 });
+test("a suspect runs beside other jobs, and a second one goes back", () => {
+  const driver = new Driver({ concurrency: 4, prefetch: 0 });
   driver.ask();
-  const [first, suspect, last] = driver.reply([0, 2, 0]);
-  expect([[...driver.running], [...driver.returning]]).toEqual([[first], [last]]);
-  driver.end(0);
-  driver.end(0);
-  expect([...driver.running]).toEqual([suspect]);
+  const [first, suspect, second, last] = driver.reply([0, 2, 2, 0]);
+  expect([[...driver.running], [...driver.returning]]).toEqual([[first, suspect, last], [second]]);
 });
 
 test("a worker takes no job while 1,000 of its jobs wait for space", () => {

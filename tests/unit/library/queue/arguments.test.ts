@@ -27,7 +27,7 @@ const limits = "signal, timeoutMs";
 const rules = "priority, group, attempts, keepIdMs, keepFailedMs";
 const ofJob = `id, delayMs, runAt, ${rules}`;
 const ofWorker =
-  "concurrency, attempts, backoffMs, runTimeoutMs, limit, keepFailedMs, ttlMs, prefetch, onError, onCompleted";
+  "concurrency, attempts, backoffMs, maxCrashes, runTimeoutMs, limit, keepFailedMs, ttlMs, prefetch, onError, onCompleted";
 const ttlRule = "must be milliseconds from 100ms to 2500000h, not 99";
 const work = (options) => q.work(() => undefined, options);
 const inTx = (use) => boat.transact(use);
@@ -39,19 +39,21 @@ test.each([
   ["addMany", "", (options) => q.addMany([], options)],
   ["work", `${ofWorker}, `, work],
   ["get", "", (options) => q.get("a", options)],
-  ["list", "state, limit, after, ", (options) => q.list(options)],
+  ["list", "state, group, limit, after, ", (options) => q.list(options)],
   ["result", "", (options) => q.result("a", options)],
   ["cancel", "", (options) => q.cancel("a", options)],
   ["reschedule", "delayMs, runAt, ", (options) => q.reschedule("a", options)],
-  ["pause", "", (options) => q.pause(options)],
-  ["resume", "", (options) => q.resume(options)],
+  ["pause", "group, ", (options) => q.pause(options)],
+  ["resume", "group, ", (options) => q.resume(options)],
   ["setLimits", "", (options) => q.setLimits({}, options)],
   ["limits", "", (options) => q.limits(options)],
   ["repeat", `cron, timeZone, everyMs, overlap, ${rules}, `, repeat],
   ["schedules", "", (options) => q.schedules(options)],
   ["removeSchedule", "", (options) => q.removeSchedule("s", options)],
   ["summary", "", (options) => q.summary(options)],
-  ["counts", "", (options) => q.counts(options)],
+  ["counts", "group, ", (options) => q.counts(options)],
+  ["groups", "limit, ", (options) => q.groups(options)],
+  ["remove", "onProgress, ", (options) => q.remove(options)],
   ["failed", "limit, after, ", (options) => q.failed(options)],
   ["retry", "onProgress, ", (options) => q.retry("a", options)],
   ["discard", "onProgress, ", (options) => q.discard({ all: true }, options)],
@@ -204,7 +206,10 @@ const wrong = [
   ],
   ["failed: `limit` must be an integer from 1, not 0", () => q.failed({ limit: 0 })],
   ["retry: `onProgress` must be a function", () => q.retry("a", { onProgress: 1 })],
-  [`setLimits: ${only("the limits", "running, runningPerGroup, rate")}`, () => q.setLimits(x)],
+  [
+    `setLimits: ${only("the limits", "running, runningPerGroup, waitingPerGroup, rate")}`,
+    () => q.setLimits(x),
+  ],
   [`setLimits: ${only("`rate`", "jobs, windowMs")}`, () => q.setLimits({ rate: x })],
   [
     `setLimits: \`rate.windowMs\` ${ttlRule}`,
@@ -214,7 +219,7 @@ const wrong = [
   ["repeat: give either `cron` or `everyMs`", () => repeat({ cron: "* * * * *" })],
   ["repeat: give either `cron` or `everyMs`", () => cron(undefined)],
   [
-    "setLimits: the limits must be an object with no other fields than: running, runningPerGroup, rate",
+    "setLimits: the limits must be an object with no other fields than: running, runningPerGroup, waitingPerGroup, rate",
     () => q.setLimits(),
   ],
   [
@@ -298,6 +303,7 @@ test("the defaults of a worker; with a limit it takes no job ahead", () => {
     concurrency: 1,
     attempts: 3,
     backoffMs: 1000,
+    maxCrashes: 10,
     runTimeoutMs: Number.POSITIVE_INFINITY,
     ttlMs: 10_000,
     prefetch: 500,

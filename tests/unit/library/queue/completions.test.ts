@@ -5,6 +5,11 @@ import { committed, failure, keys, observe, refused, useScriptedHost } from "./s
 
 const s = useScriptedHost();
 
+/** Resolves when a completion without steps is on its way. */
+async function sendFirst(completions: Completions): Promise<void> {
+  void completions.send({ do: [] });
+}
+
 /** The number of steps of each transaction, for completions that wait while an earlier one is sent. */
 async function batchesOf(...waiting: object[][]): Promise<number[]> {
   const sizes: number[] = [];
@@ -13,8 +18,9 @@ async function batchesOf(...waiting: object[][]): Promise<number[]> {
     return { succeeded: true, results: change.do };
   };
   const completions = new Completions({ txn }, keys, { keepsOrder: true });
-  const sent = await Promise.all([[], ...waiting].map((steps) => completions.send({ do: steps })));
-  expect(sent.slice(1).map(({ results }) => results)).toEqual(waiting);
+  await sendFirst(completions);
+  const sent = await Promise.all(waiting.map((steps) => completions.send({ do: steps })));
+  expect(sent.map(({ results }) => results)).toEqual(waiting);
   return sizes.slice(1);
 }
 
@@ -48,7 +54,9 @@ test.each([refused(), failure("store-full")])(
       { if: [{ key: "b" }], do: [{ delete: "b" }] },
       { do: [{ delete: "c" }] },
     ];
-    const results = changes.map((change) => observe(completions.send(change)));
+    const results = [observe(completions.send(changes[0]))];
+    await Promise.resolve();
+    for (const change of changes.slice(1)) results.push(observe(completions.send(change)));
     const ended = observe(completions.ended);
     expect(completions.waitingCount).toBe(2);
     await s.answer("txn", refused());
@@ -72,7 +80,8 @@ test.each([refused(), failure("store-full")])(
 test("without an order to keep, all waiting batches are in flight together", async () => {
   const completions = new Completions(s.root, keys, { keepsOrder: false });
   // Completions that write the same key cannot share a batch.
-  for (let count = 0; count < 5; count++) void completions.send({ do: [{ put: "a", value: "" }] });
+  await sendFirst(completions);
+  for (let count = 0; count < 4; count++) void completions.send({ do: [{ put: "a", value: "" }] });
   await s.answer("txn", committed());
   expect(s.open()).toHaveLength(4);
 });

@@ -1,8 +1,8 @@
-/** `discard` of failed jobs when some of its commits fail. */
+/** `discard` of failed jobs below feature level 5, when some of its commits fail. */
 import { expect, test } from "bun:test";
 import { TimeoutError } from "../../../../src/index.ts";
+import { changeJobs } from "../../../../src/library/recipes/queue/bulk-changes.ts";
 import { keysOfQueue } from "../../../../src/library/recipes/queue/jobs.ts";
-import { resolveFailed } from "../../../../src/library/recipes/queue/queue-admin.ts";
 import { errorOf } from "../recipe-support.ts";
 
 const keys = keysOfQueue("q");
@@ -13,6 +13,7 @@ const record = { id: "a", failures: 1, expiries: 0, data: 1 };
 function discard(pages: string[], outcomes: object) {
   const [progress, starts] = [[], []];
   const boat = {
+    sweepQueue: () => Promise.reject({ code: "level-too-low" }),
     async list({ from }) {
       starts.push(from.slice(keys.failed.length));
       const entries = [...pages.shift()!].map((id) => ({
@@ -28,7 +29,7 @@ function discard(pages: string[], outcomes: object) {
     },
   };
   const options = { onProgress: (count) => progress.push(count) };
-  const result = resolveFailed(boat, keys, { call: "discard", id: null }, options);
+  const result = changeJobs(boat, keys, { call: "discard", selector: { all: true } }, options);
   return { result, progress, starts };
 }
 
@@ -41,16 +42,16 @@ test("`discard` counts each job once, and its error says whether some are done",
   const other = new Error("other");
   expect(await errorOf(discard(["ab"], { a: false, b: refused }).result)).toBe(refused);
   expect(await errorOf(discard(["ab"], { b: other }).result)).toBe(other);
-  for (const [outcomes, count] of [
-    [{ a: refused }, 1],
-    [{ a: refused, b: unknown }, 0],
+  for (const [outcomes, count, cause] of [
+    [{ a: refused }, 1, refused],
+    [{ a: refused, b: unknown }, 0, unknown],
   ]) {
     const error = await errorOf(discard(["ab"], outcomes).result);
     expect([...whole(error), error.cause, error.constructor]).toEqual([
       `discard: at least ${count} jobs are done, and a new call does the rest: late`,
       "no-answer",
       "unknown",
-      refused,
+      cause,
       TimeoutError,
     ]);
   }

@@ -22,7 +22,7 @@ const tooLow = failure("level-too-low");
 const rate = { jobs: 4, windowMs: 100 };
 const take = (hasBacklog, rate?) =>
   takeAtAnyLevel(
-    { host: s.host, keys, count: 6, ttlMs: 900, rate },
+    { host: s.host, keys, count: 6, ttlMs: 900, rate, suspects: { crashes: 2, jobs: 1 } },
     { hasBacklog, onError: s.onError },
   );
 
@@ -31,7 +31,7 @@ const addJobs = (count: number) =>
   queue().addMany(Array.from({ length: count }, (_, data) => ({ data, id: `${data}` })));
 const dataOf = ({ entries }) => entries.map((entry) => entry.json().data);
 
-test.each([2, 3, 4])(
+test.each([2, 3, 4, 5])(
   "at level %d, a take leases the oldest jobs, up to its count",
   async (level) => {
     const store = s.useStore({ level });
@@ -54,6 +54,7 @@ test.each([
   [2, 60_000],
   [3, 60_000],
   [4, null],
+  [5, null],
 ])("at level %d, a worker with an empty queue asks again after %p ms", async (level, nextMs) => {
   s.useStore({ level });
   expect((await take(false)).nextMs).toBe(nextMs);
@@ -63,7 +64,7 @@ test.each([
 test.each([
   [2, true, ["plain"]],
   [3, true, ["ranked", "plain"]],
-  [2, false, ["ranked", "plain", "grouped"]],
+  [2, false, ["ranked", "grouped", "plain"]],
 ])(
   "a worker that only knows of level %d, with a backlog: %p, takes the jobs %j after an upgrade",
   async (known, hasBacklog, expected) => {
@@ -71,18 +72,18 @@ test.each([
     await queue().add("plain");
     await queue().add("ranked", { priority: -1 });
     await queue().add("grouped", { group: "g" });
-    s.host.supports = (feature) => known === 3 && feature !== "queue-limits";
+    s.host.supports = (feature) => known === 3 && feature === "ranked-jobs";
     expect(dataOf(await take(hasBacklog))).toEqual(expected);
   },
 );
 
-test.each([2, 3, 4])("at level %d, a backlog costs one request for each take", async (level) => {
+test.each([2, 3, 4, 5])("at level %d, a backlog costs one request for each take", async (level) => {
   s.useStore({ level });
   await take(true);
   expect(s.sent("txn")).toHaveLength(1);
 });
 
-test.each([2, 3, 4])(
+test.each([2, 3, 4, 5])(
   "at level %d, a worker starts only the jobs that its rate admits",
   async (level) => {
     s.useStore({ level });

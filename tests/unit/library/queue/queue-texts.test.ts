@@ -10,7 +10,8 @@ import {
 test.each([
   [{}, undefined, undefined],
   [{ isPaused: true }, "paused", undefined],
-  [{ blockedBy: "pause" }, "paused", "the queue is paused"],
+  [{ blockedBy: "pause", isPaused: true }, "paused", "the queue is paused"],
+  [{ blockedBy: "pause" }, "groups paused", "each group with waiting jobs is paused"],
   [{ blockedBy: "no-worker" }, "no worker", "no worker takes jobs"],
   [{ blockedBy: "rate" }, "rate limit", "the rate limit of a worker is reached"],
   [{ blockedBy: "rate", limits: { rate: {} } }, "rate limit", "the rate limit is reached"],

@@ -94,9 +94,21 @@ function createScript() {
   const [log, open, errors] = [[], [], []];
   const [closing, stopping] = [new AbortController(), new AbortController()];
   /** Functions by the name of a call. A request without a reply from them stays open for `answer`. */
-  const replies = {};
+  const replies = {
+    queryQueue: () => failure("level-too-low"),
+    sweepQueue: () => failure("level-too-low"),
+  };
   const root = { watch: (options) => createWatch(options, watches) };
-  for (const call of ["txn", "get", "list", "count", "readTime", "readClock"])
+  for (const call of [
+    "txn",
+    "get",
+    "list",
+    "count",
+    "readTime",
+    "readClock",
+    "queryQueue",
+    "sweepQueue",
+  ])
     root[call] = async (...given) => {
       log.push({ call, given });
       let reply = replies[call]?.(...given);
@@ -122,7 +134,8 @@ function createScript() {
     inOneStore: () => host,
     onStoreReplaced: addTo(replacedListeners),
     onTimeSkipped: addTo(skipListeners),
-    supports: (feature) => ["time-of-day", "ranked-jobs", "queue-limits"].includes(feature),
+    supports: (feature) =>
+      ["time-of-day", "ranked-jobs", "queue-limits", "job-selectors"].includes(feature),
     writablePrefixes: async () => [],
     latches: new Latches(),
     workers: { running: new Set(), isDisposing: false },
@@ -158,10 +171,15 @@ function createScript() {
       return readable(request.given);
     },
     /** From now on, a real store answers all requests. Returns that store. */
-    useStore({ level = 4 } = {}) {
+    useStore({ level = 5 } = {}) {
       const store = createMemoryStore({ level, now: () => now, epoch });
       Object.assign(replies, store.calls);
-      const features = { "time-of-day": 3, "ranked-jobs": 3, "queue-limits": 4 };
+      const features = {
+        "time-of-day": 3,
+        "ranked-jobs": 3,
+        "queue-limits": 4,
+        "job-selectors": 5,
+      };
       // A named key may be allowed to read only the keys of its queue.
       replies.list = (range, options) =>
         (range.prefix ?? range.from)?.startsWith(keys.all)

@@ -31,6 +31,7 @@ function start(awaitLateJobs = async () => undefined) {
   const upkeep = new Upkeep(s.host, keys, {
     ttlMs: 900,
     keepFailedMs: 700,
+    maxCrashes: 10,
     signal: s.signal,
     reports,
     awaitLateJobs,
@@ -173,9 +174,10 @@ test("a worker stops deleting completed jobs if another worker was first", async
   const store = s.useStore();
   await keepCompleted(store, keys.recent, [999, 1]);
   let count = 0;
-  s.beforeTxn(async () => {
+  const rewrite = async () => {
     if (++count === 2) await store.put(keys.recent + (await store.names(keys.recent))[0], []);
-  }, 2);
+  };
+  s.beforeTxn(rewrite, 2);
   start();
   await s.advance(0);
   expect([(await store.names(keys.id)).length, s.errors]).toEqual([1000, []]);

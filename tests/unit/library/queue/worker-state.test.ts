@@ -32,12 +32,12 @@ test("a job never returns to a state that it has been in, so its handler cannot 
 });
 
 test("a job cannot commit before its handler has started", () => {
-  for (const from of ["absent", "prefetched", "isolating", "returning"])
+  for (const from of ["absent", "prefetched", "returning"])
     for (const to of ["committing", "waiting-for-space"]) expect(canMove(from, to)).toBe(false);
 });
 
 test("a job is not forgotten before it has either run or been returned to the queue", () => {
-  for (const from of ["prefetched", "isolating"]) expect(canMove(from, "absent")).toBe(false);
+  expect(canMove("prefetched", "absent")).toBe(false);
 });
 
 test("a job whose handler has started is not returned as if it had not run", () => {
@@ -55,36 +55,27 @@ test.each(["running", "committing", "waiting-for-space", "returning"])(
   },
 );
 
-const besideAlone = "no job is taken beside one that runs alone";
-const startsAlone = "a job that must run alone starts when the other jobs have ended";
 const hasStopped = "a worker has stopped when its last request and its last job have ended";
 
 test.each([
-  ["at most `concurrency` jobs run", ["running", "isolating"], {}],
+  ["at most `concurrency` jobs run", ["running", "running"], {}],
   ["the line has the prefetched jobs", ["prefetched"], { line: [] }],
   ["each job is counted once", ["running"], { jobs: new Map() }],
   ["no job waits beside a free place", ["prefetched"], {}],
   ["a worker that stops has no prefetched job", ["running", "prefetched"], { phase: "stopping" }],
-  ["only a job that must run alone isolates", ["isolating"], {}],
-  [besideAlone, ["running"], { alone: 0, take: {} }],
-  [besideAlone, ["running", "prefetched"], { alone: 0 }],
-  [startsAlone, ["isolating"], { alone: 0 }],
-  [startsAlone, ["running", "committing"], { alone: 0 }],
+  ["the worker has its suspect", ["running"], { suspect: {} }],
   [hasStopped, [], { phase: "stopping" }],
   [hasStopped, [], { phase: "stopped", take: {} }],
   [hasStopped, ["running"], { phase: "stopped" }],
 ])("a violation is noticed: %s (%j)", (message, kinds, fields) => {
-  const { state, jobs } = stateWith(kinds);
-  expect(() => checkInvariants({ ...state, ...fields, alone: jobs[fields.alone] ?? null })).toThrow(
-    message,
-  );
+  const { state } = stateWith(kinds);
+  expect(() => checkInvariants({ ...state, ...fields })).toThrow(message);
 });
 
 test.each([
   ["a worker asks for jobs only if it has room for them", ["running"], "take-sent"],
   ["a reply follows a request", [], "taken"],
   ["the worker has the job", [], "ended"],
-  ["the job that isolates is the one that runs alone", ["isolating"], "timer"],
   ["at most `concurrency` jobs run", ["running", "running"], "timer"],
   ["unreachable", [], "other"],
 ])("a step asserts: %s", (message, kinds, kind) => {

@@ -8,7 +8,6 @@ import {
 export const paths = {
   absent: [],
   prefetched: ["prefetched"],
-  isolating: ["prefetched", "isolating"],
   running: ["prefetched", "running"],
   committing: ["prefetched", "running", "committing"],
   "waiting-for-space": ["prefetched", "running", "waiting-for-space"],

@@ -19,7 +19,11 @@ test.each([
 /** The request takes 12 ms. */
 function take(state, expiries: number[], fields = {}) {
   step(state, { kind: "take-sent" }, 100);
-  const jobs = expiries.map((count, at) => ({ id: "abc"[at], expiries: count }));
+  const jobs = expiries.map((count, at) => ({
+    id: "abc"[at],
+    expiries: count,
+    isSuspect: count >= 2,
+  }));
   const taken = {
     kind: "taken",
     jobs,
@@ -33,8 +37,7 @@ function take(state, expiries: number[], fields = {}) {
 
 test.each([
   [{}, 6],
-  [{ rateRoom: 1000 }, 6],
-  [{ rateRoom: 999 }, 0],
+  [{ hasRate: true }, 0],
   [{ hasBacklog: false }, 0],
   [{ unsentCount: 10 }, 4],
 ])("after a job of 2 ms and a reply with %j, %d jobs are taken ahead", (fields, count) => {
@@ -47,7 +50,9 @@ test.each([
 
 test.each([
   [["running", "prefetched"], [0, 0], { admittedCount: 1 }, ["return b"]],
-  [[], [0, 2, 0], {}, ["return b", "return c", "run a"]],
+  [[], [0, 2, 0], {}, ["run a", "return c"]],
+  [[], [2, 0], {}, ["run a", "return b"]],
+  [[], [0, 0], { hasRate: true }, ["run a", "return b"]],
   [[], [1, 0], {}, ["run a"]],
   [[], [0, 0, 1], {}, ["run a", "return b", "return c"]],
 ])(
@@ -70,15 +75,16 @@ test.each([
   expect(stateOf(state, jobs[2]).kind).toBe(kind);
 });
 
-test("a job that runs alone lets others be taken once it waits for space, and a worker stops once", () => {
+test("a suspect makes way for the next one once it waits for space, and a worker stops once", () => {
   const { state } = stateWith([]);
   take(state, [2]);
-  const { alone } = state;
-  for (const waitsForSpace of [false, true]) {
-    step(state, { kind: "handled", job: alone, waitsForSpace }, 0);
-    expect(jobsToTake(state)).toBe(waitsForSpace ? 1 : 0);
-  }
-  expect(["ended", "stop", "stop"].map((kind) => step(state, { kind, job: alone }, 0))).toEqual([
+  const { suspect } = state;
+  expect(
+    [false, true].map((waitsForSpace) =>
+      step(state, { kind: "handled", job: suspect, waitsForSpace }, 0),
+    ),
+  ).toEqual([[], [{ kind: "ask-again" }]]);
+  expect(["ended", "stop", "stop"].map((kind) => step(state, { kind, job: suspect }, 0))).toEqual([
     [],
     [{ kind: "stopped" }],
     [],

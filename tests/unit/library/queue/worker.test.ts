@@ -239,17 +239,6 @@ test("a job whose retry is refused is not renewed", async () => {
   expect(s.open()).toEqual([]);
 });
 
-test("a job that waits to run alone is renewed", async () => {
-  const { runs } = await start({ concurrency: 2, ttlMs: 900 });
-  await give("aB");
-  expect([Object.keys(runs), s.timers()]).toEqual([["a"], [300, 300, 900]]);
-  await runs.a.end();
-  expect([Object.keys(runs), s.timers()]).toEqual([
-    ["a", "B"],
-    [300, 900],
-  ]);
-});
-
 test("after a blocked event loop, the renewals go before the take and the upkeep", async () => {
   await start({ concurrency: 2, ttlMs: 900 }, (change) => change.if);
   await give("a", 50);
@@ -276,7 +265,7 @@ test.each([
   ["the signal of the worker", () => s.abort()],
 ])("after %s, `stop` aborts the jobs, and returns them a second later", async (_, stop) => {
   const { runs, worker } = await start({ concurrency: 2, signal: s.signal });
-  await give("aB");
+  await give("ab");
   await stop(worker);
   await settle();
   expect(runs.a.signal.reason.message).toEndWith(": its worker is stopped");
@@ -284,13 +273,13 @@ test.each([
   expect(returnedIds()).toEqual([]);
   await s.advance(1);
   expect([returnedIds(), s.watches.size, s.host.workers.running.size, warnings]).toMatchObject([
-    ["a", "B"],
+    ["a", "b"],
     0,
     0,
-    [tooLate],
+    [tooLate, { code: "job-lost" }],
   ]);
   await runs.a.end();
-  expect(Object.keys(runs)).toEqual(["a"]);
+  await runs.b.end();
   expectEnded();
 });
 

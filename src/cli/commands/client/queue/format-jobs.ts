@@ -1,7 +1,9 @@
 /** Queues, jobs and schedules as text. Whatever a program has written has its control characters escaped. */
+import { formatBytes } from "../../../../base/byte-size.ts";
 import { formatDuration } from "../../../../base/duration.ts";
 import { type JobInfo, jobStates } from "../../../../library/recipes/queue/job-types.ts";
 import type { QueueSummary } from "../../../../library/recipes/queue/queue-admin.ts";
+import type { GroupInfo, QueueSpace } from "../../../../library/recipes/queue/queue-groups.ts";
 import {
   describeBlock,
   describeLimits,
@@ -40,7 +42,19 @@ function factsOf(facts: Readonly<Record<string, Cell>>): string {
   return table(unlimited, rows);
 }
 
-export const formatSummary = (summary: QueueSummary): string =>
+export const countNames = ["waiting", "delayed", "running", "failed"] as const;
+
+/** A row of `ls` or `groups`. The name comes last, because it can have any length. */
+export const formatCountsLine = (counts: readonly (string | number)[], name: string): string =>
+  `${counts.map((cell) => `${cell}`.padStart(8)).join(" ")}  ${escapeControl(name)}`;
+
+export const formatGroup = (group: GroupInfo): string =>
+  factsOf({
+    state: group.isPaused ? "paused" : "active",
+    ...Object.fromEntries(countNames.map((state) => [state, group[state]])),
+  });
+
+export const formatSummary = (summary: QueueSummary, space: QueueSpace | null): string =>
   factsOf({
     state: summary.isPaused ? "paused" : "active",
     ...Object.fromEntries(jobStates.map((state) => [state, summary[state]])),
@@ -50,6 +64,7 @@ export const formatSummary = (summary: QueueSummary): string =>
         : formatDuration(1000 * Math.floor(summary.oldestWaitingMs / 1000)),
     "waits because": describeBlock(summary),
     limits: describeLimits(summary).join(", ") || undefined,
+    space: space === null ? undefined : `${formatBytes(space.bytes)}, ${space.content}`,
   });
 
 /** The time is that by which the list is ordered, or the start of a running job. */
@@ -63,6 +78,7 @@ export const formatJobs = (jobs: readonly JobInfo[], columns: number): string =>
         priority !== 0 && `priority ${priority}`,
         job.group !== undefined && `group ${shorten(job.group, 40)}`,
         attempts > 0 && pluralize(attempts, "failed attempt"),
+        job.crashes !== undefined && `${job.crashes} ${job.crashes === 1 ? "crash" : "crashes"}`,
         error !== undefined && shorten(error.message || error.name, 100),
         state === "running" && worker !== undefined && `on ${worker}`,
         state === "running" &&
@@ -88,6 +104,7 @@ export function formatJob(job: JobInfo): string {
     priority,
     group: job.group,
     "failed attempts": attempts,
+    crashes: job.crashes,
     worker,
     schedule,
     added: formatMoment(times.addedAt),

@@ -1,15 +1,13 @@
 /** The commands of `client queue` for the jobs of any state, for pauses, and for schedules. */
 import { exitCodes, OperatorError } from "../../../../base/error.ts";
-import {
-  cancelJob,
-  rescheduleJob,
-  setPaused,
-} from "../../../../library/recipes/queue/job-changes.ts";
+import { rescheduleJob, setPaused } from "../../../../library/recipes/queue/job-changes.ts";
 import { listJobs } from "../../../../library/recipes/queue/job-list.ts";
 import { getJob } from "../../../../library/recipes/queue/job-lookup.ts";
+import { checkSelectedGroup } from "../../../../library/recipes/queue/job-selector.ts";
 import { type JobState, jobStates } from "../../../../library/recipes/queue/job-types.ts";
 import type { QueueCalls, QueueKeys } from "../../../../library/recipes/queue/jobs.ts";
 import { summarizeQueue } from "../../../../library/recipes/queue/queue-admin.ts";
+import { readGroup, readLargestQueue } from "../../../../library/recipes/queue/queue-groups.ts";
 import { listSchedules, removeSchedule } from "../../../../library/recipes/queue/schedules.ts";
 import {
   argument,
@@ -20,27 +18,32 @@ import {
   text,
   type ValueType,
 } from "../../../args/flag-values.ts";
+import { usageError } from "../../../args/usage-errors.ts";
 import { command } from "../../../command.ts";
 import { escapeControl, shellQuote } from "../../../output/format-values.ts";
 import { columnsOf } from "../../../output/layout.ts";
 import { clientArgs } from "../context.ts";
 import {
+  formatGroup,
   formatJob,
   formatJobs,
   formatSchedules,
   formatSummary,
   withUserJson,
 } from "./format-jobs.ts";
-import { movingJobError, name, printDone, withQueue } from "./queue-calls.ts";
+import { groupOption, movingJobError, name, printDone, withQueue } from "./queue-calls.ts";
 
 const job = argument("Id of the job");
 
-const stateType: ValueType<JobState> = {
+const selectedGroup = ({ group }: { readonly group?: string | undefined }) =>
+  group === undefined ? {} : { group };
+
+export const stateTypeOf = (states: readonly JobState[]): ValueType<JobState> => ({
   valueHint: "state",
-  parse: (given) => jobStates.find((state) => state === given) ?? null,
-  expected: `one of ${jobStates.join(", ")}`,
-  example: "delayed",
-};
+  parse: (given) => states.find((state) => state === given) ?? null,
+  expected: `one of ${states.join(", ")}`,
+  example: states.includes("delayed") ? "delayed" : "failed",
+});
 
 /** `found`: the state in which the job is, if it exists. */
 const noSuchJob = (
@@ -76,7 +79,7 @@ const noSuchJob = (
   });
 
 /** `states`: the states in which the command changes a job. */
-async function explainUnchanged(
+export async function explainUnchanged(
   calls: QueueCalls,
   keys: QueueKeys,
   { id, states }: { readonly id: string; readonly states: readonly JobState[] },
@@ -92,8 +95,13 @@ async function explainUnchanged(
 
 const showCommand = command({
   description:
-    "Show the state and the limits of a queue, or one job with its data, progress, result and errors.",
-  args: { name, job: optionalArgument("Id of a job"), ...clientArgs },
+    "Show the state, the limits and the size of a queue, or one group, or one job with its data, progress, result and errors.",
+  args: {
+    name,
+    job: optionalArgument("Id of a job"),
+    group: groupOption("Show the numbers of this group"),
+    ...clientArgs,
+  },
   examples: {
     "rusty-boat client queue show mail": "",
     "rusty-boat client queue show mail welcome/7": "",
@@ -102,11 +110,27 @@ const showCommand = command({
     withQueue(call, async (calls, keys) => {
       const { output } = call.context;
       const { name: queue, job: id } = call.args;
+      const group = checkSelectedGroup(selectedGroup(call.args), "show");
+      if (group !== undefined && id !== undefined)
+        throw usageError({
+          code: "conflicting-flags",
+          message: "show takes either the id of a job or --group",
+          reason: "both are given",
+          suggestions: [{ command: "client queue show", args: [queue, id], flags: [] }],
+        });
+      if (group !== undefined) {
+        const info = await readGroup(calls.root, keys, group, {});
+        return await output.print({
+          text: () => formatGroup(info),
+          json: () => ({ ok: true, name: queue, ...info }),
+        });
+      }
       if (id === undefined) {
         const summary = await summarizeQueue(calls, keys, {});
+        const space = await readLargestQueue(calls.root, keys.all);
         return await output.print({
-          text: () => formatSummary(summary),
-          json: () => ({ ok: true, name: queue, ...summary }),
+          text: () => formatSummary(summary, space),
+          json: () => ({ ok: true, name: queue, ...summary, bytes: space?.bytes }),
         });
       }
       const found = await getJob(calls, keys, id, {});
@@ -120,10 +144,11 @@ const showCommand = command({
 
 const jobsCommand = command({
   description:
-    "List the jobs in one state: waiting and delayed ones in the order of their start, failed and completed ones the newest first.",
+    "List the jobs in one state. Waiting jobs come by priority and then group by group, delayed ones the next first, failed and completed ones the newest first.",
   args: {
     name,
-    state: argument(`One of ${jobStates.join(", ")}`, stateType),
+    state: argument(`One of ${jobStates.join(", ")}`, stateTypeOf(jobStates)),
+    group: groupOption("Only the jobs of this group"),
     limit: option("Maximum number of jobs", countIn({ min: 1, max: 1000, example: 1000 }), {
       default: "100",
     }),
@@ -138,7 +163,12 @@ const jobsCommand = command({
     withQueue(call, async (calls, keys) => {
       const { output, messages } = call.context;
       const { name: queue, state, limit, after } = call.args;
-      const jobs = await listJobs(calls, keys, { state, limit, after });
+      const jobs = await listJobs(calls, keys, {
+        state,
+        limit,
+        after,
+        ...selectedGroup(call.args),
+      });
       const { next = null } = jobs;
       if (jobs.length === 0 && output.format === "text")
         return await messages.printLine(`no ${state} jobs`);
@@ -150,23 +180,6 @@ const jobsCommand = command({
         await messages.printLine(
           `there are more jobs; continue with --after ${escapeControl(shellQuote(next))}`,
         );
-    }),
-});
-
-const cancelCommand = command({
-  description:
-    "Delete a job that has not ended. If it runs, its handler gets the signal, and its writes are not committed.",
-  args: { name, job, ...clientArgs },
-  examples: { "rusty-boat client queue cancel mail reminder/7": "" },
-  run: (call) =>
-    withQueue(call, async (calls, keys) => {
-      const { name: queue, job: id } = call.args;
-      if (!(await cancelJob(calls, keys, id, {})))
-        throw await explainUnchanged(calls, keys, {
-          id,
-          states: ["waiting", "delayed", "running"],
-        });
-      await printDone(call.context, "job cancelled", { name: queue, id });
     }),
 });
 
@@ -189,13 +202,18 @@ const rescheduleCommand = command({
 const pauseCommand = (verb: "pause" | "resume", description: string) =>
   command({
     description,
-    args: { name, ...clientArgs },
-    examples: { [`rusty-boat client queue ${verb} mail`]: "" },
+    args: { name, group: groupOption("Only this group"), ...clientArgs },
+    examples: {
+      [`rusty-boat client queue ${verb} mail`]: "",
+      [`rusty-boat client queue ${verb} hooks --group acme`]: "",
+    },
     run: (call) =>
       withQueue(call, async (calls, keys) => {
         const isPaused = verb === "pause";
-        await setPaused(calls, keys, isPaused, {});
-        await printDone(call.context, `queue ${verb}d`, { name: call.args.name, isPaused });
+        const { name: queue, group } = call.args;
+        await setPaused(calls, keys, isPaused, selectedGroup(call.args));
+        const done = `${group === undefined ? "queue" : "group"} ${verb}d`;
+        await printDone(call.context, done, { name: queue, group, isPaused });
       }),
   });
 
@@ -239,14 +257,13 @@ const unscheduleCommand = command({
 export const jobCommands = {
   show: async () => showCommand,
   jobs: async () => jobsCommand,
-  cancel: async () => cancelCommand,
   reschedule: async () => rescheduleCommand,
   pause: async () =>
     pauseCommand(
       "pause",
-      "Let no worker start a job of the queue. Running jobs go on to their end.",
+      "Let no worker start a job of the queue, or of one group. Running jobs go on to their end.",
     ),
-  resume: async () => pauseCommand("resume", "End the pause of a queue."),
+  resume: async () => pauseCommand("resume", "End the pause of a queue, or of one group."),
   schedules: async () => schedulesCommand,
   unschedule: async () => unscheduleCommand,
 };

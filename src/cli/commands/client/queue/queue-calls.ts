@@ -1,5 +1,6 @@
 /** What the commands of `client queue` share: the calls of the library with the errors of the command line, and the check that a queue exists. */
 import { exitCodes, OperatorError } from "../../../../base/error.ts";
+import { outpacedText } from "../../../../connection/queue-removal.ts";
 import type { Requests } from "../../../../library/calls.ts";
 import { BoatError } from "../../../../library/errors.ts";
 import { type KeyCalls, keyCallsOf } from "../../../../library/key-calls.ts";
@@ -10,7 +11,7 @@ import {
 } from "../../../../library/recipes/queue/jobs.ts";
 import { pageOfQueues, queueExists } from "../../../../library/recipes/queue-names.ts";
 import type { Operation } from "../../../../store/operations/command.ts";
-import { argument } from "../../../args/flag-values.ts";
+import { argument, option, text } from "../../../args/flag-values.ts";
 import { usageError } from "../../../args/usage-errors.ts";
 import type { CommandContext } from "../../../command.ts";
 import { escapeControl } from "../../../output/format-values.ts";
@@ -37,6 +38,15 @@ export function withKeyCalls(
     } catch (error) {
       if (!(error instanceof BoatError)) throw error;
       const { code, message: reason } = error;
+      if (reason.includes(outpacedText))
+        throw new OperatorError({
+          code,
+          message: "the queue is not removed",
+          reason,
+          suggestions: ["stop the producers, and repeat the command"],
+          exitCode: exitCodes.negative,
+          effect: "a part of its jobs is deleted",
+        });
       if (code === "conflict") throw movingJobError(reason, "then repeat the command");
       if (code !== "revision-unavailable")
         throw usageError({
@@ -82,6 +92,11 @@ export const movingJobError = (reason: string, suggestion: string): OperatorErro
 const listSuggestion = { command: "client queue ls", args: [], flags: [] };
 
 export const name = argument("Name of the queue");
+
+/** A variable of the environment must not change what a command selects or deletes. */
+export const onlyAsFlag = { hasVariable: false } as const;
+
+export const groupOption = (description: string) => option(description, text("name"), onlyAsFlag);
 
 const namedQueuesMax = 5;
 

@@ -1,27 +1,21 @@
-/** `client queue`, with `ls` and the commands for failed jobs, by the code of the library (library/recipes/queue/). */
-import { exitCodes, OperatorError } from "../../../../base/error.ts";
+/** `client queue`, with `ls` and `failed`, by the code of the library (library/recipes/queue/). */
+
+import { type FailedJob, failedJobs } from "../../../../library/recipes/queue/failed-jobs.ts";
 import { keysOfQueue } from "../../../../library/recipes/queue/jobs.ts";
-import {
-  type FailedJob,
-  failedJobs,
-  queueNames,
-  resolveFailed,
-  summarizeQueue,
-} from "../../../../library/recipes/queue/queue-admin.ts";
+import { queueNames, summarizeQueue } from "../../../../library/recipes/queue/queue-admin.ts";
 import { labelOfQueue } from "../../../../library/recipes/queue/queue-texts.ts";
-import { countIn, flag, option, optionalArgument, text } from "../../../args/flag-values.ts";
-import { usageError } from "../../../args/usage-errors.ts";
+import { countIn, option, optionalArgument, text } from "../../../args/flag-values.ts";
 import { command, group } from "../../../command.ts";
 import { escapeControl, pluralize, shellQuote, shorten } from "../../../output/format-values.ts";
 import { columnsOf, wrapLine } from "../../../output/layout.ts";
-import { createProgress } from "../../../output/progress.ts";
 import { clientArgs } from "../context.ts";
 import { addCommand } from "./add-command.ts";
-import { withUserJson } from "./format-jobs.ts";
+import { bulkCommands } from "./bulk-commands.ts";
+import { countNames, formatCountsLine, withUserJson } from "./format-jobs.ts";
+import { groupCommands } from "./group-commands.ts";
 import { jobCommands } from "./job-commands.ts";
-import { name, printDone, warnIfMissing, withKeyCalls } from "./queue-calls.ts";
+import { name, warnIfMissing, withKeyCalls } from "./queue-calls.ts";
 
-const countNames = ["waiting", "delayed", "running", "failed"] as const;
 /** Queues that are counted at the same time. */
 const partQueuesMax = 50;
 
@@ -47,16 +41,14 @@ const listCommand = command({
         queues.push(...(await Promise.all(names.slice(at, at + partQueuesMax).map(count))));
       if (queues.length === 0 && output.format === "text")
         return await messages.printLine("no queues");
-      const line = (counts: readonly (string | number)[], name: string): string =>
-        `${counts.map((cell) => `${cell}`.padStart(8)).join(" ")}  ${escapeControl(name)}`;
       const rows = queues.map(({ fields, label }) =>
-        line(
+        formatCountsLine(
           countNames.map((state) => fields[state]),
           label === undefined ? fields.name : `${fields.name}  (${label})`,
         ),
       );
       await output.print({
-        text: () => [output.colors.dim(line(countNames, "queue")), ...rows].join("\n"),
+        text: () => [output.colors.dim(formatCountsLine(countNames, "queue")), ...rows].join("\n"),
         json: () => ({
           ok: true,
           queues: queues.map(({ fields }) => fields),
@@ -112,68 +104,13 @@ const failedCommand = command({
     }),
 });
 
-const resolveCommand = (verb: "retry" | "discard", done: string, description: string) =>
-  command({
-    description,
-    args: {
-      name,
-      job: optionalArgument("Id of the job"),
-      all: flag("All failed jobs of the queue"),
-      ...clientArgs,
-    },
-    examples: {
-      [`rusty-boat client queue ${verb} mail welcome/7`]: "",
-      [`rusty-boat client queue ${verb} mail --all`]: "",
-    },
-    run(call) {
-      const { messages, line } = call.context;
-      const { name: queue, job: id = null } = call.args;
-      const failedSuggestion = { command: "client queue failed", args: [queue], flags: [] };
-      // A variable of the environment must not select all jobs.
-      if ((call.args.all === true && line.commandLineFlags.has("all")) === (id !== null))
-        throw usageError({
-          code: id === null ? "missing-argument" : "conflicting-flags",
-          message: `${verb} needs either the id of a job or --all`,
-          reason: id === null ? "neither is given" : "both are given",
-          suggestions: [failedSuggestion],
-        });
-      return withKeyCalls(call, async (boat) => {
-        const progress = createProgress(messages);
-        let jobs = 0;
-        const onProgress = (count: number): void => {
-          jobs = count;
-          progress(() => `${pluralize(count, "job")} ${done}`);
-        };
-        try {
-          jobs = await resolveFailed(boat, keysOfQueue(queue), { call: verb, id }, { onProgress });
-        } catch (error) {
-          if (jobs > 0)
-            await messages.printLine(
-              `${pluralize(jobs, "job")} ${done} before this error; the same command does the rest`,
-            );
-          throw error;
-        }
-        const missing = jobs > 0 ? {} : await warnIfMissing(call.context, boat, queue);
-        if (id !== null && jobs === 0)
-          throw new OperatorError({
-            code: "no-such-job",
-            message: `queue ${JSON.stringify(queue)} has no failed job ${JSON.stringify(id)}`,
-            reason: "the job does not exist, or has attempts left",
-            suggestions: [failedSuggestion],
-            exitCode: exitCodes.negative,
-            effect: "nothing was written",
-          });
-        const fields = { name: queue, count: jobs, ...missing };
-        await printDone(call.context, `${pluralize(jobs, "job")} ${done}`, fields);
-      });
-    },
-  });
-
 export const queueGroup = group({
-  description: "Show the job queues of the library and their jobs; add, pause, cancel and retry.",
+  description:
+    "Show the job queues of the library and their jobs; add, pause, limit, cancel and retry.",
   examples: {
     "rusty-boat client queue": "list the queues with their numbers of jobs",
     "rusty-boat client queue show mail welcome/7": "show a job with its data and errors",
+    "rusty-boat client queue groups hooks": "find the group with the largest backlog",
     "rusty-boat client queue failed mail": "list the failed jobs of the queue mail",
     "rusty-boat client queue retry mail --all": "run them again",
     "rusty-boat client queue discard mail welcome/7": "delete one of them",
@@ -184,13 +121,8 @@ export const queueGroup = group({
     add: async () => addCommand,
     ...jobCommands,
     failed: async () => failedCommand,
-    retry: async () =>
-      resolveCommand(
-        "retry",
-        "retried",
-        "Put failed jobs at the end of their queue, with all their attempts.",
-      ),
-    discard: async () => resolveCommand("discard", "discarded", "Delete failed jobs."),
+    ...bulkCommands,
+    ...groupCommands,
   },
   args: clientArgs,
 });

@@ -63,6 +63,8 @@ export class Completions {
 
   async #sendAll(): Promise<void> {
     this.#isSending = true;
+    // Jobs that have begun together often end together. This lets them join the first one.
+    await Promise.resolve();
     while (this.#waiting.length > 0) {
       const sent = [this.#sendBatch(this.#nextBatch())];
       while (!this.#keepsOrder && this.#waiting.length > 0)

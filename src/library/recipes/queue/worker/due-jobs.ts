@@ -41,8 +41,8 @@ export class DueJobs {
   readonly #seen = { job: 0, control: 0 };
   /** While the window of a rate is full, a new job cannot start either. */
   #isRateReached = false;
-  /** The next reply can be from before a jump of the time of day. */
-  #hasJumped = false;
+  /** The next reply can be from before the last call of `wake`. */
+  #isWoken = false;
   #isWatching = false;
   #watchedChanges = 0;
 
@@ -55,16 +55,16 @@ export class DueJobs {
     const waitMs = nextMs === null ? Number.POSITIVE_INFINITY : Math.min(nextMs, waitMsMax);
     this.#takenRevision = revision;
     this.#isRateReached = blockedBy === "rate";
-    this.dueAt = this.#hasJumped || this.#hasNews ? 0 : this.#host.clock.now() + waitMs;
-    this.#hasJumped = false;
+    this.dueAt = this.#isWoken || this.#hasNews ? 0 : this.#host.clock.now() + waitMs;
+    this.#isWoken = false;
     if (nextMs === 0) return;
     this.#watchedChanges = 0;
     if (!this.#isWatching) void this.#watch(revision);
   }
 
-  /** The time of day has jumped. */
+  /** A job may start although no key has changed: the time of day has jumped, or the worker can take a suspect again. */
   wake(): void {
-    this.#hasJumped = true;
+    this.#isWoken = true;
     this.#wake();
   }
 

@@ -2,6 +2,8 @@
  * What a worker tells its application. Completions go to `onCompleted`, and errors to `onError`.
  * Without `onError`, the errors that need attention are warnings of the process.
  */
+import { pluralize } from "../../../../base/plural.ts";
+import { BoatError } from "../../../errors.ts";
 import { type Host, notify } from "../../host.ts";
 import { limitedWarnings } from "../../warnings.ts";
 import { describeThrown, formatStack, type JobError } from "../job-errors.ts";
@@ -68,6 +70,13 @@ export class Reports {
         formatStack(described),
       ),
     );
+  }
+
+  onSuspect(job: TakenJob): void {
+    const { maxCrashes } = this.#settings;
+    const text = `its worker died or lost the lease ${pluralize(job.record.expiries, "time")}, so it may be crashing its process. It is failed after ${maxCrashes} (\`maxCrashes\`), unless it is cancelled`;
+    const error = new BoatError(text, { code: "job-suspect", applied: "no" });
+    this.onSetback(error, job, "runs apart from other suspects");
   }
 
   /** The job is repeated or held up, and that is no attempt. */

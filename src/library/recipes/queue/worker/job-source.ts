@@ -17,6 +17,8 @@ export type JobRequest = {
   readonly ttlMs: number;
   /** The `limit` of the worker. */
   readonly rate: JobLimit | undefined;
+  /** The store sends at most `jobs` whose leases have expired `crashes` times. */
+  readonly suspects: { readonly crashes: number; readonly jobs: number };
 };
 
 /** @internal */
@@ -24,9 +26,9 @@ export type JobReply = Scheduled & { readonly revision: number };
 
 type TakeFields = Partial<Extract<TxnTimedStep, { readonly take: string }>>;
 
-/** @internal Every job of the reply may start. Fails below feature level 4. */
+/** @internal Every job of the reply may start. Fails below feature level 5. */
 export const takeJobs = (request: JobRequest): Promise<JobReply> =>
-  sendLabelledTake(request, { withGroups: true, rate: request.rate });
+  sendLabelledTake(request, { withGroups: true, rate: request.rate, suspects: request.suspects });
 
 /** @internal The label has the time of the start and the name of the worker. */
 export async function sendLabelledTake(request: JobRequest, fields: TakeFields): Promise<JobReply> {

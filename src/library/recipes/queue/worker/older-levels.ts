@@ -1,6 +1,6 @@
 /**
- * What a worker does on a cluster below feature level 4. No other file of the worker looks at the
- * level. Such a store does not know the `limit` of a worker, so the worker takes jobs, asks how
+ * What a worker does on a cluster below feature level 5. No other file of the worker looks at the
+ * level. Such a store sends any number of suspects. Below level 4, it does not know the `limit` of a worker, so the worker takes jobs, asks how
  * many of them may start, and returns the others.
  */
 import { type Feature, ifSupported } from "../../../../connection/features.ts";
@@ -33,7 +33,9 @@ export async function takeAtAnyLevel(
   // Without a backlog, try the newer requests again: the cluster may have been upgraded.
   const using = (feature: Feature, take: () => Promise<JobReply>) =>
     host.supports(feature) || !hasBacklog ? ifSupported(take()) : null;
-  const reply = await using("queue-limits", () => takeJobs(request));
+  const reply =
+    (await using("job-selectors", () => takeJobs(request))) ??
+    (await using("queue-limits", () => sendLabelledTake(request, { withGroups: true, rate })));
   if (reply !== null) return { ...reply, admittedCount: reply.entries.length };
 
   const smaller = { ...request, count: Math.min(count, rate?.jobs ?? count) };

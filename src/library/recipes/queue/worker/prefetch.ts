@@ -1,6 +1,6 @@
 /**
  * How many jobs a worker takes ahead: as many as it can run during one request, so that short jobs do not each wait for the cluster.
- * For jobs that take longer than a request, that is none.
+ * For jobs that take longer than a request, that is one, and none if the job would not begin in time.
  */
 
 /** A slower request says more about a failover than about the network. */
@@ -35,7 +35,8 @@ export class Prefetch {
     const useful =
       (this.#concurrency * Math.min(requestMs, requestMsMax)) / Math.max(this.#jobMs, 0.001);
     const next = unsent > this.#concurrency + this.count ? this.count / 2 : 2 * this.count + 1;
-    this.count = Math.floor(Math.min(useful, next, this.#countMax));
+    const least = this.#jobMs < prefetchedMsMax / 4 ? 1 : 0;
+    this.count = Math.floor(Math.min(Math.max(useful, least), next, this.#countMax));
   }
 
   reset(): void {

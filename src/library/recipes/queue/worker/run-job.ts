@@ -11,12 +11,14 @@ import { resultStep } from "../job-result.ts";
 import { runMessage, runs } from "../job-tracing.ts";
 import type { Job } from "../job-types.ts";
 import { deleteId, isFullError, type QueueKeys, unlessFull } from "../jobs.ts";
+import { explainFullStore } from "../queue-groups.ts";
 import { chooseBackoffMs } from "./backoff.ts";
 import { type Change, type Completions, sendChange } from "./completions.ts";
 import type { FullStore } from "./full-store.ts";
 import type { Reports } from "./job-reports.ts";
 import { encodeBare, encodeCompleted, keepSteps } from "./kept-jobs.ts";
 import { announcesResults } from "./older-levels.ts";
+import type { Rates } from "./rates.ts";
 import type { TakenJob } from "./taken-job.ts";
 import type { Settings } from "./work-options.ts";
 
@@ -45,6 +47,7 @@ export type Runner = {
   readonly completions: Completions;
   readonly fullStore: FullStore;
   readonly reports: Reports;
+  readonly rates: Rates;
   readonly onKeptRecent: (valueBytes: number) => void;
 };
 
@@ -56,6 +59,8 @@ const conflictsMax = 10;
 const conflictBackoff = { firstMs: 4, maxMs: 1000 };
 /** A handler that has met the full store itself runs again after this time. */
 const fullStoreDelayMs = 10_000;
+/** After its job has left the worker, a handler has this time to obey its signal. Then the next job gets its slot. */
+const abandonAfterMs = 1000;
 /** Steps that delete the running job and write its completed record. */
 const reservedSteps = 4;
 
@@ -64,6 +69,7 @@ export class JobRun {
   readonly #runner: Runner;
   readonly #taken: TakenJob;
   readonly #onHandled: OnHandled;
+  readonly #hasRate: boolean;
   /** The transaction of the handler's last run. */
   #tx!: Tx;
   #result: unknown;
@@ -73,7 +79,8 @@ export class JobRun {
   /** Whether the handler has read `signal`. If so, it may return early after an abort. */
   #hasSignal = false;
 
-  constructor(runner: Runner, taken: TakenJob, onHandled: OnHandled) {
+  constructor(runner: Runner, taken: TakenJob, onHandled: OnHandled, hasRate = false) {
+    this.#hasRate = hasRate;
     this.#runner = runner;
     this.#taken = taken;
     this.#onHandled = onHandled;
@@ -114,7 +121,7 @@ export class JobRun {
   }
 
   async #work(tx: Tx): Promise<void> {
-    const { host, handler, settings, reports } = this.#runner;
+    const { handler, settings, reports } = this.#runner;
     const taken = this.#taken;
     const getSignal = (): AbortSignal => {
       this.#hasSignal = true;
@@ -131,22 +138,43 @@ export class JobRun {
       progress,
     };
     const job = taken.toJob({ isLastAttempt: taken.isLastAttempt(settings.attempts) });
-    const running = within(this.#message, () => handler(job, context));
+    taken.hasStarted = true;
+    this.#result = await this.#awaitHandler(within(this.#message, () => handler(job, context)));
+  }
+
+  /** Stops waiting after `runTimeoutMs`, and soon after the job was cancelled or lost. The handler may then go on. */
+  async #awaitHandler(running: unknown): Promise<unknown> {
+    const { host, settings, reports } = this.#runner;
     const { runTimeoutMs } = settings;
-    if (runTimeoutMs === Number.POSITIVE_INFINITY) {
-      this.#result = await running;
-      return;
-    }
-    let cancel = (): void => undefined;
-    const timeout = new Promise((_, reject) => {
-      cancel = callAfter(host, runTimeoutMs, () => {
-        const text = `the handler has not returned within \`runTimeoutMs\`, ${runTimeoutMs} ms`;
-        const error = new BoatError(text, { code: "job-timeout", applied: "no" });
-        reject(error);
-        taken.abortAttempt(error);
+    const taken = this.#taken;
+    const cancels: (() => void)[] = [];
+    try {
+      return await new Promise((resolve, reject) => {
+        Promise.resolve(running).then(resolve, reject);
+        const onTimeout = (): void => {
+          const text = `the handler has not returned within \`runTimeoutMs\`, ${runTimeoutMs} ms`;
+          const error = new BoatError(text, { code: "job-timeout", applied: "no" });
+          reject(error);
+          taken.abortAttempt(error);
+        };
+        const abandon = (): void => {
+          const text = `its handler has not returned within ${abandonAfterMs} ms of the signal, and may still be running`;
+          const code = taken.loss === "cancelled" ? "job-cancelled" : "job-lost";
+          const error = new BoatError(text, { code, applied: "no" });
+          // `#onThrown` reports a job that was lost.
+          if (code === "job-cancelled" && !taken.isCut)
+            reports.onSetback(error, taken, "is cancelled, and gives up its slot");
+          reject(error);
+        };
+        cancels.push(callAfter(host, runTimeoutMs, onTimeout));
+        taken.onLeft = () => {
+          if (!taken.isCut) cancels.push(callAfter(host, abandonAfterMs, abandon));
+        };
       });
-    });
-    this.#result = await Promise.race([timeout, running]).finally(cancel);
+    } finally {
+      taken.onLeft = null;
+      for (const cancel of cancels) cancel();
+    }
   }
 
   /** Returns false after a conflict. */
@@ -198,7 +226,13 @@ export class JobRun {
       const smaller =
         (await unlessFull(complete(encodeBare(record)))) ?? (await unlessFull(complete(null)));
       if (smaller === null && fullStore.count === 0)
-        reports.onSetback(error, taken, "and others that must write wait until the store has room");
+        void explainFullStore(host, keys, error).then(() =>
+          reports.onSetback(
+            error,
+            taken,
+            "and others that must write wait until the store has room",
+          ),
+        );
       return smaller;
     });
     if (outcome === null) {
@@ -229,6 +263,7 @@ export class JobRun {
     reports.onSetback(error, taken, "runs again after a conflict");
     const ms = Math.min(conflictBackoff.firstMs * 2 ** (count - 1), conflictBackoff.maxMs);
     await host.wait(sleep(host, ms / 2 + host.random.below(ms / 2), { signal: taken.signal }));
+    if (this.#hasRate) await this.#runner.rates.admit(taken.signal);
     taken.abortIfLate();
     taken.signal.throwIfAborted();
   }

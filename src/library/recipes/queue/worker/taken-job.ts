@@ -3,6 +3,7 @@
  * renewal replaces the key by a later key. Every change deletes the one key of the job, and
  * requires that it is still there. So only one worker can complete the job, and only once.
  */
+import { rankOf } from "../../../../store/operations/job-record.ts";
 import {
   parseRunning,
   renewalOf,
@@ -25,7 +26,6 @@ import {
   malformedJob,
   parseJob,
   type QueueKeys,
-  rankOf,
   unlessFull,
 } from "../jobs.ts";
 import { type Change, sendChange, untilAnswered } from "./completions.ts";
@@ -59,6 +59,10 @@ export class TakenJob {
   /** Set if the lease has ended while the event loop was blocked. */
   blockError: BoatError | null = null;
   isCompleted = false;
+  /** Whether the handler has been called. */
+  hasStarted = false;
+  /** Called once when the job leaves this worker. */
+  onLeft: (() => void) | null = null;
   readonly original: Entry;
   readonly #host: Host;
   readonly #keys: QueueKeys;
@@ -116,16 +120,17 @@ export class TakenJob {
 
   /**
    * Renews the lease, which has begun no earlier than `since`, until the job leaves. If the lease
-   * is old or too short, resolves after a first renewal.
+   * is old or too short, returns the promise of a first renewal.
    */
-  async hold(workerTtlMs: number, since: number, longLeases: LongLeases): Promise<void> {
+  hold(workerTtlMs: number, since: number, longLeases: LongLeases): Promise<void> | null {
     const now = this.#host.clock.now();
     const ttlMs = longLeases.ttlMsOf(this.record) ?? workerTtlMs;
     const renewsFirst = ttlMs !== workerTtlMs || now >= since + ttlMs / 2;
     this.#lease = { ttlMs, longLeases };
     // Renew only once: if a request takes over half the lease, a loop would never start the job.
-    if (renewsFirst) await this.#renew(ttlMs);
-    this.#renewLater(ttlMs, renewsFirst ? now : since);
+    if (renewsFirst) return this.#renew(ttlMs).then(() => this.#renewLater(ttlMs, now));
+    this.#renewLater(ttlMs, since);
+    return null;
   }
 
   #renewLater(ttlMs: number, renewedAt: number): void {
@@ -200,6 +205,7 @@ export class TakenJob {
 
   /** Ends the renewals. If the job has not left this worker yet, it returns when its lease ends. */
   drop(): void {
+    if (this.#entry !== null) this.onLeft?.();
     this.#entry = null;
     this.#timerAt = Number.POSITIVE_INFINITY;
     this.#cancelTimer();

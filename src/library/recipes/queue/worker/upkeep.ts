@@ -3,6 +3,7 @@
  * jobs after their time, and keeps delayed jobs at their moments. It reads the queue only when
  * one of these tasks is due, so an empty queue costs nothing.
  */
+import { pluralize } from "../../../../base/plural.ts";
 import { itemBytes } from "../../../../store/operations/limits.ts";
 import type { Entry } from "../../../entry.ts";
 import { BoatError } from "../../../errors.ts";
@@ -18,8 +19,6 @@ import type { Reports } from "./job-reports.ts";
 import { keepingLabels } from "./older-levels.ts";
 import { TakenJob } from "./taken-job.ts";
 
-/** A job fails after this many expired leases, because it may be crashing its workers. */
-const expiriesMax = 10;
 const takenKeysMax = 250;
 /** Ids wait this much longer, so that one transaction deletes many. */
 const idBatchMs = 1000;
@@ -33,6 +32,7 @@ const deletedKeysMax = 1000;
 type UpkeepOptions = {
   readonly ttlMs: number;
   readonly keepFailedMs: number | undefined;
+  readonly maxCrashes: number;
   readonly signal: AbortSignal;
   readonly reports: Reports;
   /** Resolves when the worker has renewed or completed its own jobs whose leases have ended. */
@@ -151,8 +151,9 @@ export class Upkeep {
   async #returnJob(entry: Entry): Promise<void> {
     const job = new TakenJob(this.#host, this.#keys, entry);
     const { failures, expiries } = job.record;
-    if (expiries + 1 < expiriesMax) return await job.giveBack({ expiries: expiries + 1 });
-    const text = `its worker died or lost the lease ${expiriesMax} times: the handler may crash its process, or block the event loop for longer than \`ttlMs\``;
+    const crashes = expiries + 1;
+    if (crashes < this.#options.maxCrashes) return await job.giveBack({ expiries: crashes });
+    const text = `its worker died or lost the lease ${pluralize(crashes, "time")}: the handler may crash its process, or block the event loop for longer than \`ttlMs\``;
     const error = new BoatError(text, { code: "job-lost", applied: "no" });
     const { stack: _stack, ...described } = describeThrown(error, failures, this.#host.unixMs());
     await job.fail(described, this.#options.keepFailedMs);

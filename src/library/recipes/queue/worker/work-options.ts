@@ -35,6 +35,11 @@ export type WorkOptions<Data = unknown, Result = unknown> = CallOptions & {
    * again a moment later, to tell that from a time that has just passed. Default: 1000.
    */
   readonly backoffMs?: number | ((attempt: number, error: unknown) => number);
+  /**
+   * A job is failed when its worker has died or lost its lease this often. The worker that finds the
+   * expired lease applies its own value. With 1, the jobs that ran beside a crash fail too. Default: 10.
+   */
+  readonly maxCrashes?: number;
   /** After this time, the signal of a handler is aborted and its attempt has failed. Default: no limit. */
   readonly runTimeoutMs?: number;
   /** Shared by all workers of the queue that have it. A job that must wait for it stays in the queue. Default: no limit. */
@@ -43,7 +48,7 @@ export type WorkOptions<Data = unknown, Result = unknown> = CallOptions & {
   readonly keepFailedMs?: number;
   /** The lease of a job: the time after which it returns if this process dies. The worker renews it. Default: 10000. */
   readonly ttlMs?: number;
-  /** The most jobs that are taken ahead, while jobs are shorter than a request. 0: none. Default: 500. */
+  /** The most jobs that are prefetched, while jobs are short and no rate limit applies. 0: none. Default: 500. */
   readonly prefetch?: number;
   /**
    * Called with each error of a handler and each conflict, and without a job for errors of the worker itself. The worker continues.
@@ -68,6 +73,7 @@ const workOptions: readonly (keyof Settings)[] = [
   "concurrency",
   "attempts",
   "backoffMs",
+  "maxCrashes",
   "runTimeoutMs",
   "limit",
   "keepFailedMs",
@@ -88,6 +94,7 @@ export function checkWorkOptions(options: WorkOptions): {
     concurrency = 1,
     attempts = 3,
     backoffMs = backoffMsDefault,
+    maxCrashes = 10,
     runTimeoutMs = Number.POSITIVE_INFINITY,
     limit,
     keepFailedMs,
@@ -99,6 +106,7 @@ export function checkWorkOptions(options: WorkOptions): {
   } = options;
   checkCount(concurrency, { call, name: "concurrency" }, 10_000);
   checkCount(attempts, { call, name: "attempts" });
+  checkCount(maxCrashes, { call, name: "maxCrashes" });
   if (typeof backoffMs !== "function") checkDelay(backoffMs, { call, name: "backoffMs" });
   checkCount(runTimeoutMs, { call, name: "runTimeoutMs" });
   if (limit !== undefined) {
@@ -117,6 +125,7 @@ export function checkWorkOptions(options: WorkOptions): {
       concurrency,
       attempts,
       backoffMs,
+      maxCrashes,
       runTimeoutMs,
       limit: limit && {
         jobs: limit.jobs,

@@ -2,7 +2,7 @@
  * The state of a worker, and its invariants. worker-steps.ts changes the state, and worker.ts does
  * the I/O. A job moves only to the right, and can end in any state from `running` on:
  *
- *    prefetched ─┬─ (isolating) ─ running ─ (committing) ─ (waiting-for-space)
+ *    prefetched ─┬─ running ─ (committing) ─ (waiting-for-space)
  *                └─ returning
  */
 import { assert, must } from "../../../../base/assert.ts";
@@ -16,14 +16,14 @@ export type JobFacts = {
   readonly revision: number;
   /** How often a lease of the job has expired. */
   readonly expiries: number;
+  /** That has happened so often that the job may be the cause. */
+  readonly isSuspect: boolean;
 };
 
 /** @internal Times are those of the local clock. */
 export type JobState =
   /** The job waits for a free place in this worker. Its lease is not renewed. */
   | { readonly kind: "prefetched"; readonly arrivedAt: number }
-  /** The job must run alone, and waits for the other jobs to end. */
-  | { readonly kind: "isolating" }
   /** The handler runs, or may run again after a conflict. */
   | { readonly kind: "running"; readonly startedAt: number }
   /** The handler has returned, and the completion is on its way. */
@@ -56,8 +56,8 @@ export type WorkerState<Job extends JobFacts> = {
   readonly counts: Record<JobState["kind"], number>;
   /** The prefetched jobs, in the order of the queue. */
   readonly line: Job[];
-  /** The job that runs alone. Until it has ended or waits for space, no job is taken. */
-  alone: Job | null;
+  /** A worker has one suspect at a time, so that a crash counts against no other suspect. */
+  suspect: Job | null;
 };
 
 /** @internal */
@@ -72,22 +72,20 @@ export const createWorkerState = <Job extends JobFacts>(settings: {
   jobs: new Map(),
   counts: {
     prefetched: 0,
-    isolating: 0,
     running: 0,
     committing: 0,
     "waiting-for-space": 0,
     returning: 0,
   },
   line: [],
-  alone: null,
+  suspect: null,
 });
 
 type KindOrAbsent = JobState["kind"] | "absent";
 
 const nextStates: Record<KindOrAbsent, readonly KindOrAbsent[]> = {
   absent: ["prefetched"],
-  prefetched: ["isolating", "running", "returning"],
-  isolating: ["running"],
+  prefetched: ["running", "returning"],
   running: ["committing", "waiting-for-space", "absent"],
   committing: ["waiting-for-space", "absent"],
   "waiting-for-space": ["absent"],
@@ -119,8 +117,7 @@ export const stateOf = <Job extends JobFacts>(state: WorkerState<Job>, job: Job)
   must(state.jobs.get(job), "the worker has the job");
 
 /** @internal The jobs that count for the concurrency. */
-export const busyCount = ({ counts }: WorkerState<JobFacts>): number =>
-  counts.running + counts.isolating;
+export const busyCount = ({ counts }: WorkerState<JobFacts>): number => counts.running;
 
 /** @internal The jobs that end without more space in the store. */
 export const activeCount = ({ jobs, counts }: WorkerState<JobFacts>): number =>
@@ -128,7 +125,7 @@ export const activeCount = ({ jobs, counts }: WorkerState<JobFacts>): number =>
 
 /** @internal Runs after every step, in production too, and takes constant time. */
 export function checkInvariants(state: WorkerState<JobFacts>): void {
-  const { counts, line, alone, phase } = state;
+  const { counts, line, suspect, phase } = state;
   const busy = busyCount(state);
   assert(busy <= state.concurrency, "at most `concurrency` jobs run");
   assert(line.length === counts.prefetched, "the line has the prefetched jobs");
@@ -140,14 +137,7 @@ export function checkInvariants(state: WorkerState<JobFacts>): void {
     assert(busy === state.concurrency, "no job waits beside a free place");
     assert(phase === "working", "a worker that stops has no prefetched job");
   }
-  if (alone === null) assert(counts.isolating === 0, "only a job that must run alone isolates");
-  else {
-    assert(state.take === null && line.length === 0, "no job is taken beside one that runs alone");
-    assert(
-      (stateOf(state, alone).kind === "isolating") === activeCount(state) > 1,
-      "a job that must run alone starts when the other jobs have ended",
-    );
-  }
+  assert(suspect === null || state.jobs.has(suspect), "the worker has its suspect");
   assert(
     (phase === "stopped") === (phase !== "working" && state.take === null && state.jobs.size === 0),
     "a worker has stopped when its last request and its last job have ended",

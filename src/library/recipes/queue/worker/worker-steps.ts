@@ -15,23 +15,12 @@ import {
   type WorkerState,
 } from "./worker-state.ts";
 
-/**
- * A job whose lease has expired this often runs alone. With 1, all jobs of a process that was
- * killed for another reason would run alone.
- */
-const expiriesBeforeAlone = 2;
 const takenJobsMax = 500;
 /**
  * If this many jobs wait for space, the worker takes no more. Until then, jobs that write nothing
  * can pass them, and free space.
  */
 const waitingForSpaceMax = 1000;
-
-/**
- * A rate counts a job when it is taken. Jobs that are taken ahead start later, and so closer to
- * those of the next window. So a worker takes none ahead unless the rate has this much room.
- */
-const rateRoomMin = 2 * takenJobsMax;
 
 type Taken<Job> = {
   readonly kind: "taken";
@@ -40,8 +29,8 @@ type Taken<Job> = {
   readonly admittedCount: number;
   /** Whether the request has left jobs that may start. */
   readonly hasBacklog: boolean;
-  /** If the queue has a rate limit, the number of starts that it still admits. */
-  readonly rateRoom?: number | undefined;
+  /** Whether a rate limit has counted the jobs. */
+  readonly hasRate?: boolean;
   /** The number of completions that are not sent yet. */
   readonly unsentCount: number;
 };
@@ -61,13 +50,15 @@ export type WorkerEvent<Job> =
   | { readonly kind: "store-replaced" }
   | { readonly kind: "stop" };
 
-/** @internal After "run" and "return", the driver reports the event "ended". */
+/** @internal After "run", "return" and "postpone", the driver reports the event "ended". */
 export type WorkerEffect<Job> =
-  /** Begin to renew the lease. */
-  | { readonly kind: "hold"; readonly job: Job }
   /** Renew the lease, and run the handler. */
   | { readonly kind: "run"; readonly job: Job }
   | { readonly kind: "return"; readonly job: Job }
+  /** Put the job back with a short delay. */
+  | { readonly kind: "postpone"; readonly job: Job }
+  /** The store may have suspects that it has held back from this worker. */
+  | { readonly kind: "ask-again" }
   | { readonly kind: "cancel"; readonly job: Job }
   /** Abort the job, and send nothing more for it. */
   | { readonly kind: "abandon"; readonly job: Job }
@@ -82,7 +73,7 @@ type Step<Job extends JobFacts> = {
 /** @internal The number of jobs to ask for now. As many again can wait for their completion. */
 export function jobsToTake(state: WorkerState<JobFacts>): number {
   const { counts, prefetch } = state;
-  if (state.phase !== "working" || state.take !== null || state.alone !== null) return 0;
+  if (state.phase !== "working" || state.take !== null) return 0;
   // Later jobs must not pass the jobs that are on their way back.
   if (counts.returning > 0) return 0;
   if (counts["waiting-for-space"] >= waitingForSpaceMax) return 0;
@@ -137,7 +128,7 @@ function onEvent<Job extends JobFacts>(current: Step<Job>, event: WorkerEvent<Jo
       break;
     case "ended":
       recordRunTime(current, event.job);
-      if (event.job === state.alone) state.alone = null;
+      releaseSuspect(current, event.job);
       setJobState(state, event.job, null);
       break;
     case "signal":
@@ -165,23 +156,43 @@ function onTaken<Job extends JobFacts>(current: Step<Job>, taken: Taken<Job>): v
   const { state, now } = current;
   const take = must(state.take, "a reply follows a request");
   state.take = null;
-  // Without a backlog, jobs that are taken ahead would be missing at idle workers.
-  if (!taken.hasBacklog || (taken.rateRoom ?? rateRoomMin) < rateRoomMin) state.prefetch.count = 0;
+  // Without a backlog, prefetched jobs would be missing at idle workers.
+  if (!taken.hasBacklog) state.prefetch.count = 0;
   else state.prefetch.onTaken({ requestMs: now - take.sentAt, unsent: taken.unsentCount });
   const earlierCount = state.line.length;
-  for (const job of taken.jobs) setJobState(state, job, { kind: "prefetched", arrivedAt: now });
+  let admittedCount = 0;
+  for (const [at, job] of taken.jobs.entries()) {
+    setJobState(state, job, { kind: "prefetched", arrivedAt: now });
+    if (job.isSuspect && state.suspect !== null) {
+      // Only a store below feature level 5 sends a second suspect.
+      setJobState(state, job, { kind: "returning" });
+      current.effects.push({ kind: "postpone", job });
+      continue;
+    }
+    if (job.isSuspect) state.suspect = job;
+    if (at < taken.admittedCount) admittedCount += 1;
+  }
   if (take.isOutdated) {
     returnPrefetched(current);
     return;
   }
   if (taken.admittedCount < taken.jobs.length)
-    returnPrefetched(current, earlierCount + taken.admittedCount);
+    returnPrefetched(current, earlierCount + admittedCount);
   for (const seen of take.signals) obey(current, seen);
-  isolateSuspect(current);
   startJobs(current);
-  // A job whose lease has expired before may crash this process. Return the prefetched jobs, so
-  // that a crash does not count against them.
-  if (state.line.some((job) => job.expiries > 0)) returnPrefetched(current);
+  // A rate has counted the jobs, so they must start now. And a job whose lease has expired before may
+  // crash this process, which must not count against jobs that have not begun. A suspect keeps its
+  // place: back in the queue, it would have used the turn of its group, and might never start.
+  const { suspect, line } = state;
+  const isRisky = suspect !== null || line.some((job) => job.expiries > 0);
+  if (taken.hasRate) returnPrefetched(current);
+  else if (isRisky) returnPrefetched(current, suspect === null ? 0 : line.indexOf(suspect) + 1);
+}
+
+function releaseSuspect<Job extends JobFacts>({ state, effects }: Step<Job>, job: Job): void {
+  if (job !== state.suspect) return;
+  state.suspect = null;
+  effects.push({ kind: "ask-again" });
 }
 
 function onHandled<Job extends JobFacts>(
@@ -192,7 +203,7 @@ function onHandled<Job extends JobFacts>(
   const { state } = current;
   recordRunTime(current, job);
   setJobState(state, job, { kind: waitsForSpace ? "waiting-for-space" : "committing" });
-  if (waitsForSpace && job === state.alone) state.alone = null;
+  if (waitsForSpace) releaseSuspect(current, job);
 }
 
 function recordRunTime<Job extends JobFacts>({ state, now }: Step<Job>, job: Job): void {
@@ -210,31 +221,8 @@ function obey<Job extends JobFacts>(current: Step<Job>, { signal, revision }: Se
   if (signal.isPaused && state.line.some(isEarlier)) returnPrefetched(current);
 }
 
-/**
- * A job that may have crashed its last workers runs alone. Jobs beside it would lose their leases
- * as often, and fail with it. It waits here for the jobs before it: back in the queue, it would have
- * used the turn of its group, and might never be the first job of a reply.
- */
-function isolateSuspect<Job extends JobFacts>(current: Step<Job>): void {
-  const { state, effects } = current;
-  const at = state.line.findIndex((job) => job.expiries >= expiriesBeforeAlone);
-  if (at < 0) return;
-  if (busyCount(state) + at >= state.concurrency) {
-    returnPrefetched(current, at);
-    return;
-  }
-  const job = state.line[at]!;
-  while (state.line[0] !== job) run(current, state.line[0]!);
-  state.alone = job;
-  setJobState(state, job, { kind: "isolating" });
-  effects.push({ kind: "hold", job });
-  returnPrefetched(current);
-}
-
 function startJobs<Job extends JobFacts>(current: Step<Job>): void {
   const { state } = current;
-  if (state.counts.isolating > 0 && activeCount(state) === 1)
-    run(current, must(state.alone, "the job that isolates is the one that runs alone"));
   while (state.line.length > 0 && busyCount(state) < state.concurrency)
     run(current, state.line[0]!);
 }

@@ -20,6 +20,7 @@ import { FullStore } from "./full-store.ts";
 import { Reports } from "./job-reports.ts";
 import { LongLeases } from "./long-leases.ts";
 import { takeAtAnyLevel } from "./older-levels.ts";
+import { Rates } from "./rates.ts";
 import { type JobHandler, JobRun, type Runner } from "./run-job.ts";
 import { Scheduler } from "./scheduler.ts";
 import { followSignals } from "./signals.ts";
@@ -41,14 +42,21 @@ import {
 } from "./worker-steps.ts";
 
 const stopMsDefault = 10_000;
+/**
+ * A job whose lease has expired this often is a suspect, or earlier if the next crash would fail it.
+ * With 1, all jobs of a process that was killed for another reason would be suspects.
+ */
+const suspectCrashes = 2;
+/** How long a suspect waits in the queue if the store has sent it beside another one. */
+const postponedMs = 1000;
 
 type HeldJob = JobFacts & {
   readonly taken: TakenJob;
   readonly runner: Runner;
   /** The lease has begun no earlier than this. */
   readonly requestedAt: number;
-  /** Set when the renewals begin. Resolves when the lease is fresh enough for the handler. */
-  holding?: Promise<void>;
+  /** Whether a rate limit has counted the job. */
+  readonly hasRate: boolean;
 };
 
 /** Takes jobs from a queue and runs them, from `work`. */
@@ -84,9 +92,16 @@ export class Worker {
     this.#runner = this.#createRunner({ handler, reports, fullStore: new FullStore(host, signal) });
     this.#alarm = new Alarm(host, signal);
     this.#due = new DueJobs(host, { keys, signal, onDue: () => this.#alarm.ring(), onError });
-    const { ttlMs, keepFailedMs } = settings;
+    const { ttlMs, keepFailedMs, maxCrashes } = settings;
     const awaitLateJobs = (): Promise<void> => this.#awaitLateJobs();
-    this.#upkeep = new Upkeep(host, keys, { ttlMs, keepFailedMs, signal, reports, awaitLateJobs });
+    this.#upkeep = new Upkeep(host, keys, {
+      ttlMs,
+      keepFailedMs,
+      maxCrashes,
+      signal,
+      reports,
+      awaitLateJobs,
+    });
     this.#scheduler = new Scheduler(host, keys, { signal, onError });
   }
 
@@ -99,6 +114,7 @@ export class Worker {
       keys: this.#keys,
       settings: this.#settings,
       completions: new Completions(host.boat, this.#keys, { keepsOrder }),
+      rates: new Rates(host, this.#keys, this.#settings.limit),
       onKeptRecent: (bytes) => this.#upkeep.onKeptRecent(bytes),
     };
   }
@@ -183,7 +199,7 @@ export class Worker {
     const until = this.#stopped.promise;
     const hasStopped =
       timeoutMs > 0 && (await host.wait(sleep(host, timeoutMs, { signal, until })));
-    const unfinished = this.#cut(["isolating", "running", "committing", "waiting-for-space"]);
+    const unfinished = this.#cut(["running", "committing", "waiting-for-space"]);
     if (!hasStopped) await this.#putJobsBack(requestMs);
     const isOpen = ({ taken }: HeldJob): boolean =>
       !taken.isCompleted && taken.loss !== "cancelled";
@@ -200,14 +216,14 @@ export class Worker {
     ];
   }
 
-  /** Aborts the jobs in these states, once. Returns the aborted jobs whose handlers have begun. */
+  /** Aborts the jobs in these states, once, and returns them. */
   #cut(kinds: readonly JobState["kind"][]): HeldJob[] {
     const cut: HeldJob[] = [];
     for (const [job, { kind }] of this.#state.jobs) {
       if (job.taken.isCut || !kinds.includes(kind)) continue;
       job.taken.isCut = true;
       job.taken.abort("its worker is stopped");
-      if (kind !== "isolating") cut.push(job);
+      cut.push(job);
     }
     return cut;
   }
@@ -253,14 +269,17 @@ export class Worker {
 
   #perform(effect: WorkerEffect<HeldJob>): void {
     switch (effect.kind) {
-      case "hold":
-        void this.#hold(effect.job);
-        break;
       case "run":
         void this.#endAfter(effect.job, this.#run(effect.job));
         break;
       case "return":
         void this.#endAfter(effect.job, effect.job.taken.giveBack());
+        break;
+      case "postpone":
+        void this.#endAfter(effect.job, effect.job.taken.retryAfter(postponedMs));
+        break;
+      case "ask-again":
+        this.#due.wake();
         break;
       case "cancel":
         effect.job.taken.onCancelled();
@@ -277,24 +296,21 @@ export class Worker {
     }
   }
 
-  #hold(job: HeldJob): Promise<void> {
-    job.holding ??= job.taken.hold(this.#settings.ttlMs, job.requestedAt, this.#longLeases);
-    return job.holding;
-  }
-
   async #run(job: HeldJob): Promise<void> {
-    const holding = this.#hold(job);
+    const renewal = job.taken.hold(this.#settings.ttlMs, job.requestedAt, this.#longLeases);
+    if (job.isSuspect) job.runner.reports.onSuspect(job.taken);
     // A job that renews its lease first must not be passed by later jobs.
-    this.#lastStart = this.#lastStart.then(() => holding);
+    if (renewal !== null) this.#lastStart = this.#lastStart.then(() => renewal);
     await this.#lastStart;
     const onHandled = (waitsForSpace: boolean): void =>
       this.#dispatch({ kind: "handled", job, waitsForSpace });
-    await new JobRun(job.runner, job.taken, onHandled).run();
+    await new JobRun(job.runner, job.taken, onHandled, job.hasRate).run();
   }
 
   async #endAfter(job: HeldJob, work: Promise<void>): Promise<void> {
     try {
       await work;
+      if (job.hasRate && !job.taken.hasStarted) await job.runner.rates.refund(job.requestedAt);
     } catch (error) {
       job.runner.reports.onError(error);
     }
@@ -338,24 +354,28 @@ export class Worker {
     }
     const runner = this.#runner;
     const { host } = runner;
-    const { ttlMs, limit: rate } = this.#settings;
+    const { ttlMs, limit: rate, maxCrashes } = this.#settings;
+    const crashes = Math.max(1, Math.min(suspectCrashes, maxCrashes - 1));
+    const suspects = { crashes, jobs: this.#state.suspect === null ? 1 : 0 };
     const requestedAt = host.clock.now();
     const reply = await takeAtAnyLevel(
-      { host, keys: this.#keys, count, ttlMs, rate },
+      { host, keys: this.#keys, count, ttlMs, rate, suspects },
       { hasBacklog: this.#hasBacklog, onError: runner.reports.onError },
     );
-    const { entries, admittedCount, rateRoom } = reply;
+    const { entries, admittedCount } = reply;
+    const hasRate = reply.rateRoom !== undefined;
     this.#hasBacklog = reply.nextMs === 0;
     this.#due.onTaken(reply);
     this.#upkeep.onTake();
     const jobs = entries.map((entry): HeldJob => {
       const taken = new TakenJob(host, this.#keys, entry);
       const { id, expiries } = taken.record;
-      return { id, expiries, revision: entry.revision, taken, runner, requestedAt };
+      const facts = { id, expiries, isSuspect: expiries >= crashes, revision: entry.revision };
+      return { ...facts, taken, runner, requestedAt, hasRate };
     });
     const unsentCount = runner.completions.waitingCount;
     const hasBacklog = this.#hasBacklog;
-    return { kind: "taken", jobs, admittedCount, hasBacklog, rateRoom, unsentCount };
+    return { kind: "taken", jobs, admittedCount, hasBacklog, hasRate, unsentCount };
   }
 
   #onTakeFailed(error: unknown): WorkerEvent<HeldJob> {

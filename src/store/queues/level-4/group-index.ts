@@ -1,5 +1,5 @@
 /**
- * The index of a queue's groups (feature level 4). Each group that has a due job has one key below
+ * The stored index of a queue's groups, which only feature level 4 has. Each group that has a due job has one key below
  * `turn/`. The open ones are sorted by the rank of their first job and then by their turn, so "take"
  * finds the next job without passing a full group.
  *
@@ -7,8 +7,8 @@
  * ends a job with a plain delete, and no client can forget a step. The index consists of ordinary keys,
  * which snapshots and backups carry. "take" checks each key before it relies on it.
  */
-import { emptyBytes, fromBinaryString, toBinaryString } from "../../base/bytes.ts";
-import { noLease } from "../operations/command.ts";
+import { emptyBytes, fromBinaryString, toBinaryString } from "../../../base/bytes.ts";
+import { noLease } from "../../operations/command.ts";
 import {
   formatTurn,
   type GroupTurn,
@@ -22,24 +22,10 @@ import {
   queueKeysOf,
   queueNameOf,
   readyPrefix,
-} from "../operations/queue-keys.ts";
-import { decodeLimits, type QueueLimits } from "../operations/throttling/queue-limits.ts";
-import { formatDue, rankedLater, rankMax } from "../operations/timed-command.ts";
-import type { WritableView } from "../schedule.ts";
-
-/** The store inside a transaction, with what queues need. */
-export type QueueView = WritableView & {
-  /** What the quota had left before the transaction; negative if the reserve is in use. */
-  readonly roomBytes: number;
-  /** The number of keys with the prefix, found without visiting them. */
-  countBelow(prefix: string): number;
-  /** The same before the transaction. */
-  countCommitted(prefix: string): number;
-  /** The keys for which `affectsPlaces` holds that were written or deleted since the last call. */
-  drainJobKeys(): readonly string[];
-  /** A take with groups is bounded by its pages, which together can exceed the limits of a request. */
-  allowIndexWork(): void;
-};
+} from "../../operations/queue-keys.ts";
+import { decodeLimits, type QueueLimits } from "../../operations/throttling/queue-limits.ts";
+import { formatDue, rankedLater, rankMax } from "../../operations/timed-command.ts";
+import type { QueueView } from "../queue-view.ts";
 
 export type ReadyJob = JobPosition & {
   readonly key: string;
@@ -194,7 +180,7 @@ export class GroupIndex {
 
 /** Updates the indexes of the queues whose jobs the transaction has changed so far. */
 export function updateQueues(view: QueueView): void {
-  const changed = view.drainJobKeys();
+  const changed = view.jobKeys.splice(0);
   if (changed.length === 0) return;
   const byQueue = new Map<string, string[]>();
   for (const key of changed) {

@@ -1,0 +1,254 @@
+/** `client queue cancel`, `retry`, `discard` and `remove`: they change one job, or all that the flags select. */
+import { exitCodes, OperatorError } from "../../../../base/error.ts";
+import type { KeyCalls } from "../../../../library/key-calls.ts";
+import {
+  changeJobs,
+  countSelected,
+  removeQueue,
+  resolveJobs,
+} from "../../../../library/recipes/queue/bulk-changes.ts";
+import { cancelJob } from "../../../../library/recipes/queue/job-changes.ts";
+import {
+  type BulkCall,
+  checkSelector,
+  type JobSelector,
+  selectableStates,
+} from "../../../../library/recipes/queue/job-selector.ts";
+import { type JobState, jobStates } from "../../../../library/recipes/queue/job-types.ts";
+import { keysOfQueue } from "../../../../library/recipes/queue/jobs.ts";
+import { summarizeQueue } from "../../../../library/recipes/queue/queue-admin.ts";
+import { describeSelection } from "../../../../library/recipes/queue/queue-texts.ts";
+import { duration, flag, option, optionalArgument } from "../../../args/flag-values.ts";
+import { usageError } from "../../../args/usage-errors.ts";
+import { type CommandContext, command } from "../../../command.ts";
+import { canAsk, confirm } from "../../../confirm.ts";
+import { escapeControl, pluralize } from "../../../output/format-values.ts";
+import { createProgress } from "../../../output/progress.ts";
+import { clientArgs } from "../context.ts";
+import { explainUnchanged, stateTypeOf } from "./job-commands.ts";
+import {
+  groupOption,
+  name,
+  onlyAsFlag,
+  printDone,
+  warnIfMissing,
+  withKeyCalls,
+  withQueue,
+} from "./queue-calls.ts";
+
+const yes = flag("Delete without asking", onlyAsFlag);
+
+const pastTense = { cancel: "cancelled", retry: "retried", discard: "discarded" } as const;
+
+const selectorArgs = (call: BulkCall) => ({
+  name,
+  job: optionalArgument("Id of one job"),
+  all: flag(call === "cancel" ? "All jobs that have not ended" : "All failed jobs of the queue"),
+  state: option(
+    `Select the jobs in this state: ${selectableStates[call].join(", ")}`,
+    stateTypeOf(selectableStates[call]),
+    onlyAsFlag,
+  ),
+  group: groupOption("Select the jobs of this group"),
+  "older-than": option(
+    `Select the jobs that ${call === "cancel" ? "were added" : "ended"} at least this long ago`,
+    duration,
+    onlyAsFlag,
+  ),
+});
+
+type SelectorCall = {
+  readonly context: CommandContext;
+  readonly args: {
+    readonly name: string;
+    readonly job?: string | undefined;
+    readonly all?: boolean | undefined;
+    readonly state?: JobState | undefined;
+    readonly group?: string | undefined;
+    readonly "older-than"?: number | undefined;
+    readonly yes?: boolean | undefined;
+  };
+};
+
+/** Returns the id of a job, or the selector of the flags. */
+function targetOf({ args, context }: SelectorCall, call: BulkCall): string | JobSelector {
+  // A variable of the environment must not select all jobs.
+  const all = (args.all === true && context.line.commandLineFlags.has("all")) || undefined;
+  const fields = { all, state: args.state, group: args.group, olderThanMs: args["older-than"] };
+  const given = Object.entries(fields).filter(([, value]) => value !== undefined);
+  if (given.length > 0 !== (args.job !== undefined)) return args.job ?? Object.fromEntries(given);
+  throw usageError({
+    code: args.job === undefined ? "missing-argument" : "conflicting-flags",
+    message: `${call} needs either the id of a job or --all, --state, --group or --older-than`,
+    reason: args.job === undefined ? "neither is given" : "both are given",
+    suggestions: [
+      {
+        command: `client queue ${call === "cancel" ? "show" : "failed"}`,
+        args: [args.name],
+        flags: [],
+      },
+    ],
+  });
+}
+
+/** Throws unless the person at the terminal agrees. `what` continues "delete". */
+async function askToDelete(context: CommandContext, what: string): Promise<void> {
+  if (canAsk(context) && (await confirm(escapeControl(`Delete ${what}?`)))) return;
+  throw new OperatorError({
+    code: "not-confirmed",
+    message: `the command would delete ${what}`,
+    reason: canAsk(context) ? "that was not confirmed" : "there is no terminal to ask",
+    suggestions: ["repeat the command with --yes"],
+    exitCode: exitCodes.negative,
+    effect: "nothing was written",
+  });
+}
+
+/** Shows the number of jobs so far, and says what is done if an error interrupts the steps. */
+async function withProgress(
+  { messages }: CommandContext,
+  done: string,
+  change: (onProgress: (jobs: number) => void) => Promise<number>,
+): Promise<number> {
+  const progress = createProgress(messages);
+  let jobs = 0;
+  try {
+    return await change((count) => {
+      jobs = count;
+      progress(() => `${pluralize(count, "job")} ${done}`);
+    });
+  } catch (error) {
+    if (jobs > 0)
+      await messages.printLine(
+        `${pluralize(jobs, "job")} ${done} before this error; the same command does the rest`,
+      );
+    throw error;
+  }
+}
+
+async function changeSelected(
+  { args, context }: SelectorCall,
+  root: KeyCalls,
+  change: { readonly call: BulkCall; readonly selector: JobSelector },
+): Promise<number> {
+  const { call, selector } = change;
+  const keys = keysOfQueue(args.name);
+  // Scripts have run `discard --all` since before there was `--yes`.
+  const isScripted =
+    call === "discard" && Object.keys(selector).join() === "all" && !canAsk(context);
+  if (call !== "retry" && args.yes !== true && !isScripted) {
+    const count = await countSelected(root, keys, change);
+    if (count === 0) return 0;
+    const jobs = describeSelection(checkSelector(selector, call), count);
+    await askToDelete(context, `${jobs} in queue ${JSON.stringify(args.name)}`);
+  }
+  return await withProgress(context, pastTense[call], (onProgress) =>
+    changeJobs(root, keys, change, { onProgress }),
+  );
+}
+
+const cancelCommand = command({
+  description:
+    "Delete a job that has not ended, or all that the flags select. If a job runs, its handler gets the signal, and its writes are not committed.",
+  args: { ...selectorArgs("cancel"), yes, ...clientArgs },
+  examples: {
+    "rusty-boat client queue cancel mail reminder/7": "",
+    "rusty-boat client queue cancel hooks --group acme --state waiting":
+      "shows the count, and asks",
+  },
+  run(call) {
+    const target = targetOf(call, "cancel");
+    return withQueue(call, async (calls, keys) => {
+      const { name: queue } = call.args;
+      if (typeof target !== "string") {
+        const count = await changeSelected(call, calls.root, { call: "cancel", selector: target });
+        const done = `${pluralize(count, "job")} cancelled`;
+        return await printDone(call.context, done, { name: queue, count });
+      }
+      if (!(await cancelJob(calls, keys, target, {})))
+        throw await explainUnchanged(calls, keys, { id: target, states: selectableStates.cancel });
+      await printDone(call.context, "job cancelled", { name: queue, id: target });
+    });
+  },
+});
+
+function resolve(
+  call: SelectorCall & Parameters<typeof withKeyCalls>[0],
+  verb: "retry" | "discard",
+) {
+  const target = targetOf(call, verb);
+  const { name: queue } = call.args;
+  return withKeyCalls(call, async (boat) => {
+    const jobs =
+      typeof target === "string"
+        ? await resolveJobs(boat, keysOfQueue(queue), { call: verb, target }, {})
+        : await changeSelected(call, boat, { call: verb, selector: target });
+    const missing = jobs > 0 ? {} : await warnIfMissing(call.context, boat, queue);
+    if (typeof target === "string" && jobs === 0)
+      throw new OperatorError({
+        code: "no-such-job",
+        message: `queue ${JSON.stringify(queue)} has no failed job ${JSON.stringify(target)}`,
+        reason: "the job does not exist, or has attempts left",
+        suggestions: [{ command: "client queue failed", args: [queue], flags: [] }],
+        exitCode: exitCodes.negative,
+        effect: "nothing was written",
+      });
+    const fields = { name: queue, count: jobs, ...missing };
+    await printDone(call.context, `${pluralize(jobs, "job")} ${pastTense[verb]}`, fields);
+  });
+}
+
+const retryCommand = command({
+  description: "Put failed jobs at the end of their queue, with all their attempts.",
+  args: { ...selectorArgs("retry"), ...clientArgs },
+  examples: {
+    "rusty-boat client queue retry mail welcome/7": "",
+    "rusty-boat client queue retry mail --all": "",
+    "rusty-boat client queue retry hooks --group acme": "",
+  },
+  run: (call) => resolve(call, "retry"),
+});
+
+const discardCommand = command({
+  description: "Delete failed jobs, or completed ones that are still kept.",
+  args: { ...selectorArgs("discard"), yes, ...clientArgs },
+  examples: {
+    "rusty-boat client queue discard mail welcome/7": "",
+    "rusty-boat client queue discard mail --all": "",
+    "rusty-boat client queue discard mail --state completed --older-than 1h": "",
+  },
+  run: (call) => resolve(call, "discard"),
+});
+
+const removeCommand = command({
+  description:
+    "Delete a queue with all its jobs, schedules, limits and pauses, even while it is in use.",
+  args: { name, yes, ...clientArgs },
+  examples: { "rusty-boat client queue remove mail": "shows the count, and asks" },
+  run: (call) =>
+    withQueue(call, async (calls, keys) => {
+      const { args, context } = call;
+      if (args.yes !== true) {
+        const summary = await summarizeQueue(calls, keys, {});
+        const jobs = jobStates.reduce((sum, state) => sum + summary[state], 0);
+        await askToDelete(
+          context,
+          `queue ${JSON.stringify(args.name)} with ${pluralize(jobs, "job")}`,
+        );
+      }
+      const count = await withProgress(context, "deleted", (onProgress) =>
+        removeQueue(calls.root, keys, { onProgress }),
+      );
+      await printDone(context, `queue removed with ${pluralize(count, "job")}`, {
+        name: args.name,
+        count,
+      });
+    }),
+});
+
+export const bulkCommands = {
+  cancel: async () => cancelCommand,
+  retry: async () => retryCommand,
+  discard: async () => discardCommand,
+  remove: async () => removeCommand,
+};

@@ -1,0 +1,134 @@
+/** `client queue groups` and `limits`. */
+import { parseDuration } from "../../../../base/duration.ts";
+import { keysOfQueue } from "../../../../library/recipes/queue/jobs.ts";
+import { listGroups } from "../../../../library/recipes/queue/queue-groups.ts";
+import {
+  type QueueLimits,
+  readLimits,
+  setLimits,
+} from "../../../../library/recipes/queue/queue-limits.ts";
+import { describeLimits } from "../../../../library/recipes/queue/queue-texts.ts";
+import { queueLimitMax } from "../../../../store/operations/throttling/queue-limits.ts";
+import { countIn, option, parseCount, type ValueType } from "../../../args/flag-values.ts";
+import { command } from "../../../command.ts";
+import { clientArgs } from "../context.ts";
+import { countNames, formatCountsLine } from "./format-jobs.ts";
+import {
+  name,
+  onlyAsFlag,
+  printDone,
+  warnIfMissing,
+  withKeyCalls,
+  withQueue,
+} from "./queue-calls.ts";
+
+const groupsCommand = command({
+  description: "List the groups of a queue, those with the most waiting and delayed jobs first.",
+  args: {
+    name,
+    limit: option("Maximum number of groups", countIn({ min: 1, max: 1000, example: 100 }), {
+      default: "20",
+    }),
+    ...clientArgs,
+  },
+  examples: { "rusty-boat client queue groups hooks": "" },
+  run: (call) =>
+    withQueue(call, async ({ root }, keys) => {
+      const { output, messages } = call.context;
+      const groups = await listGroups(root, keys, { limit: call.args.limit });
+      if (groups.length === 0 && output.format === "text")
+        return await messages.printLine("no groups");
+      const rows = groups.map((one) =>
+        formatCountsLine(
+          countNames.map((state) => one[state]),
+          one.isPaused ? `${one.group}  (paused)` : one.group,
+        ),
+      );
+      await output.print({
+        text: () => [output.colors.dim(formatCountsLine(countNames, "group")), ...rows].join("\n"),
+        json: () => ({ ok: true, name: call.args.name, groups }),
+      });
+    }),
+});
+
+const parseLimit = (given: string): number | null => {
+  const count = parseCount(given);
+  return count !== null && count >= 1 && count <= queueLimitMax ? count : null;
+};
+
+const countType: ValueType<number | "none"> = {
+  valueHint: "number",
+  parse: (given) => (given === "none" ? given : parseLimit(given)),
+  expected: `a number from 1 to ${queueLimitMax}, or none`,
+  example: "20",
+};
+
+const rateType: ValueType<NonNullable<QueueLimits["rate"]> | "none"> = {
+  valueHint: "jobs/time",
+  parse(given) {
+    if (given === "none") return given;
+    const [, count = "", window = ""] = /^([^/]+)\/([^/]+)$/.exec(given) ?? [];
+    const jobs = parseLimit(count);
+    const windowMs = parseDuration(window);
+    return jobs === null || windowMs === null ? null : { jobs, windowMs };
+  },
+  expected: "a number of jobs and a duration, or none",
+  example: "100/1m",
+};
+
+const limitsCommand = command({
+  description:
+    "Show the limits of a queue, or change some and keep the others. The value none removes a limit.",
+  args: {
+    name,
+    running: option("The most jobs that run at the same time", countType, onlyAsFlag),
+    "running-per-group": option("The same for each group", countType, onlyAsFlag),
+    "waiting-per-group": option(
+      "The most waiting and delayed jobs of each group; beyond that, adding one fails",
+      countType,
+      onlyAsFlag,
+    ),
+    rate: option("The most jobs that start in any window of this length", rateType, onlyAsFlag),
+    ...clientArgs,
+  },
+  examples: {
+    "rusty-boat client queue limits hooks": "",
+    "rusty-boat client queue limits hooks --waiting-per-group 50000 --rate 100/1s": "",
+    "rusty-boat client queue limits hooks --rate none": "",
+  },
+  run: (call) =>
+    withKeyCalls(call, async (root) => {
+      const { args, context } = call;
+      const calls = { root, unixMs: Date.now };
+      const keys = keysOfQueue(args.name);
+      const changes = Object.entries({
+        running: args.running,
+        runningPerGroup: args["running-per-group"],
+        waitingPerGroup: args["waiting-per-group"],
+        rate: args.rate,
+      }).filter(([, value]) => value !== undefined);
+      // Limits can be set before the first job, so a mistyped name only gets a warning.
+      const missing = await warnIfMissing(context, root, args.name);
+      const merged: Record<string, unknown> = {
+        ...(await readLimits(calls, keys, {})),
+        ...Object.fromEntries(changes),
+      };
+      const limits = Object.fromEntries(
+        Object.entries(merged).filter(([, value]) => value !== "none"),
+      );
+      const text = describeLimits({ limits }).join(", ") || "no limits";
+      const fields = { name: args.name, limits, ...missing };
+      if (changes.length === 0)
+        return await context.output.print({
+          text: () => text,
+          json: () => ({ ok: true, ...fields }),
+        });
+      await setLimits(calls, keys, limits, {});
+      await printDone(context, text, fields);
+    }),
+});
+
+export const groupCommands = {
+  groups: async () => groupsCommand,
+  limits: async () => limitsCommand,
+};

@@ -1,0 +1,65 @@
+/** Sends the store's operations for selecting jobs (store/operations/queue-operations.ts). Keys are binary strings. */
+
+import { noRevision } from "../base/ids.ts";
+import { outpacedText, type RemovalRequests, sweepOperation } from "../connection/queue-removal.ts";
+import type { Reply } from "../store/operations/command.ts";
+import type { QueueQuery, SweepStep, SweptReply } from "../store/operations/queue-operations.ts";
+import type { CallOptions, Requests } from "./calls.ts";
+import { BoatError, replyError } from "./errors.ts";
+import { reader } from "./reads.ts";
+
+type ReplyKinds = {
+  readonly usage: "queues-measured";
+  readonly groups: "groups-listed";
+} & Readonly<Record<"waiting" | "delayed" | "failed", "listed">>;
+
+/** @internal */
+export type QueryReply<Topic extends QueueQuery["topic"]> = Extract<
+  Reply,
+  { kind: ReplyKinds[Topic] }
+>;
+
+/** @internal */
+export type Query<Topic extends QueueQuery["topic"]> = Pick<QueueQuery, "prefix" | "limit"> & {
+  readonly topic: Topic;
+  readonly group?: string | undefined;
+  readonly after?: string;
+};
+
+/** @internal */
+export function queryQueue<Topic extends QueueQuery["topic"]>(
+  calls: Requests,
+  { topic, prefix, limit, group = "", after = "" }: Query<Topic>,
+  options: CallOptions,
+): Promise<QueryReply<Topic>> {
+  const kind =
+    topic === "usage" ? "queues-measured" : topic === "groups" ? "groups-listed" : "listed";
+  const read = reader(calls, options, kind);
+  return read({ kind: "queue-query", topic, prefix, group, after, limit }) as Promise<
+    QueryReply<Topic>
+  >;
+}
+
+/** @internal */
+export async function sweepQueue(
+  calls: Requests,
+  step: SweepStep,
+  options: CallOptions,
+): Promise<SweptReply> {
+  const operation = sweepOperation(step);
+  const { reply } = await calls.send(operation, options);
+  const result = reply.kind === "transacted" ? reply.replies[0] : undefined;
+  if (result?.kind !== "swept") throw replyError(reply, operation);
+  return result;
+}
+
+/** @internal */
+export const removalRequests = (calls: Requests, options: CallOptions): RemovalRequests => ({
+  sweep: (step) => sweepQueue(calls, step, options),
+  deleteKey: (key) => calls.send({ kind: "delete", key }, options),
+  count: async (prefix) => {
+    const range = { prefix, from: "", to: "", after: "", revision: noRevision };
+    return (await reader(calls, options, "counted")({ kind: "count", ...range })).keys;
+  },
+  outpacedError: () => new BoatError(outpacedText, { code: "conflict", applied: "no" }),
+});

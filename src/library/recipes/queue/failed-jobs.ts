@@ -1,0 +1,114 @@
+/** Lists the failed jobs of a queue by id, and retries or discards single ones. */
+import { checkCount, checkOptions } from "../../arguments.ts";
+import { type CallOptions, callOptions } from "../../calls.ts";
+import type { Entry } from "../../entry.ts";
+import type { KeyCalls } from "../../key-calls.ts";
+import type { AnyTxnStep } from "../../transaction.ts";
+import { failureKey } from "./job-list.ts";
+import { failedJob } from "./job-lookup.ts";
+import type { Selection } from "./job-selector.ts";
+import { checkJobId, deleteId, enqueueAgain, type QueueKeys } from "./jobs.ts";
+
+/** A job that has no attempt left. */
+export type FailedJob<Data = unknown> = {
+  readonly id: string;
+  readonly data: Data;
+  readonly attempts: number;
+  /** The message of the last error, at most 1,000 characters. */
+  readonly error: string;
+};
+
+/** Options of `failed`. */
+export type FailedOptions = CallOptions & {
+  /** Return at most this many jobs. Default: all. */
+  readonly limit?: number;
+  /** Return the jobs after the one with this id. */
+  readonly after?: string;
+};
+
+const partJobsMax = 500;
+
+/** @internal Sorted by id. */
+export async function failedJobs(
+  boat: KeyCalls,
+  keys: QueueKeys,
+  options: FailedOptions,
+): Promise<FailedJob[]> {
+  checkOptions(options, ["limit", "after", ...callOptions], "failed");
+  const { after, limit, ...limits } = options;
+  const count = checkCount(limit, { call: "failed", name: "limit" });
+  if (after !== undefined) checkJobId(keys, after, "failed");
+  const from = keys.failed + (after ?? "");
+  const entries = await boat.list({ prefix: keys.failed, from }, { ...limits, limit: count + 1 });
+  return entries
+    .filter(({ key }) => key !== from)
+    .slice(0, count)
+    .map((entry) => {
+      const { id, data, failures, error = "" } = failedJob(keys, entry).record;
+      return { id, data, attempts: failures, error };
+    });
+}
+
+type Action = "retry" | "delete";
+
+/** @internal Returns false if the job has changed since it was read. A retry gives a job all its attempts again. */
+export async function resolveFailedJob(
+  boat: KeyCalls,
+  keys: QueueKeys,
+  { action, entry }: { readonly action: Action; readonly entry: Entry },
+  options: CallOptions,
+): Promise<boolean> {
+  const { record } = failedJob(keys, entry);
+  const again = {
+    ...record,
+    failures: 0,
+    expiries: 0,
+    error: undefined,
+    end: undefined,
+    progress: undefined,
+  };
+  const steps: AnyTxnStep[] = [
+    ...[entry.key, failureKey(keys, record)].flatMap((key) =>
+      key === null ? [] : { delete: key },
+    ),
+    ...(action === "retry" ? enqueueAgain(keys, again, { delayMs: 0 }) : deleteId(keys, record)),
+  ];
+  const isUnchanged = { key: entry.key, revision: entry.revision };
+  return (await boat.txn({ if: [isUnchanged], do: steps }, options)).succeeded;
+}
+
+/** @internal For a cluster below feature level 5. Yields the number of jobs of each part. */
+export async function* resolveFailedOneByOne(
+  boat: KeyCalls,
+  keys: QueueKeys,
+  { action, selection }: { readonly action: Action | "count"; readonly selection: Selection },
+  options: CallOptions,
+): AsyncGenerator<number, undefined> {
+  const { group, olderThanMs } = selection;
+  const until =
+    olderThanMs === undefined
+      ? Number.POSITIVE_INFINITY
+      : (await boat.readTime(options)).unixMs - olderThanMs;
+  const isSelected = (entry: Entry): boolean => {
+    const { record } = failedJob(keys, entry);
+    const since = record.end?.finishedAt ?? record.addedAt ?? 0;
+    return (group === undefined || record.group === group) && since <= until;
+  };
+  // A job that fails again meanwhile is before `from`, so the loop ends.
+  for (let from = ""; ; ) {
+    const part = await boat.list({ prefix: keys.failed, from }, { ...options, limit: partJobsMax });
+    const outcomes = await Promise.allSettled(
+      part
+        .filter((entry) => entry.key !== from && isSelected(entry))
+        .map(
+          async (entry) =>
+            action === "count" || (await resolveFailedJob(boat, keys, { action, entry }, options)),
+        ),
+    );
+    yield outcomes.filter((one) => one.status === "fulfilled" && one.value).length;
+    const errors = outcomes.flatMap((one) => (one.status === "rejected" ? [one.reason] : []));
+    if (errors.length > 0) throw errors.find((error) => error.applied === "unknown") ?? errors[0];
+    if (!part.hasMore) return;
+    from = part.at(-1)!.key;
+  }
+}

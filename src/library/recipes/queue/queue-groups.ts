@@ -1,0 +1,110 @@
+/** The groups of a queue and the space that it takes, from the index that the nodes keep in memory. */
+
+import { formatBytes } from "../../../base/byte-size.ts";
+import { ifSupported } from "../../../connection/features.ts";
+import { storeLimits } from "../../../store/operations/limits.ts";
+import { parseGroup, queuesPrefix } from "../../../store/operations/queue-keys.ts";
+import { totalBytes } from "../../../store/operations/queue-operations.ts";
+import { explainUsage } from "../../../store/operations/queue-usage.ts";
+import { checkCount, checkOptions } from "../../arguments.ts";
+import { type CallOptions, callOptions } from "../../calls.ts";
+import { decodeKey, encodeKey } from "../../entry.ts";
+import type { KeyCalls } from "../../key-calls.ts";
+import { encodeGroup } from "./job-selector.ts";
+import { isFullError, keysOfQueue, type QueueCalls, type QueueKeys } from "./jobs.ts";
+
+/** The jobs of one group. */
+export type GroupInfo = {
+  readonly group: string;
+  readonly waiting: number;
+  readonly delayed: number;
+  readonly running: number;
+  readonly failed: number;
+  /** Whether this group is paused, regardless of the pause of the queue. */
+  readonly isPaused: boolean;
+};
+
+/** Options of `groups`. */
+export type GroupListOptions = CallOptions & {
+  /** At most this many groups, up to 1,000. Default: 100. */
+  readonly limit?: number;
+};
+
+/** @internal The largest backlog first. */
+export async function listGroups(
+  root: KeyCalls,
+  keys: QueueKeys,
+  options: GroupListOptions,
+): Promise<GroupInfo[]> {
+  const call = "groups";
+  checkOptions(options, ["limit", ...callOptions], call);
+  const { limit = 100, ...limits } = options;
+  checkCount(limit, { call, name: "limit" }, storeLimits.listKeysMax);
+  const { items } = await root.queryQueue(
+    { topic: "groups", prefix: encodeKey(keys.all), limit },
+    limits,
+  );
+  return items.map((item) => ({ ...item, group: parseGroup(decodeKey(item.group)) }));
+}
+
+/** @internal A group without jobs has zeros. */
+export async function readGroup(
+  root: KeyCalls,
+  keys: QueueKeys,
+  group: string,
+  options: CallOptions,
+): Promise<GroupInfo> {
+  const query = { prefix: encodeKey(keys.all), group: encodeGroup(group), limit: 1 };
+  const [item] = (await root.queryQueue({ topic: "groups", ...query }, options)).items;
+  return { waiting: 0, delayed: 0, running: 0, failed: 0, isPaused: false, ...item, group };
+}
+
+/** @internal */
+export type QueueSpace = ReturnType<typeof explainUsage> & {
+  readonly queue: string;
+  readonly bytes: number;
+};
+
+/** @internal The largest queue whose keys have the prefix. Returns null if there is none, or if the node's release is too old. */
+export async function readLargestQueue(root: KeyCalls, prefix: string): Promise<QueueSpace | null> {
+  const query = { topic: "usage", prefix: encodeKey(prefix), limit: 1 } as const;
+  const usage = (await ifSupported(root.queryQueue(query, {})))?.items[0];
+  if (usage === undefined) return null;
+  const queue = decodeKey(usage.queue);
+  const [top] = await listGroups(root, keysOfQueue(queue), { limit: 1 });
+  const backlog = top && { group: top.group, jobs: top.waiting + top.delayed };
+  return { queue, bytes: totalBytes(usage), ...explainUsage({ ...usage, queue }, backlog) };
+}
+
+/** The refusals of this time share one explanation, so a flood of them causes no flood of reads. */
+const explanationMs = 1000;
+/** A smaller queue is not what has filled a store. */
+const explainedBytesMin = 64 << 10;
+const explanations = new WeakMap<
+  QueueKeys,
+  { readonly at: number; readonly text: Promise<string> }
+>();
+
+/** @internal Adds to the error "store-full" which queue is the largest, and how to free it. */
+export async function explainFullStore(
+  { root, unixMs }: QueueCalls,
+  keys: QueueKeys,
+  error: unknown,
+): Promise<void> {
+  if (!isFullError(error)) return;
+  let known = explanations.get(keys);
+  if (known === undefined || Math.abs(unixMs() - known.at) > explanationMs) {
+    const text = readLargestQueue(root, queuesPrefix)
+      // A named key may read only its own queue.
+      .catch(() => readLargestQueue(root, keys.all))
+      .then(describeSpace, () => "");
+    known = { at: unixMs(), text };
+    explanations.set(keys, known);
+  }
+  error.message += await known.text;
+}
+
+const describeSpace = (space: QueueSpace | null): string =>
+  space === null || space.bytes < explainedBytesMin
+    ? ""
+    : `. The queue ${JSON.stringify(space.queue)} takes ${formatBytes(space.bytes)}, ${space.content}: ${space.remedy}`;

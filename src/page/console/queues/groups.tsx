@@ -1,0 +1,86 @@
+/** The groups of a queue with the largest backlogs, and their pauses. */
+import { ifSupported } from "../../../connection/features.ts";
+import { setPaused } from "../../../library/recipes/queue/job-changes.ts";
+import { keysOfQueue } from "../../../library/recipes/queue/jobs.ts";
+import { type GroupInfo, listGroups } from "../../../library/recipes/queue/queue-groups.ts";
+import { Name } from "../../components/stored-text.tsx";
+import { formatNumber, toKey, upperFirst } from "../../format.ts";
+import { useLoaded } from "../../loading.ts";
+import { Link, useAction } from "../controls.tsx";
+import { route } from "../route.ts";
+import { canChange, readingCalls, writingCalls } from "./queue-access.tsx";
+
+const groupsMax = 10;
+const columns = ["waiting", "delayed", "running", "failed"] as const;
+
+export function Groups({ queue }: { readonly queue: string }) {
+  const loaded = useLoaded(
+    (read) =>
+      ifSupported(
+        listGroups(readingCalls(read).root, keysOfQueue(queue), { limit: groupsMax + 1 }),
+      ),
+    [],
+  );
+  const groups = loaded.value ?? [];
+  if (groups.length === 0) return null;
+  return (
+    <section class="panel jobs" aria-label="Groups">
+      <header>
+        <h2>Groups</h2>
+        <span class="note">
+          {groups.length > groupsMax
+            ? `the ${groupsMax} largest backlogs`
+            : "the largest backlog first"}
+        </span>
+      </header>
+      <table class="grid queue-table group-table">
+        <thead>
+          <tr>
+            <th scope="col">Group</th>
+            {columns.map((state) => (
+              <th key={state} scope="col">
+                {upperFirst(state)}
+              </th>
+            ))}
+            <td />
+          </tr>
+        </thead>
+        <tbody>
+          {groups.slice(0, groupsMax).map((info) => (
+            <tr key={info.group}>
+              <th scope="row">
+                <Link to={{ ...route.value, group: toKey(info.group), name: "" }}>
+                  <Name name={toKey(info.group)} />
+                </Link>{" "}
+                {info.isPaused ? <span class="queue-label">paused</span> : null}
+              </th>
+              {columns.map((state) => (
+                <td key={state}>{formatNumber(info[state])}</td>
+              ))}
+              <td>
+                <GroupPause queue={queue} info={info} />
+              </td>
+            </tr>
+          ))}
+        </tbody>
+      </table>
+    </section>
+  );
+}
+
+export function GroupPause({ queue, info }: { readonly queue: string; readonly info: GroupInfo }) {
+  const { isBusy, run } = useAction();
+  const { group, isPaused } = info;
+  const toggle = () =>
+    run(async () => {
+      await setPaused(writingCalls(), keysOfQueue(queue), !isPaused, { group });
+      return isPaused
+        ? "The group runs again."
+        : "The group is paused. Its running jobs go on to their end.";
+    });
+  return canChange(queue) ? (
+    <button type="button" disabled={isBusy} onClick={toggle}>
+      {isPaused ? "Resume group" : "Pause group"}
+    </button>
+  ) : null;
+}

@@ -1,0 +1,127 @@
+/** The limits of a queue, the form that changes them, and the space that the queue takes. */
+import { useState } from "preact/hooks";
+import { formatBytes } from "../../../base/byte-size.ts";
+import { formatDuration, parseDuration } from "../../../base/duration.ts";
+import { keysOfQueue } from "../../../library/recipes/queue/jobs.ts";
+import type { QueueSummary } from "../../../library/recipes/queue/queue-admin.ts";
+import { readLargestQueue } from "../../../library/recipes/queue/queue-groups.ts";
+import { type QueueLimits, setLimits } from "../../../library/recipes/queue/queue-limits.ts";
+import { describeBlock, describeLimits } from "../../../library/recipes/queue/queue-texts.ts";
+import { queueLimitMax } from "../../../store/operations/throttling/queue-limits.ts";
+import { useLoaded } from "../../loading.ts";
+import { useAction } from "../controls.tsx";
+import { canChange, readingCalls, writingCalls } from "./queue-access.tsx";
+
+export function Limits({
+  queue,
+  summary,
+}: {
+  readonly queue: string;
+  readonly summary: QueueSummary;
+}) {
+  const [isEditing, setIsEditing] = useState(false);
+  const { value: space } = useLoaded(
+    (read) => readLargestQueue(readingCalls(read).root, keysOfQueue(queue).all),
+    [],
+  );
+  const reason = describeBlock(summary);
+  const limits = describeLimits(summary);
+  return (
+    <section class="panel jobs" aria-label="Limits">
+      <header>
+        <h2>Limits</h2>
+        {canChange(queue) && !isEditing ? (
+          <button type="button" onClick={() => setIsEditing(true)}>
+            Change
+          </button>
+        ) : null}
+      </header>
+      {isEditing ? (
+        <LimitsForm
+          queue={queue}
+          limits={summary.limits ?? {}}
+          onClose={() => setIsEditing(false)}
+        />
+      ) : limits.length === 0 ? (
+        <p class="note">None.</p>
+      ) : (
+        limits.map((limit) => <p key={limit}>At most {limit}</p>)
+      )}
+      {reason === undefined ? null : (
+        <p>
+          <strong>Jobs wait because {reason}.</strong>
+        </p>
+      )}
+      {space === null ? null : (
+        <p class="note">
+          The queue takes {formatBytes(space.bytes)}, {space.content}.
+        </p>
+      )}
+    </section>
+  );
+}
+
+const countLabels = {
+  running: "Running",
+  runningPerGroup: "Running per group",
+  waitingPerGroup: "Waiting per group",
+  jobs: "Starts per window",
+} as const;
+
+function LimitsForm(props: {
+  readonly queue: string;
+  readonly limits: QueueLimits;
+  readonly onClose: () => void;
+}) {
+  const { queue, onClose } = props;
+  // The summary is read again while the form is open, which must not reset what was typed.
+  const [{ rate, ...counts }] = useState(props.limits);
+  const initial = { ...counts, jobs: rate?.jobs };
+  const { isBusy, run } = useAction();
+  const save = (event: SubmitEvent): void => {
+    event.preventDefault();
+    const form = new FormData(event.currentTarget as HTMLFormElement);
+    void run(async () => {
+      const given = Object.keys(countLabels).filter((name) => form.get(name) !== "");
+      const { jobs, ...limits } = Object.fromEntries(
+        given.map((name) => [name, Number(form.get(name))]),
+      );
+      const windowMs = parseDuration(`${form.get("window")}`.trim());
+      if (jobs !== undefined && windowMs === null)
+        throw new Error("the window needs a duration with a unit, such as 1s or 15m");
+      const newRate = jobs === undefined ? {} : { rate: { jobs, windowMs: windowMs! } };
+      await setLimits(writingCalls(), keysOfQueue(queue), { ...limits, ...newRate }, {});
+      onClose();
+      return "The limits are set. A program that calls setLimits replaces them.";
+    });
+  };
+  return (
+    <form class="limits-form" onSubmit={save}>
+      {Object.entries(countLabels).map(([name, label]) => (
+        <label key={name}>
+          {label}
+          <input
+            type="number"
+            name={name}
+            min={1}
+            max={queueLimitMax}
+            placeholder="no limit"
+            defaultValue={`${initial[name as keyof typeof countLabels] ?? ""}`}
+          />
+        </label>
+      ))}
+      <label>
+        Window
+        <input type="text" name="window" defaultValue={formatDuration(rate?.windowMs ?? 1000)} />
+      </label>
+      <span class="actions">
+        <button type="submit" class="primary" disabled={isBusy}>
+          Set the limits
+        </button>
+        <button type="button" onClick={onClose}>
+          Cancel
+        </button>
+      </span>
+    </form>
+  );
+}

@@ -1,0 +1,126 @@
+/** Answers the read "queue-query" (operations/queue-operations.ts). */
+
+import { ownSlice } from "../../base/bytes.ts";
+import type { Millis } from "../../base/ids.ts";
+import type { Keyspace } from "../keys/keyspace.ts";
+import type { KeyVersion, Reply } from "../operations/command.ts";
+import { isGroupOfSchedule, queueKeysOf, queueNameOf } from "../operations/queue-keys.ts";
+import {
+  type GroupsReply,
+  type QueueQuery,
+  totalBytes,
+  type UsageReply,
+} from "../operations/queue-operations.ts";
+import { formatDue, readClock } from "../operations/timed-command.ts";
+import { laterTime, type Now } from "../schedule.ts";
+import { realTime, type StoreClock } from "../time/clock.ts";
+import { type Group, type JobIndex, noGroup } from "./job-index.ts";
+import { selectJobs } from "./select-jobs.ts";
+
+/** Positions that one page of jobs passes, in about 10 ms. */
+const passedMax = 5000;
+/** Lanes that have become due since the last "take", and that the numbers of groups consider. */
+const sampledTimersMax = 100;
+
+export function answerQueueQuery(
+  store: Keyspace & { readonly clock: StoreClock },
+  query: QueueQuery,
+  time: Millis,
+): Reply {
+  const { topic, after, limit } = query;
+  if (topic === "usage") return measureQueues(store, query);
+  const { keys: table, clock } = store;
+  const keys = queueKeysOf(queueNameOf(query.prefix)!);
+  const index = store.queues.indexOf(keys.name);
+  const cluster = readClock(table.peek(keys.clock), time).now;
+  const now = { cluster, real: realTime(clock, time), clock };
+  if (topic === "groups") return listGroups(index, query, now);
+
+  const selection = { table, keys, index, group: query.group || undefined, after, now };
+  const { revision } = table;
+  const items: KeyVersion[] = [];
+  let last = after;
+  let bytes = 0;
+  let passed = 0;
+  for (const { key, position } of selectJobs(selection, topic)) {
+    const stored = key === null ? undefined : table.peek(key);
+    bytes += stored?.value.length ?? 0;
+    const isFull =
+      items.length === limit || (items.length > 0 && bytes > table.limits.listBytesMax);
+    if (++passed > passedMax || (stored !== undefined && isFull))
+      return { kind: "listed", revision, items, continueAfter: last };
+    if (stored !== undefined) items.push({ ...stored, key: key!, value: ownSlice(stored.value) });
+    last = position;
+  }
+  return { kind: "listed", revision, items, continueAfter: null };
+}
+
+/** The first `limit` items in the given order, without sorting all of them. */
+function firstOf<Item>(
+  items: Iterable<Item>,
+  limit: number,
+  compare: (a: Item, b: Item) => number,
+): Item[] {
+  let first: Item[] = [];
+  let last: Item | undefined;
+  for (const item of items) {
+    if (last !== undefined && compare(item, last) > 0) continue;
+    if (first.push(item) < 2 * limit) continue;
+    first = first.sort(compare).slice(0, limit);
+    last = first.at(-1);
+  }
+  return first.sort(compare).slice(0, limit);
+}
+
+const byName = (a: { name: string }, b: { name: string }): number => (a.name < b.name ? -1 : 1);
+
+export function measureQueues({ queues }: Keyspace, { prefix, limit }: QueueQuery): UsageReply {
+  const matching = [...queues.byName.values()].filter((queue) => queue.prefix.startsWith(prefix));
+  const largest = firstOf(matching, limit, (a, b) => totalBytes(b) - totalBytes(a) || byName(a, b));
+  const items = largest.map(({ name, open, failed, completed, other }) => {
+    return { queue: name, open, failed, completed, other };
+  });
+  return { kind: "queues-measured", items };
+}
+
+const byBacklog = (a: Group, b: Group): number =>
+  b.ready + b.later - a.ready - a.later || b.failed - a.failed || byName(a, b);
+
+function* namedGroups(index: JobIndex): Generator<Group> {
+  for (const group of index.groups.values())
+    if (group.name !== noGroup && !isGroupOfSchedule(group.name)) yield group;
+}
+
+export const largestGroup = (index: JobIndex | null): Group | undefined =>
+  index === null ? undefined : firstOf(namedGroups(index), 1, byBacklog)[0];
+
+function listGroups(index: JobIndex | null, query: QueueQuery, now: Now): GroupsReply {
+  const none = { kind: "groups-listed", open: 0, full: 0, paused: 0, oldestWaitingMs: 0 } as const;
+  if (index === null) return { ...none, items: [] };
+  const time = laterTime(now);
+  const countsOf = (group: Group) => {
+    const { name, ready, later, running, failed, isPaused } = group;
+    const delayed = index.countDelayed(group, formatDue(time));
+    return { group: name, waiting: ready + later - delayed, delayed, running, failed, isPaused };
+  };
+  if (query.group !== "") {
+    const group = index.groups.get(query.group);
+    return { ...none, items: group === undefined ? [] : [countsOf(group)] };
+  }
+
+  index.refresh();
+  const states = { ...index.states };
+  let oldest = time;
+  for (const group of index.groups.values()) {
+    if (group.state !== "idle" && group.dueAt > 0) oldest = Math.min(oldest, group.dueAt);
+  }
+  let sampled = 0;
+  for (const { at, group } of index.timers()) {
+    if (at > time || ++sampled > sampledTimersMax) break;
+    if (group.name !== noGroup && group.state === "idle") states[index.stateWhenDue(group)] += 1;
+    oldest = Math.min(oldest, at);
+  }
+  const { open, full, paused } = states;
+  const items = firstOf(namedGroups(index), query.limit, byBacklog).map(countsOf);
+  return { ...none, items, open, full, paused, oldestWaitingMs: time - oldest };
+}

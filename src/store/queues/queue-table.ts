@@ -1,0 +1,158 @@
+/**
+ * What the store knows about its queues besides their keys: their sizes, the index of their groups
+ * (job-index.ts), and the completed jobs whose data can be dropped (payloads.ts). Every change of a
+ * key updates it, at every feature level, so raising the level converts nothing.
+ */
+import type { KeyTable } from "../keys/key-table.ts";
+import { OrderedKeys } from "../keys/ordered-keys.ts";
+import { finishedAtOf, isCompletedRecord, RecordFields } from "../operations/job-record.ts";
+import { itemBytes } from "../operations/limits.ts";
+import {
+  formatGroup,
+  isLaterKey,
+  nameEnd,
+  parseRunning,
+  parseWaiting,
+  type QueueKeyKind,
+  queueKindOf,
+  queueNameOf,
+  queuesPrefix,
+  timedNameKey,
+} from "../operations/queue-keys.ts";
+import type { QueueUsage } from "../operations/queue-operations.ts";
+import { JobIndex, type Turns } from "./job-index.ts";
+
+type Usage = { -readonly [Part in keyof QueueUsage]: number };
+
+export type Queue = Usage & {
+  readonly name: string;
+  /** Of all its keys. */
+  readonly prefix: string;
+  keyCount: number;
+  /** The keys of the index of feature level 4 that are still there. */
+  oldIndexKeys: number;
+  /** null while the queue has no group and no ranked job. */
+  index: JobIndex | null;
+};
+
+/** Smaller data is not worth a write. */
+const payloadBytesMin = 256;
+
+/** Bounds the work that `JobIndex.refresh` leaves to one "take". */
+const staleGroupsMax = 1000;
+
+const usageParts: Partial<Record<QueueKeyKind, keyof Usage>> = {
+  waiting: "open",
+  ranked: "open",
+  grouped: "open",
+  running: "open",
+  groupedRunning: "open",
+  id: "open",
+  failed: "failed",
+  failure: "failed",
+  done: "completed",
+  recent: "completed",
+};
+
+export const oldIndexKinds = ["group", "place", "lastTurns", "turns"] as const;
+
+export class QueueTable {
+  readonly byName = new Map<string, Queue>();
+  /** The keys `id/ID` of the completed jobs that have data worth dropping. */
+  readonly payloads = new OrderedKeys();
+  /** While a snapshot is loaded: its turns, which wait for its keys (turn-blocks.ts). */
+  readonly loadedTurns: (Turns & { readonly queue: string })[] = [];
+  readonly #table: KeyTable;
+  /** Most changes concern the same queue as the change before. */
+  #last: Queue | null = null;
+
+  constructor(table: KeyTable) {
+    this.#table = table;
+  }
+
+  indexOf(queue: string): JobIndex | null {
+    return this.byName.get(queue)?.index ?? null;
+  }
+
+  /** Call this before the table changes the key. `value` null: the key is deleted. */
+  beforeWrite(key: string, value: Uint8Array | null): void {
+    if (!key.startsWith(queuesPrefix)) return;
+    const index = this.#last?.index;
+    if (index != null && index.staleCount > staleGroupsMax) index.refresh();
+    const stored = this.#table.peek(key);
+    if (stored !== undefined) this.count(key, stored.value, -1);
+    if (value !== null) this.count(key, value, 1);
+  }
+
+  /** Adds (1) or removes (-1) a key. It does not read the table, so a snapshot can be loading. */
+  count(key: string, value: Uint8Array, by: 1 | -1): void {
+    const queue = this.#queueOf(key);
+    if (queue === null) return;
+    const kind = queueKindOf(key, queue.prefix.length);
+    const isCompleted = kind === "id" && isCompletedRecord(value);
+    const part = isCompleted ? "completed" : ((kind && usageParts[kind]) ?? "other");
+    queue[part] += by * itemBytes(key.length, value.length);
+    queue.keyCount += by;
+    if (isCompleted) this.#countPayload(key, value, by);
+    else if (kind !== null) this.#updateIndex(queue, { kind, key, value }, by);
+    if (queue.index?.groups.size === 0) queue.index = null;
+    if (queue.keyCount > 0) return;
+    this.byName.delete(queue.name);
+    this.#last = null;
+  }
+
+  #queueOf(key: string): Queue | null {
+    if (this.#last !== null && key.startsWith(this.#last.prefix)) return this.#last;
+    const name = queueNameOf(key);
+    if (name === undefined) return null;
+    let queue = this.byName.get(name);
+    if (queue === undefined) {
+      const prefix = queuesPrefix + name + nameEnd;
+      const usage = { open: 0, failed: 0, completed: 0, other: 0 };
+      queue = { name, prefix, ...usage, keyCount: 0, oldIndexKeys: 0, index: null };
+      this.byName.set(name, queue);
+    }
+    this.#last = queue;
+    return queue;
+  }
+
+  #countPayload(key: string, value: Uint8Array, by: number): void {
+    if (value.length < payloadBytesMin) return;
+    if (new RecordFields(value).lengthOf("data") < payloadBytesMin) return;
+    if (by > 0) this.payloads.add(key);
+    else this.payloads.remove(key);
+  }
+
+  #indexFor(queue: Queue): JobIndex {
+    queue.index ??= new JobIndex(this.#table, queue.name);
+    return queue.index;
+  }
+
+  #updateIndex(
+    queue: Queue,
+    { kind, key, value }: { kind: QueueKeyKind; key: string; value: Uint8Array },
+    by: number,
+  ): void {
+    if (kind === "ranked" || kind === "grouped") {
+      const index = this.#indexFor(queue);
+      const position = parseWaiting(index.keys, key);
+      const part = isLaterKey(index.keys, key) ? "later" : "ready";
+      if (position !== null) index.countQueued(position, part, by);
+    } else if (kind === "groupedRunning") {
+      const index = this.#indexFor(queue);
+      const { group } = parseRunning(index.keys, key);
+      if (group !== undefined) index.countRunning(group, by);
+    } else if (kind === "failed") {
+      const record = new RecordFields(value);
+      const group = record.text("group");
+      if (!group) return;
+      const index = this.#indexFor(queue);
+      const id = key.slice(index.keys.failed.length);
+      index.countFailed(formatGroup(group), timedNameKey("", finishedAtOf(record) ?? 0, id), by);
+    } else if (kind === "pausedGroup") {
+      const index = this.#indexFor(queue);
+      const group = key.slice(index.keys.pausedGroup.length);
+      if (group !== "" && !group.includes("~")) index.setPaused(group, by > 0);
+    } else if ((oldIndexKinds as readonly string[]).includes(kind)) queue.oldIndexKeys += by;
+  }
+}

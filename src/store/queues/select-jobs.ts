@@ -1,0 +1,100 @@
+/** Finds the keys of a queue's jobs by state and group, for lists and sweeps. It reads only committed keys. */
+import type { KeyTable } from "../keys/key-table.ts";
+import { parseRunning, parseTimedName, type QueueKeys } from "../operations/queue-keys.ts";
+import type { SweptState } from "../operations/queue-operations.ts";
+import { formatDue, formatRank, plainRank } from "../operations/timed-command.ts";
+import { laterTime, type Now, stampRanges } from "../schedule.ts";
+import { formatListedLane, type JobIndex, noGroup, parseListedLane } from "./job-index.ts";
+
+export type Selection = {
+  readonly table: KeyTable;
+  readonly keys: QueueKeys;
+  readonly index: JobIndex | null;
+  readonly group: string | undefined;
+  /** A `position` that was yielded before, or "". */
+  readonly after: string;
+  readonly now: Now;
+};
+
+/** `key` is null for a position that holds no selected job. Callers count these too, to bound their work. */
+export type Selected = { readonly key: string | null; readonly position: string };
+
+export function selectJobs(
+  selection: Selection,
+  state: Exclude<SweptState, "completed">,
+): Iterable<Selected> {
+  if (state === "running") return runningJobs(selection);
+  if (state === "failed") return failedJobs(selection);
+  return queuedJobs(selection, state === "waiting");
+}
+
+/** The position of a key is its rest after the prefix. */
+export function* keysAfter(
+  table: KeyTable,
+  prefix: string,
+  after: string,
+): Generator<{ readonly key: string; readonly position: string }, undefined> {
+  for (const key of table.keysFrom(after === "" ? prefix : `${prefix}${after}\0`)) {
+    if (!key.startsWith(prefix)) return;
+    yield { key, position: key.slice(prefix.length) };
+  }
+}
+
+/** A renewal moves a key forward, so no job slips behind the position. */
+function* runningJobs({ table, keys, group, after }: Selection): Generator<Selected> {
+  for (const { key, position } of keysAfter(table, keys.anyRunning, after)) {
+    const isSelected = group === undefined || parseRunning(keys, key).group === group;
+    yield { key: isSelected ? key : null, position };
+  }
+}
+
+/** By id, or the latest first for a group. A job that fails again after a retry is not met twice. */
+function* failedJobs({ table, keys, index, group, after }: Selection): Generator<Selected> {
+  if (group === undefined) return yield* keysAfter(table, keys.failed, after);
+  for (const position of index?.failuresOf(group, after) ?? [])
+    yield { key: keys.failed + parseTimedName("", position).name, position };
+}
+
+/** By rank, then by group, then by time. The position of a job does not depend on other jobs. */
+function* queuedJobs(selection: Selection, isDue: boolean): Generator<Selected> {
+  const plain = selection.group === undefined ? plainJobs(selection, isDue) : null;
+  let other = plain?.next().value;
+  for (const ranked of rankedJobs(selection, isDue)) {
+    for (; other !== undefined && other.position < ranked.position; other = plain!.next().value)
+      yield other;
+    yield ranked;
+  }
+  for (; other !== undefined; other = plain!.next().value) yield other;
+}
+
+function* rankedJobs({ index, group, after, now }: Selection, isDue: boolean): Generator<Selected> {
+  if (index === null) return;
+  const time = formatDue(laterTime(now));
+  for (const lane of index.lanesFrom(parseListedLane(after), group)) {
+    const start = formatListedLane(lane);
+    const isResumed = after.startsWith(start);
+    if (!isResumed && start < after) continue;
+    if (!isResumed) yield { key: null, position: start };
+    const from = isResumed ? `${after.slice(start.length)}\0` : "";
+    for (const { key, stamp } of index.jobsIn(lane, { isDue, time, from }))
+      yield { key, position: start + stamp };
+  }
+}
+
+const plainLane = formatListedLane({ rank: formatRank(plainRank), group: noGroup });
+
+/** The keys below `waiting/`. On each of the two time scales, the due ones come first. */
+function* plainJobs(
+  { table, keys, after, now }: Selection,
+  isDue: boolean,
+): Generator<Selected, undefined> {
+  if (after > plainLane && !after.startsWith(plainLane)) return;
+  const resumed = after.startsWith(plainLane) ? `${after.slice(plainLane.length)}\0` : "";
+  for (const { from, to } of stampRanges(now, isDue)) {
+    const [, first] = [resumed, from].sort();
+    for (const key of table.keysFrom(keys.waiting + first)) {
+      if (key >= keys.waiting + to) break;
+      if (key !== keys.paused) yield { key, position: plainLane + key.slice(keys.waiting.length) };
+    }
+  }
+}

@@ -1,0 +1,257 @@
+/**
+ * The step "sweep" (feature level 5): deletes, retries or counts one page of a queue's jobs, or
+ * removes a page of the queue itself. A job goes with all its keys in one step, so between two steps
+ * it is either whole or gone.
+ */
+import { fromBinaryString, toBinaryString } from "../../base/bytes.ts";
+import { noLease, type StoredValue } from "../operations/command.ts";
+import {
+  finishedAtOf,
+  groupOf,
+  isCompletedRecord,
+  parseStrings,
+  RecordFields,
+  rankOf,
+  readPlacement,
+} from "../operations/job-record.ts";
+import {
+  formatGroup,
+  type QueueKeys,
+  queueKeysOf,
+  queueNameOf,
+  timedNameKey,
+  waitingPrefix,
+} from "../operations/queue-keys.ts";
+import type { SweepStep, SweptReply, SweptState } from "../operations/queue-operations.ts";
+import { readClock } from "../operations/timed-command.ts";
+import { applyScheduleStep, type Now } from "../schedule.ts";
+import { realTime, type StoreClock, timeOfDay } from "../time/clock.ts";
+import type { QueueView } from "./queue-view.ts";
+import { keysAfter, selectJobs } from "./select-jobs.ts";
+
+/** One step takes about 10 ms, and other requests run between the steps. */
+const pageLimits = { writes: 2000, passed: 5000, bytes: 2 << 20 } as const;
+
+export function sweep(
+  view: QueueView,
+  step: SweepStep,
+  { time, clock }: { readonly time: number; readonly clock: StoreClock },
+): SweptReply {
+  view.allowIndexWork();
+  const keys = queueKeysOf(queueNameOf(step.prefix)!);
+  const now = {
+    cluster: readClock(view.peek(keys.clock), time).now,
+    real: realTime(clock, time),
+    clock,
+  };
+  const page = new SweptPage(view, keys, step, { now, time, unixMs: timeOfDay(clock, time) });
+  const continueAfter =
+    step.action === "remove" ? page.removeQueue() : page.sweepState(step.state!);
+  page.signalWorkers();
+  const { jobs, deletedKeys } = page;
+  return { kind: "swept", revision: view.revision, jobs, keys: deletedKeys, continueAfter };
+}
+
+/** `time` is cluster time. */
+type Times = { readonly now: Now; readonly time: number; readonly unixMs: number };
+
+class SweptPage {
+  jobs = 0;
+  deletedKeys = 0;
+  readonly #view: QueueView;
+  readonly #keys: QueueKeys;
+  readonly #step: SweepStep;
+  readonly #times: Times;
+  /** The ids of the running jobs that were deleted, as JSON. */
+  readonly #cancelled: string[] = [];
+  #passed = 0;
+  #bytes = 0;
+
+  constructor(view: QueueView, keys: QueueKeys, step: SweepStep, times: Times) {
+    this.#view = view;
+    this.#keys = keys;
+    this.#step = step;
+    this.#times = times;
+  }
+
+  get #isFull(): boolean {
+    const { writes, passed, bytes } = pageLimits;
+    const hasLimit = this.#view.writes.size >= writes || this.#passed >= passed;
+    return this.#passed > 0 && (hasLimit || this.#bytes >= bytes);
+  }
+
+  #read(key: string | null): StoredValue | undefined {
+    const stored = key === null ? undefined : this.#view.peek(key);
+    this.#passed += 1;
+    this.#bytes += (key?.length ?? 0) + (stored?.value.length ?? 0);
+    return stored;
+  }
+
+  #delete(key: string): void {
+    if (this.#view.peek(key) === undefined) return;
+    this.#view.delete(key);
+    this.deletedKeys += 1;
+  }
+
+  /** Returns the position to continue after, or null. */
+  sweepState(state: SweptState): string | null {
+    const { committed: table, queues } = this.#view;
+    const keys = this.#keys;
+    const { group, after } = this.#step;
+    const selection = { table, keys, index: queues.indexOf(keys.name), group, after };
+    const selected =
+      state === "completed"
+        ? this.#notesAfter(after)
+        : selectJobs({ ...selection, now: this.#times.now }, state);
+    let last = after;
+    for (const { key, position } of selected) {
+      if (this.#isFull) return last;
+      if (state === "completed") this.#sweepNote(key!);
+      else this.#sweepJob(key, state);
+      last = position;
+    }
+    return null;
+  }
+
+  /**
+   * Every step begins at the top, because workers and producers continue meanwhile. The pause and the
+   * limits go last, so they hold as long as a job is left. Returns null if nothing remains.
+   */
+  removeQueue(): string | null {
+    const keys = this.#keys;
+    const parts: [prefix: string, remove: (key: string) => void][] = [
+      [keys.repeat, (key) => this.#deleteOther(key)],
+      [keys.anyWaiting, (key) => this.#removeQueued(key)],
+      [keys.anyRunning, (key) => this.#sweepJob(key, "running")],
+      [keys.failed, (key) => this.#sweepJob(key, "failed")],
+      [keys.done, (key) => this.#sweepNote(key)],
+      [keys.recent, (key) => this.#sweepNote(key)],
+      [keys.all, (key) => this.#deleteOther(key)],
+    ];
+    for (const [prefix, remove] of parts)
+      for (const { key } of keysAfter(this.#view.committed, prefix, "")) {
+        if (this.#view.writes.has(key)) continue;
+        if (this.#isFull) return "";
+        remove(key);
+      }
+    return null;
+  }
+
+  #removeQueued(key: string): void {
+    if (key !== this.#keys.paused && key !== this.#keys.wake) this.#sweepJob(key, "waiting");
+  }
+
+  #deleteOther(key: string): void {
+    this.#read(key);
+    this.#delete(key);
+  }
+
+  #sweepJob(key: string | null, state: Exclude<SweptState, "completed">): void {
+    const keys = this.#keys;
+    const { action, untilRevision = Number.POSITIVE_INFINITY } = this.#step;
+    const stored = this.#read(key);
+    if (key === null || stored === undefined) return;
+    // Each renewal gives a running job a new revision.
+    if (state !== "running" && stored.revision > untilRevision) return;
+    const record = new RecordFields(stored.value);
+    if (!this.#isOldEnough(record)) return;
+    this.jobs += 1;
+    if (action === "count") return;
+    const id = state === "failed" ? key.slice(keys.failed.length) : record.text("id");
+    const hasIdKey = id !== undefined && record.lengthOf("keepIdMs") > 0;
+    this.#delete(key);
+    if (hasIdKey) this.#delete(keys.id + id);
+    if (state === "running" && id !== undefined) this.#cancelled.push(record.json("id")!);
+    const finishedAt = state === "failed" ? finishedAtOf(record) : undefined;
+    if (finishedAt !== undefined) this.#delete(timedNameKey(keys.failure, finishedAt, id!));
+    if (action === "retry") this.#enqueue(record, hasIdKey ? keys.id + id : "");
+  }
+
+  #isOldEnough(record: RecordFields): boolean {
+    const { olderThanMs } = this.#step;
+    if (olderThanMs === undefined) return true;
+    // Releases that store neither time are older than any job that has one.
+    const since = finishedAtOf(record) ?? record.number("addedAt") ?? 0;
+    return since <= this.#times.unixMs - olderThanMs;
+  }
+
+  /** A failed job goes to the end of the queue, with all its attempts. */
+  #enqueue(record: RecordFields, unique: string): void {
+    const placement = readPlacement(record);
+    const position = { rank: rankOf(placement), group: groupOf(placement) };
+    const trace = record.object("trace")?.with({ isLinked: "true" });
+    const value = record.with({
+      failures: "0",
+      expiries: "0",
+      trace: trace && toBinaryString(trace),
+      error: undefined,
+      end: undefined,
+      progress: undefined,
+      runAt: undefined,
+    });
+    const step = {
+      kind: "schedule" as const,
+      clock: this.#keys.clock,
+      unique,
+      value,
+      ...position,
+      prefix: waitingPrefix(this.#keys, position),
+      // Only a delayed run of a schedule keeps the next run from passing it.
+      delayMs: placement.overlap === undefined ? 0 : 1,
+      // Lookups find a job without `id/ID` only on the scale of the clock key.
+      time: unique === "" ? undefined : ("real" as const),
+    };
+    applyScheduleStep(this.#view, step, { time: this.#times.time, clock: this.#times.now.clock });
+  }
+
+  *#notesAfter(after: string): Generator<{ readonly key: string; readonly position: string }> {
+    const { all, done, recent } = this.#keys;
+    for (const prefix of [done, recent]) {
+      const start = prefix.slice(all.length);
+      if (after > start && !after.startsWith(start)) continue;
+      const rest = after.startsWith(start) ? after.slice(start.length) : "";
+      for (const { key } of keysAfter(this.#view.committed, prefix, rest))
+        yield { key, position: key.slice(all.length) };
+    }
+  }
+
+  /** A key below `done/` or `recent/` names completed jobs. It keeps the ids that are not selected. */
+  #sweepNote(key: string): void {
+    const { action, untilRevision = Number.POSITIVE_INFINITY } = this.#step;
+    const note = this.#read(key);
+    if (note === undefined || note.revision > untilRevision) return;
+    const ids = key.startsWith(this.#keys.done)
+      ? [toBinaryString(note.value)]
+      : parseStrings(note.value);
+    const kept = ids.filter((id) => !this.#sweepCompleted(this.#keys.id + id));
+    if (action === "count" || (kept.length > 0 && kept.length === ids.length)) return;
+    if (kept.length === 0) this.#delete(key);
+    else this.#view.put(key, fromBinaryString(JSON.stringify(kept)), noLease);
+  }
+
+  /** Returns false if the job is not selected. */
+  #sweepCompleted(idKey: string): boolean {
+    const { action, group } = this.#step;
+    const stored = this.#read(idKey);
+    if (stored === undefined) return true;
+    const record = new RecordFields(stored.value);
+    const own = isCompletedRecord(stored.value) ? record.text("group") : undefined;
+    if (group !== undefined && formatGroup(own ?? "") !== group) return false;
+    if (!this.#isOldEnough(record)) return false;
+    this.jobs += 1;
+    if (action !== "count") this.#delete(idKey);
+    return true;
+  }
+
+  /**
+   * Workers abort the running jobs that `signal` names. A cancellation writes it in any case: an
+   * import skips a queue that has keys, so it cannot bring the cancelled jobs back.
+   */
+  signalWorkers(): void {
+    const { action, state } = this.#step;
+    const isCancellation = action === "delete" && state !== "failed" && state !== "completed";
+    if (this.#cancelled.length === 0 && !(isCancellation && this.jobs > 0)) return;
+    const signal = `{"cancelled":[${this.#cancelled.join(",")}]}`;
+    this.#view.put(this.#keys.signal, fromBinaryString(signal), noLease);
+  }
+}

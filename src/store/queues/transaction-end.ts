@@ -1,0 +1,122 @@
+/**
+ * What the store adds to a transaction that has changed jobs, from feature level 5 on: it wakes
+ * the workers if a slot was freed, and counts the jobs that have ended. So a worker of any release
+ * ends a job with plain writes, and no client can forget a step.
+ */
+import { emptyBytes } from "../../base/bytes.ts";
+import { noLease } from "../operations/command.ts";
+import { finishedAtOf, isCompletedRecord, RecordFields } from "../operations/job-record.ts";
+import {
+  isGroupOfSchedule,
+  isLaterKey,
+  parseRunning,
+  parseWaiting,
+  type QueueKeys,
+  queueKeysOf,
+  queueNameOf,
+  timeOfStamp,
+} from "../operations/queue-keys.ts";
+import { decodeTotals, encodeTotals } from "../operations/queue-totals.ts";
+import { decodeLimits } from "../operations/throttling/queue-limits.ts";
+import { realTimeMin } from "../operations/time.ts";
+import { momentOf, type StoreClock } from "../time/clock.ts";
+import type { Group, JobIndex } from "./job-index.ts";
+import type { QueueView } from "./queue-view.ts";
+
+/** How the transaction has changed the running jobs of a queue so far. */
+export type RunningChanges = {
+  readonly total: number;
+  readonly byGroup: ReadonlyMap<string, number>;
+  readonly deletedKeys: readonly string[];
+};
+
+export function runningChanges(view: QueueView, keys: QueueKeys): RunningChanges {
+  const byGroup = new Map<string, number>();
+  const deletedKeys: string[] = [];
+  let total = 0;
+  for (const key of new Set(view.jobKeys)) {
+    if (!key.startsWith(keys.anyRunning)) continue;
+    const change = Number(view.writes.get(key) !== null) - Number(view.committed.has(key));
+    total += change;
+    if (change < 0) deletedKeys.push(key);
+    const group = key.startsWith(keys.groupedRunning) ? parseRunning(keys, key).group : undefined;
+    if (group !== undefined) byGroup.set(group, (byGroup.get(group) ?? 0) + change);
+  }
+  return { total, byGroup, deletedKeys };
+}
+
+export function finishJobChanges(view: QueueView, clock: StoreClock): void {
+  const queues = new Set<string>();
+  for (const key of view.jobKeys) if (view.writes.get(key) === null) queues.add(queueNameOf(key)!);
+  for (const queue of queues) {
+    const index = view.queues.indexOf(queue);
+    const keys = index?.keys ?? queueKeysOf(queue);
+    const changes = runningChanges(view, keys);
+    if (freesSlot(view, keys, index, changes)) view.put(keys.wake, emptyBytes, noLease);
+    addToTotals(view, keys, changes.deletedKeys, clock);
+  }
+}
+
+/** Whether a job that had to wait for a slot can start now. */
+function freesSlot(
+  view: QueueView,
+  keys: QueueKeys,
+  index: JobIndex | null,
+  { total, byGroup }: RunningChanges,
+): boolean {
+  const limits = decodeLimits(view.peek(keys.limits)?.value);
+  if (total < 0 && limits.running !== undefined) {
+    const before = view.countCommitted(keys.anyRunning);
+    if (before >= limits.running && before + total < limits.running) return true;
+  }
+  if (index === null) return false;
+  for (const [name, change] of byGroup) {
+    if (change >= 0) continue;
+    index.refresh(limits);
+    const group = index.groups.get(name)!;
+    const isFreed = group.state === "full" && group.running + change < index.limitOf(group);
+    if (isFreed && keepsQueuedJob(view, group, index)) return true;
+  }
+  // The next run of a schedule also waits for the backoff of the run before it.
+  return view.jobKeys.some((key) => {
+    if (view.writes.get(key) !== null || !isLaterKey(keys, key)) return false;
+    const name = parseWaiting(keys, key)?.group ?? "";
+    const group = isGroupOfSchedule(name) ? index.groups.get(name) : undefined;
+    return group !== undefined && keepsQueuedJob(view, group, index);
+  });
+}
+
+/** False if the transaction deletes the whole queue, which must leave no key. */
+function keepsQueuedJob(view: QueueView, { name }: Group, index: JobIndex): boolean {
+  for (const lane of index.lanesFrom({ group: name, rank: "" }, name))
+    for (const { key } of index.jobsIn(lane, { isDue: true, time: "f".repeat(12), from: "" }))
+      if (view.writes.get(key) !== null) return true;
+  return false;
+}
+
+function addToTotals(
+  view: QueueView,
+  keys: QueueKeys,
+  endedRuns: readonly string[],
+  clock: StoreClock,
+): void {
+  // A restore writes the totals that belong to its jobs.
+  if (endedRuns.length === 0 || view.writes.has(keys.totals)) return;
+  const totals = { ...decodeTotals(view.peek(keys.totals)?.value) };
+  const endedBefore = totals.completed + totals.failed;
+  for (const key of endedRuns) {
+    const id = new RecordFields(view.committed.peek(key)!.value).text("id") ?? "";
+    const kept = view.writes.get(keys.result + id) ?? view.writes.get(keys.id + id);
+    if (view.writes.get(keys.failed + id)) totals.failed += 1;
+    if (!kept || !isCompletedRecord(kept.value)) continue;
+    totals.completed += 1;
+    const { due = "", start } = parseRunning(keys, key);
+    const { startedAt = Number.NaN } = start;
+    const dueAt = timeOfStamp(due) < realTimeMin ? startedAt : momentOf(clock, timeOfStamp(due));
+    const finishedAt = finishedAtOf(new RecordFields(kept.value)) ?? startedAt;
+    totals.waitedMs += Math.max(0, startedAt - dueAt) || 0;
+    totals.ranMs += Math.max(0, finishedAt - startedAt) || 0;
+  }
+  if (totals.completed + totals.failed > endedBefore)
+    view.put(keys.totals, encodeTotals(totals), noLease);
+}

@@ -1,0 +1,91 @@
+/** The commands of `client queue` for groups, limits and bulk changes, beside the library on a simulated cluster. */
+import { expect, spyOn, test } from "bun:test";
+import * as questions from "../../../src/cli/confirm.ts";
+import { PermanentError } from "../../../src/index.ts";
+import { times, useBench } from "../library/recipe-support.ts";
+import { queueCommands } from "./queue-support.ts";
+
+const t = useBench();
+
+async function flood() {
+  const queue = t.boat.queue("hooks");
+  await queue.addMany([
+    ...times(3, () => ({ data: 0, group: "acme" })),
+    { data: 0, group: "b\x1b" },
+  ]);
+  return { queue, run: await queueCommands(t) };
+}
+
+test("a flood is found, capped, paused and cancelled", async () => {
+  const { queue, run } = await flood();
+  await queue.setLimits({ running: 5, runningPerGroup: 2 });
+  expect((await run("limits hooks --waiting-per-group 3 --rate 10/1m --running none")).stdout).toBe(
+    "ok  2 running per group, 3 waiting per group, 10 starts in 1m\n",
+  );
+  expect(await run("add hooks 1 --group acme")).toMatchObject({
+    exit: 1,
+    stderr: expect.stringContaining("error[group-full]"),
+  });
+  await run("pause hooks --group acme");
+  const [, first, second] = (await run("groups hooks")).stdout.split("\n");
+  expect([first, second.includes("\x1b")]).toEqual([
+    "       3        0        0        0  acme  (paused)",
+    false,
+  ]);
+  expect(JSON.parse((await run("show hooks --group acme --json")).stdout)).toMatchObject({
+    waiting: 3,
+    isPaused: true,
+  });
+  expect(
+    JSON.parse((await run("jobs hooks waiting --group acme --json")).stdout).jobs,
+  ).toHaveLength(3);
+  expect((await run("cancel hooks --group acme --older-than 1h --yes")).stdout).toBe(
+    "ok  0 jobs cancelled\n",
+  );
+  expect((await run("cancel hooks --group acme --yes")).stdout).toBe("ok  3 jobs cancelled\n");
+  await run("resume hooks --group acme");
+  expect(await queue.groups()).toMatchObject([{ group: "b\x1b", waiting: 1 }]);
+});
+
+test.each([
+  [
+    "cancel hooks --group acme --state waiting",
+    '3 waiting jobs of group "acme" in queue "hooks"',
+    1,
+  ],
+  ["remove hooks", 'queue "hooks" with 4 jobs', 0],
+])("%s shows the count, and deletes only after a yes", async (line, what, left) => {
+  const { queue, run } = await flood();
+  const refused = await run(line);
+  expect(refused).toMatchObject({
+    exit: 1,
+    stderr: expect.stringContaining(`would delete ${what}`),
+  });
+  using _terminal = spyOn(questions, "canAsk").mockReturnValue(true);
+  using confirm = spyOn(questions, "confirm")
+    .mockResolvedValueOnce(false)
+    .mockResolvedValueOnce(true);
+  expect([(await run(line)).exit, (await queue.counts()).waiting]).toEqual([1, 4]);
+  expect([(await run(line)).exit, (await queue.counts()).waiting]).toEqual([0, left]);
+  expect(confirm).toHaveBeenLastCalledWith(`Delete ${what}?`);
+});
+
+test("retry and discard obey --group, and a script's `discard --all` needs no --yes", async () => {
+  const { queue, run } = await flood();
+  const worker = await queue.work(() => Promise.reject(new PermanentError()), { onError() {} });
+  await t.cluster.advance(500);
+  await worker.stop();
+  expect((await run("discard hooks --all --group acme")).exit).toBe(1);
+  expect((await run("retry hooks --group acme")).stdout).toBe("ok  3 jobs retried\n");
+  expect((await run("discard hooks --all")).stdout).toBe("ok  1 job discarded\n");
+});
+
+test.each([
+  "cancel hooks",
+  "cancel hooks a --group acme",
+  "cancel hooks --state failed",
+  "limits hooks --rate 5",
+])("%s is a usage error", async (line) => {
+  const { run } = await flood();
+  expect((await run(line)).exit).toBe(2);
+});

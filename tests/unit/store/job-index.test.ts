@@ -1,0 +1,212 @@
+/** The index of groups in memory (feature level 5): the order of starts, their cost, snapshots, and the step from level 4. */
+import { expect, test } from "bun:test";
+import { encodeUtf8 } from "../../../src/base/bytes.ts";
+import { seededRandom } from "../../../src/base/random.ts";
+import { usedBytes } from "../../../src/store/keys/quota.ts";
+import { putOperation } from "../../../src/store/operations/command.ts";
+import {
+  groupOfSchedule,
+  placePrefix,
+  returnedKey,
+} from "../../../src/store/operations/queue-keys.ts";
+import { keys, plainRank, Queue, times } from "./queue-store.ts";
+
+const always = { kind: "and", operands: [] };
+const remove = ({ key }) => ({ kind: "delete", key });
+
+/** The rules, by a search of all jobs. A group's turn is its last start, or when its next job became due. */
+class Model {
+  waiting = [];
+  running = [];
+  paused = new Set();
+  runningPerGroup = Infinity;
+  #lastStarts = new Map();
+  #starts = 0;
+
+  candidates(now: number) {
+    const hasRoom = (group) =>
+      !group || this.running.filter((job) => job.group === group).length < this.runningPerGroup;
+    const due = this.waiting
+      .filter((job) => job.dueAt <= now && hasRoom(job.group) && !this.paused.has(job.group))
+      .sort((a, b) => a.priority - b.priority || a.order - b.order);
+    const turnOf = ({ group, order }) => Math.max(order, this.#lastStarts.get(group) ?? 0);
+    return due
+      .filter((job) => job === due.find(({ group }) => group === job.group))
+      .sort((a, b) => a.priority - b.priority || turnOf(a) - turnOf(b));
+  }
+
+  start(now: number) {
+    const [job] = this.candidates(now);
+    if (job === undefined) return undefined;
+    this.#lastStarts.set(job.group, now * 1e4 + 5000 + ++this.#starts);
+    this.waiting.splice(this.waiting.indexOf(job), 1);
+    this.running.push(job);
+    return job;
+  }
+}
+
+test.each(times(6, (seed) => seed))(
+  "jobs start in the order of the model, also after restarts, seed %d",
+  (seed) => {
+    const random = seededRandom(seed);
+    const pick = (...choices) => choices[random.below(choices.length || 1)];
+    const draw = (list) => list.splice(random.below(list.length || 1), 1)[0];
+    const [queue, model] = [new Queue(), new Model()];
+    const groups = ["a", "a/b", "b", "c".repeat(256)];
+    // A group without any key forgets its last start. A job that is never due prevents that.
+    queue.add(groups.map((group) => ({ id: 0, group, delayMs: 1e9 })));
+    let id = 0;
+    const actions = {
+      add() {
+        const jobs = times(pick(1, 4), () => ({
+          id: ++id,
+          group: pick(undefined, ...groups),
+          priority: pick(0, 0, 0, -1, 1),
+          delayMs: pick(0, 0, 2, 20),
+        }));
+        for (const [at, key] of queue.add(jobs).entries()) {
+          const dueAt = queue.store.time + jobs[at].delayMs;
+          model.waiting.push({ ...jobs[at], key, dueAt, order: dueAt * 1e4 + jobs[at].id });
+        }
+      },
+      take() {
+        const limit = pick(1, 2, 9);
+        const { ids, items, nextMs } = queue.take(limit);
+        const now = queue.store.time;
+        const started = times(limit, () => model.start(now)).filter(Boolean);
+        expect(ids).toEqual(started.map((job) => job.id));
+        for (const [at, job] of started.entries()) job.key = items[at].key;
+        const delays = model.waiting.map(({ dueAt }) => dueAt - now).filter((ms) => ms > 0);
+        if (model.candidates(now).length > 0) expect(nextMs).toBe(0);
+        else expect(Math.min(nextMs, 1e6)).toBe(Math.min(...delays, 1e6));
+      },
+      end() {
+        actions.take();
+        const now = queue.store.time;
+        const wasBlocked = model.candidates(now).length === 0;
+        const before = queue.store.keys.revisionOf(keys.wake);
+        const job = draw(model.running);
+        if (job === undefined) return;
+        queue.write(remove(job));
+        if (wasBlocked && model.candidates(now).length > 0)
+          expect(queue.store.keys.revisionOf(keys.wake)).toBeGreaterThan(before);
+      },
+      giveBack() {
+        const job = draw(model.running);
+        if (job === undefined) return;
+        const key = returnedKey(keys, job.key, job.priority ? plainRank + job.priority : undefined);
+        queue.run(remove(job), putOperation(key, encodeUtf8(String(job.id))));
+        model.waiting.push({ ...job, key });
+      },
+      cancel() {
+        const job = draw(model.waiting);
+        if (job !== undefined) queue.run(remove(job));
+      },
+      togglePause() {
+        const group = pick("a", "b");
+        const key = keys.pausedGroup + group;
+        if (model.paused.delete(group)) queue.write(remove({ key }));
+        else if (model.paused.add(group)) queue.write(putOperation(key, new Uint8Array()));
+      },
+      setLimits() {
+        model.runningPerGroup = pick(Infinity, 1, 1, 3);
+        queue.setLimits({ runningPerGroup: model.runningPerGroup });
+      },
+    };
+    for (let step = 0; step < 400; step++) {
+      pick(...Object.values(actions), actions.add, actions.end, actions.end)();
+      if (step % 40 === 39) queue.restart();
+    }
+    queue.write({ kind: "delete-range", prefix: keys.all, from: "", to: "" });
+    expect([queue.keysBelow("queue/"), queue.store.queues.byName.size]).toEqual([[], 0]);
+  },
+);
+
+test.each([
+  ["a group", { group: "large" }],
+  ["no group", { priority: 1 }],
+])(
+  "when many delayed jobs of %s become due, the first take moves none, and serves the others",
+  (_, fields) => {
+    const queue = new Queue();
+    queue.add(times(3000, (id) => ({ id, delayMs: 3, priority: 1, ...fields })));
+    queue.add([{ id: -1, group: "small", priority: 1, delayMs: 2 }]);
+    for (const _ of times(3, String)) queue.write({ kind: "noop" });
+    const before = queue.store.keys.changesEnd;
+    expect(queue.take(2).ids).toEqual([0, -1]);
+    // Each job loses a key and gets one, and the clock is written.
+    expect(queue.store.keys.changesEnd - before).toBe(5);
+  },
+);
+
+test("the most urgent job starts first among more lanes than one step makes due, also after a restart", () => {
+  const queue = new Queue();
+  queue.add(times(4100, (id) => ({ id, group: "a", priority: -id, delayMs: 3 })));
+  for (const _ of times(3, String)) queue.write({ kind: "noop" });
+  expect(queue.take(1)).toMatchObject({ ids: [], nextMs: 0 });
+  queue.restart();
+  expect(queue.take(1).ids).toEqual([4099]);
+});
+
+test("a take that the store refuses uses no turn, and two takes of one transaction share the limit", () => {
+  const queue = new Queue();
+  queue.setLimits({ runningPerGroup: 1 });
+  queue.add(["a", "b", "a"].map((group, id) => ({ id, group })));
+  const refused = {
+    kind: "txn",
+    compare: always,
+    success: [queue.takeStep(1), { kind: "abort" }],
+    failure: [],
+  };
+  expect(queue.write(refused).kind).toBe("txn-refused");
+  const replies = queue.run(queue.takeStep(1), queue.takeStep(9));
+  expect(replies.map(({ items }) => items.map(({ value }) => `${Buffer.from(value)}`))).toEqual([
+    ["0"],
+    ["1"],
+  ]);
+});
+
+test("groups take no space besides their jobs, waiting or running", () => {
+  const queue = new Queue();
+  queue.setLimits({ runningPerGroup: 1 });
+  queue.add(times(200, (id) => ({ id, group: `g${id % 100}`, delayMs: id % 2 })));
+  queue.write({ kind: "noop" });
+  expect(queue.take(500).ids).toHaveLength(100);
+  expect(queue.keysBelow("queue/").length).toBe(200 + ["clock", "limits"].length);
+  const { open, other } = queue.store.queues.byName.get("q");
+  expect(open + other).toBe(usedBytes(queue.store));
+});
+
+test("after the step from level 4, all jobs keep their limits, and the stored index is deleted", () => {
+  const queue = new Queue(4);
+  const schedule = groupOfSchedule("s");
+  queue.setLimits({ runningPerGroup: 1 });
+  queue.add([1, 2].map((id) => ({ id, group: "a" })));
+  const [running] = queue.take(9).items;
+  queue.add([
+    { id: 3, group: "b" },
+    { id: 4, group: "c", delayMs: 2 },
+    { id: 5, priority: 1, delayMs: 2 },
+    { id: 6, group: schedule, delayMs: 9 },
+    { id: 7, group: schedule },
+  ]);
+  const holdsSlot = () => {
+    const compare = {
+      kind: "exists",
+      keys: { prefix: placePrefix(keys, schedule), from: "", to: "" },
+    };
+    return queue.write({ kind: "txn", compare, success: [], failure: [] }).branch === "then";
+  };
+  expect(holdsSlot()).toBe(true);
+  queue.restart();
+  queue.setLevel(5);
+  expect(queue.take(9).ids).toEqual([3, 4, 5]);
+  expect(queue.keysBelow("queue/").filter((key) => /:(turn|group|place)/.test(key))).toEqual([]);
+  expect(holdsSlot()).toBe(true);
+  queue.run(remove(running));
+  expect(queue.take(9).ids).toEqual([2]);
+  for (const _ of times(5, String)) queue.write({ kind: "noop" });
+  const { ids, items } = queue.take(9);
+  queue.run(remove(items[0]));
+  expect([ids, holdsSlot(), queue.take(9).ids]).toEqual([[6], false, [7]]);
+});
