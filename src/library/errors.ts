@@ -118,6 +118,7 @@ export type ErrorCode =
   | "snapshot-incompatible"
   | "store-diverged"
   | "wrong-folder"
+  | "wrong-id"
   | (string & {});
 
 /** What happened to a request whose outcome was unknown. */
