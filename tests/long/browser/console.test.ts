@@ -48,8 +48,11 @@ describe.skipIf(lacksChromium())("the console", () => {
   });
 
   afterEach(async () => {
-    await show("#view=cluster");
-    await page.getByText("Node 1 leads").first().waitFor();
+    // The link of a view leads to where the user has left it, so leave each view at its start.
+    for (const view of ["keys", "queues", "cluster"]) {
+      await show(`#view=${view}`);
+      await page.evaluate("new Promise((done) => requestAnimationFrame(() => setTimeout(done)))");
+    }
     // Leaves only the customers. Queues and locks are keys too.
     await boat.delete({ to: "customers/" });
     await boat.delete({ from: "customers0" });
