@@ -123,7 +123,7 @@ async function bundle(path: string, options: Partial<BuildConfig>): Promise<stri
 function bundleWorker(target: "node" | "bun"): Promise<string> {
   return bundle("embedded/worker", {
     ...{ target, format: "cjs", banner: '"use strict";', conditions },
-    minify: { syntax: true, whitespace: true, identifiers: target === "bun" },
+    minify: true,
   });
 }
 
@@ -148,20 +148,28 @@ async function workerLiteral(): Promise<string> {
   return JSON.stringify(code.replaceAll(/[\u0080-\uffff]/g, escaped));
 }
 
+/** Starts a line for each declaration in minified code, because Node.js prints the whole line of an uncaught error. */
+function breakLines(code: string): string {
+  return code.replaceAll(/(?<=[;}])(?=(?:async )?function[ *]|class |var )/g, "\n");
+}
+
 async function writeEntryPoint(path: string): Promise<void> {
+  const isAdapter = path.startsWith("adapters/");
   const options: Partial<BuildConfig> = {
     target: "node",
-    // Line breaks remain: Node.js prints the line of an uncaught error. The largest file gets short names.
-    minify: { syntax: true, identifiers: path === "testing" },
+    // Function names remain for stack traces, except in the largest file.
+    minify: { syntax: true, whitespace: !isAdapter, identifiers: path === "testing" },
     plugins: path === "index" ? [] : [sharesIndex],
     conditions,
     external: [`*/${workerModule}`, `*/${backupModule}`, ...Object.keys(adapted)],
     define: { bunWorkerFile: JSON.stringify(bunWorkerFile) },
   };
   const banner = `"use strict";${path === "embedded" ? folderOfModule : ""}`;
-  const commonJs = withBuiltins(await bundle(path, { ...options, format: "cjs", banner }));
+  const commonJs = breakLines(
+    withBuiltins(await bundle(path, { ...options, format: "cjs", banner })),
+  );
   write(`${path}.cjs`, commonJs);
-  if (path.startsWith("adapters/")) {
+  if (isAdapter) {
     // Adapters are small and most also run in browsers, so they are ES modules of their own.
     write(`${path}.js`, await bundle(path, options));
     return;
@@ -224,7 +232,8 @@ function writeDocuments(): void {
   // The pages keep their paths, because they link to each other. The screenshots are left out for their size.
   const readme = readFileSync(join(root, "README.md"), "utf8");
   write("README.md", readme.replace(/<picture>.*?<\/picture>\n\n/s, ""));
-  const filter = (path: string): boolean => !path.endsWith(".webp");
+  // The package has the text of the manual, without the screenshots and the TLA+ specification.
+  const filter = (path: string): boolean => !/\.(webp|tla)$/.test(path);
   for (const name of copiedPaths)
     cpSync(join(root, name), join(folder, name), { recursive: true, filter });
   const licenses = bundled.map((dependency) => {
