@@ -5,6 +5,7 @@ import { removeQueue } from "../../../library/recipes/queue/bulk-changes.ts";
 import { setPaused } from "../../../library/recipes/queue/job-changes.ts";
 import { jobStates } from "../../../library/recipes/queue/job-types.ts";
 import { keysOfQueue } from "../../../library/recipes/queue/jobs.ts";
+import { summarizeQueue } from "../../../library/recipes/queue/queue-admin.ts";
 import { describeOverlap } from "../../../library/recipes/queue/queue-texts.ts";
 import {
   listSchedules,
@@ -59,22 +60,26 @@ export function QueueDetail({ name }: { readonly name: string }) {
         ? "The queue is paused. Running jobs go on to their end."
         : "The queue runs again.";
     });
-  const remove = async (jobs: number): Promise<void> => {
-    const title = (
-      <>
-        Remove queue <Name name={toKey(name)} /> with {formatCount(jobs, "job")}?
-      </>
-    );
-    const text =
-      "This deletes its jobs, schedules, limits and pauses. A program that adds a job afterwards begins a new queue.";
-    if (!(await askFirst({ title, text, action: "Remove the queue" }))) return;
-    const onProgress = (count: number): void =>
-      report(`${formatCount(count, "job")} deleted so far …`);
-    await run(async () => {
-      const count = await removeQueue(writingCalls().root, keysOfQueue(name), { onProgress });
+  const remove = () =>
+    run(async () => {
+      const calls = writingCalls();
+      const keys = keysOfQueue(name);
+      // The numbers on the screen can be seconds old.
+      const counts = await summarizeQueue(calls, keys, {});
+      const jobs = jobStates.reduce((sum, state) => sum + counts[state], 0);
+      const title = (
+        <>
+          Remove queue <Name name={toKey(name)} /> with {formatCount(jobs, "job")}?
+        </>
+      );
+      const text =
+        "This deletes its jobs, schedules, limits and pauses. A program that adds a job afterwards begins a new queue.";
+      if (!(await askFirst({ title, text, action: "Remove the queue" }))) return null;
+      const onProgress = (count: number): void =>
+        report(`${formatCount(count, "job")} deleted so far …`);
+      const count = await removeQueue(calls.root, keys, { onProgress });
       return `The queue is removed with ${formatCount(count, "job")}.`;
     });
-  };
   const samples = countHistory().of(name);
   return (
     <>
@@ -88,11 +93,7 @@ export function QueueDetail({ name }: { readonly name: string }) {
             <button type="button" disabled={isBusy} onClick={() => pause(!summary.isPaused)}>
               {summary.isPaused ? "Resume" : "Pause"}
             </button>
-            <button
-              type="button"
-              disabled={isBusy}
-              onClick={() => remove(jobStates.reduce((sum, state) => sum + summary[state], 0))}
-            >
+            <button type="button" disabled={isBusy} onClick={remove}>
               Remove queue
             </button>
           </span>
