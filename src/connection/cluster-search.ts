@@ -166,7 +166,7 @@ function parseNodes(list: string | readonly string[], invalid: (text: string) =>
   return { nodes, gateways: [] };
 }
 
-/** What a client needs to reach the cluster. Skips nodes whose host name cannot be resolved; fails if no node is left. */
+/** What a client needs to reach the cluster. Skips nodes whose host name cannot be resolved in time; fails if no node is left. */
 export async function resolveCluster(
   found: NodeList & { readonly clusterId: number; readonly keys: RoleKeys },
   timeoutMs?: number,
@@ -174,7 +174,7 @@ export async function resolveCluster(
   const { nodes, gateways, clusterId: cluster, keys } = found;
   if (gateways.length > 0) return { ...(await askGateways(gateways, timeoutMs)), cluster, keys };
   const namedNodes = nodes.map(({ address }) => address);
-  const addresses = await Promise.all(namedNodes.map(resolveAddress));
+  const addresses = await Promise.all(namedNodes.map((node) => resolveAddress(node, timeoutMs)));
   const resolved = addresses.flatMap((address, at) =>
     address === null ? [] : [{ id: nodes[at]!.id, address }],
   );
@@ -183,7 +183,7 @@ export async function resolveCluster(
   throw new OperatorError({
     code: "unknown-host",
     message: "cannot connect to the cluster",
-    reason: `cannot resolve the host names ${namedNodes.map(formatAddress).join(", ")}`,
+    reason: `cannot resolve the host names ${namedNodes.map(formatAddress).join(", ")}${timeoutMs === undefined ? "" : ` within ${timeoutMs} ms`}`,
     suggestions: ["check the host names in --nodes", "use IP addresses: --nodes 10.0.0.1:7101"],
     exitCode: exitCodes.unreachable,
     effect: "nothing was sent",

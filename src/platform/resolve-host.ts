@@ -20,9 +20,13 @@ function numericHost(host: string): string | null {
   return isLoopback(host) ? loopbackHost() : null;
 }
 
-/** Returns the address with a numeric host, or null if the name cannot be resolved. */
-export async function resolveAddress({ host: name, port }: Address): Promise<Address | null> {
-  const [host] = await lookupHost(name);
+/** Returns the address with a numeric host, or null if the name cannot be resolved, or not within `timeoutMs`. */
+export async function resolveAddress(
+  { host: name, port }: Address,
+  timeoutMs?: number,
+): Promise<Address | null> {
+  const isLimited = timeoutMs !== undefined && numericHost(name) === null;
+  const [host] = await (isLimited ? lookupHostWithin(name, timeoutMs) : lookupHost(name));
   return host === undefined ? null : { host, port };
 }
 

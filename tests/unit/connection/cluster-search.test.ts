@@ -1,5 +1,6 @@
 /** Where a client looks for its cluster, and what it says if it finds none. Nothing is sent. */
 import { afterEach, expect, onTestFinished, test } from "bun:test";
+import * as dns from "node:dns/promises";
 import { exitCodes } from "../../../src/base/error.ts";
 import {
   askGateways,
@@ -136,6 +137,16 @@ test("one host name must have an address", async () => {
     reason: "cannot resolve the host names 127.0.0.1:1, 127.0.0.1:2",
     suggestions: ["check the host names in --nodes", expect.stringContaining("use IP addresses")],
   });
+});
+
+test("a lookup that hangs ends at the caller's timeout", async () => {
+  const lookup = stub(dns, "lookup", () => new Promise(() => {}));
+  const named = { id: 2, address: { host: "db-2", port: 7101 }, pid: null };
+  const resolve = (...nodes) => resolveCluster({ nodes, gateways: [], clusterId: 7 }, 5);
+  expect(await resolve(node(1, 1), named)).toMatchObject({ nodes: [{ id: 1 }] });
+  const { details } = await resolve(named).catch((error) => error);
+  expect(details.reason).toBe("cannot resolve the host names db-2:7101 within 5 ms");
+  expect(lookup).toHaveBeenCalledTimes(2);
 });
 
 test("the gateway that answers names the nodes, and is used first", async () => {
