@@ -19,6 +19,7 @@ import {
   type StatusResult,
   toNodeStatusReport,
   unaskedMembers,
+  withMemberIds,
 } from "../client/status/cluster-status.ts";
 import { sleep } from "../platform/deferred.ts";
 import { resolveAddress } from "../platform/resolve-host.ts";
@@ -159,7 +160,7 @@ export async function queryCluster(
     });
     reports = [...reports, ...added];
   }
-  return clusterStatus(withoutRepetitions(reports));
+  return clusterStatus(withoutRepetitions(withMemberIds(reports)));
 }
 
 async function withNodes(cluster: ClusterQuery, timeoutMs: number): Promise<ClusterQuery> {

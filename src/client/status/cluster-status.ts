@@ -118,6 +118,17 @@ export const mostUpToDate = (statuses: readonly NodeStatus[]): NodeStatus | null
     return (isLeader ? next.term > best.term : next.commit > best.commit) ? next : best;
   }, null);
 
+/** Gives a node that has not responded the id of the member with its address, unless that member has a report already. */
+export function withMemberIds(nodes: readonly NodeStatusReport[]): readonly NodeStatusReport[] {
+  const members = mostUpToDate(nodes.flatMap(({ status }) => status ?? []))?.addresses ?? [];
+  const unreported = members.filter(({ id }) => !nodes.some((node) => node.id === id));
+  return nodes.map((node) => {
+    if (node.id !== null) return node;
+    const member = unreported.find(({ address }) => addressesEqual(address, node.address));
+    return member === undefined ? node : { ...node, id: member.id };
+  });
+}
+
 /** Returns the members that the given nodes name and that are not among them. */
 export function unaskedMembers(nodes: readonly NodeStatusReport[]): readonly NodeTarget[] {
   const upToDate = mostUpToDate(nodes.flatMap(({ status }) => status ?? []));

@@ -383,6 +383,45 @@ test("without a response of a leader, the error says what is unknown and suggest
   }
 });
 
+test("while a first start waits for a member, the advice is to start that member", () => {
+  const waiting = (id: number) =>
+    report(id, "(role follower) (term 0) (leader none) (unconfirmed-by 3)");
+  const adviceOf = (third: StatusResult) => {
+    try {
+      throwWithoutQuorum(cluster(waiting(1), waiting(2), third), {
+        source: "--nodes",
+        isLocalCluster: false,
+      });
+    } catch (error) {
+      return (error as OperatorError).details.suggestions;
+    }
+  };
+  expect(adviceOf(refused)).toEqual([
+    "start node3: the first start of a cluster needs all its members",
+  ]);
+  expect(adviceOf(follower(3, "none"))).toEqual([expect.stringContaining("an election")]);
+});
+
+test("a stopped node that was given by its address gets the id that the members know", async () => {
+  const addresses = '(addresses (1 "127.0.0.1:7101") (3 "127.0.0.1:7103"))';
+  const answer = report(1, `(role leader) (term 7) (leader 1) ${addresses}`);
+  const nodes = [7109, 7103, 7101].map((port) => ({
+    id: null,
+    pid: null,
+    address: { host: "127.0.0.1", port },
+  }));
+  const status = await queryCluster(
+    { nodes, clusterId: 0, keys: wellKnownKeys },
+    500,
+    async (query) => query.nodes.map(({ port }) => (port === 7101 ? answer : refused)),
+  );
+  expect(status.nodes.map(({ id, address }) => `${id} ${address.port}`)).toEqual([
+    "1 7101",
+    "3 7103",
+    "null 7109",
+  ]);
+});
+
 test("a response from another node than expected is an error", () => {
   const [first] = cluster(follower(2, 1)).nodes;
   expect(first).toMatchObject({ status: null, error: "node2 answers there" });

@@ -136,7 +136,7 @@ export function throwWithoutQuorum(
     reason: [answered, ...errors].join("; "),
     suggestions: [
       ...suggestions,
-      "an election takes about a second: run the command again",
+      formatWaitAdvice(status),
       ...(leader === null
         ? []
         : [
@@ -145,6 +145,19 @@ export function throwWithoutQuorum(
     ],
     exitCode: exitCodes.notApplied,
   });
+}
+
+/** At the first start, no election begins until all members have responded. */
+function formatWaitAdvice({ nodes }: ClusterStatus): string {
+  const statuses = nodes.flatMap(({ status }) => status ?? []);
+  const absent = new Set(
+    statuses
+      .flatMap(({ unconfirmedBy }) => unconfirmedBy)
+      .filter((id) => !statuses.some((status) => status.id === id)),
+  );
+  if (absent.size === 0) return "an election takes about a second: run the command again";
+  const names = [...absent].map((id) => `node${id}`).join(", ");
+  return `start ${names}: the first start of a cluster needs all its members`;
 }
 
 type StatusView = {
