@@ -56,8 +56,10 @@ function formatSuggestion(suggestion: Suggestion, folder: string): readonly stri
   const { purpose, command, dataFiles = [], args = [], flags = [] } = suggestion;
   // These commands need the supervisor of a local cluster.
   if (command === "cluster down") return [];
-  if (command.startsWith("cluster replace "))
-    return ["open an empty folder with a new `id`, `join`, and this node's id as `replaces`"];
+  if (command.startsWith("cluster replace ")) {
+    const how = "open an empty folder with a new `id`, `join`, and this node's id as `replaces`";
+    return [purpose === undefined ? how : `${purpose}: ${how}`];
+  }
   if (command.startsWith("cluster restart ")) return [`${purpose}: call \`open\` again`];
   const words = [command, ...dataFiles.map((file) => `${folder}/${file}`), ...args, ...flags];
   if (command.startsWith("cluster ") && !words.some((word) => word.startsWith("--data")))

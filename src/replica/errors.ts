@@ -120,15 +120,15 @@ export function repairFailedError(
     log.missingCount > 0
       ? formatMissingEntries(log)
       : `the entries before entry ${log.base.index + 1}`;
+  const withOtherNodes = [
+    { purpose: "replace it with a new node", command: `cluster replace ${identity.node}` },
+    { purpose: "if a majority of the nodes is lost", command: "cluster recover --dry-run" },
+  ];
   return new OperatorError({
     ...details,
     code: "journal-unrepairable",
     reason: `${details.reason}; no other node has a good copy of ${missing}: ${answers === "" ? "there is no other node" : answers}`,
-    suggestions: [
-      ...details.suggestions,
-      { purpose: "replace it with a new node", command: `cluster replace ${identity.node}` },
-      { purpose: "if a majority of the nodes is lost", command: "cluster recover --dry-run" },
-    ],
+    suggestions: [...details.suggestions, ...(about.reasons.size === 0 ? [] : withOtherNodes)],
   });
 }
 

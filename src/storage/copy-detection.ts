@@ -20,6 +20,7 @@ import type { Disk, FileIdentity } from "./disk.ts";
 import {
   copiedJournalError,
   damagedEndError,
+  type JournalLocation,
   rolledBackJournalError,
   withOpenErrors,
 } from "./errors.ts";
@@ -37,7 +38,7 @@ import type { JournalEnd } from "./journal.ts";
 import { frameBytes, readChecksum, recordAlignment } from "./record.ts";
 import { findDurabilityHeader, readFirstHeader } from "./record-reader.ts";
 import { type ScanResult, scanJournal } from "./scan.ts";
-import { openSegmentFile } from "./segment-files.ts";
+import { describeJournal, openSegmentFile } from "./segment-files.ts";
 
 type LocationRecord = { readonly file: FileIdentity; readonly end: JournalEnd };
 
@@ -54,7 +55,7 @@ export function checkNotCopied(disk: Disk, node: NodeId, format = currentFormat)
     if (!hasJournal(disk, node)) return writeLocation(disk, node, startOfJournal, format);
     const location = readNewestLocation(disk, node, format);
     if (location?.isOriginal !== true)
-      throw copiedJournalError({ folder: disk.folder, node }, location);
+      throw copiedJournalError(describeJournal(disk, node), location);
     checkNotRolledBack(disk, node, location.end);
   });
 }
@@ -136,7 +137,8 @@ function findLostEnd(disk: Disk, node: NodeId, known: JournalEnd): OperatorError
   if (header === null) return null;
   const file = openSegmentFile(disk, name, "active");
   const active = { segment: header.record.segment, size: file.source.size };
-  return compareEnd({ folder: disk.folder, node }, known, active, () => {
+  const describe = (): JournalLocation => describeJournal(disk, node);
+  return compareEnd(describe, known, active, () => {
     // Usually a batch header proves the same as the location file. Then the segment is not read twice.
     const headerChecksum = readChecksum(file.source.read(0, frameBytes), 0);
     const lastByte = { offset: Math.max(0, known.bytes - recordAlignment), headerChecksum };
@@ -150,21 +152,23 @@ function findLostEnd(disk: Disk, node: NodeId, known: JournalEnd): OperatorError
  * Other damage is left to the caller. `scan` reads the segment; it may return null if it has another proof that the end is there.
  */
 export function compareEnd(
-  location: { readonly folder: string; readonly node: NodeId },
+  describe: () => JournalLocation,
   known: JournalEnd,
   { segment, size }: { readonly segment: number; readonly size: number },
   scan: () => ScanResult | null,
 ): OperatorError | null {
   if (segment > known.segment) return null;
   if (segment < known.segment || size < known.bytes)
-    return rolledBackJournalError(location, { end: { segment, bytes: size }, known });
+    return rolledBackJournalError(describe(), { end: { segment, bytes: size }, known });
   const result = scan();
   if (result === null) return null;
   const { offset } = must(result.end, "the active file was read").position;
   if (offset >= known.bytes) return null;
   if (result.problem === null)
-    return rolledBackJournalError(location, { end: { segment, bytes: offset }, known });
-  return result.problem.kind === "torn-write" ? damagedEndError(location, { offset, known }) : null;
+    return rolledBackJournalError(describe(), { end: { segment, bytes: offset }, known });
+  return result.problem.kind === "torn-write"
+    ? damagedEndError(describe(), { offset, known })
+    : null;
 }
 
 /** Like `recordLocation`, but throws a DiskError. */

@@ -14,7 +14,12 @@ import type { BadRecordReason } from "./record-reader.ts";
 import type { JournalProblem, ScanResult, SegmentOrderProblem } from "./scan.ts";
 import type { SnapshotLoadFailure, SnapshotProblem } from "./snapshot.ts";
 
-type JournalLocation = { readonly folder: string; readonly node: NodeId };
+export type JournalLocation = {
+  readonly folder: string;
+  readonly node: NodeId;
+  /** The journal names no other member (only-member.ts), so no other node can repair or replace this one. */
+  readonly isAlone?: boolean;
+};
 
 export const joinPath = (folder: string, name: string): string => `${folder}/${name}`;
 
@@ -33,6 +38,25 @@ const rescueCopySuggestion = (location: Parameters<typeof recoverSuggestion>[1])
     "if the files were copied while the node was running, create a new cluster from their intact part",
     location,
   );
+
+const restoreBackupSuggestion: Suggestion = {
+  purpose: "if you have a backup, restore it into a new cluster",
+  command: "cluster restore",
+  args: ["BACKUP"],
+  flags: ["--data", "NEW_FOLDER"],
+};
+
+/** A copy, or a log without its end, does not show the nodes that have joined later. */
+const replaceSuggestion = ({ node, isAlone }: Omit<JournalLocation, "folder">): Suggestion => ({
+  purpose: `${isAlone === true ? "if other nodes have joined since, " : ""}replace the node with a new one`,
+  command: `cluster replace ${node}`,
+});
+
+/** What remains if a file cannot be restored. */
+const withoutFileSuggestion = ({ node, isAlone }: JournalLocation): Suggestion =>
+  isAlone === true
+    ? restoreBackupSuggestion
+    : `leave node ${node} stopped: the cluster works without it while a majority is running`;
 
 /** `inspect` also reads files that are not named after their node. */
 function ownerOfSegment(path: string): Parameters<typeof recoverSuggestion>[1] {
@@ -55,6 +79,7 @@ export function unreadableJournalError(
   path: string,
   problem: JournalProblem,
   readable: string,
+  { isAlone = false }: Pick<JournalLocation, "isAlone"> = {},
 ): OperatorError {
   const isIncompatible = problem.kind === "incompatible";
   const hotCopy = explainHotCopy(problem);
@@ -66,30 +91,42 @@ export function unreadableJournalError(
     reason: `${describeProblem(problem)}${hotCopy === null ? "" : `; ${hotCopy}`}; readable before it: ${readable}`,
     suggestions: isIncompatible
       ? ["use the version of rusty-boat that wrote the file, or a newer one"]
-      : [
-          ...(hotCopy === null ? [] : [rescueCopySuggestion(ownerOfSegment(path))]),
-          "start the node with --repair: it copies the missing entries from the other nodes",
-          "leave the node stopped: the cluster works without it while a majority is running",
-          "restore the files exactly as they were when the node stopped; do not use an older copy: it " +
-            "lacks votes and entries that the node has acknowledged since",
-        ],
+      : damagedLogSuggestions(path, { isAlone, mayBeHotCopy: hotCopy !== null }),
     exitCode: 6,
     effect: "nothing was changed",
   });
 }
 
+/** The suggestions that lose no write come first. */
+function damagedLogSuggestions(
+  path: string,
+  { isAlone, mayBeHotCopy }: { readonly isAlone: boolean; readonly mayBeHotCopy: boolean },
+): readonly Suggestion[] {
+  const owner = ownerOfSegment(path);
+  const restoreFiles =
+    "restore the files exactly as they were when the node stopped; do not use an older copy: it " +
+    "lacks votes and entries that the node has acknowledged since";
+  if (isAlone) {
+    const purpose = "the cluster has no other node, so create a new one from the intact part";
+    return [restoreFiles, recoverSuggestion(purpose, owner), restoreBackupSuggestion];
+  }
+  return [
+    "start the node with --repair: it copies the missing entries from the other nodes",
+    "leave the node stopped: the cluster works without it while a majority is running",
+    restoreFiles,
+    ...(mayBeHotCopy ? [rescueCopySuggestion(owner)] : []),
+  ];
+}
+
 /** The other nodes cannot repair the journal: it is not known which entries are missing. */
 export const unrecoverableJournalError = (
   { details }: OperatorError,
-  { node, reason }: { readonly node: NodeId; readonly reason: UnrecoverableReason },
+  { reason, ...owner }: Omit<JournalLocation, "folder"> & { readonly reason: UnrecoverableReason },
 ): OperatorError =>
   new OperatorError({
     ...details,
     reason: `${details.reason}; repair is not possible: ${unrecoverableReasons[reason]}`,
-    suggestions: [
-      ...details.suggestions,
-      { purpose: "replace the node with a new one", command: `cluster replace ${node}` },
-    ],
+    suggestions: [...details.suggestions, replaceSuggestion(owner)],
   });
 
 /** Why a damaged journal cannot be repaired from other nodes. */
@@ -126,7 +163,7 @@ export function unreadableSnapshotError(
       isNewer
         ? "start the node with the version of rusty-boat that wrote the file, or a newer one"
         : "restore the file exactly as it was when the node stopped",
-      `leave node ${location.node} stopped: the cluster works without it while a majority is running`,
+      withoutFileSuggestion(location),
       ...(reason === "missing" ? [rescueCopySuggestion(location)] : []),
       {
         command: "inspect --verify",
@@ -164,7 +201,7 @@ export const activeSegmentMissingError = (
     reason: `${hasClosedSegments ? "older log files of this node exist" : "a snapshot of this node exists"}, so the active file was removed`,
     suggestions: [
       "restore the file",
-      `leave node ${location.node} stopped: the cluster works without it while a majority is running`,
+      withoutFileSuggestion(location),
       hasClosedSegments
         ? rescueCopySuggestion(location)
         : `to give up its data, move the files node${location.node}.* out of the folder`,
@@ -206,7 +243,7 @@ export function identityMismatchError(
 
 /** The journal was copied from another place. `location` null: it has no valid location file, so this is not known. */
 export const copiedJournalError = (
-  { folder, node }: JournalLocation,
+  { folder, node, isAlone = false }: JournalLocation,
   location: object | null,
 ): OperatorError =>
   new OperatorError({
@@ -218,27 +255,28 @@ export const copiedJournalError = (
         : "it was copied or restored from a backup; ") +
       `node ${node} may have voted or acknowledged writes after the copy was made, and the copy does not contain them`,
     suggestions: [
-      { purpose: "replace the node with a new one", command: `cluster replace ${node}` },
+      ...(isAlone ? [] : [replaceSuggestion({ node })]),
       `if node ${node} has not run since the copy was made, accept it: run the same command once with --accept-copied-data`,
       rescueCopySuggestion({ folder, node }),
+      ...(isAlone ? [replaceSuggestion({ node, isAlone })] : []),
     ],
     exitCode: 6,
     effect: "nothing was changed",
   });
 
 /** Other nodes cannot repair a lost end, because it may have contained a vote. */
-const lostEndSuggestions = ({ folder, node }: JournalLocation): readonly Suggestion[] => [
-  { purpose: "replace the node with a new one", command: `cluster replace ${node}` },
-  `restore the files of node ${node} exactly as they were when it stopped`,
-  recoverSuggestion(
-    "if it is the only node, or the files were copied while it was running, create a new cluster from what is left",
-    { folder, node },
-  ),
-];
+function lostEndSuggestions(location: JournalLocation): readonly Suggestion[] {
+  const restoreFiles = `restore the files of node ${location.node} exactly as they were when it stopped`;
+  const recover = (condition: string): Suggestion =>
+    recoverSuggestion(`${condition} create a new cluster from what is left`, location);
+  return location.isAlone === true
+    ? [restoreFiles, recover("the log names no other node, so"), replaceSuggestion(location)]
+    : [replaceSuggestion(location), restoreFiles, recover("if no other node has the data,")];
+}
 
 /** The journal ends before the position in its location file. */
 export const rolledBackJournalError = (
-  { folder, node }: JournalLocation,
+  { folder, node, isAlone = false }: JournalLocation,
   { end, known }: { readonly end: JournalEnd; readonly known: JournalEnd },
 ): OperatorError =>
   new OperatorError({
@@ -247,7 +285,7 @@ export const rolledBackJournalError = (
     reason:
       `it ends at byte ${end.bytes} of segment ${end.segment}, but had already reached byte ${known.bytes} ` +
       `of segment ${known.segment}; the missing part may contain acknowledged writes and votes`,
-    suggestions: lostEndSuggestions({ folder, node }),
+    suggestions: lostEndSuggestions({ folder, node, isAlone }),
     exitCode: 6,
     effect: "nothing was changed",
   });
@@ -271,7 +309,7 @@ export const snapshotAfterEndError = (
 
 /** The end of the journal looks like a torn write, but the location file proves that it was durable. */
 export const damagedEndError = (
-  { folder, node }: JournalLocation,
+  { folder, node, isAlone = false }: JournalLocation,
   { offset, known }: { readonly offset: number; readonly known: JournalEnd },
 ): OperatorError =>
   new OperatorError({
@@ -280,7 +318,7 @@ export const damagedEndError = (
     reason:
       `its location file shows that it was durable up to byte ${known.bytes}; ` +
       `repair is not possible: ${unrecoverableReasons["end-lost"]}`,
-    suggestions: lostEndSuggestions({ folder, node }),
+    suggestions: lostEndSuggestions({ folder, node, isAlone }),
     exitCode: 6,
     effect: "nothing was changed",
   });

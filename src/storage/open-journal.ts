@@ -60,7 +60,7 @@ import {
 import { fileSource, findStartOfZeros } from "./record-reader.ts";
 import { type ReplayedState, type ReplayOptions, replayEntry } from "./replay.ts";
 import { type ScanResult, type SegmentFile, scanRecords } from "./scan.ts";
-import { findSegmentFiles, type SegmentFiles } from "./segment-files.ts";
+import { describeJournal, findSegmentFiles, type SegmentFiles } from "./segment-files.ts";
 import type { SnapshotHeader } from "./snapshot.ts";
 import { loadSnapshotInSteps } from "./snapshot.ts";
 
@@ -300,14 +300,14 @@ function* loadRequiredSnapshot<Content>(
   id: SnapshotId,
 ): Steps<RecoveredSnapshot<Content>> {
   const name = snapshotName(node, id.last.index);
-  const location = { folder: disk.folder, node };
-  if (!disk.list().includes(name)) throw unreadableSnapshotError(location, name, missingSnapshot);
+  if (!disk.list().includes(name))
+    throw unreadableSnapshotError(describeJournal(disk, node), name, missingSnapshot);
   let loaded = yield* loadSnapshotInSteps(fileSource(disk, name), id, restore);
   // One wrong read must not start a repair.
   if (loaded.kind !== "loaded")
     loaded = yield* loadSnapshotInSteps(confirmedSource(disk, name), id, restore);
   if (loaded.kind === "loaded") return { id, metadata: loaded.header, content: loaded.content };
-  throw unreadableSnapshotError(location, name, loaded);
+  throw unreadableSnapshotError(describeJournal(disk, node), name, loaded);
 }
 
 const missingSnapshot = { kind: "invalid", offset: 0, reason: "missing" } as const;
@@ -361,6 +361,7 @@ function validateFiles(options: JournalOpenOptions, scan: ScanResult): SegmentHe
       joinPath(location.folder, problem.file),
       problem,
       describeReadablePart(scan),
+      describeJournal(disk, node),
     );
   }
   return must(first, "a valid journal begins with a header");

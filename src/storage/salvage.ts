@@ -26,7 +26,7 @@ import {
 import type { PartialLog } from "./partial-log.ts";
 import type { JournalIdentity } from "./record.ts";
 import { type DamagedRange, type ScanResult, type SegmentFile, scanJournal } from "./scan.ts";
-import { findSegmentFiles, type SegmentFiles } from "./segment-files.ts";
+import { describeJournal, findSegmentFiles, type SegmentFiles } from "./segment-files.ts";
 import { loadSnapshot } from "./snapshot.ts";
 
 export type OpenOrSalvageResult<Content = unknown> =
@@ -58,7 +58,8 @@ function salvageOrThrow(
 ): SalvagedJournal {
   const result = withOpenErrors(disk, () => salvageJournal(disk, { node, cluster }, restore));
   if (result.kind === "salvaged") return result.salvage;
-  throw unrecoverableJournalError(openError, { node, reason: result.reason });
+  const journal = withOpenErrors(disk, () => describeJournal(disk, node));
+  throw unrecoverableJournalError(openError, { ...journal, reason: result.reason });
 }
 
 export type SalvagedJournal<Content = unknown> = {

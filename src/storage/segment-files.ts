@@ -3,13 +3,14 @@
 import type { NodeId } from "../base/ids.ts";
 import { confirmedSource } from "./confirmed-reads.ts";
 import type { Disk } from "./disk.ts";
-import { activeSegmentMissingError } from "./errors.ts";
+import { activeSegmentMissingError, type JournalLocation } from "./errors.ts";
 import {
   activeSegmentName,
   closedSegmentNames,
   completeSnapshotNames,
   temporarySegmentName,
 } from "./file-names.ts";
+import { isOnlyMember } from "./only-member.ts";
 import { fileSource, readFirstHeader } from "./record-reader.ts";
 import type { SegmentFile } from "./segment-reader.ts";
 
@@ -33,9 +34,16 @@ export function findSegmentFiles(disk: Disk, node: NodeId): SegmentFiles {
   const hasClosedSegments = found.files.length > 0;
   // A new journal would remove the snapshot, which may be all that is left of the store.
   if (!hasClosedSegments && completeSnapshotNames(node, disk.list()).length === 0) return found;
-  const location = { folder: disk.folder, node };
+  const location = describeJournal(disk, node);
   throw activeSegmentMissingError(location, activeSegmentName(node), { hasClosedSegments });
 }
+
+/** What an error says about a journal. It reads the last file, so call it only after a failure. */
+export const describeJournal = (disk: Disk, node: NodeId): JournalLocation => ({
+  folder: disk.folder,
+  node,
+  isAlone: isOnlyMember(findRemainingSegments(disk, node).files),
+});
 
 /** Like `findSegmentFiles`, but the active file may be missing. */
 export function findRemainingSegments(disk: Disk, node: NodeId): SegmentFiles {

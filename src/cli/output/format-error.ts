@@ -54,7 +54,9 @@ export function formatError(
   },
 ): string {
   const { format, colors, target = defaultTarget, withOldFields = (result) => result } = options;
-  const suggestions = details.suggestions.map((item) => hideKeys(formatSuggestion(item, target)));
+  const suggestions = details.suggestions
+    .flatMap(withPlainNodes)
+    .map((item) => hideKeys(formatSuggestion(item, target)));
   const result = {
     text: () => formatText(details, suggestions, colors, options.columns ?? unlimited),
     json: () => withOldFields({ error: errorJson(details, suggestions) }),
@@ -107,6 +109,23 @@ const isRetryable = ({ exitCode }: OperatorErrorDetails): boolean =>
   exitCode === exitCodes.unreachable ||
   exitCode === exitCodes.notApplied ||
   exitCode === exitCodes.outcomeUnknown;
+
+/** `cluster replace` needs the supervisor of `cluster up`, so the way for other nodes precedes it. */
+function withPlainNodes(suggestion: Suggestion): readonly Suggestion[] {
+  if (typeof suggestion === "string") return [suggestion];
+  const node = /^cluster replace (\d+)$/.exec(suggestion.command)?.[1];
+  if (node === undefined) return [suggestion];
+  return [
+    { ...suggestion, command: "node", flags: joinFlags(Number(node)) },
+    { ...suggestion, purpose: "the same under `cluster up`" },
+  ];
+}
+
+/** The flags of `node` for a new member, with placeholders. */
+export const joinFlags = (replaces: number | null): readonly string[] => [
+  "--id NEW_ID --data EMPTY_FOLDER --listen HOST:PORT --secret-file FILE --join MEMBER:PORT",
+  ...(replaces === null ? [] : [`--replaces ${replaces}`]),
+];
 
 /** Adds the flags of the failed command that select the cluster. Arguments that look like flags are put after `--`. */
 function formatSuggestion(suggestion: Suggestion, target: TargetFlags): string {

@@ -80,6 +80,24 @@ describe("the new cluster", () => {
     });
   }
 
+  test("comes with the ways to keep the secret and to start it without `cluster up`", async () => {
+    using old = Folder.of(logOf(1, membersOf([1, 5])));
+    using lone = new Folder();
+    using pair = new Folder();
+    const first = await recover(old, "--from", "1", "--out", lone.path, "--size", "1");
+    const flagsOf = (out: Folder) =>
+      `--data ${out.path} --cluster-id ${formatClusterId(clusterFileOf(out).clusterId)}`;
+    expect(first.stdout).toContain(`first copy its file to ${lone.file("secret")}`);
+    expect(first.stdout).toContain(`rusty-boat node --id 1 ${flagsOf(lone)}\n`);
+    expect(first.stdout).toContain(`open({ data: "${lone.path}" })`);
+    writeOldClusterFile(old);
+    const { stdout } = await recover(old, "--from", "1", "--out", pair.path);
+    expect(stdout).not.toContain("first copy");
+    expect(stdout).toContain(
+      `--peers 1=127.0.0.1:28600,2=127.0.0.1:28601 ${flagsOf(pair)} --secret-file secrets/production`,
+    );
+  });
+
   test("has as many nodes as the old one had voters, also an even number", async () => {
     using old = Folder.of(logOf(1, membersOf([1, 3, 4, 6], { learners: [7] })));
     using out = new Folder();

@@ -279,8 +279,9 @@ test.each([
   ],
 ])("an application gets the advice %j, and no flag", async (advice, create) => {
   const { message } = toBoatError({ kind: "operator", details: (await create()).details }, folder);
-  expect(message).toEndWith(advice);
-  expect(message).not.toContain("--");
+  expect(`${message}\n`).toContain(`${advice}\n`);
+  // Only the commands that it suggests have flags.
+  expect(message.replaceAll(/rusty-boat cluster .*/g, "")).not.toContain("--");
 });
 
 test("an unfinished restore is finished by `open`, not by a command", () => {

@@ -216,14 +216,14 @@ const cases = [
     "journal-unrepairable 6",
     damagedAt,
     "before entry 41: there is no other node",
-    "--repair",
-    replace,
-    "cluster recover --dry-run",
+    /^(?!.*cluster replace)/s,
   ],
   [
     repairFailed("lagging", "damaged", "compacted", "other-snapshot"),
     "journal-unrepairable 6",
     /node 3 has [^,]+, node 4 has [^,]+, node 5 has [^,]+, node 6 has \w/,
+    replace,
+    "cluster recover --dry-run",
   ],
 ];
 

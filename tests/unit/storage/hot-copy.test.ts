@@ -54,7 +54,8 @@ test("a copy with a hole names its cause, and is rescued up to the hole", () => 
   const { code, reason, suggestions } = refusalOf(() => open(copy));
   expect(code).toBe("log-damaged");
   expect(reason).toContain("while the node was running");
-  expect(suggestions[0]).toEqual(rescue);
+  expect(suggestions[0]).toContain("--repair");
+  expect(suggestions.at(-1)).toEqual(rescue);
   expect(readCandidate(copy, me, restoreStore)).toMatchObject({ last: { index: 1 } });
 });
 

@@ -29,6 +29,7 @@ import { majority } from "../../../raft/quorum.ts";
 import { duration, flag, option } from "../../args/flag-values.ts";
 import { resolveTarget, type TargetFlags, targetArgs } from "../../args/target.ts";
 import { type CommandContext, command } from "../../command.ts";
+import { joinFlags } from "../../output/format-error.ts";
 import { pluralize } from "../../output/format-values.ts";
 import { type CommandTimeout, startTimeout } from "./command-timeout.ts";
 import { nodeArg, requestControl } from "./control-commands.ts";
@@ -64,6 +65,7 @@ export const addCommand = command({
   },
   async run(input) {
     const call = startChange(input);
+    checkHasSupervisor(call.args.data, null);
     const as = call.args.learner === true ? "learner" : "voter";
     const node = await startNode(call, { as, replaces: null });
     const status = await waitForMember(call, node, (members) =>
@@ -82,6 +84,7 @@ export const replaceCommand = command({
   async run(input) {
     const call = startChange(input);
     const { node: old } = call.args;
+    checkHasSupervisor(call.args.data, old);
     await checkIsMember(call, old);
     const node = await startNode(call, { as: "voter", replaces: old });
     const status = await waitForMember(
@@ -202,6 +205,24 @@ export function formatJoinProgress(
 /** `5 voters, 2 may fail` */
 const formatVoters = (voters: readonly number[]): string =>
   `${pluralize(voters.length, "voter")}, ${voters.length - majority(voters.length)} may fail`;
+
+/** `add` and `replace` start a process, which only the supervisor of `cluster up` can do. */
+function checkHasSupervisor(data: string, replaces: NodeId | null): void {
+  const dataFolder = resolve(data);
+  if ((readClusterFile(dataFolder)?.supervisor ?? null) !== null) return;
+  throw new OperatorError({
+    // Scripts depend on the code of each command.
+    code: replaces === null ? "no-supervisor" : "no-cluster",
+    message: `\`cluster ${replaces === null ? "add" : "replace"}\` needs a cluster that \`cluster up\` runs`,
+    reason: `no \`cluster up\` is running in ${dataFolder}, and --nodes cannot select another cluster for this command`,
+    suggestions: [
+      { purpose: "start the new node yourself", command: "node", flags: joinFlags(replaces) },
+      "if `cluster up` has created the cluster, start it again, or select its folder: --data FOLDER",
+    ],
+    exitCode: exitCodes.unreachable,
+    effect: "nothing was done",
+  });
+}
 
 /** Asks the supervisor to start a new node. The node then sends the join request itself. */
 async function startNode(

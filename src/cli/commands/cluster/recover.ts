@@ -4,6 +4,7 @@
  * lost nodes had acknowledged are lost; `--dry-run` reports which entries are affected.
  */
 
+import { formatAddress } from "../../../base/address.ts";
 import { exitCodes, OperatorError } from "../../../base/error.ts";
 import { formatClusterId, type NodeId } from "../../../base/ids.ts";
 import { readClusterFile, writeClusterFile } from "../../../devcluster/cluster-file.ts";
@@ -11,8 +12,10 @@ import { type ClusterPlan, planCluster } from "../../../devcluster/cluster-plan.
 import { nodeLimits } from "../../../node/config.ts";
 import { withClaimedDisk } from "../../../node/executable-claim.ts";
 import { listFolder } from "../../../platform/disk.ts";
+import { secretPath } from "../../../platform/secret-file.ts";
 import { randomId, systemRandom } from "../../../platform/system.ts";
 import { isLessUpToDate } from "../../../raft/log.ts";
+import { memberIds } from "../../../raft/membership.ts";
 import { checkNotCopied, recordLocation } from "../../../storage/copy-detection.ts";
 import {
   type DataLoss,
@@ -38,7 +41,7 @@ import {
 import { countIn, filePath, flag, nodeName, option } from "../../args/flag-values.ts";
 import { invalidValue, usageError } from "../../args/usage-errors.ts";
 import { type CommandContext, command } from "../../command.ts";
-import { pluralize } from "../../output/format-values.ts";
+import { pluralize, shellQuote } from "../../output/format-values.ts";
 import { exitCodeWithoutLog } from "./convert.ts";
 
 export const recoverCommand = command({
@@ -243,7 +246,9 @@ function formatReport({
       `warning: the log of node${best.node} is more up to date; this log may lack any write after entry ${Math.min(index, source.commitIndex)}`,
     );
   }
-  lines.push(...formatLoss(loss, { last: best.last.index, isOutdated }));
+  const isAlone =
+    candidates.length === 1 && memberIds(source.configuration).join() === `${source.node}`;
+  lines.push(...formatLoss(loss, { last: best.last.index, isOutdated, isAlone }));
   if (created === null) {
     const flags = `--data ${folder} --from ${source.node} --out recovered`;
     lines.push("dry run: no files were written", `next: rusty-boat cluster recover ${flags}`);
@@ -256,9 +261,32 @@ function formatReport({
     ...(hasRevokedKeys
       ? ["all named keys are revoked, because a revocation may be lost: create them again"]
       : []),
-    `next: rusty-boat cluster up --data ${dataFolder}`,
+    ...formatNextSteps(created),
   );
   return lines;
+}
+
+/** How to keep the secret, and the three ways to start the new cluster. */
+function formatNextSteps({ dataFolder, file }: ClusterPlan): readonly string[] {
+  const { nodes, secretFile } = file;
+  const data = `--data ${shellQuote(dataFolder)}`;
+  const cluster = formatClusterId(file.clusterId);
+  const secret = secretFile === null ? "" : ` --secret-file ${shellQuote(secretFile)}`;
+  const node = `${data} --cluster-id ${cluster}${secret}`;
+  const open = `data: ${JSON.stringify(dataFolder)}`;
+  const peers = nodes.map(({ id, address }) => `${id}=${formatAddress(address)}`).join(",");
+  return [
+    secretFile === null
+      ? `to keep the old secret, first copy its file to ${secretPath(dataFolder)}; otherwise \`cluster up\` creates a new one, and clients with the old one are refused`
+      : `the secret remains the one in ${secretFile}`,
+    `next: rusty-boat cluster up ${data}`,
+    ...(nodes.length === 1
+      ? [`  or: rusty-boat node --id 1 ${node}`, `  or, in an application: open({ ${open} })`]
+      : [
+          `  or, for each node: rusty-boat node --id ID --listen HOST:PORT --peers ${peers} ${node}`,
+          `  or, in each application: open({ ${open}, clusterId: "${cluster}", id, peers, secretFile })`,
+        ]),
+  ];
 }
 
 function formatCandidate(candidate: JournalCandidate): string {
@@ -278,7 +306,11 @@ function formatCandidate(candidate: JournalCandidate): string {
 
 function formatLoss(
   { hasMajority, committed, lost, uncertain }: DataLoss,
-  { last, isOutdated }: { readonly last: number; readonly isOutdated: boolean },
+  {
+    last,
+    isOutdated,
+    isAlone,
+  }: { readonly last: number; readonly isOutdated: boolean; readonly isAlone: boolean },
 ): readonly string[] {
   const lines: string[] = [];
   if (lost !== null)
@@ -287,6 +319,10 @@ function formatLoss(
     if (!isOutdated)
       lines.push("a majority of the logs is readable, so no acknowledged write is lost");
     lines.push("recovery is not necessary: `rusty-boat cluster up` can start these nodes");
+  } else if (isAlone) {
+    lines.push(
+      `lost: all writes after entry ${last}; the log names no other node that could have them`,
+    );
   } else {
     lines.push(
       `possibly lost: writes after entry ${Math.max(last, committed)} that only the lost nodes have`,

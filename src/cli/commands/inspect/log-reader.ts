@@ -27,6 +27,7 @@ import {
   unreadableJournalError,
 } from "../../../storage/errors.ts";
 import { snapshotName } from "../../../storage/file-names.ts";
+import { isOnlyMember } from "../../../storage/only-member.ts";
 import { frameBytes } from "../../../storage/record.ts";
 import {
   type ByteSource,
@@ -142,7 +143,12 @@ function toLogScan(opened: LogFiles, result: ScanResult): LogScan {
     commitIndex: state?.commitIndex ?? 0,
     indexBefore: first?.previous.index ?? 0,
     error: isDamaged
-      ? unreadableJournalError(pathOfFile(log, problem.file), problem, describeReadablePart(result))
+      ? unreadableJournalError(
+          pathOfFile(log, problem.file),
+          problem,
+          describeReadablePart(result),
+          { isAlone: isOnlyMember(opened.files) },
+        )
       : null,
   };
 }

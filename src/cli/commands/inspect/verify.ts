@@ -8,8 +8,10 @@ import { compareEnd } from "../../../storage/copy-detection.ts";
 import {
   describeReadablePart,
   identityMismatchError,
+  type JournalLocation,
   unreadableSnapshotError,
 } from "../../../storage/errors.ts";
+import { isOnlyMember } from "../../../storage/only-member.ts";
 import type { CommandContext } from "../../command.ts";
 import { escapeControl, pluralize } from "../../output/format-values.ts";
 import { unreadableCommandError } from "./errors.ts";
@@ -76,9 +78,13 @@ export function findStartError(scan: LogScan): OperatorError | null {
 function findLostEndError({ log, result, format }: LogScan): OperatorError | null {
   const { node, active, durableEnd } = log;
   if (node === null || active === null || durableEnd === null || format === 1) return null;
-  const location = { folder: dirname(log.path), node };
+  const describe = (): JournalLocation => ({
+    folder: dirname(log.path),
+    node,
+    isAlone: isOnlyMember(log.files),
+  });
   const { size } = active.source();
-  return compareEnd(location, durableEnd, { segment: result.segment, size }, () => result);
+  return compareEnd(describe, durableEnd, { segment: result.segment, size }, () => result);
 }
 
 /** A node does not start without the snapshot to which its log refers. */
@@ -88,7 +94,11 @@ function findSnapshotError(scan: LogScan): OperatorError | null {
   const loaded = loadExpectedSnapshot(expected);
   if (loaded.kind !== "invalid") return null;
   const { path } = expected;
-  const owner = { folder: dirname(path), node: scan.log.node };
+  const owner = {
+    folder: dirname(path),
+    node: scan.log.node,
+    isAlone: isOnlyMember(scan.log.files),
+  };
   return unreadableSnapshotError(owner, basename(path), loaded);
 }
 
