@@ -243,6 +243,12 @@ export class Lab {
     this.sleep(0);
     if (proposalRefusal(state) !== null) return "not-leader";
     const before = state.log.lastIndex;
+    // A leader does not append a retry of a command that it is still waiting to commit.
+    for (let index = state.commitIndex + 1; index <= before; index++) {
+      const entry = state.log.entryAt(index);
+      if (entry.term === state.term && entry.kind === "command" && bytesEqual(entry.body, command))
+        return { index, term: entry.term };
+    }
     const body = encodeRequestBatch([{ id: 1, body: { kind: "write", command } }]);
     // A new leader holds requests until it has set the store's time. The course tests Raft, where it appends them at once.
     using _prepared = spyOn(FactKeeper.prototype, "prepareRequests").mockReturnValue(true);

@@ -89,7 +89,11 @@ test.each([
     'invalid-address no: "/" in the option nodes is not an address: use host:port',
   ],
   [{ nodes, secret: "x" }, {}, "bad-secret no: the option secret is not a key"],
-  [{ timeoutMs: 1 }, {}, /unreachable no: there is no cluster in .*: RUSTY_BOAT_DATA names .*RUSTY_BOAT_URL$/],
+  [
+    { timeoutMs: 1 },
+    {},
+    /unreachable no: there is no cluster in .*: RUSTY_BOAT_DATA names .*RUSTY_BOAT_URL$/,
+  ],
   [{ nodes }, {}, /^BoatError unknown-host no: cannot connect to the cluster: .*:1$/],
 ])("the options %j with the variables %j are refused", async (options, variables, text) => {
   stub(hosts, "resolveAddress", async () => null);
@@ -97,7 +101,9 @@ test.each([
 });
 
 test("an error names its cause", async () => {
-  expect((await errorOf(find({ timeoutMs: 1 }))).cause).toBeInstanceOf(search.NoClusterInFolderError);
+  expect((await errorOf(find({ timeoutMs: 1 }))).cause).toBeInstanceOf(
+    search.NoClusterInFolderError,
+  );
   save("1", "a:b");
   expect(await refusalOf(find())).toBe(
     `BoatError bad-cluster-file no: cannot read ${folder.file("cluster.json")}: "a:b" is not an address`,
