@@ -39,6 +39,7 @@ import {
   type Reply,
   type StoredValue,
   type StoreLimits,
+  storeLimits,
   type TxnOperation,
   type TxnOperationReply,
 } from "./operations/command.ts";
@@ -96,6 +97,7 @@ export function applyTransaction(
   view.rangeKeysMax = Number.POSITIVE_INFINITY;
   if (store.level < queueIndexLevel) updateQueues(view);
   else finishJobChanges(view, entry.clock);
+  if (view.hasOversizedWrite) return { kind: "range-too-large" };
   const attached = view.hasLease ? attachedKeys(view.writes) : noAttachedKeys;
   for (const [id, keys] of attached) {
     // A new lease has room for the keys of any transaction.
@@ -132,6 +134,11 @@ class TransactionView implements QueueView {
   readonly commitCalls: (() => void)[] = [];
   groupCaps: GroupCaps | null = null;
   hasIndexWork = false;
+  /**
+   * Queues derive keys and values from stored ones, which any program can write, so validating the
+   * request is not enough. The key table asserts the length of a key, so every replica would crash.
+   */
+  hasOversizedWrite = false;
   roomBytes = Number.POSITIVE_INFINITY;
   level = 0;
   hasWritten = false;
@@ -232,6 +239,8 @@ class TransactionView implements QueueView {
     this.writes.set(key, withExpiry(withLeaseTag(written, tag), expiresAt));
     this.hasLease ||= lease !== noLease;
     this.hasPut = true;
+    this.hasOversizedWrite ||=
+      key.length > storeLimits.keyBytesMax || value.length > storeLimits.valueBytesMax;
     this.#onChanged(key);
   }
 

@@ -20,7 +20,7 @@ export type SweepStep = {
   readonly group?: string | undefined;
   /** Counts from the end of a failed or completed job, and otherwise from when the job was added. */
   readonly olderThanMs?: number | undefined;
-  /** Leaves the jobs that entered their state after this revision, so a sweep does not chase a producer. */
+  /** Leaves the open jobs that were added after this revision, and the others that ended after it. So a sweep does not chase a producer. */
   readonly untilRevision?: number | undefined;
 };
 

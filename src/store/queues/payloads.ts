@@ -44,14 +44,17 @@ export function dropPayloadsOfAuthor(store: Keyspace, view: QueueView): void {
 
 function choose({ keys, queues }: Keyspace, intervals: Intervals, wantedBytes: number) {
   const chosen: { key: string; value: Uint8Array; lease: number }[] = [];
-  const bytesMax = Math.min(wantedBytes, keys.limits.listBytesMax);
-  let bytes = 0;
+  let freedBytes = 0;
+  // Results are written again, and can be far larger than the data that is dropped.
+  let readBytes = 0;
   for (const { from, to } of intervals)
     for (const key of queues.payloads.keysFrom(from)) {
-      if (key >= to || bytes >= bytesMax || chosen.length === pageJobsMax) break;
+      const isFull = readBytes >= keys.limits.listBytesMax || chosen.length === pageJobsMax;
+      if (key >= to || freedBytes >= wantedBytes || isFull) break;
       const stored = keys.peek(key)!;
       const value = new RecordFields(stored.value).with({ data: undefined });
-      bytes += stored.value.length - value.length;
+      freedBytes += stored.value.length - value.length;
+      readBytes += key.length + stored.value.length;
       chosen.push({ key, value, lease: stored.lease });
     }
   return chosen;

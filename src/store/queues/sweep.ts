@@ -151,17 +151,25 @@ class SweptPage {
     const { action, untilRevision = Number.POSITIVE_INFINITY } = this.#step;
     const stored = this.#read(key);
     if (key === null || stored === undefined) return;
-    // Each renewal gives a running job a new revision.
-    if (state !== "running" && stored.revision > untilRevision) return;
     const record = new RecordFields(stored.value);
-    if (!this.#isOldEnough(record)) return;
-    this.jobs += 1;
-    if (action === "count") return;
     const id = state === "failed" ? key.slice(keys.failed.length) : record.text("id");
     const hasIdKey = id !== undefined && record.lengthOf("keepIdMs") > 0;
+    // An open job gets a new key with each start, renewal and backoff, but keeps its key `id/ID`.
+    const idKey = hasIdKey && state !== "failed" ? this.#view.peek(keys.id + id) : undefined;
+    const since = idKey?.created ?? (state === "running" ? 0 : stored.revision);
+    if (since > untilRevision || !this.#isOldEnough(record)) return;
+    // Another program has written this value. Editing it would cut off what cannot be parsed.
+    if (action === "retry" && record.number("failures") === undefined) return;
+    this.jobs += 1;
+    if (action === "count") return;
     this.#delete(key);
     if (hasIdKey) this.#delete(keys.id + id);
-    if (state === "running" && id !== undefined) this.#cancelled.push(record.json("id")!);
+    if (state === "running" && id !== undefined) {
+      const json = record.json("id")!;
+      this.#cancelled.push(json);
+      // Counting the id again keeps `signal` below half a page, which fits into a value.
+      this.#bytes += json.length;
+    }
     const finishedAt = state === "failed" ? finishedAtOf(record) : undefined;
     if (finishedAt !== undefined) this.#delete(timedNameKey(keys.failure, finishedAt, id!));
     if (action === "retry") this.#enqueue(record, hasIdKey ? keys.id + id : "");

@@ -106,8 +106,12 @@ async function* sweepPages(
     group,
     olderThanMs,
   } as const;
+  const { states } = selection;
+  // A job can move to a state that has been swept already, as from running to a backoff. Few jobs
+  // do, so a second pass finds them before they move again.
+  const passes = action === "delete" && states.length > 1 ? [...states, ...states] : states;
   let untilRevision: number | undefined;
-  for (const state of selection.states)
+  for (const state of passes)
     for (let after: string | null = ""; after !== null; ) {
       const reply = await root.sweepQueue({ ...fields, state, after, untilRevision }, options);
       untilRevision ??= reply.revision;

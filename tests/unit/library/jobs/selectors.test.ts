@@ -1,6 +1,8 @@
 /** What an operator does with one group, with many jobs at once, and with a whole queue. */
 import { describe, expect, test } from "bun:test";
 import { PermanentError } from "../../../../src/index.ts";
+import { changeJobs } from "../../../../src/library/recipes/queue/bulk-changes.ts";
+import { keysOfQueue } from "../../../../src/library/recipes/queue/jobs.ts";
 import { errorOf, gate, times, useBench } from "../recipe-support.ts";
 import { collect, none, useWarnings } from "./support.ts";
 
@@ -160,6 +162,36 @@ describe("bulk changes", () => {
     expect(await queue.cancel({ state: "waiting", group: "flood" }, { onProgress })).toBe(2100);
     await t.cluster.advance(50);
     expect([progress, await queue.counts()]).toEqual([[1000, 2000, 2100], { ...none, waiting: 3 }]);
+  });
+
+  test("a cancellation spares a job that is added and started meanwhile, and finds one that goes into a backoff", async () => {
+    const queue = t.boat.queue("q");
+    await queue.add(0, { id: "old", group: "g" });
+    const failure = gate();
+    const handler = async ({ id }, { signal }) => {
+      if (id === "new") return await new Promise((end) => signal.addEventListener("abort", end));
+      await failure.opened;
+      throw new Error("no");
+    };
+    await queue.work(handler, { concurrency: 2, backoffMs: 60_000, onError() {} });
+    await t.cluster.advance(100);
+    // After the first step, which has found no delayed job.
+    const interfere = async () => {
+      failure.open();
+      await queue.add(0, { id: "new", group: "g" });
+      await t.cluster.advance(100);
+    };
+    let steps = 0;
+    const root = {
+      async sweepQueue(step, options) {
+        if (steps++ === 1) await interfere();
+        return await t.boat.sweepQueue(step, options);
+      },
+    };
+    const change = { call: "cancel", selector: { group: "g" } };
+    expect(await changeJobs(root, keysOfQueue("q"), change, {})).toBe(1);
+    expect([await queue.get("old"), (await queue.get("new"))?.state]).toEqual([null, "running"]);
+    await queue.cancel("new");
   });
 
   test.each([
