@@ -87,7 +87,7 @@ import { affectsPlaces, queueLimitsLevel } from "./operations/queue-keys.ts";
 import type { TimeCommand } from "./operations/time.ts";
 import type { UserAnswer } from "./operations/user-commands.ts";
 import { dropPayloads } from "./queues/payloads.ts";
-import { answerQueueQuery } from "./queues/queries.ts";
+import { answerQueueQuery, listTurns } from "./queues/queries.ts";
 import { replyBytes } from "./reply-bytes.ts";
 import {
   momentOf,
@@ -487,7 +487,10 @@ export function readStore(
   if (operation.kind === "count") return countKeys(keys, view, operation);
   if (isReversedList(operation))
     return withTimesOfChanges(store, listKeysReversed(keys, view, operation));
-  const reply = operation.kind === "get" ? getKey(view, operation.key) : listKeys(view, operation);
+  const reply =
+    operation.kind === "get"
+      ? getKey(view, operation.key)
+      : (listTurns(store, operation) ?? listKeys(view, operation));
   return withTimesOfChanges(store, reply);
 }
 

@@ -1,10 +1,18 @@
 /** Answers the read "queue-query" (operations/queue-operations.ts). */
 
 import { ownSlice } from "../../base/bytes.ts";
-import type { Millis } from "../../base/ids.ts";
+import { type Millis, noRevision } from "../../base/ids.ts";
 import type { Keyspace } from "../keys/keyspace.ts";
-import type { KeyVersion, Reply } from "../operations/command.ts";
-import { isGroupOfSchedule, queueKeysOf, queueNameOf } from "../operations/queue-keys.ts";
+import { type KeyVersion, type ListOperation, noLease, type Reply } from "../operations/command.ts";
+import {
+  formatTurn,
+  isGroupOfSchedule,
+  parseQueueKey,
+  queueIndexLevel,
+  queueKeysOf,
+  queueNameOf,
+  turnPrefix,
+} from "../operations/queue-keys.ts";
 import {
   type GroupsReply,
   type QueueQuery,
@@ -93,6 +101,32 @@ function* namedGroups(index: JobIndex): Generator<Group> {
 
 export const largestGroup = (index: JobIndex | null): Group | undefined =>
   index === null ? undefined : firstOf(namedGroups(index), 1, byBacklog)[0];
+
+/**
+ * `summary` of release 0.4.0 finds the groups with a due job by listing `turn/open/` and
+ * `turn/full/` at a revision, without values. From feature level 5 on, these keys are not stored, so
+ * the index answers with the groups that have waited longest. Returns null for any other list.
+ */
+export function listTurns(store: Keyspace, list: ListOperation): Reply | null {
+  const { prefix, from, to, after, limit, revision } = list;
+  if (store.level < queueIndexLevel || revision === noRevision || list.includeValues) return null;
+  const parsed = parseQueueKey(prefix);
+  const index = parsed?.kind === "turns" ? store.queues.indexOf(parsed.queue) : null;
+  if (index === null || from + to + after !== "") return null;
+  const state = (["open", "full"] as const).find((one) => turnPrefix(index.keys, one) === prefix);
+  if (state === undefined) return null;
+  index.refresh();
+  // That release knows no paused groups. Like full ones, they start no job.
+  const groups = [...index.groups.values()].filter(
+    (group) => group.state !== "idle" && (group.state === "open") === (state === "open"),
+  );
+  const oldest = firstOf(groups, limit, (a, b) => a.dueAt - b.dueAt || byName(a, b));
+  const items = oldest.map(({ name, dueAt }) => {
+    const key = index.keys.turns + formatTurn({ state, order: 0, turn: dueAt, group: name });
+    return { key, value: null, revision, created: revision, version: 1, lease: noLease };
+  });
+  return { kind: "listed", revision, items, continueAfter: null };
+}
 
 function listGroups(index: JobIndex | null, query: QueueQuery, now: Now): GroupsReply {
   const none = { kind: "groups-listed", open: 0, full: 0, paused: 0, oldestWaitingMs: 0 } as const;

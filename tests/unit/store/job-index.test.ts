@@ -3,11 +3,13 @@ import { expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { seededRandom } from "../../../src/base/random.ts";
 import { usedBytes } from "../../../src/store/keys/quota.ts";
-import { putOperation } from "../../../src/store/operations/command.ts";
+import { listAllKeys, putOperation } from "../../../src/store/operations/command.ts";
 import {
   groupOfSchedule,
+  parseTurn,
   placePrefix,
   returnedKey,
+  turnPrefix,
 } from "../../../src/store/operations/queue-keys.ts";
 import { keys, plainRank, Queue, times } from "./queue-store.ts";
 
@@ -209,4 +211,25 @@ test("after the step from level 4, all jobs keep their limits, and the stored in
   const { ids, items } = queue.take(9);
   queue.run(remove(items[0]));
   expect([ids, holdsSlot(), queue.take(9).ids]).toEqual([[6], false, [7]]);
+});
+
+test("the lists with which release 0.4.0 finds waiting groups get the oldest groups of the index", () => {
+  const queue = new Queue();
+  queue.setLimits({ runningPerGroup: 1 });
+  queue.add(["full", "full"].map((group, id) => ({ id, group })));
+  queue.take(9);
+  for (const group of ["z", "paused", "y", "x"]) queue.add([{ id: 0, group }]);
+  queue.add([{ id: 0, group: "idle", delayMs: 1e6 }]);
+  queue.write(putOperation(`${keys.pausedGroup}paused`, new Uint8Array()));
+  const groupsIn = (state, limit, revision = queue.store.keys.revision) => {
+    const list = { ...listAllKeys, prefix: turnPrefix(keys, state), limit, revision };
+    const { items } = queue.machine.query(list, null);
+    return items.map(({ key }) => parseTurn(key.slice(keys.turns.length)).group);
+  };
+  expect([groupsIn("open", 8), groupsIn("open", 2), groupsIn("full", 8)]).toEqual([
+    ["z", "y", "x"],
+    ["z", "y"],
+    ["full", "paused"],
+  ]);
+  expect(groupsIn("open", 8, 0)).toEqual([]);
 });
