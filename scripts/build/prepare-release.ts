@@ -11,7 +11,7 @@ import { missingRecordingTools, recordedPaths, recordRelease } from "./record-re
 import { changelogProblems, releaseNotes } from "./release-rules.ts";
 
 const { flags, operands, usageError } = parseCommandLine({
-  name: "release:prepare",
+  name: "build prepare-release",
   description: `Prepares the release of the current commit. It checks the version and the dated changelog, builds the packages
 and the executables into dist/release with their checksums, and records the fixtures. It commits, tags and
 publishes nothing; docs/internals/contributing.md has those steps. Exit code 1: a check or a build has failed.`,

@@ -46,12 +46,11 @@ export async function runReplay<Result>(
   steps: Steps<Result>,
   options: StandInOptions,
 ): Promise<Result | "stopped"> {
-  let isStopped = false;
-  void options.stopRequested.then(() => (isStopped = true));
+  const isStopped = trackSettled(options.stopRequested);
   const announceAt = systemClock.now() + timing.quietMs;
   let stopAnswering: (() => void) | null = null;
   try {
-    while (!isStopped) {
+    while (!isStopped()) {
       const pauseAt = systemClock.now() + timing.sliceMs;
       do {
         const step = steps.next();
@@ -61,13 +60,25 @@ export async function runReplay<Result>(
         options.log.info(`n${options.transport.me} is replaying its log`);
         stopAnswering = await startAnswering(options);
       }
-      await new Promise<void>((resolve) => systemClock.defer(resolve));
+      await nextTurn();
     }
     return "stopped";
   } finally {
     stopAnswering?.();
   }
 }
+
+/**
+ * The promise keeps its callback as long as the node runs. A callback inside `runReplay` would share
+ * that function's scope, and so keep all replayed entries in memory.
+ */
+function trackSettled(promise: Promise<unknown>): () => boolean {
+  let isSettled = false;
+  void promise.then(() => (isSettled = true));
+  return () => isSettled;
+}
+
+const nextTurn = (): Promise<void> => new Promise((resolve) => systemClock.defer(resolve));
 
 /** Returns the function that closes the socket. */
 async function startAnswering(options: StandInOptions): Promise<() => void> {

@@ -8,7 +8,7 @@ const names = (...lines: string[]): ReadonlySet<string> => new Set(lines.join(" 
 /** Classes and fields that are not searched. */
 const skipped = names(
   // The simulator, and settings.
-  "SimClock SimCluster SimDisk SimNetwork LocalClock Schema #settings #options settings limits",
+  "SimClock SimCluster SimDisk SimNetwork LocalClock Schema #settings #options settings limits CostPolicy.rule",
   // The data, which the model checks.
   "StoreMachine KeyTable Log JournalState Membership AppendCache PackedEntries",
   // Statistics and estimates.
