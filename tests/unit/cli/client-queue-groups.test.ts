@@ -89,3 +89,12 @@ test.each([
   const { run } = await flood();
   expect((await run(line)).exit).toBe(2);
 });
+
+test("pausing a group without jobs warns, because its name may be mistyped", async () => {
+  const { run } = await flood();
+  expect(await run("pause hooks --group acme")).toMatchObject({ exit: 0, stderr: "" });
+  expect(await run("pause hooks --group acmee")).toMatchObject({
+    exit: 0,
+    stderr: 'warning: group "acmee" has no jobs\n',
+  });
+});

@@ -24,6 +24,7 @@ import { escapeControl, shellQuote } from "../../../output/format-values.ts";
 import { columnsOf } from "../../../output/layout.ts";
 import { clientArgs } from "../context.ts";
 import {
+  countNames,
   formatGroup,
   formatJob,
   formatJobs,
@@ -212,6 +213,14 @@ const pauseCommand = (verb: "pause" | "resume", description: string) =>
         const isPaused = verb === "pause";
         const { name: queue, group } = call.args;
         await setPaused(calls, keys, isPaused, selectedGroup(call.args));
+        if (isPaused && group !== undefined) {
+          // A group can be paused before its first job, but the name may also be mistyped.
+          const counts = await readGroup(calls.root, keys, group, {});
+          if (countNames.every((state) => counts[state] === 0))
+            await call.context.messages.printLine(
+              escapeControl(`warning: group ${JSON.stringify(group)} has no jobs`),
+            );
+        }
         const done = `${group === undefined ? "queue" : "group"} ${verb}d`;
         await printDone(call.context, done, { name: queue, group, isPaused });
       }),
