@@ -233,3 +233,13 @@ test("the lists with which release 0.4.0 finds waiting groups get the oldest gro
   ]);
   expect(groupsIn("open", 8, 0)).toEqual([]);
 });
+
+test("a group that loses its last job no longer counts as open", () => {
+  const queue = new Queue();
+  const [key] = queue.add(["a", "b"].map((group, id) => ({ id, group })));
+  const query = { kind: "queue-query", topic: "groups", prefix: keys.all, group: "", after: "" };
+  const countOpen = () => queue.machine.query({ ...query, limit: 1 }, null).open;
+  const before = countOpen();
+  queue.run(remove({ key }));
+  expect([before, countOpen()]).toEqual([2, 1]);
+});
