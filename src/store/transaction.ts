@@ -186,6 +186,12 @@ class TransactionView implements QueueView {
     return written === undefined ? this.committed.peek(key) : (written ?? undefined);
   }
 
+  /** Unlike `peek`, it copies no value. */
+  has(key: string): boolean {
+    const written = this.writes.get(key);
+    return written === undefined ? this.committed.has(key) : written !== null;
+  }
+
   *keysFrom(from: string): Generator<string, undefined> {
     for (const key of mergeKeys(this.committed.keysFrom(from), this.#newKeys.keysFrom(from))) {
       this.#rangeKeys += 1;
@@ -324,7 +330,7 @@ function runOperation(
       return { kind: "written", revision, lease };
     }
     case "delete":
-      if (view.peek(operation.key) === undefined) return { kind: "absent" };
+      if (!view.has(operation.key)) return { kind: "absent" };
       view.delete(operation.key);
       return { kind: "deleted", revision };
     case "delete-range": {
@@ -447,8 +453,8 @@ function commit(store: Keyspace, { writes, writeRevision, commitCalls }: Transac
  * A worker checks whether a run of a schedule is open by asking for a key below `place/GROUP~`. From
  * feature level 5 on, these keys are not stored, so the index answers. Returns null for other keys.
  */
-function holdsSlot(view: TransactionView, keys: string | KeyRange): boolean | null {
-  if (view.level < queueIndexLevel || typeof keys === "string") return null;
+function holdsSlot(view: TransactionView, keys: KeyRange): boolean | null {
+  if (view.level < queueIndexLevel) return null;
   const place = parsePlacePrefix(keys.prefix);
   if (place === null) return null;
   const group = view.queues.indexOf(place.queue)?.groups.get(place.group);
@@ -458,6 +464,7 @@ function holdsSlot(view: TransactionView, keys: string | KeyRange): boolean | nu
 function isCompareTrue(view: TransactionView, compare: Compare): boolean {
   switch (compare.kind) {
     case "exists":
+      if (typeof compare.keys === "string") return view.has(compare.keys);
       return holdsSlot(view, compare.keys) ?? !valuesIn(view, compare.keys).next().done;
     case "number": {
       const { field, relation, operand } = compare;

@@ -1033,10 +1033,15 @@ export function toVersionView({ key, value, ...metadata }: AuthoredVersion): Ver
 
 /** The bytes of a key that was passed as a string. */
 const scratchKey = new Uint8Array(4096);
+/** A key is usually looked up and then written, so consecutive calls often convert the same one. */
+const lastConverted = { key: "", range: { bytes: scratchKey, from: 0, to: 0 } };
 
 /** Returns the bytes of the key, valid until the next call. */
 function toScratchKey(key: string): ByteRange {
+  if (key === lastConverted.key) return lastConverted.range;
   const bytes = key.length > scratchKey.length ? new Uint8Array(key.length) : scratchKey;
   for (let at = 0; at < key.length; at++) bytes[at] = key.charCodeAt(at);
-  return { bytes, from: 0, to: key.length };
+  lastConverted.key = key;
+  lastConverted.range = { bytes, from: 0, to: key.length };
+  return lastConverted.range;
 }

@@ -123,9 +123,20 @@ function mayExceedKeyQuota(store: SizedKeys, { use, writes, growthBytes }: Exces
   return excessBytes <= (effect === "control" ? reserveBytes : reserveBytes / 2);
 }
 
+/** Whether the writes fit even if they free nothing. That needs no lookup of their keys. */
+function fitsInAnyCase(store: SizedKeys, writes: KeyWrites): boolean {
+  let bytes = 0;
+  for (const [key, write] of writes) {
+    // `refuseWrites` counts at most one TTL or lease for the old version, and one for the new.
+    bytes += 2 * Math.max(leaseBytes, ttlBytes);
+    if (write !== null) bytes += itemBytes(key.length, write.value.length);
+  }
+  return refuseGrowth(store, bytes) === null;
+}
+
 /** Checks the writes of one entry together. Each key occurs once. */
 export function refuseWrites(store: SizedKeys, writes: KeyWrites): StoreFull | null {
-  if (store.quota === null && store.keyQuota === null) return null;
+  if (fitsInAnyCase(store, writes)) return null;
   let keyGrowthBytes = 0;
   const addedKeys = new Map<LeaseId, number>();
   let addedTtls = 0;

@@ -8,6 +8,7 @@ import {
   decodeUtf8,
   encodeUtf8,
   fromBinaryString,
+  sliceForReading,
   toBinaryString,
 } from "../../base/bytes.ts";
 import { formatGroup, groupOfSchedule } from "./queue-keys.ts";
@@ -129,7 +130,7 @@ export class RecordFields {
     const field = this.#find(name);
     return field === null
       ? undefined
-      : new RecordFields(this.#bytes.subarray(field.from, field.to));
+      : new RecordFields(sliceForReading(this.#bytes, field.from, field.to));
   }
 
   /** A copy in which fields have new JSON, given as binary strings. undefined removes a field. */

@@ -37,6 +37,8 @@ export type Queue = Usage & {
 
 /** Smaller data is not worth a write. */
 const payloadBytesMin = 256;
+/** Every completed job also has `id`, `failures`, `expiries` and `end`. So a short record need not be scanned for its data. */
+const otherFieldsBytesMin = 64;
 
 /** Bounds the work that `JobIndex.refresh` leaves to one "take". */
 const staleGroupsMax = 1000;
@@ -117,7 +119,7 @@ export class QueueTable {
   }
 
   #countPayload(key: string, value: Uint8Array, by: number): void {
-    if (value.length < payloadBytesMin) return;
+    if (value.length < otherFieldsBytesMin + payloadBytesMin) return;
     if (new RecordFields(value).lengthOf("data") < payloadBytesMin) return;
     if (by > 0) this.payloads.add(key);
     else this.payloads.remove(key);

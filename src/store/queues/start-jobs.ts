@@ -6,6 +6,7 @@
  * count as one group. The index shows the store before the transaction, so a job that the same
  * transaction has added, or a slot that it has freed, is left for the next "take".
  */
+import { ownSlice } from "../../base/bytes.ts";
 import { noLease } from "../operations/command.ts";
 import { RecordFields } from "../operations/job-record.ts";
 import { groupedRunningKey, timeOfStamp } from "../operations/queue-keys.ts";
@@ -33,8 +34,6 @@ const advancedLanesMax = 4000;
 const passedSuspectsMax = 10_000;
 const plainRankText = formatRank(plainRank);
 
-type Job = IndexedJob & { readonly value: Uint8Array };
-
 /** A group that may start `room` more jobs, of which `next` is the first. */
 type Contender = {
   readonly group: string;
@@ -47,7 +46,14 @@ type Contender = {
   readonly others: Iterator<IndexedJob, undefined>;
 };
 
-type Start = Job & { readonly group: string; readonly turn: string };
+type Start = {
+  readonly key: string;
+  readonly stamp: string;
+  /** A copy, because the commit can reuse the stored bytes. */
+  readonly value: Uint8Array;
+  readonly group: string;
+  readonly turn: string;
+};
 
 export function startJobs(
   view: QueueView,
@@ -62,7 +68,8 @@ export function startJobs(
   if (index?.advance(formatDue(time), advancedLanesMax) === false) return { items: [], nextMs: 0 };
   index?.refresh(limits);
   const hasUnseenChanges = view.jobKeys.length > 0;
-  const { starts, hasMore } = choosePage(view, step, inTurns(view, index, step, now));
+  const candidates = index === null ? inOrder(view, step, now) : inTurns(view, index, step, now);
+  const { starts, hasMore } = choosePage(view, step, candidates);
   const run = { leaseEnd: dueOf(step, now), label: step.label ?? "" };
   const items = starts.map(({ key, stamp, value, group }): Item => {
     if (group === noGroup)
@@ -94,16 +101,31 @@ function choosePage(
     bytes += start.key.length + into.length + start.value.length + 3 * limits.changeHeaderBytes;
     if (starts.length === limit || (starts.length > 0 && bytes > limits.listBytesMax))
       return { starts, hasMore: true };
-    // A copy, because the commit can reuse the stored bytes.
-    starts.push({ ...start, value: start.value.slice() });
+    starts.push(start);
   }
   return { starts, hasMore: false };
+}
+
+/** What `inTurns` would yield for a queue without an index: with no groups, there are no turns. */
+function* inOrder(view: QueueView, step: Take, now: Now): Generator<Start, undefined> {
+  let { suspectsMax: suspectRoom = 0 } = step;
+  let passedSuspects = 0;
+  const prefixes = { prefix: step.prefix, ranked: step.ranked! };
+  for (const { key, stamp, value } of byRank(view, prefixes, now)) {
+    const isSuspect = hasCrashed(value, step);
+    if (isSuspect && suspectRoom === 0) {
+      if (++passedSuspects > passedSuspectsMax) return;
+      continue;
+    }
+    if (isSuspect) suspectRoom -= 1;
+    yield { key, stamp, value: ownSlice(value), group: noGroup, turn: "" };
+  }
 }
 
 /** The jobs in the order of their start. A group that starts a job goes behind the others of its rank. */
 function* inTurns(
   view: QueueView,
-  index: JobIndex | null,
+  index: JobIndex,
   step: Take,
   now: Now,
 ): Generator<Start, undefined> {
@@ -128,7 +150,7 @@ function* inTurns(
   };
   const others = jobsWithoutGroup(view, index, step, now);
   const plain = { group: noGroup, room: Number.POSITIVE_INFINITY, keepsOrder: false, others };
-  line(plain, index?.lastPlainStart ?? "");
+  line(plain, index.lastPlainStart);
 
   const turnPrefix = `${formatDue(laterTime(now))}-${formatDue(view.writeRevision)}-`;
   let { suspectsMax: suspectRoom = 0 } = step;
@@ -149,7 +171,7 @@ function* inTurns(
     }
     if (isSuspect) suspectRoom -= 1;
     const turn = turnPrefix + (count++).toString(16).padStart(4, "0");
-    yield { key: next.key, rank: next.rank, stamp: next.stamp, value, group, turn };
+    yield { key: next.key, stamp: next.stamp, value: ownSlice(value), group, turn };
     if (contender.room > 1) line({ ...contender, room: contender.room - 1 }, turn);
   }
 }
@@ -158,8 +180,7 @@ const hasCrashed = (value: Uint8Array, { suspectCrashes }: Take): boolean =>
   suspectCrashes !== undefined &&
   (new RecordFields(value).number("expiries") ?? 0) >= suspectCrashes;
 
-function* openGroups(view: QueueView, index: JobIndex | null): Generator<Contender, undefined> {
-  if (index === null) return;
+function* openGroups(view: QueueView, index: JobIndex): Generator<Contender, undefined> {
   const changes = runningChanges(view, index.keys).byGroup;
   for (const group of index.openGroups()) {
     const limit = index.limitOf(group);
@@ -175,21 +196,21 @@ function* openGroups(view: QueueView, index: JobIndex | null): Generator<Contend
 /** The due jobs below `waiting/` and `waiting_ranked/`, by rank and then by stamp. */
 function* jobsWithoutGroup(
   view: QueueView,
-  index: JobIndex | null,
+  index: JobIndex,
   { prefix, ranked }: Take,
   now: Now,
 ): Generator<IndexedJob, undefined> {
-  const later = index?.dueLaterWithoutGroup();
-  let other = later?.next().value;
+  const later = index.dueLaterWithoutGroup();
+  let other = later.next().value;
   for (const { key, stamp } of byRank(view, { prefix, ranked: ranked! }, now)) {
     const rank = key.startsWith(prefix)
       ? plainRankText
       : key.slice(-stamp.length - plainRankText.length - 1, -stamp.length - 1);
-    for (; other && other.rank + other.stamp < rank + stamp; other = later!.next().value)
+    for (; other && other.rank + other.stamp < rank + stamp; other = later.next().value)
       yield other;
     yield { key, rank, stamp };
   }
-  for (; other !== undefined; other = later!.next().value) yield other;
+  for (; other !== undefined; other = later.next().value) yield other;
 }
 
 /** The time until a delayed job is due; null if there is none. Due jobs that remain are suspects, or wait for a slot. */
