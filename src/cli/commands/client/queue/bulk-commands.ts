@@ -133,10 +133,9 @@ async function changeSelected(
 ): Promise<number> {
   const { call, selector } = change;
   const keys = keysOfQueue(args.name);
-  // Scripts have run `discard --all` since before there was `--yes`.
-  const isScripted =
-    call === "discard" && Object.keys(selector).join() === "all" && !canAsk(context);
-  if (call !== "retry" && args.yes !== true && !isScripted) {
+  // Released scripts run `discard --all` without `--yes`, and may be started from a terminal.
+  const isReleasedForm = call === "discard" && Object.keys(selector).join() === "all";
+  if (call !== "retry" && args.yes !== true && !isReleasedForm) {
     const count = await countSelected(root, keys, change);
     if (count === 0) return 0;
     const jobs = describeSelection(checkSelector(selector, call), count);
