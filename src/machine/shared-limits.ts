@@ -83,7 +83,12 @@ export type SharedLimit = keyof typeof sharedLimits;
 export const limitKind = (limit: SharedLimit): LimitKind => sharedLimits[limit];
 
 /** `name` is for people: `prefix "web/"`, `key "billing"`, `host 10.0.0.7`. */
-export type TopUser = { readonly name: string; readonly used: number };
+export type TopUser = {
+  readonly name: string;
+  readonly used: number;
+  /** The queue that fills the quota of a named key. */
+  readonly queue?: TopUser;
+};
 
 export type LimitUse = {
   readonly limit: SharedLimit;
@@ -131,8 +136,11 @@ export const formatAmount = (limit: SharedLimit, amount: number): string =>
     ? formatBytes(amount)
     : `${amount}`.replace(/\B(?=(\d{3})+$)/g, ",");
 
+const formatQueueOf = ({ queue }: TopUser): string =>
+  queue === undefined ? "" : `; ${queue.name} has ${formatBytes(queue.used)}`;
+
 export const formatTopUser = ({ limit, top }: LimitUse): string | null =>
-  top && `${top.name} has ${formatAmount(limit, top.used)}`;
+  top && `${top.name} has ${formatAmount(limit, top.used)}${formatQueueOf(top)}`;
 
 /** `the limit of leases is 90 % used (90,000 of 100,000 leases; key "web" has 89,000)` */
 export function formatLimitUse(use: LimitUse, node: number): string {
@@ -142,7 +150,8 @@ export function formatLimitUse(use: LimitUse, node: number): string {
   const { title, unit, isOfNode, isOfUser } = limitKind(limit);
   const share = used >= max ? "used up" : `${Math.floor((100 * used) / max)} % used`;
   const amounts = `${formatAmount(limit, used)} of ${formatAmount(limit, max)}${unit ? ` ${unit}` : ""}`;
-  if (isOfUser && use.top !== null) return `the quota of ${use.top.name} is ${share} (${amounts})`;
+  if (isOfUser && use.top !== null)
+    return `the quota of ${use.top.name} is ${share} (${amounts}${formatQueueOf(use.top)})`;
   const details = use.top === null ? amounts : `${amounts}; ${formatTopUser(use)}`;
   return `${title}${isOfNode ? ` of node ${node}` : ""} is ${share} (${details})`;
 }
@@ -152,9 +161,15 @@ export const limitUseToSexp = ({ limit, used, max, top }: LimitUse): Sexp =>
   tagged(
     limit,
     ...[tagged("used", used), tagged("max", max)],
-    ...(top === null
-      ? []
-      : [tagged("top", tagged("name", withoutLists(top.name)), tagged("used", top.used))]),
+    ...(top === null ? [] : [userToSexp("top", top)]),
+  );
+
+const userToSexp = (tag: string, { name, used, queue }: TopUser): Sexp =>
+  tagged(
+    tag,
+    tagged("name", withoutLists(name)),
+    tagged("used", used),
+    ...(queue === undefined ? [] : [userToSexp("queue", queue)]),
   );
 
 /** Clients search the text of a status for some lists, without parsing it. */
@@ -166,8 +181,12 @@ export function limitUseOfSexp(list: Sexp): LimitUse | null {
   const used = getIntegerField(list, "used");
   const max = getIntegerField(list, "max");
   if (!Object.hasOwn(sharedLimits, limit) || used === null || max === null) return null;
-  const user = getListField(list, "top");
+  return { limit: limit as SharedLimit, used, max, top: userOfSexp(getListField(list, "top")) };
+}
+
+function userOfSexp(user: ReturnType<typeof getListField>): TopUser | null {
   const name = getTextField(user, "name");
-  const top = name === null ? null : { name, used: getIntegerField(user, "used") ?? 0 };
-  return { limit: limit as SharedLimit, used, max, top };
+  if (name === null) return null;
+  const queue = userOfSexp(getListField(user, "queue"));
+  return { name, used: getIntegerField(user, "used") ?? 0, ...(queue === null ? {} : { queue }) };
 }

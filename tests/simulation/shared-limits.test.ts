@@ -173,3 +173,26 @@ test.each([true, false])("sizes by prefix (the node can measure: %p)", async (ca
     isPartial: true,
   });
 });
+
+test.each([
+  [
+    "fills",
+    900,
+    /^the quota of key "web" is 9\d % used \(.* of 1 MiB; queue "web\/q" \[mostly failed jobs: `rusty-boat client queue discard web\/q --all` .*\] has 90\d KiB\)\.$/,
+  ],
+  ["hardly uses", 50, /^the quota of key "web" is 9\d % used \(\d+ KiB of 1 MiB\)\.$/],
+])("the diagnosis of a named key's quota, if one of its queues %s it", (_, kib, expected) => {
+  const { send, problem } = startCluster();
+  const key = { id: "a".repeat(32), secret: 1, createdAt: 0, expiresAt: null };
+  const grants = prefixGrants({ read: [], write: ["web/"] });
+  send(
+    {
+      kind: "access",
+      change: { kind: "create-key", name: "web", grants, key, quotaBytes: 1 << 20 },
+    },
+    put("queue/foreign/:failed/1", 1000 * 1024),
+    put("queue/web/q/:failed/1", kib * 1024),
+    put("web/data", (950 - kib) * 1024),
+  );
+  expect(problem()).toMatch(expected);
+});

@@ -19,8 +19,9 @@ import { rateLimitPrefix, rateLimitShares, reserveLevel } from "../operations/li
 import { parseGroup, queuesPrefix } from "../operations/queue-keys.ts";
 import { totalBytes } from "../operations/queue-operations.ts";
 import { explainUsage } from "../operations/queue-usage.ts";
+import { covers, type Intervals, prefixInterval } from "../operations/rights.ts";
 import { groupOf, LargestPrefixes } from "../operations/sizes.ts";
-import { largestGroup, measureQueues } from "../queues/queries.ts";
+import { largestGroup, largestQueues } from "../queues/queries.ts";
 import type { Store } from "../store.ts";
 
 /** A client that ends leaves its session behind. Evicting such a session does no harm, so only recent ones count. */
@@ -33,9 +34,11 @@ const nameOfPrefix = (prefix: string): string =>
     ? 'the group of keys without "/"'
     : `prefix ${formatSexp(stringOrBytes(fromBinaryString(prefix.slice(0, shownPrefixBytesMax))))}`;
 
-function describeLargestQueue(store: Store): TopUser | null {
-  const query = { kind: "queue-query", group: "", after: "", limit: 1 } as const;
-  const [usage] = measureQueues(store, { ...query, topic: "usage", prefix: queuesPrefix }).items;
+/** A queue with less than this share of a named key's bytes is not what fills its quota. */
+const fillingShareMin = 0.1;
+
+function describeLargestQueue(store: Store, within: Intervals): TopUser | null {
+  const [usage] = largestQueues(store, (prefix) => covers(within, prefixInterval(prefix)), 1);
   if (usage === undefined) return null;
   const textOf = (name: string): string =>
     toSafeMessage(decodeUtf8(fromBinaryString(name)) ?? name);
@@ -79,7 +82,10 @@ class PrefixSearch {
     const [top] = this.#sizes.largest();
     this.#sizes = new LargestPrefixes(prefix, 1);
     if (top === undefined) return null;
-    const queue = top.prefix === queuesPrefix ? describeLargestQueue(store) : null;
+    const queue =
+      top.prefix === queuesPrefix
+        ? describeLargestQueue(store, [prefixInterval(queuesPrefix)])
+        : null;
     return queue ?? { name: nameOfPrefix(top.prefix), used: top.bytes };
   }
 }
@@ -156,14 +162,20 @@ function nameOfOwner({ access }: Store, owner: string | undefined): string {
   return principal === undefined ? "a revoked key" : nameOfKey(principal.name);
 }
 
-function fullestKeyQuota({ access, keys }: Store): readonly MeasuredUse[] {
+function fullestKeyQuota(store: Store): readonly MeasuredUse[] {
+  const { access, keys } = store;
   let fullest: MeasuredUse | null = null;
   for (const { name, quota } of access.byName.values()) {
     if (quota === null) continue;
     const used = keys.sizes.bytesIn(quota.intervals);
     const max = quota.bytes;
+    const findTop = (): TopUser => {
+      const queue = describeLargestQueue(store, quota.intervals);
+      const isFilling = queue !== null && queue.used >= fillingShareMin * used;
+      return { name: nameOfKey(name), used, ...(isFilling ? { queue } : {}) };
+    };
     if (fullest === null || used / max > fullest.used / fullest.max)
-      fullest = { limit: "named-key", used, max, findTop: () => ({ name: nameOfKey(name), used }) };
+      fullest = { limit: "named-key", used, max, findTop };
   }
   return fullest === null ? [] : [fullest];
 }

@@ -82,13 +82,22 @@ function firstOf<Item>(
 
 const byName = (a: { name: string }, b: { name: string }): number => (a.name < b.name ? -1 : 1);
 
-export function measureQueues({ queues }: Keyspace, { prefix, limit }: QueueQuery): UsageReply {
-  const matching = [...queues.byName.values()].filter((queue) => queue.prefix.startsWith(prefix));
+function measureQueues(store: Keyspace, { prefix, limit }: QueueQuery): UsageReply {
+  const items = largestQueues(store, (queuePrefix) => queuePrefix.startsWith(prefix), limit);
+  return { kind: "queues-measured", items };
+}
+
+/** `isWanted` gets the prefix of a queue's keys. */
+export function largestQueues(
+  { queues }: Keyspace,
+  isWanted: (prefix: string) => boolean,
+  limit: number,
+): UsageReply["items"] {
+  const matching = [...queues.byName.values()].filter((queue) => isWanted(queue.prefix));
   const largest = firstOf(matching, limit, (a, b) => totalBytes(b) - totalBytes(a) || byName(a, b));
-  const items = largest.map(({ name, open, failed, completed, other }) => {
+  return largest.map(({ name, open, failed, completed, other }) => {
     return { queue: name, open, failed, completed, other };
   });
-  return { kind: "queues-measured", items };
 }
 
 const byBacklog = (a: Group, b: Group): number =>

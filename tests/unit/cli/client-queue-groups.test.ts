@@ -100,3 +100,15 @@ test("pausing a group without jobs warns, because its name may be mistyped", asy
     stderr: 'warning: group "acmee" has no jobs\n',
   });
 });
+
+test("`add` names the queue that fills the quota of its named key", async () => {
+  const secret = await t.boat.createKey("web", { write: "web/", quotaBytes: 200_000 });
+  const data = "x".repeat(2000);
+  await t.boat.queue("web/hooks").addMany(times(60, () => ({ data, group: "acme" })));
+  const run = await queueCommands(t, { secret });
+  const { exit, stderr } = await run(`add web/hooks "${"x".repeat(100_000)}"`);
+  expect(exit).toBe(1);
+  expect(stderr).toContain("error[store-full]");
+  expect(stderr).toContain('The queue "web/hooks" takes');
+  expect(stderr).toContain("`rusty-boat client queue cancel web/hooks --group acme` deletes those");
+});

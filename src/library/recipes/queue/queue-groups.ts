@@ -94,14 +94,20 @@ export async function explainFullStore(
   if (!isFullError(error)) return;
   let known = explanations.get(keys);
   if (known === undefined || Math.abs(unixMs() - known.at) > explanationMs) {
-    const text = readLargestQueue(root, queuesPrefix)
-      // A named key may read only its own queue.
-      .catch(() => readLargestQueue(root, keys.all))
-      .then(describeSpace, () => "");
-    known = { at: unixMs(), text };
+    known = { at: unixMs(), text: describeFillingQueue(root, keys) };
     explanations.set(keys, known);
   }
   error.message += await known.text;
+}
+
+/** @internal The sentence to append to the error "store-full". It is empty if no large queue can be read. */
+export function describeFillingQueue(root: KeyCalls, keys: QueueKeys): Promise<string> {
+  return (
+    readLargestQueue(root, queuesPrefix)
+      // A named key may read only its own queue.
+      .catch(() => readLargestQueue(root, keys.all))
+      .then(describeSpace, () => "")
+  );
 }
 
 const describeSpace = (space: QueueSpace | null): string =>

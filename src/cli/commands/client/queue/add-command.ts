@@ -1,5 +1,7 @@
 /** `client queue add`. */
+import { OperatorError } from "../../../../base/error.ts";
 import { type JobOptions, keysOfQueue, newJob } from "../../../../library/recipes/queue/jobs.ts";
+import { describeFillingQueue } from "../../../../library/recipes/queue/queue-groups.ts";
 import type { Scheduled } from "../../../../library/transaction.ts";
 import { systemRandom } from "../../../../platform/system.ts";
 import {
@@ -78,7 +80,12 @@ export const addCommand = command({
       const host = { random: systemRandom(), unixMs: Date.now };
       const producer = { host, keys: keysOfQueue(queue), defaults: {} };
       const { id, step } = newJob(producer, { ...call.args.value, call: "add" }, options);
-      const { results } = await boat.txn({ do: [step] });
+      const { results } = await boat.txn({ do: [step] }).catch(async (error: unknown) => {
+        if (!(error instanceof OperatorError) || error.details.code !== "store-full") throw error;
+        const reason =
+          error.details.reason + escapeControl(await describeFillingQueue(boat, producer.keys));
+        throw new OperatorError({ ...error.details, reason });
+      });
       const added = (results[0] as Scheduled).entries.length > 0;
       const done = added ? "added" : "not added: the queue knows this id";
       await printDone(call.context, `job ${escapeControl(id)} ${done}`, { name: queue, id, added });
