@@ -50,3 +50,18 @@ test("a new interval begins at `repeat`, although the last moment has run early"
     repeat(5),
   ]);
 });
+
+test.each([
+  ["cancel", {}, {}],
+  ["retry", {}, { throws: "permanent" }],
+  ["discard", { state: "completed" }, {}],
+])("%s by age takes the old job, and leaves the young one", (verb, selector, data) => {
+  const job = (id) => add(id, { data: { mark: 1, ...data } });
+  expectToPass({}, [
+    ...(verb === "cancel" ? [] : [work(1, { isQuick: true })]),
+    job("old"),
+    { kind: "wait", ms: 6000 },
+    job("young"),
+    { kind: "selected", verb, selector: { ...selector, olderThanMs: 4000 } },
+  ]);
+});

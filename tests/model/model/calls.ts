@@ -107,7 +107,11 @@ export type QueueCall =
   | {
       readonly kind: "selected";
       readonly verb: "cancel" | "retry" | "discard";
-      readonly selector: { readonly state?: ShownState; readonly group?: string };
+      readonly selector: {
+        readonly state?: ShownState;
+        readonly group?: string;
+        readonly olderThanMs?: number;
+      };
     }
   | { readonly kind: "pauseGroup" | "resumeGroup" | "countGroup"; readonly group: string }
   | { readonly kind: "removeQueue" }

@@ -12,6 +12,7 @@ import {
   isOpen,
   type Job,
   jobsIn,
+  reachesAge,
   resultOf,
 } from "./queue.ts";
 import { callRates, expireRates } from "./rates.ts";
@@ -201,6 +202,13 @@ const jobDeadlines = ({ store }: State): Deadline[] =>
   [...store.queue.jobs.values()].flatMap((job) =>
     job.state === "queued" ? job.due : (job.keptUntil ?? []),
   );
+
+/** The times at which jobs become old enough for the selector of a call. */
+export function ageDeadlines({ store, clock }: State, call: Call): Deadline[] {
+  const ms = call.kind === "selected" ? call.selector.olderThanMs : undefined;
+  if (ms === undefined) return [];
+  return [...store.queue.jobs.values()].map((job) => reachesAge(job, clock, ms));
+}
 
 /** All times at which a reply can change without a call. */
 export function deadlinesOf(state: State): Deadline[] {

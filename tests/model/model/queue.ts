@@ -9,7 +9,16 @@ import type {
   ShownState,
 } from "./calls.ts";
 import { Any, between, matches, oneOf } from "./replies.ts";
-import { after, type Clock, type Deadline, deadlineOf, hasPassed } from "./time.ts";
+import {
+  after,
+  atAge,
+  type Clock,
+  type Deadline,
+  deadlineOf,
+  hasPassed,
+  type Stamp,
+  stampSince,
+} from "./time.ts";
 
 /**
  * queued      waiting or delayed
@@ -24,6 +33,9 @@ export type Job = {
   readonly data: JobData;
   readonly rules: JobRules;
   readonly schedule?: { readonly name: string; readonly overlap: "skip" | "wait" | undefined };
+  readonly added: Stamp;
+  /** The times of day at which its last run began, returned, and was stored, as far as it has got. */
+  lastRun: number[];
   state: JobState;
   due: Deadline;
   /** Orders the jobs that one call makes due together. null: a worker has queued the job. */
@@ -61,6 +73,10 @@ export function shownState(job: Job, clock: Clock): ShownState {
   return job.state === "ending" || job.state === "abandoned" ? "running" : job.state;
 }
 
+/** The age of a failed or completed job counts from its end, and that of any other from when it was added. */
+export const reachesAge = (job: Job, clock: Clock, ms: number): Deadline =>
+  atAge(clock, isOpen(job) ? job.added : job.lastRun.slice(1), ms);
+
 /** False if their times are too close to tell. */
 export function isDueBefore(a: Job, b: Job): boolean {
   if (a.due.to < b.due.from) return true;
@@ -86,12 +102,13 @@ export function expireFailed(queue: Queue, clock: Clock): void {
 /** While the queue knows an id, another job with it is not added. */
 export function addJob(
   { jobs }: Queue,
-  job: Pick<Job, "id" | "data" | "rules" | "schedule" | "due" | "arrival" | "queuedAt">,
+  job: Pick<Job, "id" | "data" | "rules" | "schedule" | "due" | "arrival" | "queuedAt" | "added">,
 ): boolean {
   if (jobs.has(job.id)) return false;
   jobs.set(job.id, {
     ...job,
     state: "queued",
+    lastRun: [],
     failures: 0,
     lostLeases: 0,
     crashes: 0,
@@ -107,7 +124,8 @@ export function add(queue: Queue, clock: Clock, call: Add, chosenId: string): un
   const { id = chosenId, data, delay = { ms: 0 } } = call;
   const due = deadlineOf(clock, delay);
   const arrival = queue.arrivals++;
-  const added = addJob(queue, { id, data, rules: call, due, arrival, queuedAt: clock.calledAt });
+  const times = { due, queuedAt: clock.calledAt, added: stampSince(clock, clock.calledAt) };
+  const added = addJob(queue, { id, data, rules: call, arrival, ...times });
   return { id, added };
 }
 
@@ -161,10 +179,15 @@ export function callQueue(queue: Queue, clock: Clock, call: JobCall): unknown {
       return failed.length;
     }
     case "selected": {
-      const { state, group } = call.selector;
+      const { state, group, olderThanMs } = call.selector;
       const usual: ShownState[] =
         call.verb === "cancel" ? ["waiting", "delayed", "running"] : ["failed"];
-      const selected = (state === undefined ? usual : [state]).flatMap((one) => shown(one, group));
+      const selected = (state === undefined ? usual : [state])
+        .flatMap((one) => shown(one, group))
+        .filter(
+          (job) =>
+            olderThanMs === undefined || hasPassed(clock, reachesAge(job, clock, olderThanMs)),
+        );
       for (const job of selected) change(queue, clock, job, call.verb);
       return selected.length;
     }

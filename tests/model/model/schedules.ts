@@ -2,7 +2,7 @@
 import type { Repeat, ScheduleCall } from "./calls.ts";
 import { addJob, isOpen, type Job, type Queue } from "./queue.ts";
 import { Any, demand, Undecided } from "./replies.ts";
-import { type Clock, slackMs } from "./time.ts";
+import { type Clock, slackMs, stampSince } from "./time.ts";
 
 export type Schedule = {
   call: Repeat;
@@ -114,6 +114,7 @@ export function onSeen(
       rules: call,
       schedule: { name: call.name, overlap: call.overlap },
       due: { from: since - slackMs, to: clock.real },
+      added: stampSince(clock, since),
       arrival: null,
       queuedAt: clock.real,
     });

@@ -56,8 +56,26 @@ export function at(clock: Clock, moment: number): Deadline {
   return { from: real - slackMs, to: real + slackMs, moment };
 }
 
+/** The time of day of a real time since which the clocks were not set. */
+export const timeOfDayAt = (clock: Clock, real: number): number =>
+  clock.timeOfDay - (clock.real - real);
+
+/** An event happened between the earliest and the latest of these times of day. */
+export type Stamp = readonly number[];
+
+export const stampSince = (clock: Clock, real: number): Stamp => [
+  timeOfDayAt(clock, real),
+  clock.timeOfDay,
+];
+
+/** When the event is `ms` old. An age is a difference of times of day, so it follows the clocks. */
+export const atAge = (clock: Clock, stamp: Stamp, ms: number): Deadline => ({
+  from: at(clock, Math.min(...stamp) + ms).from,
+  to: at(clock, Math.max(...stamp) + ms).to,
+});
+
 export const deadlineOf = (clock: Clock, { ms, isMoment }: When): Deadline =>
-  isMoment ? at(clock, clock.timeOfDay - (clock.real - clock.calledAt) + ms) : after(clock, ms);
+  isMoment ? at(clock, timeOfDayAt(clock, clock.calledAt) + ms) : after(clock, ms);
 
 export const hasPassed = (clock: Clock, deadline: Deadline | null): boolean =>
   deadline !== null && deadline.to <= clock.real;

@@ -5,7 +5,7 @@ import { addJob, type Job, jobsIn, laneOf } from "./queue.ts";
 import { Broken, demand } from "./replies.ts";
 import { noteStart, objectionTo, replyMs, type Situation } from "./starts.ts";
 import { hasAmpleRoom, type State } from "./state.ts";
-import { after, mayHavePassed } from "./time.ts";
+import { after, mayHavePassed, timeOfDayAt } from "./time.ts";
 
 const keepIdMsDefault = 300_000;
 
@@ -69,6 +69,7 @@ function onEvent(state: State, event: HandlerEvent): string | null {
   if (!isLost(state, event.run)) {
     demand(event.kind === "end", "results", `job ${job.id} is aborted without a reason`);
     job.state = "ending";
+    job.lastRun.push(timeOfDayAt(state.clock, event.at));
     state.endings.set(job, { at: event.at, options: state.workers.get(worker)!.options });
   }
   state.runs.delete(event.run);
@@ -98,6 +99,7 @@ function onStart(state: State, event: HandlerEvent & { kind: "start" }): string 
   demand(!isSecond, "results", `job ${id} starts beside another suspect`);
   noteStart(job, situation);
   job.state = "running";
+  job.lastRun = [timeOfDayAt(state.clock, at)];
   state.runs.set(event.run, { worker, job, isRevoked: false });
   return null;
 }
@@ -114,6 +116,7 @@ export function onReleased(state: State, job: Job): void {
   state.starts.freedAt.set(laneOf(job), clock.real);
   Object.assign(job, { state: "queued", queuedAt: clock.real, arrival: null });
   if (ending === undefined) return;
+  job.lastRun.push(clock.timeOfDay);
   const { data, rules } = job;
   const { at, options } = ending;
   if (!throwsIn(job.failures + 1, data)) return complete(state, job, at);
@@ -143,7 +146,8 @@ function complete(state: State, job: Job, endedAt: number): void {
   if (job.data.next === undefined) return;
   const { id, data } = successorOf(job.id, job.data);
   const due = after(clock, 0, endedAt);
-  addJob(queue, { id: id!, data, rules: {}, due, arrival: null, queuedAt: clock.real });
+  const times = { due, queuedAt: clock.real, added: [...job.lastRun] };
+  addJob(queue, { id: id!, data, rules: {}, arrival: null, ...times });
 }
 
 /** The store no longer has a completed job. Without room, it need not keep one at all. */

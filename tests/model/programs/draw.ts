@@ -325,13 +325,16 @@ class Draw {
     const group = this.#pick("g", "h/1");
     const state = this.#pick("waiting", "delayed", "running");
     const failed = this.#pick({ state: "failed" }, { group });
+    const { verb, selector } = this.#pick(
+      { verb: "cancel", selector: this.#pick({ state }, { group }, { state, group }) },
+      { verb: "retry", selector: failed },
+      { verb: "discard", selector: this.#pick(failed, { state: "completed" }) },
+    );
+    const age = { olderThanMs: this.#pick(1000, 1000, 4000, hourMs / 2) };
     return {
       kind: "selected",
-      ...this.#pick(
-        { verb: "cancel", selector: this.#pick({ state }, { group }, { state, group }) },
-        { verb: "retry", selector: failed },
-        { verb: "discard", selector: this.#pick(failed, { state: "completed" }) },
-      ),
+      verb,
+      selector: this.#pick(selector, selector, age, { ...selector, ...age }),
     };
   }
 

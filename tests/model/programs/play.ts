@@ -4,6 +4,7 @@ import type { Boat, Mirror } from "../../../src/index.ts";
 import type { Call } from "../model/calls.ts";
 import { entriesOf } from "../model/keys.ts";
 import {
+  ageDeadlines,
   type Backup,
   backUp,
   canRestore,
@@ -80,7 +81,7 @@ const lastWorker: Step = {
 /** The deadlines on which the reply of a call can depend. Calls that meet a fault ask nothing about other jobs. */
 function deadlinesFor(state: State, call: Call, meetsFault: boolean): Deadline[] {
   if (matches(harmlessCall, call)) return [];
-  return meetsFault ? keyDeadlines(state) : deadlinesOf(state);
+  return meetsFault ? keyDeadlines(state) : [...deadlinesOf(state), ...ageDeadlines(state, call)];
 }
 
 class Player {
@@ -156,11 +157,24 @@ class Player {
     if (step.kind === "readMirror" && this.#follower.isRecovering) this.#follower.wait(1250);
     // A follower that serves a mirror learns of the last commit with the next heartbeat.
     if (step.kind === "readMirror" && this.#setup.nodes > 1) this.#follower.wait(heartbeatMs);
-    if (step.kind !== "wait") this.#follower.settle();
+    if (step.kind === "selected") this.#settleAges(step);
+    else if (step.kind !== "wait") this.#follower.settle();
     this.#state.room = this.#follower.measureRoom();
     if (!this.#isPossible(step)) return;
     this.#log.push({ at: Math.round(this.#testbed.now), ...step });
     this.#take(step);
+  }
+
+  /** If the clocks were set while a job ran, the age is in doubt for too long to wait. Then the step is left out. */
+  #settleAges(call: Call): void {
+    const state = this.#state;
+    const ages = () => ageDeadlines(state, call).filter(({ from, to }) => to - from < 10_000);
+    // A schedule adds jobs while this waits, so the wait has an end.
+    const end = this.#testbed.now + 10_000;
+    this.#follower.settle(() => {
+      const awaited = this.#testbed.now < end ? ages() : [];
+      return !this.#follower.isNear([...deadlinesOf(state), ...awaited], 200);
+    });
   }
 
   /** Other steps are left out. */
@@ -184,6 +198,8 @@ class Player {
         return this.#awakeWorkers().length < state.workers.size;
       case "restore":
         return this.#backup !== null && !isFull && canRestore(state, this.#backup.model);
+      case "selected":
+        return !this.#follower.isNear(ageDeadlines(state, step), 200);
       case "fillStore":
         return !isFull;
       case "freeStore":
