@@ -65,3 +65,15 @@ test.each([
     { kind: "selected", verb, selector: { ...selector, olderThanMs: 4000 } },
   ]);
 });
+
+test("a paused worker loses its job, also if the program runs out of room during the pause", () => {
+  const setup = { seed: 627238986, nodes: 1, syncMs: 1, quotaBytes: 150_000 };
+  const large = add("job", { data: { mark: 1, resultBytes: 20_000 } });
+  const steps = [
+    work(1, { concurrency: 1, isQuick: true }),
+    work(0, { concurrency: 1 }),
+    { kind: "transact", steps: [large], times: 12 },
+    { kind: "pauseWorker", nth: 1 },
+  ];
+  expect(play({ setup, steps })).toMatchObject({ failure: null, end: "stuck" });
+});

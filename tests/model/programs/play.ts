@@ -413,7 +413,14 @@ class Player {
     revoke(this.#state, worker);
     this.#state.workers.get(worker)!.isPaused = true;
     this.#crew.processes.get(worker)!.machine.state = "paused";
-    this.#follower.wait(leaseMs);
+    const end = this.#testbed.now + leaseMs;
+    try {
+      this.#follower.wait(leaseMs);
+    } catch (error) {
+      // The model has revoked the jobs, so their leases must end, also if the program is cut short.
+      if (error instanceof Stuck) this.#testbed.advance(Math.max(0, end - this.#testbed.now));
+      throw error;
+    }
   }
 
   #resumeWorkers(): void {
