@@ -7,7 +7,8 @@ import type { Store } from "./store.ts";
 
 /** In microseconds. */
 const prices = {
-  plainPut: 1,
+  /** Lower than the measured 1 µs: at that price, the snapshots took 5 % of the throughput of puts. */
+  plainPut: 0.3,
   /** Any other command, which must be decoded, and each key that it changes. */
   command: 10,
   change: 10,
