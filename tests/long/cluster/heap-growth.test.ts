@@ -3,7 +3,7 @@
  * the heap does not grow. The nodes run in worker threads, so their heaps are not counted.
  */
 import { heapStats } from "bun:jsc";
-import { afterAll, beforeAll, describe, expect, test } from "bun:test";
+import { afterAll, beforeAll, beforeEach, describe, expect, test } from "bun:test";
 import { once } from "node:events";
 import { mkdtempSync, rmSync } from "node:fs";
 import { connect as connectHttp2 } from "node:http2";
@@ -52,13 +52,14 @@ async function countLive(): Promise<number> {
 /**
  * A leak adds at least one object or entry per round, in every window. Warm-up and bounded caches
  * stop adding. So the heap has leveled off once two consecutive windows add less than half of that.
+ * A heap that shrinks is not level either: the garbage of an earlier test file could hide a leak.
  */
 async function levelsOff(round: (number: number) => unknown, windowsMax = 30) {
   const counts = [];
   for (let window = 0; window < windowsMax; window++) {
     for (let at = 0; at < roundsPerWindow; at++) await round(window * roundsPerWindow + at);
     counts.push(await countLive());
-    if (window >= 2 && counts[window] - counts[window - 2] < roundsPerWindow) return true;
+    if (window >= 2 && Math.abs(counts[window] - counts[window - 2]) < roundsPerWindow) return true;
   }
   return `live objects after each ${roundsPerWindow} rounds: ${counts.join(", ")}`;
 }
@@ -100,6 +101,10 @@ afterAll(async () => {
 });
 
 describe("the check itself", () => {
+  beforeEach(async () => {
+    expect(await levelsOff(() => {})).toBe(true);
+  });
+
   test("finds a race against a promise that never settles", async () => {
     const never = new Promise(() => {});
     expect(await levelsOff(() => Promise.race([Promise.resolve(), never]), 4)).toBeString();
