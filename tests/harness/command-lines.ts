@@ -354,11 +354,30 @@ export async function runCommandLines(options: {
       results.push(result);
       for (const object of objectsIn(result.stdout)) Object.assign(values, object);
     }
-    const { line } = up;
-    return [...results, { line: line.replace(`${basePort}`, "PORT"), ...(await supervisor.ended) }];
+    const line = up.line.replace(`${basePort}`, "PORT");
+    const ended = await supervisor.ended;
+    return [...results, { line, ...ended, stdout: withPageInReadyEvent(ended.stdout) }];
   } finally {
     supervisor.child.kill("SIGKILL");
     await supervisor.ended;
     rmSync(folder, { recursive: true, force: true });
   }
+}
+
+/**
+ * If the HTTP server starts after the election, `cluster up` prints its address in a later event
+ * instead of in `ready`. Every release has that race, so results are compared in the usual order.
+ */
+function withPageInReadyEvent(stdout: string): string {
+  const late = objectsIn(stdout).find(({ event }) => event === "page");
+  if (late === undefined) return stdout;
+  return stdout
+    .split("\n")
+    .filter((line) => !line.includes('"event":"page"'))
+    .map((line) =>
+      line.includes('"event":"ready"')
+        ? JSON.stringify({ ...JSON.parse(line), page: late["page"] })
+        : line,
+    )
+    .join("\n");
 }
