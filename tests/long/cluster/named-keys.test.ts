@@ -28,6 +28,16 @@ afterAll(() => cluster.destroy());
 
 const run = (...words: string[]) => runExecutable([...words, "--data", cluster.folder]);
 
+/** A running node replaces its location file, so a listed name can be gone. */
+function readIfFile(path: string): Buffer | null {
+  try {
+    return statSync(path).isFile() ? readFileSync(path) : null;
+  } catch (error) {
+    if (error.code === "ENOENT" && path.includes(".location")) return null;
+    throw error;
+  }
+}
+
 async function keyFile(name: string, ...words: string[]): Promise<string> {
   const path = join(cluster.folder, `${name}.key`);
   const { stdout, stderr } = await run("cluster", "key", ...words);
@@ -93,8 +103,8 @@ test("a key is created, used, reissued for a new secret, and revoked", async () 
   const bytes = readFileSync(file, "utf8").trim().slice(-64);
   for (const name of readdirSync(cluster.folder, { recursive: true })) {
     const path = join(cluster.folder, name);
-    if (path === file || !statSync(path).isFile()) continue;
-    const content = readFileSync(path);
+    const content = path === file ? null : readIfFile(path);
+    if (content === null) continue;
     expect(content.includes(bytes) || content.includes(bytes, 0, "hex"), name).toBe(false);
   }
   const warning = /warning: the end of the old secret cuts off \d named keys?: billing/;
