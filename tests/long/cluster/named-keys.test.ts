@@ -1,11 +1,12 @@
 /** Named keys on a real cluster: over UDP, the WebSocket and the HTTP routes, and with the commands of an operator. */
 import { afterAll, beforeAll, expect, onTestFinished, test } from "bun:test";
-import { readdirSync, readFileSync, statSync, writeFileSync } from "node:fs";
+import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { neededRoles } from "../../../src/gateway/server.ts";
 import { findTarget } from "../../../src/library/target.ts";
 import { operationSchema } from "../../../src/store/operations/encoding.ts";
 import { checkAllKinds } from "../../harness/access-cases.ts";
+import { readIfFile } from "../../harness/live-files.ts";
 import { freePorts } from "../../harness/ports.ts";
 import {
   buildExecutable,
@@ -27,16 +28,6 @@ beforeAll(async () => {
 afterAll(() => cluster.destroy());
 
 const run = (...words: string[]) => runExecutable([...words, "--data", cluster.folder]);
-
-/** A running node replaces its location file, so a listed name can be gone. */
-function readIfFile(path: string): Buffer | null {
-  try {
-    return statSync(path).isFile() ? readFileSync(path) : null;
-  } catch (error) {
-    if (error.code === "ENOENT" && path.includes(".location")) return null;
-    throw error;
-  }
-}
 
 async function keyFile(name: string, ...words: string[]): Promise<string> {
   const path = join(cluster.folder, `${name}.key`);

@@ -60,7 +60,9 @@ test("the files of a node are restored from a copy, and then the whole folder is
     "a node whose files were overwritten by an older copy does not start, exit 6",
     async () => {
       await cluster.runClusterCommand("stop", "1");
-      cpSync(cluster.folder, backup, { recursive: true });
+      // The other nodes are running, and replace their location files.
+      const filter = (path: string) => !/node[23]\.location/.test(path);
+      cpSync(cluster.folder, backup, { recursive: true, filter });
       expect((await cluster.runClusterCommand("restart", "1")).exit).toBe(0);
       for (let at = 0; at < 20; at++) await putText(client, `later-${at}`, `value-${at}`);
       // The copy is outdated only if node 1 has acknowledged entries since.

@@ -10,6 +10,7 @@ import {
 } from "node:fs";
 import { join } from "node:path";
 import { CounterWorkload } from "../../harness/counters.ts";
+import { readIfFile } from "../../harness/live-files.ts";
 import { freePorts } from "../../harness/ports.ts";
 import {
   buildExecutable,
@@ -59,7 +60,9 @@ test("the secret is in one file that only its owner can read, and in no output, 
     for (const pid of [await cluster.pid(1), await cluster.gatewayPid()])
       files.push(`/proc/${pid}/cmdline`, `/proc/${pid}/environ`);
   const hasSecret = (bytes: Buffer) => bytes.includes(digits) || bytes.includes(digits, 0, "hex");
-  expect(files.filter((file) => hasSecret(readFileSync(file)))).toEqual([cluster.secretFile]);
+  expect(files.filter((file) => hasSecret(readIfFile(file) ?? Buffer.alloc(0)))).toEqual([
+    cluster.secretFile,
+  ]);
   const inspected = [cluster.file(1), cluster.secretFile].map((file) =>
     runExecutable(["inspect", file]),
   );
