@@ -21,7 +21,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          # The version is compared with those of the released commits.
+          # The new version is compared with the versions of the released commits.
           fetch-depth: 0
           persist-credentials: false
       - uses: actions/setup-node@v5

@@ -179,7 +179,7 @@ export class Queue<Data = unknown, Result = unknown> {
     return setPaused(this.#host, this.#keys, true, options);
   }
 
-  /** Ends the pause of the queue, or that of one `group`. Each is independent of the other. */
+  /** Resumes the queue, or one `group`. A paused group stays paused when its queue resumes. */
   resume(options: GroupSelector & CallOptions = {}): Promise<void> {
     return setPaused(this.#host, this.#keys, false, options);
   }
