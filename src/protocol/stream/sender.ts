@@ -1,7 +1,9 @@
 /**
- * The sending half of a stream. It keeps messages until they have arrived, cuts them into packets, and sends lost bytes
- * again. Loss is detected as in QUIC (RFC 9002): a packet is lost if later ones are acknowledged. If no acknowledgement
- * comes, a small probe asks for one.
+ * The sending half of a stream. It keeps messages until they are acknowledged, splits them into
+ * packets, and retransmits lost bytes.
+ *
+ * Loss is detected as in QUIC (RFC 9002): a packet is lost if later packets are acknowledged. If no
+ * acknowledgement arrives, the sender requests one with a small probe.
  */
 import { copyRange } from "../../base/bytes.ts";
 import { addMs, distantPast, type Millis, millis, minTime, noDeadline } from "../../base/ids.ts";
@@ -21,13 +23,21 @@ import {
 import { type DatagramSizes, PathMtu } from "./path-mtu.ts";
 
 const tuning = {
-  /** A packet is lost if one with a number this much higher is acknowledged, or any higher one after this many round trips. */
+  /**
+   * A packet is lost if one with a number this much higher is acknowledged, or any higher one after
+   * this many round trips.
+   */
   reordering: { packets: 3, roundTrips: 9 / 8 },
-  /** The time until a probe, without the receiver's delay. It doubles with each unanswered probe. */
+  /**
+   * The time until a probe, without the receiver's delay. It doubles with each unanswered probe.
+   */
   probeMs: { initial: 200, min: 5, max: 1000 },
   /** An acknowledgement is requested after this part of the window, or after this many bytes. */
   ackEvery: { window: 1 / 4, bytes: 128 << 10 },
-  /** A packet fills at most this part of the window, so that it does not occupy a slow link for long. */
+  /**
+   * A packet fills at most this part of the window, so that it does not occupy a slow link for
+   * long.
+   */
   packetWindow: 1 / 2,
 } as const;
 
@@ -51,7 +61,7 @@ type Span = { from: number; readonly to: number };
 type SentPacket = Readonly<Span> & {
   readonly number: number;
   readonly datagramCount: number;
-  /** Of its largest datagram. */
+  /** Size of the packet's largest datagram. */
   readonly datagramBytes: number;
   readonly mark: DeliveryMark;
 };
@@ -141,7 +151,10 @@ export class StreamSender {
       this.#endOffset = this.#messages.pop()!.start;
   }
 
-  /** Something has arrived from the other process, so the path may work again. Returns whether that ends a backoff. */
+  /**
+   * Something has arrived from the other process, so the path may work again. Returns whether that
+   * ends a backoff.
+   */
   onContact(): boolean {
     const hadBackoff = this.#unansweredProbes > 0 || this.#isSuspended;
     this.#isSuspended = false;
