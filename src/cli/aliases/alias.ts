@@ -1,34 +1,45 @@
 /**
- * An alias keeps a name of an earlier release working. The parser and `Output` apply the aliases; commands, help and
- * completion know only the current names. `table.ts` lists them.
+ * An alias keeps a name from an earlier release working. The parser and `Output` apply the aliases,
+ * so commands, help and completion deal only with the current names. The aliases are listed in
+ * `table.ts`.
  */
 
 export type JsonObject = Readonly<Record<string, unknown>>;
 
 /**
- * The value of an old field: the name of its replacement in the same object, or a function of that object and of the whole
- * result. If the value is undefined, the field is not printed.
+ * The source of an old field's value: either the name of its replacement in the same object, or a
+ * function that computes the value from that object and the whole result. If the value is
+ * undefined, the field is not printed.
  */
 type FieldSource = string | ((object: JsonObject, result: JsonObject) => unknown);
 
-/** By the path of the old field: `rev`, `error.why`, `items[].rev`. */
+/**
+ * Maps the path of each old field, such as `rev`, `error.why` or `items[].rev`, to the source of
+ * its value.
+ */
 export type FieldAliases = Readonly<Record<string, FieldSource>>;
 
-/** The part of an alias that `Output` applies. `Alias` (command.ts) adds the old words of a command line. */
+/**
+ * The part of an alias that `Output` applies. `Alias` (command.ts) extends it with old command-line
+ * syntax.
+ */
 export type OutputAlias = {
-  /** Names without the program's: `client put`. */
+  /** The commands that the alias applies to, without the program name, such as `client put`. */
   readonly commands: readonly string[];
   readonly fields?: FieldAliases;
-  /** Fields that had another name in s-expressions than in JSON. */
+  /** Old fields that were named differently in s-expression output than in JSON output. */
   readonly sexprFields?: FieldAliases;
-  /** The old name of each renamed event. The event is printed under both names. */
+  /** Maps each renamed event to its old name. The event is printed under both names. */
   readonly events?: Readonly<Record<string, string>>;
 };
 
-/** The command of aliases that apply to all commands. */
+/** A wildcard for `commands` that makes an alias apply to every command. */
 export const everyCommand = "*";
 
-/** The aliases of one command, which has its full name or, at the prompt, that without the program's. */
+/**
+ * Returns the aliases that apply to a command. The command name may include the program name or, as
+ * at the interactive prompt, omit it.
+ */
 export function aliasesOf<A extends OutputAlias>(
   table: readonly A[],
   command: string,
@@ -40,7 +51,10 @@ export function aliasesOf<A extends OutputAlias>(
 export const isJsonObject = (value: unknown): value is JsonObject =>
   typeof value === "object" && value !== null && !Array.isArray(value);
 
-/** Returns a function that adds the old fields to a result. `unprinted` has values that only old fields show. */
+/**
+ * Returns a function that adds the old fields to a result. Its `unprinted` parameter supplies
+ * values that are not part of the result but are needed to compute old fields.
+ */
 export function createFieldAdder(
   lists: readonly FieldAliases[],
 ): (result: unknown, unprinted?: JsonObject) => unknown {
@@ -58,7 +72,8 @@ export function createFieldAdder(
       const current = value[name];
       if (path.length > 1)
         return current == null ? value : { ...value, [name]: add(current, path.slice(1), source) };
-      // A current field keeps its meaning. Old fields follow the current ones, so these keep their positions too.
+      // An old field never overwrites a current one. Old fields are appended at the end, so the
+      // current fields also keep their positions.
       if (current !== undefined) return value;
       const old = typeof source === "string" ? value[source] : source(value, whole);
       return old === undefined ? value : { ...value, [name]: old };

@@ -1,4 +1,7 @@
-/** Commands of earlier releases, and variants of commands with the flags that these had (table.ts). */
+/**
+ * Commands from earlier releases, and variants of current commands that still accept their old
+ * flags. See table.ts.
+ */
 import { exitCodes, OperatorError } from "../../base/error.ts";
 import { hasResponse, queryCluster, queryPatiently } from "../../connection/node-client.ts";
 import { countIn, duration, flag, option } from "../args/flag-values.ts";
@@ -49,7 +52,8 @@ export const watchStatusCommand = command({
     const isRedrawn = output.isTerminal && output.format === "text";
     let printed = "";
     await pollUntilSignal(args.every, async () => {
-      // The supervisor changes cluster.json when members change.
+      // The target is resolved on every poll because the supervisor rewrites cluster.json when the
+      // membership changes.
       const target = await resolveTarget(args);
       const status = await queryCluster(target, args.timeout);
       const result = statusResult({ status, clusterId: target.clusterId, colors: output.colors });
@@ -64,7 +68,11 @@ export const watchStatusCommand = command({
   },
 });
 
-/** The supervisor starts only nodes of its own cluster, so the flags that select a cluster can only confirm that one. */
+/**
+ * Returns a variant of a command that accepts the flags for selecting a cluster. The supervisor can
+ * only start nodes in its own cluster, so the variant just checks that the flags refer to that
+ * cluster.
+ */
 const withTargetFlags = (original: Command): Command =>
   command({
     description: original.description,
@@ -84,9 +92,10 @@ async function checkIsLocalCluster(
   { patience, silenceMs }: CommandTimeout,
 ): Promise<void> {
   const local = await resolveTarget({ data: flags.data });
-  // The command reports that there is no supervisor.
+  // The original command will report that there is no supervisor.
   if (!local.isLocalCluster) return;
-  // These commands ignore the variables that name another cluster.
+  // The environment is empty because these commands ignore environment variables that select
+  // another cluster.
   const target = await resolveTarget(flags, {});
   const { clusterId } = local;
   if (target.clusterId === 0 || target.clusterId === clusterId) {

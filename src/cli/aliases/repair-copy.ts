@@ -1,6 +1,7 @@
 /**
- * `inspect FILE --repair-copy FOLDER` (table.ts): copies the part of a log before its first invalid record. The copy is for
- * `inspect` and `cluster recover`, which can read the damaged log too. A node does not start with it.
+ * Implements the legacy `inspect FILE --repair-copy FOLDER` (see table.ts), which copies a log up
+ * to its first invalid record. The copy is meant for `inspect` and `cluster recover`, although both
+ * can also read the damaged log directly. A node cannot start from the copy.
  */
 import { join } from "node:path";
 import { exitCodes, OperatorError } from "../../base/error.ts";
@@ -44,7 +45,7 @@ export const repairCopyCommand = command({
   },
 });
 
-/** The first `bytes` of a file, and their name in the copy. */
+/** A file to copy: its first `bytes` bytes are written to a file called `name`. */
 type CopiedPart = { readonly file: LogFile; readonly name: string; readonly bytes: number };
 
 function copyReadablePart(scan: LogScan, folder: string): CommandResult {
@@ -98,7 +99,10 @@ function snapshotParts(scan: LogScan): readonly CopiedPart[] {
   return [{ file, name: file.name, bytes: file.source.size }];
 }
 
-/** The commit index that the records after the damage show; null if the copy has that entry. */
+/**
+ * Returns the commit index found by salvaging the records after the damage, or null if the copy
+ * contains every committed entry.
+ */
 function findLostCommit({ log, error, last }: LogScan): number | null {
   if (error === null) return null;
   const options = { from: "any-segment", keep: "entries", policy: "salvage" } as const;

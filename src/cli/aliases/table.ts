@@ -1,9 +1,10 @@
 /**
- * The commands, flags, words and fields of earlier releases that have another name today, or none. docs/compatibility.md
- * describes them. No entry may be removed.
+ * The commands, flags, keywords and output fields from earlier releases that have since been
+ * renamed or dropped. They are described in docs/compatibility.md. Never remove an entry.
  *
- * In results of `client`, `index` was a log index, which served as revision, fencing token and position of a watch. The
- * flags that took it take revisions today, so `index` is the revision. In results of `inspect` it is still a log index.
+ * In the results of `client` commands, `index` was a log index that served as the revision, the
+ * fencing token and the watch position. The flags that accepted it take revisions in this release,
+ * so `index` holds the revision. In the results of `inspect`, it is still a log index.
  */
 import {
   formatSexp,
@@ -18,14 +19,14 @@ import { emptyRevision } from "../../store/operations/command.ts";
 import type { Alias } from "../command.ts";
 import { everyCommand, type FieldAliases, isJsonObject, type JsonObject } from "./alias.ts";
 
-/** The command that runs an s-expression at the prompt. */
+/** The name of the command that runs an s-expression typed at the prompt. */
 const expression = "expression";
 
 const objectOf = (value: unknown): JsonObject => (isJsonObject(value) ? value : {});
 const mapObjects = (value: unknown, convert: (item: JsonObject) => unknown) =>
   Array.isArray(value) ? value.map((item) => convert(objectOf(item))) : undefined;
 
-/** The same fields in the object at `path`. */
+/** Prefixes each field's path with `path`, so that the aliases apply to the nested object there. */
 const below = (path: string, fields: FieldAliases): FieldAliases =>
   Object.fromEntries(Object.entries(fields).map(([name, source]) => [`${path}.${name}`, source]));
 
@@ -38,7 +39,8 @@ const operationWords = new Map([
 
 function renameWords(value: Sexp): Sexp {
   if (value.kind !== "list") return value;
-  // Every list is read at one revision, which `(hold)` asked for.
+  // `(hold)` asked for a list to be read at a single revision. Every list is read that way, so it
+  // can be dropped.
   const isHold = (item: Sexp): boolean => formatSexp(item) === "(hold)";
   const isList = /^[lL](ist|s)$/.test(headSymbol(value) ?? "");
   const items = value.items.filter((item) => !(isList && isHold(item))).map(renameWords);
@@ -51,13 +53,13 @@ function renameOperationWords(text: string): string {
   try {
     return formatSexp(renameWords(parseSexp(text)));
   } catch (error) {
-    // The command reports the error.
+    // The text is passed on unchanged so that the command itself reports the syntax error.
     if (error instanceof SexpError) return text;
     throw error;
   }
 }
 
-// Records of `inspect`
+// Records printed by `inspect`
 
 const memberFields: FieldAliases = {
   "members.places": ({ memberInfo }) =>
@@ -69,7 +71,7 @@ const memberFields: FieldAliases = {
 
 const because = ({ reason }: JsonObject) => (reason === "truncated" ? "cut-short" : reason);
 
-/** The comparison of the transaction in `(request … (if COMPARISON …))`. */
+/** Returns the comparison from a transaction record of the form `(request … (if COMPARISON …))`. */
 function formatGuard({ op, command }: JsonObject): string | undefined {
   if (op !== "txn") return undefined;
   const request = parseSexp(String(command));
@@ -165,7 +167,7 @@ export const aliasTable: readonly Alias[] = [
   {
     commands: ["client history"],
     fields: {
-      // The first revision that `watch --from` accepts.
+      // `first` is the oldest revision that `watch --from` accepts.
       first: ({ compacted }) =>
         typeof compacted === "number" && compacted > emptyRevision ? compacted + 1 : compacted,
       index: "revision",
@@ -209,7 +211,8 @@ export const aliasTable: readonly Alias[] = [
     commands: ["cluster status", "client status", "cluster watch"],
     sexprFields: { id: "cluster" },
   },
-  // RUSTY_BOAT_NODES and RUSTY_BOAT_SECRET_FILE can be set for another cluster, and these commands work nevertheless.
+  // These two commands must work even if RUSTY_BOAT_NODES and RUSTY_BOAT_SECRET_FILE are set for
+  // another cluster.
   {
     commands: ["cluster add"],
     variant: async () => (await import("./commands.ts")).targetedAddCommand,
@@ -279,7 +282,7 @@ export const aliasTable: readonly Alias[] = [
       "records.mark": "batch-header",
       "problem.because": because,
       "problem.why": "description",
-      // The keys of `--at` are printed one by one.
+      // `--at` prints each key as a separate result, so `rev` is a top-level field.
       rev: ({ kind, key, revision }) =>
         kind === undefined && key !== undefined ? revision : undefined,
     },

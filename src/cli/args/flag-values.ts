@@ -1,6 +1,7 @@
 /**
- * Definitions of flags and arguments, and the types of their values: durations, sizes, counts, node ids, keys. With
- * `timeout: option("Maximum time to wait", duration)`, the command receives a number.
+ * Helpers for defining flags and arguments, and parsers for their values: durations, sizes, counts,
+ * node IDs and keys. For example, a command that defines
+ * `timeout: option("Maximum time to wait", duration)` receives the timeout as a number.
  */
 import type { ArgDef } from "citty";
 import { type Address, parseAddress } from "../../base/address.ts";
@@ -16,25 +17,36 @@ import { closestMatch, invalidValue, usageError } from "./usage-errors.ts";
 
 export type ValueType<Value> = {
   readonly valueHint: string;
-  /** Returns null for invalid text. */
+  /** Parses the text of a flag or argument. Returns null if it is invalid. */
   readonly parse: (text: string) => Value | null;
-  /** For the error about invalid text: "a size, like 64KiB or 1MiB". */
+  /** A description of valid values for error messages, such as "a size, like 64KiB or 1MiB". */
   readonly expected: string;
   readonly example: string;
-  /** The cause for which `parse` has refused a text, if `expected` does not tell it. */
+  /**
+   * Returns the reason why `parse` rejected the text, or null if `expected` is explanation enough.
+   */
   readonly explain?: (text: string) => string | null;
-  /** For invalid text, the closest of these words replaces the example. */
+  /**
+   * Valid words to suggest. If the text is invalid, the error shows the closest match instead of
+   * `example`.
+   */
   readonly words?: readonly string[];
-  /** Shells complete it with the names of files. */
+  /** Set if the value is a path, so that shells complete it with file names. */
   readonly isPath?: true;
-  /** See `repeated`. */
+  /** Set if the flag may be given more than once. See `repeated`. */
   readonly isRepeated?: true;
 };
 
-/** No argument can contain it. */
+/**
+ * Separates the values of a repeated flag. NUL is safe because no command-line argument can contain
+ * it.
+ */
 export const repeatSeparator = "\0";
 
-/** For a flag that can be given several times. The parser joins its texts. */
+/**
+ * Returns the value type for a flag that may be given more than once. The parser joins the values
+ * with `repeatSeparator`, and this type splits them again.
+ */
 export const repeated = <Value>(type: ValueType<Value>): ValueType<readonly Value[]> => ({
   ...type,
   isRepeated: true,
@@ -49,12 +61,12 @@ type Definition<Type extends string, Extras> = Extras & {
   readonly description: string;
 };
 
-/** A flag without a value. */
+/** Defines a boolean flag, which takes no value. */
 export function flag<const Extras extends object>(description: string, extras?: Extras) {
   return { type: "boolean", description, ...extras } as Definition<"boolean", Extras>;
 }
 
-/** A flag with a value. */
+/** Defines a flag that takes a value. */
 export function option<Value, const Extras extends object>(
   description: string,
   type: ValueType<Value>,
@@ -87,7 +99,10 @@ export const hasValueType = (
   definition: ArgDef,
 ): definition is ArgDef & ValueType<NonNullable<unknown>> => "parse" in definition;
 
-/** `source` is the flag or argument as the user knows it: `--timeout`, `NODE`. */
+/**
+ * Parses the value of a flag or argument, and throws a usage error if it is invalid. `source` is
+ * the name to show in the error, such as `--timeout` or `NODE`.
+ */
 export function parseValue<Value>(
   type: ValueType<Value>,
   { source, value }: { readonly source: string; readonly value: string },
@@ -126,7 +141,7 @@ export const moment: ValueType<number> = {
 type Range = {
   readonly min: number;
   readonly max: number;
-  /** Default: the minimum. */
+  /** The value to suggest in error messages. Defaults to `min`. */
   readonly example?: number;
 };
 
@@ -211,8 +226,8 @@ export const leaseId: ValueType<LeaseId> = {
 const bytesPerUnit = { "": 1, b: 1, kib: 1024, mib: 1024 ** 2, gib: 1024 ** 3 } as const;
 
 /**
- * `64KiB`, `1MiB`, `1GiB`, `512B`, `512`. Decimal units such as `KB` are invalid because they are
- * ambiguous.
+ * Parses a size such as `64KiB`, `1MiB`, `1GiB`, `512B` or `512` into bytes, or returns null.
+ * Decimal units such as `KB` are rejected because they are ambiguous.
  */
 export function parseSize(text: string): number | null {
   const match = /^(\d+(?:\.\d+)?) ?(|b|kib|mib|gib)$/i.exec(text);
@@ -234,7 +249,7 @@ export function formatSize(bytes: number): string {
   return `${bytes}B`;
 }
 
-/** An integer of at least 0, digits only. */
+/** Parses a non-negative integer that consists only of digits. Returns null for anything else. */
 export function parseCount(text: string): number | null {
   if (!/^\d{1,16}$/.test(text)) return null;
   const count = Number(text);
@@ -243,7 +258,10 @@ export function parseCount(text: string): number | null {
 
 export { parseNodeName };
 
-/** `1,2` or `node1,node2`. Duplicates are invalid. */
+/**
+ * Parses a list of node IDs such as `1,2` or `node1,node2`. Returns null if an ID is invalid or
+ * appears twice.
+ */
 export function parseNodeList(text: string): readonly NodeId[] | null {
   const ids: NodeId[] = [];
   for (const name of text.split(",")) {
@@ -254,7 +272,10 @@ export function parseNodeList(text: string): readonly NodeId[] | null {
   return ids;
 }
 
-/** The runtime replaces invalid UTF-8 in arguments by U+FFFD, and the original bytes are lost. So U+FFFD counts as invalid. */
+/**
+ * Returns whether a command-line argument was valid UTF-8. The runtime replaces invalid bytes with
+ * U+FFFD and the original bytes are lost, so any U+FFFD is treated as invalid.
+ */
 export const isValidUtf8 = (argument: string): boolean =>
   !argument.includes("\ufffd") && argument.isWellFormed();
 
@@ -277,10 +298,15 @@ export const valueType: ValueType<Uint8Array> = {
   parse: (word) => encodeArgument(word, "the value"),
 };
 
-/** A key as text, or as bytes in the notation that `ls` prints: `#x"00ff"`. */
+/**
+ * A key, given either as text or as hex bytes in the notation that `ls` prints, such as `#x"00ff"`.
+ */
 export const keyType: ValueType<string> = { ...text("key"), parse: parseKeyArgument };
 
-/** For the store, an empty end means no end. So `--to "$UNSET"` would select all keys. */
+/**
+ * The end of a key range, which must not be empty. The store treats an empty end as unbounded, so
+ * `--to "$UNSET"` would otherwise select all keys.
+ */
 export const rangeEndType: ValueType<string> = {
   ...keyType,
   parse: (word) => parseKeyArgument(word) || null,

@@ -1,18 +1,24 @@
-/** Finds the command that an unknown word was meant to be: a typo, a command of another group, or the word of another program. */
+/**
+ * "Did you mean" suggestions for an unknown command, which may be a typo, a command from another
+ * group, or another program's name for one of our commands.
+ */
 import type { CommandLoaders, NamedCommand } from "../command.ts";
 import { closestMatch } from "./usage-errors.ts";
 
-/** Each of the two is accepted for the other. */
+/** Command names that are interchangeable. */
 const spellings = new Map([
   ["ls", "list"],
   ["list", "ls"],
 ]);
 
-/** Returns the name under which the group has this subcommand, or null. */
+/** Returns the name of the subcommand that `word` refers to, or null if there is none. */
 export const findSubcommand = (word: string, commands: CommandLoaders): string | null =>
   [word, spellings.get(word) ?? word].find((name) => Object.hasOwn(commands, name)) ?? null;
 
-/** The words of Redis, etcd, Consul and shells for our commands. They are only suggested. */
+/**
+ * Maps our commands to their equivalents in Redis, etcd, Consul and shells. These words are used
+ * for suggestions only and are not accepted as commands.
+ */
 const otherWords: Readonly<Record<string, string>> = {
   put: "set setex setnx write add create insert update store expire",
   mput: "mset",
@@ -48,14 +54,18 @@ const otherWords: Readonly<Record<string, string>> = {
 
 const suggestionsMax = 3;
 
-/** Returns whole command names, the most likely first. `group` is the one in which `typed` is unknown. */
+/**
+ * Returns the full names of the commands that the user may have meant, most likely first. `typed`
+ * is the unknown word, and `group` is the command group in which it was looked up.
+ */
 export async function findMeantCommands(
   typed: string,
   group: NamedCommand,
   root: NamedCommand,
 ): Promise<readonly string[]> {
   const word = typed.toLowerCase();
-  // What is unknown in `client queue` is about queues, and no command for nodes.
+  // A nested group searches only its own commands. For example, an unknown word after
+  // `client queue` is about queues, so suggesting a node command would not help.
   const isNested = group.name.split(" ").length > root.name.split(" ").length + 1;
   const all = await listCommands(isNested ? group : root);
   const own = all.filter(({ parent }) => parent === group.name);
@@ -71,7 +81,8 @@ export async function findMeantCommands(
   };
   const candidates = [
     ...[exact(own), translated(own)],
-    // `list` and `create` alone do not mean the commands for named keys.
+    // Less deeply nested commands are tried first, because a bare `list` or `create` is unlikely to
+    // mean the commands for named keys.
     ...[2, 3].flatMap((depthMax) => {
       const near = all.filter(({ depth }) => depth <= depthMax);
       return [exact(near), translated(near)];

@@ -1,9 +1,10 @@
 /**
- * Finds the command of a command line, checks its flags and arguments, and has citty parse them.
+ * Parses a command line: finds the command, validates its flags and arguments, and passes them to
+ * citty.
  *
- * citty alone accepts unknown flags, drops unexpected arguments, treats `-5` as a flag, and loses flags that precede the
- * command's name. So this layer checks each word and separates the flags from the arguments. It also replaces the names of
- * earlier releases (aliases/table.ts).
+ * On its own, citty accepts unknown flags, drops unexpected arguments, treats `-5` as a flag, and
+ * loses flags that precede the command name. This layer therefore checks each word and separates
+ * flags from arguments. It also translates names from earlier releases (see aliases/table.ts).
  */
 import { type ArgDef, type ArgsDef, parseArgs } from "citty";
 import { must } from "../../base/assert.ts";
@@ -77,21 +78,22 @@ export async function parseCommandLine(
   const names = positionalNames(selected.args);
   const words = positionals.map((word, at) => command.values[names[at] ?? ""]?.(word) ?? word);
   const error = errors[0] ?? null;
-  // citty throws if an argument is missing. The global flags still say how to print the error.
+  // citty throws if an argument is missing, so after an error it parses only the global flags,
+  // which determine how the error is printed.
   const definitions = error === null ? { ...globalArgs, ...selected.args } : globalArgs;
   const parsed = parseArgs<typeof globalArgs>(formatArgv(flags, words), definitions);
   return { command: selected, flags, commandLineFlags, positionals: words, parsed, error };
 }
 
-/** Writes flags and arguments in a form that citty cannot misunderstand. */
+/** Formats flags and arguments as an argv array that citty cannot misinterpret. */
 export const formatArgv = (
   flags: CommandLine["flags"],
   positionals: readonly string[],
 ): string[] => [...[...flags].map(([name, value]) => `--${name}=${value}`), "--", ...positionals];
 
-/** A command with the names that it accepts besides those in its help. */
+/** A command, together with the old names that it accepts but does not list in its help. */
 type ParsedCommand = NamedCommand & {
-  /** The current ones and the old ones. */
+  /** All subcommands, including those from earlier releases. */
   readonly subcommands: CommandLoaders;
   readonly oldFlags: readonly OldFlag[];
   readonly variant: Command | null;
@@ -100,7 +102,10 @@ type ParsedCommand = NamedCommand & {
 
 type OldFlag = {
   readonly oldName: string;
-  /** The name of its replacement, or the old name if it is a flag of the variant. */
+  /**
+   * The name of the flag that replaces this one. Same as `oldName` if the flag belongs to the
+   * command's variant.
+   */
   readonly name: string;
   readonly definition: ArgDef;
   readonly hasVariable: boolean;
@@ -136,7 +141,10 @@ async function withOldNames(
   return { ...command, subcommands, oldFlags, variant, values };
 }
 
-/** Returns the variant of the command if a flag is given that only the variant has. */
+/**
+ * Returns the command's legacy variant if the user gave a flag that only the variant accepts.
+ * Otherwise returns the command itself.
+ */
 function selectVariant(
   command: ParsedCommand,
   flags: CommandLine["flags"],
@@ -148,12 +156,16 @@ function selectVariant(
   if (variant === null || old === undefined || flags.get("help") === "true") return command;
   const other = [...commandLineFlags.keys()].find((name) => !has(variant.args, name));
   if (other === undefined) return named(command.name, variant);
-  // The command line takes precedence over the environment.
+  // The old flag came from the environment, so the conflicting flag on the command line takes
+  // precedence.
   if (!commandLineFlags.has(old)) return command;
   throw conflictingFlags([`--${old}`, `--${other}`]);
 }
 
-/** Parsing continues after an error, because `--help` and the output format may follow. */
+/**
+ * Runs `work`. If it throws an `OperatorError`, adds the error to `errors` and returns null.
+ * Parsing must continue after an error because `--help` or an output format flag may follow.
+ */
 function collectErrors<T>(errors: OperatorError[], work: () => T): T | null {
   try {
     return work();
@@ -164,18 +176,21 @@ function collectErrors<T>(errors: OperatorError[], work: () => T): T | null {
   }
 }
 
-/** Whether the previous words begin a command that `lock` or `elect` will run: `lock NAME make -j4`. */
+/**
+ * Returns whether the parser has reached the child command that `lock` or `elect` will run, as in
+ * `lock NAME make -j4`.
+ */
 const isInCommandLine = ({ args, rest }: NamedCommand, positionals: readonly string[]): boolean =>
   rest?.isCommandLine === true && positionals.length > positionalNames(args).length;
 
-/** `-` and negative numbers are positional arguments. */
+/** Returns whether a word is a flag. A lone `-` and negative numbers are positional arguments. */
 const isFlag = (word: string): boolean => /^-[^\d.]/.test(word);
 
 type GivenFlag = {
   readonly name: string;
   readonly definition: ArgDef;
   readonly value: string;
-  /** The flag or environment variable, as the user knows it. */
+  /** The name of the flag or environment variable that supplied the value, for error messages. */
   readonly source: string;
 };
 
@@ -209,7 +224,7 @@ function parseFlag(
   return { name, value: checkValue(flag, command), usesNextWord: joined === undefined };
 }
 
-/** How a flag can be typed. Only boolean flags accept the prefix `--no-`. */
+/** Returns every accepted spelling of a flag. Only boolean flags accept the `--no-` prefix. */
 function spellings(name: string, definition: ArgDef): readonly string[] {
   const negated = definition.type === "boolean" ? [`--no-${name}`] : [];
   return [`--${name}`, ...negated, ...aliases(definition).map((alias) => `-${alias}`)];
@@ -220,7 +235,10 @@ export function aliases(definition: ArgDef): readonly string[] {
   return typeof alias === "string" ? [alias] : (alias ?? []);
 }
 
-/** Returns the value of a flag, for a boolean one `true` or `false`. Throws if it is invalid. */
+/**
+ * Validates the value of a flag and returns it, with booleans normalized to `true` or `false`.
+ * Throws if the value is invalid.
+ */
 function checkValue(flag: GivenFlag, command: ParsedCommand): string {
   const { name, definition, source } = flag;
   const value = command.values[name]?.(flag.value) ?? flag.value;
@@ -240,8 +258,9 @@ export const environmentVariable = (flag: string): string =>
   `RUSTY_BOAT_${flag.toUpperCase().replaceAll("-", "_")}`;
 
 /**
- * The exceptions are the flags with which no command runs, and those with `hasVariable: false`,
- * whose variable is meant for another command.
+ * Returns whether a flag can be set through an environment variable. The exceptions are flags such
+ * as `--help` that keep the command from running, and flags marked `hasVariable: false`, whose
+ * variable is meant for another command.
  */
 export const hasEnvironmentVariable = (flag: string, definition: ArgDef): boolean =>
   !["help", "version", "completion"].includes(flag) && !("hasVariable" in definition);
@@ -249,11 +268,13 @@ export const hasEnvironmentVariable = (flag: string, definition: ArgDef): boolea
 const formats = ["json", "sexpr"];
 
 /**
- * Flags that are set by environment variables and not on the command line. An empty variable counts as not set. A format
- * flag on the command line overrides the variables of both formats.
+ * Returns the flags that are set by environment variables and not overridden on the command line.
+ * An empty variable is treated as unset. `--json` or `--sexpr` on the command line overrides the
+ * variables for both formats.
  *
- * Variables of old flags come first, so that the current ones override them. They are ignored if their value is invalid,
- * because it is meant for another command then: RUSTY_BOAT_NODES has addresses, and `cluster recover --nodes` a number.
+ * Variables for old flags are listed first so that the current ones override them. An old flag's
+ * variable is ignored if its value is invalid, because it is then meant for another command. For
+ * example, RUSTY_BOAT_NODES holds addresses, but `cluster recover --nodes` takes a number.
  */
 function findEnvironmentFlags(
   command: ParsedCommand,
@@ -305,8 +326,9 @@ function checkArguments(
 }
 
 /**
- * Returns which of these flags (`--stale`) and arguments (`VALUE`) is given, or null. Two of them are an error only if both
- * are on the command line, or both are set by the environment.
+ * Returns which one of several mutually exclusive flags (such as `--stale`) or arguments (such as
+ * `VALUE`) was given, or null if none was. The command line overrides the environment, so two of
+ * them conflict only if they come from the same source.
  */
 export function pickExclusive<const Name extends string>(
   call: {

@@ -1,4 +1,7 @@
-/** Errors for words that do not fit the definition of a command, and the usage line that they suggest. */
+/**
+ * Errors for a command line that does not match the command's definition, and the usage line that
+ * these errors suggest.
+ */
 import type { ArgDef, ArgsDef } from "citty";
 import type { OperatorError } from "../../base/error.ts";
 import { flagsOf, isRequired, type NamedCommand } from "../command.ts";
@@ -6,7 +9,7 @@ import { closestMatch, invalidValue, usageError } from "./usage-errors.ts";
 
 const helpCommand = ({ name }: NamedCommand): string => `${name} --help`;
 
-/** Returns the placeholder for the value of a flag in usage texts, such as `DURATION`. */
+/** Returns the placeholder for a flag's value in usage text, such as `DURATION`. */
 export const placeholder = (name: string, { valueHint }: ArgDef): string =>
   (valueHint ?? name).toUpperCase();
 
@@ -121,7 +124,11 @@ export function missingFlag(
   });
 }
 
-/** `rusty-boat client put KEY VALUE`, with optional arguments in brackets, and `flags` where they belong. */
+/**
+ * Returns a command's usage line, such as `rusty-boat client put KEY VALUE`. Optional arguments
+ * appear in brackets. `flags` are added at the end, or before the child command if the command runs
+ * one.
+ */
 export function usageLine(command: NamedCommand, flags: readonly string[] = []): string {
   const words = [command.name];
   if (command.commands !== null) words.push("COMMAND");
