@@ -1,18 +1,24 @@
-/** Signals that end calls. */
+/** Helpers for canceling calls with an `AbortSignal`. */
 import { setMaxListeners } from "node:events";
 
-/** Any number of calls may use one signal. Node.js would take more than ten listeners for a memory leak. */
+/**
+ * Adds an abort listener and lifts the signal's listener limit. Any number of calls may share one
+ * signal, and Node.js would otherwise warn of a memory leak above ten listeners.
+ */
 export function addAbortListener(signal: AbortSignal | undefined, listener: () => void): void {
   if (signal === undefined) return;
   try {
     setMaxListeners(0, signal);
   } catch {
-    // The signal is that of jsdom or of a polyfill, which does not count its listeners.
+    // The signal comes from jsdom or a polyfill, which has no listener limit.
   }
   signal.addEventListener("abort", listener);
 }
 
-/** Whether the value has all that the library uses of a signal. Those of jsdom and of polyfills are no instances of `AbortSignal`. */
+/**
+ * Returns whether the value has all the `AbortSignal` members that the library uses. `instanceof`
+ * would reject signals from jsdom and polyfills.
+ */
 export function isSignal(value: unknown): value is AbortSignal {
   const signal = value as Partial<AbortSignal> | null | undefined;
   return (
@@ -22,7 +28,7 @@ export function isSignal(value: unknown): value is AbortSignal {
   );
 }
 
-/** Settles like the promise, or rejects with this error if the signal is aborted before. */
+/** Settles the same way as `promise`, or rejects with `toError()` if the signal aborts first. */
 export function untilAborted<T>(
   promise: Promise<T>,
   signal: AbortSignal,

@@ -1,6 +1,9 @@
 /**
- * Checks of arguments, for mistakes that the types do not prevent, or not in JavaScript. They run before anything is sent.
- * `call` is the name of the function that the user called: "put: `ttlMs` must be a number".
+ * Validates arguments before anything is sent. The checks catch mistakes that the types cannot
+ * prevent, and mistakes by JavaScript callers.
+ *
+ * Throughout this file, `call` is the name of the function that the user called. It starts the
+ * error message: "put: `ttlMs` must be a number".
  */
 
 import { formatDuration } from "../base/duration.ts";
@@ -11,7 +14,7 @@ import { isSignal } from "./abort.ts";
 import { BoatError, shorten } from "./errors.ts";
 import { warnOnce } from "./recipes/warnings.ts";
 
-/** @internal An argument or one of its fields, as errors name it. */
+/** @internal Identifies an argument, or one of its fields, in error messages. */
 export type Argument = { readonly call: string; readonly name: string };
 
 /** @internal */
@@ -23,7 +26,11 @@ export function checkArgument(isValid: boolean, rule: string, call?: string): as
   if (!isValid) throw argumentError(rule, call);
 }
 
-/** @internal Throws a BoatError unless the value is an object with no other fields than these. Such a field would be ignored. */
+/**
+ * @internal Throws a BoatError unless the value is an object that has only the listed fields, since
+ * an unknown field would be silently ignored. A value that is safe to ignore (see `isIgnorable`)
+ * only causes a warning.
+ */
 export function checkFields(
   value: object,
   fields: readonly string[],
@@ -45,8 +52,9 @@ export function checkFields(
 }
 
 /**
- * Whether a call gives the right result without this object, as `get(key, signal)` does. A Date, a
- * Map or a Promise stands for options that would be lost.
+ * Returns whether a call still produces the right result if this object is ignored, as with the
+ * signal in `get(key, signal)`. A Date, Map or Promise is not safe to ignore, because the caller
+ * meant it to carry options.
  */
 function isIgnorable(value: unknown): boolean {
   if (typeof value !== "object" || value === null) return false;
@@ -54,7 +62,10 @@ function isIgnorable(value: unknown): boolean {
   return !["Date", "Map", "Promise"].includes(tagOf(value));
 }
 
-/** @internal Returns null for what has no fields of its own: a Date, a Buffer, a signal. */
+/**
+ * @internal Returns the field names of an options object, or null if the value is something else,
+ * such as a Date, a Buffer or a signal.
+ */
 export function fieldsOf(value: unknown): string[] | null {
   if (typeof value !== "object" || value === null) return null;
   if (Array.isArray(value) || ArrayBuffer.isView(value)) return null;
@@ -66,10 +77,16 @@ export function fieldsOf(value: unknown): string[] | null {
 /** @internal */
 export const tagOf = (value: unknown): string => Object.prototype.toString.call(value).slice(8, -1);
 
-/** A negative time has passed, as in `deadline - Date.now()`. */
+/**
+ * Accepts any number except NaN. A negative duration, as `deadline - Date.now()` can produce,
+ * counts as already elapsed.
+ */
 const isTime = (ms: number): boolean => typeof ms === "number" && !Number.isNaN(ms);
 
-/** @internal Throws a BoatError if a time limit or the signal cannot be used. A limit of NaN would never end. */
+/**
+ * @internal Throws a BoatError if `timeoutMs`, `waitMs` or `signal` is invalid. A timeout of NaN
+ * would never expire.
+ */
 export function checkLimits(
   options: {
     readonly timeoutMs?: number;
@@ -94,11 +111,11 @@ export function checkOptions(
   checkLimits(options, call);
 }
 
-/** @internal "put: `ttlMs` must be …, not "5s"". */
+/** @internal Creates an error with a message such as "put: `ttlMs` must be …, not "5s"". */
 export const fieldError = ({ call, name }: Argument, rule: string, code?: string): BoatError =>
   argumentError(`\`${name}\` must be ${rule}`, call, code);
 
-/** @internal A short form of a wrong value. */
+/** @internal Returns a short description of an invalid value for an error message. */
 export function describeValue(value: unknown): string {
   if (typeof value === "string") return value.length > 20 ? "a string" : JSON.stringify(value);
   if (typeof value === "object" && value !== null) return "an object";
@@ -111,7 +128,10 @@ export function checkFlag(flag: unknown, argument: Argument): boolean | undefine
   throw fieldError(argument, `true or false, not ${describeValue(flag)}`);
 }
 
-/** @internal A limit on a number of items. Default: `max`. */
+/**
+ * @internal Validates and returns a limit on the number of items. Returns `max` if `count` is
+ * undefined.
+ */
 export function checkCount(
   count: number | undefined,
   argument: Argument,
@@ -125,13 +145,16 @@ export function checkCount(
 
 /** @internal */
 export function checkRevision(revision: number, argument: Argument): Revision {
-  // The encoding has no -0.
+  // Adding 0 turns -0 into 0, because the wire encoding cannot represent -0.
   if (isUint48(revision)) return (revision + 0) as Revision;
   const rule = `a revision, an integer from 0 to 2^48 - 1, not ${describeValue(revision)}`;
   throw fieldError(argument, rule, "number-out-of-range");
 }
 
-/** @internal Rounded up, as for a time with jitter. */
+/**
+ * @internal Validates a TTL and rounds it up to whole milliseconds. Fractions are common when
+ * callers add jitter.
+ */
 export function checkTtl(ttlMs: number | undefined, argument: Argument): number | undefined {
   if (ttlMs === undefined) return ttlMs;
   if (typeof ttlMs === "number" && isValidTtl(Math.ceil(ttlMs))) return Math.ceil(ttlMs);
@@ -140,14 +163,20 @@ export function checkTtl(ttlMs: number | undefined, argument: Argument): number 
   throw fieldError(argument, rule, "ttl-out-of-range");
 }
 
-/** @internal Rounded up, as for `date - Date.now()` or a delay with jitter. A negative time has passed. */
+/**
+ * @internal Validates a delay and rounds it up to whole milliseconds, since callers often compute
+ * it or add jitter. A negative delay, as `date - Date.now()` can produce, becomes 0.
+ */
 export function checkDelay(ms: number, argument: Argument): number {
   const msMax = 100 * 365 * 24 * 60 * 60 * 1000;
   if (typeof ms === "number" && ms <= msMax) return Math.max(0, Math.ceil(ms));
   throw fieldError(argument, `milliseconds, at most 100 years, not ${describeValue(ms)}`);
 }
 
-/** @internal Returns Unix milliseconds. A number of seconds is a moment in January 1970, so such a one is refused. */
+/**
+ * @internal Validates a timestamp and returns it in Unix milliseconds. The lower bound rejects
+ * timestamps given in seconds by mistake, which would fall in January 1970.
+ */
 export function checkMoment(moment: Date | number, argument: Argument): number {
   const ms = moment instanceof Date ? moment.getTime() : moment;
   if (typeof ms === "number" && ms >= 1e11 && ms < Date.UTC(4000, 0)) return Math.ceil(ms);

@@ -1,4 +1,4 @@
-/** The client of the library: the operations of the command line as typed calls. */
+/** `Boat`, the library's client. It offers the same operations as the CLI, as typed methods. */
 
 import { addMs } from "../base/ids.ts";
 import { explainNewStore, type StorePin } from "../client/known-store.ts";
@@ -74,18 +74,24 @@ import * as writes from "./writes.ts";
 
 const defaultTimeoutMs = 5000;
 
-/** Of a namespace, or of the calls that a recipe keeps in one store. */
+/**
+ * Describes a client that is derived from the root client: either a namespace, or a view that pins
+ * all of a recipe's requests to one store.
+ */
 type Origin = { readonly root: Boat; readonly prefix: string; readonly pin?: StorePin };
 
-/** A client of the cluster, from `connect`. One per process is enough: calls at the same time share datagrams. */
+/**
+ * A client of the cluster, returned by `connect`. One client per process is enough, and concurrent
+ * calls are batched into shared datagrams.
+ */
 export class Boat {
   readonly #calls: Calls;
   readonly #holdings: Holdings;
   readonly #watches: Watches;
   readonly #monitor: Monitor;
-  /** The client without a namespace; `this` if there is no namespace. */
+  /** The root client, which has no namespace prefix. For the root client itself, this is `this`. */
   readonly #root: Boat;
-  /** The requests of `#calls`, with the prefix of the namespace. */
+  /** Sends requests through `#calls`, adding the namespace prefix to their keys. */
   readonly #requests: Requests;
   readonly #host: Host;
   readonly #pin: StorePin | undefined;
@@ -134,7 +140,10 @@ export class Boat {
     this.#host = { ...root.#host, boat: this, prefix, inOneStore };
   }
 
-  /** @internal For testing.ts: in the package, it can import only what index.ts exports. */
+  /**
+   * @internal Exposed for testing.ts, which in the published package can import only what index.ts
+   * exports.
+   */
   static readonly checkFields = checkFields;
   /** @internal */
   static readonly keysOfSecret = keysOfSecret;
@@ -145,38 +154,48 @@ export class Boat {
     const client = await Client.open(target);
     client.onStoreReplaced(() => warn("store-replaced", explainNewStore(client.store)));
     const deadline = addMs(client.now, timeoutMs);
-    // A node names all members. So the client can continue if the nodes that it was given fail.
+    // A status reply lists all members. Asking for it now lets the client continue if the nodes
+    // that it was configured with fail later.
     for (const { address } of target.nodes)
       void client.submitToNode({ address, deadline, query: { kind: "status" } });
     return new Boat(new Calls(client, target, timeoutMs, hint));
   }
 
-  /** @internal The client and the node end together. */
+  /**
+   * @internal Opens a client that owns an embedded node. Closing the client stops the node, and a
+   * node failure closes the client.
+   */
   static async openEmbedded(node: EmbeddedNode, timeoutMs?: number): Promise<Boat> {
     const boat = await Boat.open(await targetOfEmbedded(node), timeoutMs);
     boat.#calls.adopt(node);
     return boat;
   }
 
-  /** Returns the key and its value, or null if the key does not exist. */
+  /** Reads a key. Returns its entry, or null if the key does not exist. */
   get(key: string, options: ReadOptions = {}): Promise<Entry | null> {
     return reads.get(this.#requests, key, options);
   }
 
-  /** Writes a key. Throws a ConditionFailedError if a condition is given and does not hold. */
+  /**
+   * Writes a key and returns the revision of the write. Throws a ConditionFailedError if the
+   * options include a condition that is not met.
+   */
   put(key: string, value: Value, options: PutOptions = {}): Promise<{ revision: number }> {
     return writes.put(this.#requests, { key, value }, options);
   }
 
   /**
-   * Deletes one key, or all keys in a range. Returns how many existed. The range of all keys is `{ prefix: "" }`. An undefined bound is an error.
-   * Throws a ConditionFailedError if `ifRevision` does not hold.
+   * Deletes one key or all keys in a range, and returns the number of keys deleted. To delete every
+   * key, pass `{ prefix: "" }`. A range bound that is `undefined` is rejected. Throws a
+   * ConditionFailedError if `ifRevision` does not match.
    */
   delete(keys: string | Range, options: DeleteOptions = {}): Promise<number> {
     return writes.deleteKeys(this.#requests, keys, options);
   }
 
-  /** Returns the entries in the range at one moment, sorted by the bytes of their keys. */
+  /**
+   * Returns the entries in a range, all read at the same revision and sorted by key in byte order.
+   */
   list(
     range: Range,
     options: ListOptions & { readonly keysOnly: true },
@@ -186,7 +205,10 @@ export class Boat {
     return reads.list(this.#requests, range, options);
   }
 
-  /** Like `list`, in pages of at most 1,000 keys, which all show one revision. There is at least one page, and a page can be empty. */
+  /**
+   * Like `list`, but yields pages of at most 1,000 keys, all read at the same revision. It always
+   * yields at least one page, and a page can be empty.
+   */
   pages(
     range: Range,
     options: ListOptions & { readonly keysOnly: true },
@@ -196,27 +218,36 @@ export class Boat {
     return reads.pages(this.#requests, range, options);
   }
 
-  /** Returns the number of keys in the range at one moment. */
+  /** Returns the number of keys in a range, counted at a single revision. */
   count(range: Range = {}, options: ReadOptions = {}): Promise<number> {
     return reads.count(this.#requests, range, options);
   }
 
-  /** Returns the versions of a key that are not compacted yet, the newest first. */
+  /** Returns the versions of a key that have not been compacted yet, newest first. */
   history(key: string, options: HistoryOptions = {}): Promise<Version[]> {
     return reads.history(this.#requests, key, options);
   }
 
-  /** Returns the milliseconds until the key expires: Infinity if it has no TTL or lease, null if it does not exist. */
+  /**
+   * Returns the milliseconds until a key expires. Returns Infinity if the key has no TTL or lease,
+   * and null if it does not exist.
+   */
   ttl(key: string, options: CallOptions = {}): Promise<number | null> {
     return reads.remainingTtl(this.#requests, key, options);
   }
 
-  /** Adds `by` to a number, which is stored as text. A missing key counts as 0. Returns the sum. */
+  /**
+   * Atomically adds `by` (default: 1) to a counter and returns the new value. The counter is stored
+   * as decimal text, and a missing key counts as 0.
+   */
   increment(key: string, by = 1, options: IncrementOptions = {}): Promise<number> {
     return writes.increment(this.#requests, { key, by }, options);
   }
 
-  /** Executes all steps of `do` if all conditions hold, otherwise all of `else`: either all take effect, or none. */
+  /**
+   * Runs a conditional transaction: the steps in `do` if all conditions hold, otherwise the steps
+   * in `else`. The steps are atomic, so either all of them take effect or none does.
+   */
   txn(transaction: Transaction, options?: CallOptions): Promise<TxnResult>;
   txn(
     transaction: Transaction<TxnStep | TxnListStep>,
@@ -230,7 +261,10 @@ export class Boat {
     return transact(this.#requests, transaction, options);
   }
 
-  /** Returns the time of day of the store, in milliseconds like `Date.now()`. A majority of the nodes decides it. Needs feature level 3. */
+  /**
+   * Returns the store's wall-clock time in Unix milliseconds, like `Date.now()`. The time follows
+   * the clocks of a majority of the nodes. Requires feature level 3.
+   */
   async now(options: CallOptions = {}): Promise<number> {
     return (await this.readTime(options)).unixMs;
   }
@@ -261,25 +295,36 @@ export class Boat {
     return queues.removalRequests(this.#requests, options);
   }
 
-  /** Returns the time of a key that the steps `schedule` and `take` use as their `clock`, in milliseconds. */
+  /**
+   * Returns the current time, in milliseconds, of a clock key: a key that the `schedule` and `take`
+   * transaction steps use as their `clock`.
+   */
   readClock(key: string, options: CallOptions = {}): Promise<number> {
     return reads.readClock(this.#requests, key, options);
   }
 
   /**
-   * Runs `work` as a serializable transaction, and returns its result. After a conflict, `work` runs again. If it throws, nothing is
-   * written. `timeoutMs` limits the whole call; without it, each request has the timeout of the client.
+   * Runs `work` as a serializable transaction and returns its result. `work` runs again after a
+   * conflict. If it throws, nothing is written.
+   *
+   * `timeoutMs` limits the whole call. Without it, each request uses the client's default timeout.
    */
   transact<T>(work: (tx: Tx) => T | Promise<T>, options: CallOptions = {}): Promise<T> {
     return runTransaction(this.#host, work, options);
   }
 
-  /** Returns a local copy of the keys with a prefix, which follows the store. */
+  /**
+   * Returns a local copy of the keys under a prefix. The copy updates automatically as the store
+   * changes.
+   */
   mirror<T = unknown>(options: MirrorOptions<T> = {}): Promise<Mirror<T>> {
     return Mirror.open(this.#host, options);
   }
 
-  /** Returns the queue with this name, which must not contain `/:`. Sends nothing: a queue exists from its first job on. */
+  /**
+   * Returns the job queue with this name, which must not contain `/:`. No request is sent; the
+   * queue is created when its first job is added.
+   */
   queue<Data = unknown, Result = unknown>(
     name: string,
     options?: QueueOptions,
@@ -289,7 +334,7 @@ export class Boat {
     return new Queue(this.#host, this.#named(name), options);
   }
 
-  /** Returns the names of the queues that have had a job. */
+  /** Returns the names of all queues to which a job has been added. */
   async queues(options: CallOptions = {}): Promise<string[]> {
     const { root, prefix } = this.#host;
     const names = await queueNames(root, prefix, options);
@@ -297,26 +342,36 @@ export class Boat {
   }
 
   /**
-   * Counts a call, unless there have been `limit` calls with this name in the last `windowMs`. Needs feature level 2.
-   * With `cost: 0`, it only looks whether a call would be allowed.
+   * Checks a sliding-window rate limit. The call is allowed and counted unless `limit` calls with
+   * this name were already counted in the last `windowMs`. Pass `cost: 0` to check whether a call
+   * would be allowed without counting it. Requires feature level 2.
    */
   rateLimit(name: string, options: RateLimitOptions): Promise<RateLimitResult> {
     return rateLimit(this.#host, name, options);
   }
 
-  /** Takes `cost` back from the newest calls in this window of a rate limit. Returns what a look would. Needs feature level 3. */
+  /**
+   * Refunds `cost` to a rate limit by removing the most recent calls from its window. Returns the
+   * resulting state, as `rateLimit` with `cost: 0` would. Requires feature level 3.
+   */
   refundRateLimit(name: string, options: RateLimitOptions): Promise<RateLimitResult> {
     return refundRateLimit(this.#host, name, options);
   }
 
-  /** Forgets the calls of a rate limit, in all its windows. Returns whether it had any. */
+  /**
+   * Resets a rate limit by clearing the calls counted in all its windows. Returns whether there
+   * were any.
+   */
   resetRateLimit(name: string, options: CallOptions = {}): Promise<boolean> {
     return resetRateLimit(this.#host, name, options);
   }
 
   /**
-   * Returns the same calls below a prefix: it comes before each key, and before the name of each lock, election, queue and rate
-   * limit. The namespace uses this client and ends with it; its own `close` and `dispose` do nothing.
+   * Returns a client that prepends `prefix` to every key and to the name of every lock, election,
+   * queue and rate limit.
+   *
+   * The namespace shares this client's connection and closes with it. Calling `close` or `dispose`
+   * on the namespace does nothing.
    */
   namespace(prefix: string): Boat {
     const argument = { call: "namespace", name: "prefix" };
@@ -327,18 +382,22 @@ export class Boat {
   }
 
   /**
-   * Reports every change once and in order, also across restarts and changes of the leader. While no node answers, the
-   * loop waits.
+   * Watches keys for changes. Every change is delivered exactly once and in order, even across node
+   * restarts and leader changes. While no node is reachable, the watch waits instead of failing.
    */
   watch(options: WatchOptions = {}): Watch {
     return this.#watches.watch(options, encodeKey(this.#host.prefix), this.#pin);
   }
 
-  /** Waits for the lock. Release it, or use `await using`. */
+  /**
+   * Waits until the lock is acquired and returns it. Call `release` when you are done, or declare
+   * it with `await using`.
+   */
   lock(name: string, options?: LockOptions): Promise<Lock>;
   /**
-   * Runs `work` while the lock is held, and returns its result. Throws a LockLostError if the lock was lost before the end:
-   * then another client may have done the same work.
+   * Acquires the lock, runs `work`, releases the lock and returns the result. Throws a
+   * LockLostError if the lock was lost before `work` finished, in which case another client may
+   * have done the same work.
    */
   lock<T>(name: string, work: (held: Held) => T | Promise<T>): Promise<T>;
   lock<T>(name: string, options: LockOptions, work: (held: Held) => T | Promise<T>): Promise<T>;
@@ -348,8 +407,8 @@ export class Boat {
   }
 
   /**
-   * Like `lock`, for up to `limit` holders at the same time. They get it in the order of their calls. All processes must use the
-   * same limit.
+   * Like `lock`, but allows up to `limit` holders at a time. Callers acquire the semaphore in the
+   * order in which they asked for it. All processes must use the same limit.
    */
   semaphore(name: string, limit: number, options?: LockOptions): Promise<Lock>;
   semaphore<T>(name: string, limit: number, work: (held: Held) => T | Promise<T>): Promise<T>;
@@ -369,7 +428,11 @@ export class Boat {
     return this.#holdings.semaphore(this.#named(name), limit, rest);
   }
 
-  /** Like `lock`, for a job that one process does as long as it lives. `leader` returns the `candidate` that does it. */
+  /**
+   * Joins a leader election and runs `work` once this process is elected. It behaves like `lock`,
+   * but is meant for a task that one process performs for as long as it lives. In the meantime,
+   * `leader` returns this `candidate`.
+   */
   elect<T>(
     name: string,
     candidate: string,
@@ -386,18 +449,22 @@ export class Boat {
     return this.#holdings.elect(this.#named(name), candidate, rest);
   }
 
-  /** Returns the candidate that leads an election, or null. */
+  /** Returns the candidate that currently leads an election, or null if there is no leader. */
   leader(name: string, options: ReadOptions = {}): Promise<string | null> {
     return leader(this.#calls, this.#named(name), options);
   }
 
-  /** Yields the candidate that leads an election, or null: first the current one, then each change. */
+  /**
+   * Yields the current leader of an election, and then the new leader after each change. Yields
+   * null when there is no leader.
+   */
   observe(name: string, options: ObserveOptions = {}): AsyncGenerator<string | null, void> {
     return observe(this.#calls, this.#named(name), options);
   }
 
   /**
-   * Creates a lease, which this process renews. Its keys are deleted when it is revoked, or `ttlMs` after this process has died.
+   * Creates a lease that this process renews automatically. Keys attached to the lease are deleted
+   * when it is revoked, or `ttlMs` after this process dies.
    *
    *     const lease = await boat.lease({ ttlMs: 10_000 });
    *     await boat.put("workers/7", "10.0.0.7", { lease });
@@ -407,8 +474,8 @@ export class Boat {
   }
 
   /**
-   * Deletes the versions of keys that only revisions before this one show. `get` and `list` at such a revision fail afterwards. The
-   * cluster itself does so when there are many old versions.
+   * Discards the key history before `revision`. Afterwards, `get` and `list` fail for earlier
+   * revisions. The cluster also compacts automatically when many old versions have accumulated.
    */
   async compact(revision: number, options: CallOptions = {}): Promise<void> {
     const call = "compact";
@@ -422,7 +489,8 @@ export class Boat {
   }
 
   /**
-   * Creates a named key, and returns the content of its key file. The cluster does not keep that. Needs an operator key.
+   * Creates a named key (a credential with limited rights) and returns the contents of its key
+   * file. Save the result, because the cluster does not keep a copy. Requires an operator key.
    *
    *     const secret = await boat.createKey("billing", { write: "billing/", read: "config/" });
    */
@@ -430,30 +498,34 @@ export class Boat {
     return namedKeys.createKey({ calls: this.#calls, prefix: this.#host.prefix }, name, options);
   }
 
-  /** Ends a named key and its children. Returns false if no key has this name. Needs an operator key. */
+  /**
+   * Revokes a named key and its child keys. Returns false if there is no key with this name.
+   * Requires an operator key.
+   */
   revokeKey(name: string, options: CallOptions = {}): Promise<boolean> {
     return namedKeys.revokeKey(this.#calls, name, options);
   }
 
-  /** Returns the named keys, sorted by name, also those that have expired. Needs an operator key. */
+  /** Returns all named keys, including expired ones, sorted by name. Requires an operator key. */
   namedKeys(options: CallOptions = {}): Promise<NamedKey[]> {
     return namedKeys.namedKeys(this.#calls, options);
   }
 
   /**
-   * Makes a short-lived key with some of the rights of this client's named key, for example for a browser. Nothing is written: it ends
-   * after `ttlMs`, or with its parent.
+   * Creates a short-lived credential with a subset of the rights of this client's named key, for
+   * example to hand to a browser. Nothing is written to the store. The child key expires after
+   * `ttlMs`, or earlier if its parent expires or is revoked.
    */
   childKey(options: KeyOptions & { readonly ttlMs: number }): Promise<string> {
     return namedKeys.childKey({ calls: this.#calls, prefix: this.#host.prefix }, options);
   }
 
-  /** Returns the name and the rights of this client's key. */
+  /** Returns the name and access rights of the key that this client authenticates with. */
   identity(options: CallOptions = {}): Promise<Identity> {
     return namedKeys.identity(this.#calls, options);
   }
 
-  /** Asks every node for its state. Does not fail if nodes do not answer. */
+  /** Queries the status of every node. A node that does not respond does not make the call fail. */
   async status(options: CallOptions = {}): Promise<ClusterStatus> {
     checkOptions(options, callOptions, "status");
     const { signal, timeoutMs = this.#calls.timeoutMs } = options;
@@ -465,31 +537,41 @@ export class Boat {
   }
 
   /**
-   * Returns the text of `/metrics` for Prometheus: of the embedded node, the queues and the backup. After `connect`, it covers all
-   * nodes. A node that does not answer is left out.
+   * Returns metrics for the embedded node, the queues and the backup, in the Prometheus text format
+   * of `/metrics`. For a client from `connect`, the metrics cover all nodes. Nodes that do not
+   * respond are omitted.
    */
   metrics(options: CallOptions = {}): Promise<string> {
     return this.#monitor.metrics(options);
   }
 
-  /** Runs the checks of `/readyz` or `/livez` on the embedded node; after `connect`, on all nodes. A failed node is a result, not an error. */
+  /**
+   * Runs the `/readyz` or `/livez` health checks on the embedded node, or on all nodes for a client
+   * from `connect`. An unhealthy node is reported in the result and does not make the call throw.
+   */
   health(options: HealthOptions = {}): Promise<Health> {
     return this.#monitor.health(options);
   }
 
-  /** Ends all watches and pending calls. An embedded node stops in the background. */
+  /**
+   * Closes the client immediately, which ends all watches and pending calls. An embedded node stops
+   * in the background. For a graceful shutdown, use `dispose`.
+   */
   close(): void {
     if (this.#root === this) this.#calls.close();
   }
 
   /**
-   * The orderly end, as with `await using`. It lets running jobs finish, aborts the work under the
-   * locks of this client and waits for it, releases its locks and leases, and closes it. Keys with
-   * `ttlMs` stay. An embedded node hands over its leadership, and stops. With options, it returns
-   * the jobs that it had to cut off; these run again.
+   * Shuts the client down gracefully. `await using` does the same.
+   *
+   * It lets running jobs finish, aborts and waits for work that runs under this client's locks,
+   * releases its locks and leases, and then closes the client. Keys written with `ttlMs` are kept.
+   * An embedded node transfers its leadership and stops.
+   *
+   * When called with options, it returns the jobs that it had to abort. Those jobs will run again.
    */
   dispose<Outcome extends { cutJobs: CutJob[] }>(options: DisposeOptions): Promise<Outcome>;
-  // With that type parameter, `async () => {}` is still a valid test double for both overloads.
+  // The type parameter above keeps `async () => {}` a valid test double for both overloads.
   dispose(): Promise<void>;
   async dispose(options?: DisposeOptions): Promise<unknown> {
     const resultOf = (cutJobs: CutJob[]) => (options === undefined ? undefined : { cutJobs });
@@ -514,7 +596,10 @@ export class Boat {
     return { ...this.#host, root, boat: prefix === "" ? root : below(prefix) };
   }
 
-  /** A name that is invalid stays so. */
+  /**
+   * Prepends the namespace prefix to a name. An empty or non-string name is returned unchanged, so
+   * that validation still rejects it.
+   */
   #named(name: string): string {
     return typeof name === "string" && name !== "" ? this.#host.prefix + name : name;
   }

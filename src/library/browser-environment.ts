@@ -1,9 +1,13 @@
-/** `#environment` in browsers, which have no files and no environment variables. */
+/**
+ * The browser implementation of `#environment`. Browsers have no files or environment variables.
+ */
 import { BoatError } from "./errors.ts";
 
 export const hasUdp = false;
 
-/** A browser does not tell a page why a WebSocket was refused. */
+/**
+ * Appended to connection errors, because browsers do not tell scripts why a WebSocket was rejected.
+ */
 export const noConnectionHint =
   ". If the server runs, check that its --http-origin names this site";
 

@@ -1,4 +1,7 @@
-/** What all calls of a client have in common: time limits, signals, tracing, and an error for each failure. */
+/**
+ * Request handling shared by all client calls: timeouts, abort signals, tracing, and converting
+ * failures to errors.
+ */
 
 import { withDataFlag } from "../base/data-flag.ts";
 import { addMs, type Millis } from "../base/ids.ts";
@@ -23,21 +26,25 @@ import type { EmbeddedNode } from "./embedded-node.ts";
 import { AbortError, BoatError, closedError, requestError, type SettledOutcome } from "./errors.ts";
 import { describeOperation, isTraced, traced } from "./tracing.ts";
 
-/** Options of every call. */
+/** Options accepted by every call. */
 export type CallOptions = {
-  /** Ends the call. A write that was sent before may still take effect. */
+  /** Aborts the call. A write that was already sent may still take effect. */
   readonly signal?: AbortSignal;
-  /** Time after which a call without a conclusive response fails. Default: `timeoutMs` of `connect`. */
+  /**
+   * Milliseconds to wait for a definite response before the call fails. Default: the `timeoutMs`
+   * passed to `connect`.
+   */
   readonly timeoutMs?: number;
 };
 
-/** Options of `get`, `list` and `leader`. */
+/** Options for `get`, `list` and `leader`. */
 export type ReadOptions = CallOptions & {
-  /** Read the store as it was at this revision. Default: the current one. */
+  /** Reads the store as it was at this revision. Default: the current revision. */
   readonly at?: number;
   /**
-   * `false`: the first node that responds answers from its own copy. This is faster and works without a leader, but the answer can be outdated.
-   * Default: the result contains every write that was acknowledged before the call.
+   * Set to false to let the first node that responds answer from its local copy. Such a read is
+   * faster and works without a leader, but can return stale data. By default, the result includes
+   * every write that was acknowledged before the call.
    */
   readonly linearizable?: boolean;
 };
@@ -48,21 +55,30 @@ type SendOptions = {
   readonly consistency?: ReadConsistency;
   readonly retryOf?: RequestId | null;
   readonly pin?: StorePin | undefined;
-  /** Whether a reply means that the call took effect, for `settle`. Default: the store has executed the write. */
+  /**
+   * Tells `settle` whether a reply means that the call took effect. By default, it does if the
+   * store executed the write.
+   */
   readonly isApplied?: IsApplied;
 };
 
 export const callOptions: readonly (keyof CallOptions)[] = ["signal", "timeoutMs"];
 export const readOptions: readonly (keyof ReadOptions)[] = ["at", "linearizable", ...callOptions];
 
-/** @internal What the calls for keys need. A namespace and the command line have their own. */
+/**
+ * @internal The interface through which key operations send their requests. Namespaces and the CLI
+ * provide their own implementations.
+ */
 export type Requests = Pick<Calls, "read" | "send"> & {
   readonly supports?: Calls["supports"] | undefined;
-  /** Whether keys get a prefix, so that `queue/…` is not the key of a queue. */
+  /**
+   * True if keys get a namespace prefix, in which case a key that starts with `queue/` does not
+   * belong to a queue.
+   */
   readonly isNamespaced?: boolean;
 };
 
-/** @internal All these requests go to one store. */
+/** @internal Wraps `requests` so that every request is pinned to the same store. */
 export const pinnedRequests = (requests: Requests, pin: StorePin): Requests => ({
   supports: requests.supports,
   read: (operation, options) => requests.read(operation, options, pin),
@@ -71,7 +87,7 @@ export const pinnedRequests = (requests: Requests, pin: StorePin): Requests => (
 
 /** @internal */
 export class Calls {
-  /** After `close`: resolves when the embedded node has stopped. */
+  /** Resolves when the embedded node has stopped. Set by `close`. */
   nodeStopped: Promise<void> | undefined;
   #node: EmbeddedNode | null = null;
   #start: ClusterStart | null = null;
@@ -79,11 +95,14 @@ export class Calls {
   readonly connection: Connection<Client>;
   readonly machine: ClientMachine;
   readonly timeoutMs: number;
-  /** Added to the error if no node answers. */
+  /** Text appended to the error message when no node responds. */
   readonly hint: string;
   readonly #target: ClientTarget;
   readonly #closed = new AbortController();
-  /** The last watch that has asked for its first revision. Later writes wait for the answer, because it must report them. */
+  /**
+   * Pending while the most recently created watch fetches its start revision. Writes issued in the
+   * meantime wait for it, so that the watch is guaranteed to report them.
+   */
   #startingWatch: Promise<unknown> | null = null;
 
   constructor(client: Client, target: ClientTarget, timeoutMs: number, hint: string) {
@@ -97,12 +116,15 @@ export class Calls {
 
   readonly supports = (feature: Feature): boolean => this.connection.supports(feature);
 
-  /** Aborted when the client is closed. */
+  /** A signal that aborts when the client is closed. */
   get closed(): AbortSignal {
     return this.#closed.signal;
   }
 
-  /** `failure`: the error with which the embedded node has failed. */
+  /**
+   * Closes the client and stops its embedded node, if any. Pass `failure` if the client is closing
+   * because that node failed.
+   */
   close(failure?: BoatError): void {
     if (this.#closed.signal.aborted) return;
     this.#closed.abort(failure);
@@ -117,11 +139,17 @@ export class Calls {
     if (node.hasPeers) this.#start = new ClusterStart(this.client, this.closed, node.warn);
   }
 
-  /** The timeout of the first request of a lock, a mirror or a worker. They wait for the other instances of an embedded node. */
+  /**
+   * Returns the timeout for the first request of a lock, mirror or worker. It is unlimited while an
+   * embedded node is still waiting for its peers to start.
+   */
   readonly startTimeoutMs = (): number =>
     this.#start?.join() === true ? Number.POSITIVE_INFINITY : this.timeoutMs;
 
-  /** The embedded node, as this client reaches it; null after `connect`. */
+  /**
+   * The address at which this client reaches its embedded node, or null for a client from
+   * `connect`.
+   */
   get ownNode(): NodeAddress | null {
     const id = this.#node?.nodes[0]?.id;
     return id === undefined ? null : (this.#target.nodes.find((node) => node.id === id) ?? null);
@@ -131,12 +159,15 @@ export class Calls {
     return this.#node?.backupStatus;
   }
 
-  /** For loops, which end without an error when the client is closed on purpose. */
+  /**
+   * Throws if the client was closed because its embedded node failed. Iterators call this when they
+   * finish, since a deliberate close should end them without an error.
+   */
   throwIfFailed(): void {
     if (this.closed.reason instanceof BoatError) throw closedError(this.closed);
   }
 
-  /** Writes are not sent before `start` has settled. */
+  /** Holds back new writes until `start` has settled. */
   holdWritesUntil(start: Promise<unknown>): void {
     const onStarted = (): void => {
       if (this.#startingWatch === starting) this.#startingWatch = null;
@@ -145,7 +176,10 @@ export class Calls {
     this.#startingWatch = starting;
   }
 
-  /** The nodes that the client knows now. The nodes that it was given may have left the cluster. */
+  /**
+   * Returns the target with the nodes that the client currently knows about. The nodes that it was
+   * configured with may have left the cluster.
+   */
   currentTarget(): ClientTarget {
     return { ...this.#target, nodes: this.client.report() };
   }
@@ -155,7 +189,7 @@ export class Calls {
     return this.send(operation, options, { consistency, pin });
   }
 
-  /** Throws if the call must not begin. */
+  /** Throws if the options are invalid, the client is closed, or the signal is already aborted. */
   checkCall(options: CallOptions): void {
     checkLimits(options);
     if (this.#closed.signal.aborted) throw closedError(this.closed);
@@ -204,7 +238,10 @@ export class Calls {
     return this.machine.wait(untilAborted(response, signal, toError));
   }
 
-  /** What happened to a write whose call was aborted. The client still waits for the response. */
+  /**
+   * Resolves with the outcome of a write whose call was aborted. Aborting does not cancel the
+   * request, so its response can still be awaited.
+   */
   async #outcomeOf(response: Promise<Committed>, isApplied: IsApplied): Promise<SettledOutcome> {
     try {
       const { reply } = await this.machine.wait(response);
@@ -215,7 +252,7 @@ export class Calls {
     }
   }
 
-  /** Resolves when the promise does, or at the deadline. */
+  /** Resolves when the promise resolves or the deadline passes, whichever comes first. */
   async #endOf(promise: Promise<unknown>, deadline: Millis): Promise<void> {
     let cancel = (): void => undefined;
     const timeout = new Promise<void>((resolve) => {
@@ -231,7 +268,10 @@ export class Calls {
     return { ...result, reply };
   }
 
-  /** The commands in the advice reach an embedded node only by its folder. */
+  /**
+   * Adds the embedded node's data folder to the CLI commands in a failure's advice, because the CLI
+   * can find such a node only through its folder.
+   */
   #withFolder(failure: Failed["failure"]): Failed["failure"] {
     if (this.#node === null || failure.advice === undefined) return failure;
     return { ...failure, advice: withDataFlag(failure.advice, this.#node.folder) };
@@ -254,14 +294,18 @@ export class Calls {
     return requestError(failure, { hint, settle });
   }
 
-  /** A no-op with the same id returns the reply of the request, or takes its place. */
+  /**
+   * Determines the outcome of a write by sending a no-op with the same request ID. If the write was
+   * executed, the store returns its cached reply. Otherwise the no-op uses up the ID, so the write
+   * can never be applied.
+   */
   async #settle(retryOf: RequestId, isApplied: IsApplied): Promise<SettledOutcome> {
     try {
       const { reply } = await this.send({ kind: "noop" }, {}, { retryOf, isApplied });
       return settledBy(reply, isApplied);
     } catch (error) {
       if (!(error instanceof BoatError) || error.applied === "unknown") throw error;
-      // The no-op had no effect. That says nothing about the request.
+      // The no-op was not applied, so the outcome of the original write is still unknown.
       const { message, code } = error;
       throw new BoatError(message, {
         code,
@@ -272,20 +316,29 @@ export class Calls {
   }
 }
 
-/** `succeeded` is not enumerable: programs compare the outcome with `{ applied }`. */
+/**
+ * Converts a reply to the result of `settle`. `succeeded` is non-enumerable because applications
+ * compare the result with `{ applied }`.
+ */
 function settledBy(reply: Reply, isApplied: IsApplied): SettledOutcome {
   const outcome = { applied: isApplied(reply) };
   if (reply.kind !== "transacted") return outcome;
   return Object.defineProperty(outcome, "succeeded", { value: reply.branch === "then" });
 }
 
-/** An error is created where its response arrives. This replaces its stack, so that it names the line that made the call. */
+/**
+ * Replaces an error's stack trace so that it points to the line that made the call. The original
+ * trace only shows the code that received the response.
+ */
 export function withStackOfCall(error: unknown): unknown {
   if (error instanceof Error) Error.captureStackTrace(error, withStackOfCall);
   return error;
 }
 
-/** `settle`: finds out whether the request took effect, if it was sent. */
+/**
+ * Creates the error for an aborted call. If a write was already sent, pass `settle`, which
+ * determines whether it took effect.
+ */
 export const abortError = (
   signal: AbortSignal,
   settle?: () => Promise<SettledOutcome>,

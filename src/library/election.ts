@@ -1,4 +1,4 @@
-/** Who leads an election: once, or with every change. */
+/** Reads the leader of an election, either once (`leader`) or after every change (`observe`). */
 
 import { emptyBytes } from "../base/bytes.ts";
 import { nextRevision } from "../base/ids.ts";
@@ -14,9 +14,9 @@ import { BoatError, replyError, toRevision } from "./errors.ts";
 import { checkLockNameLength, checkNameType } from "./holdings.ts";
 import { endError } from "./watch.ts";
 
-/** Options of `observe`. */
+/** Options for `observe`. */
 export type ObserveOptions = {
-  /** Ends the loop. */
+  /** Ends the iteration when aborted. */
   readonly signal?: AbortSignal;
 };
 
@@ -50,7 +50,8 @@ export function observe(
     [calls.closed, options.signal],
     () => calls.throwIfFailed(),
   );
-  // A generator runs `return` and `throw` only after a pending `next`, which waits for a change.
+  // A generator queues `return` and `throw` behind a pending `next`, which would wait until the
+  // leader changes. Aborting first unblocks it.
   const finish = generator.return.bind(generator);
   const fail = generator.throw.bind(generator);
   generator.return = (value) => {
@@ -64,7 +65,7 @@ export function observe(
   return generator;
 }
 
-/** Yields the items until `end` or one of the signals is aborted. */
+/** Yields from `items` until `end` or any of the signals is aborted. */
 async function* untilEnded<T>(
   items: AsyncIterable<T>,
   end: AbortController,
@@ -96,7 +97,8 @@ async function* leaders(
   yield candidateOf(queue.first);
   while (!signal.aborted) {
     yield* changesOfLeader(calls, queue, signal);
-    // The changes were compacted, or the store was replaced. What can still be known is the current leader.
+    // The changes were compacted or the store was replaced, so the best we can do is report the
+    // current leader.
     const known = queue.first;
     queue = await readQueueAgain(calls, name, signal);
     const leader = candidateOf(queue.first);
@@ -104,7 +106,10 @@ async function* leaders(
   }
 }
 
-/** Ends if the next changes are compacted, or the signal is aborted. */
+/**
+ * Yields each new leader. Returns if the next changes were compacted, the store was replaced, or
+ * the signal is aborted.
+ */
 async function* changesOfLeader(
   calls: Calls,
   queue: LockQueue,
@@ -142,7 +147,10 @@ async function readQueue(calls: Calls, name: string, options: ReadOptions): Prom
   return new LockQueue(prefix, await joinPages(readPages(read, first)));
 }
 
-/** An observer that has started waits while no node answers. */
+/**
+ * Rereads the election's queue without a timeout, because a running observer should wait out an
+ * outage rather than fail.
+ */
 async function readQueueAgain(calls: Calls, name: string, signal: AbortSignal): Promise<LockQueue> {
   for (;;) {
     try {

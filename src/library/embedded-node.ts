@@ -1,4 +1,4 @@
-/** What a client knows of the node that `open` has started (src/embedded.ts). */
+/** The client's view of the embedded node that `open` started (see src/embedded.ts). */
 
 import { followSecretFile } from "#environment";
 import type { NodeAddress } from "../client/nodes.ts";
@@ -10,25 +10,30 @@ import type { BackupStatus } from "./status.ts";
 
 /** @internal */
 export type EmbeddedNode = {
-  /** The node itself and the members that it was given. Hosts can be names. */
+  /**
+   * The addresses of the node itself and of its configured peers. Host names are not resolved yet.
+   */
   readonly nodes: readonly NodeAddress[];
   readonly cluster: number;
-  /** For the commands in the advice of errors. */
+  /** The node's data folder. Error messages include it in the CLI commands that they suggest. */
   readonly folder: string;
   readonly secretFile: string | null;
   readonly datagramBytesMax: number;
-  /** A client in the node's process uses the direct route. Other clients reach a node without a port through the folder's socket. */
+  /**
+   * The transports for reaching the node. A client in the node's process uses the direct route. If
+   * the node has no port, other clients use the socket in its data folder.
+   */
   readonly ways: Partial<Pick<ClientMachine, "openSocket" | "openDirectRoute">>;
   readonly warn: (message: string) => void;
-  /** Whether the options or the journal name other members. */
+  /** True if the options or the node's journal list other cluster members. */
   readonly hasPeers: boolean;
-  /** Resolves if the node fails. */
+  /** Resolves with the error if the node fails. */
   readonly failed: Promise<BoatError>;
-  /** False while another opener of the folder makes the backup. */
+  /** Returns false while another client of the same data folder is responsible for the backup. */
   readonly makesBackup: () => boolean;
-  /** Only with the option `backup`. */
+  /** Fetches the status of the backup. Present only if the `backup` option is set. */
   readonly backupStatus?: ((timeoutMs: number) => Promise<BackupStatus>) | undefined;
-  /** Resolves when the node has stopped. */
+  /** Stops the node and resolves once it has stopped. */
   readonly stop: () => Promise<void>;
 };
 

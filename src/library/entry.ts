@@ -1,4 +1,7 @@
-/** Keys and values as the library's users see them. Keys are text; values are bytes, text or JSON. */
+/**
+ * Converts keys and values between their stored form and the public API, where keys are strings and
+ * values are bytes, strings or JSON.
+ */
 
 import { encodeUtf8, fromBinaryString, toBinaryString } from "../base/bytes.ts";
 import { type KeyTimes, type KeyVersion, storeLimits } from "../store/operations/command.ts";
@@ -6,41 +9,62 @@ import { type Argument, checkArgument, describeValue, fieldError, tagOf } from "
 import { type BoatError, notJsonError } from "./errors.ts";
 import { type JsonLimit, toJson } from "./json-value.ts";
 
-/** Bytes (also those of an ArrayBuffer) are stored as they are, text as UTF-8, and other objects and arrays as JSON. */
+/**
+ * A value to store. Binary data, including an ArrayBuffer, is stored unchanged. Strings are stored
+ * as UTF-8, and other objects and arrays as JSON.
+ */
 export type Value = string | Uint8Array | object;
 
 /** A key and its value. */
 export type Entry = {
   readonly key: string;
-  /** Grows with every write to the store. Pass it as `ifRevision` to write only if the key has not changed since. */
+  /**
+   * The store revision at which the key was last written. Revisions increase with every write to
+   * the store. Pass it as `ifRevision` to write only if the key has not changed since.
+   */
   readonly revision: number;
-  /** When its TTL ends, in milliseconds since 1970. Missing without a TTL, with a `lease`, and below feature level 3. */
+  /**
+   * When the key's TTL expires, in Unix milliseconds. Absent if the key has no TTL or is attached
+   * to a `lease`, and on clusters below feature level 3.
+   */
   readonly expiresAt?: number;
   /**
-   * When it was written, in milliseconds since 1970. Old times are rounded down, so the field is not enumerable: it does not make two reads
-   * of one entry differ. Missing in the results of `txn`, and for a write below feature level 3.
+   * When the key was last written, in Unix milliseconds. Absent in `txn` results and for writes
+   * made below feature level 3.
+   *
+   * The store rounds timestamps down as they age. The field is therefore non-enumerable, so that
+   * two reads of the same entry still compare equal.
    */
   readonly changedAt?: number;
-  /** The value. */
+  /** The value as raw bytes. */
   readonly bytes: Uint8Array;
   /** Decodes the value as UTF-8. */
   text(): string;
-  /** Parses the value as JSON. Otherwise throws a SyntaxError, which is also a BoatError (`invalid-value`). */
+  /**
+   * Parses the value as JSON. If it is not valid JSON, throws a SyntaxError that is also a
+   * BoatError with the code `invalid-value`.
+   */
   json<T = unknown>(): T;
 };
 
-/** An item of a list with `keysOnly`. */
+/** An entry without its value, as returned by `list` with `keysOnly`. */
 export type ListedKey = Pick<Entry, "key" | "revision" | "expiresAt" | "changedAt">;
 
-/** The result of `list`: an array with two more fields, which are not enumerable. */
+/**
+ * The result of `list`: an array with the additional non-enumerable properties `revision` and
+ * `hasMore`.
+ */
 export type Listed<Item = Entry> = Item[] & {
-  /** The revision of the store that the list shows. Pass it to `watch` as `after` to get all later changes. */
+  /**
+   * The store revision at which the list was read. Pass it to `watch` as `after` to receive all
+   * later changes.
+   */
   readonly revision: number;
-  /** Whether the range has keys beyond the limit or the page. */
+  /** True if the range has more keys than the limit or this page allowed. */
   readonly hasMore: boolean;
 };
 
-/** A write to a key, or its deletion. */
+/** A change to a key: either a put or a delete. */
 export type Change =
   | (Entry & { readonly type: "put" })
   | {
@@ -53,7 +77,7 @@ export type Change =
 /** @internal */
 export function encodeKey(key: string): string {
   if (typeof key === "string" && !beyondAscii.test(key)) return key;
-  // UTF-8 has no form for a lone surrogate, so different keys would become one.
+  // UTF-8 cannot encode lone surrogates, so distinct keys would map to the same bytes.
   checkArgument(
     typeof key === "string" && key.isWellFormed(),
     "a key must be a string without lone surrogates",
@@ -61,7 +85,10 @@ export function encodeKey(key: string): string {
   return toBinaryString(encodeUtf8(key));
 }
 
-/** @internal Whether a string has more bytes as UTF-8. Reads it only if its length leaves doubt. */
+/**
+ * @internal Returns whether the string takes more than `bytesMax` bytes in UTF-8. It encodes the
+ * string only if the length alone does not decide.
+ */
 export function isLongerThan(text: string, bytesMax: number): boolean {
   if (typeof text !== "string" || 3 * text.length <= bytesMax) return false;
   return text.length > bytesMax || encodeUtf8(text).length > bytesMax;
@@ -76,7 +103,7 @@ const valueLimit: JsonLimit = {
 
 const beyondAscii = /[^\0-\x7f]/;
 
-/** @internal A key, or the bound of a range, which can be empty. */
+/** @internal Validates and encodes a key or a range bound. The empty string is allowed. */
 export function encodeBound(key: string, argument: Argument): string {
   if (typeof key !== "string") throw fieldError(argument, `a string, not ${describeValue(key)}`);
   if (isLongerThan(key, keyBytesMax)) throw fieldError(argument, keyRule, "key-too-long");
@@ -85,13 +112,13 @@ export function encodeBound(key: string, argument: Argument): string {
   return toBinaryString(encodeUtf8(key));
 }
 
-/** @internal Like `encodeKey`, and checks the limits of a key. */
+/** @internal Like `encodeKey`, but also rejects keys that are empty or too long. */
 export function checkedKey(key: string, argument: Argument): string {
   if (key === "") throw fieldError(argument, "at least 1 byte long", "key-empty");
   return encodeBound(key, argument);
 }
 
-/** Keeps a byte order mark at the beginning, which belongs to the key or the value. */
+/** Preserves a leading byte order mark, because it is part of the key or value. */
 const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
 
 /** @internal */
@@ -119,11 +146,14 @@ function toBytes(value: Value, argument: Argument): Uint8Array {
   const bytes = viewOf(value);
   if (bytes === null) return encodeUtf8(toJson(value, argument, valueLimit));
   if (bytes.length > valueBytesMax) throw valueError(argument, `${bytes.length}`);
-  // A copy, because the caller may change the bytes before the request is sent again.
+  // Copy the bytes, because the caller may modify them before the request is retried.
   return bytes.slice();
 }
 
-/** Returns null if the value is not binary. The result is no Buffer, whose `slice` is no copy. */
+/**
+ * Returns a byte view of a binary value, or null for any other value. The view is never a Buffer,
+ * because `Buffer.slice` does not copy.
+ */
 function viewOf(value: object): Uint8Array | null {
   if (ArrayBuffer.isView(value))
     return new Uint8Array(value.buffer, value.byteOffset, value.byteLength);
@@ -132,11 +162,14 @@ function viewOf(value: object): Uint8Array | null {
   return isBuffer ? new Uint8Array(value as ArrayBuffer) : null;
 }
 
-/** @internal Only the fields that are known. */
+/** @internal Returns `{ expiresAt }`, or an empty object if the key has no expiry time. */
 export const timesOf = ({ expiresAt }: KeyTimes): Pick<Entry, "expiresAt"> =>
   expiresAt === undefined ? {} : { expiresAt };
 
-/** @internal Adds `Entry.changedAt`, which a spread does not copy. */
+/**
+ * @internal Adds `Entry.changedAt` to the item as a non-enumerable property, so spreading the item
+ * does not copy it.
+ */
 export const dated = <Item extends object>(item: Item, { changedAt }: KeyTimes): Item =>
   changedAt === undefined ? item : Object.defineProperty(item, "changedAt", { value: changedAt });
 
@@ -160,7 +193,10 @@ export const entryOf = (
     stored,
   );
 
-/** @internal The items are entries if the list includes values. */
+/**
+ * @internal Converts a page of keys to the result of `list`. The items are full entries if the page
+ * includes values.
+ */
 export function toListed(page: {
   readonly items: readonly KeyVersion[];
   readonly revision: number;
