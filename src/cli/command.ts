@@ -1,6 +1,7 @@
 /**
- * Definition of a command: a citty definition, from which flags, usage and help are derived, plus
- * what citty does not support: examples, named variadic arguments, and an exit code as the result.
+ * Defines what a command is. A command is a citty definition, from which flags, usage and help are
+ * derived, plus features that citty lacks: examples, named variadic arguments, and returning an
+ * exit code.
  *
  * To add a command, export `command({...})` from a file and list it in its group's `commands`.
  */
@@ -12,57 +13,65 @@ import { hasValueType, parseValue, type ValueType } from "./args/flag-values.ts"
 import type { ClientContext } from "./commands/client/connection.ts";
 import type { Messages, Output } from "./output/output.ts";
 
-/** Any number of arguments after the named ones: `inspect FILE…`, `lock NAME -- COMMAND…`. */
+/**
+ * A variable number of arguments that follow the named ones, as in `inspect FILE…` or
+ * `lock NAME -- COMMAND…`.
+ */
 type VariadicArgument = {
   readonly name: string;
   readonly description: string;
   readonly min: 0 | 1;
-  /** The arguments are a command line: from its first word on, flags belong to it. */
+  /**
+   * Set if the arguments form a child command. Any flags after its first word belong to the child.
+   */
   readonly isCommandLine?: true;
   readonly isPath?: true;
 };
 
 type CommandHelp = {
   readonly description: string;
-  /** What each command line does. */
+  /** Maps each example command line to a description of what it does. */
   readonly examples: Readonly<Record<string, string>>;
 };
 
 declare const childExit: unique symbol;
-/** Exit code of a child process, or 128 plus the number of the signal that ended it. */
+/** The exit code of a child process, or 128 plus the number of the signal that killed it. */
 type ChildExitCode = number & { readonly [childExit]: true };
 export const childExitCode = (code: number): ChildExitCode => code as ChildExitCode;
 
-/** 130 and 143: ended by SIGINT or SIGTERM. */
+/**
+ * The exit code of a command. 130 and 143 mean that it was interrupted by SIGINT and SIGTERM,
+ * respectively.
+ */
 export type CommandExit = ExitCode | 130 | 143 | ChildExitCode;
 
 export type CommandLoaders = Readonly<Record<string, () => Promise<Command>>>;
 
-/** The subcommands of a large group, by the heading under which its help lists them. */
+/** The subcommands of a large group, organized by the headings under which the help lists them. */
 export type CommandsByTask = Readonly<Record<string, CommandLoaders>>;
 
 export const commandsOf = (tasks: CommandsByTask): CommandLoaders =>
   Object.assign({}, ...Object.values(tasks));
 
-/** A node of the command tree: a group with subcommands, or a leaf that can be run. */
+/** A node in the command tree: either a group with subcommands, or a leaf that can be run. */
 export type Command = CommandHelp & {
   readonly args: ArgsDef;
   readonly rest: VariadicArgument | null;
-  /** Subcommands by name, loaded when needed; null for a leaf. */
+  /** The subcommands by name, loaded on demand. Null for a leaf. */
   readonly commands: CommandLoaders | null;
   readonly tasks?: CommandsByTask;
-  /** Subcommand that a group runs if none is given. */
+  /** The subcommand that a group runs if the user does not name one. */
   readonly defaultCommand: string | null;
-  /** Runs a leaf with the flags and arguments of `context.line`; null for a group. */
+  /** Runs the command with the flags and arguments in `context.line`. Null for a group. */
   readonly start: ((context: CommandContext) => Promise<CommandExit>) | null;
 };
 
-/** `name` is the words that select the command: `rusty-boat client put`. */
+/** A command together with its full name, such as `rusty-boat client put`. */
 export type NamedCommand = Command & { readonly name: string };
 
 export const named = (name: string, command: Command): NamedCommand => ({ ...command, name });
 
-/** Flags of every command; they may precede or follow its name. */
+/** The flags that every command accepts. They may appear before or after the command name. */
 export const globalArgs = {
   json: { type: "boolean", description: "Print JSON: one object, or one per line for streams" },
   sexpr: { type: "boolean", description: "Print s-expressions" },
@@ -93,11 +102,17 @@ export const flagsOf = (args: ArgsDef): readonly (readonly [name: string, defini
 export const positionalNames = (args: ArgsDef): readonly string[] =>
   Object.keys(args).filter((name) => args[name]?.type === "positional");
 
-/** Positional arguments are required by default, as in citty; flags are not. */
+/**
+ * Returns whether a flag or argument is required. As in citty, positional arguments are required by
+ * default and flags are not.
+ */
 export const isRequired = (definition: ArgDef): boolean =>
   definition.default === undefined && (definition.required ?? definition.type === "positional");
 
-/** What a command receives for an argument: the value, if its definition has a `ValueType`, otherwise what citty returns. */
+/**
+ * The type that a command receives for an argument: the parsed value if the definition has a
+ * `ValueType`, otherwise citty's own result.
+ */
 type ArgValue<Definition, Parsed> =
   Definition extends ValueType<infer Value> ? Value | Extract<Parsed, undefined> : Parsed;
 
@@ -120,7 +135,9 @@ function parseValues<T extends ArgsDef>(
 
 export type CommandInput<T extends ArgsDef> = {
   readonly args: ArgValues<T & typeof globalArgs> & {
-    /** The flag or variable that has set `data`; null if that has its default. */
+    /**
+     * The flag or environment variable that set `data`, or null if `data` has its default value.
+     */
     readonly dataSource: string | null;
   };
   readonly rest: readonly string[];
@@ -136,7 +153,9 @@ export function command<const T extends ArgsDef>(
   options: CommandHelp & {
     readonly args: T;
     readonly rest?: VariadicArgument;
-    /** Without a returned code, the program exits with 0. */
+    /**
+     * Runs the command and returns its exit code. If it returns nothing, the program exits with 0.
+     */
     readonly run: (context: CommandInput<T>) => Promise<CommandExit> | Promise<void>;
   },
 ): Command {
@@ -167,17 +186,22 @@ export const group = (
   commands: "tasks" in options ? commandsOf(options.tasks) : options.commands,
 });
 
-/** Keeps names of an earlier release working (aliases/table.ts). */
+/** Keeps names from an earlier release working. See aliases/table.ts. */
 export type Alias = OutputAlias & {
-  /** Old subcommands. */
+  /** Subcommands from earlier releases. */
   readonly subcommands?: CommandLoaders;
-  /** The current name of each old flag. The old environment variable works too. */
+  /**
+   * Maps each old flag to its current name. The old flag's environment variable keeps working too.
+   */
   readonly flags?: Readonly<Record<string, string>>;
-  /** For flags without a replacement: the command that runs instead if such a flag is given. */
+  /**
+   * Loads a variant of the command that accepts old flags that have no replacement. The variant
+   * runs instead if the user gives one of those flags.
+   */
   readonly variant?: () => Promise<Command>;
-  /** The flags of the variant are not read from the environment. */
+  /** Set if the variant's extra flags must not be read from environment variables. */
   readonly ignoresVariables?: true;
-  /** Replaces old words in the value of a flag or argument. */
+  /** Functions that translate old keywords inside a value, keyed by flag or argument name. */
   readonly values?: Readonly<Record<string, (text: string) => string>>;
 };
 
@@ -185,28 +209,37 @@ export type Environment = Readonly<Record<string, string | undefined>>;
 
 export type CommandLine = {
   readonly command: NamedCommand;
-  /** The value of each flag that the command line or the environment sets. Booleans are `true` or `false`. */
+  /**
+   * The value of each flag that is set on the command line or in the environment. Booleans are the
+   * strings `true` and `false`.
+   */
   readonly flags: ReadonlyMap<string, string>;
-  /** The flags that are on the command line. */
+  /** The subset of `flags` that was given on the command line. */
   readonly commandLineFlags: ReadonlyMap<string, string>;
   readonly positionals: readonly string[];
-  /** What citty makes of the flags and arguments, with defaults. If the line has an error, only the global flags are valid. */
+  /**
+   * The flags and arguments as parsed by citty, with defaults filled in. If `error` is set, only
+   * the global flags are valid.
+   */
   readonly parsed: ParsedArgs<typeof globalArgs>;
   readonly error: OperatorError | null;
 };
 
 export type CommandContext = {
   readonly line: CommandLine;
-  /** How the `client` commands reach the cluster, at the prompt and in tests. */
+  /**
+   * Overrides how the `client` commands reach the cluster. Set at the interactive prompt and in
+   * tests.
+   */
   readonly client: ClientContext | undefined;
   readonly environment: Environment;
-  /** The aliases of all commands. */
+  /** The alias table for all commands. */
   readonly aliases: readonly Alias[];
   readonly isStdinTerminal: boolean;
-  /** Returns the width of the terminal, if there is one. */
+  /** Returns the terminal's width in columns, or undefined if there is no terminal. */
   readonly columns?: (() => number | undefined) | undefined;
-  /** Results, on stdout. */
+  /** Prints results to stdout. */
   readonly output: Output;
-  /** Hints and progress, on stderr. */
+  /** Prints hints and progress to stderr. */
   readonly messages: Messages;
 };

@@ -1,4 +1,7 @@
-/** The flags that select a cluster, and the search for it (connection/cluster-search.ts) with the client's key. */
+/**
+ * Defines the flags that select a cluster, and uses them to locate the cluster (see
+ * connection/cluster-search.ts) and load the client's key.
+ */
 
 import { join, resolve } from "node:path";
 import type { Suggestion } from "../../base/error.ts";
@@ -21,7 +24,10 @@ import { activeSegmentName } from "../../storage/file-names.ts";
 import { clusterId, filePath, option, parseValue, text } from "./flag-values.ts";
 import { invalidValue } from "./usage-errors.ts";
 
-/** The values remain text, because suggested commands repeat them. */
+/**
+ * The flags that select a cluster. Their values are left unparsed because suggested commands repeat
+ * them verbatim.
+ */
 export const targetArgs = {
   nodes: option(
     "Nodes to connect to, or ws:// URLs of their HTTP servers (default: those of the data folder, or 127.0.0.1:7101)",
@@ -37,7 +43,7 @@ export const targetArgs = {
   ),
 } as const;
 
-/** `--secret-file` of the commands that need the secret itself, not a key. */
+/** The `--secret-file` flag for commands that need the cluster secret itself rather than a key. */
 export const clusterSecretArg = option(
   "File with the secret of the cluster; default: `secret` in the data folder",
   filePath(),
@@ -47,9 +53,12 @@ export const targetFlagNames = ["nodes", "cluster-id", "secret-file"] as const;
 
 export type TargetFlags = {
   readonly data: string;
-  /** See `CommandInput`. */
+  /** The flag or environment variable that set `data`, or null if `data` has its default value. */
   readonly dataSource?: string | null;
-  /** The command's `--timeout`, if it has one. It also limits the wait for a gateway or an application. */
+  /**
+   * The command's `--timeout` in milliseconds, if it has one. It also limits how long the command
+   * waits for a gateway or for an application's embedded node.
+   */
   readonly timeout?: number | undefined;
 } & {
   readonly [Name in keyof typeof targetArgs]?: string | undefined;
@@ -58,15 +67,25 @@ export type TargetFlags = {
 export type Target = FoundCluster & {
   readonly keys: RoleKeys;
   readonly timeoutMs?: number | undefined;
-  /** Only if the nodes are reached through gateways, or through the socket of an embedded node's folder. */
+  /**
+   * The transport to use instead of UDP. Set only if the nodes are reached through gateways or
+   * through the socket in an embedded node's data folder.
+   */
   readonly machine?: ClientMachine;
-  /** The log file of a node that runs in the application that has the data folder open. */
+  /**
+   * The path of the node's log file, if the node is embedded in the application that has the data
+   * folder open.
+   */
   readonly embeddedLog?: string;
-  /** Whether that node is still starting. */
+  /** Returns whether the embedded node is still starting up. */
   readonly isReplaying?: () => boolean;
 };
 
-/** RUSTY_BOAT_NODES is the variable of `--nodes`. Like it, RUSTY_BOAT_URL applies only to commands that have this flag. */
+/**
+ * Finds the cluster selected by the flags, the environment and the data folder. RUSTY_BOAT_NODES is
+ * the environment variable for `--nodes`. Both it and RUSTY_BOAT_URL apply only to commands that
+ * have that flag.
+ */
 export const resolveTarget = (
   args: TargetFlags,
   variables: Variables = process.env,
@@ -130,7 +149,10 @@ async function findTarget(args: TargetFlags, variables: Variables): Promise<Targ
   };
 }
 
-/** What to do if no node responds. Null unless the node is embedded. */
+/**
+ * Returns the suggestions to show when an embedded node does not respond, or null if the node is
+ * not embedded.
+ */
 export const embeddedAdvice = ({
   embeddedLog,
   isReplaying,
@@ -147,7 +169,7 @@ export const embeddedAdvice = ({
 const keysIn = (secretFile: string | null): RoleKeys =>
   secretFile === null ? wellKnownKeys : followSecretFile(secretFile);
 
-/** What a client needs to reach the nodes of this target. */
+/** Resolves a target into the endpoint that a client needs to reach its nodes. */
 export async function endpointOf(target: Target): Promise<ClientTarget> {
   const endpoint = await resolveCluster(target, target.timeoutMs);
   return { ...endpoint, machine: endpoint.machine ?? target.machine };

@@ -1,7 +1,7 @@
 /** Errors for an invalid command line. Each one suggests a correction. */
 import { exitCodes, OperatorError, type Suggestion } from "../../base/error.ts";
 
-/** An error that is found before anything is sent or written. */
+/** Creates a usage error, for a mistake that is detected before anything is sent or written. */
 export function usageError(details: {
   readonly code: string;
   readonly message: string;
@@ -15,14 +15,14 @@ export function usageError(details: {
   });
 }
 
-/** The value of a flag or argument could not be parsed, or is out of range. */
+/** Creates the error for a flag or argument whose value cannot be parsed or is out of range. */
 export function invalidValue(details: {
-  /** The flag, variable or argument, as the user knows it. */
+  /** The name of the flag, environment variable or argument, as shown to the user. */
   readonly source: string;
   readonly value: string;
-  /** A noun phrase: "a size, like 64KiB". */
+  /** A noun phrase that describes valid values, such as "a size, like 64KiB". */
   readonly expected: string;
-  /** A sentence that replaces `expected`. */
+  /** A sentence that explains the problem. If set, it is shown instead of `expected`. */
   readonly problem?: string | null;
   readonly example: Suggestion;
 }): OperatorError {
@@ -45,10 +45,16 @@ export const conflictingFlags = (
     suggestions: names.map((name) => `use only ${name}`),
   });
 
-/** Largest accepted edit distance: a third of the word's length, at least 1. */
+/**
+ * Returns the largest edit distance that still counts as a typo: a third of the word's length, but
+ * at least 1.
+ */
 const distanceMax = (text: string): number => Math.max(1, Math.floor(text.length / 3));
 
-/** Returns the known word that is most similar to a misspelled one. */
+/**
+ * Returns the known word that is most similar to a misspelled one, or null if no word is close
+ * enough.
+ */
 export function closestMatch(typed: string, known: Iterable<string>): string | null {
   let best: string | null = null;
   let bestDistance = distanceMax(typed) + 1;
@@ -63,7 +69,8 @@ export function closestMatch(typed: string, known: Iterable<string>): string | n
 }
 
 /**
- * Levenshtein distance in which swapping two adjacent letters costs 1 (optimal string alignment).
+ * Returns the Levenshtein distance between two strings, counting a swap of two adjacent characters
+ * as one edit (optimal string alignment).
  */
 export function editDistance(a: string, b: string): number {
   let rowBeforeLast: number[] = [];

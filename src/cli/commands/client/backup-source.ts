@@ -1,4 +1,7 @@
-/** The cluster of a command, as the source of an export or a backup, and the destination of an import or a restore. */
+/**
+ * Adapts a command's cluster connection so that it can be the source of an export or backup, or the
+ * destination of an import or restore.
+ */
 import type { DestinationOptions } from "../../../backup/destination.ts";
 import { BackupSource, type CopyProgress } from "../../../backup/source.ts";
 import { unreachable } from "../../../base/assert.ts";
@@ -27,7 +30,10 @@ export function sourceOf(
   });
 }
 
-/** `name` is for messages: "the import". */
+/**
+ * Returns the options for writing to the command's cluster. `name` identifies the operation in
+ * messages, for example "the import".
+ */
 export const destinationOf = (scope: OperationScope, name: string): DestinationOptions => ({
   connection: scope.connection.cluster,
   nodes: scope.connection.nodes,

@@ -32,8 +32,8 @@ import { execute } from "./run-operation.ts";
 const benchLimits = {
   clientsMax: 16_384,
   /**
-   * A session allows a limited number of unacknowledged writes, so more clients need more
-   * connections.
+   * The maximum number of clients that share a connection. A session allows only a limited number
+   * of unacknowledged writes, so more clients need more connections.
    */
   clientsPerConnection: storeLimits.sessionWindow / 2,
   connectionsMax: 1024,
@@ -46,7 +46,10 @@ const benchLimits = {
 
 const benchDuration = durationIn({ min: 1, max: benchLimits.msMax });
 
-/** `10` and `0.5`, and also a duration such as `10s`. */
+/**
+ * The type of `--seconds`. It accepts a plain number such as `10` or `0.5` as well as a duration
+ * such as `10s`.
+ */
 const seconds: ValueType<number> = {
   ...benchDuration,
   valueHint: "seconds",
@@ -136,8 +139,8 @@ export const benchCommand = command({
 });
 
 /**
- * A first request that finds the leader before the measurement starts, and fails if there is no
- * cluster.
+ * Returns the request that is sent before the measurement starts. It discovers the leader, and
+ * makes the command fail early if there is no cluster.
  */
 const probeRequest = (mix: WorkloadMix) =>
   ({
@@ -201,7 +204,10 @@ function createPlan(call: CommandInput<typeof benchArgs>): LoadPlan {
 
 type BenchFlags = CommandInput<typeof benchArgs>["args"];
 
-/** Scripts rely on these fields (docs/reference/client.md). */
+/**
+ * The result of a benchmark. Scripts rely on these fields, which are documented in
+ * docs/reference/client.md.
+ */
 type BenchReport = ReturnType<typeof createReport>;
 
 function createReport(
@@ -225,7 +231,7 @@ function createReport(
     p99Ms: percentile(99),
     p999Ms: percentile(99.9),
     maxMs: latency.count === 0 ? null : latency.max / 1000,
-    /** The longest time without a write; null for a mix without writes. */
+    /** The longest time without an acknowledged write, or null if the mix has no writes. */
     longestGapMs: hasWrites(mix) ? roundMicros(longestGapMs) : null,
     errors: [...errorsByCode.values()].reduce((sum, count) => sum + count, 0),
     outcomesUnknown,
@@ -243,7 +249,7 @@ function createReport(
   };
 }
 
-/** Latencies are measured in microseconds. */
+/** Rounds milliseconds to whole microseconds, the resolution at which latencies are measured. */
 const roundMicros = (ms: number): number => Math.round(ms * 1000) / 1000;
 
 const formatCount = (count: number): string => count.toLocaleString("en");

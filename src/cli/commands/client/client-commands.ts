@@ -1,4 +1,6 @@
-/** The commands that exist both on the command line and at the prompt. */
+/**
+ * The `client` commands that are available both on the command line and at the interactive prompt.
+ */
 import { type CommandsByTask, commandsOf } from "../../command.ts";
 
 export const clientTasks = {

@@ -1,9 +1,15 @@
-/** `rusty-boat client`: reads and writes the store. Without a command, it starts a prompt. */
+/**
+ * `rusty-boat client`: reads and writes the store. Without a subcommand, it starts an interactive
+ * prompt.
+ */
 import { group } from "../../command.ts";
 import { clientTasks } from "./client-commands.ts";
 import { clientArgs } from "./context.ts";
 
-/** The group's flags may precede the command. Without a command, they apply to the prompt. */
+/**
+ * The `client` command group. Its flags may precede the subcommand, and apply to the interactive
+ * prompt if there is no subcommand.
+ */
 export const clientCommand = group({
   description: "Read and write the store. Without a command, start a prompt.",
   examples: {

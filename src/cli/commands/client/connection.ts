@@ -1,4 +1,7 @@
-/** What the `client` commands need to reach a cluster. The command line, the prompt and the tests each provide it. */
+/**
+ * The interfaces through which the `client` commands reach a cluster. The command line, the
+ * interactive prompt and the tests each have their own implementation.
+ */
 
 import type { NodeAccess } from "../../../backup/source.ts";
 import type { Suggestion } from "../../../base/error.ts";
@@ -19,18 +22,18 @@ export type ClusterClient = Pick<Client, "now" | "submit" | "levelMax" | "timeOu
 
 export type CommandConnection = {
   readonly cluster: Connection<ClusterClient>;
-  /** For requests to single nodes. */
+  /** Sends requests to individual nodes. */
   readonly nodes?: NodeAccess;
-  /** Where the list of nodes comes from, for error messages. */
+  /** Describes where the node list came from, for error messages. */
   readonly source: string;
   /** Whether the cluster was started on this machine with `cluster up`. */
   readonly isLocalCluster: boolean;
-  /** What to do if the node of an application does not respond. */
+  /** The suggestions to show if a node that is embedded in an application does not respond. */
   readonly embeddedAdvice?: readonly Suggestion[] | null;
   readonly openWatch: (
     watch: WatchOptions,
   ) => Promise<Pick<WatchStream, "next" | "close" | "storeId">>;
-  /** The members that the client has learned. */
+  /** Returns the cluster members that the client has discovered so far. */
   readonly members?: () => readonly NodeAddress[];
   readonly interruptedBy: () => SignalName | null;
   readonly interrupted: Promise<SignalName>;
@@ -40,17 +43,29 @@ export type CommandConnection = {
 export type ClientContext = {
   readonly connect: (flags: TargetFlags) => Promise<CommandConnection>;
   readonly queryStatus: QueryStatus;
-  /** At the prompt: the members of the connection that all lines share. */
+  /**
+   * Returns the cluster members known to the prompt's shared connection. Set only at the
+   * interactive prompt.
+   */
   readonly members?: CommandConnection["members"];
-  /** null if commands are read from standard input. */
+  /**
+   * Opens standard input. Null if it is unavailable because the prompt reads its commands from
+   * there.
+   */
   readonly stdin: (() => AsyncIterable<Uint8Array>) | null;
-  /** Runs `work` while a child process may read the keyboard and receives Ctrl-C. */
+  /**
+   * Hands over the terminal while `work` runs, so that a child process can read the keyboard and
+   * receive Ctrl-C.
+   */
   readonly releaseTerminal: <T>(work: () => Promise<T>) => Promise<T>;
   /** Whether `get` prints a newline after the value even if stdout is not a terminal. */
   readonly alwaysEndsWithNewline: boolean;
 };
 
-/** For a command that goes on when another store takes over. */
+/**
+ * Prints a warning whenever the cluster's store is replaced, for example by a restore. Used by
+ * commands that keep running when that happens.
+ */
 export function warnOfNewStores({ cluster }: CommandConnection, messages: Messages): void {
   cluster.onStoreReplaced(() => {
     void messages.printLine(`warning: ${explainNewStore(cluster.client.store ?? null)}`);

@@ -1,7 +1,7 @@
 /**
- * The environment of the `client` commands. On the command line, each command opens its own
- * connection and ends on a signal. At the prompt, all commands share one connection. Tests pass a
- * fake cluster.
+ * The context in which the `client` commands run. On the command line, each command opens its own
+ * connection and stops when it receives a signal. At the interactive prompt, all commands share one
+ * connection. Tests pass in a fake cluster.
  */
 
 import type { StorePin } from "../../../client/known-store.ts";
@@ -43,29 +43,32 @@ export const clientArgs = {
   ),
 } as const;
 
-/** What all requests of one command have in common. */
+/** The context, connection and timeout that all of a command's requests share. */
 export type OperationScope = {
   readonly context: CommandContext;
   readonly connection: CommandConnection;
   readonly timeoutMs: number;
 };
 
-/** The values of `clientArgs`. */
+/** The parsed values of `clientArgs`. */
 export type ClientFlags = TargetFlags & { readonly timeout: number };
 
 export type OperationRequest = {
   readonly operation: Operation;
-  /** Names the request in messages. Default: its operation, like `put "color"`. */
+  /**
+   * The name of the request in messages. Defaults to a description of the operation, such as
+   * `put "color"`.
+   */
   readonly name?: string;
-  /** Default: linearizable. */
+  /** The read consistency. Defaults to linearizable. */
   readonly consistency?: ReadConsistency;
-  /** Maximum staleness of a stale read. */
+  /** The maximum staleness that a stale read accepts, in milliseconds. */
   readonly ageMsMax?: number | undefined;
   readonly onBehalfOf?: string;
   readonly pin?: StorePin;
-  /** The read waits for the end of a restore, like a write. */
+  /** If true, a read waits for an unfinished restore to complete, as writes do. */
   readonly needsWholeStore?: boolean;
-  /** Request id of the write that this request retries. */
+  /** The request ID of the earlier write that this request retries. */
   readonly retryOf?: RequestId | null;
 };
 
@@ -74,11 +77,11 @@ export type Committed<R extends Reply = Reply> = Omit<
   "reply"
 > & {
   readonly reply: R;
-  /** Time from submitting the request to its result. */
+  /** The time from submitting the request to receiving its result, in milliseconds. */
   readonly ms: number;
 };
 
-/** The flags of every command that writes. */
+/** The flags shared by all commands that write. */
 export const writeArgs = {
   "request-id": option(
     "Request id of an earlier write to retry; the write is applied at most once",
@@ -90,7 +93,10 @@ export const writeArgs = {
 export const clientOf = ({ context }: { readonly context: CommandContext }): ClientContext =>
   context.client ?? commandLineContext;
 
-/** Standard input; `name` is the flag or argument that reads it. */
+/**
+ * Returns standard input, or throws if the prompt is using it. `name` is the flag or argument to
+ * mention in that error.
+ */
 export function stdinOf(
   call: { readonly context: CommandContext },
   name: string,
@@ -105,13 +111,19 @@ export function stdinOf(
   });
 }
 
-/** A signal ends the program with its exit code, after the output was printed. */
+/**
+ * Throws `Interrupted` if a signal has arrived. The program then prints any pending output and
+ * exits with the signal's exit code.
+ */
 export function throwIfInterrupted({ interruptedBy }: CommandConnection): void {
   const signal = interruptedBy();
   if (signal !== null) throw new Interrupted(signal);
 }
 
-/** Yields the items. Throws `Interrupted` if a signal arrives, also while the next item is awaited. */
+/**
+ * Yields the items until a signal arrives, then throws `Interrupted`. A signal also interrupts the
+ * wait for the next item.
+ */
 export async function* untilInterrupted<T>(
   { interrupted }: CommandConnection,
   items: AsyncIterable<T>,
@@ -139,12 +151,16 @@ export async function withConnection<T>(
   }
 }
 
-/** Opens a socket for the cluster. A signal ends all pending requests. */
+/**
+ * Opens a connection to the cluster that the flags select. A signal makes all pending requests time
+ * out immediately.
+ */
 async function openConnection(flags: TargetFlags): Promise<CommandConnection> {
   const target = await resolveTarget(flags);
   const endpoint = await endpointOf(target);
   const client = await Client.open(endpoint);
-  // cluster.json names all members, so a short command need not ask for them.
+  // For a local cluster, cluster.json already lists all members, so a short-lived command does not
+  // need to ask for them.
   const members = new Members(client, { asksAtOnce: !target.isLocalCluster });
   const signals = new Signals();
   const { interrupt, interrupted, interruptedBy } = createInterruption();
@@ -155,7 +171,8 @@ async function openConnection(flags: TargetFlags): Promise<CommandConnection> {
   return {
     cluster: new Connection(client),
     nodes: client,
-    // Both can change while the command waits for an embedded node.
+    // These are getters because both values can change while the command waits for an embedded
+    // node.
     get source() {
       return target.source;
     },
@@ -175,7 +192,10 @@ async function openConnection(flags: TargetFlags): Promise<CommandConnection> {
   };
 }
 
-/** The nodes of a server for other clients, which reaches them by UDP or through their folder. */
+/**
+ * Resolves the endpoint for a command that serves other clients, such as a gateway. It must reach
+ * the nodes over UDP or through their data folder, so this throws if the target is a gateway URL.
+ */
 export function resolveEndpoint(target: Target): Promise<ClientTarget> {
   if (target.gateways.length === 0) return endpointOf(target);
   throw usageError({

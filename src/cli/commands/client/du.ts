@@ -1,4 +1,4 @@
-/** `client du`: which prefixes take the room of the store. */
+/** `client du`: shows which key prefixes use the most space in the store. */
 import { formatBytes } from "../../../base/byte-size.ts";
 import { keyJson } from "../../../base/bytes.ts";
 import { readSelfIfKnown } from "../../../connection/named-keys.ts";

@@ -1,4 +1,7 @@
-/** A store with an unfinished restore lets its clients wait. The commands that only show keys still show them, with a warning. */
+/**
+ * Lets read-only commands work during a restore. A store with an unfinished restore normally makes
+ * its clients wait. These commands show the keys anyway, and warn that some may be missing.
+ */
 import { explainRestore } from "../../../client/restore-mark.ts";
 import type { Outcome } from "../../../connection/connection.ts";
 import { isReadOperation } from "../../../store/operations/command.ts";
@@ -6,7 +9,7 @@ import { restoringCaller } from "../../../store/operations/identity.ts";
 import { escapeControl } from "../../output/format-values.ts";
 import type { OperationRequest, OperationScope } from "./context.ts";
 
-/** If a read has no reply after this time, the command looks for the mark. */
+/** How long a read may go unanswered before the command checks whether a restore is in progress. */
 const slowReadMs = 50;
 
 const warned = new WeakSet<OperationScope>();
@@ -27,7 +30,7 @@ export async function sendDespiteRestore(
   let timer: ReturnType<typeof setTimeout> | undefined;
   const marked = new Promise<string>((resolve) => {
     timer = setTimeout(async () => {
-      // A slow read must not add an entry to the log.
+      // This extra check must not add a log entry just because the original read was slow.
       const unlogged = consistency === "logged" ? "linearizable" : consistency;
       const read = await send({ operation: { kind: "identity" }, consistency: unlogged });
       const mark =

@@ -1,4 +1,7 @@
-/** `client export` prints all keys at one revision, and `client import` writes them. backup/export-format.ts has the format. */
+/**
+ * `client export` prints all keys as of one revision, and `client import` writes them to a cluster.
+ * The format is described in backup/export-format.ts.
+ */
 
 import { statSync } from "node:fs";
 import { Batches, BatchWriter } from "../../../backup/batch-writer.ts";
@@ -128,7 +131,10 @@ const revisionUnavailableError = (revision: number): OperatorError =>
     effect: "nothing was exported",
   });
 
-/** The output has no last line, so `import` rejects it. */
+/**
+ * Creates the error for an export that stopped partway. The output lacks its closing line, so
+ * `import` will reject it.
+ */
 const incompleteExportError = ({ details }: OperatorError, keys: number): OperatorError =>
   new OperatorError({
     ...details,
@@ -159,8 +165,8 @@ export const importArgs = {
 } as const;
 
 /**
- * Writes batches of one log entry each. If an import fails, it can be run again: writing a key again changes only its
- * revision.
+ * `client import`: writes the keys in batches of one log entry each. A failed import can safely be
+ * run again, because rewriting a key changes only its revision.
  */
 export const importCommand = command({
   description: "Write the keys of an export. Other keys are not changed.",
@@ -175,19 +181,28 @@ export const importCommand = command({
 
 type ImportCall = CommandInput<typeof importArgs>;
 
-/** What one reading of the input has found. */
+/** The state collected during one pass over the import's input. */
 class Reading {
   readonly parser: ImportParser;
-  /** The state of the checksum; "missing" until the last line. */
+  /**
+   * The result of verifying the checksum. It stays "missing" until the export's last line has been
+   * read.
+   */
   checksum: "missing" | "matches" | "differs" = "missing";
-  /** The first line says that etcd's API of the saved cluster needed a password. */
+  /**
+   * Whether the export's first line says that the source cluster had authentication enabled for the
+   * etcd API.
+   */
   hasAuth = false;
 
   constructor(format: ImportCall["args"]["format"]) {
     this.parser = new ImportParser(format);
   }
 
-  /** The revision of the saved store, as far as it can be trusted; otherwise 0. */
+  /**
+   * The revision of the source store, or 0 if it cannot be trusted because it is implausibly high
+   * and the checksum does not confirm it.
+   */
   get knownRevision(): number {
     const { knownRevision } = this.parser;
     const isPlausible = isPlausibleRevision({ unixMs: Date.now(), knownRevision });
@@ -211,7 +226,7 @@ class Reading {
   }
 }
 
-/** The keys in the first `skippedLines` are not written. */
+/** Runs an import, skipping the keys in the first `skippedLines` lines of the input. */
 export async function runImport(call: ImportCall, skippedLines: number): Promise<void> {
   const { args, context } = call;
   const { file } = args;
@@ -221,7 +236,7 @@ export async function runImport(call: ImportCall, skippedLines: number): Promise
   async function* open(): AsyncGenerator<Uint8Array> {
     yield* spool?.chunks() ?? readInput(context, file);
   }
-  // What can be read twice is checked completely before anything is written.
+  // If the input can be read twice, it is validated in full before anything is written.
   const checked = isFile || spool !== null ? await checkInput(call, open(), skippedLines) : null;
   const reading = new Reading(args.format);
   reading.parser.knownRevision = checked?.reading.parser.knownRevision ?? 0;
@@ -278,7 +293,10 @@ function formatRemarks(remarks: ImportRemarks): readonly string[] {
   return texts.filter(([count]) => count > 0).map(([, text]) => text);
 }
 
-/** Reads the whole input. Returns the number of its lines, and of the keys that an import would write. */
+/**
+ * Validates the whole input without writing anything. Returns the number of lines, and the number
+ * of keys that an import would write.
+ */
 export async function checkImport(call: ImportCall, skippedLines: number) {
   const input = readInput(call.context, call.args.file);
   const { keys, lines, reading } = await checkInput(call, input, skippedLines);
@@ -303,7 +321,10 @@ async function checkInput(
   return { keys, lines, reading };
 }
 
-/** Other inputs, for example `/dev/stdin` or `<(zcat backup.gz)`, can be read only once. */
+/**
+ * Returns whether the input is a regular file. Other inputs, such as `/dev/stdin` or
+ * `<(zcat backup.gz)`, can be read only once.
+ */
 function isRegularFile(path: string): boolean {
   try {
     return path !== "-" && statSync(path).isFile();
@@ -321,7 +342,9 @@ async function* readInput(context: CommandContext, file: string): AsyncGenerator
   }
 }
 
-/** Returns warnings. */
+/**
+ * Writes all batches to the cluster and prints a summary. Returns any warnings to show to the user.
+ */
 async function importAll(
   scope: OperationScope,
   batches: AsyncIterable<ImportBatch>,
@@ -353,7 +376,8 @@ async function importAll(
       ...details,
       message: `the import is incomplete: ${details.message}`,
       reason: `${details.reason}; ${progress()}, possibly some more`,
-      // The path of a pipe belongs to this process.
+      // A pipe's path is valid only in this process, so the suggested command reads standard input
+      // instead.
       suggestions: [
         { command: "client import", args: [isRegularFile(file) ? file : "-"] },
         ...details.suggestions,
@@ -389,7 +413,7 @@ const unreadableFileError = (file: string, error: unknown): OperatorError =>
 type ImportBatch = {
   readonly puts: readonly KeyChange[];
   readonly line: number;
-  /** What the input has said so far about the store that it is from. */
+  /** The revision of the source store, based on the input read so far. */
   readonly knownRevision: number;
   readonly cluster: number | null;
   readonly leadMs: number;
@@ -403,7 +427,9 @@ async function* readRecords(
   yield* records.end();
 }
 
-/** Parses the input into batches. Throws at the first invalid record, and if the end is missing. */
+/**
+ * Parses the input into batches. Throws at the first invalid record, or if the input is truncated.
+ */
 async function* readBatches(
   input: AsyncIterable<Uint8Array>,
   reading: Reading,
@@ -547,7 +573,10 @@ const truncatedImportError = (keys: number): OperatorError =>
     suggestions: ["export again", "to import the keys that are there, remove the first line"],
   });
 
-/** Even the export of an empty store has two lines, so the program that writes the input has probably failed. */
+/**
+ * Creates the error for empty input. Even the export of an empty store has two lines, so the
+ * program that produced the input has probably failed.
+ */
 const emptyImportError = (): OperatorError =>
   usageError({
     code: "import-truncated",

@@ -1,4 +1,7 @@
-/** The lines of `ls`. A pipe gets one for each key. A terminal also gets TTLs, and one for a queue. */
+/**
+ * Formats the text output of `ls`. Piped output has one line per key. On a terminal, the lines also
+ * show TTLs, and the keys of each queue are collapsed into a single line.
+ */
 import { formatRoughly } from "../../../base/duration.ts";
 import { type KeyMetadata, type KeyVersion, noLease } from "../../../store/operations/command.ts";
 import { queueKeysOf, queueNameOf } from "../../../store/operations/queue-keys.ts";
@@ -8,11 +11,12 @@ import type { Colors, Output } from "../../output/output.ts";
 export const formatItem = ({ key, value }: KeyVersion, { dim }: Colors): string =>
   value === null ? formatKey(key) : `${formatKey(key)} ${dim("=")} ${formatValue(value)}`;
 
-/** Returns null for a key that does not expire. */
+/** Describes when a key expires, or returns null if it does not expire. */
 export function describeExpiry({ lease, expiresAt }: KeyMetadata): string | null {
   if (expiresAt === undefined) return lease === noLease ? null : `expires with lease ${lease}`;
   const remainingMs = expiresAt - Date.now();
-  // The key is of an earlier revision, or the clock of this machine is ahead.
+  // The expiry can be in the past if the key was read at an earlier revision, or if this machine's
+  // clock is ahead.
   if (remainingMs <= 0) return `expires at ${new Date(expiresAt).toISOString()}`;
   return `expires in ${formatRoughly(remainingMs)}`;
 }
@@ -20,10 +24,16 @@ export function describeExpiry({ lease, expiresAt }: KeyMetadata): string | null
 export class KeyLines {
   readonly #output: Output;
   readonly #foldsQueues: boolean;
-  /** The keys of a queue can continue on the next page. */
+  /**
+   * The queue whose keys are being counted. It is kept between calls because those keys can span
+   * several pages.
+   */
   #queue: { readonly name: string; keys: number } | null = null;
 
-  /** A prefix inside a queue asks for the keys of that queue. */
+  /**
+   * If `prefix` lies within a queue, the user wants to see that queue's keys, so they are not
+   * collapsed.
+   */
   constructor(output: Output, prefix: string) {
     this.#output = output;
     this.#foldsQueues = queueNameOf(prefix) === undefined;

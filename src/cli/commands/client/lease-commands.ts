@@ -1,4 +1,4 @@
-/** `client lease grant`, `revoke`, `keep-alive` and `ls`. */
+/** The `client lease` commands: `grant`, `revoke`, `keep-alive` and `ls`. */
 import { must } from "../../../base/assert.ts";
 import {
   type LeaseId,
@@ -16,7 +16,8 @@ const grantCommand = command({
   description: "Create a lease that expires after TTL unless it is renewed.",
   args: {
     ttl: argument("Time to live, like 30s", duration),
-    // Not `--id`: the environment of a node can contain RUSTY_BOAT_ID.
+    // The flag is not called `--id` because it would pick up RUSTY_BOAT_ID, which may be set in a
+    // node's environment.
     lease: option("Id of the lease (default: a new one)", leaseId),
     ...writeArgs,
   },

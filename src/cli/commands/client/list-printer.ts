@@ -1,6 +1,7 @@
 /**
- * Prints the pages of a list as one JSON object or s-expression. They are spooled until the last one, so the list is printed
- * completely or not at all, and a slow reader does not delay the reads. Without a temporary file, it is printed page by page.
+ * Prints a paginated list as a single JSON object or s-expression. Pages are spooled until the last
+ * one arrives, so that the list is printed either completely or not at all, and a slow consumer
+ * does not delay the reads. If no temporary file is available, each page is printed as it arrives.
  */
 import { Spool, TemporaryFileError } from "../../../backup/spool.ts";
 import { encodeUtf8 } from "../../../base/bytes.ts";
@@ -13,13 +14,19 @@ const syntaxes = {
 } as const;
 
 export class ListPrinter implements Disposable {
-  /** Whether a part of the list was printed, so that it cannot be read again from its beginning. */
+  /**
+   * Whether any part of the list has been printed. If so, it is too late to restart the list from
+   * the beginning.
+   */
   hasPrinted = false;
   readonly #output: Output;
   readonly #format: keyof typeof syntaxes;
   readonly #spool = new Spool();
   #itemCount = 0;
-  /** The last page without its items, and with the staleness of all pages. */
+  /**
+   * The most recent page without its items. Its `ageMs` is the highest staleness of all pages so
+   * far.
+   */
   #last: ListResult | null = null;
 
   constructor(output: Output, format: keyof typeof syntaxes) {
@@ -42,7 +49,7 @@ export class ListPrinter implements Disposable {
     }
   }
 
-  /** Call it after the last page. */
+  /** Prints the rest of the list. Call this after adding the last page. */
   async end(): Promise<void> {
     if (this.#last !== null) await this.#print(`${this.#textAroundItems(this.#last).after}\n`);
   }
@@ -51,7 +58,7 @@ export class ListPrinter implements Disposable {
     this.#spool[Symbol.dispose]();
   }
 
-  /** Prints the text after all that is spooled. */
+  /** Prints any spooled output, followed by `text`. */
   async #print(text: string): Promise<void> {
     const spooled = this.hasPrinted ? [] : this.#spool.chunks();
     this.hasPrinted = true;
@@ -66,7 +73,8 @@ export class ListPrinter implements Disposable {
   #textAroundItems(page: ListResult): { readonly before: string; readonly after: string } {
     const text = formatData(this.#dataOf({ ...page, items: [] }), this.#format);
     const { opening } = syntaxes[this.#format];
-    // The prefix can contain the same text. No field after the items is a string.
+    // The search starts from the end because the key prefix could contain the same text. No field
+    // after the items is a string, so the last match is the real one.
     const at = text.lastIndexOf(opening) + opening.length;
     return { before: text.slice(0, at), after: text.slice(at) };
   }
@@ -74,7 +82,10 @@ export class ListPrinter implements Disposable {
 
 type AgeMs = ListResult["ageMs"];
 
-/** null: unknown. undefined: the read is not stale. */
+/**
+ * Returns the higher of two staleness values. Null means that the staleness is unknown, and
+ * undefined means that the read was not a stale read.
+ */
 function highestAge(before: AgeMs, page: AgeMs): AgeMs {
   if (before === null || page === null) return null;
   return page === undefined ? undefined : Math.max(before ?? 0, page);

@@ -1,11 +1,14 @@
 /**
- * Generates the load of a benchmark: a number of clients with one request in flight each.
+ * Generates the load for a benchmark, using a number of clients that each have one request in
+ * flight.
  *
- * In a closed loop, a client sends its next request when it gets a response. With a rate (open loop),
- * requests are due at fixed times and wait for a free client. Their latency counts from the due time,
- * so it includes the waiting time during a stall (no coordinated omission).
+ * In a closed loop, a client sends its next request as soon as it receives a response. With a fixed
+ * rate (open loop), requests are due at fixed times and wait for a free client. Latency is then
+ * measured from the due time, so it includes the time spent waiting during a stall. This avoids
+ * coordinated omission.
  *
- * Every request that is due during the measurement is measured, even if it completes later.
+ * Every request sent for the measurement period is measured, even if it completes after the period
+ * ends.
  */
 import { createHistogram, type RecordableHistogram } from "node:perf_hooks";
 import { assert, unreachable } from "../../../base/assert.ts";
@@ -24,20 +27,23 @@ export type LoadPlan = {
   readonly end:
     | { readonly kind: "after-ms"; readonly ms: number }
     | { readonly kind: "after-ops"; readonly count: number };
-  /** Requests per second; null: closed loop. */
+  /** The number of requests per second, or null for a closed loop. */
   readonly rate: number | null;
   readonly timeoutMs: number;
 };
 
 export type Measurements = {
-  /** In microseconds. */
+  /** The request latencies in microseconds. */
   readonly latency: RecordableHistogram;
   readonly elapsedMs: number;
   /** The longest time without an acknowledged write. */
   readonly longestGapMs: number;
   readonly errorsByCode: ReadonlyMap<string, number>;
   readonly outcomesUnknown: number;
-  /** Requests that were due but found no free client before the end. */
+  /**
+   * The number of requests that were due but never sent, because no client became free before the
+   * run ended.
+   */
   readonly unsent: number;
 };
 
@@ -48,7 +54,10 @@ type LoadClient = {
   dueAt: Millis;
 };
 
-/** Shorter waits use `setImmediate`, because timers are not precise enough. */
+/**
+ * The shortest wait that uses a timer. Shorter waits use `setImmediate` because timers are not
+ * precise enough.
+ */
 const timerMsMin = 2;
 
 export class LoadGenerator {
@@ -60,7 +69,7 @@ export class LoadGenerator {
   readonly #finished = Promise.withResolvers<void>();
   readonly #startedAt: Millis;
   readonly #measuredFrom: Millis;
-  /** No requests are due from this time on. */
+  /** The time at which the generator stops sending requests. */
   #endAt: Millis;
   #measuredCount = 0;
   #sentCount = 0;
@@ -103,7 +112,7 @@ export class LoadGenerator {
     return this.#createMeasurements();
   }
 
-  /** Sends no further requests; `run` resolves when the pending ones have completed. */
+  /** Stops sending requests. `run` resolves once the pending requests have completed. */
   stop(): void {
     const now = this.#now();
     if (now >= this.#endAt) return;
@@ -210,8 +219,8 @@ export class LoadGenerator {
 
   #createMeasurements(): Measurements {
     const { end, rate } = this.#plan;
-    // With a number of requests, the measurement ends at the last response. With a duration, it ends
-    // at the planned time, or at the last response if that is later.
+    // A run with a fixed number of requests ends at the last response. A run with a fixed duration
+    // ends at the planned time, or at the last response if that is later.
     const plannedEnd = end.kind === "after-ms" ? this.#endAt : this.#lastResponseAt;
     const endedAt = Math.max(plannedEnd, this.#lastResponseAt);
     return {
@@ -262,7 +271,10 @@ const isWriteKind = (kind: WorkloadKind): boolean => kind === "put" || kind === 
 
 const benchKeyPrefix = "bench-";
 
-/** One of `count` keys of equal length. */
+/**
+ * Returns key number `at` out of `count` keys. The number is zero-padded so that all keys have the
+ * same length.
+ */
 export const benchKey = (at: number, count: number): string =>
   benchKeyPrefix + `${at}`.padStart(`${count - 1}`.length, "0");
 
@@ -313,6 +325,6 @@ export class BenchWorkload {
 const consistencyOfKind = (kind: WorkloadKind): ReadConsistency =>
   kind === "stale" ? "stale" : "linearizable";
 
-/** An operation without side effects that checks whether the cluster answers. */
+/** Returns an operation without side effects, used to check that the cluster responds. */
 export const probeOperation = (mix: WorkloadMix): Operation =>
   hasWrites(mix) ? { kind: "noop" } : getOperation(toBinaryString(encodeUtf8(benchKeyPrefix)));

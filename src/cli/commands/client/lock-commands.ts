@@ -1,4 +1,7 @@
-/** The flags of `client lock` and `client elect`, and the choice of what they do (docs/reference/client.md). */
+/**
+ * Defines the flags of `client lock` and `client elect`, and picks the action to run. See
+ * docs/reference/client.md.
+ */
 
 import { encodeUtf8 } from "../../../base/bytes.ts";
 import type { OperatorError } from "../../../base/error.ts";

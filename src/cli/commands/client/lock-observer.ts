@@ -1,4 +1,4 @@
-/** `client elect --observe`: prints the leader and every change of it. */
+/** `client elect --observe`: prints an election's current leader and every leadership change. */
 import { exitCodes, OperatorError } from "../../../base/error.ts";
 import { nextRevision } from "../../../base/ids.ts";
 import {
@@ -11,7 +11,10 @@ import { type OperationScope, throwIfInterrupted } from "./context.ts";
 import { formatOwner, queueEntryJson, readLockQueue } from "./lock-show.ts";
 import { readChanges } from "./watch.ts";
 
-/** Prints the leader, and every change of the leader in order, until a signal arrives. */
+/**
+ * Prints the election's current leader, then each leadership change as it happens, until a signal
+ * arrives.
+ */
 export async function watchLeader(scope: OperationScope, lock: LockName): Promise<void> {
   const queue = await readLockQueue(scope, lock);
   const { connection, context } = scope;

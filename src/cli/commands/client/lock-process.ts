@@ -1,4 +1,4 @@
-/** Connects a `LockedCommand` to its child process, to the signals of this process, and to the cluster. */
+/** Connects a `LockedCommand` to its child process, this process's signals, and the cluster. */
 import type {
   HeldLock,
   LockConnection,
@@ -18,21 +18,26 @@ import { LockedCommand, type LockedCommandResult } from "./locked-command.ts";
 export type LockRunOptions = {
   readonly lock: LockHolderOptions;
   readonly group: ProcessGroup;
-  /** Throws an OperatorError if the process cannot be started. */
+  /**
+   * Starts the child process once the lock is held. Throws an `OperatorError` if it cannot be
+   * started.
+   */
   readonly start: (held: HeldLock) => ChildProcess;
   readonly onWaiting: (predecessor: KeyVersion) => void;
 };
 
 export type LockRunResult = {
   readonly result: LockedCommandResult;
-  /** Whether the queue entry was deleted. Otherwise it expires with its lease. */
+  /**
+   * Whether our entry in the lock's wait queue was deleted. If not, it will expire with its lease.
+   */
   readonly isReleased: boolean;
   readonly startError: unknown;
 };
 
 /**
- * Runs a child process while a lock is held (locked-command.ts): starts it, forwards signals to it, and stops
- * together with it.
+ * Runs a child process while holding a lock (see locked-command.ts). Signals are forwarded to the
+ * child, and suspending this process suspends the child too.
  */
 export function runWithLock(
   { cluster, openWatch }: CommandConnection,
@@ -41,7 +46,7 @@ export function runWithLock(
   const { promise, resolve } = Promise.withResolvers<LockRunResult>();
   let child: ChildProcess | null = null;
   let startError: unknown = null;
-  /** Result of the last failed request to enter the queue. */
+  /** The result of the most recent failed attempt to join the lock's wait queue. */
   let enqueueFailure: RequestResult | null = null;
 
   const submit: ClusterClient["submit"] = (request, onResult) =>
@@ -69,7 +74,8 @@ export function runWithLock(
       runner.stop();
       removeListeners();
       if (result.kind !== "unanswered") return resolve({ result, isReleased, startError });
-      // The pending request completes with the state of each node, which the error message needs.
+      // Timing out the pending request makes it complete with each node's state, which the error
+      // message needs.
       cluster.client.timeOutAll();
       resolve({ result: { ...result, result: enqueueFailure }, isReleased, startError });
     },
@@ -84,8 +90,8 @@ export function runWithLock(
     name,
     () => {
       command.onSignal(name, systemClock.now());
-      // The connection handles the same signal first and ends all pending requests. Requests of the
-      // next step must be sent after that.
+      // The connection handles the same signal by timing out all pending requests. The next step is
+      // deferred so that its own requests are sent after that.
       queueMicrotask(step);
     },
   ]);
@@ -93,13 +99,14 @@ export function runWithLock(
     command.onResumed();
     step();
   };
-  // A stopped process cannot renew the lease, so the child stops together with this process.
+  // A suspended process cannot renew the lease, so the child must be suspended along with this
+  // process.
   const onStop = (): void => {
     child?.signal("SIGSTOP");
     process.kill(process.pid, "SIGSTOP");
   };
   listeners.push(["SIGCONT", onContinue]);
-  // In a shared process group, the terminal stops the child itself.
+  // If the child shares our process group, the terminal suspends it directly.
   if (group === "own-group") listeners.push(["SIGTSTP", onStop]);
   for (const [name, listener] of listeners) process.on(name, listener);
   const removeListeners = (): void => {
