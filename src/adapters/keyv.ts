@@ -1,35 +1,41 @@
-/** Storage adapter for Keyv. Keyv serializes the values and checks their expiry; the cluster deletes expired keys. */
+/**
+ * Storage adapter for Keyv. Keyv serializes values and checks their expiry itself, and the cluster
+ * deletes keys once they expire.
+ */
 import type { Boat } from "../library/boat.ts";
 
-/** The store for `new Keyv({ store })`, which calls its methods. */
+/** A Keyv store backed by a rusty-boat cluster. Pass an instance to `new Keyv({ store })`. */
 export class KeyvBoat {
   /**
-   * Keyv 5 iterates only over stores with a dialect that it knows. Its early versions do not know
-   * this dialect, and then throw unless the store has a `url`.
+   * Store options that Keyv inspects. Keyv 5 only iterates over stores whose dialect it recognizes.
+   * Early 5.x versions do not recognize "etcd", and throw unless the store also has a `url`.
    */
   readonly opts: Record<string, unknown> = { dialect: "etcd", url: "" };
-  /** Set by Keyv, which also begins each key with it. */
+  /** The Keyv namespace. Keyv sets this field and also prefixes every key with it. */
   namespace?: string | undefined;
   readonly #boat: Boat;
   readonly #prefix: string;
 
-  /** All keys in the cluster begin with `prefix`, which is `keyv/` by default. */
+  /** Creates a store that keeps all of its keys under `prefix` (default: `keyv/`). */
   constructor(boat: Boat, { prefix = "keyv/" }: { readonly prefix?: string } = {}) {
     this.#boat = boat;
     this.#prefix = prefix;
   }
 
-  /** Errors are thrown by the calls. There are no events. */
+  /** Does nothing. This store emits no events, because its methods throw their errors. */
   on(): this {
     return this;
   }
 
-  /** Returns the text that Keyv has serialized. The type is the one that Keyv requires. */
+  /**
+   * Returns the string that Keyv serialized, or undefined if the key does not exist. The generic
+   * return type is required by Keyv's store interface.
+   */
   async get<Value = string>(key: string): Promise<Value | undefined> {
     return (await this.#boat.get(this.#prefix + key))?.text() as Value | undefined;
   }
 
-  /** Stores a text. */
+  /** Stores a serialized value, optionally with a TTL in milliseconds. Returns true. */
   async set(key: string, value: string, ttlMs?: number): Promise<boolean> {
     await this.#boat.put(
       this.#prefix + key,
@@ -39,17 +45,17 @@ export class KeyvBoat {
     return true;
   }
 
-  /** Returns whether the key existed. */
+  /** Deletes a key and returns whether it existed. */
   async delete(key: string): Promise<boolean> {
     return (await this.#boat.delete(this.#prefix + key)) > 0;
   }
 
-  /** Deletes all keys of the namespace. */
+  /** Deletes all keys in the namespace. */
   async clear(): Promise<void> {
     await this.#boat.delete({ prefix: this.#prefixOf(this.namespace) }, { inParts: true });
   }
 
-  /** Returns the entries of the namespace. */
+  /** Iterates over the key-value pairs in the namespace. */
   async *iterator(namespace = this.namespace): AsyncGenerator<[key: string, value: string], void> {
     for (const entry of await this.#boat.list({ prefix: this.#prefixOf(namespace) })) {
       yield [entry.key.slice(this.#prefix.length), entry.text()];

@@ -1,19 +1,26 @@
-/** Run coordinator for node-cron: of several instances, one executes each run of a scheduled job. */
+/**
+ * Run coordinator for node-cron. When several instances of an application schedule the same job,
+ * only one of them executes each run.
+ */
 import type { Boat } from "../library/boat.ts";
 import { BoatError, ConditionFailedError } from "../library/errors.ts";
 
-/** The interface of node-cron. */
+/** The interface that node-cron expects a run coordinator to implement. */
 export type RunCoordinator = {
   readonly shouldRun: (key: string, ttlMs: number) => Promise<boolean>;
 };
 
 /**
- * Minimum time for which a run is remembered. An instance whose clock is slower by less than this time does not execute it
- * again. The key contains the scheduled time, so the next run is not affected.
+ * Minimum TTL of the key that marks a run as claimed. An instance whose clock lags by less than
+ * this will not repeat the run. The key includes the scheduled time, so it does not block the next
+ * run.
  */
 const rememberMsMin = 3_600_000;
 
-/** The coordinator for `setRunCoordinator` or the option `runCoordinator`. The first instance that asks executes the job. */
+/**
+ * Creates a coordinator for node-cron's `setRunCoordinator` or `runCoordinator` option. The first
+ * instance to claim a run executes it. Claims are stored under `prefix` (default: `node-cron/`).
+ */
 export function runCoordinator(
   boat: Boat,
   { prefix = "node-cron/" }: { readonly prefix?: string } = {},
@@ -25,7 +32,8 @@ export function runCoordinator(
     } catch (error) {
       if (error instanceof ConditionFailedError) return false;
       if (!(error instanceof BoatError) || error.applied !== "unknown") throw error;
-      // If the request was applied and its response was lost, no other instance will execute the job.
+      // The put may have succeeded even though its response was lost. In that case no other
+      // instance will run the job, so we must find out what happened.
       return (await error.settle()).applied || shouldRun(key, ttlMs);
     }
   };

@@ -1,4 +1,4 @@
-/** Turns the messages of the tracing channels (library/tracing.ts) into spans of OpenTelemetry. */
+/** Converts messages on the tracing channels (library/tracing.ts) into OpenTelemetry spans. */
 import { tracingChannel } from "node:diagnostics_channel";
 import {
   type Context,
@@ -17,12 +17,13 @@ import type { CallMessage, JobMessage, JobTrace } from "../library/tracing.ts";
 
 type Message = (CallMessage | JobMessage) & { readonly error?: unknown };
 
-/** Is set in the context of a handler. */
+/** Context key that is set to true while a job handler is running. */
 const inJobKey = createContextKey("rusty-boat job");
 
 /**
- * Makes spans for new jobs, for their runs, and for the calls within a span, in all clients of
- * this process. They go to the global provider. Returns a function that ends this.
+ * Enables OpenTelemetry tracing for all clients in this process, using the global tracer provider.
+ * Spans are created for adding a job, for each run of a job, and for client calls made inside an
+ * active span. Returns a function that disables tracing again.
  */
 export function instrument(): () => void {
   const stops = [
@@ -35,7 +36,10 @@ export function instrument(): () => void {
   };
 }
 
-/** `start` returns a context with the new span, or null if the message gets no span. */
+/**
+ * Subscribes to a tracing channel and returns a function that unsubscribes. `start` returns a
+ * context that contains the new span, or null if the message should not be traced.
+ */
 function subscribe<Own extends Message>(
   name: string,
   start: (message: Own) => Context | null,
@@ -44,7 +48,8 @@ function subscribe<Own extends Message>(
   const ignore = (): void => undefined;
   const subscribers = {
     start(message: Own): void {
-      // An earlier call of `instrument` has made the span.
+      // If `instrument` was called more than once, an earlier subscriber has already created the
+      // span.
       if (message.within !== undefined) return;
       const started = start(message);
       if (started === null) return;
@@ -78,7 +83,10 @@ function endSpan(started: Context, { attributes, error }: Message): void {
   span.end();
 }
 
-/** A worker's requests get no span: their parent would be the span of `work`, which has ended. */
+/**
+ * Starts a span for a client call, but only inside a span that is still recording. This leaves out
+ * a worker's own requests, whose parent would be the finished span in which `work` was called.
+ */
 function startCall({ attributes }: CallMessage): Context | null {
   // `trace.getActiveSpan` does not exist in version 1.1 of the API, which the peer range allows.
   if (trace.getSpan(context.active())?.isRecording() !== true) return null;
@@ -90,7 +98,8 @@ function startAdd(message: JobMessage): Context {
   const options = { kind: SpanKind.PRODUCER, attributes: message.attributes };
   const started = startSpan(spanName(message), options, context.active());
   const own = trace.getSpanContext(started)!;
-  // A job that adds itself again would otherwise make an endless trace.
+  // A job added by a handler is only linked to the current trace. Otherwise, a job that keeps
+  // re-adding itself would produce an endless trace.
   const isLinked = started.getValue(inJobKey) === true;
   if (isSpanContextValid(own)) message.trace = { ...formatTrace(own), isLinked };
   return started;

@@ -1,26 +1,29 @@
-/** Driver for unstorage, which Nitro and Nuxt load with `driver: "rusty-boat/unstorage"`. */
+/** Driver for unstorage. Nitro and Nuxt load it with `driver: "rusty-boat/unstorage"`. */
 import { type ConnectOptions, connect } from "../index.ts";
 import type { Boat } from "../library/boat.ts";
 import { BoatError } from "../library/errors.ts";
 
-/** Options of `boatDriver`. */
+/** Options for `boatDriver`. */
 export type DriverOptions = ConnectOptions & {
-  /** An open client. Default: the driver opens one with the other options, and closes it with the storage. */
+  /**
+   * An existing client to use. By default, the driver connects using the other options, and closes
+   * its client when the storage is disposed.
+   */
   readonly boat?: Boat;
-  /** Prefix of all keys in the cluster. Default: `unstorage/`. */
+  /** The prefix under which the driver stores its keys. Default: `unstorage/`. */
   readonly prefix?: string;
 };
 
 type WatchCallback = (event: "update" | "remove", key: string) => unknown;
 
-/** The interface `Driver` of unstorage. */
+/** The driver object, compatible with unstorage's `Driver` interface. */
 export type BoatDriver = {
   readonly name: string;
   readonly options: DriverOptions;
   readonly getInstance: () => Promise<Boat>;
   readonly hasItem: (key: string) => Promise<boolean>;
   readonly getItem: (key: string) => Promise<string | null>;
-  /** `ttl` is in seconds, as in other drivers. */
+  /** Stores a value. `ttl` is in seconds, as in other unstorage drivers. */
   readonly setItem: (key: string, value: string, options?: { ttl?: number }) => Promise<void>;
   readonly removeItem: (key: string) => Promise<void>;
   readonly getKeys: (base?: string) => Promise<string[]>;
@@ -29,21 +32,26 @@ export type BoatDriver = {
   readonly dispose: () => Promise<void>;
 };
 
-/** The driver for `createStorage({ driver })`. */
+/**
+ * Creates an unstorage driver backed by a rusty-boat cluster. Pass it to
+ * `createStorage({ driver })`.
+ */
 export function boatDriver(options: DriverOptions = {}): BoatDriver {
   const { prefix = "unstorage/" } = options;
   let opened: Promise<Boat> | null = null;
   const watches = new Set<AbortController>();
   const getInstance = async (): Promise<Boat> => {
     if (options.boat !== undefined) return options.boat;
-    // Frameworks add options of their own, which `connect` would refuse.
+    // Frameworks add their own options, which `connect` would reject, so only known options are
+    // passed on.
     const { nodes, secretFile, secret, timeoutMs } = options;
     const known: Record<keyof ConnectOptions, unknown> = { nodes, secretFile, secret, timeoutMs };
     opened ??= connect(known as ConnectOptions);
     try {
       return await opened;
     } catch (error) {
-      // The next call tries again, for example after a failure of the name server.
+      // Do not cache a failed connection attempt (a DNS failure, for example), so that the next
+      // call retries.
       opened = null;
       throw error;
     }
@@ -78,7 +86,8 @@ export function boatDriver(options: DriverOptions = {}): BoatDriver {
       const boat = await getInstance();
       const after = await currentRevision(boat);
       watches.add(stop);
-      // In a microtask, so that an error of the callback is an uncaught error, but does not end the watch.
+      // The callback runs in a microtask, so an exception it throws is reported as uncaught and
+      // does not stop the watch.
       const report: WatchCallback = (event, key) => queueMicrotask(() => callback(event, key));
       void follow(boat, { prefix, after, signal: stop.signal }, report);
       return () => {
@@ -95,16 +104,20 @@ export function boatDriver(options: DriverOptions = {}): BoatDriver {
   };
 }
 
-/** Nitro uses the default export. */
+/** Nitro loads the driver through the default export. */
 export { boatDriver as default };
 
-/** The range is empty, so a named key needs no right to it. */
+/**
+ * Returns the store's current revision. It lists an empty range, which a named key can read without
+ * any permissions.
+ */
 const currentRevision = async (boat: Boat): Promise<number> =>
   (await boat.list({ from: "\0", to: "\0" }, { limit: 1, keysOnly: true })).revision;
 
 /**
- * Reports the changes after a revision. If the client was disconnected for so long that the cluster has compacted some of
- * them, every existing key is reported as updated.
+ * Reports every change under the prefix after the given revision. If the client was disconnected
+ * for so long that some of those changes have been compacted, all existing keys are reported as
+ * updated.
  */
 async function follow(
   boat: Boat,

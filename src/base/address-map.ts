@@ -1,4 +1,7 @@
-/** A map whose key is an address and a node id. Unlike a `Map` with a formatted address, a lookup creates no string. */
+/**
+ * A map keyed by address and node ID. Unlike a `Map` keyed by the formatted address, it does not
+ * allocate a string for each lookup.
+ */
 import type { Address } from "./address.ts";
 import type { NodeId } from "./ids.ts";
 
@@ -24,5 +27,5 @@ export class AddressMap<Value> {
   }
 }
 
-/** Both numbers have 16 bits. */
+/** Packs a port and a node ID, 16 bits each, into one integer. */
 const keyOf = (port: number, node: number): number => (node << 16) | port;

@@ -3,8 +3,9 @@ export type Address = {
   readonly host: string;
   readonly port: number;
   /**
-   * On a server, the address of a client also names its key (protocol/secure-channels.ts). What is sent to it reaches no holder of
-   * another key, although that one may use the same port later, or forge it.
+   * Identifies the credential that the client authenticated with (protocol/secure-channels.ts). Set
+   * only on servers, for client addresses. A message sent to this address never reaches a client
+   * with a different credential, even if that client later reuses or spoofs the port.
    */
   readonly holder?: string;
 };
@@ -26,12 +27,15 @@ export function parseAddress(text: string): Address | null {
 export const addressesEqual = (a: Address, b: Address): boolean =>
   a.port === b.port && a.host === b.host;
 
-/** Whether the host is this machine (127.0.0.0/8, ::1, localhost). */
+/** Returns whether the host is a loopback address (127.0.0.0/8, ::1 or localhost). */
 export const isLoopback = (host: string): boolean =>
   host === "localhost" || host === "::1" || /^127(\.\d{1,3}){3}$/.test(host);
 
-/** Whether a socket that listens on this host receives from all networks. Such a host cannot be a destination. */
+/**
+ * Returns whether the host is a wildcard address, which listens on all interfaces and cannot be
+ * used as a destination.
+ */
 export const isWildcard = (host: string): boolean => host === "0.0.0.0" || host === "::";
 
-/** Returns the numeric addresses of a host as far as they are known now, without waiting. */
+/** Returns the IP addresses currently known for a host, without waiting for a DNS lookup. */
 export type ResolveHost = (host: string) => readonly string[];

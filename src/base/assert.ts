@@ -1,23 +1,28 @@
 /**
- * Assertions detect bugs. They are active in production: a server with an inconsistent state must stop before it sends
- * wrong messages to other servers.
+ * Assertions for detecting bugs. They stay enabled in production, because a server with
+ * inconsistent state must stop before it sends incorrect messages to other servers.
  */
 
 export class AssertionError extends Error {
   override readonly name = "AssertionError";
 }
 
-/** `message` states the fact that must be true. */
+/**
+ * Throws an AssertionError if the condition is false. `message` states what is expected to be true.
+ */
 export function assert(condition: boolean, message: string): asserts condition {
   if (!condition) throw new AssertionError(message);
 }
 
-/** Default case of a switch over a union. If the union gets a new member, this does not compile. */
+/**
+ * Exhaustiveness check for the default case of a switch over a union. The call fails to compile if
+ * a member of the union is not handled.
+ */
 export function unreachable(value: never): never {
   throw new AssertionError(`unreachable: ${JSON.stringify(value)}`);
 }
 
-/** Returns the value, which must not be null or undefined. */
+/** Asserts that the value is neither null nor undefined, and returns it. */
 export function must<T>(value: T | null | undefined, message: string): T {
   if (value === null || value === undefined) throw new AssertionError(message);
   return value;

@@ -1,7 +1,10 @@
-/** `#crc32` on Bun. The runtime's implementation is forty times faster than one in TypeScript for long inputs. */
+/**
+ * The Bun implementation of `#crc32`. On long inputs, Bun's native CRC-32 is 40 times faster than a
+ * TypeScript version.
+ */
 import { hash } from "bun";
 
-/** Text is checksummed in UTF-8. */
+/** Computes a CRC-32, continuing from `seed`. Strings are encoded as UTF-8. */
 export type Crc32 = (data: Uint8Array | string, seed: number) => number;
 
 export const computeCrc32: Crc32 = hash.crc32;

@@ -1,11 +1,13 @@
-/** Sizes in messages for people. */
+/** Formats byte counts for human-readable messages. */
 import { pluralize } from "./plural.ts";
 
 const units = ["KiB", "MiB", "GiB", "TiB"] as const;
 
-/** Rounded: `900 bytes`, `1.5 KiB`, `42 MiB`. */
+/**
+ * Formats a size with a binary unit and rounds it, for example `900 bytes`, `1.5 KiB` or `42 MiB`.
+ */
 export function formatBytes(bytes: number): string {
-  // 1023.5 of a unit are rounded to the next one.
+  // Switch to the next unit at 1023.5, because that would otherwise be rounded to 1024.
   const at = units.findLastIndex((_, power) => bytes >= 1023.5 * 1024 ** power);
   if (at < 0) return pluralize(bytes, "byte");
   const count = bytes / 1024 ** (at + 1);

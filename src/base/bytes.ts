@@ -1,4 +1,7 @@
-/** Conversions between bytes and text. Unless noted, results are copies. */
+/**
+ * Byte array helpers and conversions between bytes and strings. Results are copies unless stated
+ * otherwise.
+ */
 
 const encoder = new TextEncoder();
 const strictDecoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
@@ -18,14 +21,14 @@ export function decodeUtf8(bytes: Uint8Array): string | null {
 }
 
 /**
- * Returns a binary string: one character (0..255) per byte. Binary strings compare like their bytes, and unlike a
- * Uint8Array they can be keys of a Map.
+ * Converts bytes to a binary string, which has one character (0..255) per byte. Binary strings sort
+ * in the same order as their bytes and, unlike a Uint8Array, can be used as Map keys.
  */
 export const toBinaryString = (bytes: Uint8Array, from = 0, to = bytes.length): string =>
-  // Several times faster than a loop over the characters.
+  // `latin1Slice` is several times faster than building the string in a loop.
   latin1Slice.call(bytes, from, to);
 
-/** Methods of `Buffer` that accept any Uint8Array, also on Node.js. */
+/** `Buffer` methods that can be called on any Uint8Array, even on Node.js. */
 const { latin1Slice, copy } = Buffer.prototype as unknown as {
   /** Maps each byte to the character with the same code. */
   latin1Slice: (this: Uint8Array, from: number, to: number) => string;
@@ -50,7 +53,7 @@ export function toHex(bytes: Uint8Array): string {
   return text;
 }
 
-/** Returns null if the text is not an even number of hex digits. */
+/** Parses a hex string. Returns null unless it consists of an even number of hex digits. */
 export function fromHex(text: string): Uint8Array | null {
   if (text.length % 2 !== 0 || !/^[0-9a-f]*$/i.test(text)) return null;
   const bytes = new Uint8Array(text.length / 2);
@@ -60,44 +63,62 @@ export function fromHex(text: string): Uint8Array | null {
   return bytes;
 }
 
-/** Below this size, a copy is cheaper than a view. */
+/** Minimum size for which a slice is returned as a view. Below this size, copying is cheaper. */
 export const viewBytesMin = 512;
-/** The largest buffer (one append or batch of requests) that a small view may keep alive. */
+/**
+ * Size of the largest buffer that a view may keep alive. It is enough for one append message or one
+ * batch of requests.
+ */
 const retainedBytesMax = 5 << 16;
 
-/** Returns a slice to be read at once: a copy if it is short, otherwise a view. Do not keep it. */
+/**
+ * Returns a slice for immediate use: a copy if it is short, otherwise a view. The caller must not
+ * retain it.
+ */
 export const sliceForReading = (bytes: Uint8Array, from: number, to: number): Uint8Array =>
   to - from < viewBytesMin ? bytes.slice(from, to) : bytes.subarray(from, to);
 
-/** Returns a copy of the result of `sliceForReading`, or the result itself if it is a copy already. */
+/**
+ * Makes a result of `sliceForReading` safe to retain, by copying it unless it is already a copy.
+ */
 export const ownSlice = (slice: Uint8Array): Uint8Array =>
   slice.length < viewBytesMin ? slice : slice.slice();
 
 /**
- * Returns a slice that may be kept, of bytes that never change. It is a view, unless that would keep a large buffer
- * alive.
+ * Returns a slice that the caller may retain. `bytes` must never be modified afterwards, because
+ * the result is a view unless it is short or would keep a large buffer alive.
  */
 export const sliceForKeeping = (bytes: Uint8Array, from: number, to: number): Uint8Array =>
   to - from < viewBytesMin || bytes.buffer.byteLength > retainedBytesMax
     ? bytes.slice(from, to)
     : bytes.subarray(from, to);
 
-/** Copies the range to `target`, from `at` on. Unlike `subarray` with `set`, it creates no garbage. */
+/**
+ * Copies the range into `target` at offset `at`. Unlike `subarray` followed by `set`, this does not
+ * allocate.
+ */
 export function copyRange({ bytes, from, to }: ByteRange, target: Uint8Array, at: number): void {
   copy.call(bytes, target, at, from, to);
 }
 
-/** Smaller buffers are left to the garbage collector, so small messages pay nothing for this. */
+/**
+ * Minimum size of a buffer that `freeBytes` frees. Smaller buffers are left to the garbage
+ * collector, so small messages incur no overhead.
+ */
 export const freedBytesMin = 16 << 10;
 
 /**
- * Frees a large buffer that nothing reads again, so that the next one reuses its memory. Left to the garbage collector, each one
- * takes new pages from the system. `bytes` is empty afterwards, unless it is only a part of its buffer, or the runtime cannot do that.
+ * Immediately frees a large buffer that will never be read again, so that the next allocation can
+ * reuse its memory. If this were left to the garbage collector, every new buffer would need fresh
+ * pages from the operating system.
+ *
+ * Afterwards `bytes` is empty, unless it covers only part of its buffer or the runtime does not
+ * support `ArrayBuffer.transfer`.
  */
 export function freeBytes(bytes: Uint8Array): void {
   if (bytes.length < freedBytesMin) return;
   const buffer: { readonly byteLength: number; transfer?(length: number): unknown } = bytes.buffer;
-  // On Bun, the result of a cipher has one spare byte.
+  // On Bun, the buffer that a cipher returns is one byte longer than its contents.
   if (bytes.byteOffset === 0 && buffer.byteLength <= bytes.length + 1) buffer.transfer?.(0);
 }
 
@@ -113,7 +134,10 @@ export function concat(parts: readonly Uint8Array[]): Uint8Array {
   return bytes;
 }
 
-/** A string if the bytes are UTF-8, otherwise `{"b64":"…"}`. */
+/**
+ * Returns the JSON representation of bytes: a string if they are valid UTF-8, otherwise
+ * `{"b64":"…"}`.
+ */
 export const bytesJson = (bytes: Uint8Array): string | { readonly b64: string } =>
   decodeUtf8(bytes) ?? { b64: Buffer.from(bytes).toString("base64") };
 

@@ -1,16 +1,28 @@
-/** CRC-32 (IEEE), the checksum of journal records, snapshots, chunked messages and the contents of the store. */
+/**
+ * CRC-32 (IEEE), used to checksum journal records, snapshots, chunked messages and the store's
+ * contents.
+ */
 import { computeCrc32 } from "#crc32";
 import { assert } from "./assert.ts";
 import { type ByteRange, copyRange } from "./bytes.ts";
 
-/** Continues from `seed`: crc32(b, crc32(a)) is the checksum of a followed by b. */
+/**
+ * Computes the CRC-32 of `bytes`, continuing from `seed`: `crc32(b, crc32(a))` is the checksum of
+ * `a` followed by `b`.
+ */
 export const crc32 = (bytes: Uint8Array, seed = 0): number => computeCrc32(bytes, seed);
 
-/** An array of each short length. A copy into one of them takes half the time of a view, and creates no garbage. */
+/**
+ * Reusable arrays for short ranges, indexed by length. Copying into one takes half as long as
+ * creating a view, and does not allocate.
+ */
 const scratchArrays: Uint8Array[] = [];
 const scratchBytesMax = 256;
 
-/** Like `crc32`, for a range. The caller checks that the range is within the bytes. */
+/**
+ * Like `crc32`, but for a range of a byte array. The caller must ensure that the range is in
+ * bounds.
+ */
 export function crc32OfRange(range: ByteRange, seed: number): number {
   const { bytes, from, to } = range;
   const length = to - from;
@@ -21,5 +33,5 @@ export function crc32OfRange(range: ByteRange, seed: number): number {
   return crc32(scratchArrays[length], seed);
 }
 
-/** The checksum of the text in UTF-8. */
+/** Computes the CRC-32 of a string's UTF-8 encoding. */
 export const crc32OfText = (text: string, seed = 0): number => computeCrc32(text, seed);

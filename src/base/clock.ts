@@ -1,15 +1,22 @@
 /**
- * The clock interface. platform/system.ts implements it with the real clock, simulator/clock.ts with a simulated one.
+ * The clock interface. platform/system.ts implements it with the real clock, simulator/clock.ts
+ * with a simulated one.
  */
 import type { Millis } from "./ids.ts";
 
 export interface Clock {
-  /** Monotonic; independent of changes to the wall clock. */
+  /** Returns monotonic time, which is not affected by changes to the wall clock. */
   readonly now: () => Millis;
-  /** Calls `callback` once, at `time` or later, never synchronously. Returns a function that cancels it. */
+  /**
+   * Calls `callback` once, at or after `time`, and never synchronously. Returns a function that
+   * cancels the timer.
+   */
   readonly scheduleAt: (time: Millis, callback: () => void) => () => void;
-  /** Calls `callback` once, after the inputs that have already arrived. */
+  /** Calls `callback` once, after the inputs that have already arrived have been processed. */
   readonly defer: (callback: () => void) => void;
-  /** Calls `callback` once, when the running code has ended and before any input. A simulated clock has no need for it. */
+  /**
+   * Calls `callback` once, as a microtask: after the current code finishes and before any new input
+   * is processed. Simulated clocks do not need to implement this.
+   */
   readonly beforeInput?: (callback: () => void) => void;
 }

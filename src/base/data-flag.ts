@@ -1,17 +1,27 @@
-/** Without `--data`, a command looks for a cluster at the default address. So advice for an embedded node must name its folder. */
+/**
+ * Adds flags such as `--data` to the CLI commands that a message suggests. Without `--data`, a
+ * command looks for a cluster at the default address, so advice about an embedded node must name
+ * its data folder.
+ */
 
-/** A command in backticks that asks a running node. */
+/** Matches a CLI command in backticks, if it is a command that connects to a running node. */
 const commandPattern =
   /`(?:rusty-boat )?((?:cluster (?:status|doctor|upgrade|key|restore|client-secret)|client \w+)\b[^`]*)`/g;
 
 export const shellQuote = (text: string): string =>
   /^[\w@%+=:,./-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`;
 
-/** The flag, as it is typed in a shell. The command prompt of Windows knows only double quotes. */
+/**
+ * Formats the `--data` flag, quoted for a shell. Windows paths are put in double quotes, because
+ * the Windows command prompt does not support single quotes.
+ */
 export const dataFlag = (folder: string): string =>
   `--data ${/^([a-z]:|\\)\\/i.test(folder) ? `"${folder}"` : shellQuote(folder)}`;
 
-/** Adds flags to the commands in a text, unless these name a cluster. */
+/**
+ * Appends flags to each CLI command in the message, except commands that already select a cluster
+ * with `--data` or `--nodes`.
+ */
 export const withFlags = (text: string, flagsOf: (command: string) => readonly string[]): string =>
   text.replaceAll(commandPattern, (match, command: string) => {
     const flags = /--(data|nodes)\b/.test(command) ? [] : flagsOf(command);

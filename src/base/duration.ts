@@ -1,9 +1,15 @@
-/** The one reader of durations: text with units, as Go, systemd and ISO 8601 write them. */
+/**
+ * Parses and formats durations. This is the project's only duration parser, and it accepts the
+ * notations of Go, systemd and ISO 8601.
+ */
 
 const msPerUnit = { ms: 1, s: 1000, m: 60_000, h: 3_600_000, d: 86_400_000 } as const;
 const nsPerMs = 1_000_000;
 
-/** Months and years are missing, because their length varies. */
+/**
+ * The accepted units and their lengths in nanoseconds. Months and years are left out because their
+ * length varies.
+ */
 const units: readonly (readonly [names: RegExp, ns: number])[] = [
   [/^ns$/, 1],
   [/^[uµμ]s(ec)?$/, 1000],
@@ -15,16 +21,25 @@ const units: readonly (readonly [names: RegExp, ns: number])[] = [
   [/^(w|weeks?)$/, 7 * msPerUnit.d * nsPerMs],
 ];
 
-/** Decimal places of a number. The sum is calculated in integers, because `1.1 * 1000` is not 1100. */
+/**
+ * Maximum number of decimal places. The parser scales numbers by this many digits and uses integer
+ * arithmetic, because floating-point products can be inexact.
+ */
 const placesMax = 12;
 const part = /(?=\.?\d)(\d*)(?:\.(\d{1,12}))?\s*([a-zµμ]+)\s*/gy;
-/** An M that stands alone, or before a unit that a minute would follow. In `1H30M` it is a minute. */
+/**
+ * Matches a leading "M" unit that could mean months: either on its own, or followed by a unit that
+ * could not come after minutes. In `1H30M`, the M clearly means minutes.
+ */
 const monthUnit = /^[\d.]+\s*M(?:$|\s*[\d.]+\s*(?:[wWdDh]|m(?:in|\b|\d)))/;
 const isoDuration = /^P((?:[\d.]+[WD])*)(?:T((?:[\d.]+[HMS])+))?$/i;
 
 /**
- * Returns the milliseconds of `250ms`, `1.5s`, `30 s`, `1h30m`, `7d`, `2 hours` or `PT30S`. Returns null for a fraction of a
- * millisecond, for a number without a unit, except 0, and for `1M` or `1M 2w`, where M is a month in systemd.
+ * Parses a duration such as `250ms`, `1.5s`, `30 s`, `1h30m`, `7d`, `2 hours` or `PT30S` into
+ * milliseconds.
+ *
+ * Returns null if the text is invalid. This includes fractions of a millisecond, numbers other than
+ * 0 without a unit, and `1M` or `1M 2w`, where systemd would read M as months.
  */
 export function parseDuration(text: string): number | null {
   const trimmed = text.trim();
@@ -54,13 +69,16 @@ const durationProblems: readonly (readonly [pattern: RegExp, problem: string])[]
   [/^\d+:\d\d/, "a colon does not tell hours from minutes; write units, like 1h30m"],
 ];
 
-/** Why `parseDuration` refuses the text. null: it does not, or the text resembles no duration. */
+/**
+ * Explains why `parseDuration` rejects the text. Returns null if the text is valid, or if it does
+ * not look like a duration at all.
+ */
 export function explainDuration(text: string): string | null {
   if (parseDuration(text) !== null) return null;
   return durationProblems.find(([pattern]) => pattern.test(text.trim()))?.[1] ?? null;
 }
 
-/** Formats in the largest unit up to hours that is exact. */
+/** Formats a duration in the largest unit (h, m, s or ms) that represents it exactly. */
 export function formatDuration(ms: number): string {
   for (const unit of ["h", "m", "s"] as const) {
     if (ms >= msPerUnit[unit] && ms % msPerUnit[unit] === 0)
@@ -69,7 +87,7 @@ export function formatDuration(ms: number): string {
   return `${ms}ms`;
 }
 
-/** Returns `min` doubled `times` times, but at most `max`. */
+/** Returns `min * 2 ** times`, capped at `max`. */
 export const exponentialBackoff = (range: { min: number; max: number }, times: number): number =>
   Math.min(range.max, range.min * 2 ** Math.min(times, 30));
 
@@ -79,7 +97,7 @@ const roughUnits = [
   ["minutes", 60_000],
 ] as const;
 
-/** "3 days", "1.5 s" */
+/** Formats an approximate duration, such as "3 days" or "1.5 s". */
 export function formatRoughly(ms: number): string {
   const unit = roughUnits.find(([, unitMs]) => ms >= 2 * unitMs);
   if (unit === undefined) return `${(ms / 1000).toFixed(1)} s`;

@@ -1,7 +1,9 @@
 /**
- * Errors that an operator must solve, such as a port in use. The command line prints message, reason and suggestions,
- * and exits with the exit code (docs/reference/cli.md). Bugs are assertion errors instead; invalid input from the network is not
- * an error.
+ * Errors that an operator has to fix, such as a port that is already in use. The CLI prints the
+ * message, reason and suggestions, and exits with the error's exit code (docs/reference/cli.md).
+ *
+ * Bugs throw assertion errors instead, and invalid input from the network is not treated as an
+ * error.
  */
 import { hideKeys } from "./safe-message.ts";
 
@@ -15,9 +17,9 @@ export const exitCodes = {
   dataDamaged: 6,
   environment: 7,
   bug: 70,
-  /** The lock that a command ran under was lost, so the command was terminated. */
+  /** A command running under a lock was terminated because the lock was lost. */
   lockLost: 124,
-  /** 126 and 127: the same meaning as in shells. */
+  /** Codes 126 and 127 have the same meaning as in shells. */
   notExecutable: 126,
   commandNotFound: 127,
 } as const;
@@ -25,40 +27,48 @@ export const exitCodes = {
 export type ExitCode = (typeof exitCodes)[keyof typeof exitCodes];
 
 /**
- * A command of this program that can solve the problem. `cli/` writes it as a command line, with the flags that select
- * the same cluster.
+ * A rusty-boat command that may fix the problem. `cli/` formats it as a command line and adds the
+ * flags that select the same cluster.
  */
 export type SuggestedCommand = {
-  /** What the command does, unless its name says it: "compare the two logs". */
+  /**
+   * The purpose of the command, such as "compare the two logs". Omitted if the command's name makes
+   * it obvious.
+   */
   readonly purpose?: string;
-  /** Without the program's name: `cluster restart 2`. */
+  /** The command without the program name, such as `cluster restart 2`. */
   readonly command: string;
-  /** Arguments that may need quotes, such as paths and keys. */
+  /** Arguments that may need shell quoting, such as paths and keys. */
   readonly args?: readonly string[];
-  /** Names of files in the data folder; they precede the other arguments. */
+  /** Names of files in the data folder. They are placed before the other arguments. */
   readonly dataFiles?: readonly string[];
   readonly flags?: readonly string[];
 };
 
-/** An action in words, or a command. */
+/** A suggested fix: either a description in words or a command to run. */
 export type Suggestion = string | SuggestedCommand;
 
 /** Whether the failed request took effect. */
 export type Applied = "yes" | "no" | "unknown";
 
 export type OperatorErrorDetails = {
-  /** A stable code for programs, such as `no-quorum`. */
+  /** A stable, machine-readable error code, such as `no-quorum`. */
   readonly code: string;
   readonly message: string;
   readonly reason: string;
-  /** What can solve the problem, the best first. At least one. */
+  /** Possible fixes, best first. There must be at least one. */
   readonly suggestions: readonly Suggestion[];
   readonly exitCode: ExitCode;
-  /** Consequence for the request, such as "nothing was written, a retry is safe". */
+  /** The error's effect on the request, such as "nothing was written, a retry is safe". */
   readonly effect?: string;
-  /** Default: "unknown" with the exit code 5, otherwise "no". */
+  /**
+   * Whether the request took effect. Defaults to "unknown" for exit code 5, and to "no" otherwise.
+   */
   readonly applied?: Applied;
-  /** If the outcome is unknown: a retry with this id takes effect at most once. */
+  /**
+   * The ID of a request whose outcome is unknown. If the request is retried with this ID, it is
+   * applied at most once.
+   */
   readonly requestId?: string;
 };
 
@@ -80,11 +90,14 @@ export class OperatorError extends Error {
 export const appliedState = ({ applied, exitCode }: OperatorErrorDetails): Applied =>
   applied ?? (exitCode === exitCodes.outcomeUnknown ? "unknown" : "no");
 
-/** Message of a caught value, which need not be an Error. */
+/** Returns the message of a caught value, which does not have to be an Error. */
 export const errorMessage = (error: unknown): string =>
   error instanceof Error ? error.message : String(error);
 
-/** Code of a system error, such as `ENOENT`. null: another error. In Jest, the errors of Node.js are no instances of `Error`. */
+/**
+ * Returns the code of a system error, such as `ENOENT`, or null if the error has no code. It avoids
+ * `instanceof`, because under Jest, errors thrown by Node.js are not instances of `Error`.
+ */
 export const errorCode = (error: unknown): string | null =>
   typeof error === "object" && error !== null && "code" in error && typeof error.code === "string"
     ? error.code

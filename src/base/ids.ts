@@ -1,23 +1,33 @@
 /**
- * Integer types of the protocol. At run time each is a number; for the compiler they differ, so that a term cannot be
- * passed instead of a log index. Arithmetic uses the functions below, which check the range.
+ * Branded integer types used by the protocol. They are plain numbers at run time, but the compiler
+ * treats them as distinct, so a term cannot be passed where a log index is expected. Use the
+ * functions below for arithmetic, because they check the range.
  */
 import { assert } from "./assert.ts";
 
 declare const brand: unique symbol;
 type Brand<Name extends string> = number & { readonly [brand]: Name };
 
-/** Id of a server in its cluster, from 1. */
+/** A server's ID within its cluster, starting at 1. */
 export type NodeId = Brand<"NodeId">;
-/** Raft term. 0 before the first election. */
+/** A Raft term. It is 0 before the first election. */
 export type Term = Brand<"Term">;
-/** Index of a log entry, from 1. 0: before the first entry. */
+/** The index of a log entry, starting at 1. Index 0 is the position before the first entry. */
 export type LogIndex = Brand<"LogIndex">;
-/** Number of changes of the store so far (store/operations/command.ts). 0: none, for a key that does not exist. */
+/**
+ * A store revision, which increases with every change to the store (store/operations/command.ts). 0
+ * means no revision, as for a key that does not exist.
+ */
 export type Revision = Brand<"Revision">;
-/** The commands, limits and rules that a cluster uses (machine/feature-level.ts), from 1. */
+/**
+ * A version number, starting at 1, for the set of commands, limits and rules that a cluster uses
+ * (machine/feature-level.ts).
+ */
 export type FeatureLevel = Brand<"FeatureLevel">;
-/** A time of a monotonic clock, in milliseconds. Durations are plain numbers with names that end in `Ms`. */
+/**
+ * A timestamp from a monotonic clock, in milliseconds. Durations, in contrast, are plain numbers
+ * whose names end in `Ms`.
+ */
 export type Millis = Brand<"Millis">;
 
 export const idLimits = {
@@ -27,7 +37,10 @@ export const idLimits = {
   uint48Max: 2 ** 48 - 1,
 } as const;
 
-/** The first condition is faster, and decides for nearly all numbers. */
+/**
+ * Returns whether `n` is an unsigned 48-bit integer. The first test is a fast path for 32-bit
+ * values, which covers nearly all calls.
+ */
 const fitsUint48 = (n: number): boolean =>
   n >>> 0 === n || (Number.isInteger(n) && n >= 0 && n <= idLimits.uint48Max);
 
@@ -39,16 +52,16 @@ export function nodeId(n: number): NodeId {
 export const isNodeId = (n: unknown): n is NodeId =>
   typeof n === "number" && Number.isInteger(n) && n >= 1 && n <= idLimits.nodeIdMax;
 
-/** Formats a cluster id as twelve hex digits. */
+/** Formats a cluster ID as 12 hex digits. */
 export const formatClusterId = (cluster: number): string => cluster.toString(16).padStart(12, "0");
 
-/** The random id of a store (store/identity.ts). */
+/** A store's randomly generated ID (store/identity.ts). */
 export type StoreId = number;
-/** Of a store below feature level 3. */
+/** Placeholder ID for a store below feature level 3, which has no ID yet. */
 export const noStore: StoreId = 0;
 export const formatStoreId: (store: StoreId) => string = formatClusterId;
 
-/** Formats the hash of a state machine as eight hex digits. */
+/** Formats a state machine's hash as 8 hex digits. */
 export const formatHash = (sum: number): string => sum.toString(16).padStart(8, "0");
 
 export function term(n: number): Term {
@@ -72,7 +85,7 @@ export function featureLevel(n: number): FeatureLevel {
   return n as FeatureLevel;
 }
 
-/** Whether a received value is valid as a term, log index or revision. */
+/** Returns whether a received value is a valid term, log index or revision. */
 export const isUint48 = (n: unknown): n is Term & LogIndex & Revision =>
   typeof n === "number" && fitsUint48(n);
 
@@ -94,11 +107,11 @@ export const minRevision = (a: Revision, b: Revision): Revision => (a < b ? a : 
 export const maxRevision = (a: Revision, b: Revision): Revision => (a > b ? a : b);
 export const minIndex = (a: LogIndex, b: LogIndex): LogIndex => (a < b ? a : b);
 export const maxIndex = (a: LogIndex, b: LogIndex): LogIndex => (a > b ? a : b);
-/** Number of entries after `after`, up to and including `upTo`. */
+/** Returns the number of entries in the range `(after, upTo]`. */
 export const entryCount = (after: LogIndex, upTo: LogIndex): number => upTo - after;
 export const addMs = (time: Millis, ms: number): Millis => (time + ms) as Millis;
 export const minTime = (a: Millis, b: Millis): Millis => (a < b ? a : b);
-/** Time of an event that has not happened. */
+/** A timestamp earlier than any other, used for events that have not happened yet. */
 export const distantPast = millis(Number.NEGATIVE_INFINITY);
 /** A deadline that is never reached. */
 export const noDeadline = millis(Number.POSITIVE_INFINITY);

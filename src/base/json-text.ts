@@ -1,6 +1,9 @@
-/** Finds JSON values in text. `JSON.parse` needs the exact text of one value, and it rounds large numbers. */
+/**
+ * Locates JSON values inside a larger string. `JSON.parse` alone is not enough, because it requires
+ * exactly one value and rounds large numbers.
+ */
 
-/** Returns undefined if the text is not JSON. */
+/** Parses JSON. Returns undefined if the text is not valid JSON. */
 export function parseJson(text: string): unknown {
   try {
     return JSON.parse(text);
@@ -9,7 +12,10 @@ export function parseJson(text: string): unknown {
   }
 }
 
-/** Follows the strings and brackets of one object or array, character by character. It checks nothing else. */
+/**
+ * Tracks bracket depth and string state while an object or array is read one character at a time.
+ * It does not validate the JSON.
+ */
 export class JsonNesting {
   depth = 0;
   isInString = false;
@@ -24,13 +30,16 @@ export class JsonNesting {
   }
 }
 
-/** The characters that JSON has outside of strings. */
+/** Matches the characters that can appear in JSON outside of strings. */
 const structure = /[ \t\r\n\d{}[\]",:+\-.Eaeflnrstu]/;
 
-/** `open`: the text ends before the last bracket, outside of a string. `end`: how far the text was read. */
+/**
+ * The result of `jsonAt`. `end` is the offset at which scanning stopped. The kind is `open` if the
+ * text ends before the closing bracket and not inside a string.
+ */
 type JsonSpan = { readonly kind: "json" | "open" | "invalid"; readonly end: number };
 
-/** Finds the end of the object or array that begins at `from`. */
+/** Finds the end of the JSON object or array that starts at offset `from`. */
 export function jsonAt(text: string, from: number): JsonSpan {
   const nesting = new JsonNesting();
   for (let at = from; at < text.length; at++) {
@@ -45,8 +54,9 @@ export function jsonAt(text: string, from: number): JsonSpan {
 }
 
 /**
- * Returns a field of a valid JSON object as `JSON.stringify` would write it, except that numbers keep their digits and fields
- * their order. Returns "" if there is no such field.
+ * Extracts one field of a valid JSON object and returns its value as JSON text, or "" if the field
+ * does not exist. The result matches `JSON.stringify`, except that numbers keep all their digits
+ * and fields keep their order.
  */
 export function fieldText(object: string, name: string): string {
   const nesting = new JsonNesting();

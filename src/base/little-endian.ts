@@ -1,6 +1,6 @@
 /**
- * Reads and writes little-endian integers directly in a Uint8Array, because creating a DataView for each record is
- * slower. The caller checks the bounds.
+ * Reads and writes little-endian integers directly in a Uint8Array, which is faster than creating a
+ * DataView for each record. Callers are responsible for bounds checks.
  */
 
 export const readU16 = (bytes: Uint8Array, at: number): number =>
@@ -12,7 +12,10 @@ export const readU32 = (bytes: Uint8Array, at: number): number =>
 export const readU48 = (bytes: Uint8Array, at: number): number =>
   joinWords(readU32(bytes, at), readU16(bytes, at + 4));
 
-/** Without the multiplication, the runtime keeps a small result as an integer, and all code that uses it is faster. */
+/**
+ * Combines two 32-bit words into one number. Skipping the multiplication when `high` is 0 lets the
+ * engine keep a small result as an integer, which speeds up all code that uses it.
+ */
 export const joinWords = (low: number, high: number): number =>
   high === 0 ? low : low + high * 2 ** 32;
 

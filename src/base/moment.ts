@@ -1,16 +1,20 @@
 /**
- * The one reader of moments that a person types or pastes. `Date.parse` and the libraries for
- * natural language guess where a text is ambiguous, and a wrong guess deletes keys. So this reads a
- * fixed set of forms, and refuses the rest with a reason.
+ * The project's only parser for dates and times that a user types or pastes. `Date.parse` and
+ * natural-language date libraries guess when the input is ambiguous, and a wrong guess can delete
+ * keys. This parser therefore accepts a fixed set of formats and rejects everything else with a
+ * reason.
  */
 import { parseDuration } from "./duration.ts";
 
 type Time = { readonly kind: "time"; readonly timeMs: number };
 
-/** `problem` null: the text is no moment at all. */
+/** A parse failure. `problem` is null if the text does not look like a time at all. */
 type Refusal = { readonly kind: "invalid"; readonly problem: string | null };
 
-/** `timeZone`: the IANA name of the zone for a time that names no zone. Default: the zone of the process. */
+/**
+ * The current time and local time zone. `timeZone` is the IANA zone to assume when the input does
+ * not specify one, and defaults to the process's zone.
+ */
 export type Present = { readonly unixMs: number; readonly timeZone?: string };
 
 const invalid = (problem: string | null = null): Refusal => ({ kind: "invalid", problem });
@@ -21,7 +25,10 @@ const timeMsMax = 253_402_300_799_999;
 const atTime = (timeMs: number): Time | Refusal =>
   timeMs >= 0 && timeMs <= timeMsMax ? { kind: "time", timeMs } : invalid();
 
-/** `present` is null for a file, whose meaning must not depend on when or where it is read. */
+/**
+ * Parses an absolute or relative time into Unix milliseconds. Pass null for `present` if the text
+ * comes from a file, whose meaning must not depend on when or where it is read.
+ */
 export function parseMoment(text: string, present: Present | null): Time | Refusal {
   const word = text.trim();
   if (/^@\d{13}$/.test(word)) return atTime(Number(word.slice(1)));
@@ -37,10 +44,13 @@ export function parseMoment(text: string, present: Present | null): Time | Refus
 
 const millisOf = (fraction = ""): number => Number(fraction.padEnd(3, "0").slice(0, 3));
 
-/** `20260301T120000`, as in the names of backup files. */
+/** Matches the compact format used in backup file names, such as `20260301T120000`. */
 const compactPattern = /^(\d{4})(\d\d)(\d\d)T(\d\d)(\d\d)(\d\d)/;
 const clockPattern = /(?:^|[\sT_])(\d\d?):(\d\d)(?::(\d\d)(?:[.,](\d+))?)?(?:\s?([ap])m\b)?/i;
-/** JavaScript and mail programs add the name of the zone in parentheses, and Java in brackets. */
+/**
+ * Matches a trailing time zone name. JavaScript and email clients put it in parentheses, and Java
+ * puts it in brackets.
+ */
 const notePattern = /\(([^()]*)\)$|\[([^[\]]*)\]$/;
 
 function parseDateAndTime(text: string, present: Present | null): Time | Refusal {
@@ -74,7 +84,10 @@ const indexOfName = (names: readonly string[], word: string): number =>
 
 type ParsedDate = { readonly kind: "date"; readonly dayMs: number; readonly zone: string };
 
-/** The words may have any order, as `date` changes it with the locale. What is not part of the date is the zone. */
+/**
+ * Parses a date from words in any order, because the output of the `date` command varies by locale.
+ * Words that are not part of the date are returned as the time zone.
+ */
 function parseDate(words: readonly string[]): ParsedDate | Refusal {
   if (words.some((word) => /^\d\d?[./-]\d\d?[./-]\d{2,4}$/.test(word)))
     return invalid("the order of day and month is not certain; write the year first");
@@ -99,15 +112,18 @@ function parseDate(words: readonly string[]): ParsedDate | Refusal {
     return invalid(zone.length === 0 ? "it needs a day, a month and a year" : null);
   const dayMs = Date.UTC(year, month, day);
   const isInMonth = day >= 1 && dayMs < Date.UTC(year, month + 1, 1);
-  // `Date.UTC` reads the year 26 as 1926.
+  // Years below 100 are rejected because `Date.UTC` would read the year 26 as 1926.
   if (year < 100 || !(month in months) || !isInMonth) return invalid("there is no such day");
-  // 1 January 1970 was a Thursday.
+  // January 1, 1970 was a Thursday (weekday 4).
   if (weekday !== undefined && weekday !== (dayMs / (24 * hourMs) + 4) % 7)
     return invalid("that date is another day of the week");
   return { kind: "date", dayMs, zone: zone.join(" ") };
 }
 
-/** An abbreviation with several meanings counts only if one meaning fits the local zone. */
+/**
+ * Time zone abbreviations by UTC offset. An ambiguous abbreviation is accepted only if one of its
+ * offsets matches the local time zone.
+ */
 const abbreviationsByOffset: readonly (readonly [hours: number, names: readonly string[]])[] = [
   [-10, ["HST"]],
   [-9, ["AKST", "HDT"]],
@@ -141,13 +157,14 @@ const offsetsOf = (abbreviation: string): readonly number[] =>
   abbreviationsByOffset.filter(([, names]) => names.includes(abbreviation)).map(([hours]) => hours);
 
 const hourMs = 3_600_000;
-/** Go prints the abbreviation after the offset. */
+/** Matches a UTC offset, optionally followed by a zone abbreviation, as Go prints it. */
 const offsetPattern = /^(?:UTC|GMT)?([+-])(\d\d?)(?::?([0-5]\d))?(?: ([A-Z]{3,5}))?$/;
 const offsetAdvice = "write the offset, like +01:00";
 
 /**
- * `wallMs`: what the clocks of the zone show, read as UTC. `note` is the text in parentheses or
- * brackets at the end. It is the zone if there is no other one.
+ * Converts a local time to Unix milliseconds. `wallMs` is the local date and time, interpreted as
+ * if it were UTC. `note` is the trailing text in parentheses or brackets, which is used as the time
+ * zone if `zone` is empty.
  */
 function toUtc(
   wallMs: number,
@@ -167,7 +184,10 @@ function toUtc(
   return isContradicted ? invalid(`its offset is not that of ${name}`) : timeMs;
 }
 
-/** The times that an abbreviation or an IANA name can mean. null: the name is unknown. */
+/**
+ * Returns every Unix time that a local time can mean in the given zone (an abbreviation or IANA
+ * name). Returns null if the zone is unknown.
+ */
 function meaningsOf(wallMs: number, name: string): readonly number[] | null {
   if (/^\w+\/[\w/-]+$/.test(name)) return timesShownAs(wallMs, name);
   const times = offsetsOf(name.toUpperCase()).map((hours) => wallMs - hours * hourMs);
@@ -190,7 +210,10 @@ function inNamedZone(wallMs: number, zone: string, present: Present | null): num
   return invalid(`the clocks have shown that time twice; ${offsetAdvice}`);
 }
 
-/** The times at which the clocks of a zone show this: two or none where they change. null: the zone is unknown. */
+/**
+ * Returns the Unix times at which clocks in the zone show `wallMs`. There is normally one, but
+ * there can be two or none around a daylight saving change. Returns null if the zone is unknown.
+ */
 function timesShownAs(wallMs: number, timeZone: string | undefined): readonly number[] | null {
   let format: Intl.DateTimeFormat;
   try {
