@@ -1,4 +1,7 @@
-/** `client lock` and `client elect` with a command: runs it under the lock, and reports how it ended. */
+/**
+ * Runs the child command of `client lock` or `client elect` while holding the lock, and reports the
+ * outcome.
+ */
 import { keyJson } from "../../../base/bytes.ts";
 import { formatDuration } from "../../../base/duration.ts";
 import { exitCodes, OperatorError } from "../../../base/error.ts";
@@ -33,16 +36,19 @@ import { rejectedError, replyError } from "./request-errors.ts";
 
 type LockOptions = {
   readonly lock: LockName;
-  /** Number of holders at the same time. */
+  /** The maximum number of processes that may hold the lock at the same time. */
   readonly limit: number;
-  /** Empty for `elect` without a command, which only holds the leadership. */
+  /**
+   * The child command and its arguments. Empty if `elect` was given no command, in which case it
+   * just stays the leader.
+   */
   readonly commandLine: readonly string[];
   readonly owner: Uint8Array;
   readonly ttlMs: number;
   readonly waitMs: number;
 };
 
-/** The signals that end `elect` without a command. */
+/** The signals that make `elect` give up its leadership when it has no child command. */
 const endingSignals: readonly string[] = [
   ...forwardedSignals.filter((name) => !/USR/.test(name)),
   "SIGKILL",
@@ -56,7 +62,7 @@ export async function runUnderLock(
   const client = clientOf(scope);
   const { lock, limit, commandLine, ttlMs, waitMs } = options;
   checkCommand(commandLine);
-  // The prompt warns for all its lines.
+  // The interactive prompt prints this warning itself, for all of its commands.
   if (context.client === undefined) warnOfNewStores(connection, context.messages);
   const group = context.isStdinTerminal ? "shared-group" : "own-group";
   const prefix = queuePrefix(lock);
@@ -99,7 +105,10 @@ export async function runUnderLock(
   return exit;
 }
 
-/** Called before the lock is requested, so that a command that cannot run does not block the lock. */
+/**
+ * Throws if the child command cannot be run. This is checked before requesting the lock, so that a
+ * command that is bound to fail does not hold up other waiters.
+ */
 function checkCommand(commandLine: readonly string[]): void {
   if (!commandLine.every(isValidUtf8)) {
     throw usageError({
@@ -121,8 +130,9 @@ const lockEnvironment = ({ name }: LockName, { token, key }: HeldLock): Record<s
 });
 
 /**
- * Replaces the child process for `elect` without a command: prints the leadership and lasts until a
- * signal. Ends immediately if the line cannot be printed.
+ * Stands in for the child process when `elect` has no command. It announces that this process is
+ * the leader, then "runs" until a signal arrives. It exits immediately if the announcement cannot
+ * be printed.
  */
 function holdLeadership(
   { output }: CommandContext,
@@ -148,7 +158,10 @@ function holdLeadership(
   return { signal, ended: promise };
 }
 
-/** The errors of these results already say what happens to the queue entry. */
+/**
+ * The results that need no separate "could not be released" message, because their own error
+ * already covers the lock's queue entry.
+ */
 const resultsWithOwnError: readonly string[] = ["lost", "unanswered", "refused"];
 
 async function reportResult(
@@ -206,7 +219,7 @@ function lockBusyError(
   });
 }
 
-/** The cluster refused the request for the lock, or did not answer in time. */
+/** Creates the error for a lock request that the cluster rejected or did not answer in time. */
 function lockFailedError(
   scope: OperationScope,
   { lock, owner, ttlMs, waitMs }: LockOptions,

@@ -1,4 +1,7 @@
-/** `--show` of `client lock` and `client elect`: prints the holders and the processes that wait. */
+/**
+ * Implements `--show` for `client lock` and `client elect`, which prints the lock holders and the
+ * waiting processes.
+ */
 import { bytesJson, emptyBytes, keyJson } from "../../../base/bytes.ts";
 import { exitCodes, OperatorError } from "../../../base/error.ts";
 import {
@@ -20,7 +23,7 @@ type ShownLock = { readonly lock: LockName; readonly limit: number };
 export const formatHolder = ({ value, revision }: Pick<KeyVersion, "value" | "revision">): string =>
   `${formatOwner(value)} (token ${revision})`;
 
-/** The text that the owner passed with `--as`. */
+/** Formats the name of a lock holder or waiter, as set with `--as`. */
 export const formatOwner = (value: Uint8Array | null): string =>
   value === null || value.length === 0 ? "unnamed" : formatValue(value);
 
@@ -31,7 +34,7 @@ export async function readLockQueue(scope: OperationScope, lock: LockName): Prom
   return new LockQueue(prefix, await joinPages(readPages(read, listQueueOperation(prefix))));
 }
 
-/** Fails with exit code 1 if the lock is not held. */
+/** Prints a lock's holders and waiters. Fails with exit code 1 if the lock is not held. */
 export async function printLockQueue(scope: OperationScope, options: ShownLock): Promise<void> {
   const { lock, limit } = options;
   const queue = await readLockQueue(scope, lock);
@@ -67,7 +70,7 @@ export const queueEntryJson = ({ key, revision, lease, value }: KeyVersion) => (
   key: keyJson(key),
 });
 
-/** `client lock build --limit 3 --show`. */
+/** Builds a suggested command line for a lock, such as `client lock build --limit 3 --show`. */
 export const suggestLockCommand = ({ lock, limit }: ShownLock, ...flags: readonly string[]) => ({
   command: `client ${lock.kind === "elect" ? "elect" : "lock"}`,
   args: [lock.name],

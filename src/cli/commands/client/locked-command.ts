@@ -1,9 +1,11 @@
 /**
- * Supervises a command while a lock is held (client/locks/lock-holder.ts): starts it, forwards signals, and
- * stops it if the lock is lost. Deterministic: lock-process.ts passes in the time and the process.
+ * Supervises a command that runs under a lock (see client/locks/lock-holder.ts): starts it,
+ * forwards signals to it, and stops it if the lock is lost. This code is deterministic, because
+ * lock-process.ts supplies the time and performs all process operations.
  *
- * The holder stops relying on its lease at two thirds of the TTL. The command then gets SIGTERM, and at
- * five sixths of the TTL SIGKILL, before another client can hold the lock (client/locks/lease-renewer.ts).
+ * If the lease cannot be renewed, the holder stops trusting it after two thirds of the TTL and
+ * sends the command SIGTERM. SIGKILL follows after five sixths of the TTL, which is still before
+ * another client can acquire the lock (see client/locks/lease-renewer.ts).
  */
 import { must } from "../../../base/assert.ts";
 import { addMs, type Millis, minTime, noDeadline } from "../../../base/ids.ts";
@@ -29,11 +31,11 @@ type TerminationSignal = (typeof terminationSignals)[number];
 const isTerminationSignal = (signal: ForwardedSignal): signal is TerminationSignal =>
   (terminationSignals as readonly string[]).includes(signal);
 
-/** Time between SIGTERM and SIGKILL. */
+/** Returns the time between SIGTERM and SIGKILL for a lock with the given TTL. */
 export const gracePeriodMs = (ttlMs: number): number =>
   Math.floor(ttlMs * (leaseFractions.stop - leaseFractions.valid));
 
-/** Why the lock was released. */
+/** The reason why the lock was released. */
 type ReleaseCause =
   | { readonly kind: "ran"; readonly exit: ProcessExit }
   | { readonly kind: "not-started" }
@@ -42,20 +44,22 @@ type ReleaseCause =
 export type LockedCommandResult =
   | ReleaseCause
   | NotAcquired
-  /** The lock was lost before the command ended. */
+  /** The lock was lost before the command exited. */
   | (Extract<LockOutcome, { kind: "lost" }> & {
-      /** Whether the command was stopped because of that, or had already ended by itself. */
+      /**
+       * True if the command was stopped because the lock was lost, false if it had already exited.
+       */
       readonly wasStopped: boolean;
       readonly exit: ProcessExit;
     });
 
-/** What a locked command does. The caller performs it. */
+/** The side effects that a `LockedCommand` needs its caller to perform. */
 export type LockedCommandEffects = LockConnection & {
-  /** Starts the command. `onExit` or `onStartFailed` must be called later. */
+  /** Starts the command. The caller must later call `onExit` or `onStartFailed`. */
   readonly start: (held: HeldLock) => void;
   readonly signal: (signal: ForwardedSignal | "SIGKILL" | "SIGCONT") => void;
   readonly onWaiting: LockListener["onWaiting"];
-  /** The last call. */
+  /** Reports the final result. No other callback is called after this one. */
   readonly onEnd: (result: LockedCommandResult, isReleased: boolean) => void;
 };
 
@@ -63,12 +67,15 @@ export class LockedCommand {
   readonly #holder: LockHolder;
   readonly #effects: LockedCommandEffects;
   readonly #graceMs: number;
-  /** Signals for the command that are sent after the lock was checked. */
+  /**
+   * Signals waiting to be forwarded to the command. They are sent only after `step` has checked
+   * whether the lock is still held.
+   */
   readonly #forwarded: (ForwardedSignal | "SIGCONT")[] = [];
   #killAt: Millis = noDeadline;
   #wasStopped = false;
   #cause: ReleaseCause | null = null;
-  /** When the release of the lock began. */
+  /** The time at which the lock's release started. */
   #releasedAt: Millis = noDeadline;
 
   constructor(options: LockHolderOptions, effects: LockedCommandEffects, now: Millis) {
@@ -86,7 +93,10 @@ export class LockedCommand {
     );
   }
 
-  /** Does what is due. Call it after every event and at `wakeAt`. */
+  /**
+   * Performs any work that is due. Call this after every event, and at the time returned by
+   * `wakeAt`.
+   */
   step(now: Millis): void {
     this.#holder.step(now);
     if (this.#holder.phase === "ended") return;
@@ -95,8 +105,8 @@ export class LockedCommand {
       this.#killAt = noDeadline;
       this.#effects.signal("SIGKILL");
     }
-    // Stop signals go first: after a suspension, a command that has lost its lock must not continue
-    // before it is stopped.
+    // Forwarded signals are sent last. If the lock was lost while this process was suspended, the
+    // command must receive SIGTERM or SIGKILL before SIGCONT lets it continue.
     for (const signal of this.#forwarded.splice(0)) this.#effects.signal(signal);
   }
 
@@ -115,8 +125,8 @@ export class LockedCommand {
   }
 
   /**
-   * This process was suspended (SIGSTOP) and continues now. The command continues after the lock
-   * has been checked.
+   * Called when this process resumes after being suspended with SIGSTOP. The command is resumed
+   * only after the lock has been checked.
    */
   onResumed(): void {
     if (this.#isRunning()) this.#forwarded.push("SIGCONT");
@@ -136,8 +146,9 @@ export class LockedCommand {
   }
 
   /**
-   * If the lease was ended by the cluster, another client may already hold the lock. The command
-   * still gets the grace period, but no more.
+   * Stops the command because the lock was lost. If the cluster expired or revoked the lease,
+   * another client may already hold the lock. The command still gets its grace period, but no
+   * longer than that.
    */
   #stop(stopBy: Millis, now: Millis): void {
     this.#wasStopped = true;
@@ -155,7 +166,7 @@ export class LockedCommand {
       return outcome;
     const cause = must(this.#cause, "these outcomes follow a release");
     if (outcome.kind !== "lost" || cause.kind !== "ran") return cause;
-    // The remaining processes of the command get no grace period.
+    // Any processes that the command left behind are killed without a grace period.
     this.#effects.signal("SIGKILL");
     return { ...outcome, wasStopped: this.#wasStopped, exit: cause.exit };
   }

@@ -1,5 +1,6 @@
 /**
- * Prints replies as text and JSON. docs/reference/client.md documents the formats; scripts rely on them.
+ * Prints replies as text and JSON. Scripts rely on these formats, which are documented in
+ * docs/reference/client.md.
  */
 
 import { unreachable } from "../../../base/assert.ts";
@@ -33,12 +34,15 @@ import { clientOf, type OperationScope } from "./context.ts";
 import { describeExpiry, formatItem, KeyLines } from "./key-lines.ts";
 import { failedWithoutElse } from "./request-errors.ts";
 
-/** Returns false, and prints nothing, if the reply is not a success of this operation. */
+/**
+ * Prints a successful reply. Returns false without printing anything if the reply does not indicate
+ * that this operation succeeded.
+ */
 export async function printReply(
   scope: OperationScope,
   { operation, retryOf = null }: OperationRequest,
   { reply, term, ms, ageMs }: Committed,
-  /** For writes whose reply has no revision. */
+  /** Fetches the store's revision, for writes whose reply does not include it. */
   readRevision: () => Promise<Revision | undefined>,
 ): Promise<boolean> {
   const { output } = scope.context;
@@ -64,7 +68,8 @@ export async function printReply(
   const isComplete = operation.kind !== "txn" || !failedWithoutElse(operation, reply);
   const effect = isComplete ? effectOf(operation, reply, output.colors) : null;
   if (effect === null) return false;
-  // The replies to changes of leases contain the revision for etcd clients only.
+  // Replies to lease operations include a revision only for the benefit of etcd clients, so it is
+  // not shown.
   const hasRevision = "revision" in reply && !reply.kind.startsWith("lease-");
   const revision = hasRevision ? reply.revision : undefined;
   const [change = "", ...results] = effect.lines;
@@ -87,18 +92,23 @@ export async function printReply(
 
 const indent = (line: string): string => `  ${line}`;
 
-/** What an operation did, or what it read in a transaction. */
+/**
+ * The printable description of what an operation changed or, within a transaction, what it read.
+ */
 type Effect = {
   readonly lines: readonly string[];
   readonly data: object;
   /**
-   * Whether the reply contains the effect. Otherwise it is derived from the operation, which can be
-   * another one than that of the first attempt with the same request id.
+   * Set if the description comes from the reply. Otherwise it is derived from the operation, which
+   * on a retry may differ from the operation that was first sent with the same request ID.
    */
   readonly isKnownFromReply?: true;
 };
 
-/** Returns null if the reply is not a success of this operation. */
+/**
+ * Describes the effect of an operation. Returns null if the reply does not indicate that this
+ * operation succeeded.
+ */
 function effectOf(operation: Operation, reply: Reply, colors: Colors): Effect | null {
   const isKnownFromReply = true;
   const name = "key" in operation ? formatKey(operation.key) : "";
@@ -227,7 +237,8 @@ function effectOf(operation: Operation, reply: Reply, colors: Colors): Effect | 
     case "schedule":
     case "take":
     case "admit": {
-      // On its own, such a step is executed as a transaction.
+      // When one of these steps is sent on its own, the store runs it as a transaction, so the
+      // reply must be unwrapped.
       const result = reply.kind === "transacted" ? reply.replies[0] : reply;
       if (result?.kind === "admitted") {
         const { remaining, retryAfterMs } = result;
@@ -242,7 +253,7 @@ function effectOf(operation: Operation, reply: Reply, colors: Colors): Effect | 
     }
     case "sweep":
     case "queue-query": {
-      // `client queue` has the readable form of these.
+      // These replies are printed as raw s-expressions. `client queue` shows them in readable form.
       const result = reply.kind === "transacted" ? reply.replies[0] : reply;
       const kinds = ["swept", "listed", "groups-listed", "queues-measured"];
       if (result === undefined || !kinds.includes(result.kind)) return null;
@@ -269,7 +280,10 @@ function effectOf(operation: Operation, reply: Reply, colors: Colors): Effect | 
   }
 }
 
-/** The results of the operations of a transaction; null if the reply belongs to another transaction. */
+/**
+ * Describes the result of each operation in a transaction. Returns null if the reply belongs to a
+ * different transaction.
+ */
 function resultsOf(
   { success, failure }: Extract<Operation, { kind: "txn" }>,
   { branch, replies }: Extract<Reply, { kind: "transacted" }>,
@@ -313,11 +327,15 @@ const itemJson = ({ key, value, ...metadata }: KeyVersion) => ({
   value: value === null ? undefined : bytesJson(value),
 });
 
-/** Upper bound for the staleness of a stale read; null if it is unknown, undefined for other reads. */
+/**
+ * An upper bound on the staleness of a stale read, in milliseconds. Null if the bound is unknown,
+ * and undefined for other kinds of read.
+ */
 type AgeMs = number | null | undefined;
 
 /**
- * Prints only the value: its exact bytes in a pipe, with escaped control characters on a terminal.
+ * Prints a key's value. In text format, a pipe receives the exact bytes, while a terminal shows
+ * control characters escaped.
  */
 async function printValue(
   { context }: OperationScope,
@@ -357,19 +375,22 @@ export type ListResult = {
   readonly prefix: string;
   readonly items: readonly KeyVersion[];
   readonly hasMore: boolean;
-  /** The revision that the list shows; null if each page has its own. */
+  /** The revision at which the list was read, or null if each page was read at its own revision. */
   readonly revision: Revision | null;
-  /** What ended the list, if there are more keys. */
+  /** The reason why the list was cut short. Relevant only if `hasMore` is true. */
   readonly truncatedBy: "by-limit" | "by-page";
   readonly ageMs: AgeMs;
-  /** A named key may read only a part of the range. */
+  /**
+   * Set if the list covers only the part of the range that the client's named key is allowed to
+   * read.
+   */
   readonly partial?: true | undefined;
 };
 
 export async function printList(
   { context: { output, messages } }: OperationScope,
   list: ListResult,
-  /** For a list of several pages. */
+  /** Formatting state, passed in when a list is printed one page at a time. */
   { lines = new KeyLines(output, list.prefix), isLast = true } = {},
 ): Promise<void> {
   const { items, hasMore, truncatedBy } = list;
@@ -393,7 +414,7 @@ export const listJson = ({ items, hasMore, prefix, revision, ageMs, partial }: L
   maxAgeMs: ageMs,
 });
 
-/** Prints revision and value of each version, the newest first. */
+/** Prints the revision and value of each version of a key, newest first. */
 export async function printHistory(
   { context: { output, messages } }: OperationScope,
   key: string,
@@ -437,7 +458,7 @@ export async function printLeases(
   { context: { output } }: OperationScope,
   { now, items, hasMore }: LeaseList,
 ): Promise<void> {
-  // An expired lease has 0 until the log entry that removes it is applied.
+  // An expired lease shows 0 remaining until the log entry that removes it has been applied.
   const remainingMs = ({ deadline }: ListedLease): number => Math.max(0, deadline - now);
   await output.print({
     text: () =>

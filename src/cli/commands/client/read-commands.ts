@@ -1,6 +1,7 @@
 /**
- * `client get`, `client ls` and `client history`. All pages of a long list are read at the revision of
- * the first page. If that revision is compacted meanwhile, the list fails.
+ * `client get`, `client ls` and `client history`. By default, all pages of a long list are read at
+ * the revision of the first page. The list fails if that revision is compacted before the last page
+ * has been read.
  */
 
 import { keyJson } from "../../../base/bytes.ts";
@@ -42,7 +43,10 @@ import { VisibleReads } from "./visible-reads.ts";
 
 export const atRevision: ValueType<Revision> = {
   ...revisionType,
-  /** The store has no revision 0. In an operation, 0 means the current revision. */
+  /**
+   * Rejects 0, because the store has no revision 0 and an operation would take it to mean the
+   * current revision.
+   */
   parse: (word) => revisionType.parse(word) || null,
 };
 
@@ -157,7 +161,7 @@ export const listCommand = command({
   },
 });
 
-/** The list that the flags of `ls` or `export` select. */
+/** Builds the list operation for the flags of `ls` or `export`. */
 export const listOperation = (args: {
   readonly prefix?: string | undefined;
   readonly from?: string | undefined;
@@ -176,13 +180,14 @@ export const listOperation = (args: {
 export type ListRequest = ReadOptions & OrderedPageOptions & { readonly operation: ListOperation };
 
 /**
- * `revision`: that of all pages; null if each page has its own. `ageMs`: staleness of a stale read.
+ * One page of a list. `revision` is the revision shared by all pages, or null if each page has its
+ * own. `ageMs` is the staleness of a stale read.
  */
 type ListPage = Pick<ListResult, "items" | "hasMore" | "revision" | "ageMs" | "partial">;
 
 /**
- * Reads pages until the end of the list or until `keysMax` keys have been read. Throws an error for
- * which isRevisionUnavailable() is true if the next page cannot be read at the same revision.
+ * Yields pages until the list ends or `keysMax` keys have been read. If the next page cannot be
+ * read at the same revision, throws an error that `isRevisionUnavailable` recognizes.
  */
 async function* readPages(
   scope: OperationScope,
@@ -207,7 +212,9 @@ async function* readPages(
     yield { ...page, revision: isLatest === true ? null : page.revision, partial: reads.partial };
 }
 
-/** Number of attempts to read a complete list at one revision for JSON. */
+/**
+ * How many times to try reading a complete list at one revision, for JSON or s-expression output.
+ */
 const attemptsMax = 3;
 
 async function listAll(

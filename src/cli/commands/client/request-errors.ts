@@ -1,6 +1,6 @@
 /**
- * Errors of requests: the request was rejected, its outcome is unknown, or its reply is a negative
- * result or belongs to another request with the same request id.
+ * Builds the errors for failed requests. A request fails if it was rejected, if its outcome is
+ * unknown, or if its reply is negative or belongs to another request with the same request ID.
  */
 
 import { unreachable } from "../../../base/assert.ts";
@@ -56,7 +56,7 @@ export const nameOf = ({ name, operation }: OperationRequest): string =>
 export const rejectedError = (request: FailedRequest, result: Rejected): OperatorError =>
   requestError(request, toFailed(result, request.operation));
 
-/** The error of a request that the store has not replied to. */
+/** Creates the error for a request that received no reply from the store. */
 export function requestError(request: FailedRequest, failed: Failed): OperatorError {
   const { failure, nodes, requestId } = failed;
   const waitLonger = suggestWaiting(request);
@@ -105,7 +105,7 @@ export function requestError(request: FailedRequest, failed: Failed): OperatorEr
 const suggestWaiting = ({ timeoutMs }: OperationScope): string =>
   `wait longer: --timeout ${formatDuration(Math.max(1000, timeoutMs * 2))}`;
 
-/** The fields of an error that the table of errors determines. */
+/** Returns the error fields that come from the shared error table. */
 const detailsOf = ({ commandLine, exitCode, reason }: Failure) => ({
   code: commandLine,
   exitCode,
@@ -157,7 +157,10 @@ function notAcceptedError(
   });
 }
 
-/** Suggests to restart the first node that is down, if it runs on this machine. */
+/**
+ * Suggests restarting the first node that is down if the cluster runs on this machine. Otherwise
+ * suggests `client status`.
+ */
 function suggestRestart(connection: CommandConnection, nodes: readonly NodeReport[]): Suggestion {
   const firstThat = (kind: "refused" | "silent"): NodeReport | undefined =>
     nodes.find(({ reachability }) => reachability.kind === kind);
@@ -166,7 +169,9 @@ function suggestRestart(connection: CommandConnection, nodes: readonly NodeRepor
   return { command: canRestart ? `cluster restart ${id}` : "client status" };
 }
 
-/** The error of a write that may or may not have been applied. */
+/**
+ * Creates the error for a write that received no response, and so may or may not have been applied.
+ */
 function noResponseError(
   request: FailedRequest,
   failure: Failure,
@@ -193,7 +198,10 @@ function noResponseError(
   });
 }
 
-/** The same command line with the request id. The flags that select the cluster are added when the error is printed. */
+/**
+ * Suggests running the same command again with `--request-id`, if it has that flag. The flags that
+ * select the cluster are added later, when the error is printed.
+ */
 function suggestRetry({ context }: FailedRequest, id: string): readonly Suggestion[] {
   const { commandLineFlags, positionals } = context.line;
   const { name: commandName, args } = context.line.command;
@@ -207,7 +215,10 @@ function suggestRetry({ context }: FailedRequest, id: string): readonly Suggesti
   return [{ command, args: positionals, flags: [...given, "--request-id", id] }];
 }
 
-/** The cluster no longer has the reply of the request. */
+/**
+ * Creates the error for a request whose outcome is unknown because the cluster has discarded its
+ * reply.
+ */
 const outcomeExpiredError = (
   request: FailedRequest,
   failure: Failure,
@@ -221,13 +232,16 @@ const outcomeExpiredError = (
     effect: "the outcome cannot be determined any more; a retry with this request id has no effect",
   });
 
-/** A command that shows the current state of the key. */
+/**
+ * Suggests a command that shows the current state of the request's key, or `client status` if the
+ * request has no key.
+ */
 const suggestRead = ({ operation }: FailedRequest): SuggestedCommand =>
   "key" in operation
     ? { command: "client get", args: [formatKey(operation.key)] }
     : { command: "client status" };
 
-/** The error for a reply that is not the expected one. */
+/** Creates the error for a reply other than the expected one. */
 export function replyError(
   request: FailedRequest,
   requestId: RequestId | null,
@@ -261,7 +275,10 @@ export function replyError(
   });
 }
 
-/** Why the operation had no effect. Null if the reply does not say so, or belongs to another operation. */
+/**
+ * Explains why the operation had no effect. Returns null if the reply is not negative or belongs to
+ * a different operation.
+ */
 function explainNegativeReply(request: FailedRequest, reply: Reply): Explanation | null {
   const { operation } = request;
   const showValue =
@@ -351,7 +368,7 @@ function formatCondition(condition: PutCondition): string {
   }
 }
 
-/** Whether the comparison of a transaction without an else branch was false. */
+/** Returns whether a transaction's comparison was false and there was no else branch to run. */
 export const failedWithoutElse = (
   { failure }: Extract<Operation, { kind: "txn" }>,
   reply: Reply,
@@ -361,7 +378,10 @@ export const failedWithoutElse = (
   failure.length === 0 &&
   reply.replies.length === 0;
 
-/** The revision cannot be read, or the next page of a list cannot be read any more. */
+/**
+ * Creates the error for an unavailable revision, including one that was compacted between two pages
+ * of a list.
+ */
 function revisionError(request: FailedRequest, failure: Failure): OperatorError {
   const { operation } = request;
   const isNextPage = operation.kind === "list" && operation.after !== "";
@@ -405,7 +425,7 @@ const suggestions: Readonly<Record<InvalidOperationReason, string>> = {
   "ttl-out-of-range": "use another TTL, like 30s",
 };
 
-/** The error for an operation that every node would reject. */
+/** Creates the error for an invalid operation, which every node would reject. */
 export function invalidOperationError(
   problem: InvalidOperationReason,
   operation: Operation,

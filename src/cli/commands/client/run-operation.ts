@@ -1,6 +1,6 @@
 /**
- * Sends one operation and prints its result, for the `client` commands and for s-expressions that are typed at the
- * interactive prompt (cli/repl/).
+ * Sends one operation and prints its result. Used by the `client` commands and for s-expressions
+ * typed at the interactive prompt (see cli/repl/).
  */
 
 import type { Revision } from "../../../base/ids.ts";
@@ -30,7 +30,10 @@ export function runOperation(
   });
 }
 
-/** The current revision; undefined if it cannot be read. That is no error, because the write has succeeded. */
+/**
+ * Returns the store's current revision, or undefined if it cannot be read. A failure here is not an
+ * error, because the write has already succeeded.
+ */
 async function readRevision({
   connection,
   timeoutMs,
@@ -43,8 +46,9 @@ async function readRevision({
 }
 
 /**
- * Sends the request and waits for the reply. Throws an OperatorError if the request was rejected or its outcome is
- * unknown. Throws `Interrupted` if a signal, such as Ctrl-C, ended the request and the request had no effect.
+ * Sends the request and waits for the reply. Throws an `OperatorError` if the request was rejected
+ * or its outcome is unknown. Throws `Interrupted` if a signal such as Ctrl-C aborted the request
+ * before it had any effect.
  */
 export async function execute(
   scope: OperationScope,
@@ -59,7 +63,8 @@ export async function execute(
     await context.messages.printLine(`${nameOf(request)} was interrupted; nothing was done`);
     throw new Interrupted(signal);
   };
-  // A signal ends only the requests that are already pending, so an earlier signal must be checked here.
+  // A signal aborts only requests that are already pending, so a signal that arrived earlier must
+  // be checked for here.
   await throwIfInterrupted();
   const outcome = await sendDespiteRestore(scope, request);
   if (outcome.kind === "committed") return { ...outcome, ms: client.now - startedAt };
@@ -67,7 +72,7 @@ export async function execute(
   throw requestError({ ...request, ...scope }, outcome);
 }
 
-/** Like execute(). Throws an OperatorError if the reply is not of this kind. */
+/** Like `execute`, but also throws an `OperatorError` if the reply is not of the given kind. */
 export async function executeExpecting<Kind extends Reply["kind"]>(
   scope: OperationScope,
   request: OperationRequest,

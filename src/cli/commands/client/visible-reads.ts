@@ -1,4 +1,8 @@
-/** Lists for a named key that may read only a part of the range. Other clients send no further request. */
+/**
+ * Lets a client list a range even if its named key (its credential) may read only part of it. The
+ * key's rights are fetched only after a list has been denied, so other clients send no extra
+ * request.
+ */
 import { OperatorError } from "../../../base/error.ts";
 import { readSelf } from "../../../connection/named-keys.ts";
 import { withinRights } from "../../../connection/visible-keys.ts";
@@ -13,19 +17,25 @@ import { execute } from "./run-operation.ts";
 
 export class VisibleReads {
   readonly #scope: OperationScope;
-  /** Known after the first refusal. */
+  /** The key ranges that the client may read. Null until a request has been denied. */
   #readable: Intervals | null = null;
 
   constructor(scope: OperationScope) {
     this.#scope = scope;
   }
 
-  /** The field `partial` of a result in JSON. */
+  /**
+   * True if results are limited to what the client may read. This is the `partial` field of the
+   * JSON output.
+   */
   get partial(): true | undefined {
     return this.#readable === null ? undefined : true;
   }
 
-  /** Like `execute`. A list is refused only if the key may read nothing below its prefix. */
+  /**
+   * Like `execute`, but restricts a list or count to the readable ranges. The request is denied
+   * only if the client may not read anything under its prefix.
+   */
   readonly execute = async (request: OperationRequest): Promise<Committed> => {
     const { operation } = request;
     const scope = this.#scope;
@@ -50,7 +60,8 @@ export class VisibleReads {
       results.push(result);
       return result.reply;
     }, this.#readable)(operation);
-    // The first part has set the revision, and so the age of a stale read.
+    // The first partial read fixed the revision, so its result also has the correct age for a stale
+    // read.
     return { ...results[0]!, reply };
   };
 

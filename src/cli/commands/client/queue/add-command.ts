@@ -1,4 +1,4 @@
-/** `client queue add`. */
+/** `client queue add`: adds a job to a queue. */
 import { OperatorError } from "../../../../base/error.ts";
 import { type JobOptions, keysOfQueue, newJob } from "../../../../library/recipes/queue/jobs.ts";
 import { describeFillingQueue } from "../../../../library/recipes/queue/queue-groups.ts";
@@ -20,7 +20,10 @@ import { escapeControl } from "../../../output/format-values.ts";
 import { clientArgs } from "../context.ts";
 import { name, printDone, withKeyCalls } from "./queue-calls.ts";
 
-/** JavaScript would round such a number, and the job would get another id or amount. */
+/**
+ * Returns whether a value is a number too large for JavaScript to represent exactly. Rounding it
+ * would silently change an ID or amount in the job's data.
+ */
 const isRounded = (value: unknown): boolean =>
   typeof value === "number" && Math.abs(value) > Number.MAX_SAFE_INTEGER;
 

@@ -1,4 +1,7 @@
-/** `client queue cancel`, `retry`, `discard` and `remove`: they change one job, or all that the flags select. */
+/**
+ * The `client queue` commands `cancel`, `retry`, `discard` and `remove`, which act on a single job
+ * or on many jobs at once.
+ */
 import { exitCodes, OperatorError } from "../../../../base/error.ts";
 import type { KeyCalls } from "../../../../library/key-calls.ts";
 import {
@@ -70,9 +73,13 @@ type SelectorCall = {
   };
 };
 
-/** Returns the id of a job, or the selector of the flags. */
+/**
+ * Returns what the command should act on: either a job ID or a selector built from the flags.
+ * Throws unless exactly one of the two was given.
+ */
 function targetOf({ args, context }: SelectorCall, call: BulkCall): string | JobSelector {
-  // A variable of the environment must not select all jobs.
+  // `--all` is honored only on the command line, so that an environment variable cannot select
+  // every job.
   const all = (args.all === true && context.line.commandLineFlags.has("all")) || undefined;
   const fields = { all, state: args.state, group: args.group, olderThanMs: args["older-than"] };
   const given = Object.entries(fields).filter(([, value]) => value !== undefined);
@@ -91,7 +98,10 @@ function targetOf({ args, context }: SelectorCall, call: BulkCall): string | Job
   });
 }
 
-/** Throws unless the person at the terminal agrees. `what` continues "delete". */
+/**
+ * Asks the user to confirm a deletion, and throws if they decline or there is no terminal. `what`
+ * completes the question "Delete …?".
+ */
 async function askToDelete(context: CommandContext, what: string): Promise<void> {
   if (canAsk(context) && (await confirm(escapeControl(`Delete ${what}?`)))) return;
   throw new OperatorError({
@@ -104,7 +114,10 @@ async function askToDelete(context: CommandContext, what: string): Promise<void>
   });
 }
 
-/** Shows the number of jobs so far, and says what is done if an error interrupts the steps. */
+/**
+ * Runs a bulk change while showing how many jobs have been processed. If the change fails partway,
+ * prints how far it got before rethrowing.
+ */
 async function withProgress(
   { messages }: CommandContext,
   done: string,
@@ -133,7 +146,8 @@ async function changeSelected(
 ): Promise<number> {
   const { call, selector } = change;
   const keys = keysOfQueue(args.name);
-  // Released scripts run `discard --all` without `--yes`, and may be started from a terminal.
+  // Scripts written for earlier releases run `discard --all` without `--yes`, possibly from a
+  // terminal, so this form must not ask for confirmation.
   const isReleasedForm = call === "discard" && Object.keys(selector).join() === "all";
   if (call !== "retry" && args.yes !== true && !isReleasedForm) {
     const count = await countSelected(root, keys, change);

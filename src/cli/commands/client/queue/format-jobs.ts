@@ -1,4 +1,7 @@
-/** Queues, jobs and schedules as text. Whatever a program has written has its control characters escaped. */
+/**
+ * Formats queues, jobs and schedules as text. Control characters are escaped in all data that comes
+ * from applications.
+ */
 import { formatBytes } from "../../../../base/byte-size.ts";
 import { formatDuration } from "../../../../base/duration.ts";
 import { type JobInfo, jobStates } from "../../../../library/recipes/queue/job-types.ts";
@@ -13,7 +16,10 @@ import type { Schedule } from "../../../../library/recipes/queue/schedules.ts";
 import { escapeControl, pluralize, shorten, UserJson } from "../../../output/format-values.ts";
 import { formatColumns, unlimited } from "../../../output/layout.ts";
 
-/** For `--json` and `--sexpr`: marks the fields of a job or a schedule that a program has written. */
+/**
+ * Wraps the application-supplied fields of a job or schedule in `UserJson`, for `--json` and
+ * `--sexpr` output.
+ */
 export const withUserJson = (record: object): object =>
   Object.fromEntries(
     Object.entries(record).map(([name, value]) => {
@@ -22,7 +28,7 @@ export const withUserJson = (record: object): object =>
     }),
   );
 
-/** In UTC, to the second. */
+/** Formats a timestamp as ISO 8601 in UTC, without fractions of a second. */
 const formatMoment = (at: number | null | undefined): string | undefined =>
   typeof at === "number" ? new Date(at).toJSON()?.replace(/\.\d+Z$/, "Z") : undefined;
 
@@ -36,7 +42,10 @@ const escapeRow = (row: readonly Cell[]): readonly string[] =>
 const table = (columns: number, rows: readonly (readonly Cell[])[]): string =>
   formatColumns(rows.map(escapeRow), columns).join("\n");
 
-/** Leaves out the facts that are undefined. A terminal continues long data without a line break, so it can be copied. */
+/**
+ * Formats names and values as a two-column table, omitting undefined values. Long values are left
+ * for the terminal to wrap, so that they can be copied without line breaks.
+ */
 function factsOf(facts: Readonly<Record<string, Cell>>): string {
   const rows = Object.entries(facts).filter(([, fact]) => fact !== undefined);
   return table(unlimited, rows);
@@ -44,7 +53,10 @@ function factsOf(facts: Readonly<Record<string, Cell>>): string {
 
 export const countNames = ["waiting", "delayed", "running", "failed"] as const;
 
-/** A row of `ls` or `groups`. The name comes last, because it can have any length. */
+/**
+ * Formats a row of `ls` or `groups`. The name is the last column because it can be arbitrarily
+ * long.
+ */
 export const formatCountsLine = (counts: readonly (string | number)[], name: string): string =>
   `${counts.map((cell) => `${cell}`.padStart(8)).join(" ")}  ${escapeControl(name)}`;
 
@@ -67,7 +79,10 @@ export const formatSummary = (summary: QueueSummary, space: QueueSpace | null): 
     space: space === null ? undefined : `${formatBytes(space.bytes)}, ${space.content}`,
   });
 
-/** The time is that by which the list is ordered, or the start of a running job. */
+/**
+ * Formats jobs as a table. The time column shows when each job finished, or else when it started,
+ * or else when it is due.
+ */
 export const formatJobs = (jobs: readonly JobInfo[], columns: number): string =>
   table(
     columns,
@@ -126,7 +141,10 @@ export function formatJob(job: JobInfo): string {
   return [facts, ...errors].join("\n\n");
 }
 
-/** The rules for overlaps follow the table, which has no room for them in 80 columns. */
+/**
+ * Formats schedules as a table. Their overlap rules are listed below it because they would not fit
+ * in 80 columns.
+ */
 export function formatSchedules(schedules: readonly Schedule[], columns: number): string {
   const overlaps = schedules.flatMap((schedule) => {
     const text = describeOverlap(schedule);

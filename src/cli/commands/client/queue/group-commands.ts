@@ -1,4 +1,7 @@
-/** `client queue groups` and `limits`. */
+/**
+ * `client queue groups` lists a queue's job groups, and `client queue limits` shows or changes its
+ * limits.
+ */
 import { parseDuration } from "../../../../base/duration.ts";
 import { keysOfQueue } from "../../../../library/recipes/queue/jobs.ts";
 import { listGroups } from "../../../../library/recipes/queue/queue-groups.ts";
@@ -107,7 +110,8 @@ const limitsCommand = command({
         waitingPerGroup: args["waiting-per-group"],
         rate: args.rate,
       }).filter(([, value]) => value !== undefined);
-      // Limits can be set before the first job, so a mistyped name only gets a warning.
+      // Limits can be set before a queue has its first job, so an unknown queue name causes only a
+      // warning.
       const missing = await warnIfMissing(context, root, args.name);
       const merged: Record<string, unknown> = {
         ...(await readLimits(calls, keys, {})),

@@ -1,4 +1,7 @@
-/** The commands of `client queue` for the jobs of any state, for pauses, and for schedules. */
+/**
+ * The `client queue` commands that show and reschedule jobs, pause and resume queues, and manage
+ * schedules.
+ */
 import { exitCodes, OperatorError } from "../../../../base/error.ts";
 import { rescheduleJob, setPaused } from "../../../../library/recipes/queue/job-changes.ts";
 import { listJobs } from "../../../../library/recipes/queue/job-list.ts";
@@ -46,7 +49,10 @@ export const stateTypeOf = (states: readonly JobState[]): ValueType<JobState> =>
   example: states.includes("delayed") ? "delayed" : "failed",
 });
 
-/** `found`: the state in which the job is, if it exists. */
+/**
+ * Creates the error for a job that is missing or in the wrong state. `found` is the job's state, if
+ * it exists.
+ */
 const noSuchJob = (
   queue: string,
   { id, found }: { readonly id: string; readonly found?: JobState | undefined },
@@ -79,7 +85,10 @@ const noSuchJob = (
     effect: "nothing was written",
   });
 
-/** `states`: the states in which the command changes a job. */
+/**
+ * Returns an error that explains why a command did not change a job. `states` lists the job states
+ * that the command applies to.
+ */
 export async function explainUnchanged(
   calls: QueueCalls,
   keys: QueueKeys,
@@ -214,7 +223,8 @@ const pauseCommand = (verb: "pause" | "resume", description: string) =>
         const { name: queue, group } = call.args;
         await setPaused(calls, keys, isPaused, selectedGroup(call.args));
         if (isPaused && group !== undefined) {
-          // A group can be paused before its first job, but the name may also be mistyped.
+          // Pausing a group before it has any jobs is allowed, but the name could also be a typo,
+          // so the command warns about it.
           const counts = await readGroup(calls.root, keys, group, {});
           if (countNames.every((state) => counts[state] === 0))
             await call.context.messages.printLine(

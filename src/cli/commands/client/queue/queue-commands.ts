@@ -1,4 +1,7 @@
-/** `client queue`, with `ls` and `failed`, by the code of the library (library/recipes/queue/). */
+/**
+ * The `client queue` command group and its `ls` and `failed` commands. The commands are built on
+ * the library's queue code in library/recipes/queue/.
+ */
 
 import { type FailedJob, failedJobs } from "../../../../library/recipes/queue/failed-jobs.ts";
 import { keysOfQueue } from "../../../../library/recipes/queue/jobs.ts";
@@ -16,7 +19,7 @@ import { groupCommands } from "./group-commands.ts";
 import { jobCommands } from "./job-commands.ts";
 import { name, warnIfMissing, withKeyCalls } from "./queue-calls.ts";
 
-/** Queues that are counted at the same time. */
+/** The maximum number of queues whose jobs are counted concurrently. */
 const partQueuesMax = 50;
 
 const listCommand = command({
