@@ -1,4 +1,7 @@
-/** `client watch`: prints every change below a prefix once and in order, from a revision on. */
+/**
+ * `client watch`: prints every change under a prefix exactly once and in order, starting from a
+ * given revision.
+ */
 
 import { unreachable } from "../../../base/assert.ts";
 import { bytesJson, keyJson } from "../../../base/bytes.ts";
@@ -50,9 +53,9 @@ import { execute, executeExpecting } from "./run-operation.ts";
 
 const watchCommandLimits = {
   countMax: 1_000_000_000,
-  /** Minimum interval between progress lines in JSON and s-expressions. */
+  /** The minimum interval between progress lines in JSON and s-expression output. */
   progressMs: 5_000,
-  /** A warning is printed after this time without a message from a node. */
+  /** How long the watch may go without hearing from a node before a warning is printed. */
   silentMs: 5_000,
 } as const;
 
@@ -117,7 +120,7 @@ async function printEvents(
   const previous = new PreviousValues(
     async (operation) => (await execute(scope, { operation })).reply,
   );
-  /** Where another watch must continue. */
+  /** The position from which a later watch should resume. */
   let next = start;
   let storeId = start.storeId ?? noStore;
   let printed = 0;
@@ -176,7 +179,10 @@ async function readRevision(scope: OperationScope): Promise<Revision> {
   return (await executeExpecting(scope, request, "listed")).reply.revision;
 }
 
-/** Yields all changes below a prefix in log order, until a signal arrives. The timeout applies only to the first response. */
+/**
+ * Yields all changes under a prefix in log order, until a signal arrives. The timeout applies only
+ * to the first response.
+ */
 export async function* readChanges(
   scope: OperationScope,
   watch: WatchOptions,
@@ -228,7 +234,7 @@ export async function* readChanges(
 const cursorOf = ({ from, seen }: WatchStart, store: StoreId): string =>
   `${seen ?? from - 1}${cursorSuffix(store)}`;
 
-/** Prints where to continue, in JSON and s-expressions only. */
+/** Prints the position from which the watch can be resumed. Prints nothing in text format. */
 const printProgress = (output: Output, next: WatchStart, store: StoreId): Promise<void> =>
   output.print({
     text: () => "",

@@ -1,4 +1,7 @@
-/** `client put`, `del`, `cas`, `incr`, `mput`, `txn` and `compact`, and `client outcome` for a write without a response. */
+/**
+ * The `client` commands that write: `put`, `del`, `cas`, `incr`, `mput`, `txn` and `compact`. Also
+ * `client outcome`, which resolves a write that received no response.
+ */
 
 import { concat, emptyBytes } from "../../../base/bytes.ts";
 import { errorMessage, exitCodes, OperatorError } from "../../../base/error.ts";
@@ -148,7 +151,7 @@ export const deleteCommand = command({
         pickExclusive(call, ["KEY", name]);
       return runOperation(call, { operation: { kind: "delete", key } });
     }
-    // A range needs --prefix, so that a command without its KEY never deletes anything.
+    // Deleting a range requires --prefix, so that accidentally omitting KEY never deletes anything.
     if (prefix === undefined) throw missingKeyError();
     if (pickExclusive(call, ["--in-parts", "--request-id"]) === "--in-parts")
       return withConnection(call, (scope) => deleteLargeRange(scope, { prefix, from, to }));
@@ -250,7 +253,8 @@ export const incrCommand = command({
   },
   run(call) {
     const { key, by = 1 } = call.args;
-    // RUSTY_BOAT_TTL is meant for `put` or `lock`. Scripts that set it rely on counters that stay.
+    // RUSTY_BOAT_TTL is ignored here because it is meant for `put` or `lock`. Scripts that set it
+    // expect their counters not to expire.
     const ttlMs = call.context.line.commandLineFlags.has("ttl") ? call.args.ttl : undefined;
     pickExclusive(call, ["--ttl", "--expires-at"]);
     const expiry = ttlMs === undefined ? { expiresAt: call.args["expires-at"] } : { ttlMs };
@@ -299,7 +303,10 @@ export const txnCommand = command({
   run: (call) => runOperation(call, { operation: call.args.expression }),
 });
 
-/** Accepts a single operation too, and wraps it in a transaction. */
+/**
+ * Parses a transaction from an s-expression. A single operation is also accepted, and is wrapped in
+ * a transaction.
+ */
 function parseTransaction(word: string): Operation {
   const parsed = parseOperation(readExpression(word));
   if (parsed.kind === "refused") throw invalidTransactionError(parsed.problem, parsed.usage);
@@ -341,7 +348,10 @@ export const compactCommand = command({
   },
 });
 
-/** Returns at most `valueBytesMax` + 1 bytes. The extra byte shows that the value is too large. */
+/**
+ * Reads a value from a stream, returning at most `valueBytesMax` + 1 bytes. The extra byte lets
+ * validation detect that the value is too large.
+ */
 async function readValue(input: AsyncIterable<Uint8Array>, source: string): Promise<Uint8Array> {
   const chunks: Uint8Array[] = [];
   let length = 0;
@@ -364,7 +374,7 @@ async function readValue(input: AsyncIterable<Uint8Array>, source: string): Prom
   return concat(chunks).subarray(0, storeLimits.valueBytesMax + 1);
 }
 
-/** Replies to a write that reached the store and changed nothing. */
+/** The reply kinds for a write that reached the store but changed nothing. */
 const repliesWithoutChange: readonly Reply["kind"][] = [
   ...(["condition-failed", "absent", "not-incremented", "txn-refused", "range-too-large"] as const),
   ...(["revision-unavailable", "lease-exists", "lease-unknown", "lease-limit"] as const),
@@ -372,13 +382,15 @@ const repliesWithoutChange: readonly Reply["kind"][] = [
 ];
 
 /**
- * `client outcome ID`: determines what happened to a request that got no response.
+ * `client outcome ID`: determines what happened to a request that received no response.
  *
- * Sends a no-op with the same request id. If the request was applied, the cluster returns its cached reply. If not, the
- * no-op uses up the id, so the request can never be applied later. The result is therefore final, and the command
- * cancels a request that has not been applied yet.
+ * It sends a no-op with the same request ID. If the original request was applied, the cluster
+ * returns its cached reply. Otherwise the no-op uses up the ID, so the original can never be
+ * applied later. The result is therefore final, and the command cancels a request that has not been
+ * applied yet.
  *
- * The result is also "not applied" if the id was never used, or if the request was itself a no-op.
+ * The result is also "not applied" if the ID was never used, or if the original request was itself
+ * a no-op.
  */
 export const outcomeCommand = command({
   description:
@@ -397,7 +409,7 @@ export const outcomeCommand = command({
       const { kind } = reply;
       const isApplied = isAppliedReply(reply);
       const isCancelled = kind === "done";
-      // The cluster no longer has the reply of the request.
+      // Any other kind of reply does not reveal the outcome of a write.
       if (!isApplied && !isCancelled && !repliesWithoutChange.includes(kind))
         throw replyError({ ...request, ...scope }, id, reply);
       const revision = "revision" in reply ? reply.revision : undefined;

@@ -1,4 +1,7 @@
-/** `cluster backup`: writes a full copy of the keys to a folder or to S3, and with `--follow` every change. */
+/**
+ * `cluster backup`: writes a full copy of the keys to a folder or to S3. With `--follow`, it keeps
+ * running and also stores every later change.
+ */
 
 import { Backup } from "../../../backup/backup.ts";
 import { formatTime } from "../../../backup/backup-file.ts";
@@ -51,7 +54,7 @@ export const storeType: ValueType<StoreId> = {
   example: "5f0c2a9e41d7",
 };
 
-/** After a signal, `--follow` has this time to store what it has read. */
+/** How long `--follow` may take after a signal to store the changes that it has already read. */
 const lastWriteMs = 10_000;
 
 const backupArgs = {
@@ -84,7 +87,8 @@ export const backupCommand = command({
           return runBackup(scope, args);
         });
       } catch (error) {
-        // In a container, a node has a host name only while it runs.
+        // With `--follow`, an unreachable cluster is retried, because the host name of a node in a
+        // container resolves only while the node is running.
         const isAway =
           error instanceof OperatorError && error.details.exitCode === exitCodes.unreachable;
         if (isConnected || args.follow !== true || !isAway) throw error;
@@ -112,7 +116,7 @@ async function runBackup(
     source: sourceOf(scope),
     target: target.with({ signal: ending.signal }),
     keepMs: keep ?? null,
-    // The backup goes on if its log cannot be written.
+    // Printing errors are ignored so that the backup continues even if its log cannot be written.
     report: (event) => {
       printed = printed.then(() => printEvent(context, event)).catch(() => undefined);
     },
@@ -132,7 +136,7 @@ async function runBackup(
     await (follow ? backup.follow() : backup.once());
   } catch (error) {
     if (!follow) throwIfInterrupted(connection);
-    // A signal is the regular end of --follow.
+    // A signal is the normal way to stop `--follow`, so it is not an error.
     if (!(error instanceof Interrupted)) throw error;
   } finally {
     clearInterval(timer);

@@ -1,4 +1,7 @@
-/** `--etcd-advertise`: the URLs that `member list` of etcd's API names for a server, and their default. */
+/**
+ * Parses `--etcd-advertise` and computes its default. The flag sets the client URLs that etcd's
+ * `member list` reports for a server.
+ */
 import { X509Certificate } from "node:crypto";
 import { isIP } from "node:net";
 import { hostname } from "node:os";
@@ -30,8 +33,11 @@ export const clientUrlsType: ValueType<readonly string[]> = {
 };
 
 /**
- * The URL of a node's server without the flag. A wildcard gets the host of the node. If the node has only a local one, the
- * wildcard stays, and is replaced for each client (gateway/etcd/members.ts). `certificate` is in PEM format; null: no TLS.
+ * Returns the URLs that a node's etcd server advertises if `--etcd-advertise` is not set.
+ *
+ * A wildcard listen address is replaced with the node's host. If that host is itself a loopback or
+ * wildcard address, the wildcard is kept and is later replaced for each client (see
+ * gateway/etcd/members.ts). `certificate` is in PEM format, or null if TLS is off.
  */
 export function defaultClientUrls(options: {
   readonly listen: Address;
@@ -46,7 +52,10 @@ export function defaultClientUrls(options: {
   return areClientUrls(urls) ? urls : [];
 }
 
-/** A client refuses a host that the certificate does not name, so another name of the machine is better. */
+/**
+ * Returns a name for this machine that the certificate covers, or `host` if there is none. This
+ * matters because TLS clients reject a host name that is not in the certificate.
+ */
 function certified(host: string, pem: string): string {
   if (isWildcard(host)) return host;
   const names = isLoopback(host) ? [host, "localhost"] : [host, hostname()];
@@ -56,7 +65,7 @@ function certified(host: string, pem: string): string {
       (isIP(name) === 0 ? certificate.checkHost(name) : certificate.checkIP(name)) !== undefined;
     return names.find(isNamed) ?? host;
   } catch {
-    // The server reports a file that is no certificate.
+    // The server will report the invalid certificate file itself.
     return host;
   }
 }

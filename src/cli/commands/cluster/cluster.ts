@@ -1,4 +1,4 @@
-/** `rusty-boat cluster`: runs and manages a cluster on this machine. */
+/** `rusty-boat cluster`: runs a cluster on this machine, or manages any cluster. */
 import { group } from "../../command.ts";
 
 export const clusterCommand = group({

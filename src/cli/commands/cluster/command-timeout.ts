@@ -1,13 +1,20 @@
-/** The `--timeout` of a command that queries the nodes several times. All its steps share it. */
+/**
+ * Tracks `--timeout` for a command that queries the nodes several times. All of the command's steps
+ * share one deadline.
+ */
 import { Patience } from "../../../connection/patience.ts";
 import type { CommandContext } from "../../command.ts";
 
-/** Without `--timeout`, a command waits this long for nodes that do not respond at all. */
+/** How long a command waits for unresponsive nodes if `--timeout` is not given. */
 const defaultSilenceMs = 5000;
 
 export type CommandTimeout = {
   readonly patience: Patience;
-  /** How long to wait for silent nodes. The default timeout is meant for slow changes, not for a wrong address. */
+  /**
+   * How long to wait for nodes that do not respond at all. By default this is shorter than the
+   * overall timeout, which allows for slow changes and would take too long to report a wrong
+   * address.
+   */
   readonly silenceMs: number;
 };
 

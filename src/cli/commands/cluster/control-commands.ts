@@ -1,6 +1,7 @@
 /**
- * Commands that a running supervisor executes: `kill`, `stop`, `restart`, `pause`, `resume`, `partition`,
- * `heal`, `down`. Each sends one request over the control channel.
+ * The commands that are carried out by a running supervisor (the `cluster up` process): `kill`,
+ * `stop`, `restart`, `pause`, `resume`, `partition`, `heal` and `down`. Each one sends a single
+ * request over the control channel.
  */
 import { resolve } from "node:path";
 import { must } from "../../../base/assert.ts";
@@ -29,7 +30,10 @@ import { type Command, command } from "../../command.ts";
 import type { CommandResult } from "../../output/output.ts";
 import { throwWithoutQuorum } from "./status.ts";
 
-/** Longer than the supervisor waits for a node to stop or to respond after a restart. */
+/**
+ * The timeout for a request to the supervisor. It must exceed the time that the supervisor waits
+ * for a node to stop, or to respond after a restart.
+ */
 const controlTimeoutMs = 75_000;
 const downTimeoutMs = 60_000;
 const statusTimeoutMs = 500;
@@ -172,7 +176,10 @@ function stillRunningError(pid: number): OperatorError {
   });
 }
 
-/** Sends a request to the supervisor of this data folder. */
+/**
+ * Sends a request to the supervisor of the data folder `data`, and returns the cluster's state.
+ * Throws if the supervisor is not running or does not reply.
+ */
 export async function requestControl(
   data: string,
   request: ControlRequest,

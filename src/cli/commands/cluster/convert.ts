@@ -1,4 +1,7 @@
-/** `cluster convert`: converts the data of the first release, for nodes that `cluster up` does not start. */
+/**
+ * `cluster convert`: converts data written by the first release. It is needed only for nodes that
+ * are not started by `cluster up`.
+ */
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { type ExitCode, exitCodes, OperatorError } from "../../../base/error.ts";
@@ -61,7 +64,10 @@ function formatResult(folder: string, result: ConversionResult): readonly string
   return lines;
 }
 
-/** A missing folder counts like a missing file. */
+/**
+ * Returns the exit code for a data folder that contains no log. A folder that does not exist is an
+ * environment error, like a missing file.
+ */
 export const exitCodeWithoutLog = (folder: string): ExitCode =>
   existsSync(folder) ? exitCodes.negative : exitCodes.environment;
 

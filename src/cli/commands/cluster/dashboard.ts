@@ -1,6 +1,6 @@
 /**
- * Interactive view of `cluster up` on a terminal. Events are printed as normal lines that stay in the
- * scrollback. Below them is the table of nodes, which is redrawn in place.
+ * The interactive terminal view of `cluster up`. Events are printed as ordinary lines that stay in
+ * the scrollback. Below them is a table of the nodes, which is redrawn in place.
  */
 
 import { formatAddress } from "../../../base/address.ts";
@@ -48,7 +48,7 @@ export class Dashboard implements EventView {
   #selected: NodeId;
   #partitionInput: string | null = null;
   #showsHelp = false;
-  /** The lines of the table that are on the screen now. */
+  /** The table lines that are currently on the screen. */
   #visibleLines: readonly string[] = [];
 
   constructor(options: DashboardOptions) {
@@ -71,7 +71,7 @@ export class Dashboard implements EventView {
     else this.#draw(event.kind === "ended" ? lines.map(colors.yellow) : lines);
   };
 
-  /** Restores the terminal and removes the table. The events stay. */
+  /** Restores the terminal and erases the table, leaving the printed events in place. */
   readonly close = async (): Promise<void> => {
     clearInterval(this.#redraw);
     process.stdin.off("data", this.#onInput);
@@ -110,7 +110,10 @@ export class Dashboard implements EventView {
     }
   }
 
-  /** Edits the groups of a partition. Enter applies it, Escape cancels. */
+  /**
+   * Handles a key press while the user is typing the groups for a network partition. Enter applies
+   * the partition, and Escape cancels it.
+   */
   #editPartitionInput(key: string): void {
     const input = this.#partitionInput ?? "";
     if (key === ctrlC || key === escapeKey) this.#partitionInput = null;
@@ -148,7 +151,10 @@ export class Dashboard implements EventView {
     this.#draw([title, ...lines.map((line) => `  ${escapeControl(line)}`)]);
   }
 
-  /** Prints the lines `above` the table, and redraws the table if it has changed. */
+  /**
+   * Prints the lines in `above` above the table, and redraws the table. Does nothing if there are
+   * no new lines and the table is unchanged.
+   */
   #draw(above: readonly string[]): void {
     const { cluster, output } = this.#options;
     const table = renderDashboard({
@@ -184,7 +190,7 @@ export class Dashboard implements EventView {
 const escapeKey = "\u001b";
 const ctrlC = "\u0003";
 
-/** Splits terminal input into keys. An arrow key sends three characters. */
+/** Splits terminal input into key presses. An arrow key is a sequence of three characters. */
 export function splitKeys(data: string): readonly string[] {
   const characters = [...data];
   const keys: string[] = [];
@@ -201,7 +207,10 @@ type KeyAction =
   | { readonly kind: "heal" }
   | { readonly kind: "enter-partition" | "help" | "quit" };
 
-/** The action of a key. `nodes` must be in the displayed order. null: the key has no meaning. */
+/**
+ * Returns the action for a key press, or null if the key is not bound. `nodes` must be in display
+ * order.
+ */
 export function keyAction(
   key: string,
   nodes: readonly Pick<SupervisedNode, "id" | "state">[],
@@ -247,14 +256,17 @@ type DashboardView = {
   readonly status: ClusterStatus;
   readonly partition: Partition | null;
   readonly selected: NodeId;
-  /** The text typed so far after the `x` key. null: no input is in progress. */
+  /** The text typed so far after pressing `x`, or null if the user is not entering a partition. */
   readonly partitionInput: string | null;
   readonly showsHelp: boolean;
   readonly columns: number;
   readonly colors: Colors;
 };
 
-/** The lines of the dashboard, none wider than the terminal: the next drawing erases by lines. */
+/**
+ * Returns the lines of the dashboard. No line may be wider than the terminal, because the next
+ * redraw erases the table by counting its lines.
+ */
 export function renderDashboard(view: DashboardView): readonly string[] {
   const { colors, status, partition, partitionInput } = view;
   const width = Math.max(1, view.columns - 1);

@@ -1,6 +1,7 @@
 /**
- * `cluster doctor`: says in one sentence why there is no leader, or which node needs attention. Works without a leader. If a
- * node does not respond and its files are in the data folder, it also checks whether the node could start with them.
+ * `cluster doctor`: explains in one sentence why there is no leader, or which node needs attention.
+ * It works even without a leader. If a node does not respond and its files are in the data folder,
+ * the command also checks whether the node could start from them.
  */
 
 import { join, resolve } from "node:path";
@@ -46,7 +47,10 @@ import {
   timeoutArg,
 } from "./status.ts";
 
-/** Time between two observations, which shows whether a disk is slow now. */
+/**
+ * The delay between the command's two observations of the cluster. Comparing them shows whether a
+ * disk is currently slow.
+ */
 const observedMs = 1000;
 
 export const doctorCommand = command({
@@ -126,20 +130,23 @@ function exitCodeOf({ state }: Diagnosis, messages: readonly FeedMessage[]): Exi
   return state === "degraded" ? exitCodes.negative : exitCodes.ok;
 }
 
-/** `error`: why the node cannot start with its files; null if it can. */
+/**
+ * The result of checking the files of an unresponsive node. `error` explains why the node cannot
+ * start from them, and is null if it can.
+ */
 type StoppedNode = {
   readonly node: NodeId;
   readonly last: LogScan["last"];
   readonly error: OperatorError | null;
 };
 
-/** Checks the files of all members in the folder that do not respond. */
+/** Checks the files of every unresponsive member that has a journal in the data folder. */
 function checkStoppedNodes(
   dataFolder: string,
   messages: readonly FeedMessage[],
 ): readonly StoppedNode[] {
   const responding = messages.filter(({ activity }) => activity !== null).map(({ node }) => node);
-  // The files of a removed node stay in the folder.
+  // A removed node's files stay in the folder, so having files does not make a node a member.
   const isMember = (id: NodeId): boolean =>
     responding.length === 0 || messages.some(({ node }) => node === id);
   return nodesWithJournal(dataFolder)

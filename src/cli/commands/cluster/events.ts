@@ -1,4 +1,7 @@
-/** Prints the events of `cluster up`, one line each. Scripts wait for the line that starts with `ready`. */
+/**
+ * Prints the events of `cluster up`, one per line. Scripts wait for the line that starts with
+ * `ready`.
+ */
 import { unreachable } from "../../../base/assert.ts";
 import { OperatorError } from "../../../base/error.ts";
 import type { ClusterReady } from "../../../devcluster/control.ts";
@@ -9,24 +12,24 @@ import { BrokenPipe, type CommandResult, type Output } from "../../output/output
 
 export type DisplayedEvent = ClusterEvent | { readonly kind: "stopping" | "down" };
 
-/** Prints the events, or shows them in the dashboard. */
+/** Displays cluster events, either as plain lines or in the dashboard. */
 export interface EventView {
   readonly show: (event: DisplayedEvent) => void;
-  /** Resolves when stdout was closed by its reader. */
+  /** Resolves when the process reading stdout closes the pipe. */
   readonly closed: Promise<"closed">;
-  /** Resolves when all events are written. */
+  /** Closes the view, and resolves once all events have been written. */
   readonly close: () => Promise<void>;
 }
 
 /**
- * Writes in the order of the calls. Drops output that cannot be written, for example because the disk is full: it must
- * not stop the nodes.
+ * Runs writes one at a time, in the order in which they were added. Output that cannot be written,
+ * for example because the disk is full, is dropped so that it does not bring down the nodes.
  */
 export class EventWriter {
   readonly #closed = Promise.withResolvers<"closed">();
   written: Promise<void> = Promise.resolve();
 
-  /** Resolves when the reader of stdout has exited. */
+  /** Resolves when the process reading stdout closes the pipe. */
   get closed(): Promise<"closed"> {
     return this.#closed.promise;
   }

@@ -1,6 +1,6 @@
 /**
- * `cluster gateway` is the HTTP server of a node or a cluster, and `cluster etcd` serves etcd's API. `node` and `cluster up` start
- * them as separate processes.
+ * `cluster gateway` runs the HTTP server for a node or a cluster, and `cluster etcd` serves the
+ * etcd API. `node` and `cluster up` start them as separate processes.
  */
 
 import { randomBytes } from "node:crypto";
@@ -64,7 +64,8 @@ export const gatewayCommand = command({
       const { http: listen } = args;
       const tls = readHttpCertificate(args);
       const { nodes, datagramBytesMax, machine } = await resolveEndpoint(target);
-      // Such a node has no key that its user could paste into the page.
+      // An embedded node without a secret has no key that the user could paste into the web UI, so
+      // the gateway generates a token.
       const ownToken =
         target.embeddedLog !== undefined && target.secretFile === null
           ? randomBytes(24).toString("base64url")
@@ -72,7 +73,7 @@ export const gatewayCommand = command({
       const token = target.isLocalCluster
         ? (readClusterFile(resolve(args.data))?.supervisor?.token ?? null)
         : ownToken;
-      // The process of the server for etcd clients does not need this code.
+      // The HTTP server is loaded lazily because the etcd server's process does not need it.
       const { Gateway } = await import("../../../gateway/server.ts");
       const gateway = await listenOn(
         "--http",
@@ -129,9 +130,10 @@ export const etcdCommand = command({
         nodes: endpoint.nodes,
         timeoutMs: observeMs,
       });
-      // It shares the machine with a node. With ample memory, it spends less time on collections.
+      // This process shares the machine with a node, so it is limited to half of the memory. A
+      // generous limit means less time spent on garbage collection.
       garbageCollector.setMemoryMax(memoryLimitBytes() / 2);
-      // The process of the HTTP server does not need this code.
+      // The etcd server is loaded lazily because the HTTP server's process does not need it.
       const { EtcdServer } = await import("../../../gateway/etcd/server.ts");
       const server = await listenOn("--etcd", listen, () =>
         EtcdServer.listen({
@@ -186,7 +188,10 @@ async function executeControl(
   });
 }
 
-/** Calls `start`, which throws if the port is in use. */
+/**
+ * Starts a server by calling `start`. Converts a failure, such as a port that is in use, into an
+ * `OperatorError`.
+ */
 async function listenOn<Server>(
   flag: "--http" | "--etcd",
   listen: Address,
@@ -213,7 +218,10 @@ function tellParent(message: GatewayMessage): void {
   if (process.connected) process.send?.(message);
 }
 
-/** The parent shows the reason in `/readyz` and `cluster doctor`. */
+/**
+ * Runs `serve` and reports any failure to the parent process, which shows the reason in `/readyz`
+ * and `cluster doctor`.
+ */
 async function reportingFailure(serve: () => Promise<void>): Promise<undefined> {
   try {
     await serve();
@@ -229,14 +237,19 @@ async function reportingFailure(serve: () => Promise<void>): Promise<undefined> 
 type ListeningServer = {
   readonly port: number;
   useCertificates(certificates: Certificates): void;
-  /** Finishes the open calls, and stops. */
+  /** Waits for calls in progress to finish, then stops the server. */
   drain(): Promise<void>;
 };
 
-/** Time between two looks at the certificate files, and two messages to the parent. */
+/**
+ * The interval at which the server checks its certificate files and reports to the parent process.
+ */
 const reportMs = 500;
 
-/** Follows the certificate files, and reports to the parent process. After a signal, or when the parent has ended, stops in order. */
+/**
+ * Keeps a server running, reloading its certificates when the files change and reporting to the
+ * parent process. Shuts the server down gracefully on a signal or when the parent exits.
+ */
 async function serveUntilStopped(
   server: ListeningServer,
   { messages }: CommandContext,
@@ -262,7 +275,9 @@ async function serveUntilStopped(
   if (!hasParent || process.connected)
     await Promise.race([signals.next(), ...(hasParent ? [parentEnded] : [])]);
   clearInterval(timer);
-  // A second signal ends the wait. Not below a parent: a service manager may signal both, and the parent passes its signal on.
+  // A second signal exits immediately, unless there is a parent process. In that case one signal
+  // can arrive twice, because a service manager may signal both processes and the parent forwards
+  // its own.
   if (!hasParent) void signals.next().then((name) => process.exit(signalExitCode(name)));
   await server.drain();
   signals.close();

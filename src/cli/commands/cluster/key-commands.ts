@@ -1,4 +1,7 @@
-/** `cluster key`: the named keys of a cluster (docs/guides/access.md). */
+/**
+ * `cluster key`: manages a cluster's named keys, which are credentials with rights to certain
+ * prefixes. See docs/guides/access.md.
+ */
 
 import { formatBytes } from "../../../base/byte-size.ts";
 import {
@@ -59,7 +62,10 @@ const keyName: ValueType<string> = {
   example: "billing",
 };
 
-/** `--write "$UNSET"` must not give the right to all keys. */
+/**
+ * The value type of `--read` and `--write`. An empty prefix is rejected so that `--write "$UNSET"`
+ * cannot grant access to all keys.
+ */
 const prefixes = repeated({
   valueHint: "prefix",
   parse: (word) => (word === "*" ? "" : keyType.parse(word) || null),
@@ -140,14 +146,20 @@ async function warnOfPrefixes(
     );
 }
 
-/** A prefix that is no text was written as bytes, on purpose. */
+/**
+ * Describes a likely mistake in a prefix, or returns null. A prefix that is not valid UTF-8 is not
+ * checked, because it was deliberately written as bytes.
+ */
 const findMistake = (prefix: string): string | null =>
   findPrefixMistake(decodeUtf8(fromBinaryString(prefix)) ?? "");
 
 const printKey = ({ context }: OperationScope, name: string, secret: string): Promise<void> =>
   context.output.print({ text: () => secret, json: () => ({ ok: true, name, secret }) });
 
-/** The secrets of one node are enough for the list, so the other nodes get only this time. */
+/**
+ * How long the first attempt to query the nodes for their secrets may take. It is short because the
+ * list needs an answer from only one node.
+ */
 const firstAttemptMs = 500;
 
 const listCommand = command({
@@ -219,7 +231,10 @@ const listCommand = command({
     }),
 });
 
-/** `secrets`: the ids of those that the nodes accept. */
+/**
+ * Returns the state to list for a named key. `secrets` holds the IDs of the cluster secrets that
+ * the nodes accept, starting with the current one.
+ */
 function stateOf({ expiresAt, secret }: NamedKey, secrets: readonly string[]): string {
   if (expiresAt !== null && expiresAt <= Date.now()) return "expired";
   const id = formatKeyId({ id: secret });
@@ -232,14 +247,17 @@ const prefixesOf = (grants: readonly Grant[], isRead: boolean): readonly string[
 
 const formatPrefixes = (some: readonly string[]): string => some.map(formatPrefix).join(" ") || "-";
 
-/** Without quotes, a star means all keys, a dash means none, and a space separates prefixes. */
+/**
+ * Formats a prefix for the key list, quoting it if it would be ambiguous. In that list, an unquoted
+ * `*` means all keys, `-` means none, and spaces separate prefixes.
+ */
 function formatPrefix(prefix: string): string {
   if (prefix === "") return "*";
   const isAmbiguous = prefix === "-" || findMistake(prefix) !== null;
   return isAmbiguous ? formatSexp(keyToSexp(prefix)) : formatKey(prefix);
 }
 
-/** The name of a user or a role can have any characters. */
+/** Formats a user or role name. It is escaped like a key because it can contain any character. */
 const formatName = (name: string): string => formatKey(toBinaryString(encodeUtf8(name)));
 
 const formatTime = (unixMs: number): string => `${new Date(unixMs).toISOString().slice(0, 16)}Z`;

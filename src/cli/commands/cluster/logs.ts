@@ -57,7 +57,7 @@ export const logsCommand = command({
 });
 
 function selectNodes(dataFolder: string, selected: NodeId | null): readonly NodeId[] {
-  // The log of a removed node still exists, though the node is not in cluster.json any more.
+  // A removed node is not listed in cluster.json, but its log file still exists.
   if (selected !== null && existsSync(nodeLogPath(dataFolder, selected))) return [selected];
   const file = readClusterFile(dataFolder);
   if (file !== null) {
