@@ -1,7 +1,7 @@
 /**
- * Membership changes and leadership transfer: `add`, `replace`, `remove`, `promote`, `transfer`. The
- * requests go to the nodes. The supervisor, if there is one, starts the processes of new nodes and stops
- * those of removed nodes.
+ * The commands for membership changes and leadership transfer: `add`, `replace`, `remove`,
+ * `promote` and `transfer`. Their requests go directly to the nodes. If there is a supervisor, it
+ * starts the processes for new nodes and stops the processes of removed ones.
  */
 import { resolve } from "node:path";
 import { must } from "../../../base/assert.ts";
@@ -39,14 +39,17 @@ const pollTiming = { firstAttemptMs: 300, intervalMs: 100 } as const;
 
 const timeoutArg = option("Maximum time to wait for the change", duration, { default: "60s" });
 
-/** For commands that start a node. They have no `--nodes`, because the supervisor starts only nodes of its own cluster. */
+/**
+ * The flags for commands that start a node. There is no `--nodes`, because the supervisor can only
+ * start nodes in its own cluster.
+ */
 const startArgs = { timeout: timeoutArg } as const;
 export const memberArgs = { ...targetArgs, ...startArgs } as const;
 type MemberFlags = TargetFlags & { readonly timeout: number };
 type MemberInput = { readonly args: MemberFlags; readonly context: CommandContext };
 type MemberCall = MemberInput & CommandTimeout;
 
-/** Starts the command's timeout. */
+/** Starts the command's timeout, and returns the input with that timeout attached. */
 export const startChange = <Input extends MemberInput>(input: Input): Input & CommandTimeout => ({
   ...input,
   ...startTimeout(input, pollTiming.firstAttemptMs),
@@ -107,7 +110,8 @@ export const removeCommand = command({
     const call = startChange(input);
     const { args } = call;
     const { node } = args;
-    // After an interrupted `remove` or `replace`, the supervisor still runs a node that is not a member.
+    // The membership check is skipped for a supervised node. After an interrupted `remove` or
+    // `replace`, the supervisor may still be running a node that has already left the cluster.
     const { isLocalCluster, nodes } = await resolveTarget(args);
     if (!isLocalCluster || !nodes.some(({ id }) => id === node)) await checkIsMember(call, node);
     await requestChange(call, { kind: "change", changes: [{ kind: "remove", id: node }] });
@@ -178,8 +182,9 @@ const outcomeTexts = {
 } as const;
 
 /**
- * Progress of a new node. null: the requested state is reached, though it may not be committed yet.
- * `printOutcome` reports it.
+ * Describes the progress of a joining node. Returns null if the membership is unknown, or once the
+ * requested state has been reached, even if it is not committed yet. `printOutcome` reports the
+ * final state.
  */
 export function formatJoinProgress(
   { leader, members, nodes }: ClusterStatus,
@@ -202,16 +207,19 @@ export function formatJoinProgress(
     : `node${node} has not joined yet`;
 }
 
-/** `5 voters, 2 may fail` */
+/** Describes the cluster's fault tolerance, for example `5 voters, 2 may fail`. */
 const formatVoters = (voters: readonly number[]): string =>
   `${pluralize(voters.length, "voter")}, ${voters.length - majority(voters.length)} may fail`;
 
-/** `add` and `replace` start a process, which only the supervisor of `cluster up` can do. */
+/**
+ * Throws if the data folder has no supervisor. `add` and `replace` need to start a process, which
+ * only the `cluster up` supervisor can do.
+ */
 function checkHasSupervisor(data: string, replaces: NodeId | null): void {
   const dataFolder = resolve(data);
   if ((readClusterFile(dataFolder)?.supervisor ?? null) !== null) return;
   throw new OperatorError({
-    // Scripts depend on the code of each command.
+    // The two commands use different error codes, and scripts depend on both.
     code: replaces === null ? "no-supervisor" : "no-cluster",
     message: `\`cluster ${replaces === null ? "add" : "replace"}\` needs a cluster that \`cluster up\` runs`,
     reason: `no \`cluster up\` is running in ${dataFolder}, and --nodes cannot select another cluster for this command`,
@@ -235,7 +243,9 @@ async function startNode(
   return node;
 }
 
-/** Prints the progress of the new node until it is done and the membership change is committed. */
+/**
+ * Prints a new node's progress until `isDone` returns true and the membership change is committed.
+ */
 async function waitForMember(
   call: MemberCall,
   node: NodeId,
@@ -257,8 +267,9 @@ async function waitForMember(
 }
 
 /**
- * Whether the node that was started on this machine is the member: the cluster can have another server with this id,
- * and then it refuses the new one.
+ * Returns whether the node started on this machine considers itself a member. The leader's member
+ * list is not enough, because the cluster may already have another server with this ID, in which
+ * case it rejects the new one.
  */
 const isAdmitted = ({ nodes }: ClusterStatus, node: NodeId): boolean =>
   nodes.some(({ id, pid, status }) => {
@@ -279,7 +290,10 @@ async function checkIsRunning(call: MemberCall, node: NodeId): Promise<void> {
   });
 }
 
-/** Without the supervisor's reply, it is unknown whether a node was started. So it gets this time even after the deadline. */
+/**
+ * The minimum time to wait for the supervisor's reply, even after the command's deadline has
+ * passed. Without the reply, the command cannot tell whether a node was started.
+ */
 const controlMsMin = 2000;
 
 const controlMsOf = ({ patience }: MemberCall): number =>
@@ -304,7 +318,10 @@ async function pollStatusUntil(
 const waitForStableMembership = (call: MemberCall): Promise<ClusterStatus> =>
   pollStatusUntil(call, ({ members }) => members !== null && !members.isChanging);
 
-/** Call it before a change is sent: without a leader, the command then fails with a known outcome. */
+/**
+ * Waits until the cluster has a leader. Call this before sending a change, so that a missing leader
+ * causes a definite failure rather than an unknown outcome.
+ */
 async function waitForLeader({ args, patience, silenceMs }: MemberCall): Promise<ClusterStatus> {
   let step = patience.limitedTo(silenceMs);
   let lastReached: ClusterStatus | null = null;
@@ -322,12 +339,16 @@ async function waitForLeader({ args, patience, silenceMs }: MemberCall): Promise
   }
 }
 
-/** Sends the request and prints why it is delayed. */
+/**
+ * Sends an admin request to the cluster and waits for it to complete, printing the reason for any
+ * delay.
+ */
 export async function requestChange(call: MemberCall, action: AdminAction): Promise<void> {
   const { args, context, patience } = call;
   const target = await resolveTarget(args);
   const { clusterId, keys } = target;
-  // The change may remove the only node that was given.
+  // The request uses all discovered nodes, because the change may remove the only node that the
+  // user specified.
   const { nodes, leader } = await waitForLeader(call);
   const leaderFirst = nodes.toSorted((a, b) => Number(b.id === leader) - Number(a.id === leader));
   let reported: AdminPendingReason | null = null;
@@ -384,8 +405,8 @@ function timeoutError(
 }
 
 /**
- * The nodes accept the removal of a non-member as already done. With a mistyped id, that would look like a
- * success.
+ * Throws if the node is not a member of the cluster. The cluster treats removing a non-member as
+ * already done, so a mistyped ID would otherwise look like a success.
  */
 async function checkIsMember(call: MemberCall, node: NodeId): Promise<void> {
   await waitForLeader(call);
@@ -401,7 +422,10 @@ async function checkIsMember(call: MemberCall, node: NodeId): Promise<void> {
   });
 }
 
-/** Lets the supervisor, if there is one, stop the removed node. With `--nodes`, the node can be of another cluster. */
+/**
+ * Asks the supervisor, if there is one, to stop the removed node. With `--nodes`, the removed node
+ * may belong to a different cluster, in which case the local node with the same ID is left running.
+ */
 async function removeFromSupervisor(call: MemberCall, node: NodeId): Promise<void> {
   const { args, patience } = call;
   const file = readClusterFile(resolve(args.data));

@@ -1,7 +1,8 @@
 /**
- * `cluster recover`: creates a new cluster from the log of one node after a majority of the nodes was lost.
- * The new cluster has another id, so nodes of the old cluster cannot interfere with it. Writes that only the
- * lost nodes had acknowledged are lost; `--dry-run` reports which entries are affected.
+ * `cluster recover`: creates a new cluster from one node's log after a majority of the nodes has
+ * been lost. The new cluster gets a different ID, so nodes from the old cluster cannot interfere
+ * with it. Writes that only the lost nodes had acknowledged are lost, and `--dry-run` reports which
+ * entries are affected.
  */
 
 import { formatAddress } from "../../../base/address.ts";
@@ -50,7 +51,8 @@ export const recoverCommand = command({
     "dry-run": flag("Print which logs are readable and which writes may be lost"),
     out: option("Data folder of the new cluster", filePath("folder")),
     from: option("Node whose log to use; --dry-run prints the best one", nodeName),
-    // Not `--nodes`: RUSTY_BOAT_NODES contains addresses for the client.
+    // The flag is not called `--nodes` because it would pick up RUSTY_BOAT_NODES, which holds
+    // addresses for clients.
     size: option(
       "Number of nodes of the new cluster; default: as before",
       countIn({ min: 1, max: nodeLimits.nodesMax, example: 3 }),
@@ -144,7 +146,10 @@ function planRecoveredCluster(args: RecoverFlags, source: ReadableCandidate): Cl
   });
 }
 
-/** Writes the files of the new cluster. Every node gets a copy of the log and the snapshot of `from`. Returns whether named keys were revoked. */
+/**
+ * Writes the new cluster's files, giving every node a copy of the log and snapshot of node `from`.
+ * Returns whether the recovery revokes the named keys.
+ */
 async function writeRecoveredCluster(old: Disk, from: NodeId, plan: ClusterPlan): Promise<boolean> {
   const { dataFolder, file } = plan;
   const { clusterId: cluster } = file;
@@ -182,7 +187,10 @@ async function writeRecoveredCluster(old: Disk, from: NodeId, plan: ClusterPlan)
 
 type PlannedJournal = ReturnType<typeof planRecoveredJournal>;
 
-/** The lost nodes may have given out further revisions and lease ids. */
+/**
+ * Appends entries that make revisions and lease IDs jump ahead, because the lost nodes may have
+ * issued higher ones than this journal contains.
+ */
 function withJump(
   journal: PlannedJournal,
   snapshot: Omit<Parameters<typeof recoveryJumpEntries>[1], "unixMs" | "random">,
@@ -203,7 +211,7 @@ type RecoveryReport = {
   /** The node whose log is used. */
   readonly source: ReadableCandidate;
   readonly loss: DataLoss;
-  /** null: dry run. */
+  /** The cluster that was created, or null for a dry run. */
   readonly created: ClusterPlan | null;
   readonly hasRevokedKeys?: boolean;
 };
@@ -266,7 +274,9 @@ function formatReport({
   return lines;
 }
 
-/** How to keep the secret, and the three ways to start the new cluster. */
+/**
+ * Returns instructions for keeping the old secret, and for the three ways to start the new cluster.
+ */
 function formatNextSteps({ dataFolder, file }: ClusterPlan): readonly string[] {
   const { nodes, secretFile } = file;
   const data = `--data ${shellQuote(dataFolder)}`;

@@ -1,4 +1,7 @@
-/** `cluster restore`: makes the keys of a cluster, or those with a prefix, equal to those of one moment of a backup. */
+/**
+ * `cluster restore`: restores a cluster's keys, or only those under a prefix, to their state at one
+ * point in a backup.
+ */
 import { formatTime, parseBackupFileName } from "../../../backup/backup-file.ts";
 import { formatSpan } from "../../../backup/catalog.ts";
 import type { Difference } from "../../../backup/difference.ts";
@@ -24,7 +27,10 @@ import { clientArgs, type OperationScope, withConnection } from "../client/conte
 import { atRevision } from "../client/read-commands.ts";
 import { storeType, targetType } from "./backup.ts";
 
-/** The name of a backup file stands for its last revision. */
+/**
+ * Parses `--at` into a restore point. It accepts a revision, a time, or the name of a backup file,
+ * which stands for the last revision in that file. The default is the latest point.
+ */
 export function momentOf(word: string | undefined): Moment {
   if (word === undefined) return { kind: "latest" };
   const file = parseBackupFileName(word.trim().split(/[/\\]/).at(-1)!);
@@ -45,7 +51,7 @@ export function momentOf(word: string | undefined): Moment {
   });
 }
 
-/** `2026-03-01T12:00:00.000Z, 10m ago` */
+/** Formats a time together with its age, for example `2026-03-01T12:00:00.000Z, 10m ago`. */
 function formatWithAge(timeMs: number): string {
   const ageMs = Date.now() - timeMs;
   const unitMs = [3_600_000, 60_000].find((ms) => Math.abs(ageMs) >= 3 * ms) ?? 1000;

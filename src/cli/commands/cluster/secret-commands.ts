@@ -1,8 +1,10 @@
 /**
- * `client-secret` derives keys from the secret of the cluster. `rotate-secret` replaces the secret while the cluster runs.
+ * `client-secret` derives client keys from the cluster secret. `rotate-secret` replaces that secret
+ * while the cluster is running.
  *
- * The nodes follow their secret file. First it contains the new secret and the old one. When every node accepts the new
- * secret, the old one is removed. If the command is interrupted, the file and the nodes show how far it was.
+ * Nodes reload their secret file when it changes. A rotation first writes both the new and the old
+ * secret to the file, then removes the old one once every node accepts the new one. If the command
+ * is interrupted, the next run works out from the file and the nodes where to resume.
  */
 
 import { resolve } from "node:path";
@@ -138,14 +140,20 @@ const pipedSecretError = (path: string): OperatorError =>
     effect: "nothing was changed",
   });
 
-/** The list of keys takes more round trips than a status. */
+/**
+ * The timeout for listing the named keys, as a multiple of the timeout for one status query. The
+ * listing needs more round trips.
+ */
 const listAttempts = 2.5;
 
 async function queryAnyNode({ args, patience, silenceMs }: Rotation): Promise<ClusterStatus> {
   return queryPatiently(await resolveTarget(args), patience.limitedTo(silenceMs), hasResponse);
 }
 
-/** The names of the named keys that are valid, and not issued from the new secret. null: the cluster does not answer. */
+/**
+ * Returns the names of the valid named keys that were not derived from the new secret, or null if
+ * the cluster does not respond.
+ */
 async function findKeysOfOldSecret(
   rotation: Rotation,
   newId: string,
@@ -170,7 +178,7 @@ async function findKeysOfOldSecret(
     });
   } catch (error) {
     if (!(error instanceof OperatorError)) throw error;
-    // Such a cluster has no named keys.
+    // A cluster that fails with one of these codes does not support named keys, so it has none.
     return ["level-too-low", "refused"].includes(error.details.code) ? [] : null;
   }
 }
@@ -193,13 +201,19 @@ const keptError = (): OperatorError =>
     effect: "all nodes accept the new secret and the old one",
   });
 
-/** The folder needs no cluster for this. */
+/**
+ * Returns the path of the secret file. This works even if the data folder does not contain a
+ * cluster.
+ */
 export const secretFileOf = async (args: TargetFlags): Promise<string> =>
   (await resolveTarget({ ...args, dataSource: null })).secretFile ?? secretPath(resolve(args.data));
 
 const idOf = (secret: Secret): string => keysOf(secret).of("peer").map(formatKeyId).join();
 
-/** The command was interrupted after it had removed the old secret from the file. */
+/**
+ * Returns whether the nodes still accept an older secret in addition to the newest one. This
+ * happens if an earlier run was interrupted after removing the old secret from the file.
+ */
 async function isOldSecretAccepted(rotation: Rotation, newest: Secret): Promise<boolean> {
   const { nodes } = await queryAnyNode(rotation);
   const accepted = nodes.flatMap(({ status }) => status?.secrets ?? []);
@@ -217,7 +231,7 @@ type Rotation = CommandTimeout & {
 type Step = {
   readonly goal: string;
   readonly isDone: (secretIds: readonly string[]) => boolean;
-  /** What to do after the file was copied to all nodes. */
+  /** Suggestions for what to do once the secret file has been copied to all nodes. */
   readonly next?: readonly Suggestion[];
 };
 
@@ -229,12 +243,14 @@ async function waitForNodes(
   for (;;) {
     const target = await resolveTarget(args);
     const { nodes } = await queryCluster(target, patience.attemptMs);
-    // The nodes of `cluster up` share the file. A member that was started in another way can have its own copy.
+    // Nodes started by `cluster up` share one secret file. A member that was started some other way
+    // may have its own copy.
     const sharesFile = (id: NodeId | null): boolean =>
       target.isLocalCluster && target.nodes.some((node) => node.id === id);
     const others = nodes.filter(({ id, status, pid }) => {
       if (status !== null) return !isDone(status.secrets ?? []);
-      // A stopped node reads the file when it starts.
+      // There is no need to wait for a stopped node that shares the file, because it will read the
+      // file when it starts.
       return pid !== null || !sharesFile(id);
     });
     if (others.length === 0) return;

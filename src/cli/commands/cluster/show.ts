@@ -1,4 +1,7 @@
-/** `cluster show`: the snapshots of the nodes' states. It asks each node directly, so it needs no leader. */
+/**
+ * `cluster show`: prints a snapshot of each node's state. It queries the nodes directly, so it
+ * works without a leader.
+ */
 
 import { formatAddress } from "../../../base/address.ts";
 import { exitCodes } from "../../../base/error.ts";
@@ -62,7 +65,8 @@ export const showCommand = command({
     if (args.follow !== true)
       return selected().some(isRunning) ? exitCodes.ok : exitCodes.unreachable;
     const signal = await pollUntilSignal(pollMs, async () => {
-      // The members that were found remain known if the node that named them fails.
+      // Each poll queries all members discovered so far, so they stay visible even if the node that
+      // reported them fails.
       status = await ask(status.nodes.map(({ id, address, pid }) => ({ id, address, pid })));
       if (args.node === "leader") node = status.leader ?? node;
       await printer.print(selected());
@@ -71,7 +75,7 @@ export const showCommand = command({
   },
 });
 
-/** null: all nodes. */
+/** Resolves the NODE argument to a node ID, or to null if all nodes are selected. */
 function selectNode(
   name: NodeId | "leader" | undefined,
   status: ClusterStatus,
@@ -90,11 +94,11 @@ function selectNode(
   throw invalidValue({ source: "NODE", value: `${name}`, expected, example });
 }
 
-/** Prints the first snapshot of each node, and then its changes. */
+/** Prints each node's state in full the first time, and only the changes after that. */
 class SnapshotPrinter {
   readonly #context: CommandContext;
   readonly #isFull: boolean;
-  /** By the address of the node. */
+  /** The most recently printed state of each node, keyed by address. */
   readonly #printed = new Map<string, SexpList>();
 
   constructor(context: CommandContext, isFull: boolean) {

@@ -1,4 +1,7 @@
-/** `status` queries every node directly, so it works without a leader. */
+/**
+ * `status`: shows the leader and the state of each node. It queries every node directly, so it
+ * works without a leader.
+ */
 
 import { formatAddress } from "../../../base/address.ts";
 import { exitCodes, OperatorError } from "../../../base/error.ts";
@@ -59,7 +62,7 @@ export const timeoutArg = option("Maximum time to wait for each node", duration,
   default: "500ms",
 });
 
-/** `cluster status` and `client status`. */
+/** The command behind both `cluster status` and `client status`. */
 export const statusCommand = command({
   description:
     "Show the leader and the state of each node. Exits with 4 without a quorum, with 3 if no node responds.",
@@ -73,7 +76,8 @@ export const statusCommand = command({
     const { output } = call.context;
     const target = await resolveTarget(call.args);
     const { members, queryStatus } = clientOf(call);
-    // cluster.json also has the process ids.
+    // A local cluster uses the node list from cluster.json instead, because it includes the process
+    // IDs.
     const learned = target.isLocalCluster ? undefined : members?.();
     const nodes = learned?.map(({ id, address }) => ({ id, address, pid: null })) ?? target.nodes;
     const status = await queryCluster({ ...target, nodes }, call.args.timeout, queryStatus);
@@ -85,7 +89,10 @@ export const statusCommand = command({
   },
 });
 
-/** Nodes that refuse the key are not unreachable, and a retry would not help. */
+/**
+ * Throws a permission error if no node returned a status and at least one rejected the client's
+ * key. Such nodes must not be reported as unreachable, because retrying would not help.
+ */
 export function throwIfDenied({ nodes }: ClusterStatus): void {
   const denied = nodes.find(hasDenied);
   if (denied === undefined || nodes.some(({ status }) => status !== null)) return;
@@ -147,7 +154,10 @@ export function throwWithoutQuorum(
   });
 }
 
-/** At the first start, no election begins until all members have responded. */
+/**
+ * Returns advice for a cluster without a leader. On its very first start, a cluster holds no
+ * election until all members have responded, so the advice names any that are missing.
+ */
 function formatWaitAdvice({ nodes }: ClusterStatus): string {
   const statuses = nodes.flatMap(({ status }) => status ?? []);
   const absent = new Set(
@@ -162,11 +172,11 @@ function formatWaitAdvice({ nodes }: ClusterStatus): string {
 
 type StatusView = {
   readonly status: ClusterStatus;
-  /** 0: unknown. */
+  /** The cluster ID, or 0 if it is unknown. */
   readonly clusterId: number;
   readonly colors: Colors;
   readonly columns?: number;
-  /** For the commands in advice. */
+  /** The flags that select the cluster, which are added to any suggested commands. */
   readonly flags?: TargetFlags;
 };
 
@@ -175,7 +185,10 @@ export const statusResult = (view: StatusView): CommandResult => ({
   json: () => statusJson(view),
 });
 
-/** Scripts depend on this: add fields, never rename them. */
+/**
+ * Returns the JSON form of the status. Scripts depend on it, so fields may be added but never
+ * renamed.
+ */
 function statusJson({ status, clusterId }: StatusView): object {
   return {
     cluster: clusterId === 0 ? null : formatClusterId(clusterId),
@@ -231,7 +244,10 @@ function quorumProblemsOf({ nodes, leader }: ClusterStatus): readonly QuorumProb
 const lostCommitsOf = ({ nodes }: ClusterStatus): readonly LostCommits[] =>
   combineLostCommits(nodes.flatMap(({ status }) => status ?? []));
 
-/** Two lines for each node that has committed entries which the leader lacks. */
+/**
+ * Returns a warning line and an advice line for each node that has committed entries that the
+ * leader is missing.
+ */
 export const lostCommitLines = (reports: readonly LostCommits[]): readonly string[] =>
   reports.flatMap((lost) => [
     `A${explainLostCommits(lost).slice(1)}.`,
@@ -241,7 +257,7 @@ export const lostCommitLines = (reports: readonly LostCommits[]): readonly strin
 const markOf = ({ nodes }: ClusterStatus): string | null =>
   restoreMarkOf(nodes.flatMap(({ status }) => status ?? []));
 
-/** No line unless the store has the mark of a restore. */
+/** Returns the warning lines for an unfinished restore, if the store has one. */
 export function restoreLines(mark: string | null): readonly string[] {
   if (mark === null) return [];
   const target = shellQuote(parseRestoreMark(mark)?.target ?? "TARGET");
@@ -257,7 +273,9 @@ export function restoreJson(mark: string | null): object | null {
   return { incomplete: true, target, revision };
 }
 
-/** No line unless the store is nearly full. */
+/**
+ * Returns the warning lines for a store that is nearly full, or no lines if it has enough space.
+ */
 export const spaceLines = (space: ClusterSpace | null): readonly string[] =>
   space?.isNearlyFull === true
     ? [
@@ -267,7 +285,10 @@ export const spaceLines = (space: ClusterSpace | null): readonly string[] =>
       ]
     : [];
 
-/** Two lines for each other limit that is near. */
+/**
+ * Returns a warning line and an advice line for each limit that is nearly reached. `spaceLines`
+ * covers the store's size.
+ */
 export const limitLines = (limits: readonly ClusterLimit[]): readonly string[] =>
   nearLimits(limits).flatMap((use) => [
     escapeControl(`T${formatClusterLimit(use).slice(1)}.`),
@@ -283,7 +304,7 @@ export const levelJson = (status: ClusterLevel | null): object => ({
   heldBackBy: status === null ? [] : heldBackBy(status),
 });
 
-/** No line if there is nothing to do about the feature level. */
+/** Returns a note about the cluster's feature level, or no lines if no action is needed. */
 export function levelLines(status: ClusterLevel | null): readonly string[] {
   const note = status === null ? null : formatLevelNote(status);
   return note === null ? [] : [escapeControl(note)];
@@ -295,7 +316,10 @@ function membersJson(members: ReportedMembers | null): object | null {
   return { ...groups, changing: isChanging };
 }
 
-/** The membership of a node according to the leader. null: there is no leader. */
+/**
+ * Returns a node's membership status according to the leader, or null if there is no leader or the
+ * node's ID is unknown.
+ */
 function memberKind(members: ReportedMembers | null, id: NodeId | null): string | null {
   if (members === null || id === null) return null;
   if (members.voters.includes(id)) return "voter";
@@ -337,7 +361,10 @@ function statusText(view: StatusView): string {
   ].join("\n");
 }
 
-/** If the table is too wide, a release and a level that all nodes share move below it. */
+/**
+ * Builds the table of nodes. If it is too wide and all nodes have the same release and feature
+ * level, those two columns are replaced by a footer.
+ */
 function statusTable(
   { nodes, members }: ClusterStatus,
   columns: number,
@@ -352,7 +379,7 @@ function statusTable(
   return { rows: rows.map((row) => row.slice(0, at)), footer: [...versions] };
 }
 
-/** A line for each former member that still runs. */
+/** Returns a warning line for each removed node that is still running. */
 const removedLines = ({ nodes }: ClusterStatus): readonly string[] =>
   nodes.flatMap(({ status }) =>
     status?.role === "removed" ? [`N${formatRemovedNode(status.id).slice(1)}.`] : [],
@@ -381,7 +408,7 @@ const memberLabels: Readonly<Record<string, string>> = {
   none: "not a member",
 };
 
-/** Empty unless a membership change is in progress. */
+/** Describes the membership change in progress, or returns an empty string if there is none. */
 function formatMemberChange(members: ReportedMembers | null): string {
   if (members === null || !members.isChanging) return "";
   if (members.outgoing.length === 0) return ", changing members";

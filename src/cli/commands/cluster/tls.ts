@@ -1,4 +1,4 @@
-/** Flags and certificates of the HTTP server and of the server for etcd clients. */
+/** Flags and TLS certificates for the HTTP server and the etcd API server. */
 import { type Address, formatAddress, isLoopback } from "../../../base/address.ts";
 import { exitCodes, OperatorError } from "../../../base/error.ts";
 import {
@@ -132,11 +132,14 @@ export const etcdFiles = (args: EtcdFlags): CertificateFiles => ({
 export const readHttpCertificate = (args: TlsFlags): Certificates | null =>
   readCertificates(httpFiles(args));
 
-/** Whether other machines can use etcd's API without a certificate. */
+/** Returns whether other machines can use the etcd API without a client certificate. */
 const isEtcdOpen = ({ etcd: listen, "etcd-ca": clientCa }: EtcdFlags): boolean =>
   listen !== undefined && !isLoopback(listen.host) && clientCa === undefined;
 
-/** Outside this machine, clients need certificates, unless the operator does without them. */
+/**
+ * Reads the etcd server's certificates. Throws if other machines could connect without a client
+ * certificate, unless the operator has allowed that with `--etcd-insecure`.
+ */
 export function readEtcdCertificates(args: EtcdFlags): Certificates | null {
   if (isEtcdOpen(args) && args["etcd-insecure"] !== true)
     throw new OperatorError({
@@ -164,7 +167,7 @@ export async function warnIfEtcdIsOpen(
   );
 }
 
-/** For `--check`: also refuses a certificate that has expired. */
+/** Reads the certificates of both servers for `--check`, and throws if one has expired. */
 export function checkCertificateDates(args: TlsFlags & EtcdFlags): void {
   for (const files of [httpFiles(args), etcdFiles(args)]) {
     const certificates = readCertificates(files);

@@ -1,4 +1,7 @@
-/** `cluster up`: starts the nodes and supervises them until a signal, the `q` key or `cluster down`. */
+/**
+ * `cluster up`: starts the nodes and supervises them until it is stopped by a signal, the `q` key
+ * or `cluster down`.
+ */
 
 import { readFileSync, writeFileSync } from "node:fs";
 import { join, resolve } from "node:path";
@@ -113,7 +116,8 @@ export const upCommand = command({
         nodes: plan.file.nodes.map(({ id }) => id),
       });
     }
-    // Before the supervisor is detached, so that the progress is visible and does not count as its start.
+    // Old data is converted before the supervisor detaches, so that the user sees the progress and
+    // the time does not count against the startup timeout.
     if (!plan.isFresh)
       await convertClusterFiles(plan.dataFolder, {
         members: plan.file.nodes.map(({ id }) => id),
@@ -159,7 +163,7 @@ function nodeConfig(
     secretFile: secretFileOf(plan),
     repair: args.repair,
     http: null,
-    etcd: null, // There is one server of each kind for all nodes.
+    etcd: null, // All nodes share one HTTP server and one etcd server.
     ...parseTuning(args, addresses, { nodes: addresses.length, gateways: 2 }),
   };
 }
@@ -175,7 +179,11 @@ function checkConfigs(plan: ClusterPlan, args: UpFlags): void {
   }
 }
 
-/** The advice for a folder that does not fit the flags is wrong while a process uses the folder. */
+/**
+ * Plans the cluster from the flags. If the data folder does not match them, this first checks
+ * whether another process is using the folder and reports that instead, because the usual advice
+ * would then be wrong.
+ */
 async function planUnlessInUse(args: UpFlags): Promise<ClusterPlan> {
   const options = parseUpFlags(args);
   try {
@@ -197,7 +205,10 @@ function claimFor({ dataFolder, isFresh, file }: ClusterPlan): Promise<FolderCla
   return FolderClaim.take(dataFolder, { purpose: "supervise", nodes, locks: executableLocks });
 }
 
-/** Plans again after the claim, because another process may have changed the folder since. */
+/**
+ * Locks the data folder and runs the supervisor. The cluster is planned again once the lock is
+ * held, because another process may have changed the folder in the meantime.
+ */
 async function claimAndSupervise(
   context: CommandContext,
   firstPlan: ClusterPlan,
@@ -261,8 +272,9 @@ const scriptVariable = "npm_lifecycle_script";
 const parentCheckMs = 200;
 
 /**
- * `npm start` passes SIGTERM only to the shell of its script, and the script cannot use `exec`, which the shells of Windows lack.
- * So this process ends with that shell. Returns a function that stops watching.
+ * Calls `onEnded` when the shell that runs the `npm start` script exits, so that this process can
+ * exit with it. npm forwards SIGTERM only to that shell, and the script cannot use `exec` because
+ * Windows shells do not have it. Returns a function that stops watching.
  */
 function watchStartScript(onEnded: () => void): () => void {
   if (process.env[scriptVariable] !== packageJson.scripts.start) return () => {};
@@ -282,7 +294,10 @@ function httpAddressFor(http: Address | "off" | undefined, basePort: number): Ad
   return http;
 }
 
-/** Shuts down all nodes. A second signal kills them; it is returned. */
+/**
+ * Shuts down all nodes gracefully, or kills them if a second signal arrives. Returns that signal,
+ * or null if there was none.
+ */
 async function stopCluster(cluster: LocalCluster, signals: Signals): Promise<SignalName | null> {
   const secondSignal = signals.next();
   const done = cluster.shutDown().then(() => null);
@@ -314,7 +329,7 @@ async function startDetached(
       signals.next().then((name) => ({ name })),
     ]);
     if (outcome === "ended") {
-      // The output of the supervisor already has the requested format.
+      // The supervisor's output is already in the requested format.
       await context.messages.printLine(readFileSync(logPath, "utf8").trimEnd());
       return failureExitCode(supervisor.exitCode);
     }
@@ -334,7 +349,10 @@ async function startDetached(
   }
 }
 
-/** If the folder is in use, this throws before the log of another supervisor is emptied. */
+/**
+ * Creates an empty log file for the supervisor and returns its path. The folder is locked first, so
+ * that this throws instead of truncating the log of a running supervisor.
+ */
 async function createSupervisorLog(plan: ClusterPlan): Promise<string> {
   using claim = await claimFor(plan);
   const path = join(claim.folder, "cluster.txt");
@@ -359,7 +377,9 @@ async function waitUntilReady(
   return "timed-out";
 }
 
-/** The cluster has a leader, but some nodes have failed. */
+/**
+ * Creates the error for a cluster that elected a leader although some of its nodes failed to start.
+ */
 function nodesFailedError(
   { nodes, failed }: ClusterReady,
   { node, exitCode, reason }: FailedNode,

@@ -1,4 +1,7 @@
-/** `cluster upgrade`: raises the feature level to the highest one that all members support (docs/compatibility.md). */
+/**
+ * `cluster upgrade`: raises the feature level to the highest one that all members support
+ * (docs/compatibility.md).
+ */
 import { must } from "../../../base/assert.ts";
 import { exitCodes, OperatorError } from "../../../base/error.ts";
 import { type ClusterLevel, formatHeldBack } from "../../../client/status/cluster-level.ts";
@@ -20,7 +23,7 @@ export const upgradeCommand = command({
   async run(input) {
     const call = startChange(input);
     const target = await resolveTarget(call.args);
-    // A member that stays silent holds the level back.
+    // An unresponsive member blocks the upgrade, so the wait for it is limited to `silenceMs`.
     const patience = call.patience.limitedTo(call.silenceMs);
     const status = await queryPatiently(target, patience, isDecided);
     throwWithoutQuorum(status, target);
@@ -38,7 +41,10 @@ export const upgradeCommand = command({
   },
 });
 
-/** Whether the response of a silent node could not change the outcome. */
+/**
+ * Returns whether the status is conclusive, meaning that no response from a silent node could
+ * change the outcome.
+ */
 function isDecided(status: ClusterStatus): boolean {
   if (status.quorum !== "yes") return status.quorum === "no";
   const { level, latest } = must(levelOf(status), "a leader is a member");

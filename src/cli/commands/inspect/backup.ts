@@ -1,4 +1,7 @@
-/** `inspect` for the files of `cluster backup`: prints their header, and each page with its versions. */
+/**
+ * Implements `inspect` for files written by `cluster backup`. It prints each file's header,
+ * followed by the key versions in each page.
+ */
 import { basename, dirname } from "node:path";
 import { type BackupBlock, decodeBackupFile, formatTime } from "../../../backup/backup-file.ts";
 import { catalogsOf, chooseCatalog } from "../../../backup/stores.ts";
@@ -14,13 +17,17 @@ import type { InspectPlan } from "./plan.ts";
 
 export const isBackupPath = (path: string): boolean => /\.(full|changes|access)$/.test(path);
 
-/** The history of a key would be wrong with the files of several stores. A file with another name stays. */
+/**
+ * Filters backup files down to those of a single store, because mixing several stores would give a
+ * wrong key history. Files whose names are not recognized are kept.
+ */
 export async function pathsOfStore(
   paths: readonly string[],
   store: StoreId | undefined,
 ): Promise<readonly string[]> {
   const folders = [...new Set(paths.map((path) => dirname(path)))];
-  // Other files can say which store those without an id belong to.
+  // The whole folder is listed because other files in it can reveal which store a file without a
+  // store ID belongs to.
   const listings = folders.map((folder) =>
     folderStorage(folder)
       .list({})

@@ -1,4 +1,7 @@
-/** What the brief views show of an entry: its command without the session, and what it is for. */
+/**
+ * Summarizes a log entry for the brief views of `inspect`: its command without the session details,
+ * and its purpose.
+ */
 
 import { formatBytes } from "../../../base/byte-size.ts";
 import { headSymbol, listFrom, type Sexp, symbol, tagged } from "../../../base/sexpr.ts";
@@ -12,11 +15,11 @@ import { decodeAnyCommand } from "./log-reader.ts";
 
 export type BriefEntry = {
   readonly command: Sexp;
-  /** The name of the client's key, if it has one. */
+  /** The name of the named key that the client used, or null if it used none. */
   readonly author: string | null;
-  /** What a lock or a queue does with this entry. */
+  /** A description of the lock or queue action behind this entry, or null for other entries. */
   readonly purpose: string | null;
-  /** The cluster or the library wrote the entry for its own needs. */
+  /** Whether the entry is internal housekeeping by the cluster or the library. */
   readonly isRoutine: boolean;
 };
 
@@ -50,14 +53,17 @@ export function briefEntry(entry: Entry): BriefEntry {
   }
 }
 
-/** Writes `(and X)` as `X`, and leaves out the addresses and incarnations of members. */
+/**
+ * Shortens an expression for display by replacing `(and X)` with `X` and dropping the members'
+ * addresses and incarnations.
+ */
 function simplify(value: Sexp): Sexp {
   if (value.kind !== "list") return value;
   if (headSymbol(value) === "and" && value.items.length === 2) return simplify(value.items[1]!);
   return listFrom(value.items.filter((item) => headSymbol(item) !== "member-info").map(simplify));
 }
 
-/** For the entries that no user has typed, by the name of the command. */
+/** Explanations for entries that users do not write themselves, keyed by command name. */
 const meanings: ReadonlyMap<string | null, string> = new Map([
   ["noop", "a new leader's first entry"],
   ["level", "the features that all nodes have"],
@@ -69,7 +75,10 @@ const meanings: ReadonlyMap<string | null, string> = new Map([
   ["lease-revoke", "frees a lease or lock"],
 ]);
 
-/** Explains each kind of entry once. */
+/**
+ * Supplies the explanation shown next to an entry. A generic explanation is given only the first
+ * time that kind of entry appears.
+ */
 export class Explainer {
   readonly #explained = new Set<string | null>();
 
@@ -92,7 +101,10 @@ const stepsOf = (operation: Operation): readonly Operation[] =>
     ? [...operation.success, ...operation.failure].flatMap(stepsOf)
     : [operation];
 
-/** The log has requests, so the text says what was asked for. A condition may have failed. */
+/**
+ * Describes the lock or queue action that an operation requests. The log records requests rather
+ * than results, so the action may not have happened if a condition failed.
+ */
 function purposeOf(operation: Operation): Purpose | null {
   const purposes = stepsOf(operation).flatMap((step) => purposeOfStep(step) ?? []);
   return purposes.find(({ isRoutine }) => !isRoutine) ?? purposes[0] ?? null;
