@@ -1,4 +1,7 @@
-/** `#environment`: what `connect` reads from files and environment variables. */
+/**
+ * The `#environment` module for runtimes other than browsers. It gives `connect` access to files
+ * and environment variables.
+ */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { parseAddress } from "../base/address.ts";
@@ -28,7 +31,10 @@ type SavedCluster = {
   readonly secretFile?: string | null;
 };
 
-/** @internal The file that `cluster up` writes; null: there is none. */
+/**
+ * @internal Reads the `cluster.json` that `cluster up` writes to the data folder. Returns null if
+ * the file does not exist.
+ */
 export function readClusterFile(dataFolder: string): LocalCluster | null {
   const path = join(dataFolder, "cluster.json");
   try {

@@ -1,4 +1,6 @@
-/** Errors of the library. Each one says whether the request took effect. */
+/**
+ * The library's error classes. Every error states whether the failed request may have taken effect.
+ */
 import { isUint48, type Revision } from "../base/ids.ts";
 import { hideKeys, toSafeMessage } from "../base/safe-message.ts";
 import {
@@ -14,10 +16,16 @@ import {
   invalidOperationReasons,
 } from "../store/operations/validation.ts";
 
-/** Whether the failed request took effect. "unknown": it may have, or may still. */
+/**
+ * Whether a failed request took effect. "no" means that it did not and never will. "unknown" means
+ * that it may have, or still might.
+ */
 export type Applied = "no" | "unknown";
 
-/** The codes of docs/reference/errors.md that the library gives. Later releases can add others. */
+/**
+ * The error codes that the library reports, documented in docs/reference/errors.md. Future releases
+ * may add more.
+ */
 export type ErrorCode =
   | "aborted"
   | "absent"
@@ -86,7 +94,7 @@ export type ErrorCode =
   | "value-not-json"
   | "value-too-long"
   | "wrong-secret"
-  // Of an embedded node.
+  // The remaining codes come from an embedded node.
   | "backup-damaged"
   | "backup-of-other-store"
   | "backup-target-failed"
@@ -121,11 +129,14 @@ export type ErrorCode =
   | "wrong-id"
   | (string & {});
 
-/** What happened to a request whose outcome was unknown. */
+/**
+ * The result of `BoatError.settle`: the final outcome of a request that may or may not have been
+ * applied.
+ */
 export type SettledOutcome = {
-  /** If it was not applied, it never will be. */
+  /** Whether the request was applied. If false, it never will be. */
   readonly applied: boolean;
-  /** For a `txn` that was applied: whether its conditions held. */
+  /** Whether the transaction's conditions held. Present only for a `txn` that was applied. */
   readonly succeeded?: boolean;
 };
 
@@ -137,12 +148,12 @@ export type BoatErrorDetails = {
   readonly settle?: (() => Promise<SettledOutcome>) | undefined;
 };
 
-/** Every error of the library is a BoatError. */
+/** The base class of all errors that the library throws. */
 export class BoatError extends Error {
   override readonly name: string = "BoatError";
-  /** Stable, for programs: `condition-failed`, `unreachable`, `lock-lost`. */
+  /** A stable, machine-readable code, such as `condition-failed`, `unreachable` or `lock-lost`. */
   readonly code: ErrorCode;
-  /** Whether the request took effect. */
+  /** Whether the request took effect. If this is "unknown", call `settle` to find out. */
   readonly applied: Applied;
   readonly #settle: (() => Promise<SettledOutcome>) | null;
 
@@ -155,8 +166,9 @@ export class BoatError extends Error {
   }
 
   /**
-   * If `applied` is "unknown": asks the cluster whether the request took effect. If it did not, it is cancelled, so the
-   * answer is final. Otherwise returns what is known.
+   * Determines whether the request took effect. If `applied` is "unknown", this asks the cluster
+   * and cancels the request if it has not been applied yet, so the answer is final. If `applied` is
+   * "no", it returns `{ applied: false }` immediately.
    */
   async settle(): Promise<SettledOutcome> {
     if (this.applied === "no") return { applied: false };
@@ -166,10 +178,13 @@ export class BoatError extends Error {
   }
 }
 
-/** The key does not have the required revision, or it exists although it must not. Nothing was written. */
+/**
+ * Thrown when a conditional write finds that the key has a different revision than required, or
+ * exists when it must not. Nothing was written.
+ */
 export class ConditionFailedError extends BoatError {
   override readonly name = "ConditionFailedError";
-  /** The current revision of the key; 0 if it does not exist. */
+  /** The key's current revision, or 0 if the key does not exist. */
   readonly revision: number;
 
   /** @internal */
@@ -179,35 +194,48 @@ export class ConditionFailedError extends BoatError {
   }
 }
 
-/** No conclusive response within the timeout. */
+/** Thrown when a call gets no definite response within its timeout. */
 export class TimeoutError extends BoatError {
   override readonly name = "TimeoutError";
 }
 
-/** The caller's signal was aborted. Its reason is the `cause`. */
+/** Thrown when the caller's signal is aborted. `cause` holds the signal's reason. */
 export class AbortError extends BoatError {
   override readonly name = "AbortError";
 }
 
-/** The lock could not be kept. Another client may hold it, so the work under it must not be relied on. */
+/**
+ * Thrown when a lock is lost. Another client may now hold it, so do not assume that the work done
+ * under the lock was exclusive.
+ */
 export class LockLostError extends BoatError {
   override readonly name = "LockLostError";
 }
 
-/** `sentCount`: the jobs of the commit that has failed. */
+/**
+ * How far `addMany` got before it failed. `sentCount` is the number of jobs in the commit that
+ * failed.
+ */
 type AddedSoFar = Pick<AddManyError, "ids" | "doneCount"> & { readonly sentCount: number };
 
 /**
- * A commit of `addMany` has failed. The error has the code of its `cause`, and is a TimeoutError
- * or an AbortError if that is one. After `settle`, `jobs.slice(error.doneCount)` remain to be added.
+ * Thrown when one of the commits of `addMany` fails. It has the same code as its `cause`, and is
+ * also an instance of TimeoutError or AbortError if the cause is.
+ *
+ * To resume, await `settle()` and then add `jobs.slice(error.doneCount)`.
  */
 export class AddManyError extends BoatError {
   override readonly name = "AddManyError";
-  /** The ids of all jobs of the call, in their order. */
+  /** The IDs of all jobs passed to `addMany`, in the same order. */
   declare readonly ids: readonly string[];
-  /** The first jobs, which are added, or whose ids the queue knew. */
+  /**
+   * The number of leading jobs that were added, or skipped because the queue already had their IDs.
+   */
   doneCount: number;
-  /** The jobs after those, which are all added or all not. `settle` finds out, and makes this 0. */
+  /**
+   * The number of jobs after the first `doneCount` whose outcome is unknown. Either all of them
+   * were added or none was. `settle` finds out which, updates `doneCount`, and sets this to 0.
+   */
   unknownCount: number;
 
   /** @internal */
@@ -225,7 +253,7 @@ export class AddManyError extends BoatError {
     super(`addMany: ${account}: ${cause.message}`, { code: cause.code, applied, cause, settle });
     this.doneCount = doneCount;
     this.unknownCount = unknownCount;
-    // Not enumerable, so that a log does not print 100,000 ids.
+    // `ids` is non-enumerable so that logging the error does not print up to 100,000 IDs.
     Object.defineProperty(this, "ids", { value: ids });
     Object.defineProperty(this, markOf(cause.name), { value: true });
   }
@@ -233,8 +261,8 @@ export class AddManyError extends BoatError {
 
 const markOf = (className: string): symbol => Symbol.for(`rusty-boat.${className}`);
 
-// Bundlers make copies of the library, and a client of one copy can be used in another. So
-// `instanceof` tests for a mark that all copies know.
+// Bundlers can duplicate the library, and a client created by one copy can be used with another.
+// `instanceof` therefore checks for a global symbol that all copies share.
 const classes = {
   BoatError,
   ConditionFailedError,
@@ -248,14 +276,18 @@ for (const [name, errorClass] of Object.entries(classes)) {
   Object.defineProperty(errorClass.prototype, mark, { value: true });
   Object.defineProperty(errorClass, Symbol.hasInstance, {
     value(this: unknown, value: unknown): boolean {
-      // A subclass of the application inherits this function.
+      // Subclasses defined by the application inherit this method, and need the standard check.
       if (this !== errorClass) return Function.prototype[Symbol.hasInstance].call(this, value);
       return typeof value === "object" && value !== null && mark in value;
     },
   });
 }
 
-/** @internal Programs catch it as the error of `JSON.parse`, so it is that, with the mark and the members of a BoatError. */
+/**
+ * @internal Creates the error that `Entry.json` throws. Applications expect the SyntaxError of
+ * `JSON.parse`, so this is a real SyntaxError that also has the members of a BoatError and passes
+ * `instanceof BoatError`.
+ */
 export const notJsonError = (message: string): SyntaxError =>
   Object.defineProperties(
     Object.assign(new SyntaxError(toSafeMessage(message)), {
@@ -268,7 +300,10 @@ export const notJsonError = (message: string): SyntaxError =>
     },
   );
 
-/** @internal `closed` is the signal of the client. If its embedded node has failed, that is the reason of the signal. */
+/**
+ * @internal Creates the error for a call on a closed client. `closed` is the client's signal. If
+ * the embedded node failed, the signal's reason is that failure, which is reported instead.
+ */
 export function closedError(closed?: AbortSignal, applied: Applied = "no"): BoatError {
   if (!(closed?.reason instanceof BoatError))
     return new BoatError("the client is closed", { code: "closed", applied });
@@ -278,10 +313,10 @@ export function closedError(closed?: AbortSignal, applied: Applied = "no"): Boat
 
 const quotedLengthMax = 200;
 
-/** @internal The part of a caller's text that a message repeats. */
+/** @internal Truncates a caller-supplied string for use in an error message. */
 export function shorten(text: string): string {
   if (text.length <= quotedLengthMax) return text;
-  // A secret that is cut would not be recognized any more.
+  // Redact secrets before truncating, because a truncated secret would no longer be detected.
   const start = hideKeys(text.slice(0, 10 * quotedLengthMax));
   return `${start.slice(0, quotedLengthMax).toWellFormed()}…`;
 }
@@ -302,7 +337,7 @@ export const conditionFailedError = (key: string, revision: number): ConditionFa
 export const invalidOperationError = (code: InvalidOperationReason): BoatError =>
   new BoatError(invalidOperationReasons[code], { code, applied: "no" });
 
-/** @internal Throws a BoatError if the number cannot be a revision. */
+/** @internal Returns the number as a revision, or throws a BoatError if it is out of range. */
 export function toRevision(number: number): Revision {
   if (!isUint48(number)) throw invalidOperationError("number-out-of-range");
   return number;
@@ -311,16 +346,24 @@ export function toRevision(number: number): Revision {
 const withAdvice = ({ reason, advice }: Failure): string =>
   advice === undefined ? reason : `${reason}: ${advice}`;
 
-/** @internal The cluster has answered, and nothing was changed. */
+/**
+ * @internal Creates the error for a request that the cluster answered without changing anything.
+ */
 export function replyError(reply: Reply, operation?: Operation): BoatError {
   const failure = classifyReply(reply, operation);
   return new BoatError(withAdvice(failure), { code: failure.library, applied: "no" });
 }
 
-/** @internal A call that reads, and then relies on what it has read, tries this often. Otherwise a faster writer could delay it without end. */
+/**
+ * @internal The maximum number of attempts for a call that reads a value and then depends on it
+ * staying the same. Without a limit, a faster writer could starve the call.
+ */
 export const racesMax = 20;
 
-/** @internal `cause`: what has happened in each attempt. */
+/**
+ * @internal Creates the `conflict` error for a call that lost the race on every attempt. `cause`
+ * describes what kept happening.
+ */
 export const racesLostError = (
   call: string,
   attempts: number,
@@ -331,13 +374,16 @@ export const racesLostError = (
     applied: "no",
   });
 
-/** @internal `hint` is added if no node answers. */
+/**
+ * @internal Creates the error for a rejected request. `hint` is appended to the message if no node
+ * responded.
+ */
 export const rejectionError = (
   { reason, nodes }: Pick<Extract<RequestResult, { kind: "rejected" }>, "reason" | "nodes">,
   hint = "",
 ): BoatError => requestError(classifyResult({ kind: "rejected", reason, nodes }), { hint });
 
-/** The words before the reason. */
+/** The text that precedes the reason in an error message, by kind of failure. */
 const headings: Partial<Record<RequestFailure["kind"], string>> = {
   unreachable: "no node answered: ",
   "no-quorum": "too few nodes answered: ",
@@ -351,7 +397,7 @@ export function requestError(
 ): BoatError {
   const { kind, library: code, applied } = failure;
   const message = `${headings[kind] ?? ""}${withAdvice(failure)}${kind === "unreachable" ? hint : ""}`;
-  // "refused" is no timeout, but programs may catch it as one.
+  // "refused" is not a timeout, but applications may rely on catching it as a TimeoutError.
   const ErrorClass = failure.isTimeout || kind === "refused" ? TimeoutError : BoatError;
   return new ErrorClass(message, { code, applied, settle });
 }

@@ -1,4 +1,4 @@
-/** The locks and the leases of one client, and their orderly end. */
+/** Tracks a client's locks and leases, and releases them gracefully when the client is disposed. */
 
 import type { StorePin } from "../client/known-store.ts";
 import type { LockServices } from "../client/locks/lock-client.ts";
@@ -25,24 +25,30 @@ import { isTraced, traced } from "./tracing.ts";
 
 type Work<T> = (held: Held) => T | Promise<T>;
 
-/** The options and the function, in any order. */
+/**
+ * The trailing arguments of `lock`, `semaphore` and `elect`: the options and the callback, in
+ * either order.
+ */
 export type HoldArguments<T> = readonly (LockOptions | Work<T> | undefined)[];
 
 const lockOptions: readonly (keyof LockOptions)[] = ["ttlMs", "waitMs", "signal"];
 
-/** Time for which disposal waits for aborted work, unless the timeout of the client is longer. */
+/**
+ * How long `dispose` waits by default for aborted lock callbacks to return. The client's timeout is
+ * used instead if it is longer.
+ */
 const windDownMs = 10_000;
 
 /** @internal */
 export class Holdings {
   readonly #calls: Calls;
   readonly #services: LockServices;
-  /** The locks that have a queue entry. */
+  /** Every lock that is currently held or being waited for. */
   readonly #locks = new Set<Lock>();
-  /** The functions that run now. */
+  /** The callbacks that are currently running, keyed by the lock that they run under. */
   readonly #works = new Map<Lock, Promise<unknown>>();
   readonly #leases = new Set<Lease>();
-  /** The leases that are being requested. */
+  /** Lease requests that are still in flight. */
   readonly #grants = new Set<Promise<unknown>>();
   #isDisposing = false;
   #releases: Promise<unknown> | null = null;
@@ -86,12 +92,16 @@ export class Holdings {
     }
   }
 
-  /** Does not fail: what cannot be released ends with its TTL. */
+  /**
+   * Aborts the work running under this client's locks, waits for it, and then releases all locks
+   * and leases. Never throws, because anything that cannot be released expires after its TTL.
+   */
   async releaseAll(limits?: ReleaseLimits): Promise<void> {
     const { closed, timeoutMs } = this.#calls;
     this.#isDisposing = true;
     for (const lock of this.#locks) lock.abort();
-    // Work that winds down can rely on the leases, and on locks without a function.
+    // Wait before releasing anything, because aborted callbacks may still depend on leases, or on
+    // locks that were acquired without a callback.
     const running = [...this.#works.values(), ...this.#grants];
     if (running.length > 0)
       await this.#waitFor(
@@ -144,7 +154,7 @@ export class Holdings {
     }
     if (this.#isDisposing) throw closedError();
     if (work === undefined) return lock;
-    // `work` starts in a later microtask, so that a function that disposes of the client is already registered.
+    // Start `work` in a later microtask, so that it is already in `#works` if it calls `dispose`.
     const running = Promise.resolve(lock).then(work);
     this.#works.set(lock, running);
     let wasHeld = false;
@@ -168,7 +178,8 @@ export class Holdings {
     if (reply.kind !== "lease-granted") throw replyError(reply);
     const { lease: id } = reply;
     let requestedAt = startedAt;
-    // The TTL counts from the request. After a slow one, too little of it is left, until a renewal is quicker.
+    // The TTL is counted from when the request was sent, so a slow grant leaves too little of it.
+    // Keep renewing until a request completes within half the TTL.
     while (client.now - requestedAt > ttlMs / 2) {
       const waitedMs = client.now - requestedAt;
       const timeoutMs = startedAt + (options.timeoutMs ?? this.#calls.timeoutMs) - client.now;
@@ -190,7 +201,10 @@ export class Holdings {
     return lease;
   }
 
-  /** A lock whose work still runs is not released. It ends with its TTL, as after a crash. */
+  /**
+   * Releases all locks and revokes all leases. A lock whose callback is still running is left to
+   * expire after its TTL, as it would after a crash.
+   */
   #release(): Promise<unknown> {
     const locks = [...this.#locks].filter((lock) => !this.#works.has(lock));
     return Promise.allSettled([
@@ -205,7 +219,10 @@ export class Holdings {
   }
 }
 
-/** The lease has no keys, and ends by itself. */
+/**
+ * Creates the error for a lease that took too long to grant. The lease needs no cleanup, since it
+ * has no keys and will expire.
+ */
 const slowGrantError = (ttlMs: number, waitedMs: number): BoatError =>
   new BoatError(
     `lease: the cluster needed ${Math.round(waitedMs)} ms to answer, too long for a lease of ${ttlMs} ms: try again, or use a longer \`ttlMs\``,
@@ -222,7 +239,8 @@ function parseHoldArguments<T>(
   );
   checkArgument(moreWork.length === 0, "`work` must be one function", call);
   checkArgument(more.length === 0, "`work` must be a function, and `options` one object", call);
-  // A promise has no fields, so it would pass as options: `lock(name, work())`.
+  // Catch the mistake `lock(name, work())`. A promise has no own fields, so it would otherwise be
+  // accepted as the options.
   const isPromise = typeof (options as Partial<Promise<T>> | null)?.then === "function";
   checkArgument(!isPromise, "`work` must be a function, not the promise that it returns", call);
   checkOptions(options, lockOptions, call);

@@ -1,24 +1,32 @@
 /**
- * The JSON form of a value. It has two differences from `JSON.stringify`: what JSON cannot
- * represent is an error instead of `{}` or `null`, and the work ends at a limit of the length.
+ * Serializes values as JSON. It differs from `JSON.stringify` in two ways: a value that JSON cannot
+ * represent is an error instead of becoming `{}` or `null`, and serialization stops as soon as the
+ * output exceeds a length limit.
  */
 import { type Argument, argumentError, fieldError, tagOf } from "./arguments.ts";
 import { BoatError, shorten } from "./errors.ts";
 
-/** @internal `rule` completes the error "`value` must be …". */
+/**
+ * @internal A limit on the output length. `rule` completes the error message "`value` must be …".
+ */
 export type JsonLimit = { readonly lengthMax: number; readonly rule: string };
 
-/** What would be lost, and what the caller can do. */
+/** A description of a value that JSON cannot represent, and advice on what to pass instead. */
 type Loss = readonly [what: string, advice: string];
 
 const convert = "convert it to a plain object, or give it a method toJSON";
 const bytesAdvice = "store bytes as the whole value, or encode them as base64";
 const circularLoss: Loss = ["a circular reference", "leave it out"];
-/** Stands for the null that the method toJSON of such a Date returns. */
+/**
+ * Replaces the null that `toJSON` returns for an invalid Date, so that the Date can be reported.
+ */
 const invalidDate = Symbol("invalid Date");
 const streamLoss: Loss = ["a stream", "read it first, and pass its bytes or text"];
 
-/** By the name in `Object.prototype.toString`, which also holds for subclasses, and for objects of other realms such as Jest's. */
+/**
+ * Built-in types that JSON cannot represent, keyed by their `Object.prototype.toString` tag. The
+ * tag also matches subclasses, and objects from other realms such as Jest's sandbox.
+ */
 const lossesByTag = new Map<string, Loss>([
   ["Map", ["a Map", "pass Object.fromEntries(map) or [...map]"]],
   ["Set", ["a Set", "pass [...set]"]],
@@ -38,8 +46,9 @@ const previewLimit: JsonLimit = { lengthMax: 100_000, rule: "" };
 const { isRawJSON } = JSON as { readonly isRawJSON?: (value: unknown) => boolean };
 
 /**
- * @internal Fields that are undefined, and methods beside data, are left out as in
- * `JSON.stringify`.
+ * @internal Serializes a value as JSON, or throws a BoatError if data would be lost or the limit is
+ * exceeded. As in `JSON.stringify`, undefined fields are omitted, and so are the methods of an
+ * object that also has data.
  */
 export function toJson(root: unknown, argument: Argument, limit: JsonLimit): string {
   const writer = new JsonWriter(argument, limit, "refuse");
@@ -48,14 +57,17 @@ export function toJson(root: unknown, argument: Argument, limit: JsonLimit): str
     return writer.text;
   } catch (cause) {
     if (cause instanceof BoatError) throw cause;
-    // A getter or a toJSON has thrown, or the value is nested too deeply.
+    // A getter or a `toJSON` method threw, or the value is nested too deeply.
     const { call, name } = argument;
     const text = `${call}: \`${name}\` cannot be converted to JSON: ${shorten(`${cause}`)}`;
     throw new BoatError(text, { code: "value-not-json", applied: "no", cause });
   }
 }
 
-/** @internal The beginning of any value as JSON, for a message. Does not throw. */
+/**
+ * @internal Returns a possibly truncated JSON preview of any value, for use in a message. Never
+ * throws.
+ */
 export function previewJson(root: unknown): string {
   const writer = new JsonWriter({ call: "", name: "" }, previewLimit, "describe");
   try {
@@ -71,7 +83,10 @@ class JsonWriter {
   readonly #argument: Argument;
   readonly #limit: JsonLimit;
   readonly #onLoss: "refuse" | "describe";
-  /** The objects that contain the current value, and the key that is being written in each. */
+  /**
+   * The objects that enclose the current value, outermost first. `#path` holds the key being
+   * written in each of them.
+   */
   readonly #ancestors: object[] = [];
   readonly #path: (string | number)[] = [];
 
@@ -91,14 +106,18 @@ class JsonWriter {
       throw fieldError(this.#argument, this.#limit.rule, "value-too-long");
   }
 
-  /** Returns the result of the method toJSON, if the value has one. */
+  /**
+   * Returns the result of the value's `toJSON` method, or the value itself if it has no such
+   * method.
+   */
   #convert(value: unknown, key: string | number): unknown {
     const type = typeof value;
     if (value === null || (type !== "object" && type !== "function" && type !== "bigint"))
       return value;
     const { toJSON } = value as { readonly toJSON?: unknown };
     if (typeof toJSON !== "function") return value;
-    // The method of a Buffer, also of a polyfill, makes an array with a number for each byte.
+    // Check the size first, because `toJSON` on a Buffer (or a Buffer polyfill) allocates an array
+    // with one number per byte.
     if (ArrayBuffer.isView(value) && "readUInt8" in value) this.#checkRoom(value.byteLength);
     const converted: unknown = toJSON.call(value, `${key}`);
     return converted === null && tagOf(value) === "Date" ? invalidDate : converted;
@@ -169,14 +188,22 @@ class JsonWriter {
   }
 }
 
-/** Anything but the characters that JSON writes as they are. Surrogates can be alone. */
+/**
+ * Matches any character that JSON may need to escape. That includes all surrogates, because they
+ * may be unpaired.
+ */
 const mayNeedEscape = /[^ !#-[\]-\ud7ff]/;
 
-/** For a short text, a call of `JSON.stringify` takes longer than this test. */
+/**
+ * Quotes a string for JSON. For short strings, checking for special characters is faster than
+ * calling `JSON.stringify`.
+ */
 const quoteString = (text: string): string =>
   text.length > 64 || mayNeedEscape.test(text) ? JSON.stringify(text) : `"${text}"`;
 
-/** The usual object, which needs none of the checks of `lossOf`. */
+/**
+ * Returns whether the value is a plain object. This common case can skip the checks in `lossOf`.
+ */
 const isLiteral = (value: unknown): value is Record<string, unknown> =>
   typeof value === "object" &&
   Object.getPrototypeOf(value) === Object.prototype &&
@@ -187,7 +214,7 @@ function formatKey(key: string | number): string {
   return /^[A-Za-z_$][\w$]*$/.test(key) ? `.${key}` : `[${JSON.stringify(key)}]`;
 }
 
-/** A primitive in an object, or a result of `JSON.rawJSON`. */
+/** Returns whether the object is a boxed primitive or a result of `JSON.rawJSON`. */
 function isScalarObject(object: object): boolean {
   const prototype: unknown = Object.getPrototypeOf(object);
   if (prototype === null) return isRawJSON?.(object) === true;
@@ -218,7 +245,8 @@ function lossOfObject(object: Record<string, unknown>, tag: string): Loss | null
   if (typeof object["then"] === "function") return lossesByTag.get("Promise")!;
   if (typeof object["pipe"] === "function" && typeof object["on"] === "function") return streamLoss;
   if (Object.keys(object).length > 0) return null;
-  // Its data is in private fields, in getters, or in the runtime.
+  // The object keeps its data in private fields, getters or internal slots, so it would be
+  // serialized as `{}`.
   const name = tag === "Object" ? object.constructor?.name || tag : tag;
   return [`an instance of ${name} without public fields`, convert];
 }

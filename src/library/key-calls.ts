@@ -1,4 +1,7 @@
-/** The public calls of `Boat` that the recipes use for keys. The command line makes them with its own requests. */
+/**
+ * The subset of `Boat` methods through which recipes access keys. The CLI implements the same
+ * interface on top of its own requests.
+ */
 import type { RemovalRequests } from "../connection/queue-removal.ts";
 import type { QueueQuery, SweepStep, SweptReply } from "../store/operations/queue-operations.ts";
 import type { CallOptions, ReadOptions, Requests } from "./calls.ts";
@@ -22,17 +25,22 @@ export type KeyCalls = {
   count(range: Range, options?: ReadOptions): Promise<number>;
   txn(transaction: Transaction<AnyTxnStep>, options?: CallOptions): Promise<AnyTxnResult>;
   readClock(key: string, options?: CallOptions): Promise<number>;
-  /** Needs the feature "time-of-day". */
+  /** Reads the store's time. Requires the "time-of-day" feature. */
   readTime(
     options?: CallOptions,
     fields?: { readonly withShifts?: true },
   ): ReturnType<typeof readTime>;
-  /** Needs nodes that support feature level 5. */
+  /**
+   * Queries the jobs, groups or space usage of queues. Requires nodes that support feature level 5.
+   */
   queryQueue<Topic extends QueueQuery["topic"]>(
     query: Query<Topic>,
     options: CallOptions,
   ): Promise<QueryReply<Topic>>;
-  /** These two need the feature "job-selectors". */
+  /**
+   * Runs one step of a bulk change to a queue. This and `removalRequests` require the
+   * "job-selectors" feature.
+   */
   sweepQueue(step: SweepStep, options: CallOptions): Promise<SweptReply>;
   removalRequests(options: CallOptions): RemovalRequests;
 };

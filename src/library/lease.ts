@@ -1,4 +1,7 @@
-/** A lease of this process: has it renewed (client/locks/lease-scheduler.ts) until it is revoked or lost. */
+/**
+ * A lease owned by this process. The scheduler in client/locks/lease-scheduler.ts renews it until
+ * it is revoked or lost.
+ */
 import { type Millis, noDeadline } from "../base/ids.ts";
 import { LeaseRenewer } from "../client/locks/lease-renewer.ts";
 import type { LockServices } from "../client/locks/lock-client.ts";
@@ -6,9 +9,12 @@ import { EventLoop } from "../platform/event-loop.ts";
 import { addAbortListener } from "./abort.ts";
 import { BoatError } from "./errors.ts";
 
-/** Groups keys that exist as long as this process lives. The library renews it. */
+/**
+ * A lease ties keys to the lifetime of this process. The library renews it automatically, and its
+ * keys are deleted when it is revoked or expires.
+ */
 export class Lease {
-  /** Shown by `client lease ls`. */
+  /** The lease ID, as shown by `client lease ls`. */
   readonly id: number;
   readonly #services: LockServices;
   readonly #renewer: LeaseRenewer;
@@ -44,19 +50,22 @@ export class Lease {
     this.#loop.run();
   }
 
-  /** Aborted when the lease may have ended without `revoke`, so that its keys may be deleted. */
+  /**
+   * A signal that aborts if the lease may have been lost, in which case its keys may have been
+   * deleted. Calling `revoke` does not abort it.
+   */
   get signal(): AbortSignal {
     return this.#lost.signal;
   }
 
-  /** Ends the lease and deletes its keys. */
+  /** Revokes the lease and deletes its keys. */
   async revoke(): Promise<void> {
     this.#stop();
     await this.#revoke();
     this.#onEnd(this);
   }
 
-  /** @internal The client is disposed of. */
+  /** @internal Aborts `signal` and revokes the lease. Called when the client is disposed. */
   abortAndRevoke(): Promise<void> {
     if (!this.#isStopped) this.#onLost();
     return this.revoke();

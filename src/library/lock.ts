@@ -1,4 +1,7 @@
-/** Locks, semaphores and elections (client/locks/lock-holder.ts), as promises and abort signals. */
+/**
+ * Exposes locks, semaphores and elections (client/locks/lock-holder.ts) through promises and abort
+ * signals.
+ */
 
 import { must } from "../base/assert.ts";
 import type { Millis } from "../base/ids.ts";
@@ -28,26 +31,38 @@ import {
 import { markAbsolute } from "./namespace.ts";
 import type { TxnCondition } from "./transaction.ts";
 
-/** What the holder of a lock gets. */
+/** The handle passed to a callback that runs while a lock is held. */
 export type Held = {
-  /** Aborted when the lock may be lost: stop the work, and pass the signal on to everything that can be cancelled. */
+  /**
+   * Aborted when the lock may have been lost. Stop working when that happens, and pass this signal
+   * to any operation that can be canceled.
+   */
   readonly signal: AbortSignal;
   /**
-   * The fencing token. It grows from holder to holder. If the protected resource rejects tokens lower than the highest one
-   * it has seen, a holder that was paused for too long can do no harm.
+   * The fencing token, which increases with each new holder. If the protected resource rejects
+   * tokens lower than the highest it has seen, a holder that was paused for too long cannot do any
+   * harm.
    */
   readonly token: number;
-  /** A condition for `txn` that is true while the cluster knows this holder: `txn({ if: [isHeld], do: … })` fences writes to this store. */
+  /**
+   * A `txn` condition that is true while the cluster still considers this client the holder. Use
+   * `txn({ if: [isHeld], do: … })` to fence writes to this store.
+   */
   readonly isHeld: TxnCondition;
 };
 
-/** Options of `lock`, `semaphore` and `elect`. */
+/** Options for `lock`, `semaphore` and `elect`. */
 export type LockOptions = {
-  /** Time after which the cluster releases the lock if this process dies. Default: 10000. */
+  /**
+   * Milliseconds after which the cluster releases the lock if this process dies. Default: 10000.
+   */
   readonly ttlMs?: number;
-  /** Maximum time to wait for the lock. 0: only if it is free. Default: no limit. */
+  /**
+   * Maximum milliseconds to wait for the lock. With 0, the lock is acquired only if it is free.
+   * Default: no limit.
+   */
   readonly waitMs?: number;
-  /** Ends the wait. Has no effect on a lock that is held. */
+  /** Cancels waiting for the lock. It has no effect once the lock is held. */
   readonly signal?: AbortSignal;
 };
 
@@ -57,31 +72,34 @@ export type LockRequest = LockOptions & {
   readonly services: LockServices;
   readonly machine: ClientMachine;
   readonly name: LockName;
-  /** Number of holders at the same time. */
+  /** The maximum number of simultaneous holders. */
   readonly limit: number;
   readonly value: Uint8Array;
-  /** Maximum time to wait for a response when entering and leaving the queue. */
+  /** How long to wait for a response when joining or leaving the lock's queue. */
   readonly timeoutMs: number;
-  /** See `Calls.startTimeoutMs`. */
+  /** The timeout for the first request. See `Calls.startTimeoutMs`. */
   readonly startTimeoutMs?: number;
   /** Aborted when the client is closed. */
   readonly closed: AbortSignal;
-  /** Added to the error if no node answers. */
+  /** Text appended to the error message when no node responds. */
   readonly hint: string;
-  /** Called when the lock has left its queue, or has given that up. */
+  /**
+   * Called once the lock's queue entry has been removed, or the attempt to remove it has been
+   * abandoned.
+   */
   readonly onEnd: () => void;
 };
 
 const defaultTtlMs = 10_000;
 
-/** A lock that is held until it is released, or until its signal is aborted. */
+/** An acquired lock. It is held until you release it or its `signal` is aborted. */
 export class Lock implements Held {
   readonly #request: LockRequest;
   readonly #runner: LockRunner<LockHolder>;
   readonly #lost = new AbortController();
   readonly #acquired = deferred<Lock>();
   readonly #ended = deferred<boolean>();
-  /** null: not acquired yet. */
+  /** The lock's key and fencing token, or null until the lock is acquired. */
   #held: HeldLock | null = null;
   #isReleasing = false;
   readonly #requestedAt: Millis;
@@ -116,7 +134,7 @@ export class Lock implements Held {
     );
   }
 
-  /** @internal Resolves when the lock is held. */
+  /** @internal Joins the lock's queue and resolves once the lock is held. */
   acquire(): Promise<Lock> {
     const { signal, closed, machine } = this.#request;
     addAbortListener(signal, this.#onAborted);
@@ -125,31 +143,31 @@ export class Lock implements Held {
     return machine.wait(this.#acquired.promise);
   }
 
-  /** The fencing token. */
+  /** The fencing token, which increases with each new holder. */
   get token(): number {
     return must(this.#held, "the lock was acquired").token;
   }
 
-  /** A condition for `txn` that is true while the cluster knows this holder. */
+  /** A `txn` condition that is true while the cluster still considers this client the holder. */
   get isHeld(): TxnCondition {
     const { key, token } = must(this.#held, "the lock was acquired");
     return markAbsolute({ key: decodeKey(key), revision: token });
   }
 
-  /** Aborted when the lock may be lost. */
+  /** A signal that aborts when the lock may have been lost. */
   get signal(): AbortSignal {
     return this.#lost.signal;
   }
 
   /**
-   * Resolves when the next client can have the lock. If no node answers, it resolves at the timeout of the client, and the lock is free
-   * at the end of its TTL.
+   * Releases the lock, and resolves once the next client can acquire it. If no node responds, this
+   * resolves after the client's timeout, and the lock is freed when its TTL expires.
    */
   async release(): Promise<void> {
     await this.end();
   }
 
-  /** @internal Releases the lock. Returns whether it was held until now. */
+  /** @internal Releases the lock. Returns false if it had already been lost. */
   end(): Promise<boolean> {
     if (!this.#isReleasing) {
       this.#isReleasing = true;
@@ -163,7 +181,10 @@ export class Lock implements Held {
     return this.release();
   }
 
-  /** @internal The client is disposed of: ends the wait, or asks the holder to stop. A lock that is held is still renewed. */
+  /**
+   * @internal Cancels the wait for the lock or, if the lock is held, aborts `signal` to ask the
+   * holder to stop. A held lock continues to be renewed. Called when the client is disposed.
+   */
   abort(): void {
     if (this.#held === null) return this.#cancel(closedError());
     if (this.#isReleasing) return;
@@ -192,7 +213,10 @@ export class Lock implements Held {
       this.#acquired.reject(notAcquiredError(this.#request, result, this.#requestedAt));
   }
 
-  /** Ends the wait. The queue entry is deleted in the background. */
+  /**
+   * Stops waiting for the lock and rejects with `error`. The queue entry is deleted in the
+   * background.
+   */
   #cancel(error: BoatError): void {
     this.#acquired.reject(error);
     this.#runner.holder.release(this.#request.client.clock.now());

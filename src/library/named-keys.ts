@@ -1,4 +1,7 @@
-/** The calls for named keys (docs/guides/access.md). */
+/**
+ * Manages named keys, which are credentials with rights to specific prefixes. See
+ * docs/guides/access.md.
+ */
 import { explainDenial } from "../client/denial.ts";
 import * as keys from "../connection/named-keys.ts";
 import { isKeyName, keyNameRule } from "../protocol/named-keys.ts";
@@ -18,51 +21,57 @@ import { decodeKey, encodeBound } from "./entry.ts";
 import { invalidOperationError } from "./errors.ts";
 import { warnOnce } from "./recipes/warnings.ts";
 
-/** Options of `createKey` and `childKey`. A prefix also covers the locks, elections, semaphores, queues and rate limits whose names begin with it. */
+/**
+ * Options for `createKey` and `childKey`. A prefix also grants access to the locks, elections,
+ * semaphores, queues and rate limits whose names start with it.
+ */
 export type KeyOptions = CallOptions & {
-  /** Prefixes of the keys that it may read and watch. `""`: all keys. */
+  /** The key prefixes that the credential may read and watch. Use `""` for all keys. */
   readonly read?: string | readonly string[];
-  /** Prefixes of the keys that it may read and write. */
+  /** The key prefixes that the credential may read and write. */
   readonly write?: string | readonly string[];
-  /** The key expires after this time. */
+  /** Milliseconds until the credential expires. */
   readonly ttlMs?: number;
 };
 
-/** Options of `createKey`. */
+/** Options for `createKey`. */
 export type NewKeyOptions = KeyOptions & {
-  /** Its writes, and those of its children, fail with `store-full` if the prefixes of `write` would hold more. Default: no limit. */
+  /**
+   * The maximum bytes stored under the `write` prefixes. A write by this named key or one of its
+   * child keys fails with `store-full` if it would exceed the quota. Default: no limit.
+   */
   readonly quotaBytes?: number;
 };
 
-/** What a key may do. */
+/** The access rights of a credential. */
 export type KeyRights = {
-  /** Prefixes that it may only read. */
+  /** The prefixes to which the credential has read-only access. */
   readonly read: string[];
-  /** Prefixes that it may read and write. */
+  /** The prefixes to which the credential has read and write access. */
   readonly write: string[];
-  /** null: it does not expire. */
+  /** When the credential expires, or null if it never does. */
   readonly expiresAt: Date | null;
 };
 
-/** An item of `namedKeys`. */
+/** A named key, as returned by `namedKeys`. */
 export type NamedKey = KeyRights & {
   readonly name: string;
   readonly createdAt: Date;
-  /** Only for a key with a quota, like `usedBytes`. */
+  /** The named key's storage quota in bytes. Absent if it has no quota. */
   readonly quotaBytes?: number;
-  /** What the prefixes of `write` hold. */
+  /** Bytes stored under the named key's `write` prefixes. Absent if it has no quota. */
   readonly usedBytes?: number;
 };
 
 /** The result of `identity`. */
 export type Identity = KeyRights & {
-  /** The secret of the cluster counts as an operator key. */
+  /** The kind of credential that the client uses. The cluster secret is reported as "operator". */
   readonly role: "operator" | "client" | "reader" | "named" | "child";
-  /** Of the named key, or of the parent of a child key. null for a role key. */
+  /** The name of the named key, or the parent's name for a child key. Null for a role key. */
   readonly name: string | null;
 };
 
-/** `prefix` is the prefix of the namespace. */
+/** A client and its namespace prefix. */
 type Scope = { readonly calls: Calls; readonly prefix: string };
 
 const sender =
@@ -177,7 +186,10 @@ export async function identity(calls: Calls, options: CallOptions): Promise<Iden
   return { role, name, ...toRights(grants, expiresAt) };
 }
 
-/** @internal Returns a function for `Host.writablePrefixes`. The rights of a named key never change, so one answer is enough. */
+/**
+ * @internal Returns the implementation of `Host.writablePrefixes`. It caches the first successful
+ * result, because a named key's rights never change.
+ */
 export function writablePrefixes(calls: Calls): () => Promise<readonly string[]> {
   let known: Promise<readonly string[]> | null = null;
   const ask = async (): Promise<readonly string[]> =>

@@ -1,6 +1,9 @@
 /**
- * The requests of a namespace: adds its prefix to the keys of each operation, and removes it from those of the reply. The key that
- * equals the prefix would have an empty name, so no range contains it.
+ * Implements namespaces by adding a prefix to the keys in each operation and stripping it from the
+ * keys in the reply.
+ *
+ * Ranges exclude the key that equals the prefix, because its name inside the namespace would be
+ * empty.
  */
 import { unreachable } from "../base/assert.ts";
 import type { Committed } from "../connection/connection.ts";
@@ -9,7 +12,10 @@ import type { Requests } from "./calls.ts";
 
 const absolute = Symbol("absolute");
 
-/** @internal Marks a condition or a step whose keys are those of the whole store, also in a namespace: keys of locks and of queues. */
+/**
+ * @internal Marks a condition or step as using absolute keys, to which a namespace does not add its
+ * prefix. Used for the keys of locks and queues.
+ */
 export const markAbsolute = <Part extends object>(part: Part): Part => ({
   ...part,
   [absolute]: true,
@@ -18,7 +24,9 @@ export const markAbsolute = <Part extends object>(part: Part): Part => ({
 /** @internal */
 export const isAbsolute = (part: object): boolean => absolute in part;
 
-/** @internal `prefix` is a binary string. */
+/**
+ * @internal Wraps `requests` so that all keys are relative to `prefix`, which is a binary string.
+ */
 export function requestsBelow(requests: Requests, prefix: string): Requests {
   const strip = (committed: Committed): Committed => ({
     ...committed,
@@ -38,10 +46,10 @@ function addPrefix<Kind extends Operation>(prefix: string, operation: Kind): Kin
   return isAbsolute(operation) ? operation : { ...operation, ...fieldsBelow(prefix, operation) };
 }
 
-/** "" means no key. */
+/** Prefixes an optional key. An empty string means "no key" and stays empty. */
 const optionalBelow = (prefix: string, key: string): string => (key === "" ? "" : prefix + key);
 
-/** The fields of the operation that contain keys. */
+/** Returns the operation's key fields with the prefix added. */
 function fieldsBelow(prefix: string, operation: Operation): object {
   switch (operation.kind) {
     case "put":
@@ -83,7 +91,7 @@ function fieldsBelow(prefix: string, operation: Operation): object {
         success: operation.success.map((step) => addPrefix(prefix, step)),
         failure: operation.failure.map((step) => addPrefix(prefix, step)),
       };
-    // The keys of a queue are those of the whole store.
+    // Queue operations use absolute keys, and the other operations here need no prefix either.
     case "sweep":
     case "queue-query":
     case "access":
@@ -124,7 +132,10 @@ function compareBelow(prefix: string, compare: Compare): Compare {
   return { ...compare, keys: typeof keys === "string" ? prefix + keys : rangeBelow(prefix, keys) };
 }
 
-/** The keys in the reply to an absolute step are not usable afterwards. */
+/**
+ * Strips the prefix from the keys in a reply. This also truncates the keys in replies to absolute
+ * steps, so callers must not use those.
+ */
 function removePrefix<Kind extends Reply>(prefix: string, reply: Kind): Kind {
   const strip = (key: string): string => key.slice(prefix.length);
   const known: Reply = reply;

@@ -1,11 +1,18 @@
-/** How `txn` falls back: without traces below feature level 4, and to cluster time below level 3. */
+/**
+ * Fallbacks for `txn` on older clusters: it omits job traces below feature level 4, and uses
+ * cluster time instead of real time below level 3.
+ */
 import type { Committed } from "../connection/connection.ts";
 import { ifSupported } from "../connection/features.ts";
 import type { Operation, TxnOperation } from "../store/operations/command.ts";
 import type { CallOptions, Requests } from "./calls.ts";
 import { BoatError } from "./errors.ts";
 
-/** @internal Returns null after a refusal that the traces or their guard can have caused. */
+/**
+ * @internal Sends a transaction that includes job traces. Returns null if the cluster does not
+ * support traces, or rejected the transaction for a reason that the traces or their guard may have
+ * caused. The caller can then retry without them.
+ */
 export async function sendTraced(
   calls: Requests,
   encode: () => Operation,
@@ -22,7 +29,10 @@ export async function sendTraced(
   }
 }
 
-/** Below level 3, a `schedule` step in real time falls back to its clock key, if it names one. */
+/**
+ * Returns whether the step is a real-time `schedule` step that can fall back to its clock key below
+ * feature level 3.
+ */
 const hasFallback = (step: TxnOperation): step is Extract<TxnOperation, { kind: "schedule" }> =>
   step.kind === "schedule" && step.time === "real" && step.clock !== "" && step.runAt === undefined;
 

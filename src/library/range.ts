@@ -1,15 +1,18 @@
-/** Ranges of keys as the library's users write them. */
+/** Validates and encodes the key ranges that users pass to the library. */
 import type { KeyRange } from "../store/operations/command.ts";
 import { type Argument, argumentError, checkArgument, checkFields } from "./arguments.ts";
 import { encodeBound } from "./entry.ts";
 
-/** Keys that begin with `prefix`, are at least `from`, and less than `to`. An empty `to` is an error. */
+/**
+ * A range of keys: those that start with `prefix` and lie between `from` (inclusive) and `to`
+ * (exclusive). `to` must not be an empty string.
+ */
 export type Range = { readonly prefix?: string; readonly from?: string; readonly to?: string };
 
 /** @internal */
 export const rangeFields: readonly (keyof Range)[] = ["prefix", "from", "to"];
 
-/** @internal `path` comes before the names of the fields in errors. */
+/** @internal Validates and encodes a range. Error messages prepend `path` to field names. */
 export function encodeRange(range: Range, call: string, path = ""): KeyRange {
   checkFields(range, rangeFields, call, path === "" ? "the range" : `\`${path}\``);
   const field = (name: string): Argument => ({
@@ -17,7 +20,7 @@ export function encodeRange(range: Range, call: string, path = ""): KeyRange {
     name: path === "" ? name : `${path}.${name}`,
   });
   const { prefix = "", from = "", to } = range;
-  // For the store, an empty end means no end.
+  // The store would treat an empty `to` as unbounded.
   if (to === "")
     throw argumentError(`\`${field("to").name}\`, the end of a range, is empty`, call, "key-empty");
   return {
@@ -27,7 +30,10 @@ export function encodeRange(range: Range, call: string, path = ""): KeyRange {
   };
 }
 
-/** @internal The range must have a bound, and no bound may be undefined. Such a mistake would select too many keys. */
+/**
+ * @internal Like `encodeRange`, but requires at least one bound and rejects bounds that are
+ * `undefined`. Either mistake would select more keys than intended.
+ */
 export function encodeExplicitRange(range: Range, call: string, path = ""): KeyRange {
   const hasBound = range?.prefix !== undefined || range?.to !== undefined || Boolean(range?.from);
   checkArgument(

@@ -1,4 +1,4 @@
-/** The calls that read keys. */
+/** Implements the client methods that read keys. */
 
 import { idLimits } from "../base/ids.ts";
 import type { StorePin } from "../client/known-store.ts";
@@ -36,28 +36,31 @@ import {
 import { hasCode, racesLostError, racesMax, replyError } from "./errors.ts";
 import { encodeRange, type Range } from "./range.ts";
 
-/** Options of `list` and `pages`. */
+/** Options for `list` and `pages`. */
 export type ListOptions = ReadOptions & {
-  /** Return at most this many keys. Default: all. */
+  /** The maximum number of keys to return. Default: no limit. */
   readonly limit?: number;
-  /** Begin with the last key. */
+  /** Returns keys in descending order, starting with the last key in the range. */
   readonly reverse?: boolean;
-  /** Return keys and revisions, without the values. */
+  /** Returns only keys and their revisions, without values. */
   readonly keysOnly?: boolean;
 };
 
-/** Options of `history`. */
+/** Options for `history`. */
 export type HistoryOptions = Omit<ReadOptions, "at"> & {
-  /** Return at most this many versions. Default: all. */
+  /** The maximum number of versions to return. Default: no limit. */
   readonly limit?: number;
 };
 
-/** A value that a key has had, or its deletion. */
+/** One item in a key's history: a value that was written, or a deletion. */
 export type Version = (
   | (Entry & { readonly type: "put" })
   | (ListedKey & { readonly type: "delete" })
 ) & {
-  /** The named key that has made the change. Missing for a role key, and for an expiry. */
+  /**
+   * The named key that made the change. Absent if the change was made with a role key or caused by
+   * expiry.
+   */
   readonly author?: string;
 };
 
@@ -68,7 +71,10 @@ const listOptions: readonly (keyof ListOptions)[] = [
   ...readOptions,
 ];
 
-/** Attempts to read all pages at the current revision. It can be compacted before the last page. */
+/**
+ * The maximum number of attempts at a paged read of the current revision, which can be compacted
+ * before the last page is read.
+ */
 const attemptsMax = 3;
 
 /** @internal */
@@ -107,7 +113,7 @@ export function pages(
   })();
 }
 
-/** Checks the arguments. The result reads the pages. */
+/** Validates the arguments and returns a function that reads the pages. */
 function prepareList(
   calls: Requests,
   range: Range,
@@ -166,7 +172,7 @@ export async function remainingTtl(
 ): Promise<number | null> {
   const encoded = checkedKey(key, { call: "ttl", name: "key" });
   checkOptions(options, callOptions, "ttl");
-  // Unlike a get, a list can leave out the value.
+  // Use a list rather than a get, because a list can omit the value.
   const first = { ...listAllKeys, prefix: encoded, limit: 1 };
   const readKey = async () => {
     const [item] = (await reader(calls, options, "listed")(first)).items;
@@ -179,7 +185,8 @@ export async function remainingTtl(
         cause: "the key gets new TTLs too fast",
         advice: "try again",
       });
-    // Each put with a TTL gives the key a lease with a higher id. So a further attempt reads the key and the later leases together.
+    // Every put with a TTL attaches a new lease with a higher ID. To keep up with a writer, a retry
+    // reads the key and a whole page of newer leases in parallel.
     const limit = attempt === 1 ? 1 : storeLimits.listKeysMax;
     const [current, { now, items }] = await Promise.all([
       attempt === 1 ? item : readKey(),
@@ -212,13 +219,17 @@ export async function readClock(
   checkOptions(options, callOptions, "readClock");
   const { reply } = await calls.read(operation, options);
   if (reply.kind !== "found" && reply.kind !== "absent") throw replyError(reply);
-  // The one read that tells the cluster time. It comes second, because an earlier time than the clock's means a restore.
+  // Listing leases is the only read that reports cluster time. It must follow the read of the clock
+  // key, because a cluster time earlier than the key's is interpreted as a restore.
   const leases = { kind: "leases", after: idLimits.uint48Max, limit: 1 } as const;
   const { now } = await reader(calls, options, "leases-listed")(leases);
   return clockReading(reply.kind === "found" ? reply : undefined, now).now;
 }
 
-/** @internal Returns a function that sends a read, and throws unless the reply is of this kind. All its reads go to one store. */
+/**
+ * @internal Returns a function that sends a read and throws unless the reply has the given kind.
+ * All reads sent through the function are pinned to the same store.
+ */
 export const reader =
   <Kind extends Reply["kind"]>(
     calls: Requests,
@@ -232,7 +243,7 @@ export const reader =
     return reply as Extract<Reply, { kind: Kind }>;
   };
 
-/** Returns the revision to read. */
+/** Validates read options and returns the revision to read, where 0 means the current one. */
 function checkRead(options: ReadOptions, fields: readonly string[], call: string) {
   checkOptions(options, fields, call);
   checkFlag(options.linearizable ?? undefined, { call, name: "linearizable" });
@@ -240,7 +251,10 @@ function checkRead(options: ReadOptions, fields: readonly string[], call: string
   return checkRevision(at, { call, name: "at" });
 }
 
-/** @internal Reads again if the revision is compacted meanwhile. */
+/**
+ * @internal Runs a paged read, and restarts it if its revision is compacted partway through. A read
+ * with an explicit `at` revision is not retried.
+ */
 export async function atOneRevision<T>(
   { at = 0 }: ReadOptions,
   read: () => Promise<T>,

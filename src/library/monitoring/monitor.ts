@@ -1,4 +1,7 @@
-/** The metrics and the health of an embedded node, as text for the application's HTTP server. */
+/**
+ * Implements `metrics` and `health`, which return text that an application can serve from its own
+ * HTTP server, typically for an embedded node.
+ */
 import { formatAddress } from "../../base/address.ts";
 import type { FeedMessage } from "../../client/status/cluster-activity.ts";
 import { reportHealth } from "../../client/status/health-checks.ts";
@@ -11,17 +14,20 @@ import { closedError } from "../errors.ts";
 import type { KeyCalls } from "../key-calls.ts";
 import { QueueMetrics, queueMetricLimits } from "./queue-metrics.ts";
 
-/** Options of `health`. */
+/** Options for `health`. */
 export type HealthOptions = CallOptions & {
-  /** "ready": the node can serve calls, like `/readyz`. "alive": it needs no restart, like `/livez`. Default: "ready". */
+  /**
+   * The check to run. "ready" tests whether the node can serve requests, like `/readyz`. "alive"
+   * fails only if the node needs a restart, like `/livez`. Default: "ready".
+   */
   readonly check?: "ready" | "alive";
 };
 
-/** What `health` returns. */
+/** The result of `health`. */
 export type Health = {
-  /** Whether all checks have passed. */
+  /** True if all checks passed. */
   readonly isOk: boolean;
-  /** One line for each check, and a summary. */
+  /** A report with one line per check, followed by a summary. */
   readonly text: string;
 };
 
@@ -55,13 +61,18 @@ export class Monitor {
       const rule = `"ready" or "alive", not ${describeValue(check)}`;
       throw fieldError({ call: "health", name: "check" }, rule);
     }
-    // A node that has failed closes its client. A probe must report that, and not throw.
+    // When an embedded node fails, it closes its client. A health probe must report that instead of
+    // throwing.
     if (this.#calls.closed.aborted) return reportHealth(this.#closedNodes(), check);
     this.#calls.checkCall(options);
     return reportHealth(await this.#wait(this.#observe(options), options), check);
   }
 
-  /** Each instance of an application reports only its own node, so it stays ready while a minority of the nodes is down. */
+  /**
+   * Fetches the status of the embedded node, or of all nodes if there is no embedded node. Each
+   * application instance reports only its own node, so that it stays ready while a minority of
+   * nodes is down.
+   */
   async #observe({
     timeoutMs = this.#calls.timeoutMs,
   }: CallOptions): Promise<readonly FeedMessage[]> {

@@ -1,4 +1,7 @@
-/** The metrics of the library's queues. All scrapes share one reading, whose cost does not depend on the number of jobs. */
+/**
+ * Prometheus metrics for job queues. Scrapes share one cached reading, and the cost of a reading
+ * does not depend on the number of jobs.
+ */
 import type { Clock } from "../../base/clock.ts";
 import { addMs } from "../../base/ids.ts";
 import { sampleLine } from "../../client/status/metrics.ts";
@@ -14,13 +17,16 @@ import { pageOfQueues } from "../recipes/queue-names.ts";
 
 export const queueMetricLimits = {
   queuesMax: 200,
-  /** Per queue. */
+  /** The maximum number of schedules reported per queue. */
   schedulesMax: 100,
-  /** Queues that are read at the same time. */
+  /** The maximum number of queues that are read concurrently. */
   partQueuesMax: 20,
-  /** A reading serves all scrapes of this time. */
+  /** How long a reading is cached before a scrape triggers a new one. */
   freshMs: 2000,
-  /** By default, a scrape waits this long for a reading. It then gets the previous reading, unless that is older than `staleMs`. */
+  /**
+   * How long a scrape waits for a new reading by default. After that, it falls back to the previous
+   * reading unless that is older than `staleMs`.
+   */
   waitMs: 1000,
   staleMs: 60_000,
 } as const;
@@ -36,13 +42,13 @@ const noReading: Reading = { queues: [], isComplete: false };
 
 type QueueMetric = {
   readonly name: string;
-  /** Default: "gauge". */
+  /** The Prometheus metric type. Default: "gauge". */
   readonly type?: "counter";
   readonly help: string;
   readonly samples: (reading: Reading) => readonly (readonly [Record<string, string>, number])[];
 };
 
-/** A queue without a value has no sample. */
+/** Builds one sample per queue, skipping queues for which `value` returns undefined. */
 const ofEach =
   (value: (queue: Queue) => number | undefined): QueueMetric["samples"] =>
   ({ queues }) =>
@@ -143,8 +149,9 @@ export const queueMetricTable: readonly QueueMetric[] = [
     samples: skippedRuns,
   },
   {
-    // A released name and type, which dashboards may use. Adding only `_total` to it would give
-    // the counter the same family name in OpenMetrics.
+    // This gauge has been released, and dashboards may depend on its name and type. The counter
+    // above is not named `…_moments_total` because in OpenMetrics it would then share this gauge's
+    // family name.
     name: "rusty_boat_queue_skipped_moments",
     help: "The same number as rusty_boat_queue_skipped_runs_total, as a gauge. Prefer the counter.",
     samples: skippedRuns,
@@ -168,7 +175,10 @@ export class QueueMetrics {
     this.#clock = clock;
   }
 
-  /** Does not fail: the metrics of the nodes matter most while the store cannot be read. */
+  /**
+   * Returns the queue metrics in Prometheus text format. Never throws, because that would also fail
+   * the scrape of the node metrics, which matter most when the store is unreadable.
+   */
   async format(waitMs: number = queueMetricLimits.waitMs): Promise<string> {
     const { freshMs, staleMs } = queueMetricLimits;
     const ageMs = (): number => this.#clock.now() - this.#last.at;

@@ -1,4 +1,4 @@
-/** Lets a loop wait for a time, or until something that it waits for has happened. */
+/** Lets a loop sleep until a deadline, or until an event wakes it early. */
 import { callAfter, callOnAbort, type Host } from "./host.ts";
 
 /** @internal */
@@ -6,13 +6,13 @@ export class Alarm {
   readonly #host: Host;
   #ring = (): void => undefined;
 
-  /** The alarm also rings when the signal is aborted. */
+  /** Creates an alarm that also rings when `signal` is aborted. */
   constructor(host: Host, signal: AbortSignal) {
     this.#host = host;
     callOnAbort([signal], () => this.ring());
   }
 
-  /** `time` is one of the local clock. */
+  /** Resolves when the local clock reaches `time`, or earlier if `ring` is called. */
   wait(time: number): Promise<void> {
     return new Promise((resolve) => {
       const cancel = callAfter(this.#host, time - this.#host.clock.now(), resolve);
@@ -23,7 +23,10 @@ export class Alarm {
     });
   }
 
-  /** Has no effect if the loop does not wait: it looks at its state before it does. */
+  /**
+   * Wakes the loop if it is waiting. Otherwise it does nothing, which is safe because the loop
+   * checks its state before each wait.
+   */
   ring(): void {
     this.#ring();
   }

@@ -1,40 +1,56 @@
-/** The orderly end of a client: first its workers, whose jobs can still need locks and leases. */
+/**
+ * Graceful shutdown of a client. Workers are stopped first, because their jobs may still need the
+ * client's locks and leases.
+ */
 import type { Clock } from "../../base/clock.ts";
 import { checkOptions } from "../arguments.ts";
 import { warn } from "./warnings.ts";
 
-/** Options of `dispose`. */
+/** Options for `dispose`. */
 export type DisposeOptions = {
   /**
-   * The time that running jobs get to finish. The client is closed at most 4 seconds later.
-   * Default: 10000, and longer waits for locks and for the cluster.
+   * Milliseconds that running jobs are given to finish. The client is closed at most 4 seconds
+   * after that. If omitted, jobs get 10 seconds, and `dispose` waits longer for locks and for the
+   * cluster.
    */
   readonly timeoutMs?: number;
 };
 
-/** A job whose handler has begun, and that a worker has stopped without its completion. */
+/**
+ * A job that was interrupted: its handler had started, but the worker stopped before the job
+ * completed.
+ */
 export type CutJob = { readonly queue: string; readonly id: string };
 
 /** @internal */
 export type StopLimits = {
-  /** For the jobs that run. */
+  /** How long to wait for running jobs to finish. */
   readonly timeoutMs: number | undefined;
   readonly signal?: AbortSignal | undefined;
-  /** For the requests that put jobs back. */
+  /** The timeout for the requests that requeue unfinished jobs. */
   readonly requestMs: number;
 };
 
-/** @internal For the functions that run under locks, and for the requests that release locks. */
+/**
+ * @internal How long to wait for callbacks running under locks (`workMs`), and then for the
+ * requests that release the locks (`releaseMs`).
+ */
 export type ReleaseLimits = { readonly workMs: number; readonly releaseMs: number };
 
-/** @internal The workers of a client. */
+/** @internal The queue workers that belong to a client. */
 export type Workers = {
   readonly running: Set<{ stopWithin(limits: StopLimits): Promise<CutJob[]> }>;
-  /** A worker that starts now would not be stopped. */
+  /**
+   * True once `dispose` has begun. No new worker may start after that, because nothing would stop
+   * it.
+   */
   isDisposing: boolean;
 };
 
-/** @internal After the limit, each step of the end gets this time. The first is for aborted handlers. */
+/**
+ * @internal The time allowed for each remaining shutdown step once `timeoutMs` has elapsed. The
+ * first such step is waiting for aborted handlers.
+ */
 export const lastStepMs = 1000;
 
 /** @internal */
@@ -61,7 +77,11 @@ export async function windDown(
   return cutJobs;
 }
 
-/** `dispose` never throws. As a listener of the process, it gets the name of a signal. */
+/**
+ * Returns the timeout from the options of `dispose`. Invalid options only cause a warning, because
+ * `dispose` never throws. A signal name is ignored, since `dispose` receives one when it is used as
+ * a process signal listener.
+ */
 function timeoutIn(options: DisposeOptions): number | undefined {
   if (typeof options === "string" && /^SIG/.test(options)) return undefined;
   try {

@@ -1,14 +1,19 @@
 /**
- * Keeps a transaction from seeing a key whose TTL had passed before the call. Its first read waits
- * for the deletion of such keys, but only of those in its own range (store/leases/overdue.ts). The
- * later reads have the revision of the first one, which can still contain others.
+ * Prevents a transaction from seeing keys whose TTL expired before `transact` was called.
+ *
+ * The transaction's first read waits until expired keys are deleted, but only those in the range
+ * that it reads (store/leases/overdue.ts). Later reads use the same revision as the first, so they
+ * could still see expired keys in other ranges.
  */
 import type { CallOptions } from "../calls.ts";
 import type { Entry } from "../entry.ts";
 import type { KeyCalls } from "../key-calls.ts";
 import type { Range } from "../range.ts";
 
-/** A read at the revision of the first one, and its result. */
+/**
+ * A read made at the revision of the transaction's first read, together with the entries that it
+ * returned.
+ */
 type LaterRead = {
   readonly calls: KeyCalls;
   readonly range: Range;
@@ -18,15 +23,22 @@ type LaterRead = {
 
 type Run = { readonly hasEnded: boolean };
 
-/** @internal One for all runs of a call. */
+/**
+ * @internal Detects expired keys in a transaction's reads. All attempts of one `transact` call
+ * share an instance.
+ */
 export class ExpiredReads {
   /**
-   * The ranges that were read at the present, with the run that did. A later run has a revision
-   * without the keys that had expired by then. So keys that expire all the time cannot starve it.
+   * Maps each range that was reread at the current revision to the attempt that reread it. Later
+   * attempts skip the check for that range, because their revision no longer contains the keys that
+   * had expired by then. This stops constantly expiring keys from starving the transaction.
    */
   readonly #checkedIn = new Map<string, Run>();
 
-  /** Returns a key that may have expired before the call, or null. */
+  /**
+   * Returns a key from `read` that may have expired before the transaction began, or null if there
+   * is no such key.
+   */
   async find(run: Run, read: LaterRead, options: () => CallOptions): Promise<string | null> {
     const { calls, range, limit } = read;
     const expiring = read.entries.filter(({ expiresAt }) => expiresAt !== undefined);
@@ -34,13 +46,14 @@ export class ExpiredReads {
     const name = JSON.stringify(range);
     if ((this.#checkedIn.get(name) ?? run) !== run) return null;
     const listed = await calls.list(range, { ...options(), limit, keysOnly: true });
-    // If this run has ended, the next run may have chosen its revision already.
+    // If this attempt has already ended, the next one may have picked its revision before this
+    // check, so it must check again.
     if (!run.hasEnded) this.#checkedIn.set(name, run);
     const present = new Map(listed.map((item) => [item.key, item]));
     const expired = expiring.find(({ key, revision, expiresAt }) => {
       const now = present.get(key);
       if (now === undefined) return true;
-      // A key that was written again within its TTL has not expired.
+      // A key that was overwritten before its TTL ran out did not expire.
       return now.revision !== revision && (now.changedAt ?? Infinity) >= expiresAt!;
     });
     return expired?.key ?? null;

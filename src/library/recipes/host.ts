@@ -1,4 +1,7 @@
-/** What a recipe uses of its client: the public calls, and the time and the random numbers of its machine, which tests simulate. */
+/**
+ * The interface between a recipe and its client: the public calls, plus a clock and a random source
+ * that tests can simulate. Also contains timer helpers for recipes.
+ */
 
 import type { Clock } from "../../base/clock.ts";
 import { millis } from "../../base/ids.ts";
@@ -16,16 +19,22 @@ export type PublicCalls = KeyCalls & { watch(options: WatchOptions): Watch };
 
 /** @internal */
 export type Host = {
-  /** The calls in the namespace, and those for the whole store. */
+  /**
+   * The client's calls, relative to its namespace. `root` has the same calls without the namespace
+   * prefix.
+   */
   readonly boat: PublicCalls;
   readonly root: PublicCalls;
-  /** A host whose calls stay with the store of the first reply. In another store, they fail with the code "replaced". */
+  /**
+   * Returns a host whose calls are pinned to the store that sends the first reply. If that store is
+   * replaced, they fail with the code "replaced".
+   */
   readonly inOneStore: (pin: StorePin) => Host;
   /** See `Client.onStoreReplaced`. */
   readonly onStoreReplaced: (listener: () => void) => () => void;
   /** See `ClientMachine.onTimeSkipped`. */
   readonly onTimeSkipped: (listener: () => void) => () => void;
-  /** Of the namespace. */
+  /** The namespace prefix, or an empty string outside a namespace. */
   readonly prefix: string;
   readonly clock: Clock;
   readonly random: Random;
@@ -36,23 +45,26 @@ export type Host = {
   readonly startTimeoutMs: () => number;
   /** Aborted when the client is closed. */
   readonly closed: AbortSignal;
-  /** The host and the process, as locks and jobs name their holder. */
+  /** Identifies this machine and process as the holder of a lock or job. */
   readonly holder: string;
-  /** Prefixes of the keys of the whole store that the client may write; empty while they are unknown. */
+  /**
+   * Returns the absolute key prefixes that the client may write, or an empty list if they could not
+   * be determined.
+   */
   readonly writablePrefixes: () => Promise<readonly string[]>;
-  /** Whether the cluster has the feature, as far as the client knows. */
+  /** Returns whether the cluster supports a feature, as far as the client knows. */
   readonly supports: (feature: Feature) => boolean;
-  /** The time of day of this machine. */
+  /** Returns this machine's wall-clock time in Unix milliseconds. */
   readonly unixMs: () => number;
   readonly latches: Latches;
-  /** `dispose` of the client stops them. */
+  /** The client's queue workers, which `dispose` stops. */
   readonly workers: Workers;
 };
 
-/** @internal Pause before background work is tried again after an error. */
+/** @internal The delay before background work is retried after an error. */
 export const retryMs = 1000;
 
-/** @internal Calls the function after this time, unless the returned one is called before. */
+/** @internal Schedules `call` to run after `ms`, and returns a function that cancels it. */
 export const callAfter = (
   { clock }: Pick<Host, "clock">,
   ms: number,
@@ -62,7 +74,10 @@ export const callAfter = (
     ? clock.scheduleAt(millis(clock.now() + Math.max(0, ms)), call)
     : () => undefined;
 
-/** @internal Calls the function when one of the signals is aborted, or has been, unless the returned one is called before. */
+/**
+ * @internal Invokes `call` when any of the signals aborts, or immediately if one already has.
+ * Returns a function that removes the listeners.
+ */
 export function callOnAbort(
   signals: readonly (AbortSignal | undefined)[],
   call: () => void,
@@ -74,7 +89,10 @@ export function callOnAbort(
   };
 }
 
-/** @internal Waits for this time, or until the signal is aborted or the promise has settled. Returns whether the promise has. */
+/**
+ * @internal Waits until `ms` have passed, `signal` aborts, the client closes, or `until` settles.
+ * Returns true only if `until` settled first.
+ */
 export async function sleep(
   host: Pick<Host, "clock" | "closed">,
   ms: number,
@@ -96,7 +114,10 @@ export async function sleep(
   return hasSettled;
 }
 
-/** @internal An error of a listener does not end the recipe. It is uncaught, as with an `EventTarget`. */
+/**
+ * @internal Calls a user's listener without letting it break the recipe. If the listener throws,
+ * the error is rethrown as an uncaught exception, as `EventTarget` does.
+ */
 export function notify(listener: () => void): void {
   try {
     listener();

@@ -1,27 +1,31 @@
 /**
- * Latches: local locks on the keys over which the transactions of one client would conflict. Latches only save work: whether a
- * transaction commits is decided by the store.
+ * Latches are in-process locks that make one client's transactions take turns on keys where they
+ * would otherwise conflict. They are only an optimization: the store still decides whether a
+ * transaction commits.
  */
 
 /** @internal */
 export type Latch = {
   readonly names: ReadonlySet<string>;
-  /** Resolves when all earlier latches on these names have ended. */
+  /** Resolves when all earlier latches on any of these names have been released. */
   readonly ready: Promise<void>;
-  /** Can be called before `ready`, and several times. `releasesAll`: the later waiters stop waiting for each other. */
+  /**
+   * Releases the latch. It is safe to call this before `ready` resolves, and more than once. With
+   * `releasesAll`, all latches queued behind this one proceed without waiting for each other.
+   */
   end(releasesAll?: boolean): void;
 };
 
 /** @internal */
 export class Latches {
-  /** For each name, the end of the last latch in its line. */
+  /** For each name, a promise that resolves when the last latch in its queue is released. */
   readonly #lasts = new Map<string, Promise<boolean>>();
 
   isTaken(name: string): boolean {
     return this.#lasts.has(name);
   }
 
-  /** Joins all lines at one moment, so latches cannot wait for each other in a circle. */
+  /** Queues a latch on all the names atomically, so that latches cannot deadlock. */
   join(names: ReadonlySet<string>): Latch {
     const earlier = new Set([...names].flatMap((name) => this.#lasts.get(name) ?? []));
     let onEnded = (_releasesAll: boolean): void => undefined;

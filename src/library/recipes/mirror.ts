@@ -1,4 +1,7 @@
-/** A local copy of the keys with a prefix: a list, and then the changes of a watch, one whole revision at a time. */
+/**
+ * Maintains a local copy of the keys under a prefix. It lists the keys once and then applies
+ * changes from a watch, one whole revision at a time.
+ */
 
 import { bytesEqual } from "../../base/bytes.ts";
 import { untilAborted } from "../abort.ts";
@@ -10,18 +13,27 @@ import type { Watch } from "../watch.ts";
 import { callOnAbort, type Host, notify, retryMs, sleep } from "./host.ts";
 import { type StandardSchema, type TypedEntry, toTypedEntry } from "./schema.ts";
 
-/** Options of `mirror`. `timeoutMs` applies to the first list and to the wait for the watch; `signal` also closes the mirror. */
+/**
+ * Options for `mirror`. `timeoutMs` limits the initial list and the wait for the watch to start.
+ * Aborting `signal` cancels the call, or closes the mirror if it is already open.
+ */
 export type MirrorOptions<T = unknown> = CallOptions & {
-  /** Default: all keys. */
+  /** The prefix of the keys to mirror. Default: all keys. */
   readonly prefix?: string;
-  /** Validates each value, and gives `value` its type. */
+  /** A Standard Schema that validates each value and determines the type of `value`. */
   readonly schema?: StandardSchema<T>;
 };
 
-/** What has changed in a mirror: the changes of one revision, or after a new list all differences. */
+/**
+ * A batch of changes to a mirror. It holds the changes of one revision or, if the mirror had to
+ * list its keys again, all differences that it found.
+ */
 export type MirrorUpdate = { readonly revision: number; readonly changes: readonly Change[] };
 
-/** A copy of the keys with a prefix in this process, from `mirror`. It always equals the store at its `revision`. */
+/**
+ * An in-process copy of the keys under a prefix, returned by `mirror`. Its contents always match
+ * the store as of `revision`.
+ */
 export class Mirror<T = unknown> {
   readonly #host: Host;
   readonly #prefix: string;
@@ -30,7 +42,7 @@ export class Mirror<T = unknown> {
   readonly #listeners = new Set<(update: MirrorUpdate) => void>();
   readonly #closed = new AbortController();
   #revision = 0;
-  /** null while the keys are listed. */
+  /** The watch that keeps the copy up to date, or null while the keys are being listed. */
   #watch: Watch | null = null;
   #error: Error | null = null;
 
@@ -73,27 +85,39 @@ export class Mirror<T = unknown> {
     return mirror;
   }
 
-  /** The revision of the store that the copy shows. Changes of other keys do not raise it. */
+  /**
+   * The store revision that the copy reflects. Changes to keys outside the prefix do not advance
+   * it.
+   */
   get revision(): number {
     return this.#revision;
   }
 
-  /** Whether a node that is up to date sends the changes. If not, the copy still shows `revision`, and catches up by itself. */
+  /**
+   * True while the mirror is receiving changes from an up-to-date node. Otherwise the copy still
+   * reflects `revision`, and catches up automatically once it reconnects.
+   */
   get isCurrent(): boolean {
     return !this.#closed.signal.aborted && this.#watch?.connected === true;
   }
 
-  /** Why the keys must be listed again, or why that has failed; null once it has succeeded. */
+  /**
+   * The error that forced the mirror to list its keys again, or the error from its latest attempt
+   * to do so. Null once the list has succeeded.
+   */
   get error(): Error | null {
     return this.#error;
   }
 
-  /** The number of keys. */
+  /** The number of keys in the copy. */
   get size(): number {
     return this.#entries.size;
   }
 
-  /** Returns the entry of a key, which includes the prefix, or null. */
+  /**
+   * Returns the entry for a key, or null if the key does not exist. Pass the full key, including
+   * the prefix.
+   */
   get(key: string): TypedEntry<T> | null {
     if (typeof key !== "string" || !key.startsWith(this.#prefix))
       checkArgument(
@@ -104,7 +128,7 @@ export class Mirror<T = unknown> {
     return this.#entries.get(key) ?? null;
   }
 
-  /** Returns all entries, sorted by the bytes of their keys. */
+  /** Returns all entries, sorted by key in byte order. */
   list(): TypedEntry<T>[] {
     const sorted = Array.from(this.#entries.values(), (entry) => ({
       entry,
@@ -113,7 +137,10 @@ export class Mirror<T = unknown> {
     return sorted.sort((a, b) => (a.bytes < b.bytes ? -1 : 1)).map(({ entry }) => entry);
   }
 
-  /** Calls the listener after each change of the copy. Returns a function that removes it. */
+  /**
+   * Registers a listener that is called after each update to the copy. Returns a function that
+   * removes the listener.
+   */
   onChange(listener: (update: MirrorUpdate) => void): () => void {
     checkArgument(typeof listener === "function", "`listener` must be a function", "onChange");
     const own = (update: MirrorUpdate): void => listener(update);
@@ -121,7 +148,7 @@ export class Mirror<T = unknown> {
     return () => void this.#listeners.delete(own);
   }
 
-  /** Stops following the store. The copy can still be read. */
+  /** Stops updating the copy. You can still read it afterwards. */
   close(): void {
     this.#closed.abort();
   }
@@ -131,8 +158,9 @@ export class Mirror<T = unknown> {
   }
 
   /**
-   * `ready` has the client's timeout, which the caller's `deadline` replaces. When that has passed,
-   * the copy is usable, though not current yet.
+   * Waits until a node serves the watch. If the caller set a `deadline`, it overrides the client
+   * timeout that `watch.ready` uses. Reaching the deadline is not an error: the copy is usable,
+   * just not current yet.
    */
   async #waitUntilServed(watch: Watch, deadline: number | null): Promise<void> {
     const host = this.#host;
@@ -156,7 +184,7 @@ export class Mirror<T = unknown> {
       try {
         const watch = this.#watch ?? (await this.#list({ signal }));
         for await (const update of watch.batches()) await this.#apply(update);
-        // The client of the watch has been closed.
+        // The iteration ends without an error only if the watch or its client was closed.
         this.#watch = null;
       } catch (error) {
         const wasFollowing = this.#watch !== null;
@@ -167,7 +195,10 @@ export class Mirror<T = unknown> {
     }
   }
 
-  /** Makes the copy equal to a new list, and returns the watch that follows it. */
+  /**
+   * Lists the keys, updates the copy to match, and returns a watch that continues from that
+   * revision.
+   */
   async #list(limits: CallOptions): Promise<Watch> {
     const { boat } = this.#host.inOneStore({});
     const prefix = this.#prefix;
@@ -187,7 +218,10 @@ export class Mirror<T = unknown> {
     return this.#watch;
   }
 
-  /** A schema can be asynchronous. So all values are validated before the first one is visible. */
+  /**
+   * Applies an update atomically. A schema can be asynchronous, so all values are validated before
+   * any of them becomes visible.
+   */
   async #apply({ revision, changes }: MirrorUpdate): Promise<void> {
     const entries = await Promise.all(
       changes.map((change) => (change.type === "put" ? toTypedEntry(change, this.#schema) : null)),
@@ -207,6 +241,9 @@ export class Mirror<T = unknown> {
 const needsNewList = (error: unknown): boolean =>
   error instanceof BoatError && (error.code === "compacted" || error.code === "replaced");
 
-/** In a store that was replaced, a revision can belong to another value. */
+/**
+ * Returns whether an entry is unchanged. It also compares the bytes, because after the store is
+ * replaced the same revision can hold a different value.
+ */
 const isSame = ({ revision, bytes }: Entry, known: Entry | undefined): boolean =>
   known?.revision === revision && bytesEqual(known.bytes, bytes);
