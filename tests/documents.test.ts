@@ -17,12 +17,17 @@ const proseOf = (path: string): string => read(path).replace(/^```[\s\S]*?^```|^
 
 /** The anchors that GitHub gives to the headings. */
 const anchorsOf = (path: string): readonly string[] =>
-  [...proseOf(path).matchAll(/^#+ (.*)/gm)].map(([, heading = ""]) =>
-    heading
-      .toLowerCase()
-      .replace(/[^\w -]/g, "")
-      .replaceAll(" ", "-"),
-  );
+  [...proseOf(path).matchAll(/^#+ (.*)/gm)]
+    .map(([, heading = ""]) =>
+      heading
+        .toLowerCase()
+        .replace(/[^\w -]/g, "")
+        .replaceAll(" ", "-"),
+    )
+    .map((anchor, index, all) => {
+      const repetitions = all.slice(0, index).filter((earlier) => earlier === anchor).length;
+      return repetitions === 0 ? anchor : `${anchor}-${repetitions}`;
+    });
 
 function resolves(document: string, link: string): boolean {
   const [file = "", anchor] = link.split("#");
@@ -75,7 +80,9 @@ test("every source file that a page on the internals names exists", () => {
 });
 
 test("the index links to every page", () => {
-  const index = read("docs/README.md");
+  // The library reference has an index of its own.
+  const libraryIndex = read("docs/reference/library.md").replaceAll("](", "](reference/");
+  const index = read("docs/README.md") + libraryIndex;
   // operations.md only forwards the link in the systemd units of earlier releases.
   const unlisted = filesOf("docs/**/*.md").filter(
     (page) => !index.includes(`](${page.slice("docs/".length)})`),
@@ -108,8 +115,7 @@ test("every page with examples in TypeScript is run by a test", () => {
   const others = manual.filter(
     (page) => read(page).includes("```ts\n") && !run.includes(page.slice("docs/".length)),
   );
-  // The generated page has declarations.
-  expect(others).toEqual(["docs/reference/library.md"]);
+  expect(others).toEqual([]);
 });
 
 test("docs/reference/errors.md has a row with a remedy for every error code, and for no other", () => {

@@ -8,12 +8,13 @@ import { API, type Project, SymbolFlags } from "typescript/unstable/async";
 import { parseCommandLine, toggle } from "../shared/command-line.ts";
 import { root } from "../shared/programs.ts";
 import { entryPoints, writeDeclarations } from "./declarations.ts";
+import { libraryPages, type ReferenceEntry } from "./library-pages.ts";
 import { commandsPage, metricsPage } from "./reference-pages.ts";
 
 const { flags } = parseCommandLine({
   name: "build reference",
   description:
-    "Writes library.md, commands.md and metrics.md in docs/reference from the source. An export without a comment is an error.",
+    "Generates the reference of the library, the commands and the metrics in docs/reference. An export without a doc comment is an error.",
   flags: {
     check: toggle("write nothing; exit code 1 if a page is outdated"),
   },
@@ -35,12 +36,8 @@ async function exportsOf(project: Project, file: string): Promise<readonly Expor
   return exports;
 }
 
-/** docs/compatibility.md says what each feature level lacks. Editors still show these sentences. */
-const withoutLevels = (comment: string): string =>
-  comment.replaceAll(/\s+Needs\s+feature\s+level\s+\d\./g, "");
-
 const textOfComment = (comment: string): string =>
-  withoutLevels(comment.replaceAll(/^\/\*\* ?|\s*\*\/$|^ *\*(?!\/) ?/gm, "").trim());
+  comment.replaceAll(/^\/\*\* ?|\s*\*\/$|^ *\*(?!\/) ?/gm, "").trim();
 
 /** The declaration without its comment. TypeScript indents it by four spaces a level. */
 function codeOf(node: Node): string {
@@ -66,68 +63,57 @@ function commentOf(node: Node): string | null {
 
 const codeBlock = (code: string): string => `\`\`\`ts\n${shorten(code)}\n\`\`\``;
 
-/** What a program calls first comes first. */
-function rankOf({ node }: Export): number {
-  if (isTypeAliasDeclaration(node)) return 3;
-  if (!isClassDeclaration(node)) return 0;
-  return /\bclass \w+ extends /.test(codeOf(node)) ? 2 : 1;
-}
-
-/** A class is described by its members, a type and a function by their code. */
-function describeExport({ name, node }: Export): readonly string[] {
+/** Returns the entry of an export. A class also has one entry for each of its public members. */
+function describeExport({ name, node }: Export): readonly ReferenceEntry[] {
   const comment = commentOf(node);
   if (comment === null) missing.push(name);
   const code = codeOf(node);
-  const heading = [`### ${name}`, comment ?? ""];
-  if (!isClassDeclaration(node)) return [...heading, codeBlock(code)];
+  if (!isClassDeclaration(node)) {
+    const blocks = [comment ?? "", codeBlock(code)];
+    return [{ name, isType: isTypeAliasDeclaration(node), blocks }];
+  }
   const members = node.members.filter(
     (member) => !/^(#|private |\[|readonly name\b)/.test(codeOf(member)),
   );
   const head = code.slice(0, code.indexOf(" {"));
   const signature = head === `class ${name}` ? [] : [codeBlock(head)];
-  return [...heading, ...signature, ...describeMembers(name, members)];
+  const entry = { name, isType: false, blocks: [comment ?? "", ...signature] };
+  return [entry, ...describeMembers(name, members)];
 }
 
-/** Signatures of one method without a comment follow the one that has it. */
-function describeMembers(className: string, members: readonly Node[]): readonly string[] {
-  const parts: string[] = [];
-  let lastName = "";
-  for (const member of members) {
-    const code = codeOf(member);
-    const [name = ""] = /\w+(?=[?(<:])/.exec(code) ?? [];
-    const comment = commentOf(member);
-    if (name !== lastName) parts.push(`#### ${className}.${name}`);
-    if (comment !== null) parts.push(comment, codeBlock(code));
-    else if (name === lastName)
-      parts.push(parts.pop()!.replace(/\n```$/, `\n${shorten(code)}\n\`\`\``));
-    else missing.push(`${className}.${name}`);
-    lastName = name;
-  }
-  return parts;
+/** An overload without a comment joins the code block of the overload before it. */
+function describeMembers(className: string, members: readonly Node[]): readonly ReferenceEntry[] {
+  const nameOf = (member: Node): string => `${className}.${/\w+(?=[?(<:])/.exec(codeOf(member))}`;
+  return [...Map.groupBy(members, nameOf)].map(([name, overloads]) => {
+    const blocks: string[] = [];
+    for (const overload of overloads) {
+      const code = codeOf(overload);
+      const comment = commentOf(overload);
+      if (comment !== null) blocks.push(comment, codeBlock(code));
+      else if (blocks.length === 0) missing.push(name);
+      else blocks.push(blocks.pop()!.replace(/\n```$/, `\n${shorten(code)}\n\`\`\``));
+    }
+    return { name, isType: false, blocks };
+  });
 }
 
 const folder = mkdtempSync(join(tmpdir(), "rusty-boat-types-"));
 const missing: string[] = [];
-const parts = [
-  "# Reference of the library",
-  "All exports, from the comments of the code (`bun run build reference`). The [guides](../README.md#guides) have an example of each call.",
-  "Fields are read-only, and `options?` without a type is [`CallOptions`](#calloptions). [Compatibility](../compatibility.md#below-the-latest-level) says which calls need an upgraded cluster.",
-];
+const entries: ReferenceEntry[] = [];
 writeDeclarations(folder);
 const api = new API({ cwd: folder });
-for (const [entryPoint, path] of Object.entries(entryPoints)) {
+for (const path of Object.values(entryPoints)) {
   const file = join(folder, `${path}.d.ts`);
   const snapshot = await api.updateSnapshot({ openFiles: [file] });
   const project = await snapshot.getDefaultProjectForFile(file);
   const exports = await exportsOf(project!, file);
-  parts.push(`## rusty-boat${entryPoint.slice(1)}`);
-  parts.push(...exports.toSorted((a, b) => rankOf(a) - rankOf(b)).flatMap(describeExport));
+  entries.push(...exports.flatMap(describeExport));
 }
 await api.close();
 rmSync(folder, { recursive: true });
 
 if (missing.length > 0) throw new Error(`these exports have no comment: ${missing.join(", ")}`);
-const pages = { library: parts, commands: await commandsPage(), metrics: metricsPage() };
+const pages = { ...libraryPages(entries), commands: await commandsPage(), metrics: metricsPage() };
 for (const [name, blocks] of Object.entries(pages)) {
   const page = `docs/reference/${name}.md`;
   const text = `${blocks.join("\n\n")}\n`;
