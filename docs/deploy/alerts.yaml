@@ -1,0 +1,116 @@
+# Prometheus alert rules for rusty-boat. Add this file to `rule_files` in prometheus.yml.
+#
+# The rules assume one scrape job for each cluster, with "rusty-boat" in its name, and one target
+# for each node. docs/guides/troubleshooting.md explains what to do about each alert.
+groups:
+  - name: rusty-boat-nodes
+    rules:
+      - alert: RustyBoatNodeDown
+        expr: up{job=~".*rusty-boat.*"} == 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot be scraped."
+          description: Run `rusty-boat cluster doctor` to see whether the node is running.
+
+      - alert: RustyBoatMajorityDown
+        expr: 2 * sum by (job) (up{job=~".*rusty-boat.*"}) <= count by (job) (up{job=~".*rusty-boat.*"})
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "At least half of the nodes of {{ $labels.job }} cannot be scraped."
+          description: Without a majority of the voters, the cluster accepts no writes.
+
+      - alert: RustyBoatNoLeader
+        expr: rusty_boat_has_leader == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has no leader."
+          description: The node cannot reach a majority of the voters. Check that UDP is allowed between the nodes.
+
+      - alert: RustyBoatFrequentElections
+        expr: max by (job) (increase(rusty_boat_leader_changes_total[15m])) > 5
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The leader of {{ $labels.job }} changed more than five times in 15 minutes."
+          description: Look for packet loss, CPU throttling or a slow disk.
+
+      - alert: RustyBoatSlowDisk
+        expr: histogram_quantile(0.99, rate(rusty_boat_sync_duration_seconds_bucket[5m])) > 0.5
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "The 99th percentile of fsync on {{ $labels.instance }} is above 500 ms."
+          description: Every write waits for an fsync on a majority of the nodes.
+
+      - alert: RustyBoatDiskFull
+        expr: rusty_boat_disk_full == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is full."
+          description: The node falls behind until there is free space again.
+
+  - name: rusty-boat-store
+    rules:
+      - alert: RustyBoatStoreFillingUp
+        expr: max by (job) (rusty_boat_quota_warning) == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The store of {{ $labels.job }} uses at least 80 % of its quota."
+          description: Run `rusty-boat client du` to see which prefixes use the most space.
+
+      - alert: RustyBoatStoreFull
+        expr: max by (job) (rusty_boat_store_bytes / (rusty_boat_quota_bytes > 0)) > 0.95
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "The store of {{ $labels.job }} uses more than 95 % of its quota."
+          description: At the quota, writes that grow the store fail with `store-full`.
+
+      - alert: RustyBoatLimitNearlyReached
+        expr: max by (job, limit) (rusty_boat_limit_warning) == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "At least 80 % of the limit {{ $labels.limit }} is in use."
+          description: Run `rusty-boat cluster doctor` to see which client uses the most.
+
+  - name: rusty-boat-queues
+    rules:
+      - alert: RustyBoatQueueHasNoWorker
+        expr: max by (job, queue) (rusty_boat_queue_blocked{reason="no-worker"}) == 1
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "Jobs are waiting in the queue {{ $labels.queue }}, but no worker is taking them."
+
+      - alert: RustyBoatQueueBacklog
+        expr: >
+          max by (job, queue) (rusty_boat_queue_oldest_due_seconds) > 600
+          unless max by (job, queue) (rusty_boat_queue_paused) == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "A job in the queue {{ $labels.queue }} has been waiting for more than 10 minutes."
+          description: Add workers, raise the queue's limits, or check whether one group is flooding it.
+
+      - alert: RustyBoatJobsFailing
+        expr: max by (job, queue) (increase(rusty_boat_queue_failed_jobs_total[15m])) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "Jobs in the queue {{ $labels.queue }} have failed their last attempt."
+          description: They stay in the dead-letter list until you retry or discard them.
+
+  - name: rusty-boat-backup
+    rules:
+      - alert: RustyBoatBackupBehind
+        expr: rusty_boat_backup_lag_seconds > 60
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "The backup on {{ $labels.instance }} is more than a minute behind."
+          description: If the cluster is lost now, a restore will miss the latest writes.
