@@ -130,8 +130,8 @@ export const etcdCommand = command({
         nodes: endpoint.nodes,
         timeoutMs: observeMs,
       });
-      // This process shares the machine with a node, so it is limited to half of the memory. A
-      // generous limit means less time spent on garbage collection.
+      // This process shares the machine with a node, so it budgets for half of the memory. A
+      // generous budget means less time spent on garbage collection.
       garbageCollector.setMemoryMax(memoryLimitBytes() / 2);
       // The etcd server is loaded lazily because the HTTP server's process does not need it.
       const { EtcdServer } = await import("../../../gateway/etcd/server.ts");

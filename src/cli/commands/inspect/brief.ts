@@ -1,6 +1,7 @@
 /**
- * The brief view of one log: its terms, votes and entries in the order of the file, each entry with
- * its outcome. An entry is held back until the log shows that it was committed or replaced.
+ * The brief view of a single log. It shows terms, votes and entries in file order, along with each
+ * entry's outcome. An entry is not printed until the log shows whether it was committed or
+ * replaced, or until the log ends.
  *
  *   (log "data/node1.log" (node 1) (cluster "87bbe194d24e") (voters 1 2 3))
  *   (term 1 (voted-for 2))
@@ -33,9 +34,12 @@ type HeldEntry = {
   readonly kind: "entry";
   readonly entry: Entry;
   readonly unixMs: number | undefined;
-  /** null: not known yet. */
+  /** The entry's outcome, or null if it is not known yet. */
   outcome: EntryOutcome | null;
-  /** It was printed as uncommitted, and is printed again with its outcome. */
+  /**
+   * Whether the entry has already been printed as uncommitted. If so, it is printed again once its
+   * outcome is known.
+   */
   isAnnounced: boolean;
 };
 
@@ -44,13 +48,13 @@ type HeldLine =
   | { readonly kind: "term"; readonly state: HardState }
   | { readonly kind: "note"; readonly value: Sexp; readonly comment: string | null };
 
-/** The steps of a transaction, and the items of any other list. */
+/** The maximum number of items shown for a list, such as the steps of a transaction. */
 export const shownItemsMax = 8;
 
 const timeColumns = "09:20:01.630".length;
 const commandIndent = 4;
 
-/** Adds the comment if the last line has room for it. */
+/** Appends a comment to the last line of `text`, if it fits on the screen. */
 export function withComment(text: string, comment: string | null, screen: Screen): string {
   if (comment === null) return text;
   const commented = `${text} ${screen.colors.dim(`; ${comment}`)}`;
@@ -67,13 +71,13 @@ export class BriefPrinter {
   readonly #explainer = new Explainer();
   #path = "";
   #tracker = new EntryTracker();
-  /** In the order of the file. */
+  /** The lines waiting to be printed, in file order. */
   #held: HeldLine[] = [];
   readonly #undecided = new Map<Entry, HeldEntry>();
   #hasHeader = false;
   #commitIndex = 0;
   #date = "";
-  /** The last entry that was not printed in full. */
+  /** The index of the last entry that was abbreviated, or null if all were printed in full. */
   #shortened: number | null = null;
 
   constructor(context: CommandContext, options: ListOptions) {
@@ -94,7 +98,8 @@ export class BriefPrinter {
       if (held !== undefined) held.outcome = outcome;
       this.#undecided.delete(entry);
     }
-    // A vote may follow the last term, and then both share a line.
+    // Printing stops at the first undecided entry. A trailing term is also held back, because a
+    // vote may follow and the two share a line.
     const count = this.#held.findIndex((line, at) =>
       line.kind === "entry"
         ? line.outcome === null
@@ -195,7 +200,7 @@ export class BriefPrinter {
     const brief = briefEntry(entry);
     const outcome = held.outcome ?? { kind: "unknown" };
     const { columns } = this.#screen;
-    // A line that has one colour as a whole has no colours inside.
+    // If the whole line is tinted, its parts are not colored individually.
     const tint = tintOf(outcome, brief.isRoutine);
     const screen = tint === null ? this.#screen : { columns, colors: noColors };
     const { colors } = screen;
@@ -222,7 +227,11 @@ type EntryParts = {
   readonly isRoutine: boolean;
 };
 
-/** One line if possible. A transaction, and a command whose purpose needs the room, are indented below it. */
+/**
+ * Lays out an entry on one line if possible. Otherwise the command is indented on the lines below.
+ * A command is moved there instead of being abbreviated if it is a transaction or has a purpose to
+ * show, unless it is routine.
+ */
 function layOutEntry(
   { start, command, end, comment, purpose, isRoutine }: EntryParts,
   screen: Screen,
@@ -257,7 +266,10 @@ function describeOutcome(outcome: EntryOutcome, isAnnounced: boolean): readonly 
 
 const formatDate = (unixMs: number): string => new Date(unixMs).toISOString().split("T")[0]!;
 
-/** Without the time of day, a command has the cluster time. */
+/**
+ * Formats an entry's wall-clock time. If that is unknown, uses the cluster time instead, or nothing
+ * for a routine entry.
+ */
 function formatEntryTime({ entry, unixMs }: HeldEntry, isRoutine: boolean): string {
   if (unixMs !== undefined) return formatTimeOfDay(new Date(unixMs));
   return isRoutine ? "" : `+${(entry.time / 1000).toFixed(3)}s`;

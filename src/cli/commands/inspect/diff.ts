@@ -1,7 +1,8 @@
 /**
- * `inspect --diff`: finds the first entry in which the logs of two nodes differ. It is a conflict (exit 1)
- * if both nodes know the entry to be committed, or if index and term are equal and the content is not: Raft
- * excludes both. Any other difference is an uncommitted tail.
+ * `inspect --diff`: finds the first entry at which two nodes' logs differ. The difference is a
+ * conflict (exit code 1) if both nodes know the entry to be committed, or if the entries have the
+ * same index and term but different content. Raft rules out both cases. Any other difference is
+ * just an uncommitted tail.
  */
 import { bytesEqual } from "../../../base/bytes.ts";
 import { exitCodes } from "../../../base/error.ts";
@@ -17,18 +18,21 @@ import type { LogFiles } from "./log-files.ts";
 import { finalEntries, type LoggedEntry, type LogScan, scanLog } from "./log-reader.ts";
 
 type LogComparison = {
-  /** Range of equal entries. Empty if `to` is less than `from`. */
+  /** The range of indexes in which the logs agree. Empty if `to` is less than `from`. */
   readonly agree: { readonly from: number; readonly to: number };
   readonly difference: {
     readonly index: number;
-    /** "content": the terms are equal. */
+    /** How the entries differ. "content" means that they have the same term. */
     readonly by: "term" | "content";
     readonly a: LoggedEntry;
     readonly b: LoggedEntry;
   } | null;
 };
 
-/** "conflict": a violation of Raft. "tail": one log is longer, or has entries that will be replaced. */
+/**
+ * The result of comparing two logs. "conflict" means that Raft's guarantees were violated. "tail"
+ * means that one log is longer, or ends with entries that will be replaced.
+ */
 type DiffVerdict = "same" | "tail" | "conflict";
 
 export async function diffLogs(
@@ -76,7 +80,8 @@ function compareLogs(a: LogScan, b: LogScan): LogComparison {
   let loggedB = entriesB.next().value;
   for (const loggedA of entriesA) {
     const { index } = loggedA.entry;
-    // If a snapshot from the leader replaced a part of a log, that log has no entries there.
+    // A log has a gap wherever a snapshot from the leader replaced its entries, so those indexes
+    // are skipped.
     while (loggedB !== undefined && loggedB.entry.index < index) loggedB = entriesB.next().value;
     if (loggedB === undefined) break;
     if (loggedB.entry.index > index) continue;

@@ -1,4 +1,7 @@
-/** The time of day of log entries. An entry has only cluster time; the last "time" command of its term ties the two. */
+/**
+ * Works out the wall-clock time of log entries. An entry stores only cluster time, and the most
+ * recent "time" command in the same term gives the offset between the two clocks.
+ */
 
 import { dirname } from "node:path";
 import { bytesEqual } from "../../../base/bytes.ts";
@@ -12,13 +15,21 @@ import { deserializeClock } from "../../../store/time/time-blocks.ts";
 import { firstHeaderOf, folderFiles, type LogFiles } from "./log-files.ts";
 import type { LogRecord } from "./log-reader.ts";
 
-/** Valid for the entries of `term` from `index` on. */
+/**
+ * The offset from cluster time to Unix time, valid for the entries of `term` starting at `index`.
+ */
 type Tie = { readonly term: number; readonly index: number; readonly unixOffset: number };
 
-/** Other commands are not decoded. */
+/**
+ * The first two bytes of an encoded "time" command. Checking them avoids decoding every other
+ * command.
+ */
 const timeCommandStart = encodeCommand({ kind: "time", unixMs: 0, doubtMs: 0 }).subarray(0, 2);
 
-/** The clock is one of the first blocks of a snapshot, which are small. */
+/**
+ * How much of a snapshot to read in order to find its clock, which is in one of the small blocks at
+ * the start.
+ */
 const snapshotStartBytes = 1 << 14;
 
 export class EntryTimes {
@@ -29,7 +40,10 @@ export class EntryTimes {
     this.#ofSnapshot = tieInSnapshot(log);
   }
 
-  /** Call it for all entries in order. Returns Unix milliseconds, or null if the files do not tell. */
+  /**
+   * Returns an entry's wall-clock time in Unix milliseconds, or null if it cannot be determined
+   * from the files. Must be called for every entry, in log order.
+   */
   next({ kind, body, term, index, time }: Entry): number | null {
     const isTime = kind === "command" && bytesEqual(body.subarray(0, 2), timeCommandStart);
     const command = isTime ? decodeCommand(body) : null;
@@ -39,7 +53,7 @@ export class EntryTimes {
   }
 }
 
-/** Adds the time of day to the records of entries. */
+/** Adds the wall-clock time to each entry record for which it is known. */
 export function* withTimes(records: Iterable<LogRecord>, times: EntryTimes): Generator<LogRecord> {
   for (const record of records) {
     const read = record.located.record;
@@ -48,7 +62,10 @@ export function* withTimes(records: Iterable<LogRecord>, times: EntryTimes): Gen
   }
 }
 
-/** Uses the node's newest snapshot in the folder: the log names its snapshot only near its end. */
+/**
+ * Reads the clock offset from the node's newest snapshot in the folder. The snapshot is found by
+ * listing the folder because the log refers to it only near its end.
+ */
 function tieInSnapshot(log: LogFiles): Tie | null {
   const header = firstHeaderOf(log);
   if (header === null) return null;

@@ -1,4 +1,4 @@
-/** Errors of `inspect`. */
+/** The errors reported by `inspect`. */
 import { exitCodes, OperatorError, type OperatorErrorDetails } from "../../../base/error.ts";
 import type { DiskError } from "../../../storage/disk.ts";
 import { describeSnapshotProblem, diskSuggestions } from "../../../storage/errors.ts";
@@ -7,7 +7,10 @@ import type { SnapshotLoadFailure } from "../../../storage/snapshot.ts";
 const inspectError = (details: OperatorErrorDetails): OperatorError =>
   new OperatorError({ effect: "nothing was changed", ...details });
 
-/** `existing`: the log files in the folder. */
+/**
+ * Creates the error for a path that does not exist. `existing` lists the log files in the same
+ * folder, for the suggestion.
+ */
 export const fileNotFoundError = (path: string, existing: readonly string[]): OperatorError =>
   inspectError({
     code: "no-such-file",
@@ -23,7 +26,10 @@ export const fileNotFoundError = (path: string, existing: readonly string[]): Op
     exitCode: exitCodes.usage,
   });
 
-/** `logs`: the log files in the folder. */
+/**
+ * Creates the error for a path that is a folder. `logs` lists the log files inside it, for the
+ * suggestion.
+ */
 export const isDirectoryError = (path: string, logs: readonly string[]): OperatorError =>
   inspectError({
     code: "is-a-folder",
@@ -55,8 +61,8 @@ export const notJournalError = (path: string, size: number): OperatorError =>
   });
 
 /**
- * A file with bytes that a node has removed from the end of its log. They can only be read together with the
- * log.
+ * Creates the error for a file that holds bytes which a node truncated from the end of its log.
+ * Those bytes can be read only together with the log.
  */
 export const truncatedTailError = (
   path: string,
@@ -81,7 +87,10 @@ export const readFailedError = (error: DiskError): OperatorError =>
     exitCode: exitCodes.environment,
   });
 
-/** The state can only be computed from the first entry, or from a snapshot. */
+/**
+ * Creates the error for a log whose beginning is missing. The store's state can be computed only
+ * from the first entry or from a snapshot.
+ */
 export const missingStartError = (path: string, firstIndex: number): OperatorError =>
   inspectError({
     code: "log-incomplete",
@@ -94,7 +103,7 @@ export const missingStartError = (path: string, firstIndex: number): OperatorErr
     exitCode: exitCodes.dataDamaged,
   });
 
-/** `index` was requested from a file whose last entry is `last`. */
+/** Describes a request for entry `index` from a file whose last entry is `last`. */
 type MissingIndex = { readonly path: string; readonly index: number; readonly last: number };
 
 export const noSuchEntryError = (details: MissingIndex): OperatorError =>

@@ -1,27 +1,40 @@
 /**
- * Lets a store leave its values in the files that `inspect` reads, so that memory use depends only on the keys. The reader
- * says where in a file the bytes are that it applies next; a value that is found in them is read again when it is needed.
+ * Lets a store leave its values in the files that `inspect` reads, so that memory use depends only
+ * on the keys. Before applying a chunk of data, the reader reports where in a file it came from.
+ * Any value found within that chunk is stored as a file position and read again when needed.
  */
 import type { ByteRange } from "../../../base/bytes.ts";
 import type { ByteSource } from "../../../storage/record-reader.ts";
 import type { ExternalValues } from "../../../store/keys/version-layout.ts";
 
-/** Bytes, and the handle of the first one. */
+/** A chunk of bytes from a source, with the handle of its first byte. */
 type Origin = { readonly bytes: Uint8Array; readonly handle: number };
 
-/** A handle is a position in the concatenation of all sources. */
+/**
+ * A source and the handle of its first byte. A handle is an offset into the concatenation of all
+ * sources.
+ */
 type PlacedSource = { readonly source: ByteSource; readonly begin: number };
 
 export class FileValues implements ExternalValues {
   readonly bytesMin = 64;
-  /** For tests: the size of the values that were not found in a file. */
+  /**
+   * The total size of the values that were not found in a file and had to be copied into memory.
+   * Used by tests.
+   */
   copiedBytes = 0;
   readonly #sources: PlacedSource[] = [];
   #applied: Origin | null = null;
-  /** An update can keep the value that it has read. */
+  /**
+   * The most recently read value. It is remembered because an update may write back the value that
+   * it has just read.
+   */
   #lastRead: Origin | null = null;
 
-  /** The next values are probably parts of `bytes`, which the source contains at this offset. */
+  /**
+   * Declares that the next values to be added probably lie within `bytes`, which is located at
+   * `offset` in `source`.
+   */
   setOrigin(source: ByteSource, offset: number, bytes: Uint8Array): void {
     this.#applied = { bytes, handle: this.#place(source) + offset };
   }
@@ -41,7 +54,10 @@ export class FileValues implements ExternalValues {
     return this.#lastRead.bytes;
   }
 
-  /** Returns the handle of the first byte of the source. */
+  /**
+   * Registers a source, unless it is already the most recent one, and returns the handle of its
+   * first byte.
+   */
   #place(source: ByteSource): number {
     const last = this.#sources.at(-1);
     if (last?.source === source) return last.begin;

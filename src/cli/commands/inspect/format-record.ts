@@ -1,7 +1,8 @@
 /**
- * Formats a record as one line: as JSON, or as an s-expression with the same fields. The s-expression of an entry has its
- * command and ends with the replaced entries:
- * `(entry (offset 416) (index 5) (term 2) (time 1200) (request … (put "k" "v")) (replaces 5 7))`.
+ * Formats a journal record as one line, either as JSON or as an s-expression with the same fields.
+ * The s-expression for an entry includes its command, followed by the range of entries that it
+ * replaces: `(entry (offset 416) (index 5) (term 2) (time 1200) (request … (put "k" "v")) (replaces
+ * 5 7))`.
  */
 import { unreachable } from "../../../base/assert.ts";
 import { bytesJson, keyJson } from "../../../base/bytes.ts";
@@ -15,7 +16,10 @@ import { commandToSexp, replyToSexp } from "../../../store/operations/sexpr.ts";
 import { jsonToSexpFields } from "../../output/format-values.ts";
 import { decodeAnyCommand, type EntryOutcome, type LogRecord } from "./log-reader.ts";
 
-/** `outcome` is null in a list of records, which does not determine it. */
+/**
+ * A record selected for printing. `outcome` is null in a plain list of records, which does not
+ * track outcomes.
+ */
 export type SelectedRecord = LogRecord & { readonly outcome: EntryOutcome | null };
 
 export const recordSexp = ({ located, replaces, outcome, unixMs }: SelectedRecord): Sexp =>
@@ -61,7 +65,10 @@ export function bodySexp(entry: Entry): Sexp {
   return command === null ? tagged("unreadable", entry.body) : commandToSexp(command);
 }
 
-/** Every line contains the first seven fields. They are null if the record does not have them. */
+/**
+ * Returns the JSON form of a record. The first seven fields are always present, and are null if
+ * they do not apply to the record.
+ */
 export function recordJson({ path, located, replaces, outcome, unixMs }: SelectedRecord): object {
   const { record, offset, length } = located;
   const { kind } = record;
@@ -97,7 +104,10 @@ function fieldsJson({ kind: _, ...fields }: Exclude<JournalRecord, { kind: "entr
   return toJson({ ...hardState, ...others, members: configuration });
 }
 
-/** An entry has its command as text, and the parameters of the command. */
+/**
+ * Returns the JSON fields of an entry, including its command both as text and as individual
+ * parameters.
+ */
 function entryJson(entry: Entry): object {
   const { index, term, time, kind: entryKind } = entry;
   return {
@@ -128,14 +138,18 @@ function commandParameters(command: StoreCommand | null): object {
   return { op, ...parameters, ...request };
 }
 
-/** The name of the command or operation, as in its text. null: this version cannot decode it. */
+/**
+ * Returns the name of a command or operation as it appears in text output. A null command, which
+ * this version could not decode, is called "unreadable".
+ */
 export function operationOf(command: StoreCommand | null): string {
   return command?.kind === "request" ? command.operation.kind : (command?.kind ?? "unreadable");
 }
 
 /**
- * Converts a record or a command. Each text in them is a key or ASCII, and each byte array is a value. Ids of clusters
- * and incarnations are printed as everywhere else.
+ * Converts a record or command to JSON. Every string is treated as a key, which is also correct for
+ * ASCII text, and every byte array as a value. Cluster and incarnation IDs use their usual hex
+ * format.
  */
 export function toJson(value: object): object {
   const convert = (field: unknown, name: string): unknown => {
@@ -148,7 +162,8 @@ export function toJson(value: object): object {
     if (Array.isArray(field)) return field.map((item) => convert(item, name));
     return typeof field === "object" && field !== null ? toJson(field) : field;
   };
-  // As in the text of a record, which people paste into reports.
+  // Password hashes are omitted, as they are in text output, because people paste records into bug
+  // reports.
   const shown = Object.entries(value).filter(([name]) => name !== "passwordHash");
   const entries = shown.map(([name, field]) => [name, convert(field, name)]);
   return Object.fromEntries(entries);

@@ -1,6 +1,6 @@
 /**
- * `rusty-boat inspect FILE…`: reads the log and snapshot files of a node. The node may be running or
- * stopped, and no file is changed.
+ * `rusty-boat inspect FILE…`: reads a node's log and snapshot files without changing them. The node
+ * may be running or stopped.
  */
 
 import { must, unreachable } from "../../../base/assert.ts";
@@ -204,8 +204,9 @@ function chooseView(call: CommandInput<typeof inspectArgs>): ListView {
 }
 
 /**
- * A list without filters, or only with --kind, reads the given file. Everything else reads the whole
- * log. So does the brief view of several files, because `node*.log` also matches closed segments.
+ * Decides whether to read only the given files or the whole log. A list with no filters, or with
+ * only --kind, reads just the given files. Everything else reads the whole log. That includes the
+ * brief view of several files, because `node*.log` also matches closed segments.
  */
 function searchScopeOf(plan: InspectPlan, paths: readonly string[]): SearchScope {
   if (plan.kind !== "list" && plan.kind !== "follow") return "log";

@@ -1,4 +1,7 @@
-/** Prints the records of files or logs, or the history of a key, one record per line. `--follow` also prints new records. */
+/**
+ * Prints the records of files or whole logs, or the history of a key, one record per line. With
+ * `--follow`, it also prints new records as they are written.
+ */
 
 import { type Sexp, symbolOrString, tagged } from "../../../base/sexpr.ts";
 import type { OpenFile } from "../../../platform/disk.ts";
@@ -37,19 +40,25 @@ import {
 } from "./log-reader.ts";
 import { hasFilter, involvesKey, isSelected, type ListOptions } from "./selection.ts";
 
-/** "brief": what happened (brief.ts). "records": every record of the files. */
+/**
+ * The style of a listing. "brief" summarizes what happened (see brief.ts), and "records" prints
+ * every record in the files.
+ */
 export type ListView = "brief" | "records";
 
 export type ListPlan = { readonly view: ListView; readonly options: ListOptions };
 
-/** Receives the records of one log after the other. */
+/** Prints the records of one or more logs, one log at a time. */
 type LogPrinter = {
-  /** `replay` is the store before the first entry, if the outcomes are to have replies. */
+  /**
+   * Starts a new log. `replay` is the store's state before the first entry, or null if outcomes
+   * should be shown without replies.
+   */
   startLog(log: LogFiles, replay: Replay | null): void;
   add(record: LogRecord): Promise<void>;
-  /** The followed log has not changed for a while. */
+  /** Called when a log that is being followed has not changed for a while. */
   onIdle?(): Promise<void>;
-  /** Prints the entries whose outcome is still unknown. */
+  /** Ends the current log, printing any entries whose outcome is still unknown. */
   endLog(): Promise<void>;
   printUnfinishedWrite?(part: UnreadablePart): Promise<void>;
 };
@@ -64,7 +73,7 @@ function createPrinter(
   return new RecordPrinter(context, { ...options, showsFileNames });
 }
 
-/** Prints the logs, one after the other. If a log is damaged, prints its readable part, then throws. */
+/** Prints each log in turn. If a log is damaged, prints its readable part and then throws. */
 export async function listLogs(
   logs: readonly LogFiles[],
   plan: ListPlan,
@@ -86,10 +95,16 @@ export async function listLogs(
   }
 }
 
-/** Signal handlers run only between two turns of the event loop. */
+/**
+ * The number of records to print before yielding to the event loop, so that signal handlers get a
+ * chance to run.
+ */
 const recordsPerTurn = 500;
 
-/** Returns the number of records. */
+/**
+ * Passes records to the printer until they run out or a signal arrives. Returns the number of
+ * records passed.
+ */
 async function addRecords(
   printer: LogPrinter,
   records: Iterable<LogRecord>,
@@ -105,7 +120,7 @@ async function addRecords(
   return count;
 }
 
-/** Warns if the requested entries are older than the available files. */
+/** Warns if the requested entries are older than the first entry in the available files. */
 async function warnOfMissingStart(
   { log, indexBefore }: LogScan,
   { key, from }: ListOptions,
@@ -122,7 +137,7 @@ class RecordPrinter implements LogPrinter {
   readonly #context: CommandContext;
   readonly #output: Output;
   readonly #options: ListOptions & { readonly showsFileNames: boolean };
-  /** Determines the outcome of the entries of a key. */
+  /** Determines the outcome of each entry when printing the history of a key. */
   #tracker = new EntryTracker();
   #path = "";
 
@@ -192,10 +207,14 @@ class RecordPrinter implements LogPrinter {
 
 const pollMs = 100;
 
-/** A node writes its commit index within this time, so an entry without it waits for a majority. */
+/**
+ * The number of polls without new records after which the log is considered idle. A node writes its
+ * commit index within this time, so an entry that is still uncommitted must be waiting for a
+ * majority.
+ */
 const idlePolls = 10;
 
-/** Runs until a signal or until stdout is closed. */
+/** Prints a log and then its new records, until a signal arrives or stdout is closed. */
 export async function followLog(
   log: LogFiles,
   plan: ListPlan,
@@ -207,7 +226,8 @@ export async function followLog(
   const reader = new LogReader();
   const follower = new LogFollower(log.path, log.active, reader);
   const printer = createPrinter([log], plan, context);
-  // The node removes files while the log is followed.
+  // The replayed store keeps its values in memory because the node may delete files while the log
+  // is being followed.
   printer.startLog(log, plan.options.key === null ? null : startReplay(scan, "memory"));
   const times = new EntryTimes(log);
   let records = readRecords(scan, reader);
@@ -229,8 +249,9 @@ export async function followLog(
 }
 
 /**
- * `inspect --follow`: prints new records, across segment rotations. If the node has rotated the log, the follower reads
- * the previous active file to its end, then the closed segments after it, then the new active file.
+ * Reads new records for `inspect --follow`, even across segment rotations. After a rotation, it
+ * reads the previously active file to its end, then any later closed segments, and then the new
+ * active file.
  */
 class LogFollower {
   readonly #path: string;
@@ -238,7 +259,7 @@ class LogFollower {
   readonly #first: OpenFile;
   #active: OpenFile;
 
-  /** `reader` must have read the log up to now when `newRecords` is called first. */
+  /** `reader` must have consumed the existing log before the first call to `newRecords`. */
   constructor(path: string, active: OpenFile, reader: LogReader) {
     this.#path = path;
     this.#first = active;
@@ -246,13 +267,17 @@ class LogFollower {
     this.#reader = reader;
   }
 
-  /** Closes the active file, unless it is the first one: the caller closes that with the log. */
+  /**
+   * Closes the active file, unless it is the original one, which the caller closes along with the
+   * log.
+   */
   close(): void {
     if (this.#active !== this.#first) this.#active.close();
   }
 
   *newRecords(): Generator<LogRecord> {
-    // Check before reading: once the file is renamed, nothing is appended to it.
+    // The inode is checked before reading. Nothing is appended to a file after it has been renamed,
+    // so this order cannot miss any records.
     const inode = statOrNull(this.#path)?.ino;
     yield* this.#read(createLogFile(this.#path, this.#active.source()), this.#reader.end.position);
     if (inode === this.#active.inode || statOrNull(this.#path) === null) return;
@@ -263,7 +288,8 @@ class LogFollower {
     if (previous < 0) throw logReplacedError(this.#path);
     let { position } = this.#reader.end;
     for (const path of closed.slice(previous)) {
-      // A segment is closed after it was synced, so an incomplete record at its end is damage.
+      // A segment is synced before it is closed, so an incomplete record at its end indicates
+      // corruption.
       yield* this.#read(closedLogFile(path), position);
       position = startOfFile;
     }

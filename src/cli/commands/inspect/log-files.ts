@@ -1,6 +1,6 @@
 /**
- * Finds and opens the log files of a node, read-only. The node may write to them and rotate the log meanwhile. Only the
- * bytes that existed when a file was opened are read.
+ * Finds a node's log files and opens them read-only. The node may keep writing to them and may
+ * rotate the log at any time. Only the bytes that existed when a file was opened are read.
  */
 import { existsSync, readdirSync, type Stats, statSync } from "node:fs";
 import { basename, dirname, join, resolve } from "node:path";
@@ -30,23 +30,31 @@ import {
   truncatedTailError,
 } from "./errors.ts";
 
-/** A segment and its path as the user would type it. */
+/** A log segment, together with its path as the user would type it. */
 export type LogFile = SegmentFile & { readonly path: string };
 
-/** Files of one log, in order. */
+/** The files that make up one log, oldest first. */
 export type LogFiles = {
   /** The path that the user passed. */
   readonly path: string;
   readonly node: NodeId | null;
   readonly files: readonly LogFile[];
-  /** The last file, if a node may still append to it. */
+  /**
+   * The last file if it is the active segment, which a node may still append to. Otherwise null.
+   */
   readonly active: OpenFile | null;
-  /** How far the log was durable according to the location file in its folder; null if there is none. */
+  /**
+   * The position up to which the log was synced to disk, according to the location file in the same
+   * folder. Null if that file is missing or was not consulted.
+   */
   readonly durableEnd: JournalEnd | null;
   readonly close: () => void;
 };
 
-/** "file": only the given files. "log": also the older segments of the same node, each log once. */
+/**
+ * Which files to open. "file" opens only the given files. "log" also opens the same node's older
+ * segments, and opens each log only once.
+ */
 export type SearchScope = "file" | "log";
 
 export function openLogs(paths: readonly string[], scope: SearchScope): readonly LogFiles[] {
@@ -64,7 +72,8 @@ export function openLogs(paths: readonly string[], scope: SearchScope): readonly
 
 function openLog(path: string, scope: SearchScope): LogFiles {
   const node = nodeOfFile(path);
-  // This comes first, because a running node records later ends.
+  // The durable end is read before the segments are opened. Otherwise a running node could record
+  // an end beyond the bytes that were opened.
   const durableEnd =
     node === null || scope === "file" ? null : recordedEnd(folderFiles(dirname(path)), node);
   const { active, closed } =
@@ -87,8 +96,9 @@ const earlierSegments = (path: string, scope: SearchScope): readonly string[] =>
   scope === "file" ? [] : closedPaths(path).filter((other) => isBefore(other, path));
 
 /**
- * Opens a consistent set: the active file and the closed segments before it. Retries if the node rotated the log
- * meanwhile, which gives the name of the active file to another one.
+ * Opens the active file and lists the closed segments before it, as a consistent set. Retries if
+ * the node rotates the log in the meantime, because the active file's name then refers to a
+ * different file.
  */
 export function openSegments(
   path: string,
@@ -111,19 +121,19 @@ function openActiveFile(path: string): OpenFile {
     try {
       return openFile(found.path);
     } catch (error) {
-      // If the node has just renamed the file, it has another name now.
+      // A missing file is retried, because the node may have just renamed it.
       if (!(error instanceof DiskError) || error.code !== "missing") throw error;
     }
   }
 }
 
-/** Number of attempts to find a file during a rotation before it is reported as missing. */
+/** How many times to look for a file during a rotation before reporting it as missing. */
 const attemptsMax = 10;
 
 /**
- * Finds the file for a path. During a rotation, and after a crash in a rotation, the new active file still
- * has its temporary name. One of the two names always exists, but they cannot be checked at the same time,
- * so the search is repeated.
+ * Finds the file that a path refers to, or returns null. During a rotation, or after a crash in the
+ * middle of one, the new active file still has its temporary name. One of the two names always
+ * exists, but they cannot be checked atomically, so the search is retried.
  */
 function findFile(path: string): { readonly path: string; readonly stat: Stats } | null {
   const node = nodeOfFile(path);
@@ -139,7 +149,7 @@ function findFile(path: string): { readonly path: string; readonly stat: Stats }
   return null;
 }
 
-/** null: it is damaged. */
+/** Returns the header of the log's first segment, or null if that header is damaged. */
 export function firstHeaderOf({ files: [file] }: LogFiles): SegmentHeader | null {
   const first = file === undefined ? null : new RecordReader(file.source).next();
   return first?.kind === "record" && first.record.kind === "header" ? first.record : null;
@@ -153,8 +163,9 @@ export const createLogFile = (path: string, source: ByteSource): LogFile => ({
 });
 
 /**
- * A closed segment does not change, so it is opened for each read: a log can have more segments than a
- * process can open files.
+ * Returns a `LogFile` for a closed segment. The file is reopened for every read, because a log can
+ * have more segments than a process may keep open. This is safe because a closed segment never
+ * changes.
  */
 export function closedLogFile(path: string): LogFile {
   const size = withOpenFile(path, (source) => source.size);
@@ -163,7 +174,10 @@ export function closedLogFile(path: string): LogFile {
   return createLogFile(path, { size, read });
 }
 
-/** A file that cannot be read, for example because the running node has removed it, is empty. */
+/**
+ * Provides read access to the files in a folder. A file that cannot be read, for example because
+ * the running node has deleted it, is treated as empty.
+ */
 export function folderFiles(folder: string): FolderFiles {
   const readOr = <T>(name: string, fallback: T, use: (source: ByteSource) => T): T => {
     try {
@@ -191,7 +205,7 @@ function withOpenFile<T>(path: string, use: (source: ByteSource) => T): T {
   }
 }
 
-/** Keeps only the last file of each node. `openLog` finds the older ones. */
+/** Keeps only the newest file of each node's log. `openLog` finds the older ones. */
 function lastOfEachLog(paths: readonly string[]): readonly string[] {
   const lastFiles = new Map<string, string>();
   for (const path of paths) {
@@ -203,7 +217,7 @@ function lastOfEachLog(paths: readonly string[]): readonly string[] {
   return [...lastFiles.values()];
 }
 
-/** Paths of the closed segments of the same node in the same folder, oldest first. */
+/** Returns the paths of the same node's closed segments in the same folder, oldest first. */
 function closedPaths(path: string): readonly string[] {
   const node = nodeOfFile(path);
   const folder = dirname(path);
@@ -212,13 +226,15 @@ function closedPaths(path: string): readonly string[] {
   return closedSegmentNames(node, names).map((name) => join(folder, name));
 }
 
-/** Compares two log files of a node. The active file is the last one. */
+/**
+ * Returns whether `path` comes before `other` in a node's log. The active file always comes last.
+ */
 function isBefore(path: string, other: string): boolean {
   if (segmentRole(path) === "active") return false;
   return segmentRole(other) === "active" || basename(path) < basename(other);
 }
 
-/** The node id in the name of a log file. null: the file has another name. */
+/** Returns the node ID from a log file's name, or null if the name is not that of a log file. */
 function nodeOfFile(path: string): NodeId | null {
   const name = basename(path);
   const node = Number(/^node(\d+)\./.exec(name)?.[1] ?? 0);
@@ -248,8 +264,8 @@ function checkPath(path: string): void {
 }
 
 /**
- * If closed segments exist but the active file is missing, the log is damaged: a node would report the same
- * error.
+ * Creates the error for a missing file. If the active file is missing but closed segments exist,
+ * the log is damaged, and this returns the same error that a node would report.
  */
 function missingFileError(path: string): OperatorError {
   const folder = dirname(path);
@@ -259,7 +275,7 @@ function missingFileError(path: string): OperatorError {
     : activeSegmentMissingError({ folder, node }, basename(path));
 }
 
-/** The active log files in a folder, for suggestions in errors. */
+/** Returns the active log files in a folder, to suggest in error messages. */
 function findActiveLogs(folder: string): readonly string[] {
   try {
     return readdirSync(resolve(folder))
@@ -274,8 +290,8 @@ function findActiveLogs(folder: string): readonly string[] {
 const magic = fromBinaryString("RUSTBOAT");
 
 /**
- * Rejects files that are not logs. A file with the name of a log file but without the magic number is a
- * damaged log, which the scan reports.
+ * Throws if a file is not a log. Only files with unrecognized names are checked here. A file that
+ * is named like a log but lacks the magic number is a damaged log, which the scan reports.
  */
 function checkMagic({ path, source }: LogFile): void {
   if (!bytesEqual(source.read(frameBytes, magic.length), magic))

@@ -1,9 +1,10 @@
 /**
- * Reads a log: its records, the outcome of each entry, and the store that the entries produce.
+ * Reads a log's records, determines the outcome of each entry, and replays the entries into a
+ * store.
  *
- * A log is scanned with the same code as by a starting node, so both find the same end and the same
- * damage. `LogStream` yields the records during the scan, and `readRecords` after `scanLog`. The
- * memory that they use does not depend on the size of the log.
+ * The log is scanned with the same code that a node uses at startup, so both find the same end and
+ * the same damage. `LogStream` yields records during the scan, while `readRecords` reads them after
+ * `scanLog` has finished. In both cases, memory use is independent of the log's size.
  */
 
 import { dirname, join } from "node:path";
@@ -81,18 +82,24 @@ export type LogScan = {
   readonly log: LogFiles;
   readonly result: ScanResult;
   readonly format: DataFormat;
-  /** The last valid entry. Index 0: the log has no entries. */
+  /** The last valid entry. Its index is 0 if the log has no entries. */
   readonly last: EntryId;
   readonly commitIndex: number;
-  /** Index before the first entry in the files. 0: the log is complete. */
+  /**
+   * The index just before the first entry in the files, or 0 if the files start at the beginning of
+   * the log.
+   */
   readonly indexBefore: number;
-  /** null: the log is intact. */
+  /** The part of the log that cannot be read, or null if the log is intact. */
   readonly unreadable: UnreadablePart | null;
-  /** null: the log is intact, or ends with an unfinished write. */
+  /**
+   * The error that describes the damage. Null if the log is intact or merely ends with an
+   * unfinished write.
+   */
   readonly error: OperatorError | null;
 };
 
-/** The end of a file from its first invalid record on. */
+/** The tail of a file, starting at its first invalid record. */
 export type UnreadablePart = {
   readonly file: string;
   readonly offset: number;
@@ -105,7 +112,9 @@ export type UnreadablePart = {
 export const scanLog = (log: LogFiles, from: ScanOptions["from"] = "any-segment"): LogScan =>
   toLogScan(log, scanJournal(log.files, { from, keep: "nothing" }));
 
-/** Yields the records while it scans the log, so the first ones are there at once. */
+/**
+ * Yields a log's records while scanning it, so that the first records are available immediately.
+ */
 export class LogStream {
   readonly #log: LogFiles;
   #scan: LogScan | null = null;
@@ -153,7 +162,10 @@ function toLogScan(opened: LogFiles, result: ScanResult): LogScan {
   };
 }
 
-/** The zeros of the active file are no part of the log, nor is what a node writes after the scan. */
+/**
+ * Trims the active file to the end of the log. This excludes the preallocated zeros, and anything
+ * that the node writes after the scan.
+ */
 function withoutZeros(file: LogFile, { end, problem }: ScanResult): LogFile {
   if (file.role === "closed" || end?.file !== file.name) return file;
   const { offset } = end.position;
@@ -166,7 +178,10 @@ const withSize = (file: LogFile, size: number): LogFile => ({
   source: { ...file.source, size },
 });
 
-/** A file with another name has no other files. */
+/**
+ * Detects a log's data format. A file that is not named like a log has no related files to consult,
+ * so its format is inferred from its commands.
+ */
 function formatOf({ path, node, files }: LogFiles): DataFormat {
   const format =
     node === null
@@ -178,7 +193,10 @@ function formatOf({ path, node, files }: LogFiles): DataFormat {
 export const decodeCommandOf = (format: DataFormat, body: Uint8Array): StoreCommand | null =>
   format === 1 ? decodeFormat1Command(body) : decodeCommand(body);
 
-/** For printing. No bytes have different meanings in the two formats. */
+/**
+ * Decodes a command in either data format, for printing. This is unambiguous because no byte
+ * sequence means different things in the two formats.
+ */
 export const decodeAnyCommand = (body: Uint8Array): StoreCommand | null =>
   decodeCommand(body) ?? decodeFormat1Command(body);
 
@@ -202,18 +220,21 @@ export const unfinishedWriteText = ({ file, offset, bytes }: UnreadablePart): st
   `${escapeControl(file)} ends with an unfinished write: ${bytes} bytes from byte ${offset}. ` +
   "Either the node is writing now, or it has crashed and will remove these bytes when it starts.";
 
-/** A record with its file, its offset and the entries that it replaces. */
+/** A journal record, together with its file, its offset and the entries that it replaces. */
 export type LogRecord = {
-  /** The time of day of an entry, if it is known (entry-times.ts). */
+  /** The entry's wall-clock time in Unix milliseconds, if known. See entry-times.ts. */
   readonly unixMs?: number | undefined;
   readonly path: string;
   readonly source: ByteSource;
   readonly located: LocatedRecord;
-  /** These entries were replaced by the entry with the index `from`. */
+  /**
+   * The range of earlier entries that this record's entry, at index `from`, replaces. Null if it
+   * replaces nothing.
+   */
   readonly replaces: { readonly from: LogIndex; readonly to: LogIndex } | null;
 };
 
-/** All records before the damage. */
+/** Yields all records of a scanned log, stopping at the first damage. */
 export function* readRecords(
   { log, result: { problem } }: LogScan,
   reader: LogReader = new LogReader(),
@@ -226,7 +247,7 @@ export function* readRecords(
   }
 }
 
-/** Reads the files of a log in order and finds out which entries each record replaces. */
+/** Reads a log's files in order and works out which entries each record replaces. */
 export class LogReader {
   end: SegmentEnd = { position: startOfFile, problem: null };
   #lastIndex: LogIndex | null = null;
@@ -259,11 +280,14 @@ export class LogReader {
 }
 
 export type EntryOutcome =
-  /** `reply` is null if the entry has no command, or if the state of the store is unknown. */
+  /**
+   * The entry was committed. `reply` is null if the entry has no command, or if the store's state
+   * is unknown.
+   */
   | { readonly kind: "committed"; readonly reply: Reply | null }
   /** Another leader replaced the entry before it was committed. */
   | { readonly kind: "replaced"; readonly by: EntryId }
-  /** Not known to be committed. */
+  /** The log does not show whether the entry was committed. */
   | { readonly kind: "unknown" };
 
 export type LoggedEntry = {
@@ -273,11 +297,14 @@ export type LoggedEntry = {
 };
 
 /**
- * Finds the outcome of each entry. An entry can be replaced until it is committed, so it is held back until a batch
- * header contains a commit index that covers it.
+ * Determines the outcome of each entry. An entry can be replaced until it is committed, so it stays
+ * pending until the commit index in a later batch header covers it.
  */
 export class EntryTracker {
-  /** The store after the last committed entry. null: unknown, because entries are missing or cannot be decoded. */
+  /**
+   * The store's state after the last committed entry. Null if it is unknown because entries are
+   * missing or cannot be decoded.
+   */
   replay: Replay | null;
   #pending: Omit<LoggedEntry, "outcome">[] = [];
   #commitIndex: LogIndex = noIndex;
@@ -298,7 +325,8 @@ export class EntryTracker {
       case "snapshot": {
         const { index } = journalRecord.id.last;
         if (journalRecord.log === "kept") return this.#advanceCommit(index);
-        // The log continues after the snapshot, which contains the pending entries or their replacements.
+        // The pending entries are dropped because the log restarts after the snapshot, which
+        // contains either them or their replacements.
         this.#commitIndex = index;
         this.#pending = [];
         return [];
@@ -339,7 +367,7 @@ export class EntryTracker {
   }
 }
 
-/** All entries of the log in order, without the replaced ones. */
+/** Yields the log's entries in order, skipping those that were replaced. */
 export function* finalEntries(scan: LogScan): Generator<LoggedEntry> {
   const tracker = new EntryTracker();
   for (const record of readRecords(scan)) {
@@ -350,21 +378,27 @@ export function* finalEntries(scan: LogScan): Generator<LoggedEntry> {
 
 type ReplayResult =
   | { readonly kind: "replied"; readonly reply: Reply }
-  /** The entry does not change the store (a no-op or a configuration), or the store contains it already. */
+  /**
+   * The entry produced no reply, as with a no-op or a configuration change, or it has already been
+   * applied.
+   */
   | { readonly kind: "unchanged" }
   /** Entries before this one are missing. */
   | { readonly kind: "gap" }
-  /** The command cannot be decoded, so the state of the store is unknown from here. */
+  /** The command cannot be decoded, so the store's state is unknown from this entry onward. */
   | { readonly kind: "unreadable" };
 
-/** `values`: where the store keeps its values; null: in memory. */
+/**
+ * A store loaded from a snapshot. `values` holds its file-backed values, and is null if the values
+ * are kept in memory.
+ */
 type LoadedStore = Extract<LoadedSnapshot<Store>, { kind: "loaded" }> & {
   readonly values: FileValues | null;
 };
 
 export type StartSnapshot = LoadedStore | Format1Snapshot;
 
-/** "memory" is for a store that is used longer than its files exist. */
+/** Where a replayed store keeps its values. Use "memory" if the store may outlive its files. */
 export type ValueLocation = "files" | "memory";
 
 const valuesIn = (location: ValueLocation): FileValues | null =>
@@ -376,7 +410,7 @@ function createStoreWith(values: FileValues | null): Store {
   return store;
 }
 
-/** `id` null accepts any snapshot. */
+/** Loads a snapshot in either data format. The snapshot must match `id`, unless `id` is null. */
 export function loadAnySnapshot(
   source: ByteSource,
   id: SnapshotId | null,
@@ -395,17 +429,17 @@ export function loadAnySnapshot(
   return loaded.kind === "loaded" ? { ...loaded, values } : loaded;
 }
 
-/** Applies the entries of a log to a store, with the same code as a node. */
+/** Applies a log's entries to a store, using the same code as a node. */
 export class Replay {
   readonly #store: Store;
   readonly #values: FileValues | null;
-  /** null: the log has the current format. */
+  /** The store that is used for a format 1 log. Null if the log is in the current format. */
   readonly #format1Store: Format1Store | null;
   applied: LogIndex = noIndex;
   term: Term = noTerm;
   time = millis(0);
 
-  /** null: start with an empty store of `format`. */
+  /** Starts from `snapshot`, or from an empty store in the given `format` if `snapshot` is null. */
   constructor(
     snapshot: StartSnapshot | null = null,
     format: DataFormat = 2,
@@ -422,13 +456,16 @@ export class Replay {
     this.time = snapshot.header.time;
   }
 
-  /** For format 1, each call builds a new store. */
+  /** The store's current state. For a format 1 log, every access builds a new converted store. */
   get store(): Store {
     const old = this.#format1Store;
     return old === null ? this.#store : convertStore(old, { index: this.applied, time: this.time });
   }
 
-  /** `record` is the one that contains the entry. */
+  /**
+   * Applies the next entry to the store. `record` is the journal record that contains the entry,
+   * which lets values stay in the file.
+   */
   apply(entry: Entry, record?: LogRecord): ReplayResult {
     if (entry.index <= this.applied) return { kind: "unchanged" };
     if (entry.index !== indexAfter(this.applied)) return { kind: "gap" };
@@ -463,14 +500,20 @@ export class Replay {
   }
 }
 
-/** The store before the first entry of the log. null: it is not available. */
+/**
+ * Returns a replay that is ready for the log's entries, starting from an empty store or from the
+ * log's snapshot. Returns null if the snapshot is needed but unavailable.
+ */
 export function startReplay(scan: LogScan, location: ValueLocation = "files"): Replay | null {
   if (scan.indexBefore === 0) return new Replay(null, scan.format, location);
   const snapshot = loadMatchingSnapshot(scan, location);
   return snapshot === null ? null : new Replay(snapshot);
 }
 
-/** The snapshot to which the log refers. null: there is none, or it is missing or damaged. */
+/**
+ * Loads the snapshot that the log refers to. Returns null if the log refers to none, or if the file
+ * is missing or damaged.
+ */
 export function loadMatchingSnapshot(
   scan: LogScan,
   location: ValueLocation = "files",
@@ -482,7 +525,10 @@ export function loadMatchingSnapshot(
 
 type ExpectedSnapshot = { readonly id: SnapshotId; readonly path: string };
 
-/** null: the log does not need a snapshot. */
+/**
+ * Returns the ID and path of the snapshot that the log refers to, or null if the log does not need
+ * one.
+ */
 export function expectedSnapshot({ log, result }: LogScan): ExpectedSnapshot | null {
   const id = result.state?.snapshot ?? null;
   const node = result.first?.identity.node ?? null;

@@ -1,4 +1,4 @@
-/** What the flags of `inspect` ask for, from a log or from a snapshot. */
+/** The action that the flags of `inspect` request for a log or snapshot. */
 import type { ListPlan } from "./list.ts";
 import type { StateOptions } from "./state.ts";
 

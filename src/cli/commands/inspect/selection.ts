@@ -1,4 +1,4 @@
-/** The filters of `inspect`: which records and entries a list contains. */
+/** The filters that decide which records and entries `inspect` lists. */
 
 import type { Entry } from "../../../raft/types.ts";
 import type { JournalRecord } from "../../../storage/record-reader.ts";
@@ -7,14 +7,14 @@ import { operationKinds } from "../../../store/operations/encoding.ts";
 import { operationOf } from "./format-record.ts";
 import { decodeAnyCommand } from "./log-reader.ts";
 
-/** A record must match all conditions that are not null. */
+/** The filters for a listing. A record must match every filter that is not null. */
 export type ListOptions = {
   readonly from: number | null;
   readonly to: number | null;
   readonly term: number | null;
-  /** Some of `recordKinds`. */
+  /** The kinds to print, a subset of `recordKinds`. */
   readonly kinds: ReadonlySet<string> | null;
-  /** Print only the entries that read or write this key, each with its outcome. */
+  /** If set, only entries that read or write this key are printed, each with its outcome. */
   readonly key: string | null;
 };
 
@@ -24,7 +24,10 @@ export const hasFilter = (options: ListOptions): boolean =>
 /** The kinds of records that the brief view does not list. */
 export const storageKinds: ReadonlySet<string> = new Set(["header", "batch-header", "peer"]);
 
-/** Kinds of records, kinds of entries, and operations of commands. */
+/**
+ * The values accepted by `--kind`: record kinds, entry kinds, and the names of commands and
+ * operations.
+ */
 export const recordKinds: readonly string[] = [
   ...["header", "batch-header", "entry", "state", "peer", "snapshot"],
   ...["command", "configuration", "level", "register", "expire", "quota", "unreadable"],
@@ -58,7 +61,7 @@ function kindsOf(record: JournalRecord): readonly string[] {
   return [record.kind, entry.kind, operationOf(decodeAnyCommand(entry.body))];
 }
 
-/** Whether the entry may read or write this key. */
+/** Returns whether the entry may read or write this key. */
 export function involvesKey(entry: Entry, key: string): boolean {
   const command = entry.kind === "command" ? decodeAnyCommand(entry.body) : null;
   return command?.kind === "request" && isKeyIn(command.operation, key);

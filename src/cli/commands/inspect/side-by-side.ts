@@ -1,6 +1,7 @@
 /**
- * The brief view of several logs: a column for each log, and a row for each distinct entry, so an
- * index at which the logs differ has several rows. All logs are read at once, index by index.
+ * The brief view of several logs side by side. There is one column per log and one row per distinct
+ * entry, so an index at which the logs differ has several rows. The logs are read in lockstep, one
+ * index at a time.
  *
  *   (node      1   2   3)
  *   (7         t1  t1  t1  (put "k" "v"))
@@ -33,15 +34,21 @@ import {
 } from "./log-reader.ts";
 import { isEntrySelected, type ListOptions } from "./selection.ts";
 
-/** The entries of one log by index. An index has the replaced entries too. */
+/**
+ * Reads one log's entries index by index. An index can have several entries, because replaced
+ * entries are included.
+ */
 class LogColumn {
   readonly stream: LogStream;
   readonly #entries: Iterator<LoggedEntry, void>;
-  /** Read, and not taken yet. */
+  /** Entries that have been read but not yet returned by `take`, keyed by index. */
   readonly #ahead = new Map<number, LoggedEntry[]>();
-  /** The next entry that was not replaced. The entries that it replaces precede it in the file. */
+  /**
+   * The index of the next entry that was not replaced. Any entries that it replaces come earlier in
+   * the file, so they have been read too.
+   */
   #next: number = Infinity;
-  /** The last index that was taken. */
+  /** The last index passed to `take`. */
   #taken = 0;
 
   constructor(log: LogFiles) {
@@ -50,13 +57,13 @@ class LogColumn {
     this.#advance();
   }
 
-  /** Infinity at the end of the log. */
+  /** The next index for which this log has entries, or Infinity at the end of the log. */
   get nextIndex(): number {
     if (this.#next !== Infinity) return this.#next;
     return this.#ahead.has(this.#taken + 1) ? this.#taken + 1 : Infinity;
   }
 
-  /** Whether a snapshot has taken the place of this index. */
+  /** Returns whether an index that has no entries in this log is covered by a snapshot. */
   isCompacted(index: number): boolean {
     if (this.#next !== Infinity) return index < this.#next;
     return index <= this.stream.scan.last.index;
@@ -90,7 +97,9 @@ class LogColumn {
 
 type CellKind = EntryOutcome["kind"] | "absent" | "compacted";
 
-/** The mark follows the term, if the log has the entry. */
+/**
+ * How each kind of cell is displayed. If the log has the entry, `mark` is printed after its term.
+ */
 const cellKinds: Readonly<Record<CellKind, { mark: string; color: keyof Colors; legend: string }>> =
   {
     committed: { mark: "", color: "green", legend: "t1 committed, of term 1" },
@@ -169,14 +178,17 @@ export async function printSideBySide(
   if (damaged !== undefined) throw damaged.error;
 }
 
-/** The logs are not read in advance, so the columns widen when needed, below a new heading. */
+/**
+ * Formats the side-by-side table. The logs are not read in advance, so the columns are widened as
+ * needed, and the heading is repeated each time.
+ */
 class Table {
   readonly #screen: Screen;
   readonly #nodes: readonly string[];
   readonly #usedKinds = new Set<string>();
-  /** 0: there is no heading yet. */
+  /** The current width of a cell, or 0 if no heading has been printed yet. */
   #cellColumns = 0;
-  /** The last entry that was not printed in full. */
+  /** The index of the last entry that was abbreviated, or null if all were printed in full. */
   #shortened: number | null = null;
 
   constructor(screen: Screen, nodes: readonly string[]) {
@@ -225,7 +237,10 @@ class Table {
     return heading + lines.join("\n");
   }
 
-  /** Returns a new heading with its line end, or "" if the columns are wide enough. */
+  /**
+   * Widens the cells to at least `cellColumns`. Returns a new heading line including its newline,
+   * or "" if the cells were already wide enough.
+   */
   #widen(cellColumns: number): string {
     if (cellColumns <= this.#cellColumns) return "";
     this.#cellColumns = Math.max(
@@ -242,7 +257,7 @@ class Table {
   }
 }
 
-/** Leaves out more and more items until the command fits. */
+/** Formats a command on one line, omitting more and more items until it fits. */
 function fitInLine(command: Sexp, screen: Screen): SexpLine {
   for (const itemsMax of [shownItemsMax, 2, 1]) {
     const line = fitSexp(command, screen, itemsMax);

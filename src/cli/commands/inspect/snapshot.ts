@@ -1,6 +1,6 @@
 /**
- * `inspect` for snapshot files such as `node1.000000000160000.snap`: lists the blocks, verifies the file, or
- * prints its summary or its state.
+ * Implements `inspect` for snapshot files such as `node1.000000000160000.snap`. It lists the file's
+ * blocks, verifies it, or prints its summary or state.
  */
 
 import { unreachable } from "../../../base/assert.ts";

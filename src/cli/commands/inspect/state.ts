@@ -1,7 +1,8 @@
 /**
- * `inspect --at`: the state of the store after one entry: keys in byte order, sessions and leases. The output does not
- * depend on the node, so the states of two nodes can be compared with `diff`. The text is the s-expression with one
- * item per line.
+ * `inspect --at`: prints the store's state after a given entry, consisting of its keys in byte
+ * order, its sessions and its leases. The output contains nothing node-specific, so the states of
+ * two nodes can be compared with `diff`. The text format is the s-expression with one item per
+ * line.
  */
 
 import { bytesJson, keyJson } from "../../../base/bytes.ts";
@@ -25,7 +26,7 @@ import { finalEntries, type LogScan, loadMatchingSnapshot, Replay, scanLog } fro
 
 export type StateOptions = {
   readonly index: number;
-  /** Print only this key. Exits with 1 if it does not exist. */
+  /** If set, only this key is printed, and the command exits with 1 if it does not exist. */
   readonly key: string | null;
 };
 
@@ -62,7 +63,10 @@ function replayUntil(scan: LogScan, index: number): Replay {
   throw scan.error ?? noSuchEntryError({ path, index, last: replay.applied });
 }
 
-/** Writes the items one by one, because the whole text may exceed the maximum length of a string. */
+/**
+ * Prints the state of a replayed store. Items are written one at a time because the full output
+ * could exceed the maximum string length.
+ */
 export async function printState(
   context: CommandContext,
   { store, applied, term, time }: Replay,

@@ -1,5 +1,6 @@
 /**
- * `inspect --summary`: the identity of a log, its records, entries and votes per term, and the size of the store.
+ * `inspect --summary`: prints a log's identity, its record counts, the entries and vote in each
+ * term, and the size of the store.
  */
 
 import { type ExitCode, exitCodes, type OperatorError } from "../../../base/error.ts";
@@ -29,10 +30,10 @@ import {
   unfinishedWriteText,
 } from "./log-reader.ts";
 
-/** The text output contains only the last terms. */
+/** The number of most recent terms that the text output shows. */
 const termsShownMax = 20;
 
-/** Prints the summary of all logs, then throws if one of them is damaged. */
+/** Prints a summary of each log, then throws if any of them is damaged. */
 export async function summarizeLogs(
   logs: readonly LogFiles[],
   context: CommandContext,
@@ -98,7 +99,8 @@ function countRecords(scan: LogScan, start: Replay | null) {
       votedFor: votes.get(term) ?? null,
     }));
   const { replay } = tracker;
-  // The store after the last entry that is known to be committed. null: unknown, because entries are missing.
+  // This describes the store after the last entry known to be committed. It is null if missing
+  // entries make that state unknown.
   const store = replay && { index: replay.applied, ...countsOf(replay.store) };
   return { kinds, terms, replaced, bytes, store };
 }
@@ -148,7 +150,7 @@ function summaryText({ scan, first, state, statistics }: Summary): string {
   ].join("\n");
 }
 
-/** The path and an indented table. */
+/** Formats a file's path, followed by an indented table of names and values. */
 export const formatRows = (
   path: string,
   rows: readonly (readonly [name: string, value: string])[],
