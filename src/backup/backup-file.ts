@@ -1,30 +1,41 @@
 /**
- * The files of a backup. Each is written once, and never changed.
+ * The names and the binary format of backup files. Each file is written once and never modified.
  *
- *    000000000000042.20260301T120000.000Z.OWNER.full                       all keys at revision 42
- *    000000000000043-000000000000057.20260301T120001.000Z.OWNER.changes    all changes of these revisions
- *    000000000000042.20260301T120000.000Z.OWNER.access                     the users and named keys at that time
+ * ```
+ *    000000000000042.20260301T120000.000Z.OWNER.full
+ *        all keys at revision 42
+ *    000000000000043-000000000000057.20260301T120001.000Z.OWNER.changes
+ *        all changes in revisions 43 to 57
+ *    000000000000042.20260301T120000.000Z.OWNER.access
+ *        the users and named keys at that time
+ * ```
  *
- * The time, in UTC, is one by which the store had reached the last revision of the file. OWNER is the id of the store, with
- * `-from-PARENT` or `-upgraded` (see `FileOwner`). A store without an id leaves it out.
+ * The timestamp is a UTC time by which the store had reached the file's last revision. OWNER is the
+ * store ID, optionally followed by `-from-PARENT` or `-upgraded` (see `FileOwner`). OWNER is
+ * omitted if the store has no ID.
  *
- * BACKUP FILE, version 1. A sequence of blocks with the frame and the chain of checksums of a snapshot (storage/snapshot.ts).
+ * BACKUP FILE, version 1. A sequence of blocks that uses the same framing and chained checksums as
+ * a snapshot (storage/snapshot.ts).
  *
+ * ```
  * HEADER (kind 1), the first block
  *    0  8 bytes  "RUSTBACK"
- *    8  u16  format version. The bytes up to here are the same in all versions.
- *   10  u48  cluster
- *   16  u48  last revision of the previous file of changes; 0: none. It shows whether a file is missing.
- *   22       the name of the file, in ASCII. If the store has a lead (`BackupSource.leadMs`), a space and that number follow.
+ *    8  u16  format version. The layout up to here is the same in all versions.
+ *   10  u48  cluster ID
+ *   16  u48  last revision of the previous changes file, or 0. Used to detect a missing file.
+ *   22       file name in ASCII, followed by a space and the store's clock offset
+ *            (`BackupSource.leadMs`) if that offset is not 0
  *
  * PAGE (kind 3)
- *    0  u48  time before which no change of the page happened, in milliseconds since 1970
- *    6  u48  time by which all of them had happened
- *   12       a page of versions (store/watches/change-pages.ts). In a full copy, they are sorted by key.
+ *    0  u48  earliest time at which a change in the page can have happened, in Unix milliseconds
+ *    6  u48  time by which all changes in the page had happened
+ *   12       a page of versions (store/watches/change-pages.ts), sorted by key in a full copy
  *
- * PART (kind 4), instead of pages in a file of access: the next bytes of a `savedAccessSchema` (saved-access.ts)
+ * PART (kind 4), used instead of pages in an access file
+ *    0       the next bytes of an encoded `savedAccessSchema` (saved-access.ts)
  *
- * END (kind 2), the last block, without a payload
+ * END (kind 2), the last block, with no payload
+ * ```
  */
 import { concat, emptyBytes, fromBinaryString, toBinaryString } from "../base/bytes.ts";
 import { exitCodes, OperatorError } from "../base/error.ts";
@@ -43,21 +54,27 @@ import { type ChangePage, changePageSchema } from "../store/operations/watch-mes
 
 export type FileOwner = {
   readonly id: StoreId;
-  /** The store from which this store was restored or recovered; `noStore` if the parent had no id. */
+  /**
+   * The store that this store was restored or recovered from. `noStore` if the parent had no ID,
+   * and null if there is no parent.
+   */
   readonly parent: StoreId | null;
-  /** The earlier files without an id belong to this store. File names say so up to its first full copy. */
+  /**
+   * True if the earlier files that have no store ID also belong to this store. File names carry
+   * this flag up to and including the store's first full copy with an ID.
+   */
   readonly isUpgraded: boolean;
 };
 
 export const unnamedOwner: FileOwner = { id: noStore, parent: null, isUpgraded: false };
 
-/** The fields of a file name. In a full copy, `from` equals `to`. */
+/** The fields encoded in a backup file's name. For a full copy, `from` equals `to`. */
 export type BackupFileId = {
   readonly kind: "full" | "changes" | "access";
   readonly from: Revision;
   readonly to: Revision;
   readonly timeMs: number;
-  /** Default: `unnamedOwner`. */
+  /** The store that the file belongs to. Defaults to `unnamedOwner`. */
   readonly owner?: FileOwner;
 };
 
@@ -89,7 +106,7 @@ function parseOwner(text: string | undefined): FileOwner {
 const namePattern =
   /^(\d{15})(?:-(\d{15}))?\.(\d{4})(\d\d)(\d\dT\d\d)(\d\d)(\d\d\.\d{3}Z)(?:\.([\da-f]{12}(?:-upgraded|-from-[\da-f]{12})?))?\.(full|changes|access)$/;
 
-/** Returns null for a name that no backup file has. */
+/** Parses a backup file name. Returns null if the name is not valid. */
 export function parseBackupFileName(name: string): BackupFileId | null {
   const [, first, last = first, year, month, hour, minute, second, owner, kind] =
     namePattern.exec(name) ?? [];
@@ -180,7 +197,11 @@ export class DamagedBackupError extends OperatorError {
   }
 }
 
-/** Yields the header and the pages. Throws at the first damage. With a `name`, the header must have it. */
+/**
+ * Decodes a backup file and yields its header and content blocks. Throws `DamagedBackupError` at
+ * the first sign of corruption, or if `file.name` is given and the header contains a different
+ * name.
+ */
 export async function* decodeBackupFile(
   chunks: AsyncIterable<Uint8Array> | Iterable<Uint8Array>,
   file: { readonly path: string; readonly name?: string },

@@ -1,6 +1,9 @@
 /**
- * Runs a backup: one full copy, or with `follow` every change. Loops repeat the steps of writing/store-backup.ts side by side, so that a
- * slow step does not hold up the others. If the cluster gets another store, the loops restart with the new store.
+ * Runs a backup, either as a single full copy or, with `follow`, as a continuous backup of every
+ * change.
+ *
+ * Each step of writing/store-backup.ts runs in its own loop, so that a slow step does not hold up
+ * the others. If the cluster's store is replaced, the loops restart with the new store.
  */
 import type { Clock } from "../base/clock.ts";
 import { exitCodes, OperatorError } from "../base/error.ts";
@@ -22,37 +25,48 @@ import {
 export type { BackupEvent } from "./writing/events.ts";
 
 export type BackupStatus = {
-  /** Age of the latest moment that the target can restore. Infinite while nothing is restorable. */
+  /**
+   * Age of the most recent state that can be restored from the target. Infinity while nothing is
+   * restorable.
+   */
   readonly lagMs: number;
-  /** The revision of that moment. */
+  /** The most recent revision that can be restored. */
   readonly revision: Revision;
   readonly lastFullMs: number;
   readonly fullCopies: number;
   readonly gaps: number;
   readonly failures: number;
-  /** The first failure of some work that has not succeeded since. */
+  /**
+   * The current error of the task that has been failing the longest, or null if no task is failing.
+   */
   readonly error: OperatorError | null;
 };
 
 type BackupOptions = Pick<BackupContext, "source" | "keepMs" | "report" | "onWritten"> & {
   readonly target: BackupTarget;
   readonly limits?: Partial<BackupLimits>;
-  /** Default: the clocks of this machine. */
+  /** The monotonic clock. Both `clock` and `unixMs` default to the system clocks. */
   readonly clock?: Clock;
   readonly unixMs?: () => number;
 };
 
-/** A listing takes at most this share of the time, and so do failing attempts at a full copy. */
+/**
+ * The maximum fraction of time to spend on listing the target and, below, on failed attempts at a
+ * full copy.
+ */
 const listingShare = 1 / 100;
 const failedCopyShare = 1 / 4;
-/** The users and named keys are read as often as the changes, unless that takes more than this share. */
+/**
+ * The maximum fraction of time to spend on reading users and named keys. Within this limit, they
+ * are polled as often as the changes.
+ */
 const accessShare = 1 / 10;
 
 export class Backup {
   readonly #context: BackupContext;
   readonly #target: BackupTarget;
   #current: StoreBackup | null = null;
-  /** When the last listing of the target becomes outdated, by the monotonic clock. */
+  /** Monotonic time at which the target is due to be listed again. */
   #listingDueAt = Number.POSITIVE_INFINITY;
   readonly #counts = { fullCopies: 0, gaps: 0, failures: 0 };
   readonly #errors = new Map<Work, OperatorError>();
@@ -84,7 +98,7 @@ export class Backup {
     };
   }
 
-  /** Writes one full copy. */
+  /** Writes a single full copy, saves the users and named keys, and removes obsolete files. */
   async once(): Promise<void> {
     const { source, unixMs } = this.#context;
     const target = this.#target;
@@ -92,14 +106,15 @@ export class Backup {
     await target.removeUnfinished(backup.id);
     await this.#makeRoom(backup);
     const startedAtMs = unixMs();
-    // Save users and named keys first, so that the target never has data without its access rules.
+    // Save users and named keys first, so that the target never holds data without its access
+    // rules.
     await backup.saveAccess(target);
     await source.reportStored(await backup.writeFull(target), startedAtMs);
     await backup.saveAccess(target);
     await backup.removeObsolete(target);
   }
 
-  /** Stores the writes that the target still lacks, and returns. */
+  /** Backs up all writes that the target does not have yet, then returns. */
   async catchUp(): Promise<void> {
     const target = this.#target;
     const backup = await this.#open(target);
@@ -114,7 +129,10 @@ export class Backup {
     await backup.writeFull(target);
   }
 
-  /** A target that allows no removal still takes a copy. */
+  /**
+   * Removes obsolete files to free space. Target errors are ignored, because a target that forbids
+   * deletes can still accept a new copy.
+   */
   async #makeRoom(backup: StoreBackup): Promise<void> {
     await backup.removeObsolete(this.#target).catch((error) => {
       if (!(error instanceof TargetError)) throw error;
@@ -126,14 +144,17 @@ export class Backup {
     return this.#current;
   }
 
-  /** Runs until the source is aborted. Then stores the fetched changes, and throws the abort error. */
+  /**
+   * Backs up changes continuously until the source is aborted. Then writes the changes that were
+   * already fetched, and throws the abort error.
+   */
   async follow(): Promise<void> {
     for (let hasFollowed = false; ; hasFollowed = true) {
       const backup = await this.#start(hasFollowed);
       this.#context.report({ kind: "following", from: nextRevision(backup.fetched) });
       const end = await this.#runLoops(backup);
       const isReplaced = end instanceof StoreChangedError || end instanceof OtherStoreError;
-      // The changes of a store that has gone exist nowhere else.
+      // The old store is gone, so the queue holds the only copy of these changes. Keep retrying.
       while (isReplaced && backup.queuedBytes > 0 && !this.#isAborted()) {
         if (!(await this.#attempt("store", (target) => backup.store(target))))
           await this.#sleep(this.#context.limits.retryMs);
@@ -154,11 +175,14 @@ export class Backup {
     }
   }
 
-  /** Waits for the cluster and the target. `hasFollowed`: the new store has probably replaced a lost one, so it waits for the restore too. */
+  /**
+   * Opens the backup, waiting until the cluster and the target are available. If `hasFollowed` is
+   * true, the new store has probably replaced a lost one, so this also waits for it to be restored.
+   */
   async #start(hasFollowed: boolean): Promise<StoreBackup> {
     const { source, limits } = this.#context;
     const open = async (target: BackupTarget): Promise<void> => {
-      // Only a store with an id can become a successor.
+      // A restore can only make the store a successor of the old one if the store has an ID.
       const awaitsRestore = hasFollowed && (await source.identity()).id !== noStore;
       const { id } = await this.#open(target).catch((error) => {
         const isNew = error instanceof OtherStoreError && !(error instanceof OlderStoreError);
@@ -171,7 +195,7 @@ export class Backup {
     return this.#current!;
   }
 
-  /** Returns the error that has ended the loops. */
+  /** Runs the backup loops concurrently until one of them throws, and returns that error. */
   async #runLoops(backup: StoreBackup): Promise<unknown> {
     const { source, clock, unixMs, limits } = this.#context;
     let storedAt = Number.NEGATIVE_INFINITY;
@@ -179,7 +203,7 @@ export class Backup {
     const store = async (target: BackupTarget): Promise<void> => {
       const startedAt = clock.now();
       await backup.store(target).catch((error) => {
-        // The folder may have gone.
+        // The target folder may have been deleted, so list the target again right away.
         this.#listingDueAt = Math.min(this.#listingDueAt, clock.now());
         throw error;
       });
@@ -187,7 +211,7 @@ export class Backup {
       const { lagMs, revision } = this.status();
       if (!Number.isFinite(lagMs) || startedAt < reportedAt + limits.reportMs) return;
       reportedAt = startedAt;
-      // A node that does not respond must not delay the next file.
+      // The report is not awaited, because an unresponsive node must not delay the next file.
       void source.reportStored(revision, unixMs() - lagMs).catch(() => undefined);
     };
     let accessDueAt = Number.NEGATIVE_INFINITY;
@@ -215,7 +239,8 @@ export class Backup {
         isRemovalDue = false;
         hasMadeRoom = true;
       });
-    // First verify the existing files, then remove obsolete files to make room, then write a copy.
+    // First verify the existing files, then remove obsolete files to free space, and only then
+    // write a full copy.
     const unverified = new Set(backup.neededFiles().map(({ name }) => name));
     const full = async (target: BackupTarget): Promise<void> => {
       if (unverified.size > 0) {
@@ -274,7 +299,10 @@ export class Backup {
     }
   }
 
-  /** Returns false after a failure that a later attempt can overcome. */
+  /**
+   * Runs a step once. Returns true on success and false on a retryable failure. Other errors are
+   * thrown.
+   */
   async #attempt(work: Work, step: (target: BackupTarget) => Promise<void>): Promise<boolean> {
     const { source, report } = this.#context;
     const onFailure = (error: OperatorError): void => {
@@ -284,7 +312,7 @@ export class Backup {
       this.#errors.set(work, error);
     };
     let retries = 0;
-    // S3 expects a single retry now and then.
+    // An occasional single retry is normal with S3, so the first one is not reported as a failure.
     const onRetry = (error: OperatorError): void => void (++retries > 1 && onFailure(error));
     try {
       source.throwIfAborted();
@@ -312,7 +340,11 @@ const awayCodes: readonly string[] = (["no-leader", "no-quorum", "no-answer", "b
 export const isClusterAway = ({ details }: OperatorError): boolean =>
   details.exitCode === exitCodes.unreachable || awayCodes.includes(details.code);
 
-/** At its start, the backup waits only for a cluster or target that does not respond. Wrong settings or rights end it at once, while the operator is still watching. */
+/**
+ * Returns whether the error may be temporary, so that the work should be retried. During startup,
+ * the backup waits for an unresponsive cluster or target, or for a restore. Wrong settings or
+ * permissions make it fail immediately, while the operator is still watching.
+ */
 function canPass(error: OperatorError, work: Work): boolean {
   if (error instanceof OtherStoreError || error instanceof StoreChangedError) return false;
   if (work !== "start" || error instanceof RestoreMarkError || error instanceof NewStoreError)

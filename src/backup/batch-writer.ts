@@ -1,4 +1,7 @@
-/** Writes the keys of an import or a restore: several batches at a time, each one log entry, with new leases. */
+/**
+ * Writes the keys of an import or a restore in batches, and gives them new leases. Each batch is
+ * normally one log entry, and several batches are in flight at a time.
+ */
 
 import { OperatorError } from "../base/error.ts";
 import { pluralize } from "../base/plural.ts";
@@ -19,7 +22,7 @@ import { NewLeases } from "./new-leases.ts";
 import { tryJump } from "./older-levels.ts";
 import { expiryOf, SavedExpiry } from "./saved-expiry.ts";
 
-/** Maximum bytes of keys and values in a batch. A larger value is the only one in its batch. */
+/** Maximum total size of the keys and values in a batch. A larger value gets a batch of its own. */
 const batchBytesMax = 256 * 1024;
 const inFlightMax = 4;
 
@@ -32,7 +35,10 @@ export class Batches {
     this.#keysMax = keysMax;
   }
 
-  /** If the change begins a new batch, returns the previous batch. */
+  /**
+   * Adds a change. If it does not fit into the current batch, starts a new batch and returns the
+   * full one. Otherwise returns null.
+   */
   add(change: KeyChange): readonly KeyChange[] | null {
     const bytes = change.key.length + (change.value?.length ?? 0);
     const { length } = this.#changes;
@@ -51,7 +57,10 @@ export class Batches {
   }
 }
 
-/** `entries` counts the log entries of the batch. `revision` is the revision of its last entry. */
+/**
+ * The state of a batch that is being sent. `entries` is the number of log entries it has written,
+ * and `revision` is the revision of the last entry.
+ */
 type Batch = {
   readonly cluster: number | null;
   readonly timeouts: number;
@@ -62,9 +71,12 @@ type Batch = {
 type InFlight = { readonly keys: ReadonlySet<string>; readonly counted: Promise<void> };
 
 export class BatchWriter {
-  /** Counts a batch when it and all earlier batches are written. `line` is the input line of the last such batch. */
+  /**
+   * Progress so far. A batch is counted once it and all earlier batches have been written. `line`
+   * is the input line of the last counted batch.
+   */
   readonly done = { keys: 0, entries: 0, line: 0, revision: 0 };
-  /** Keys that were not written, because they exist and `onlyAdds` is set. */
+  /** Number of keys that were skipped because they already exist and `onlyAdds` is set. */
   keptKeys = 0;
   readonly #destination: Destination;
   readonly #onlyAdds: boolean;
@@ -72,17 +84,23 @@ export class BatchWriter {
   readonly expiry: SavedExpiry;
   #inFlight: InFlight[] = [];
   #failure: { readonly error: unknown } | null = null;
-  /** The highest revision of the input that a jump has passed. */
+  /** The store's revision is known to have jumped past all input revisions up to this value. */
   #jumpedOver = -1;
   #isLevelTooLow = false;
-  /** After a jump that the key may not make: the revision of the store. */
+  /**
+   * The store's revision at the time a revision jump was denied for lack of permission. Null if no
+   * jump was denied.
+   */
   #deniedAt: number | null = null;
   #knownRevision = 0;
   #expiredKeys = 0;
   readonly #live: LiveKeys | undefined;
   readonly jobKeys: JobKeys;
 
-  /** `onlyAdds`: no key that exists is written. All changes must then be puts. `live` decides on the keys of running programs. */
+  /**
+   * If `onlyAdds` is set, existing keys are never overwritten, and all changes must be puts. `live`
+   * protects the keys that running applications own.
+   */
   constructor(
     destination: Destination,
     { onlyAdds = false, live }: { onlyAdds?: boolean; live?: LiveKeys | undefined } = {},
@@ -95,7 +113,10 @@ export class BatchWriter {
     this.expiry = new SavedExpiry(destination, this.leases);
   }
 
-  /** `onlyAdds` needs a comparison for each key, and one more for the "and". */
+  /**
+   * Maximum number of keys in a batch. It is lower with `onlyAdds` at feature level 1, because the
+   * transaction needs a comparison node for each key, plus the nodes that combine them.
+   */
   get batchKeysMax(): number {
     const { txnOperationsMax, compareNodesMax } = firstLevelLimits;
     const isLimited = this.#onlyAdds && this.#isLevelTooLow;
@@ -126,7 +147,10 @@ export class BatchWriter {
     ];
   }
 
-  /** Lets revisions and lease ids continue above all that the saved cluster can have given out. Call it before each write. */
+  /**
+   * Raises the store's revision and lease IDs above any that the saved cluster could have issued.
+   * Call this before each write.
+   */
   async jumpOver(knownRevision: number): Promise<void> {
     this.#knownRevision = Math.max(this.#knownRevision, knownRevision);
     if (knownRevision <= this.#jumpedOver || this.#isLevelTooLow || this.#deniedAt !== null) return;
@@ -136,13 +160,18 @@ export class BatchWriter {
     try {
       this.#isLevelTooLow = !(await tryJump(destination, operation));
     } catch (error) {
-      // A jump concerns all keys. If the key may not write at all, the first batch says so.
+      // A jump affects all keys, so a named key may not be allowed to request one. If the caller
+      // cannot write at all, the first batch will report that.
       if (!(error instanceof OperatorError && error.details.code === "not-permitted")) throw error;
       this.#deniedAt = await destination.source.currentRevision();
     }
   }
 
-  /** Resolves when the batch is sent. Throws if an earlier batch has failed. `cluster` is the id of the saved cluster, if known, and `revision` the saved revision. */
+  /**
+   * Sends a batch without waiting for it to commit. Throws if an earlier batch has failed.
+   * `from.cluster` is the ID of the saved cluster, or null if unknown. `from.revision` is the saved
+   * revision.
+   */
   async write(
     given: readonly KeyChange[],
     from: {
@@ -170,13 +199,14 @@ export class BatchWriter {
       this.done.entries += sorted.revisions.length;
       this.done.revision = Math.max(this.done.revision, ...sorted.revisions);
     }
-    // Batches can overtake each other, but the last value of a key must win.
+    // Batches can commit out of order, but a key's last value must win. So a batch waits for
+    // earlier batches that write any of the same keys.
     const overlaps = ({ keys }: InFlight): boolean => changes.some(({ key }) => keys.has(key));
     while (this.#inFlight.length >= inFlightMax || this.#inFlight.some(overlaps))
       await this.#inFlight.shift()?.counted;
     if (this.#failure !== null) await this.finish();
     const previous = this.#inFlight.at(-1)?.counted;
-    // The batches share the network, so each one can take as long as all that are in flight.
+    // The batches share the network, so the timeout scales with the number of batches in flight.
     const batch: Batch = { cluster, timeouts: this.#inFlight.length + 1, entries: 0, revision: 0 };
     const sent = this.#send(changes, batch).then(
       () => batch,
@@ -194,14 +224,14 @@ export class BatchWriter {
     this.#inFlight.push({ keys: new Set(changes.map(({ key }) => key)), counted });
   }
 
-  /** Waits for all batches. Returns whether they are written. */
+  /** Waits for all batches in flight. Returns true if every batch was written. */
   async settle(): Promise<boolean> {
     await this.#inFlight.at(-1)?.counted;
     this.#inFlight = [];
     return this.#failure === null;
   }
 
-  /** Throws the error of the first batch that has failed. */
+  /** Waits for all batches in flight, and throws the error of the first one that failed. */
   async finish(): Promise<void> {
     if (!(await this.settle())) throw this.#failure?.error;
   }
@@ -213,9 +243,12 @@ export class BatchWriter {
     await this.jobKeys.checkLevel();
   }
 
-  /** Writes the keys that create a lease one by one, and then all other keys together. */
+  /**
+   * Writes a batch. Keys that create a new lease are written individually, then all other keys are
+   * written in one transaction.
+   */
   async #send(changes: readonly KeyChange[], batch: Batch): Promise<void> {
-    // A key can stand twice in an import, and its last value must win.
+    // A key can appear more than once in an import, and its last value must win.
     const distinct = [...new Map(changes.map((change) => [change.key, change])).values()];
     for (let rest = distinct; rest.length > 0; ) {
       const leases = rest.some(({ lease }) => lease !== undefined)
@@ -231,7 +264,7 @@ export class BatchWriter {
       const operations = joined.map(({ change, lease }) => toOperation(change, lease));
       const { operation, reply } = await this.#execute(operations, batch);
       if (reply.kind === "transacted" && reply.branch === "else") {
-        // Halves the batch until the keys that exist are alone.
+        // Some of the keys already exist. Split the batch in half recursively to isolate them.
         const half = rest.length >> 1;
         await this.#send(rest.slice(0, half), batch);
         return this.#send(rest.slice(half), batch);
@@ -276,7 +309,10 @@ const doneKinds: ReadonlySet<Reply["kind"]> = new Set([
   "condition-failed",
 ]);
 
-/** Like `Promise.all`, but after a failure no write is still under way. */
+/**
+ * Like `Promise.all`, but waits for all promises to settle, so that no write is still in flight
+ * when it rejects.
+ */
 async function allOrFirstError<Result>(calls: readonly Promise<Result>[]): Promise<Result[]> {
   await Promise.allSettled(calls);
   return Promise.all(calls);
@@ -289,7 +325,10 @@ function toOperation({ key, value }: KeyChange, lease: LeaseId | undefined): Key
   return putOperation(key, value, lease === undefined ? {} : { expiry: { kind: "lease", lease } });
 }
 
-/** A single operation is sent alone, because a value of the maximum size does not fit into a transaction. */
+/**
+ * Combines the operations into one transaction. A single operation is left unwrapped, because a
+ * value of the maximum size does not fit into a transaction.
+ */
 function joinOperations(operations: readonly KeyOperation[], ifAbsent: boolean): Operation {
   const [only] = operations;
   if (only !== undefined && operations.length === 1)

@@ -1,6 +1,7 @@
 /**
- * The backup of one store, derived from its file names: the restorable revisions and the obsolete files. A backup has
- * no index file, because an index could disagree with the files after a crash.
+ * Works out from file names alone which revisions of a store can be restored and which files are
+ * obsolete. A backup has no index file, because an index could disagree with the files after a
+ * crash.
  */
 import { noStore, type Revision } from "../base/ids.ts";
 import {
@@ -14,7 +15,7 @@ import type { StoredFile } from "./storage.ts";
 
 export type BackupFile = BackupFileId & StoredFile;
 
-/** Leaves out the files that are not part of a backup. */
+/** Parses the names of the stored files, skipping files that are not part of a backup. */
 export const parseFiles = (stored: readonly (StoredFile | BackupFile)[]): BackupFile[] =>
   stored.flatMap((file) => {
     if ("kind" in file) return file;
@@ -22,7 +23,7 @@ export const parseFiles = (stored: readonly (StoredFile | BackupFile)[]): Backup
     return id === null ? [] : { ...file, ...id };
   });
 
-/** A range of restorable revisions, with the times of its first and last file. */
+/** A contiguous range of restorable revisions, with the timestamps of its first and last file. */
 export type Span = {
   readonly from: Revision;
   readonly to: Revision;
@@ -37,12 +38,15 @@ export const formatSpan = ({ from, to, fromMs, toMs }: Span): string =>
 
 export class Catalog {
   readonly owner: FileOwner;
-  /** Both lists are sorted by revision. */
+  /** The full copies. This list and `changes` are both sorted by revision. */
   readonly fulls: readonly BackupFile[];
   readonly changes: readonly BackupFile[];
-  /** Files of changes that another file contains. */
+  /** Changes files that are redundant because another file covers all of their revisions. */
   readonly merged: readonly BackupFile[];
-  /** The files with users and named keys, the newest last. They are not among `files`, because they restore no revision. */
+  /**
+   * The files that hold users and named keys, oldest first. They are not included in `files`,
+   * because they are not needed to restore a revision's keys.
+   */
   readonly access: readonly BackupFile[];
 
   constructor(stored: readonly (StoredFile | BackupFile)[]) {
@@ -74,7 +78,7 @@ export class Catalog {
     return (full?.to ?? 0) > (changes?.to ?? 0) ? full : changes;
   }
 
-  /** The store has never had a key, so there is nothing to protect or to restore. */
+  /** True if the saved store never had any keys, so that there is nothing to protect or restore. */
   get isBlank(): boolean {
     return (this.newest?.to ?? 0) <= 1;
   }
@@ -91,7 +95,7 @@ export class Catalog {
     return file !== undefined && file.to >= revision ? file : undefined;
   }
 
-  /** In ascending order. */
+  /** Returns the ranges of revisions that can be restored, in ascending order. */
   spans(): readonly Span[] {
     const spans: Span[] = [];
     for (const full of this.fulls) {
@@ -104,7 +108,10 @@ export class Catalog {
     return spans;
   }
 
-  /** The files that no restore to `cutoffMs` or a later time needs, in an order in which they can be removed. */
+  /**
+   * Returns the files that are not needed to restore to `cutoffMs` or any later time, in an order
+   * that is safe for removing them.
+   */
   obsoleteFiles(cutoffMs: number): readonly BackupFile[] {
     const baseAt = this.fulls.findLastIndex(({ timeMs }) => timeMs <= cutoffMs);
     const base = this.fulls[baseAt]?.to ?? 0;

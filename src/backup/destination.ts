@@ -1,4 +1,4 @@
-/** The cluster that an import or a restore writes. */
+/** The cluster that an import or a restore writes to. */
 import { exitCodes, OperatorError } from "../base/error.ts";
 import { classifyReply, type Failure } from "../client/failure.ts";
 import type { Connection } from "../connection/connection.ts";
@@ -10,15 +10,20 @@ type Sent = { readonly operation: Operation; readonly onBehalfOf?: string };
 
 export type DestinationOptions = {
   readonly connection: Connection;
-  /** For the status of the nodes. Without it, the quota and the secret are not checked in advance. */
+  /**
+   * Direct access to the nodes, used to read their status. If omitted, the quota and the cluster
+   * secret are not checked in advance.
+   */
   readonly nodes?: NodeAccess | undefined;
-  /** For one request. Default: 5 s. */
+  /** Timeout for each request. Defaults to 5 s. */
   readonly timeoutMs?: number;
-  /** Default: `Date.now`. */
+  /** Returns the wall-clock time. Defaults to `Date.now`. */
   readonly unixMs?: () => number;
-  /** May throw to end the work. */
+  /** Called regularly. Throw from it to cancel the import or restore. */
   readonly throwIfAborted?: () => void;
-  /** Lets the command line word the errors. `send` throws if there is no reply. */
+  /**
+   * Hooks that let the CLI supply its own error messages. `send` must throw if no reply arrives.
+   */
   readonly wording?: {
     send(request: Sent, timeoutMs: number): Promise<Reply>;
     errorOf(operation: Operation, reply: Reply): Error;
@@ -26,13 +31,16 @@ export type DestinationOptions = {
 };
 
 export class Destination {
-  /** For messages: "the import". */
+  /** The name of the operation as it appears in messages, such as "the import". */
   readonly name: string;
   readonly connection: Connection;
   readonly source: BackupSource;
   readonly unixMs: () => number;
   readonly throwIfAborted: () => void;
-  /** Set it to reach the keys of a store that has the mark of a restore. */
+  /**
+   * If true, requests are sent as part of a restore, so they can access a store that is marked as
+   * being restored.
+   */
   isRestoring = false;
   readonly #options: DestinationOptions;
 
@@ -58,7 +66,10 @@ export class Destination {
     });
   }
 
-  /** Throws if there is no reply. `timeouts`: the multiple of the usual timeout that the request may take. */
+  /**
+   * Sends an operation and returns the store's reply. Throws if no reply arrives. `timeouts` is a
+   * multiplier for the request timeout.
+   */
   async send(operation: Operation, timeouts = 1): Promise<Reply> {
     const { wording, timeoutMs = 5000 } = this.#options;
     const request = this.isRestoring ? { operation, onBehalfOf: restoringCaller } : { operation };
@@ -78,7 +89,7 @@ export class Destination {
     return reply as Extract<Reply, { kind: Kind }>;
   }
 
-  /** The error for a reply that the caller cannot use. */
+  /** Creates the error to throw when an operation gets an unexpected reply. */
   errorOf(operation: Operation, reply: Reply): Error {
     return (
       this.#options.wording?.errorOf(operation, reply) ??

@@ -1,21 +1,28 @@
-/** Compares the keys of a backup with those of a cluster. Both are sorted, so one page of each is in memory. */
+/**
+ * Compares the keys in a backup with the keys in a cluster. Both are sorted, so only one page of
+ * each needs to be in memory.
+ */
 import { bytesEqual } from "../base/bytes.ts";
 import { type KeyVersion, noLease } from "../store/operations/command.ts";
 import { leaseBytes, ttlBytes } from "../store/operations/limits.ts";
 
-/** What a restore does with a key. `version` is from the backup; for "deleted", from the cluster. */
+/**
+ * The effect of a restore on one key. `version` comes from the backup, except for "deleted", where
+ * it comes from the cluster.
+ */
 export type Difference = {
   readonly kind: "added" | "changed" | "deleted" | "unchanged";
   readonly version: KeyVersion;
-  /** Whether this change can grow the store. */
+  /** Whether this change can increase the size of the store. */
   readonly grows: boolean;
 };
 
 export type Page = { readonly items: readonly KeyVersion[] };
 
 /**
- * Yields the keys in ascending order, in groups. It reads a page of `current` before it yields any later key, so the caller can
- * write the keys that it gets.
+ * Compares the saved keys with the current keys, and yields the results in groups, in ascending key
+ * order. A key is yielded only after `current` has been read past it, so the caller can write the
+ * keys it receives without affecting the comparison.
  */
 export async function* compareKeys(
   saved: Iterable<readonly KeyVersion[]>,
@@ -26,7 +33,7 @@ export async function* compareKeys(
   let next = rest.next().value;
   let group: Difference[] = [];
   let bytes = 0;
-  /** Returns whether the group is full. */
+  /** Adds a difference to the current group, and returns whether the group is now full. */
   const add = (
     kind: Difference["kind"],
     version: KeyVersion,

@@ -1,10 +1,13 @@
 /**
- * The names of a queue's keys contain deadlines (store/schedule.ts), which mean something only in their own store. A restore and an
- * import correct them.
+ * Adjusts queue keys during a restore or an import. The key names contain deadlines
+ * (store/schedule.ts) that are only meaningful in the store that created them.
  *
- *    running job   Without a clock key, its lease ends at once: its deadline is a cluster time of the saved store.
- *    any job       It keeps its time of day. The name changes only if real time and time of day differ in one of the two stores.
- *    id of a job   Its value is the stamp by which the job is found, so it changes with the name.
+ * - A running job's lease expires immediately unless its queue has a clock key, because the
+ *   deadline is in the saved store's cluster time.
+ * - Every job keeps its wall-clock due time. Its key name changes only if the real-time clock
+ *   differs from wall-clock time in one of the two stores.
+ * - A job's ID key stores the stamp that locates the job, so its value changes along with the job's
+ *   key name.
  */
 
 import { emptyBytes, fromBinaryString, toBinaryString } from "../base/bytes.ts";
@@ -27,7 +30,7 @@ import { formatDue } from "../store/operations/timed-command.ts";
 import type { Destination } from "./destination.ts";
 import { canRunLimits, canWakeWorkers } from "./older-levels.ts";
 
-/** A worker watches only the jobs that wait. */
+/** Kinds of queue keys that idle workers do not notice, because workers only watch waiting jobs. */
 const unwatchedKinds: readonly QueueKeyKind[] = [
   "running",
   "groupedRunning",
@@ -45,13 +48,16 @@ const fourthLevelKinds: readonly QueueKeyKind[] = [
 type Change = { readonly key: string; readonly value: Uint8Array | null };
 
 export class JobKeys {
-  /** Whether a job of a group was written or deleted. */
+  /** Whether any job that belongs to a group was written or deleted. */
   hasChangedGroups = false;
   readonly #destination: Destination;
-  /** Queues of feature level 2. The clock key carries cluster time into another store. */
+  /**
+   * Queues that have a clock key (feature level 2), which carries their cluster time over to
+   * another store.
+   */
   readonly #withClock = new Set<string>();
   readonly #unwatched = new Set<string>();
-  /** A written queue that has limits or groups, if any. */
+  /** The name of one of the written queues that use limits or groups, if there are any. */
   #withLimits: string | undefined;
   #isLevelTooLow = false;
   #leadMs: Promise<number> | null = null;
@@ -60,7 +66,11 @@ export class JobKeys {
     this.#destination = destination;
   }
 
-  /** Returns the changes with their new values, and the new names of the keys that need one. `savedLeadMs`: see `BackupSource.leadMs`. */
+  /**
+   * Adjusts the deadlines in queue keys for the destination store. Returns the changes with updated
+   * values, and a map from old to new names for the keys that must be renamed. `savedLeadMs` is the
+   * saved store's clock offset (see `BackupSource.leadMs`).
+   */
   async correct<Item extends Change>(
     given: readonly Item[],
     savedLeadMs: number,
@@ -102,13 +112,19 @@ export class JobKeys {
     }
   }
 
-  /** Finds out whether the cluster can run the queues that were written. It writes nothing. */
+  /**
+   * Checks whether the cluster's feature level supports the queues that were written. Does not
+   * write anything.
+   */
   async checkLevel(): Promise<void> {
     if (this.#withLimits === undefined) return;
     this.#isLevelTooLow = !(await canRunLimits(this.#destination, this.#withLimits));
   }
 
-  /** Tells idle workers that their queue has got schedules or running jobs. The signal key is deleted again, so the store equals its input. */
+  /**
+   * Notifies idle workers that schedules or running jobs were added to their queue. The signal key
+   * is deleted right away, so that the store ends up with exactly the keys of the input.
+   */
   async wakeWorkers(): Promise<void> {
     if (!canWakeWorkers(this.#destination)) return;
     const send = (success: TxnOperation[]) =>
@@ -138,7 +154,10 @@ export class JobKeys {
     return head + newDue + middle + (await shifted(earlierDue)) + tail;
   }
 
-  /** A deadline in cluster time is not shifted. */
+  /**
+   * Converts a deadline from the saved store's real-time clock to the destination's. Deadlines in
+   * cluster time are returned unchanged.
+   */
   async #shift(due: number, savedLeadMs: number): Promise<number> {
     if (due < realTimeMin) return due;
     this.#leadMs ??= this.#destination.source.leadMs();

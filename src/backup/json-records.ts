@@ -1,32 +1,48 @@
 /**
- * Splits the text of an import into JSON objects. They may stand one per line or over several lines, by themselves, in an array,
- * or in the field `kvs` of a response of etcd. Only one object is in memory at a time, even if the whole file is one line.
+ * Splits the text of an import into JSON objects. An object can be on one line or span several, and
+ * it can be at the top level, in an array, or in the `kvs` field of an etcd response. Only one
+ * object is held in memory at a time, even if the whole file is a single line.
  */
 import { JsonNesting } from "../base/json-text.ts";
 
 export type JsonRecord = {
-  /** The text is not checked; it may be cut off, or no object at all. */
+  /**
+   * The raw text of the record. It is not validated, so it may be truncated or not be an object at
+   * all.
+   */
   readonly text: string;
-  /** The line on which it begins. */
+  /** The line number on which the record starts. */
   readonly line: number;
-  /** The list that contains it, and its position there, from 1. */
+  /**
+   * The kind of array that contains the record, and the record's 1-based position in it. Null for a
+   * top-level record.
+   */
   readonly list: { readonly kind: "array" | "kvs"; readonly item: number } | null;
 };
 
-/** Enough for a value of 1 MiB whose bytes are all escaped: `\u0001`. */
+/**
+ * Maximum length of a record. It is enough for a 1 MiB value in which every byte is escaped, as in
+ * `\u0001`.
+ */
 export const recordCharactersMax = 20 << 20;
 
-/** A response of etcd up to its list of keys. `jq --sort-keys` moves `count` to the front. */
+/**
+ * Matches the start of an etcd response, up to its array of keys. The fields can be in any order,
+ * because `jq --sort-keys` moves `count` to the front.
+ */
 const beforeKvs =
   /^\{(?:\s*"(?:header|count|more)"\s*:\s*(?:\{[^{}]*\}|"?\w+"?)\s*,)*\s*"kvs"\s*:\s*$/;
 const beforeKvsCharactersMax = 1000;
 
 type OpenRecord = { text: string; readonly line: number; readonly nesting: JsonNesting };
-/** `response` is the object whose field the list is. It is yielded after its keys, with an empty list. */
+/**
+ * An array that is being read. If it is the `kvs` field of an etcd response, `response` is the
+ * enclosing object, which is yielded after its keys with an empty `kvs`.
+ */
 type OpenList = { items: number; readonly response: OpenRecord | null };
 
 export class JsonRecords {
-  /** Whether there was an array, even an empty one. */
+  /** Whether the input contained a top-level array, even an empty one. */
   hasList = false;
   #line = 1;
   #isLineEmpty = true;
@@ -34,17 +50,20 @@ export class JsonRecords {
   #record: OpenRecord | null = null;
   readonly #lists: OpenList[] = [];
 
-  /** The number of lines so far. */
+  /** The number of lines read so far. */
   get lines(): number {
     return this.#isLineEmpty ? this.#line - 1 : this.#line;
   }
 
-  /** Whether a list has begun and not ended. */
+  /** Whether an array has been opened but not yet closed. */
   get isInList(): boolean {
     return this.#lists.length > 0;
   }
 
-  /** Yields the records that end in this text. After an invalid record, the following ones have no meaning. */
+  /**
+   * Consumes the next chunk of input and yields the records that it completes. Records that follow
+   * an invalid record are meaningless.
+   */
   *push(text: string): Generator<JsonRecord> {
     const notPlain = /["\\\r\n]/g;
     let from = 0;
@@ -62,7 +81,8 @@ export class JsonRecords {
       if (nesting.depth === 0 || (isLineEnd && nesting.isInString)) {
         yield this.#finish(record.text + text.slice(from, at + 1), record.line);
       } else if (nesting.isInString && character !== "\\") {
-        // Nearly all of an import is the plain text of its values, which a search passes many times faster.
+        // Almost all of an import is plain string content, which a regex search skips many times
+        // faster than this loop.
         notPlain.lastIndex = at + 1;
         at = (notPlain.exec(text)?.index ?? text.length) - 1;
       } else if (character === "[" && nesting.depth === 2 && !nesting.isInString) {
@@ -78,12 +98,15 @@ export class JsonRecords {
     if (this.#record.text.length > recordCharactersMax) yield* this.end();
   }
 
-  /** Yields the record that is cut off, if there is one. */
+  /** Ends the input and yields the truncated final record, if there is one. */
   *end(): Generator<JsonRecord> {
     if (this.#record !== null) yield this.#finish(this.#record.text, this.#record.line);
   }
 
-  /** Returns whether the character ends a line: LF, CR, or both. */
+  /**
+   * Updates the line count, and returns whether the character is a line break. LF, CR and CRLF each
+   * count as one line.
+   */
   #countLines(character: string): boolean {
     const isLineEnd = character === "\n" || character === "\r";
     if (isLineEnd && !(character === "\n" && this.#previous === "\r")) this.#line += 1;
@@ -92,7 +115,10 @@ export class JsonRecords {
     return isLineEnd;
   }
 
-  /** Returns false if the character cannot stand here. Commas are optional, so that lines can be cut out of an array. */
+  /**
+   * Handles a character between records. Returns false if it is not allowed there. Commas are
+   * optional, so lines that were cut out of an array are valid input.
+   */
   #readBetweenRecords(character: string): boolean {
     if (character === "{") {
       this.#record = { text: character, line: this.#line, nesting: new JsonNesting() };

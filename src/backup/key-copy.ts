@@ -1,9 +1,11 @@
 /**
- * The keys of a store at one revision, outside of memory. Exports, backups and restores first collect such a copy, and use it when
- * it is complete and checked. So a slow reader keeps no node waiting, and a failed attempt has no effect.
+ * A disk-backed copy of a store's keys at one revision. Exports, backups and restores collect such
+ * a copy first, and use it only once it is complete and verified. That way a slow consumer never
+ * keeps a node waiting, and a failed attempt has no effect.
  *
- * Versions are appended to a temporary file. Versions that arrive in key order form a sorted run. Other versions are found
- * by an index in memory, and replace those of the run.
+ * Versions are appended to a temporary file. The initial versions that arrive in key order form a
+ * sorted run. Any later versions are tracked in an in-memory index and take precedence over the
+ * run.
  */
 import { must } from "../base/assert.ts";
 import { formatDuration } from "../base/duration.ts";
@@ -19,11 +21,11 @@ import { Spool } from "./spool.ts";
 const pageLimits = { bytesMax: 1 << 20, keysMax: 4096 } as const;
 const lengthBytes = 4;
 
-/** Stands in for the TTL of a lease that had ended before it could be read. */
+/** The fallback TTL for a lease that ended before its real TTL could be read. */
 const unknownTtlMs = 10_000;
 const shownKeysMax = 3;
 
-/** Counts keys for a warning, and names the first ones. */
+/** Counts the keys that a warning applies to, and keeps the first few as examples. */
 export class KeyExamples {
   count = 0;
   readonly #shown: string[] = [];
@@ -38,7 +40,10 @@ export class KeyExamples {
   }
 }
 
-/** Counts the keys whose expiry depends on `ttlOf`, and for which it returns no real TTL. */
+/**
+ * Counts the keys that get the fallback TTL because their lease's TTL is unknown and they have no
+ * absolute expiry time.
+ */
 export class UnknownTtls {
   readonly #keys = new KeyExamples();
 
@@ -61,7 +66,7 @@ export class KeyCopy implements Disposable {
   readonly #spool = new Spool();
   readonly #length = new Uint8Array(lengthBytes);
   #run = { lastKey: "", end: 0 };
-  /** The offset of the last version of each key after the run. */
+  /** The file offset of the latest version of each key that was added after the sorted run. */
   readonly #later = new Map<string, number>();
 
   get bytes(): number {
@@ -72,14 +77,20 @@ export class KeyCopy implements Disposable {
     return this.ttls.get(lease) ?? unknownTtlMs;
   }
 
-  /** The leases of these versions, without those whose TTL is unknown. */
+  /**
+   * Returns the distinct leases of these versions with their TTLs, omitting leases whose TTL is
+   * unknown.
+   */
   leasesOf(items: readonly KeyVersion[]): { lease: LeaseId; ttlMs: number }[] {
     return [...new Set(items.map(({ lease }) => lease))].flatMap((lease) =>
       this.ttls.has(lease) ? [{ lease, ttlMs: this.ttlOf(lease) }] : [],
     );
   }
 
-  /** Replaces earlier versions of the key. A version without a value deletes it. */
+  /**
+   * Adds a version, replacing any earlier version of the same key. A version with a null value
+   * deletes the key.
+   */
   add(version: KeyVersion): void {
     const encoded = keyVersion.encode({ ...version, changedAt: undefined });
     const offset = this.bytes;
@@ -92,7 +103,7 @@ export class KeyCopy implements Disposable {
     else this.#later.set(key, offset);
   }
 
-  /** The existing keys in ascending order. No page is empty. */
+  /** Yields the keys in ascending order, in non-empty pages. Deleted keys are skipped. */
   *pages(): Generator<readonly KeyVersion[]> {
     let page: KeyVersion[] = [];
     let bytes = 0;
@@ -127,7 +138,10 @@ export class KeyCopy implements Disposable {
     while (at < keys.length) yield later(at++);
   }
 
-  /** Returns a function that reads the version at an offset. It reads ahead in the file. */
+  /**
+   * Returns a function that decodes the version at a given offset, reading `aheadBytes` from the
+   * file at a time.
+   */
   #reader(aheadBytes: number): (offset: number) => { version: KeyVersion; end: number } {
     const read = this.#spool.reader(aheadBytes);
     return (offset) => {

@@ -1,12 +1,18 @@
 /**
- * Keeps an import, or a restore into a store that is in use, away from what running programs own.
+ * Prevents an import, or a restore into a store that is in use, from touching keys that running
+ * applications own.
  *
- *    entry of a lock   Never written or deleted. Only the process that has created it can renew it.
- *    queue             Written only if the store has none of its keys. An earlier state would run completed jobs again.
- *    rate limit        Written only into another store, which lacks it. In its own store, the window has passed.
+ * - Lock entries are never written or deleted, because only the process that created an entry can
+ *   renew it.
+ * - A queue is written only if the store has none of its keys. Restoring an earlier state would run
+ *   completed jobs again.
+ * - A rate limit is written only to a different store that does not have it yet. In the original
+ *   store, the saved window has already passed.
  *
- * The store decides in the transaction that writes the keys. A queue can take several, and its workers begin at once. So until the end,
- * the key `queue/NAME/:import` has the revision of the input and the last key written, and a repetition continues after that key.
+ * The store checks these conditions in the same transaction that writes the keys. A queue can take
+ * several transactions, and its workers start as soon as the first one commits. So until the import
+ * finishes, the marker key `queue/NAME/:import` records the input's revision and the last key
+ * written, and a rerun resumes after that key.
  */
 
 import { decodeUtf8, fromBinaryString, toBinaryString } from "../base/bytes.ts";
@@ -29,33 +35,39 @@ import type { SavedLease } from "./export-format.ts";
 import { tryGuardedWrite } from "./older-levels.ts";
 import { expiryOf } from "./saved-expiry.ts";
 
-/** `value` null: the key is deleted, and `lease` is its current lease. */
+/**
+ * A key to write or delete. If `value` is null, the key is deleted, and `lease` is its current
+ * lease.
+ */
 export type KeyChange = {
   readonly key: string;
   readonly value: Uint8Array | null;
   readonly lease?: SavedLease | undefined;
 };
 
-/** Where the keys are from. */
+/** Describes the saved store that the keys come from. */
 export type Origin = {
   readonly revision: number;
-  /** The name that a key gets in this store (job-keys.ts). */
+  /** Maps a saved key to its name in the destination store (see job-keys.ts). */
   readonly nameOf?: (key: string) => string;
-  /** Whether the saved store is also the destination. */
+  /** Returns whether the keys were saved from the same store that they are being written to. */
   readonly isOwn: () => Promise<boolean>;
 };
 
 export type Sorted<Item> = {
-  /** Ordinary keys, for the caller to write. */
+  /** Ordinary keys, which the caller still has to write. */
   readonly rest: Item[];
-  /** Written by this call, or by an interrupted attempt. */
+  /** Keys that were written by this call or by an earlier, interrupted attempt. */
   readonly written: Item[];
-  /** The revisions of the log entries that this call has written. */
+  /** The revisions of the log entries that this call wrote. */
   readonly revisions: number[];
 };
 
 type LiveKeysOptions<Item> = {
-  /** A restore of all keys replaces queues and rate limits, because they belong to the state of the other keys. */
+  /**
+   * Protect only locks. A restore of all keys sets this, because queues and rate limits must be
+   * consistent with the other restored keys.
+   */
   readonly sparesOnlyLocks?: boolean;
   readonly isDryRun?: boolean;
   readonly onLeftOut?: (change: Item) => void;
@@ -63,16 +75,22 @@ type LiveKeysOptions<Item> = {
 
 type Kind = "lock" | "queue" | "rate-limit";
 
-/** Keys that are written together, if the condition holds. */
+/** Keys that are written together under a single condition. */
 type Group<Item> = { readonly kind: Kind; readonly name: string; readonly changes: Item[] };
 
-/** A queue that this import writes. Up to `last`, the keys have come in order and are written. */
+/**
+ * Progress of a queue that this import is writing. All keys up to `last` arrived in order and have
+ * been written. `seen` is the previous input key, or null once a key has arrived out of order.
+ */
 type OwnQueue = { readonly revision: number; last: string; seen: string | null };
 
 const lockPattern = /^(lock|elect|semaphore)\/(.+)\/[0-9a-f]{12}$/s;
-/** etcd's locks and elections: the name, and the id of the lease. */
+/** Matches the key of an etcd lock or election: the name, followed by the lease ID in hex. */
 const etcdLockPattern = /^(.+)\/([0-9a-f]{1,16})$/s;
-/** A shorter id can equal the number of an ordinary key by chance. */
+/**
+ * Minimum number of hex digits for a key's suffix to be trusted as a lease ID. A shorter suffix
+ * could be an ordinary number that equals the lease ID by chance.
+ */
 const distinctDigitsMin = 8;
 const ratePrefix = "rate-limit/";
 const shownNamesMax = 3;
@@ -86,7 +104,10 @@ export const isQueueKey = (key: string): boolean => parseQueueKey(key) !== null;
 export class LiveKeys<Item extends KeyChange = KeyChange> {
   readonly #destination: Destination;
   readonly #options: LiveKeysOptions<Item>;
-  /** null: the queue is live. */
+  /**
+   * Import progress by queue name. Null means that the queue already exists in the store and must
+   * be left alone.
+   */
   readonly #queues = new Map<string, OwnQueue | null>();
   readonly #leftOut = new Map<Kind, { keys: number; readonly names: Set<string> }>();
   #leases: Promise<ReadonlyMap<LeaseId, ListedLease>> | null = null;
@@ -115,7 +136,10 @@ export class LiveKeys<Item extends KeyChange = KeyChange> {
     });
   }
 
-  /** Writes the keys of queues and rate limits that are not live. Wait for one call before the next. */
+  /**
+   * Classifies the changes: skips live keys, writes the keys of queues and rate limits that are not
+   * in use, and returns ordinary keys to the caller. Calls must not overlap.
+   */
   async sort(changes: readonly Item[], origin: Origin): Promise<Sorted<Item>> {
     const sorted: Sorted<Item> = { rest: [], written: [], revisions: [] };
     const groups = new Map<string, Group<Item>>();
@@ -130,12 +154,13 @@ export class LiveKeys<Item extends KeyChange = KeyChange> {
       const lock = lockNameOf(key);
       if (parsed !== null) {
         const { queue, kind } = parsed;
-        // The mark of an unfinished import says nothing about another store.
+        // The marker of an unfinished import is meaningless in another store.
         if (kind === "import") continue;
         if (value === null) this.#leaveOut({ kind: "queue", name: queue, changes: [change] });
         else add(queuesPrefix + queue, "queue", queue, change);
       } else if (lease === undefined) {
-        // An input without leases can have the key of an entry too.
+        // Even an input without leases can contain the key of a lock entry, so this write must be
+        // conditional.
         if (lock !== null && value !== null && sparesAll) add(key, "lock", lock, change);
         else sorted.rest.push(change);
       } else if (sparesAll && isRateLimit(change)) {
@@ -175,7 +200,10 @@ export class LiveKeys<Item extends KeyChange = KeyChange> {
     return formatLockName({ kind: "lock", name: textOf(name!) });
   }
 
-  /** Returns the groups to write again: the queues that an interrupted attempt has begun. */
+  /**
+   * Writes the groups in one transaction, each under its own condition. Returns the groups to
+   * retry, which are the queues that an interrupted attempt had started to write.
+   */
   async #write(
     candidates: readonly Group<Item>[],
     origin: Origin,
@@ -208,7 +236,10 @@ export class LiveKeys<Item extends KeyChange = KeyChange> {
     return again;
   }
 
-  /** `queue`: its state after the step. Returns null if there is nothing to write. */
+  /**
+   * Builds the conditional write for one group, or returns null if there is nothing to write. In
+   * the result, `queue` is the queue's progress after the write.
+   */
   #stepOf(group: Group<Item>, { revision, nameOf = (key) => key }: Origin, sorted: Sorted<Item>) {
     const { kind, name } = group;
     const step = (compare: Compare, changes: Item[], queue: OwnQueue | null = null) => {
@@ -256,7 +287,10 @@ export class LiveKeys<Item extends KeyChange = KeyChange> {
   }
 }
 
-/** store/operations/throttling/rate-window.ts has the format. */
+/**
+ * Returns whether the key holds the state of a rate limit. See
+ * store/operations/throttling/rate-window.ts for the value format.
+ */
 const isRateLimit = ({ key, value }: KeyChange): boolean =>
   key.startsWith(ratePrefix) &&
   (value === null || /^\d+:\d/.test(toBinaryString(value.subarray(0, 32))));
@@ -267,7 +301,10 @@ function lockNameOf(key: string): string | null {
   return formatLockName({ kind: kind as LockName["kind"], name: textOf(name) });
 }
 
-/** Returns null unless an import of this revision has left the mark. */
+/**
+ * Parses a queue's import marker. Returns null unless the marker exists and was left by an import
+ * of the same revision.
+ */
 function parseMark(reply: TxnOperationReply | undefined, revision: number): OwnQueue | null {
   const text = reply?.kind === "found" ? toBinaryString(reply.value) : "";
   const start = `${revision} `;

@@ -1,4 +1,7 @@
-/** Reads a backup: finds the revision of a moment, collects the keys at that revision, and verifies all files. */
+/**
+ * Reads a backup: resolves a restore point to a revision, collects the keys at that revision, and
+ * verifies the backup's files.
+ */
 import { exitCodes, OperatorError } from "../base/error.ts";
 import type { Revision, StoreId } from "../base/ids.ts";
 import type { KeyVersion } from "../store/operations/command.ts";
@@ -17,35 +20,45 @@ import { collect } from "./source.ts";
 import { type BackupTarget, TargetError } from "./target.ts";
 
 type ReadOptions = {
-  /** Called for each page. It may throw to end the work. */
+  /** Called after each page. Throw from it to cancel the read. */
   readonly onProgress?: (bytes: number, totalBytes: number) => void;
 };
 
 export type Loaded = {
-  /** The caller disposes of the copy. */
+  /** The keys at the restored revision. The caller must dispose of this copy. */
   readonly copy: KeyCopy;
   readonly cluster: number;
   readonly store: StoreId;
-  /** See `BackupSource.leadMs`. */
+  /** The saved store's clock offset (see `BackupSource.leadMs`). */
   readonly leadMs: number;
-  /** The store had reached the revision by this time. */
+  /** A wall-clock time by which the store had reached the revision. */
   readonly timeMs: number;
   /** The highest revision in the backup. */
   readonly lastRevision: Revision;
-  /** Why the keys may be older than the moment. */
+  /** A warning that explains why the keys may be older than the requested time, or null. */
   readonly warning: string | null;
 };
 
-/** If the time of a change is known less precisely, a restore to a time near it warns. */
+/**
+ * A restore to a point in time warns if the time of the next change is known less precisely than
+ * this.
+ */
 const precisionMs = 2000;
-/** A running backup removes files that it has merged, or no longer needs. A restore then lists the files again. */
+/**
+ * Maximum number of attempts to read a backup. A running backup deletes files that it has merged or
+ * no longer needs, which forces a restore to list the files again.
+ */
 const attemptsMax = 5;
-/** A transaction that creates and deletes a key has a revision, but no change. A longer run of such revisions is a jump. */
+/**
+ * The longest run of revisions without changes that is considered normal. A transaction that
+ * creates and deletes the same key uses a revision but leaves no change. A longer run is treated as
+ * a revision jump.
+ */
 const unchangedRevisionsMax = 100;
 
 const isVanished = (error: unknown): boolean => error instanceof TargetError && error.isMissing;
 
-/** Reads and checks all that a restore to the moment needs. */
+/** Reads and verifies everything that is needed to restore to `options.moment`. */
 export async function loadBackup(
   target: BackupTarget,
   options: ReadOptions & { readonly moment: Moment; readonly prefix: string },
@@ -54,7 +67,8 @@ export async function loadBackup(
   for (let attempt = 1; ; attempt++) {
     const catalog = await listBackup(target);
     try {
-      // The revision stays the same, because the files of later revisions would vanish as well.
+      // A retry keeps the same revision, because the files of a later revision would be merged away
+      // in the same way.
       found ??= await findRevision(target, catalog, options.moment);
       const loaded = await loadRevision(target, catalog, { ...options, revision: found.revision });
       return {
@@ -69,7 +83,9 @@ export async function loadBackup(
   }
 }
 
-/** The users and named keys at the end of the backup; null if it has none. */
+/**
+ * Returns the most recently saved users and named keys, or null if the backup has no access file.
+ */
 export async function loadAccess(target: BackupTarget): Promise<SavedAccess | null> {
   for (let attempt = 1; ; attempt++) {
     const file = (await target.list()).access.at(-1);
@@ -115,7 +131,7 @@ async function findRevision(target: BackupTarget, catalog: Catalog, at: Moment):
   return { revision, warning };
 }
 
-/** The last revision of which the backup knows that the store had it by this time. */
+/** Returns the highest revision that the store is known to have reached by `timeMs`. */
 async function lastRevisionBy(
   target: BackupTarget,
   catalog: Catalog,
@@ -134,7 +150,10 @@ async function lastRevisionBy(
   return { revision, isPrecise: false };
 }
 
-/** Throws if the file of changes before this one is missing. A gap that the backup has recorded is no damage. */
+/**
+ * Throws if the changes file that precedes `file` is missing. A gap that the backup itself recorded
+ * does not count as damage.
+ */
 async function checkPrevious(
   target: BackupTarget,
   catalog: Catalog,
@@ -174,7 +193,10 @@ async function loadRevision(
   const totalBytes = [full, ...changes].reduce((sum, { bytes }) => sum + bytes, 0);
   const found = { cluster: 0, timeMs: 0, leadMs: 0 };
   let bytes = 0;
-  /** The nearest revisions that the store is known to have had. */
+  /**
+   * The closest revisions at or below, and at or above, the requested one that are known to have
+   * existed.
+   */
   const near = { before: 0, after: Number.POSITIVE_INFINITY };
   const noteRevision = (known: number): void => {
     if (known <= revision) near.before = Math.max(near.before, known);
@@ -182,7 +204,7 @@ async function loadRevision(
   };
   const copy = await collect(async (copy) => {
     copy.revision = revision;
-    /** The last revision of which all changes are in the copy. */
+    /** The highest revision whose changes have all been added to the copy. */
     let reached = 0;
     const add = async (file: BackupFile, blocks: AsyncIterable<BackupBlock>): Promise<void> => {
       for await (const block of blocks) {
@@ -192,13 +214,15 @@ async function loadRevision(
           found.leadMs = block.leadMs ?? 0;
         }
         if (block.kind !== "page") continue;
-        // Clients can use the id of a lease again, so a later page only fills gaps.
+        // Clients can reuse a lease ID, so pages after the requested revision only fill in missing
+        // TTLs.
         for (const { lease, ttlMs } of block.leases)
           if (reached < revision || !copy.ttls.has(lease)) copy.ttls.set(lease, ttlMs);
         noteRevision(block.to);
         for (const item of block.items) {
           bytes += sizeOf(item);
-          // A write adds 1 to the revision, also after a jump.
+          // A write always increments the revision by 1, even after a jump, so the preceding
+          // revision existed too.
           noteRevision(item.revision - 1);
           noteRevision(item.revision);
           const isWanted = item.revision > reached && item.revision <= revision;
@@ -238,7 +262,10 @@ async function loadRevision(
   return { copy, ...found };
 }
 
-/** The files that lead from one revision towards a later one, without a gap. */
+/**
+ * Returns the consecutive changes files that cover the revisions after `after`, up to `to` or the
+ * first gap.
+ */
 function changesBetween(catalog: Catalog, after: number, to: Revision): readonly BackupFile[] {
   const files: BackupFile[] = [];
   for (let file = catalog.changesAt(after + 1); file; file = catalog.changesAt(file.to + 1)) {
@@ -253,7 +280,7 @@ const sizeOf = ({ key, value }: KeyVersion): number => key.length + (value?.leng
 export type Verified = {
   readonly files: number;
   readonly bytes: number;
-  /** What the undamaged files can restore. */
+  /** The revision ranges that can be restored from the undamaged files. */
   readonly spans: readonly Span[];
   readonly problems: readonly OperatorError[];
 };
@@ -287,7 +314,7 @@ export async function verifyBackup(target: BackupTarget, options: ReadOptions): 
     if (!(error instanceof DamagedBackupError)) throw error;
     problems.push(error);
   });
-  // A running backup has changed the files meanwhile.
+  // List the files again, because a running backup may have changed them in the meantime.
   const current = await target.list();
   problems.push(...headers.flatMap((header) => missingFileError(target, current, header) ?? []));
   const spans = new Catalog(catalog.files.filter(({ name }) => !damaged.has(name))).spans();
@@ -296,7 +323,10 @@ export async function verifyBackup(target: BackupTarget, options: ReadOptions): 
 
 const shownSpansMax = 3;
 
-/** For a number that could be a time of this century, in seconds or milliseconds. */
+/**
+ * Suggests `--at @NUMBER` if the number looks like a Unix time between 2020 and 2100, in seconds or
+ * milliseconds.
+ */
 function unixTimeHint(number: number): readonly string[] {
   const isRecent = (ms: number): boolean => ms >= Date.UTC(2020, 0) && ms < Date.UTC(2100, 0);
   const timeMs = [1000 * number, number].find(isRecent);
@@ -329,7 +359,10 @@ function notInBackupError(
   });
 }
 
-/** The files do not tell whether the store was idle since their end, or the backup has stopped. */
+/**
+ * Creates the error for a time after the end of the backup. The files cannot show whether the store
+ * has been idle since then or the backup has stopped.
+ */
 const afterEndError = (timeMs: number, endMs: number, { newest }: Catalog): OperatorError =>
   new OperatorError({
     code: "not-in-backup",

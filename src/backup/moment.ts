@@ -1,4 +1,4 @@
-/** The state of a backup that a restore brings back. */
+/** A restore point: the latest state in a backup, or the state at a given revision or time. */
 import type { Revision } from "../base/ids.ts";
 
 export type Moment =

@@ -1,21 +1,28 @@
 /**
- * The lease that each saved lease becomes in an import or a restore.
+ * Maps saved leases to leases in the destination during an import or a restore.
  *
- * If the saved lease is still alive in its own cluster, its keys return to it, because its owner renews it. Otherwise nobody knows
- * the id of the new lease, so it must end with its last key: the first key is written with a TTL, which creates such a lease in the
- * same step, and the other keys join it. No interruption leaves a lease without keys.
+ * If the destination is the saved cluster and the lease is still alive, its keys are attached to it
+ * again, because its owner is still renewing it. Otherwise a new lease is needed. No client knows
+ * the new ID, so that lease must end when its last key is deleted. Writing the first key with a TTL
+ * creates such a lease atomically, and the other keys are then attached to it. An interruption
+ * therefore never leaves behind a lease without keys.
  */
 import { type LeaseId, type ListedLease, noLease } from "../store/operations/command.ts";
 import type { Destination } from "./destination.ts";
 import type { SavedLease } from "./export-format.ts";
 
-/** `createdAt`: by the clock of the client, if this class has seen it created. */
+/**
+ * The replacement for a saved lease. `createdAt` is its creation time on the client's clock, or
+ * Infinity for a lease that was adopted from an earlier attempt.
+ */
 type NewLease = { readonly id: LeaseId; readonly createdAt?: number } | "expired";
 
 export class NewLeases {
   readonly #destination: Destination;
   readonly #bySaved = new Map<LeaseId, NewLease>();
-  /** The first key of each of these is being written. */
+  /**
+   * Pending writes that create a new lease by writing its first key, indexed by the saved lease ID.
+   */
   readonly #creating = new Map<LeaseId, Promise<unknown>>();
   readonly #adopted = new Set<LeaseId>();
   readonly #ended = new Set<LeaseId>();
@@ -42,8 +49,9 @@ export class NewLeases {
   }
 
   /**
-   * Returns a function that says whether a lease of the cluster stands for a saved one. It can be one that an earlier attempt has
-   * created; further keys then join it. `cluster` is the one that was saved, if known.
+   * Returns a function that tests whether a lease in the destination corresponds to a saved lease.
+   * The match can be a lease that an earlier attempt created, in which case the remaining keys are
+   * attached to it. `cluster` is the ID of the saved cluster, or null if unknown.
    */
   async matcher(cluster: number | null): Promise<(saved: SavedLease, current: LeaseId) => boolean> {
     const [existing, isOwn] = await Promise.all([this.#listExisting(), this.isOwn(cluster)]);
@@ -61,8 +69,10 @@ export class NewLeases {
   }
 
   /**
-   * Returns the lease for a key; null if it has expired. If there is none yet, calls `create`, which writes the key and returns
-   * its lease, or `noLease` if it has written nothing. The result is then "created".
+   * Returns the lease to attach a key to, or null if that lease has expired.
+   *
+   * If there is no such lease yet, calls `create` and returns "created". `create` must write the
+   * key and return its new lease, or `noLease` if it wrote nothing.
    */
   async find(
     saved: SavedLease,
@@ -85,12 +95,16 @@ export class NewLeases {
     return "created";
   }
 
-  /** The cluster does not know `lease`. Before its time, it has ended because its keys were written again; the next key gets a new one. */
+  /**
+   * Records that `lease` no longer exists in the cluster. If its TTL has not elapsed, it must have
+   * ended because its keys were overwritten, so the next key gets a new lease.
+   */
   onEnded({ id, ttlMs, expiresAt }: SavedLease, lease: LeaseId): void {
     const known = this.#bySaved.get(id) ?? { id };
     if (known === "expired" || known.id !== lease) return;
     const { now } = this.#destination.connection.client;
-    // A lease with a moment is created again for that moment, so it cannot live longer.
+    // A lease with an absolute expiry time is safe to create again, because the new lease expires
+    // at the same time.
     if (expiresAt !== undefined) this.#ended.add(id);
     if (expiresAt !== undefined || now < (known.createdAt ?? Number.NEGATIVE_INFINITY) + ttlMs)
       this.#bySaved.delete(id);

@@ -1,6 +1,7 @@
 /**
- * What backups, restores and imports do if the cluster has an older feature level. No other file of
- * this folder looks at the level. A function that returns null or false has changed nothing.
+ * Fallbacks for backups, restores and imports on clusters with an older feature level. No other
+ * file in this folder checks the level. If a function returns null or false, it has not changed
+ * anything.
  */
 import type { NodeStatus } from "../client/status/node-status.ts";
 import type { Connection } from "../connection/connection.ts";
@@ -20,29 +21,43 @@ type Cluster = {
   expect<Kind extends Reply["kind"]>(operation: Operation, kind: Kind): Promise<ReplyOf<Kind>>;
 };
 
-// Reads depend on the release of the node that answers.
+// Reads, which depend on the release of the responding node
 
-/** Nodes that support level 2 answer backup requests, whatever the level of the cluster is. */
+/**
+ * Returns whether a node answers backup requests. Every node that supports level 2 does, regardless
+ * of the cluster's current level.
+ */
 export const servesBackups = ({ supportedLevel }: NodeStatus): boolean => supportedLevel >= 2;
 
 export const knowsEndedLeases = ({ supportedLevel }: NodeStatus): boolean => supportedLevel >= 3;
 
-/** Below level 3, a store has no id and no mark. */
+/**
+ * Returns the store's identity, or `noIdentity` below level 3, where a store has no ID or restore
+ * mark.
+ */
 export const orNoIdentity = async (
   read: Promise<ReplyOf<"identity"> | null>,
 ): Promise<StoreIdentity> => (await ifSupported(read))?.identity ?? noIdentity;
 
-/** Below level 3, a store does not know the time of day. */
+/**
+ * Returns the store's time, or null below level 3, where a store does not track wall-clock time.
+ */
 export const orNoTime = (read: Promise<TimeReply | null>): Promise<TimeReply | null> =>
   ifSupported(read);
 
-/** Before level 3, a node tells the hash of a password only while authentication is enabled. */
+/**
+ * Returns the answer to a password hash query, or null if the node does not support the query.
+ * Before level 3, a node only reveals password hashes while authentication is enabled.
+ */
 export const orNoHash = (read: Promise<UserAnswer>): Promise<UserAnswer | null> =>
   ifSupported(read);
 
-// Writes depend on the level of the cluster.
+// Writes, which depend on the cluster's feature level
 
-/** Level 1 does not enforce the quota that the nodes report. */
+/**
+ * Returns whether the cluster enforces its quota. At level 1, nodes report a quota but do not
+ * enforce it.
+ */
 export const enforcesQuota = (statuses: readonly NodeStatus[]): boolean =>
   statuses.some(({ level }) => level > firstLevel);
 
@@ -51,34 +66,48 @@ export const canAddPrincipals = ({ connection }: Cluster): boolean =>
 
 export const hasKeyQuotas = ({ connection }: Cluster): boolean => connection.supports("key-quotas");
 
-/** Below level 3, workers do not watch the key that announces a restored queue. */
+/**
+ * Returns whether workers watch the key that announces a restored queue, which they do from level 3
+ * on.
+ */
 export const canWakeWorkers = ({ connection }: Cluster): boolean =>
   connection.supports("ranked-jobs");
 
-/** At level 1, revisions do not jump. */
+/** Performs a revision jump. Returns false at level 1, which does not support jumps. */
 export const tryJump = async (cluster: Cluster, jump: Operation): Promise<boolean> =>
   (await cluster.connection.using("jump", () => cluster.expect(jump, "jumped"))) !== null;
 
-/** At level 1, no queue or rate limit runs, so their keys need no guarded write. */
+/**
+ * Runs a transaction that writes queue or rate limit keys conditionally. Returns null at level 1,
+ * where queues and rate limits cannot run, so their keys need no protection.
+ */
 export const tryGuardedWrite = (
   cluster: Cluster,
   transaction: Operation,
 ): Promise<ReplyOf<"transacted"> | null> =>
   cluster.connection.using("timed-steps", () => cluster.expect(transaction, "transacted"));
 
-/** Below level 3, a restore does not mark the store. */
+/**
+ * Sets the restore mark by calling `begin`. Returns false below level 3, which has no restore mark.
+ */
 export const tryMark = async (
   { connection }: Cluster,
   begin: () => Promise<void>,
 ): Promise<boolean> => (await connection.using("restore-mark", begin)) !== null;
 
-/** Below level 4, a store that had keys cannot become the successor of the saved store. */
+/**
+ * Finishes a restore by calling `end`, which makes the store a successor of the saved store.
+ * Returns false below level 4, where a store that already had keys cannot become a successor.
+ */
 export const tryBecomeSuccessor = async (
   { connection }: Cluster,
   end: () => Promise<void>,
 ): Promise<boolean> => (await connection.using("restored-parent", end)) !== null;
 
-/** Whether the cluster can run a queue that has limits or groups (level 4). Takes no job. */
+/**
+ * Returns whether the cluster supports queues with limits or groups (level 4). The probe does not
+ * claim any job.
+ */
 export async function canRunLimits(cluster: Cluster, queue: string): Promise<boolean> {
   const { waiting: prefix, clock, running: into, ranked } = queueKeysOf(queue);
   const take: TxnOperation = {

@@ -1,12 +1,21 @@
-/** Reads the next files of a backup while the caller works on one. A bucket answers slowly, but many requests at once. */
+/**
+ * Prefetches the next backup files while the caller processes the current one. S3 has high latency,
+ * but it can serve many requests concurrently.
+ */
 import type { BackupBlock } from "./backup-file.ts";
 import type { StoredFile } from "./storage.ts";
 import type { BackupTarget } from "./target.ts";
 
-/** Limits on prefetched files. A larger file is read when it is used, part by part. */
+/**
+ * Limits on prefetched files. A file larger than `bytesMax` is not prefetched, but streamed when it
+ * is needed.
+ */
 export const readAheadLimits = { filesMax: 32, bytesMax: 20 << 20 } as const;
 
-/** The blocks before an error are valid. */
+/**
+ * The contents of a prefetched file. If reading failed, `blocks` holds the valid blocks before the
+ * failure.
+ */
 type Content = { readonly blocks: BackupBlock[]; failure?: { readonly error: unknown } };
 
 export type OpenFile<File> = {
@@ -14,7 +23,10 @@ export type OpenFile<File> = {
   readonly blocks: AsyncIterable<BackupBlock>;
 };
 
-/** Yields the files in their order. The error of a file is thrown by its `blocks`. */
+/**
+ * Yields the files in order while prefetching later ones. A read error is thrown when the affected
+ * file's `blocks` are iterated.
+ */
 export function* readAhead<File extends StoredFile>(
   target: Pick<BackupTarget, "read">,
   files: readonly File[],

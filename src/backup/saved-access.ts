@@ -1,6 +1,7 @@
 /**
- * Who may use a store, as a backup saves it: the users and roles of etcd's API, whether users must authenticate, and the named keys.
- * The file has the hashes of passwords, but nothing that is needed to use a named key.
+ * The access rules that a backup saves: the users and roles of the etcd API, whether authentication
+ * is enabled, and the named keys. The file contains password hashes, but not the secrets that are
+ * needed to use a named key.
  */
 
 import { assert } from "../base/assert.ts";
@@ -32,7 +33,10 @@ const savedUser = struct({
   name: userName,
   roles: roleNames,
   passwordHash,
-  /** The user has a password, but the node has not told its hash. `passwordHash` is then "". */
+  /**
+   * True if the user has a password but the node did not reveal its hash. `passwordHash` is "" in
+   * that case.
+   */
   isPasswordLost: boolean,
 });
 export type SavedUser = ValueOf<typeof savedUser>;
@@ -42,7 +46,10 @@ export type SavedRole = ValueOf<typeof savedRole>;
 
 export const savedAccessSchema = struct({
   isAuthEnabled: boolean,
-  /** False if the key of the backup may not read the rest, which is then empty. */
+  /**
+   * False if the backup's key was not permitted to read the roles, users and keys. Those lists are
+   * then empty.
+   */
   isComplete: boolean,
   roles: array(savedRole, any),
   users: array(savedUser, any),
@@ -69,7 +76,7 @@ export async function readAccessFile(target: BackupTarget, file: StoredFile): Pr
   }
 }
 
-/** Requests that are pending at a time. */
+/** Maximum number of concurrent requests. */
 const inFlightMax = 64;
 
 export async function mapInGroups<Item, Result>(
@@ -82,7 +89,10 @@ export async function mapInGroups<Item, Result>(
   return results;
 }
 
-/** Polls the access of a cluster. Users and roles are read again only after they change. */
+/**
+ * Polls a cluster's access rules. Users and roles are cached, and read again only after they
+ * change.
+ */
 export class AccessReader {
   readonly #send: SendAccess;
   #known:
@@ -93,7 +103,10 @@ export class AccessReader {
     this.#send = send;
   }
 
-  /** Returns null if the nodes are of a release without users and named keys. */
+  /**
+   * Returns the current access rules, or null if the nodes run a release that has no users or named
+   * keys.
+   */
   async read(): Promise<SavedAccess | null> {
     const self = await readSelfIfKnown(this.#send);
     if (self === null) return null;
@@ -108,7 +121,7 @@ export class AccessReader {
         );
         return { isAuthEnabled, isComplete: true, roles, users, keys };
       }
-      // The next round shows whether they have changed meanwhile.
+      // The next iteration checks whether the users and roles changed while they were being read.
       const [roles, users] = await Promise.all([this.#roles(), this.#users(isAuthEnabled)]);
       this.#known = { revision, isAuthEnabled, roles, users };
     }
@@ -136,7 +149,8 @@ export class AccessReader {
     }
     return mapInGroups(names, async (name) => {
       const answer = await this.#ask({ kind: "role", role: name });
-      // The role "root" has every right, and is shown with a permission that cannot be granted.
+      // The "root" role has all rights implicitly, and the permission that is reported for it
+      // cannot be granted, so it is not saved.
       return {
         name,
         permissions: answer.kind === "role" && name !== "root" ? answer.permissions : [],

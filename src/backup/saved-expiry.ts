@@ -1,6 +1,7 @@
 /**
- * The expiry of saved keys in an import or a restore. A key keeps the moment at which it expires. If that has passed, the key is
- * left out: a session or a token that has ended must not come back.
+ * Handles the expiry of saved keys during an import or a restore. A key keeps its original expiry
+ * time. If that time has passed, the key is skipped, because an expired session or token must not
+ * come back.
  */
 
 import { noStore } from "../base/ids.ts";
@@ -20,7 +21,11 @@ export function expiryOf({ id, ttlMs, expiresAt }: SavedLease): OwnExpiry {
 
 type SavedKey = { readonly key: string; readonly lease?: SavedLease | undefined };
 
-/** By how much the time of day is ahead of the client's monotonic clock. Below feature level 3, this machine's time counts. */
+/**
+ * `offsetMs` is the store's wall-clock time minus the client's monotonic time. Below feature level
+ * 3, the store does not support absolute expiry times (`knowsMoments` is false), and the local wall
+ * clock is used instead.
+ */
 type StoreTime = { readonly offsetMs: number; readonly knowsMoments: boolean };
 
 export class SavedExpiry {
@@ -41,18 +46,27 @@ export class SavedExpiry {
     return [`${this.#destination.name} leaves out ${keys} whose TTL has passed: ${text}`];
   }
 
-  /** A lease that is alive in its own store was renewed. `cluster`: see `BatchWriter.write`. */
+  /**
+   * Returns whether a saved key has expired. It has not if its lease is still alive in the original
+   * store, because the lease must then have been renewed. For `cluster`, see `BatchWriter.write`.
+   */
   async hasPassed({ lease }: SavedKey, cluster: number | null): Promise<boolean> {
     if (lease?.expiresAt === undefined || lease.expiresAt > (await this.#now())) return false;
     return !(await this.#leases.isAlive(lease, cluster));
   }
 
-  /** The window of a rate limit that has passed is no loss. */
+  /**
+   * Records a skipped key for the warning. Rate limit keys are not reported, because an expired
+   * window is not lost data.
+   */
   noteLeftOut(key: string): void {
     if (!key.startsWith(rateLimitPrefix)) this.#expired.add(key);
   }
 
-  /** Returns the keys that have not expired. For a store that knows no moments, their TTL is the remaining time. */
+  /**
+   * Returns the keys that have not expired. If the store does not support absolute expiry times,
+   * each key's remaining time becomes its TTL.
+   */
   async remaining<Key extends SavedKey>(keys: readonly Key[], cluster: number | null) {
     if (keys.every(({ lease }) => lease?.expiresAt === undefined)) return keys;
     const now = await this.#now();
@@ -75,7 +89,10 @@ export class SavedExpiry {
     return (await this.#time).offsetMs + this.#destination.connection.client.now;
   }
 
-  /** The offset is never too large, so no key is left out early. */
+  /**
+   * Measures the offset to the store's wall clock. Network latency can only make the offset too
+   * small, so no key is skipped before it expires.
+   */
   async #readTime(): Promise<StoreTime> {
     const destination = this.#destination;
     const { id } = await destination.source.identity();

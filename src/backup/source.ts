@@ -1,4 +1,7 @@
-/** Reads a running cluster for exports and backups: a copy of its keys at one revision, and its changes. */
+/**
+ * Reads from a running cluster for exports and backups. It provides a copy of the keys at one
+ * revision, and the changes in a range of revisions.
+ */
 
 import type { Address } from "../base/address.ts";
 import { must } from "../base/assert.ts";
@@ -43,14 +46,14 @@ import { TemporaryFileError } from "./spool.ts";
 export type NodeAccess = Pick<Client, "now" | "clock" | "submitToNode" | "report">;
 
 type SourceOptions = {
-  /** Throws the caller's error if there is no reply. */
+  /** Sends a read to the store. If no reply arrives, it throws an error of the caller's choice. */
   readonly read: (operation: ReadOperation) => Promise<Reply>;
-  /** If undefined, only the store is read, and no node is asked directly. */
+  /** Direct access to individual nodes. If undefined, everything is read through `read`. */
   readonly nodes: NodeAccess | undefined;
   readonly throwIfAborted: () => void;
-  /** The caller's timeout of one request. Default: 5 s. */
+  /** The caller's timeout for each request. Defaults to 5 s. */
   readonly timeoutMs?: number | undefined;
-  /** Default: `Date.now`. */
+  /** Returns the wall-clock time. Defaults to `Date.now`. */
   readonly unixMs?: () => number;
   readonly onProgress?: (progress: CopyProgress) => void;
 };
@@ -64,20 +67,29 @@ type Node = { readonly address: Address; readonly status: NodeStatus; readonly c
 
 const sourceLimits = {
   defaultTimeoutMs: 5000,
-  /** The first attempt to get the statuses. A dead node costs this much. */
+  /**
+   * Timeout of the first attempt to get the nodes' statuses. A dead node delays the result by this
+   * long.
+   */
   statusMs: 1000,
-  /** After these times another node is asked. They grow in proportion to a longer timeout. */
+  /**
+   * Timeouts for a page of changes and for a snapshot chunk, after which another node is tried.
+   * Both scale up if the caller's timeout is longer than the default.
+   */
   changesMs: 3000,
   chunkMs: 20_000,
   chunksInFlight: 4,
-  /** While a node takes a snapshot, it is asked at this interval, and for at most this time. */
+  /** Polling interval while a node is taking a snapshot. `snapshotMs` limits the total wait. */
   pollMs: 50,
   snapshotMs: 600_000,
-  /** Attempts to fetch a snapshot, at different nodes. */
+  /** Maximum number of attempts to fetch a snapshot. Each retry prefers a different node. */
   attemptsMax: 5,
 } as const;
 
-/** The revision of a list is compacted, and no node has supplied a snapshot instead. */
+/**
+ * Thrown when the revision being listed has been compacted and no node could supply a snapshot
+ * instead.
+ */
 export class CompactedError extends OperatorError {
   constructor(reason: string) {
     super({
@@ -92,16 +104,22 @@ export class CompactedError extends OperatorError {
 
 export class BackupSource {
   readonly #options: SourceOptions;
-  /** The nodes to ask for changes. The first one has answered last. */
+  /** The nodes to request changes from, starting with the one that answered most recently. */
   #serving: Node[] = [];
-  /** A timeout within which the nodes have last answered a small query. */
+  /**
+   * The timeout for small queries. It is the timeout of the last status request that got a
+   * response.
+   */
   #statusMs: number = sourceLimits.statusMs;
 
   constructor(options: SourceOptions) {
     this.#options = options;
   }
 
-  /** Returns null if the revision is compacted. */
+  /**
+   * Sends a read and returns the reply. Returns null if the reply is of another kind, for example
+   * because the revision has been compacted.
+   */
   async read<Kind extends Reply["kind"]>(
     operation: ReadOperation,
     kind: Kind,
@@ -125,8 +143,9 @@ export class BackupSource {
   }
 
   /**
-   * By how much the real time of the store is ahead of its time of day (store/time/clock.ts). It is 0 unless a clock was wrong by more
-   * than a second, and below feature level 3.
+   * Returns the store's clock offset: how far its real-time clock, which drives TTLs and delays, is
+   * ahead of wall-clock time (store/time/clock.ts). The offset is 0 unless a clock was wrong by
+   * more than a second. It is always 0 below feature level 3.
    */
   async leadMs(): Promise<number> {
     const reply = await orNoTime(this.read({ kind: "time" }, "time"));
@@ -134,7 +153,10 @@ export class BackupSource {
     return Math.abs(leadMs) > 1000 ? leadMs : 0;
   }
 
-  /** Whether clients of etcd's API must authenticate. False for a named key, which may not ask. */
+  /**
+   * Returns whether clients of the etcd API must authenticate. Returns false if the caller uses a
+   * named key, which is not permitted to check.
+   */
   async hasEtcdAuth(): Promise<boolean> {
     const query = {
       kind: "users",
@@ -150,12 +172,12 @@ export class BackupSource {
     return status?.kind === "status" && status.isEnabled;
   }
 
-  /** The statuses of the nodes that respond. */
+  /** Returns the status of every node that responds. */
   async statuses(): Promise<readonly NodeStatus[]> {
     return (await this.#findNodes(allResponses)).map(({ status }) => status);
   }
 
-  /** Returns null if no node responds. */
+  /** Returns the cluster ID, or null if no node responds. */
   async clusterId(): Promise<number | null> {
     const [node] = await this.#findNodes(firstResponse);
     return node?.cluster ?? null;
@@ -178,7 +200,10 @@ export class BackupSource {
     }
   }
 
-  /** Asks the nodes for the TTLs of leases that have ended, and adds them to `ttls`. A named key may not ask. */
+  /**
+   * Asks the nodes for the TTLs of leases that have already ended, and adds them to `ttls`. This
+   * has no effect with a named key, which is not permitted to ask.
+   */
   async #addEndedTtls(leases: readonly LeaseId[], ttls: Map<LeaseId, number>): Promise<void> {
     const unknown = () => leases.filter((lease) => !ttls.has(lease)).slice(0, ttlQueryLeasesMax);
     if (unknown().length === 0) return;
@@ -192,7 +217,10 @@ export class BackupSource {
     }
   }
 
-  /** The pages of a list at one revision. Adds the TTLs of their leases to `ttls`. */
+  /**
+   * Yields the pages of a list, all at the same revision, and adds the TTLs of the keys' leases to
+   * `ttls`.
+   */
   async *#list(
     first: ListOperation,
     ttls: Map<LeaseId, number>,
@@ -216,8 +244,9 @@ export class BackupSource {
   }
 
   /**
-   * Lists the keys. If writes compact the revision meanwhile, reads a later snapshot of a node instead, unless `first` names a
-   * revision. A list costs the nodes less, above all for a part of the keys.
+   * Copies the keys by listing them, which is cheaper for the nodes than a snapshot, especially for
+   * a subset of the keys. If the revision is compacted during the listing, falls back to a node's
+   * snapshot at a later revision, unless `first` asks for a specific revision.
    */
   async copy(first: ListOperation): Promise<KeyCopy> {
     const isAnyRevision = first.revision === noRevision;
@@ -241,7 +270,8 @@ export class BackupSource {
     if (copy === null) return this.#copySnapshot(first, listed);
     if (!lacksTtl || !isAnyRevision) return copy;
     try {
-      // Nodes of release 0.2.0 forget a lease when it ends. A snapshot has the leases of all its keys.
+      // Nodes of release 0.2.0 forget a lease as soon as it ends, but a snapshot always includes
+      // the leases of all its keys.
       const exact = await this.#copySnapshot(first, listed);
       copy[Symbol.dispose]();
       return exact;
@@ -253,8 +283,10 @@ export class BackupSource {
   }
 
   /**
-   * Yields the keys of `copy` in pages, at least one. If no temporary file can be written, it lists them as fast as the caller
-   * takes them, and `copy` has only the revision and the leases.
+   * Copies the keys and yields them in pages. At least one page is always yielded.
+   *
+   * If the temporary file cannot be written, this lists the keys directly, at the pace at which the
+   * caller consumes them. The yielded `copy` then holds only the revision and the lease TTLs.
    */
   async *stream(
     first: ListOperation,
@@ -281,7 +313,8 @@ export class BackupSource {
     const compacted = `writes have compacted revision ${listed}`;
     const failed: Node["status"]["id"][] = [];
     while (failed.length < sourceLimits.attemptsMax) {
-      // A follower has more time than the leader.
+      // Prefer nodes that have failed less often, then followers, because they are less busy than
+      // the leader.
       const cost = ({ status }: Node): number =>
         2 * failed.filter((id) => id === status.id).length + Number(status.role === "leader");
       const [node] = (await this.servingNodes())
@@ -346,7 +379,11 @@ export class BackupSource {
     throw new FetchFailed();
   }
 
-  /** The changes of the first of these revisions, in encoded pages: several for a large revision. Returns null if they are compacted. */
+  /**
+   * Fetches the changes from revision `from` onward as encoded pages, and returns the last revision
+   * covered, which may be less than `to`. A large revision takes several pages. Returns null if the
+   * changes have been compacted.
+   */
   async changes(revisions: {
     readonly from: Revision;
     readonly to: Revision;
@@ -389,7 +426,10 @@ export class BackupSource {
     });
   }
 
-  /** Tells the nodes that every write before this time is stored, for their status. A node that does not respond is left out. */
+  /**
+   * Tells the nodes that all writes before `timeMs` are backed up, so that they can show this in
+   * their status. Unresponsive nodes are skipped.
+   */
   async reportStored(revision: Revision, timeMs: number): Promise<void> {
     const reports = this.#askAll(this.#statusMs).map(async (asked) => {
       const node = await asked;
@@ -400,7 +440,7 @@ export class BackupSource {
     await Promise.all(reports);
   }
 
-  /** The nodes that respond, and whose release serves backups. */
+  /** Returns the responding nodes whose release supports backup requests. */
   async servingNodes(): Promise<Node[]> {
     const nodes = await this.#findNodes(allResponses);
     this.throwIfAborted();
@@ -415,7 +455,10 @@ export class BackupSource {
     return sourceLimits[limit] * Math.max(1, this.#timeoutMs / sourceLimits.defaultTimeoutMs);
   }
 
-  /** Asks all nodes for their status, with more time in each attempt, until one responds. */
+  /**
+   * Asks all nodes for their status, and retries with a longer timeout until at least one responds
+   * or the overall timeout passes.
+   */
   async #findNodes(collect: (asked: AskedNodes) => Promise<Node[]>): Promise<Node[]> {
     const now = (): number => this.#options.nodes?.now ?? 0;
     const firstAttemptMs = sourceLimits.statusMs;
@@ -449,7 +492,8 @@ export class BackupSource {
     const deadline = addMs(nodes.now, timeoutMs);
     const result = await nodes.submitToNode({ address, deadline, query });
     const denial = denialIn(result);
-    // A backup can do without a report, and without the TTLs of ended leases.
+    // A denial is only an error for data requests. A backup still works without progress reports or
+    // the TTLs of ended leases.
     const isForData = query.kind === "backup" && !["stored", "ttls"].includes(query.query.kind);
     if (denial !== null && isForData) throw deniedError(explainDenial(denial));
     return result.kind === "node-response" ? result.response : null;
@@ -476,10 +520,16 @@ const deniedError = (reason: string): OperatorError =>
     exitCode: exitCodes.negative,
   });
 
-/** The node has failed, or its file is damaged. */
+/**
+ * Thrown when a snapshot transfer fails, because the node stopped serving it or its snapshot file
+ * is corrupt.
+ */
 class FetchFailed extends Error {}
 
-/** The caller disposes of the copy, unless `fill` throws. */
+/**
+ * Creates a `KeyCopy` and populates it with `fill`. The caller must dispose of the result. If
+ * `fill` throws, the copy is disposed of here.
+ */
 export async function collect(fill: (copy: KeyCopy) => Promise<void>): Promise<KeyCopy> {
   const copy = new KeyCopy();
   try {

@@ -1,4 +1,7 @@
-/** Bytes that are collected before they are used. The first few MiB are in memory, and more go to a temporary file. */
+/**
+ * An append-only byte buffer that keeps a few MiB in memory and spills to a temporary file beyond
+ * that.
+ */
 import { randomUUID } from "node:crypto";
 import { closeSync, existsSync, openSync, unlinkSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -7,7 +10,7 @@ import { emptyBytes } from "../base/bytes.ts";
 import { errorMessage, exitCodes, OperatorError } from "../base/error.ts";
 import { readFully } from "../platform/file-io.ts";
 
-/** Less than this needs no file. */
+/** Size of the in-memory buffer. A spool that stays within this size never creates a file. */
 export const spoolBufferBytes = 4 << 20;
 const chunkBytes = 1 << 20;
 
@@ -25,7 +28,10 @@ export class Spool implements Disposable {
     return this.#fileBytes + this.#buffered;
   }
 
-  /** After a `TemporaryFileError`, the earlier bytes can still be read, but no more may be appended. */
+  /**
+   * Appends bytes. After a `TemporaryFileError`, the existing bytes can still be read, but nothing
+   * more may be appended.
+   */
   append(bytes: Uint8Array): void {
     if (this.#buffered + bytes.length > this.#buffer.length) {
       this.#write(this.#buffer.subarray(0, this.#buffered));
@@ -36,7 +42,7 @@ export class Spool implements Disposable {
     this.#buffered += bytes.length;
   }
 
-  /** Copies of all bytes, in order. */
+  /** Yields the entire contents in order, as chunks that the caller may keep. */
   *chunks(): Generator<Uint8Array> {
     const read = this.reader(chunkBytes);
     for (let offset = 0; offset < this.#fileBytes; offset += chunkBytes)
@@ -44,7 +50,11 @@ export class Spool implements Disposable {
     yield this.#buffer.slice(0, this.#buffered);
   }
 
-  /** Returns a function that reads the bytes of one `append`. They are valid until its next call. It reads ahead in the file. */
+  /**
+   * Returns a function that reads a byte range, fetching at least `aheadBytes` from the file at a
+   * time. The range must lie within a single `append`, and the returned bytes are valid only until
+   * the next call.
+   */
   reader(aheadBytes: number): (offset: number, length: number) => Uint8Array {
     let memory = emptyBytes;
     let loaded = { from: 0, to: 0 };
@@ -76,11 +86,17 @@ export class Spool implements Disposable {
   }
 }
 
-/** `/tmp` is often in memory. */
+/**
+ * Returns the folder for temporary files. `/var/tmp` is preferred because `/tmp` is often backed by
+ * memory.
+ */
 const temporaryFolder = (): string =>
   process.env["TMPDIR"] || (existsSync("/var/tmp") ? "/var/tmp" : tmpdir());
 
-/** The file has no name, so it disappears even if the process is killed. */
+/**
+ * Creates a temporary file and unlinks it immediately, so that it disappears even if the process is
+ * killed.
+ */
 function openUnnamedFile(): number {
   const path = join(temporaryFolder(), `rusty-boat-${randomUUID()}`);
   const descriptor = openSync(path, "wx+", 0o600);

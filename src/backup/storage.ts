@@ -1,27 +1,36 @@
-/** What a backup needs of the place that has its files. A file appears under its name only when it is complete. */
+/**
+ * The interface of a storage backend for backup files. A backend must make a file visible under its
+ * name only once the file is complete.
+ */
 
 export type StoredFile = { readonly name: string; readonly bytes: number };
 
-/** For a storage that repeats its requests. */
+/** Retry options, for backends that retry their requests. */
 export type Attempts = {
-  /** Ends the waiting. The call then rejects with its reason. */
+  /** Cancels the call, which then rejects with the signal's reason. */
   readonly signal?: AbortSignal | undefined;
-  /** Called with each failure after which a request is repeated. */
+  /** Called with the error before each retry. */
   readonly onRetry?: ((error: unknown) => void) | undefined;
 };
 
 export type Storage = {
-  /** Called before the first write, and again if the place has gone. */
+  /**
+   * Prepares the location for writing. Called before the first write, and again if the location has
+   * disappeared.
+   */
   prepare(): Promise<void>;
   list(attempts: Attempts): Promise<readonly StoredFile[]>;
   read(file: StoredFile, attempts: Attempts): AsyncIterable<Uint8Array>;
   write(name: string, blocks: Iterable<Uint8Array>, attempts: Attempts): Promise<void>;
   remove(name: string, attempts: Attempts): Promise<void>;
-  /** Removes what killed writers have left of files with these names. */
+  /**
+   * Removes partial files left behind by killed writers. Only files whose final name satisfies
+   * `isOwn` are removed.
+   */
   removeUnfinished?(isOwn: (name: string) => boolean): Promise<void>;
 };
 
-/** The settings or the rights are wrong, so waiting does not help. */
+/** An error caused by wrong settings or missing permissions, so retrying will not help. */
 export class RefusedError extends Error {
   readonly code: string | null;
 

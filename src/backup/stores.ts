@@ -1,4 +1,7 @@
-/** A target can have the files of several stores: a store and its successors. This file chooses the store to restore. */
+/**
+ * Chooses which store to restore. One backup target can hold the files of several stores, namely an
+ * original store and the successors that were restored from it.
+ */
 import { exitCodes, OperatorError } from "../base/error.ts";
 import { formatStoreId, noStore, type StoreId } from "../base/ids.ts";
 import { type FileOwner, unnamedOwner } from "./backup-file.ts";
@@ -6,13 +9,15 @@ import { type BackupFile, Catalog, formatSpan, parseFiles } from "./catalog.ts";
 import type { Moment } from "./moment.ts";
 import type { StoredFile } from "./storage.ts";
 
-/** The times of the first and the last file. */
+/**
+ * Returns the timestamp of a catalog's earliest file. `endMs` does the same for the latest file.
+ */
 export const startMs = ({ files }: Catalog): number =>
   files.reduce((first, { timeMs }) => Math.min(first, timeMs), Number.POSITIVE_INFINITY);
 const endMs = ({ files }: Catalog): number =>
   files.reduce((last, { timeMs }) => Math.max(last, timeMs), 0);
 
-/** The oldest store first. */
+/** Groups the files into one catalog per store, oldest store first. */
 export function catalogsOf(stored: readonly StoredFile[]): Catalog[] {
   const files = parseFiles(stored);
   const adopter = files
@@ -21,7 +26,9 @@ export function catalogsOf(stored: readonly StoredFile[]): Catalog[] {
   const byStore = new Map<StoreId, BackupFile[]>();
   for (const file of files) {
     const { id } = file.owner ?? unnamedOwner;
-    // An earlier release does not see the files with an id, so a later file without one can be of any store.
+    // Files without a store ID belong to the upgraded store only if they predate the upgrade. An
+    // older release does not see files that have an ID, so a later file without one could come from
+    // any store.
     const isAdopted = id === noStore && adopter !== undefined && file.timeMs <= adopter.timeMs;
     const store = isAdopted ? adopter.owner!.id : id;
     if (!byStore.has(store)) byStore.set(store, []);
@@ -38,13 +45,16 @@ export type StoreChoice = {
   readonly location: string;
   readonly store?: StoreId | undefined;
   /**
-   * What is to be restored. A store that did not exist then, or was replaced, is not meant. Without
-   * a moment, each store with keys could be meant.
+   * The point to restore to. Stores that did not exist yet or had already been replaced at that
+   * point are ruled out. If omitted, every store that has had keys is a candidate.
    */
   readonly moment?: Moment | undefined;
 };
 
-/** Throws if several stores could be meant. */
+/**
+ * Returns the catalog of the store that matches `choice`. Throws if the choice is ambiguous or
+ * names an unknown store.
+ */
 export function chooseCatalog(catalogs: readonly Catalog[], choice: StoreChoice): Catalog {
   const { location, store, moment } = choice;
   if (store !== undefined) {
@@ -58,7 +68,10 @@ export function chooseCatalog(catalogs: readonly Catalog[], choice: StoreChoice)
   throw severalStoresError(location, candidates, "choose one with --store ID");
 }
 
-/** If no store has the moment, returns the nearest store. The restore then reports what is missing. */
+/**
+ * Returns the stores whose backup covers the restore point. If there are none, returns the nearest
+ * store, so that the restore can report what is missing.
+ */
 function storesWith(moment: Moment, catalogs: readonly Catalog[]): readonly Catalog[] {
   if (moment.kind === "latest") return unreplacedStores(catalogs);
   const at = moment.kind === "time" ? moment.timeMs : moment.revision;
@@ -72,31 +85,35 @@ function storesWith(moment: Moment, catalogs: readonly Catalog[]): readonly Cata
   return earlier === undefined ? catalogs.slice(0, 1) : [earlier];
 }
 
-/** A parent with later files has gone on beside its successor. */
+/**
+ * Returns whether `child` has replaced `parent`. It has not if the parent has later files, because
+ * the parent then kept running alongside its successor.
+ */
 export const hasReplaced = (child: Catalog, parent: Catalog): boolean =>
   isParentOf(child.owner, parent) && endMs(parent) <= startMs(child);
 
 /**
- * The files of earlier stores that no restore to `cutoffMs` or a later time needs. They are in an
- * order in which they can be removed: until its last file has gone, a store is still linked to `own`.
+ * Returns the files of earlier stores that are not needed to restore to `cutoffMs` or any later
+ * time. They are ordered for safe removal, so that each store stays linked to `own` until its last
+ * file is gone.
  */
 export function obsoleteEarlierFiles(
   own: Catalog,
   others: readonly Catalog[],
   cutoffMs: number,
 ): readonly BackupFile[] {
-  // The newest store first.
+  // The lineage is `own` followed by the stores it replaced, newest first.
   const lineage = [own];
   for (const child of lineage) {
     const parent = others.find((other) => hasReplaced(child, other) && !lineage.includes(other));
     if (parent !== undefined) lineage.push(parent);
   }
-  // A restore to the cutoff reads this store.
+  // This is the store that a restore to the cutoff time would read.
   const base = lineage.find(({ fulls }) => fulls.some(({ timeMs }) => timeMs <= cutoffMs));
   if (base === undefined) return [];
   const ancestors = lineage.slice(lineage.indexOf(base) + 1);
   const hasEnded = (other: Catalog): boolean => endMs(other) <= startMs(base);
-  // An ancestor that was restored more than once has further successors.
+  // An ancestor that was restored more than once also has successors outside the lineage.
   const earlier = [...ancestors];
   for (const parent of earlier) {
     const isAbandoned = (other: Catalog): boolean =>
@@ -111,7 +128,10 @@ export function obsoleteEarlierFiles(
   return [...removed.flatMap(oldestFirst), ...(base === own ? [] : base.obsoleteFiles(cutoffMs))];
 }
 
-/** The stores that no successor has replaced. Only these have a latest moment. */
+/**
+ * Returns the stores that have not been replaced by a successor. Only these are candidates for
+ * restoring the latest state.
+ */
 export function unreplacedStores(withKeys: readonly Catalog[]): readonly Catalog[] {
   // A store that was lost before its first full copy cannot be restored, but its parent can.
   const candidates = withKeys.filter(
@@ -122,7 +142,10 @@ export function unreplacedStores(withKeys: readonly Catalog[]): readonly Catalog
   return candidates.filter((catalog) => !isReplaced(catalog));
 }
 
-/** The store of the latest moment, for a caller without `--store`. Null if no store has had keys. */
+/**
+ * Returns the store that holds the latest state, for callers that have no `--store` flag. Returns
+ * null if no store ever had keys, and throws if there are several candidates.
+ */
 export function lastSuccessor(catalogs: readonly Catalog[], location: string): Catalog | null {
   const last = unreplacedStores(catalogs.filter(({ isBlank }) => !isBlank));
   if (last.length <= 1) return last[0] ?? null;
@@ -130,7 +153,7 @@ export function lastSuccessor(catalogs: readonly Catalog[], location: string): C
   throw severalStoresError(location, last, advice);
 }
 
-/** The word for `--store`. */
+/** Formats a store ID as a value for `--store`. */
 export const storeWord = (id: StoreId): string => (id === noStore ? "unnamed" : formatStoreId(id));
 
 export function parseStoreWord(word: string): StoreId | null {
@@ -138,7 +161,10 @@ export function parseStoreWord(word: string): StoreId | null {
   return /^[\da-f]{12}$/i.test(word) ? Number.parseInt(word, 16) : null;
 }
 
-/** `store 5f0c2a9e41d7, successor of 1b7e03c4d5a6: revisions 4 to 9 (… to …)` */
+/**
+ * Describes a store's backup, for example: `store 5f0c2a9e41d7, successor of 1b7e03c4d5a6:
+ * revisions 4 to 9 (… to …)`
+ */
 export function formatCatalog(catalog: Catalog): string {
   const { id, parent } = catalog.owner;
   const spans = catalog.spans();

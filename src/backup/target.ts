@@ -1,4 +1,7 @@
-/** Where a backup is stored: in a folder, or in a bucket of S3. A file appears under its name only when it is complete. */
+/**
+ * A backup target: the folder or S3 bucket that holds a backup. A file becomes visible under its
+ * name only once it is complete.
+ */
 import { randomUUID } from "node:crypto";
 import { open, readdir, rename, rm, stat } from "node:fs/promises";
 import { join, resolve } from "node:path";
@@ -14,9 +17,12 @@ import { type Attempts, RefusedError, type Storage, type StoredFile } from "./st
 import { catalogsOf, chooseCatalog, type StoreChoice } from "./stores.ts";
 
 export class TargetError extends OperatorError {
-  /** The file or the folder does not exist. A running backup may have removed the file. */
+  /**
+   * True if the file or folder does not exist, for example because a running backup has removed the
+   * file.
+   */
   readonly isMissing: boolean;
-  /** The settings or the rights are wrong, so waiting does not help. */
+  /** True if the cause is wrong settings or missing permissions, so retrying will not help. */
   readonly isRefused: boolean;
 
   constructor(action: string, location: string, cause: unknown) {
@@ -39,11 +45,11 @@ export class TargetError extends OperatorError {
 }
 
 type TargetView = {
-  /** `list` returns the files of this store. */
+  /** Restricts `list` to the files of this store. */
   readonly store?: StoreId;
-  /** Ends the retries of S3. */
+  /** Cancels S3 requests and their retries. */
   readonly signal?: AbortSignal | undefined;
-  /** Called with each failure after which a request to S3 is repeated. */
+  /** Called with the error before each retry of an S3 request. */
   readonly onRetry?: (error: TargetError) => void;
 };
 
@@ -52,14 +58,14 @@ export class BackupTarget {
   readonly #storage: Storage;
   readonly #view: TargetView;
 
-  /** `location` is a path, or `s3://BUCKET/PREFIX`. */
+  /** `location` is a folder path or `s3://BUCKET/PREFIX`. */
   constructor(location: string, storage: Storage = storageAt(location), view: TargetView = {}) {
     this.location = location;
     this.#storage = storage;
     this.#view = view;
   }
 
-  /** The same files, for one store or one caller. */
+  /** Returns a view of the same target with a different store filter or retry options. */
   with(view: TargetView): BackupTarget {
     return new BackupTarget(this.location, this.#storage, { ...this.#view, ...view });
   }
@@ -72,19 +78,23 @@ export class BackupTarget {
     return this.#call("write to", this.location, () => this.#storage.prepare());
   }
 
-  /** The files of each store, the oldest store first. */
+  /** Lists the target and returns one catalog per store, oldest store first. */
   async stores(): Promise<readonly Catalog[]> {
     const list = (attempts: Attempts) => this.#storage.list(attempts);
     return catalogsOf(await this.#call("list", this.location, list));
   }
 
-  /** The files of one store. Throws if the target has several stores and no store was chosen. */
+  /**
+   * Returns the catalog of the selected store. Throws if no store was selected and the target holds
+   * several.
+   */
   async list(): Promise<Catalog> {
     const { store } = this.#view;
     const catalogs = await this.stores();
     if (store === undefined) return chooseCatalog(catalogs, { location: this.location });
     const own = catalogs.find(({ owner }) => owner.id === store);
-    // A store that was upgraded meanwhile has the files without an id.
+    // If the store was upgraded in the meantime, the files without a store ID are now listed under
+    // its new ID.
     const adopted = catalogs.find(({ owner }) => store === noStore && owner.isUpgraded);
     return own ?? adopted ?? new Catalog([]);
   }
@@ -102,7 +112,10 @@ export class BackupTarget {
     }
   }
 
-  /** If `blocks` throws, no file appears, and its error is passed on. */
+  /**
+   * Writes a file atomically. If iterating `blocks` throws, no file is created and that error is
+   * rethrown unwrapped.
+   */
   async write(name: string, blocks: Iterable<Uint8Array>): Promise<StoredFile> {
     const failures: unknown[] = [];
     let bytes = 0;
@@ -129,7 +142,10 @@ export class BackupTarget {
     return this.#call("remove", this.pathOf(name), remove);
   }
 
-  /** Removes only the files of `store`: the backup of another store may still be writing. */
+  /**
+   * Removes the partially written files of `store`. Other stores' files are left alone, because
+   * their backups may still be running.
+   */
   removeUnfinished(store: StoreId): Promise<void> {
     const isOwn = (name: string): boolean => parseBackupFileName(name)?.owner?.id === store;
     return this.#call("write to", this.location, async () =>
@@ -149,7 +165,10 @@ export class BackupTarget {
   }
 }
 
-/** Returns the files of the chosen store. Throws if the choice is ambiguous. */
+/**
+ * Returns a view of the target that is restricted to the chosen store. Throws if the choice is
+ * ambiguous.
+ */
 export async function chooseStore(
   target: BackupTarget,
   choice: Omit<StoreChoice, "location">,
@@ -158,13 +177,16 @@ export async function chooseStore(
   return target.with({ store: owner.id });
 }
 
-/** A folder stays the same if the process changes its working directory. */
+/**
+ * Creates the storage backend for a location. A folder path is made absolute, so that changing the
+ * working directory does not affect it.
+ */
 const storageAt = (location: string): Storage =>
   location.startsWith("s3://")
     ? new BucketStorage(location, process.env)
     : folderStorage(resolve(location));
 
-// Folders
+// Folder storage
 
 const readBytes = 2 << 20;
 const temporarySuffix = /\.[0-9a-f-]{36}\.part$/;
@@ -221,7 +243,7 @@ export const folderStorage = (folder: string): Storage => ({
       await rm(temporary, { force: true }).catch(() => undefined);
       throw error;
     }
-    // Windows cannot sync a folder, and need not.
+    // Windows cannot fsync a directory, and does not need to.
     if (process.platform === "win32") return;
     await using names = await open(folder, "r");
     await names.sync();

@@ -1,7 +1,7 @@
 /**
- * Finds the stores on a target that were restored and then not written, as in a trial of the backup
- * or a build step. Such a store has no data that its parent lacks. Its files do not say where the
- * restore ended, so its keys are compared with the history of the parent.
+ * Finds stores on a target that were restored but never written to afterward, as happens in a
+ * restore drill or a build step. Such a store holds no data that its parent lacks. Its files do not
+ * record which revision was restored, so its keys are compared against the parent's history.
  */
 import { createHash } from "node:crypto";
 import { toBinaryString } from "../base/bytes.ts";
@@ -20,22 +20,28 @@ import { loadBackup } from "./load.ts";
 import { isParentOf, startMs } from "./stores.ts";
 import type { BackupTarget } from "./target.ts";
 
-/** Keys that the store, a restore or an idle worker writes for the order of a queue. */
+/**
+ * Kinds of queue keys that hold no user data. The store, a restore or an idle worker writes them
+ * for scheduling purposes.
+ */
 const bookkeepingKinds: readonly QueueKeyKind[] = [
   ...(["clock", "signal", "restored", "wake", "moments", "reserved"] as const),
   ...(["place", "turns", "group", "lastTurns"] as const),
 ];
 
-/** A caller may ask many times about one listing. */
+/** Cached results of `isCopy`, because a caller may check the same listing many times. */
 const verdicts = new WeakMap<Catalog, boolean>();
 
-/** A copy stays in the list if one of its own successors has changed. */
+/**
+ * Returns the catalogs without the stores that are unchanged copies of their parent. An unchanged
+ * copy is kept if one of its own successors has changed.
+ */
 export async function withoutUnchangedCopies(
   target: BackupTarget,
   catalogs: readonly Catalog[],
 ): Promise<readonly Catalog[]> {
   let remaining = catalogs;
-  // The newest store first, so that a successor is removed before its parent is examined.
+  // Visit the newest store first, so that a successor is removed before its parent is examined.
   for (const store of catalogs.toReversed()) {
     const parent = catalogs.find((other) => isParentOf(store.owner, other));
     if (parent === undefined || remaining.some(({ owner }) => isParentOf(owner, store))) continue;
@@ -56,7 +62,7 @@ async function isCopy(target: BackupTarget, { store, parent }: Pair): Promise<bo
     for await (const block of target.read(full))
       if (block.kind === "page") difference.apply(block.items);
     if (difference.isEmpty) return true;
-    // The parent may have been running, so the restore can have ended at any of these pages.
+    // The parent may still have been running, so the restored state could match any of these pages.
     for (const file of parent.changes.filter(({ to }) => to > full.to)) {
       for await (const block of target.read(file)) {
         if (block.kind !== "page") continue;
@@ -72,7 +78,9 @@ async function isCopy(target: BackupTarget, { store, parent }: Pair): Promise<bo
   }
 }
 
-/** The latest keys of the store, each with a digest of its value. */
+/**
+ * Returns the store's latest keys, as a map from each key's stable name to a digest of its value.
+ */
 async function readDigests(target: BackupTarget, store: Catalog): Promise<Map<string, string>> {
   const files = target.with({ store: store.owner.id });
   using copy = (await loadBackup(files, { moment: { kind: "latest" }, prefix: "" })).copy;
@@ -86,7 +94,9 @@ async function readDigests(target: BackupTarget, store: Catalog): Promise<Map<st
   return digests;
 }
 
-/** The keys in which a copy differs from its parent, while the parent's history is replayed. */
+/**
+ * Tracks which keys differ between a copy and its parent while the parent's history is replayed.
+ */
 class Difference {
   readonly #copy: ReadonlyMap<string, string>;
   readonly #names: Set<string>;
@@ -101,7 +111,8 @@ class Difference {
   }
 
   apply(versions: readonly KeyVersion[]): void {
-    // A job that gets another deadline has the same stable name before and after that revision.
+    // Rescheduling a job deletes one key and creates another with the same stable name in one
+    // revision, so the delete must be applied first.
     const deletesFirst = versions.toSorted(
       (a, b) => a.revision - b.revision || Number(a.value !== null) - Number(b.value !== null),
     );
@@ -109,7 +120,7 @@ class Difference {
       const name = stableName(key);
       if (name === null) continue;
       const copied = this.#copy.get(name);
-      // A key with a lease may have expired in the copy.
+      // A key with a lease may be missing from the copy only because it expired there.
       const isEqual =
         copied === undefined
           ? value === null || lease !== noLease
@@ -120,7 +131,10 @@ class Difference {
   }
 }
 
-/** The key without the deadlines that a restore corrects (job-keys.ts). null: it is not data. */
+/**
+ * Returns the key without the deadlines that a restore adjusts (job-keys.ts). Returns null for lock
+ * entries and bookkeeping keys, which are not user data.
+ */
 function stableName(key: string): string | null {
   if (isLockEntry(key)) return null;
   const parsed = parseQueueKey(key);

@@ -1,7 +1,9 @@
 /**
- * Who may use the HTTP server, and for what. Every request that reads keys or changes anything needs a key in its `Authorization`
- * header. Browsers send cookies and addresses by themselves, but never this header. So a page of another site cannot use the
- * gateway, even if it can reach it.
+ * Authentication and authorization for the HTTP server.
+ *
+ * Every request that reads data or changes anything must carry a key in its `Authorization` header.
+ * Browsers send cookies and URLs automatically, but never this header, so a page on another site
+ * cannot use the gateway even if it can reach it.
  */
 import { createHmac } from "node:crypto";
 import { isLoopback } from "../base/address.ts";
@@ -9,29 +11,33 @@ import { encodeUtf8 } from "../base/bytes.ts";
 import { parseSecret } from "../platform/secret-text.ts";
 import { isSameMac, keysOf, type Role, type RoleKeys } from "../protocol/encryption.ts";
 
-/** What a request may do: `Role` without "peer". */
+/** The roles that an HTTP request can have. */
 export type HttpRole = Exclude<Role, "peer">;
 
 const httpRoles = ["operator", "client", "reader"] as const;
 
 export type Access = {
   readonly keys: RoleKeys;
-  /** A random text with the permissions of an operator, for the link that `cluster up` prints. null: the link has no key. */
+  /**
+   * A random token with operator permissions, used in the link that `cluster up` prints. Null if
+   * the link has no key.
+   */
   readonly token: string | null;
 };
 
-/** The answer to `GET /session`. */
+/** The response body of `GET /session`. */
 export type PageSession = {
   readonly role: HttpRole | null;
   /** Whether the server can start and stop nodes. */
   readonly controlsProcesses: boolean;
-  /** For links to the page, permits reading. null: a link has no key. */
+  /** A read-only key to include in links to the web UI. Null if links have no key. */
   readonly linkKey: string | null;
 };
 
 /**
- * Returns the role of the sender; null if the header has no valid key. A key is the text of a secret file:
- * `Bearer client:1234…`. The secret of the cluster is valid too.
+ * Returns the role that an `Authorization` header grants, or null if it contains no valid key. A
+ * key has the same format as a secret file, as in `Bearer client:1234…`. The cluster secret is also
+ * accepted.
  */
 export function roleOf(authorization: string | null, { keys, token }: Access): HttpRole | null {
   const given = /^Bearer +(\S+)$/i.exec(authorization ?? "")?.[1];
@@ -47,15 +53,15 @@ export function roleOf(authorization: string | null, { keys, token }: Access): H
   return httpRoles.find(has) ?? null;
 }
 
-/** For the links that the page copies. Such a link permits only reads. */
+/** Derives the read-only token for links that are copied from the web UI. */
 export const readerTokenOf = (token: string): string =>
   createHmac("sha256", token).update("reader").digest("base64url");
 
-/** Whether the holder of one role may do what another role may do. */
+/** Returns whether `role` has at least the permissions of `needed`. */
 export const includesRole = (role: HttpRole | null, needed: HttpRole): boolean =>
   role !== null && httpRoles.indexOf(role) <= httpRoles.indexOf(needed);
 
-/** The name or address in a `Host` header, without its port. */
+/** Returns the host name or IP address in a `Host` header, without the port. */
 const hostNameOf = (host: string | null): string =>
   (host ?? "")
     .replace(/:\d*$/, "")
@@ -64,8 +70,10 @@ const hostNameOf = (host: string | null): string =>
     .toLowerCase();
 
 /**
- * Whether the request was sent to this server by name or address, not to another site whose name leads here (DNS rebinding).
- * Outside loopback, the certificate ensures that. `names`: those that the operator has listed, such as that of a reverse proxy.
+ * Guards against DNS rebinding: returns whether the `Host` header refers to this server, and not to
+ * another site whose name resolves to it. The check only applies on loopback, since elsewhere the
+ * TLS certificate provides the same guarantee. `names` are additional host names that the operator
+ * allows, such as a reverse proxy's.
  */
 export function isOwnHost(
   host: string | null,
@@ -82,13 +90,16 @@ export type EtcdSite = {
   /** Whether the server listens on loopback. */
   readonly isLocal: boolean;
   readonly hasCertificate: boolean;
-  /** `--etcd-host`. */
+  /** The host names allowed by `--etcd-host`. */
   readonly names: readonly string[];
 };
 
 /**
- * etcd's JSON API asks for no key, so no page of another site may use it. On a network without a certificate, programs may use any
- * name of the server. Browsers, which name their site in every POST, may use only a listed one.
+ * Returns whether to accept a request to the etcd JSON API. That API requires no key, so cross-site
+ * requests must be rejected.
+ *
+ * On a network without TLS, non-browser clients may use any host name for the server. Browsers,
+ * which send an `Origin` header with every POST, may only use a listed name.
  */
 export function isEtcdRequestPermitted(
   { host, origin }: { readonly host: string | null; readonly origin: string | null },
@@ -102,8 +113,9 @@ const isOriginOf = (origin: string, host: string | null): boolean =>
   URL.canParse(origin) && new URL(origin).host === host;
 
 /**
- * Whether the request comes from a page of this server, or not from a page. Browsers name the site of every WebSocket. `origins`:
- * the listed sites. The proxy of one of them may pass on its name without the port.
+ * Returns whether the request is same-origin or does not come from a browser. Browsers send an
+ * `Origin` header with every WebSocket request. For the sites listed in `origins`, the `Host`
+ * header may lack the port, because a reverse proxy can strip it.
  */
 export function isOwnOrigin(headers: Headers, origins: readonly string[] = []): boolean {
   const origin = headers.get("origin");
@@ -112,12 +124,13 @@ export function isOwnOrigin(headers: Headers, origins: readonly string[] = []): 
   return origins.includes(origin) && isListed(host, [new URL(origin).host]);
 }
 
-/** Without it, nginx collects the lines of a response that has no end. */
+/** Response headers that stop nginx from buffering a streaming response. */
 export const unbufferedHeaders = { "x-accel-buffering": "no" } as const;
 
 /**
- * Whether a page of another site may open the WebSocket for clients: if the operator has named the site, or if both the site and
- * the server are on loopback. Without a secret no page may, because the nodes would accept its requests without a key.
+ * Returns whether a page on another site may open the client WebSocket. It may if the operator has
+ * listed the site, or if both the site and the server are on loopback. If the cluster has no
+ * secret, no site is allowed, because the nodes would accept its requests without a key.
  */
 export function isClientOrigin(
   origin: string | null,

@@ -1,4 +1,6 @@
-/** The files with the certificate and the key of a gateway: read, checked, and read again when they change. */
+/**
+ * Reads and validates a gateway's TLS certificate and key files, and reloads them when they change.
+ */
 
 import { createPrivateKey, type KeyObject, X509Certificate } from "node:crypto";
 import { createSecureContext } from "node:tls";
@@ -7,21 +9,27 @@ import { decodeTextFile } from "../base/text-file.ts";
 import { readInputFile } from "../platform/input-file.ts";
 
 export type CertificateFiles = {
-  /** How the names of their flags begin. */
+  /** The prefix of the CLI flags that name these files, as in `--http-cert`. */
   readonly flag: "http" | "etcd";
   readonly certificate: string | undefined;
   readonly key: string | undefined;
   readonly clientCa?: string | undefined;
 };
 
-/** In PEM format. `clientCa`: the authorities that sign the certificates of clients; null: clients need none. */
+/**
+ * TLS certificate and key in PEM format. `clientCa` holds the CAs that sign client certificates, or
+ * null if clients do not need a certificate.
+ */
 export type Certificates = {
   readonly certificate: string;
   readonly key: string;
   readonly clientCa: string | null;
 };
 
-/** Returns null if no file is named. Throws an OperatorError if a server cannot use the files. */
+/**
+ * Reads and validates the certificate files. Returns null if no files are configured. Throws an
+ * OperatorError if they are unusable.
+ */
 export function readCertificates(files: CertificateFiles): Certificates | null {
   if ((files.certificate ?? files.key ?? files.clientCa) === undefined) return null;
   const certificates = readFiles(files);
@@ -69,7 +77,10 @@ function check({ certificate, key, clientCa }: Certificates, files: CertificateF
   });
 }
 
-/** The TLS library supports fewer kinds of keys than the parser. */
+/**
+ * Throws if the TLS library rejects the certificate or key. It supports fewer key types than the
+ * parser does.
+ */
 function checkUsable(
   { certificate, key }: Pick<Certificates, "certificate" | "key">,
   files: CertificateFiles,
@@ -97,7 +108,7 @@ const invalidFileError = ({ name, path }: NamedFile, problem: string, suggestion
     exitCode: exitCodes.usage,
   });
 
-/** Returns at least one. */
+/** Parses all certificates in a PEM file. Throws if there are none or if any is corrupt. */
 function parseCertificates(pem: string, file: NamedFile): readonly X509Certificate[] {
   const advice = `pass a file with "-----BEGIN CERTIFICATE-----": ${file.name} FILE`;
   const blocks = pem.match(/-----BEGIN [\w ]*CERTIFICATE-----[^-]*(-----END [\w ]+-----)?/g);
@@ -139,7 +150,10 @@ function describeValidity({ from, to }: Validity, flag: string): string | null {
     : null;
 }
 
-/** Throws if clients would refuse the certificate now. A server starts with it nevertheless, and waits for a new one. */
+/**
+ * Throws if the certificate has expired or is not valid yet. A server still starts with such a
+ * certificate, and waits for it to be replaced.
+ */
 export function checkValidity(certificates: Certificates, { flag }: CertificateFiles): void {
   const message = describeValidity(validityOf(certificates), flag);
   if (message === null) return;
@@ -153,14 +167,15 @@ export function checkValidity(certificates: Certificates, { flag }: CertificateF
 }
 
 type FollowerEvents = {
-  /** Throws if the server cannot use them. */
+  /** Installs new certificates in the server. Throws if the server cannot use them. */
   readonly use: (certificates: Certificates) => void;
   readonly log: (text: string) => void;
 };
 
 /**
- * Compares the content of the files, because tools replace them in many ways: in place, by a rename, or by a symbolic link to
- * another folder. While the files are unusable, the server keeps what it has.
+ * Reloads the certificate files when they change. It compares file contents, because tools replace
+ * the files in many ways: in place, by renaming, or by switching a symlink to another folder. If
+ * the new files are unusable, the server keeps its current certificate.
  */
 export class CertificateFollower {
   readonly #files: CertificateFiles;
@@ -176,7 +191,10 @@ export class CertificateFollower {
     this.#events = events;
   }
 
-  /** Why clients refuse the certificate in use; null if its dates are right. */
+  /**
+   * A message saying that the current certificate has expired or is not valid yet. Null if it is
+   * within its validity period.
+   */
   get problem(): string | null {
     return describeValidity(this.#validity, this.#files.flag);
   }
@@ -193,7 +211,8 @@ export class CertificateFollower {
       const text = `${message}: ${reason}`;
       const count = text === this.#lastRefusal.text ? this.#lastRefusal.count + 1 : 1;
       this.#lastRefusal = { text, count };
-      // Not the first time: the key and the certificate are replaced one after the other.
+      // Warn only on the second failure, because the key and the certificate are replaced one after
+      // the other and may briefly not match.
       if (count === 2)
         this.#events.log(`warning: --${this.#files.flag} keeps its previous certificate: ${text}`);
     }

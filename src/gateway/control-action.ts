@@ -1,27 +1,30 @@
-/** What an operator can do to a cluster from the page. The process that started the gateway executes it. */
+/**
+ * The actions that an operator can perform on a cluster from the web UI. The process that started
+ * the gateway executes them.
+ */
 import { isNodeId, type NodeId } from "../base/ids.ts";
 
 const nodeActions = ["kill", "stop", "restart", "pause", "resume"] as const;
 export type NodeAction = (typeof nodeActions)[number];
 
 /**
- * A simulated network partition. A node that is in no group keeps all its links, so it can act as a bridge between two
- * groups. A single group is separated from all other nodes.
+ * A simulated network partition. A node that is not in any group keeps all its links, so it can act
+ * as a bridge between two groups. If there is only one group, it is cut off from all other nodes.
  */
 export type Partition = {
   readonly groups: readonly (readonly NodeId[])[];
-  /** Drop only the datagrams from the first group to the second. */
+  /** If true, only datagrams from the first group to the second are dropped. */
   readonly isOneWay: boolean;
 };
 
 export type ControlAction =
   | { readonly kind: NodeAction; readonly node: NodeId }
-  /** Makes the node the leader. */
+  /** Transfers leadership to the node. */
   | { readonly kind: "transfer"; readonly node: NodeId }
   | { readonly kind: "partition"; readonly partition: Partition }
   | { readonly kind: "heal" };
 
-/** Returns null if the JSON value is not an action. */
+/** Converts a JSON value to an action. Returns null if it is not a valid action. */
 export function parseControlAction(json: unknown): ControlAction | null {
   const { kind, node, partition } = asRecord(json);
   if (kind === "heal") return { kind };

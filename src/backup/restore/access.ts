@@ -1,4 +1,7 @@
-/** Gives a cluster the users, roles and named keys of a backup, before it gets a key. It can be repeated after an interruption. */
+/**
+ * Restores the users, roles and named keys from a backup, before any data is written. It is safe to
+ * run again after an interruption.
+ */
 
 import { exitCodes, OperatorError } from "../../base/error.ts";
 import { pluralize } from "../../base/plural.ts";
@@ -10,13 +13,16 @@ import type { Destination } from "../destination.ts";
 import { canAddPrincipals, hasKeyQuotas } from "../older-levels.ts";
 import { AccessReader, mapInGroups, type SavedAccess } from "../saved-access.ts";
 
-/** Each group of changes depends on the earlier groups. */
+/**
+ * The access changes that a restore will make. `groups` must be applied in order, because each
+ * group depends on the earlier ones.
+ */
 export type AccessPlan = {
   readonly relation: Relation;
   readonly groups: readonly (readonly AccessChange[])[];
-  /** What is lost, or stays different from the backup. */
+  /** Warnings about anything that cannot be restored or will still differ from the backup. */
   readonly warnings: readonly string[];
-  /** The access that the cluster gets; null if nothing is restored. */
+  /** A summary of the restored users, roles and named keys, or null if none are restored. */
   readonly restored: AccessSummary | null;
 };
 
@@ -30,7 +36,11 @@ const open =
 const isEmpty = ({ roles, users, keys }: SavedAccess): boolean =>
   roles.length + users.length + keys.length === 0;
 
-/** Only reads. Throws if the keys would lose a protection that the backup could give them. */
+/**
+ * Plans the access changes without writing anything. Throws if the backup has authentication
+ * enabled but the cluster's feature level or the caller's key does not allow restoring it, which
+ * would leave the data unprotected.
+ */
 export async function planAccess(
   destination: Destination,
   saved: SavedAccess | null,
@@ -52,7 +62,8 @@ export async function planAccess(
   const current = await new AccessReader((operation) => destination.send(operation)).read();
   const isOpened = saved.isAuthEnabled && current?.isAuthEnabled !== true;
   const ifOpened = isOpened ? [open] : [];
-  // The store's own access is newer. The backup could bring back a revoked user or key.
+  // The store's own access rules are newer than the backup's, and restoring them could bring back a
+  // revoked user or key.
   if (relation === "own") return nothing(...ifOpened);
   if (!saved.isComplete)
     return nothing(
@@ -106,9 +117,12 @@ function without(permissions: readonly Permission[], others: readonly Permission
 }
 
 /**
- * Saved users and roles replace those of the same name. Other principals stay, unless the store was
- * blank: then an earlier attempt has restored them, and they were revoked before the present end of
- * the backup.
+ * Computes the changes that turn the current access rules into the saved ones. Saved users and
+ * roles replace existing ones with the same name.
+ *
+ * Other principals are kept, unless the store was blank when the restore began. In that case an
+ * earlier attempt restored them and they have since been revoked in the backup, so they are
+ * removed.
  */
 function planChanges(
   saved: SavedAccess,

@@ -1,4 +1,4 @@
-/** The files of a backup as objects of S3. */
+/** Stores backup files as S3 objects. */
 import { emptyBytes, encodeUtf8 } from "../../base/bytes.ts";
 import { errorCode } from "../../base/error.ts";
 import type { Attempts, Storage, StoredFile } from "../storage.ts";
@@ -14,7 +14,10 @@ import {
 } from "./requests.ts";
 import type { Variables } from "./settings.ts";
 
-/** An upload that cannot be aborted within this time is left to the lifecycle rule of the bucket. */
+/**
+ * Timeout for aborting a failed multipart upload. After that, cleanup is left to the bucket's
+ * lifecycle rule.
+ */
 const abortMs = 2000;
 
 const ignore = (): void => undefined;
@@ -31,7 +34,10 @@ export class BucketStorage implements Storage {
     this.#limits = { ...s3Limits, ...limits };
   }
 
-  /** Wrong variables are an error of the first request. */
+  /**
+   * The S3 client. It is created lazily, so that invalid environment variables surface as an error
+   * of the first request.
+   */
   get #requests(): BucketRequests {
     this.#opened ??= new BucketRequests(
       findBucket(this.#location, this.#variables),
@@ -54,14 +60,14 @@ export class BucketStorage implements Storage {
     }
   }
 
-  /** Reads the file in ranges, so that a retry repeats only one range. */
+  /** Reads the file with range requests, so that a retry only has to fetch one range again. */
   async *read({ name, bytes }: StoredFile, attempts: Attempts): AsyncGenerator<Uint8Array> {
     const { partBytes } = this.#limits;
     for (let at = 0; at < bytes; at += partBytes) {
       const end = Math.min(bytes, at + partBytes);
       const headers = { range: `bytes=${at}-${end - 1}` };
       yield await this.#requests.send({ method: "GET", name, headers }, attempts, (response) => {
-        // A server may ignore the range.
+        // A server may ignore the Range header and send the whole object.
         const part = response.status === 206 ? response.body : response.body.subarray(at, end);
         if (part.length === end - at) return part;
         throw new Error(`the response has ${part.length} of ${end - at} bytes`);
@@ -110,11 +116,11 @@ export class BucketStorage implements Storage {
     const request = { method: "POST", name, query: { uploadId }, headers, body } as const;
     try {
       await this.#requests.send(request, attempts, (response) => {
-        // S3 sends the status before it knows the result.
+        // S3 sends status 200 before it knows the outcome, so the body can still contain an error.
         if (!response.body.includes("<CompleteMultipartUploadResult")) throw errorIn(response);
       });
     } catch (error) {
-      // An attempt whose response was lost may have completed the upload.
+      // An earlier attempt may have completed the upload even though its response was lost.
       const files = errorCode(error) === "NoSuchUpload" ? await this.list(attempts) : [];
       if (!files.some((file) => file.name === name && file.bytes === bytes)) throw error;
     }
@@ -122,13 +128,16 @@ export class BucketStorage implements Storage {
 
   async remove(name: string, attempts: Attempts): Promise<void> {
     await this.#requests.send({ method: "DELETE", name }, attempts, ignore).catch((error) => {
-      // Unlike Amazon, some servers refuse the repetition of a removal.
+      // Unlike AWS, some servers return an error if the object has already been deleted.
       if (errorCode(error) !== "NoSuchKey") throw error;
     });
   }
 }
 
-/** All parts but the last have the same size, as some servers require. */
+/**
+ * Regroups the blocks into parts of exactly `partBytes`, except for the last part. Some servers
+ * require equal part sizes.
+ */
 function* equalParts(
   blocks: Iterable<Uint8Array>,
   partBytes: number,
@@ -150,7 +159,10 @@ function* equalParts(
   if (length > 0) yield Buffer.concat(pieces);
 }
 
-/** The page of a proxy, or a listing that breaks off, must not count as an empty target. */
+/**
+ * Parses one page of an object listing. Throws on a cut-off response or a proxy's error page, which
+ * must not be mistaken for an empty bucket.
+ */
 function parseListing({ body }: S3Response): { files: StoredFile[]; next: string | null } {
   const xml = body.toString();
   const isTruncated = elementIn(xml, "IsTruncated") === "true";

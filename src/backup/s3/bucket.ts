@@ -1,20 +1,29 @@
-/** Where `s3://BUCKET/PREFIX` is, by the variables of the environment. */
+/** Resolves `s3://BUCKET/PREFIX` to a URL and a region, based on environment variables. */
 import { RefusedError } from "../storage.ts";
 import { findEndpoint, firstSetting, type Variables, withoutOtherProvider } from "./settings.ts";
 
 export type Bucket = {
-  /** Without a trailing slash. */
+  /** The bucket's URL, without a trailing slash. */
   readonly url: string;
-  /** With the bucket in the host name, for a server that refuses `url`. null: there is no choice. */
+  /**
+   * The virtual-hosted-style URL to fall back to if the server rejects `url`. Null if there is no
+   * fallback.
+   */
   readonly hostedUrl: string | null;
   readonly region: string;
-  /** The region in the `AWS_` variables of another account, for a server that refuses `region`. */
+  /**
+   * The region to fall back to if the server rejects `region`. It comes from `AWS_` variables that
+   * appear to belong to another account.
+   */
   readonly otherRegion?: string;
-  /** Empty, or with a slash at its end. */
+  /** The prefix of the object keys. It is either empty or ends with a slash. */
   readonly prefix: string;
 };
 
-/** As signatures need it: all but the unreserved characters of RFC 3986. */
+/**
+ * Percent-encodes everything except the unreserved characters of RFC 3986, as request signing
+ * requires.
+ */
 export const encodeComponent = (text: string): string =>
   encodeURIComponent(text).replaceAll(
     /[!'()*]/g,
@@ -23,7 +32,8 @@ export const encodeComponent = (text: string): string =>
 
 export function findBucket(location: string, variables: Variables): Bucket {
   const parts = location.slice("s3://".length).split("/").filter(Boolean);
-  // A URL would drop them, and a listing would not.
+  // URL normalization would remove these segments from object paths, but not from the prefix of a
+  // listing.
   if (parts.includes(".") || parts.includes(".."))
     throw new RefusedError("a part of the prefix is . or ..");
   const [name = "", ...path] = parts;
@@ -51,7 +61,11 @@ function addressingStyleOf(variables: Variables): AddressingStyle {
   throw new RefusedError(`${setting?.name} is not auto, path or virtual`);
 }
 
-/** A host name that begins with the name of the bucket can also name a server for all buckets. */
+/**
+ * Builds the bucket's URLs at a custom endpoint. In "auto" style, path-style addressing is tried
+ * first even if the host name starts with the bucket name, because such a host may still serve all
+ * buckets.
+ */
 function urlsAt(
   { protocol, host, hostname, pathname }: URL,
   bucket: string,
@@ -77,7 +91,10 @@ function regionIn(endpoint: URL | null): string | undefined {
   return pattern.exec(endpoint?.hostname ?? "")?.[1];
 }
 
-/** The bucket is part of the host's name, unless Amazon's certificate would not match that name. */
+/**
+ * Returns the bucket's URL on AWS. The bucket name goes into the host name, unless Amazon's TLS
+ * certificate would not match the resulting name.
+ */
 function amazonUrl(bucket: string, region: string): string {
   if (!/^[a-z\d-]+$/.test(region)) throw new RefusedError(`"${region}" is not a region`);
   const host = `s3.${region}.amazonaws.com${region.startsWith("cn-") ? ".cn" : ""}`;

@@ -1,4 +1,7 @@
-/** The keys that sign requests to S3: fixed ones from variables, or expiring ones from a command, as with AWS's `credential_process`. */
+/**
+ * The credentials that sign S3 requests. They are either static keys from environment variables, or
+ * temporary keys from a command that works like AWS's `credential_process`.
+ */
 import { exec } from "node:child_process";
 import { RefusedError } from "../storage.ts";
 import { credentialOf, credentialSource, type Variables } from "./settings.ts";
@@ -12,9 +15,12 @@ export type Keys = {
 type Issued = { readonly keys: Keys; readonly expiresAtMs: number };
 
 const credentialLimits = {
-  /** Keys are renewed this long before they expire, or after half of their lifetime if that is later. */
+  /**
+   * Keys are renewed this long before they expire, or halfway through their lifetime if that is
+   * later.
+   */
   renewBeforeMs: 5 * 60_000,
-  /** After a failed renewal, keys that are still valid are used for this time before the next renewal. */
+  /** Delay before retrying a failed renewal, as long as the current keys are still valid. */
   retryMs: 10_000,
   commandMs: 60_000,
 } as const;
@@ -24,7 +30,7 @@ export class Credentials {
   readonly #command: string | undefined;
   #issued: Issued | null = null;
   #renewAtMs = 0;
-  /** Requests share one run of the command. */
+  /** The renewal in progress, so that concurrent requests share a single run of the command. */
   #renewal: Promise<Keys> | null = null;
 
   constructor(variables: Variables) {
@@ -41,7 +47,9 @@ export class Credentials {
     return this.#renewal;
   }
 
-  /** The server has refused these keys. Returns true if the next `get` can return new keys. */
+  /**
+   * Discards keys that the server has rejected. Returns true if the next `get` can obtain new keys.
+   */
   discard(keys: Keys): boolean {
     if (this.#issued?.keys === keys) this.#issued = null;
     return this.#command !== undefined;
@@ -74,7 +82,10 @@ function fixedKeys(variables: Variables): Keys {
   return { accessKeyId, secretAccessKey, ...(sessionToken === undefined ? {} : { sessionToken }) };
 }
 
-/** Errors have neither the command nor its output, because both can contain secrets. */
+/**
+ * Runs the credential command and returns its stdout. Errors never include the command or its
+ * stdout, because both can contain secrets.
+ */
 function run(command: string, env: Variables, signal: AbortSignal | undefined): Promise<string> {
   const timeout = credentialLimits.commandMs;
   const options = { env, signal, timeout, killSignal: "SIGKILL", windowsHide: true } as const;
@@ -86,7 +97,8 @@ function run(command: string, env: Variables, signal: AbortSignal | undefined): 
         : `has failed (${error.signal ?? `exit ${error.code}`})`;
       const lastLine = stderr.trim().split("\n").at(-1)!.slice(0, 300);
       const message = `the command in S3_CREDENTIAL_PROCESS ${end}${lastLine && `: ${lastLine}`}`;
-      // 126 and 127: the shell cannot run it.
+      // Exit codes 126 and 127 mean that the shell could not run the command, so retrying will not
+      // help.
       const isWrong = error.code === 126 || error.code === 127;
       reject(isWrong ? new RefusedError(message) : new Error(message));
     }).stdin?.end();

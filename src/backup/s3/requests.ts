@@ -1,6 +1,7 @@
 /**
- * Requests to a bucket: signed, with checksums, and repeated after a failure of the server or the network. `aws4fetch` only signs
- * them, because its own retries cover neither silence, nor a response that breaks off, nor new credentials.
+ * Sends signed, checksummed requests to an S3 bucket, and retries them after server or network
+ * failures. `aws4fetch` is used only for signing, because its own retries do not handle timeouts,
+ * truncated responses or credential renewal.
  */
 import { createHash } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -13,12 +14,18 @@ import type { Credentials, Keys } from "./credentials.ts";
 export const s3Limits = {
   partBytes: 8 << 20,
   attemptsMax: 8,
-  /** The pause after the first failure. It doubles up to the maximum, and a random part of up to a half is taken off. */
+  /**
+   * The delay before the first retry. It doubles with each attempt up to `backoffMsMax`, and jitter
+   * shortens it by up to half.
+   */
   backoffMs: 100,
   backoffMsMax: 5000,
-  /** An attempt ends if nothing arrives for this time, */
+  /** An attempt times out if no data arrives for this long. */
   silenceMs: 10_000,
-  /** to which the time for its upload at this rate is added. The rate is halved with each attempt. */
+  /**
+   * The assumed upload rate. The time to upload the request body at this rate is added to
+   * `silenceMs`. The rate is halved after each timeout.
+   */
   uploadBytesPerSecond: 512 << 10,
   silencesMax: 4,
 } as const;
@@ -27,7 +34,9 @@ export type S3Limits = Record<keyof typeof s3Limits, number>;
 
 export type S3Request = {
   readonly method: "GET" | "HEAD" | "PUT" | "POST" | "DELETE";
-  /** Below the prefix. Without it, the request is for the bucket. */
+  /**
+   * The object name, relative to the prefix. If omitted, the request addresses the bucket itself.
+   */
   readonly name?: string;
   readonly query?: Readonly<Record<string, string>>;
   readonly headers?: Readonly<Record<string, string>>;
@@ -44,14 +53,21 @@ const staleKeyCodes = [
   "InvalidAccessKeyId",
 ];
 
-/** The code or the message of a server that wants the bucket in the host name. */
+/** Matches the error code or message of a server that requires the bucket in the host name. */
 const pathStyleRefusal = /virtual.?host|path.?style|SecondLevelDomain|InvalidPathAccess/i;
 
-/** At the endpoint of one bucket, the path of a listing names an object. */
+/**
+ * Returns whether the error suggests that the server needs virtual-hosted-style URLs. This includes
+ * "NoSuchKey" for a listing, because a bucket-specific endpoint takes the bucket name in the path
+ * for an object key.
+ */
 const wantsHostedBucket = ({ name }: S3Request, { code, message }: RefusedError): boolean =>
   pathStyleRefusal.test(`${code} ${message}`) || (name === undefined && code === "NoSuchKey");
 
-/** Servers report a wrong region by name, or only as a signature that is wrong. */
+/**
+ * Returns whether the error could be caused by a wrong region. Some servers mention the region,
+ * while others only report a bad signature.
+ */
 const mayWantOtherRegion = ({ code, message }: RefusedError): boolean =>
   /region|AuthorizationHeaderMalformed|SignatureDoesNotMatch/i.test(`${code} ${message}`);
 
@@ -61,9 +77,12 @@ export class BucketRequests {
   readonly bucket: Bucket;
   readonly #credentials: Credentials;
   readonly #limits: S3Limits;
-  /** The URL of the bucket. It becomes `hostedUrl` when the server asks for that form. */
+  /** The bucket URL in use. It switches to `hostedUrl` if the server requires that form. */
   #url: string;
-  /** The region of the signatures. It becomes `otherRegion` when the server refuses the first one. */
+  /**
+   * The region used for signing. It switches to `otherRegion` if the server rejects the first
+   * region.
+   */
   #region: string;
 
   constructor(bucket: Bucket, credentials: Credentials, limits: S3Limits) {
@@ -74,7 +93,10 @@ export class BucketRequests {
     this.#limits = limits;
   }
 
-  /** `accept` gets a successful response. If it throws, the request is repeated. */
+  /**
+   * Sends a request with retries, and returns what `accept` makes of the successful response. An
+   * error thrown by `accept` counts as a failed attempt.
+   */
   async send<T>(
     request: S3Request,
     { signal, onRetry }: Attempts,
@@ -115,7 +137,7 @@ export class BucketRequests {
         onRetry?.(error);
       }
       const pauseMs = Math.min(backoffMsMax, backoffMs * 2 ** (attempt - 1));
-      // The next attempt throws the reason of the signal.
+      // An abort can be ignored here, because the next attempt throws the signal's reason.
       await sleep(pauseMs * (1 - Math.random() / 2), null, { signal }).catch(() => null);
     }
   }
@@ -141,7 +163,8 @@ export class BucketRequests {
     const { silenceMs, uploadBytesPerSecond } = this.#limits;
     try {
       allow(silenceMs + (1000 * 2 ** silences * (body?.length ?? 0)) / uploadBytesPerSecond);
-      // A redirection would need another signature, and would take the token to another host.
+      // Redirects are not followed, because they would need a new signature and would leak the
+      // session token to another host.
       const options = { method, headers, redirect: "manual", signal: ending.signal } as const;
       const response = await fetch(url, { ...options, body: body ?? null });
       const chunks: Uint8Array[] = [];
@@ -151,7 +174,7 @@ export class BucketRequests {
       }
       return { status: response.status, headers: response.headers, body: Buffer.concat(chunks) };
     } catch (error) {
-      // Node.js says only "fetch failed".
+      // Node.js reports only "fetch failed" and puts the real error in `cause`.
       throw ending.signal.reason ?? (error as Error).cause ?? error;
     } finally {
       clearTimeout(timer);
@@ -167,7 +190,10 @@ export class BucketRequests {
     return search.length === 0 ? path : `${path}?${search.join("&")}`;
   }
 
-  /** Object Lock needs a checksum of each upload. `Content-MD5` is the one that all servers know. */
+  /**
+   * Returns the signed request headers. S3 Object Lock requires a checksum on every upload, and
+   * `Content-MD5` is the one that all servers support.
+   */
   async #sign({ method, body, headers }: S3Request, url: string, keys: Keys): Promise<Headers> {
     const sha256 = createHash("sha256").update(body ?? emptyBytes);
     const all = {
@@ -204,7 +230,7 @@ const entities: Readonly<Record<string, string>> = {
   apos: "'",
 };
 
-/** The text of the first element with this name. */
+/** Returns the text of the first XML element with the given name, or null if there is none. */
 export function elementIn(xml: string, name: string): string | null {
   const text = new RegExp(`<${name}>([^<]*)</${name}>`).exec(xml)?.[1];
   const decode = (whole: string, entity: string): string =>

@@ -1,7 +1,7 @@
 /**
- * The settings of S3 in the environment. They have two sources: the variables with `S3_`, and those
- * with `AWS_`. A platform often sets the `AWS_` variables for its own services, so they can belong to a different
- * provider than the backup.
+ * Reads S3 settings from environment variables, which can start with either `S3_` or `AWS_`.
+ * Hosting platforms often set the `AWS_` variables for their own services, so those may belong to a
+ * different provider than the one that stores the backup.
  */
 import { RefusedError } from "../storage.ts";
 
@@ -19,7 +19,9 @@ type CredentialName =
 
 const awsEndpointNames = ["AWS_ENDPOINT", "AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"] as const;
 
-/** The first of these variables that is set. An empty variable counts as unset. */
+/**
+ * Returns the first of the named variables that is set, or null. An empty variable counts as unset.
+ */
 export function firstSetting(variables: Variables, ...names: readonly string[]): Setting | null {
   const name = names.find((one) => variables[one]);
   return name === undefined ? null : { name, value: variables[name]! };
@@ -28,7 +30,7 @@ export function firstSetting(variables: Variables, ...names: readonly string[]):
 const hasAccount = (variables: Variables, source: Source): boolean =>
   firstSetting(variables, `${source}ACCESS_KEY_ID`, `${source}CREDENTIAL_PROCESS`) !== null;
 
-/** Whether each source has an account of its own. */
+/** Returns whether the `S3_` and `AWS_` variables hold credentials for two different accounts. */
 function hasTwoAccounts(variables: Variables): boolean {
   const id = variables["S3_ACCESS_KEY_ID"];
   const isSame = Boolean(id) && id === variables["AWS_ACCESS_KEY_ID"];
@@ -36,8 +38,9 @@ function hasTwoAccounts(variables: Variables): boolean {
 }
 
 /**
- * A part of the credentials. The `AWS_` variables fill the gaps of the `S3_` ones, unless they are
- * those of another account: its session token must not reach the server of the backup.
+ * Returns one field of the credentials. If the `S3_` variable is unset, the `AWS_` variable is
+ * used, unless it belongs to another account. That account's session token must never be sent to
+ * the backup server.
  */
 export function credentialOf(variables: Variables, name: CredentialName): string | undefined {
   const own = variables[`S3_${name}`] || undefined;
@@ -47,11 +50,14 @@ export function credentialOf(variables: Variables, name: CredentialName): string
   return own ?? (isOtherAccount ? undefined : variables[`AWS_${name}`] || undefined);
 }
 
-/** The prefix of the variables that an error about missing credentials names. */
+/** Returns the variable prefix to mention in an error about missing credentials. */
 export const credentialSource = (variables: Variables): Source =>
   hasAccount(variables, "S3_") || !hasAccount(variables, "AWS_") ? "S3_" : "AWS_";
 
-/** null: Amazon. A provider gives one account many keys, so the credentials do not choose the server. */
+/**
+ * Returns the custom endpoint, or null to use AWS. The choice does not depend on which variables
+ * hold the credentials, because one account at a provider can have many keys.
+ */
 export function findEndpoint(variables: Variables): URL | null {
   const setting = firstSetting(variables, "S3_ENDPOINT", ...awsEndpointNames);
   return setting === null ? null : parseEndpoint(setting);
@@ -63,7 +69,10 @@ function parseEndpoint({ name, value }: Setting): URL {
   throw new RefusedError(`${name} is not a URL like https://HOST:PORT`);
 }
 
-/** Leaves out the variables with `AWS_` if they may describe another account and server. */
+/**
+ * Returns the variables without the `AWS_` ones if those may refer to a different account and
+ * server.
+ */
 export function withoutOtherProvider(variables: Variables): Variables {
   if (!variables["S3_ENDPOINT"] || !hasTwoAccounts(variables)) return variables;
   return Object.fromEntries(Object.entries(variables).filter(([name]) => !name.startsWith("AWS_")));

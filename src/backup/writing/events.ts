@@ -1,4 +1,4 @@
-/** The events of a backup, and their log messages. */
+/** The events that a running backup reports, and their log messages. */
 import { unreachable } from "../../base/assert.ts";
 import { formatBytes } from "../../base/byte-size.ts";
 import type { OperatorError } from "../../base/error.ts";
@@ -15,16 +15,25 @@ export type BackupEvent =
       readonly bytes: number;
     }
   | { readonly kind: "following"; readonly from: Revision }
-  /** These revisions cannot be restored. */
+  /**
+   * The changes in this range were compacted before they could be read, so these revisions cannot
+   * be restored.
+   */
   | { readonly kind: "gap"; readonly from: Revision; readonly to: Revision }
-  /** Files have gone or are damaged. `restorable` is the last revision that can still be restored; 0: none. */
+  /**
+   * Backup files are missing or corrupt. `restorable` is the last revision that can still be
+   * restored, or 0 if there is none.
+   */
   | { readonly kind: "lost"; readonly restorable: Revision }
-  /** The target also has the files of these stores. */
+  /** The target also holds the files of the stores in `others`. */
   | { readonly kind: "beside"; readonly store: string; readonly others: readonly string[] }
-  /** The key of the backup may not read the users and named keys. */
+  /** The backup's key is not permitted to read the users and named keys. */
   | { readonly kind: "access-unreadable" }
   | { readonly kind: "removed"; readonly files: number }
-  /** The work is tried again. Only the first of several failures in a row is reported. */
+  /**
+   * A task failed and will be retried. Consecutive failures with the same error code are reported
+   * only once.
+   */
   | { readonly kind: "failed"; readonly work: Work; readonly error: OperatorError }
   | { readonly kind: "recovered"; readonly work: Work };
 

@@ -1,11 +1,17 @@
-/** What a running backup knows of its files: the last listing, what it has written since, and which files are damaged. */
+/**
+ * A running backup's view of its own files: the last listing, the files written or removed since
+ * then, and the files known to be corrupt.
+ */
 import { type BackupFile, Catalog, parseFiles } from "../catalog.ts";
 import type { StoredFile } from "../storage.ts";
 
 export class KnownFiles {
   #files: Map<string, BackupFile>;
   readonly #damaged = new Set<string>();
-  /** Changes since the last listing began, which it may or may not show. null: removed. */
+  /**
+   * Files written or removed since the last listing started, which that listing may or may not
+   * reflect. A null value means that the file was removed.
+   */
   #changed = new Map<string, BackupFile | null>();
   #catalog: Catalog | null = null;
 
@@ -19,7 +25,10 @@ export class KnownFiles {
     return this.#catalog;
   }
 
-  /** A restore does not go around a damaged file. So what follows it is of no use, until there is a later full copy. */
+  /**
+   * Builds the catalog of usable files. A restore cannot skip a corrupt file, so everything after
+   * it is useless until there is a later full copy.
+   */
   #usableFiles(): Catalog {
     const files = [...this.#files.values()];
     const intact = new Catalog(files.filter(({ name }) => !this.#damaged.has(name)));
@@ -48,11 +57,11 @@ export class KnownFiles {
     this.#catalog = null;
   }
 
-  /** One call at a time. */
+  /** Replaces the known files with a fresh listing. Calls must not overlap. */
   async refresh(list: () => Promise<readonly BackupFile[]>): Promise<void> {
     this.#changed = new Map();
     const listed = await list();
-    // A file never changes.
+    // Backup files are immutable, so a file whose size has changed is corrupt.
     for (const { name, bytes } of listed)
       if ((this.#files.get(name)?.bytes ?? bytes) !== bytes) this.#damaged.add(name);
     this.#files = new Map(listed.map((file) => [file.name, file]));

@@ -1,6 +1,9 @@
 /**
- * The backup of one store, in steps that backup.ts repeats: fetch changes, store them, list the target, write a full copy, remove
- * files. Steps of different kinds may run side by side. All that a restart needs is in the names and the content of the files.
+ * Backs up one store. The work is split into steps that backup.ts runs repeatedly: fetch changes,
+ * write them to the target, list the target, write a full copy, and remove obsolete files.
+ *
+ * Different steps may run concurrently. All the state that is needed to resume after a restart is
+ * in the names and contents of the backup files.
  */
 
 import { assert, must } from "../../base/assert.ts";
@@ -34,26 +37,47 @@ import { KnownFiles } from "./known-files.ts";
 import { type Candidate, checkContinues, findOwnFiles, OlderStoreError } from "./ownership.ts";
 
 export const backupLimits = {
-  /** Interval at which the revision of the store is read. It is the precision of the times in a backup. */
+  /**
+   * How often the store's revision is polled. This determines the precision of the timestamps in a
+   * backup.
+   */
   pollMs: 100,
-  /** Changes are stored at this interval, or when they fill a file. */
+  /**
+   * How often fetched changes are written to the target. They are written sooner if they reach
+   * `fileBytes`.
+   */
   storeMs: 1000,
   fileBytes: 8 << 20,
-  /** Smaller files are merged when there are this many, or when they fill a file together. */
+  /**
+   * Small changes files are merged once there are this many, or once their total size reaches
+   * `fileBytes`.
+   */
   partsMax: 256,
-  /** Changes that wait for the target. Further changes wait in the history of the nodes. */
+  /**
+   * Maximum size of the fetched changes waiting to be written. Above it, fetching pauses and new
+   * changes stay in the nodes' history.
+   */
   queueBytesMax: 64 << 20,
   retryMs: 1000,
-  /** Interval at which the nodes are told what is stored. */
+  /** How often the backup reports its progress to the nodes. */
   reportMs: 2000,
-  /** Interval at which the target is listed, to see what it still has. A slow listing is repeated less often, up to the maximum. */
+  /**
+   * How often the target is listed to check that its files still exist. If listing is slow, the
+   * interval grows up to `checkMsMax`.
+   */
   checkMs: 2000,
   checkMsMax: 10_000,
-  /** A store without an id can have been replaced if it was not read for this time. */
+  /**
+   * If a store without an ID has not been read for this long, it may have been replaced and must be
+   * checked again.
+   */
   unobservedMs: 2000,
-  /** A new full copy is due if the store has changed and the last one has this age, */
+  /** A new full copy is due once the last one is this old, provided that the store has changed. */
   fullMs: 24 * 60 * 60 * 1000,
-  /** or if the changes since then exceed both the size of that copy and this size. */
+  /**
+   * A new full copy is also due once the changes since the last one exceed
+   * `max(changeBytesMin, size of that copy)`.
+   */
   changeBytesMin: 64 << 20,
 } as const;
 
@@ -61,24 +85,30 @@ export type BackupLimits = Record<keyof typeof backupLimits, number>;
 
 export type BackupContext = {
   readonly source: BackupSource;
-  /** null: no file is removed because of its age. */
+  /** The retention period. If null, files are never removed because of their age. */
   readonly keepMs: number | null;
   readonly report: (event: BackupEvent) => void;
-  /** Bytes of a full copy that are written so far. */
+  /** Reports progress while a full copy is being written. */
   readonly onWritten?: (bytes: number, totalBytes: number) => void;
   readonly limits: BackupLimits;
   readonly clock: Clock;
   readonly unixMs: () => number;
 };
 
-/** Whole revisions. A large one has several parts. */
+/**
+ * The changes of one or more complete revisions, waiting to be written. A large revision is split
+ * into several parts.
+ */
 type QueuedPage = PageTimes & {
   readonly from: Revision;
   readonly to: Revision;
   readonly parts: readonly Uint8Array[];
 };
 
-/** The cluster has another store now, or its store has got an id. */
+/**
+ * Thrown when the cluster's store ID changes, because the store was replaced or received an ID in
+ * an upgrade.
+ */
 export class StoreChangedError extends OperatorError {
   constructor() {
     super({
@@ -109,23 +139,32 @@ export class StoreBackup {
   readonly #store: Pick<Candidate, "identity" | "cluster">;
   readonly #files: KnownFiles;
   #owner: FileOwner;
-  /** The last revision that is fetched, and the last revision that a file of changes has. */
+  /**
+   * The last revision fetched from the cluster. `#stored` is the last revision written to a changes
+   * file.
+   */
   #fetched: Revision;
   #stored: Revision;
-  /** All changes before this time are fetched. */
+  /** All changes made before this wall-clock time have been fetched. */
   #fetchedAtMs: number;
-  /** By the monotonic clock: when the cluster last had this store. */
+  /** Monotonic time at which the cluster was last confirmed to have this store. */
   #observedAt: number;
   #leadMs = 0;
   #wasMarked = false;
   readonly #accessReader: AccessReader;
-  /** The files of users and named keys, as last listed or written, and the content of one such file. */
+  /**
+   * The access files (users and named keys) as last listed or written. `#savedAccess` caches the
+   * contents of one of them.
+   */
   #accessFiles: readonly BackupFile[];
   #savedAccess: { readonly name: string; readonly access: SavedAccess } | null = null;
-  /** The other stores on the target, as last listed. */
+  /** The other stores on the target, as of the last listing. */
   #others: readonly Catalog[] = [];
   #queue: QueuedPage[] = [];
-  /** The small files since the last merge, and the `previous` of the first file. */
+  /**
+   * The small files written since the last merge: their pages, their count, and the `previous`
+   * revision in the first file's header.
+   */
   #parts = { pages: [] as readonly QueuedPage[], files: 0, previous: noRevision };
 
   private constructor(
@@ -152,7 +191,10 @@ export class StoreBackup {
     this.#observedAt = context.clock.now();
   }
 
-  /** Checks that the target belongs to this store, and finds the revision at which to continue. */
+  /**
+   * Opens the backup: checks that the target belongs to this store, and finds the revision to
+   * resume from.
+   */
   static async open(context: BackupContext, target: BackupTarget): Promise<StoreBackup> {
     const { source, unixMs } = context;
     const identity = await source.identity();
@@ -194,7 +236,10 @@ export class StoreBackup {
     return sizeOf(this.#queue);
   }
 
-  /** What a restore would give now: its revision, and a time before which it has all writes. null: nothing. */
+  /**
+   * Returns the revision that a restore would produce right now, and the time up to which it
+   * includes all writes. Returns null if nothing can be restored.
+   */
   restorable(): { readonly revision: Revision; readonly timeMs: number } | null {
     const span = this.catalog.spans().at(-1);
     if (span === undefined) return null;
@@ -203,7 +248,10 @@ export class StoreBackup {
     return { revision: span.to, timeMs: timeMs ?? span.toMs };
   }
 
-  /** Whether the files and the waiting pages lead to the latest changes without a gap. */
+  /**
+   * Whether the files and the queued pages together cover everything up to the last fetched
+   * revision, without a gap.
+   */
   get isCovered(): boolean {
     const end = this.catalog.spans().at(-1)?.to;
     return end !== undefined && (end >= this.#fetched || this.#pageAfter(end) !== undefined);
@@ -213,7 +261,10 @@ export class StoreBackup {
     return this.#queue.find(({ from, to }) => from <= revision + 1 && revision < to);
   }
 
-  /** Throws if the store was replaced or is being restored. Otherwise all earlier reads are from this store. */
+  /**
+   * Throws if the store has been replaced or is being restored. If it returns, all earlier reads
+   * are known to have come from this store.
+   */
   async #confirmStore(): Promise<void> {
     const { source } = this.#context;
     const { id, restoreMark } = await source.identity();
@@ -225,7 +276,10 @@ export class StoreBackup {
     if (id !== noStore) this.#leadMs = await source.leadMs();
   }
 
-  /** Below feature level 3, only the keys show whether the store is still the same after a pause or a gap. */
+  /**
+   * Checks that a store without an ID (below feature level 3) is still the same after a pause or a
+   * gap. Comparing its keys with the backup is the only way to tell.
+   */
   async #confirmUnnamed(target: BackupTarget, { hasGap = false } = {}): Promise<void> {
     const { source, clock, limits } = this.#context;
     const isInDoubt = hasGap || clock.now() - this.#observedAt > limits.unobservedMs;
@@ -251,7 +305,7 @@ export class StoreBackup {
     while (this.#fetched < current) {
       if (this.queuedBytes >= limits.queueBytesMax) return;
       const from = nextRevision(this.#fetched);
-      // The revisions of a restore are no states to go back to.
+      // Revisions written during a restore are not valid restore points, so they are skipped.
       const pages = this.#wasMarked ? [] : await this.#readPages({ from, to: current }, times);
       await this.#confirmStore();
       await this.#confirmUnnamed(target, { hasGap: pages.length === 0 });
@@ -263,7 +317,10 @@ export class StoreBackup {
     this.#fetchedAtMs = askedAtMs;
   }
 
-  /** Reads the changes of these revisions, up to the size of a file. Returns no page if the revisions are compacted. */
+  /**
+   * Reads the changes in a range of revisions, stopping once they fill a file. Returns an empty
+   * array if the revisions have been compacted.
+   */
   async #readPages(
     revisions: { readonly from: Revision; readonly to: Revision },
     times: PageTimes,
@@ -279,7 +336,10 @@ export class StoreBackup {
     return pages;
   }
 
-  /** Stores the pages that wait now. An object of S3 cannot grow, so each write is a new file. */
+  /**
+   * Writes the currently queued pages to the target. S3 objects cannot be appended to, so each
+   * write creates a new file.
+   */
   async store(target: BackupTarget): Promise<void> {
     const { fileBytes, partsMax } = this.#context.limits;
     for (const end = this.#queue.at(-1)?.to ?? 0; (this.#queue[0]?.to ?? Infinity) <= end; ) {
@@ -319,7 +379,10 @@ export class StoreBackup {
 
   // Users and named keys
 
-  /** Writes users and named keys if they differ from the newest file, and then removes the older files. */
+  /**
+   * Saves the users and named keys if they differ from the newest access file, then removes the
+   * older access files.
+   */
   async saveAccess(target: BackupTarget): Promise<void> {
     const { source, report, unixMs } = this.#context;
     const access = await this.#accessReader.read();
@@ -328,13 +391,13 @@ export class StoreBackup {
     if (isFirst && !access.isComplete) report({ kind: "access-unreadable" });
     const files = this.#accessFiles;
     const newest = files.at(-1);
-    // After an upgrade, the file must name the store.
+    // After an upgrade, the file must be rewritten so that its name contains the store ID.
     const isOwn =
       newest !== undefined && newest.name === backupFileName({ ...newest, owner: this.#owner });
     const saved = isOwn ? await this.#readAccess(target, newest) : undefined;
     const bytes = savedAccessSchema.encode(access);
-    // A backup without an operator's key must not replace the file of a second backup that can read
-    // more.
+    // A backup without an operator key must not overwrite the file of a second backup that is
+    // permitted to read more.
     const knowsLess =
       !isFirst && !access.isComplete && saved?.isAuthEnabled === access.isAuthEnabled;
     if (knowsLess || (saved !== undefined && bytesEqual(savedAccessSchema.encode(saved), bytes)))
@@ -347,11 +410,12 @@ export class StoreBackup {
     const written = await this.#write(target, { ...id, previous: noRevision }, [], bytes);
     this.#accessFiles = [{ ...id, ...written }];
     this.#savedAccess = { name: written.name, access };
-    // A target that allows no removal keeps them. Only the newest file counts.
+    // It is harmless if the target forbids removing the old files, because only the newest one is
+    // used.
     for (const { name } of files) await target.remove(name).catch(() => undefined);
   }
 
-  /** Returns undefined if the file is damaged or has gone. */
+  /** Returns the contents of an access file, or undefined if the file is corrupt or missing. */
   async #readAccess(target: BackupTarget, file: BackupFile): Promise<SavedAccess | undefined> {
     try {
       if (this.#savedAccess?.name !== file.name)
@@ -364,9 +428,12 @@ export class StoreBackup {
     }
   }
 
-  // The files in the target
+  // Listing and verifying the target
 
-  /** Lists the files. A folder that has gone is created again. */
+  /**
+   * Lists the target and updates the known files. Recreates the target folder if it has been
+   * deleted.
+   */
   async list(target: BackupTarget): Promise<void> {
     const end = this.restorable()?.revision ?? noRevision;
     let isMissing = false;
@@ -380,7 +447,8 @@ export class StoreBackup {
       const catalogOf = (store: StoreId) => catalogs.find(({ owner }) => owner.id === store);
       const own = catalogOf(this.id) ?? (this.#owner.isUpgraded ? catalogOf(noStore) : undefined);
       this.#setOthers(catalogs.filter((catalog) => catalog !== own));
-      // A file that was written meanwhile may not be listed.
+      // An access file that was written during the listing may be missing from it, so the listing
+      // is ignored in that case.
       if (accessFiles === this.#accessFiles) this.#accessFiles = own?.access ?? [];
       return own?.files ?? [];
     });
@@ -388,14 +456,17 @@ export class StoreBackup {
     if (isMissing) await target.prepare();
   }
 
-  /** Reads the files that a restore of the latest moment needs. They can have been damaged while no backup ran. */
+  /**
+   * Verifies the named files, if they are needed to restore the latest state. They may have been
+   * corrupted while no backup was running.
+   */
   async verify(target: BackupTarget, names: ReadonlySet<string>): Promise<void> {
     const { source, report } = this.#context;
     for (const file of this.neededFiles().filter(({ name }) => names.has(name))) {
       try {
         for await (const _ of target.read(file)) source.throwIfAborted();
       } catch (error) {
-        // The listing finds out whether it is still needed.
+        // The next listing will show whether the missing file was still needed.
         if (error instanceof TargetError && error.isMissing) continue;
         if (!(error instanceof DamagedBackupError)) throw error;
         const end = this.restorable()?.revision ?? noRevision;
@@ -419,7 +490,10 @@ export class StoreBackup {
 
   // Full copies
 
-  /** A new copy shortens restores, and lets `keepMs` remove the files before it. After an upgrade, it records the store id. */
+  /**
+   * Whether it is time for a new full copy. A new copy makes restores faster and lets `keepMs`
+   * remove older files. After an upgrade, it also records the store ID.
+   */
   get isFullDue(): boolean {
     const { limits, keepMs, unixMs } = this.#context;
     const [full, ...later] = this.neededFiles();
@@ -429,7 +503,7 @@ export class StoreBackup {
     return bytes > Math.max(limits.changeBytesMin, full.bytes) || (isOld && later.length > 0);
   }
 
-  /** Returns the revision of the copy. */
+  /** Writes a full copy and returns its revision. */
   async writeFull(target: BackupTarget): Promise<Revision> {
     const { source, report, onWritten, unixMs } = this.#context;
     await this.#confirmStore();

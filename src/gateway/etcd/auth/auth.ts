@@ -1,4 +1,7 @@
-/** etcd's Auth service. The nodes have the users and roles, and decide who may change them (store/access/user-table.ts). */
+/**
+ * Implements etcd's Auth service. The nodes store the users and roles, and decide who may change
+ * them (store/access/user-table.ts).
+ */
 
 import { etcdCaller } from "../../../store/operations/rights.ts";
 import { isUserName, type UserChange } from "../../../store/operations/user-commands.ts";
@@ -11,7 +14,10 @@ import type { Passwords } from "./passwords.ts";
 import type { Tokens } from "./tokens.ts";
 import { queryUsers, readStatus } from "./user-requests.ts";
 
-/** As in etcd, it needs no credentials, but a token must be valid. */
+/**
+ * Handles AuthStatus. As in etcd, no credentials are required, but a token must be valid if one is
+ * sent.
+ */
 export async function describeAuth(
   store: EtcdStore,
 ): Promise<MessageOf<typeof m.authStatusResponse>> {
@@ -26,14 +32,18 @@ type Authenticator = {
   readonly passwords: Passwords;
 };
 
-/** It writes nothing. If the password is changed meanwhile, the token has the old digest, and is not valid. */
+/**
+ * Checks a user's password and issues a token, without writing to the store. If the password
+ * changes concurrently, the token carries the old password's digest and is therefore invalid.
+ */
 export async function authenticate(
   { store, tokens, passwords }: Authenticator,
   { name, password }: MessageOf<typeof m.authenticateRequest>,
   caller: Caller,
 ): Promise<MessageOf<typeof m.authenticateResponse>> {
   if (!tokens.canIssue) {
-    // Clients ask also if it is disabled.
+    // Clients call Authenticate even if authentication is disabled, and expect etcd's error for
+    // that case.
     if (!(await readStatus(store.own)).isEnabled) throw etcdError("authNotEnabled");
     throw new EtcdError("permissionDenied", "this server needs an operator key to serve users");
   }
