@@ -1,4 +1,7 @@
-/** `rusty-boat/embedded`: a node inside the application, in a worker thread (docs/guides/embedding.md). */
+/**
+ * Entry point of `rusty-boat/embedded`, which runs a node inside the application, in a worker
+ * thread (docs/guides/embedding.md).
+ */
 import { loadBackupCode } from "#embedded-backup";
 import { assert } from "./base/assert.ts";
 import type { NodeBackup } from "./embedded/backup/node-backup.ts";
@@ -29,8 +32,9 @@ import { systemClock } from "./platform/system.ts";
 export type { LogEntry, OpenOptions } from "./embedded/options.ts";
 
 /**
- * Starts a node on a folder, and returns a client like that of `connect`. The node runs until the client is disposed of or closed. As
- * `connect`, it does not wait for the other nodes, except to join them or for `restoreIfEmpty`.
+ * Starts an embedded node on a data folder and returns a client with the same API as `connect`. The
+ * node runs until the client is closed or disposed. Like `connect`, this does not wait for other
+ * nodes, except when joining a cluster or when `restoreIfEmpty` is set.
  *
  *     await using boat = await open({ data: "./state" });
  *     await boat.put("config/color", "blue");
@@ -87,18 +91,25 @@ async function startNode(
   return { running: thread, access: result.access, makesBackup: () => true };
 }
 
-/** A guest cannot read the pipe from which the serving process has its secret. */
+/**
+ * Returns a secret file that this process can read. If the process that runs a shared node read its
+ * secret from a pipe, other processes cannot open that pipe and use their own `secretFile` instead.
+ */
 const readableSecretFile = ({ secretFile }: Access, own: Settings): string | null =>
   secretFile !== null && isExportedPipe(secretFile) ? (own.secretFile ?? secretFile) : secretFile;
 
-/** Returns the error of all further calls. */
+/**
+ * Logs a node failure and calls `onFailure`. Returns the error that all subsequent client calls
+ * fail with.
+ */
 function reportFailure(
   cause: BoatError,
   { log = printProblems, onFailure }: OpenOptions,
 ): BoatError {
   const message = `the embedded node has failed: ${cause.message}`;
   const error = new BoatError(message, { code: "node-failed", applied: "no", cause });
-  // In a later turn, when the client is closed, and where an exception is the application's own.
+  // The callbacks are deferred so that the client is already closed when they run, and so that any
+  // exception they throw surfaces as the application's own.
   systemClock.defer(() => {
     log({ level: "error", message });
     onFailure?.(error);
@@ -114,7 +125,8 @@ async function startBackup(
   const { backup: location, backupKeepMs = null, restoreIfEmpty = false, signal } = options;
   if (location === undefined) return null;
   const { NodeBackup } = await loadBackupCode();
-  // An exception of the application's function does not end the backup.
+  // The application's log function runs in a microtask, so an exception it throws does not stop the
+  // backup.
   const log = (entry: LogEntry): void =>
     queueMicrotask(() =>
       (options.log ?? printProblems)({ ...entry, message: withOptionNames(entry.message) }),
@@ -134,8 +146,11 @@ async function startBackup(
 }
 
 /**
- * Lets `open` use a folder that was copied or moved to another disk while its node was stopped. Call it once, and never for a
- * backup of a member of a cluster: that node would forget its votes. Returns false if the files are no copy.
+ * Allows `open` to use a data folder that was copied or moved to another disk while its node was
+ * stopped. Call it once after the move. Returns false if the folder is not a copy.
+ *
+ * Never use it on a backup of a cluster member's folder, because that node would forget the votes
+ * it has cast since the backup.
  */
 export async function acceptCopiedData(
   options: Pick<OpenOptions, "data" | "id">,

@@ -1,4 +1,7 @@
-/** The library for programs in TypeScript and JavaScript (docs/reference/package.md). */
+/**
+ * Entry point of the client library for TypeScript and JavaScript applications
+ * (docs/reference/package.md).
+ */
 import { Boat } from "./library/boat.ts";
 import { type ConnectOptions, findTarget } from "./library/target.ts";
 
@@ -80,8 +83,9 @@ export type { ChangeBatch, Watch, WatchedChange, WatchOptions } from "./library/
 export type { DeleteOptions, IncrementOptions, PutOptions } from "./library/writes.ts";
 
 /**
- * Opens a client. It does not wait for the cluster: a call fails if no node answers within its timeout. A string is short for
- * the option `nodes`.
+ * Creates a client for a cluster. This does not wait for the cluster to be reachable. Instead, each
+ * call fails if no node responds within its timeout. Passing a string is shorthand for the `nodes`
+ * option.
  *
  *     await using boat = await connect();
  *     await boat.put("config/color", "blue");

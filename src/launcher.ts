@@ -1,7 +1,7 @@
 #!/usr/bin/env node
 /**
- * The command `rusty-boat` of a release. It runs the executable for this platform, which is in a package of its own
- * (scripts/build/release.ts).
+ * The `rusty-boat` command of the npm package. It launches the executable for the current platform,
+ * which ships in a separate package (scripts/build/release.ts).
  */
 import { createRequire } from "node:module";
 import { dirname, join } from "node:path";
@@ -12,7 +12,7 @@ const { version, optionalDependencies = {} } = load("./package.json");
 const platform = currentPlatform();
 const name = `@rusty-boat/${platform}`;
 
-// Only a package that is built for a registry may send the user there.
+// Suggest installing from the registry only if this package was built to be published there.
 const step =
   name in optionalDependencies
     ? "Install it with: npm install --include=optional"

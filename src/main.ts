@@ -1,5 +1,8 @@
 #!/usr/bin/env bun
-/** Entry point: runs the command line with the process's arguments, environment and streams. */
+/**
+ * Entry point of the executable. Runs the CLI with the process's arguments, environment and
+ * standard streams.
+ */
 import { writeSync } from "node:fs";
 import { isatty } from "node:tty";
 import { toSafeMessage } from "./base/safe-message.ts";
@@ -17,8 +20,8 @@ if (process.argv[2] === "node") restartWithJitOptions();
 const stderr = 2;
 
 /**
- * Handles errors that no command catches, for example from a timer or a socket. The state is
- * unreliable, so the process exits.
+ * Handles uncaught errors, such as those from a timer or a socket. The process exits because its
+ * state can no longer be trusted.
  */
 function crash(thrown: unknown): never {
   const error = toOperatorError(thrown);
@@ -29,7 +32,7 @@ function crash(thrown: unknown): never {
       `${formatError(error, { format: "text", colors: noColors })}${toSafeMessage(stack)}\n`,
     );
   } catch {
-    // stderr is closed or its disk is full; the exit code remains.
+    // stderr is closed or its disk is full, so only the exit code can report the error.
   }
   process.exit(error.details.exitCode);
 }
@@ -43,7 +46,7 @@ const exit = await runCommandLine(rootCommand, {
   environment: process.env,
   aliases: aliasTable,
   isStdinTerminal: isatty(0),
-  // In `--help | less`, stderr is still the terminal.
+  // With `--help | less`, stdout is a pipe, but stderr still has the terminal's width.
   columns: () => (isatty(1) ? process.stdout : process.stderr).columns,
   stdout: { sink: Bun.stdout.writer(), isTerminal: isatty(1) },
   stderr: { sink: Bun.stderr.writer(), isTerminal: isatty(stderr) },

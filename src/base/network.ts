@@ -1,24 +1,36 @@
 /**
- * The datagram interface. platform/udp-socket.ts implements it with UDP, simulator/network.ts with a simulated network.
- * Datagrams may be lost, duplicated, delayed and reordered, but they arrive unchanged.
+ * The interface for sending and receiving datagrams. platform/udp-socket.ts implements it with UDP,
+ * and simulator/network.ts with a simulated network. Datagrams may be lost, duplicated, delayed or
+ * reordered, but are never corrupted.
  */
 import { type Address, isLoopback } from "./address.ts";
 
 export type OutgoingDatagram = {
   readonly to: Address;
   readonly bytes: Uint8Array;
-  /** The receiver has not proven that it has a key. The datagram is not sent while many others wait in the send buffer. */
+  /**
+   * Set if the recipient has not authenticated. Such datagrams are dropped when the send buffer is
+   * backed up.
+   */
   readonly isForUnauthenticated?: true;
-  /** `bytes` are several datagrams of this size; the last can be shorter. Only for a network with `acceptsSegments`. */
+  /**
+   * If set, `bytes` contains several datagrams of this size, the last of which may be shorter. Only
+   * allowed if the network has `acceptsSegments`.
+   */
   readonly segmentBytes?: number;
-  /** It tests the MTU of the path, so IP must not fragment it. */
+  /** Set if the datagram probes the path MTU, in which case IP must not fragment it. */
   readonly isMtuProbe?: true;
 };
 
-/** A datagram of this length only probes the port. The receiver ignores it. */
+/**
+ * Length of a port probe, a datagram that only tests whether a port is open. Receivers ignore
+ * datagrams of this length.
+ */
 export const portProbeBytes = 1;
 
-/** How many datagrams, and bytes, Linux sends with one system call (`UDP_SEGMENT`). */
+/**
+ * The maximum number of datagrams and bytes that Linux can send in one system call (`UDP_SEGMENT`).
+ */
 export const segmentLimits = { countMax: 64, bytesMax: 65_000 } as const;
 
 export function splitSegments({ to, bytes, segmentBytes }: OutgoingDatagram): OutgoingDatagram[] {
@@ -29,32 +41,44 @@ export function splitSegments({ to, bytes, segmentBytes }: OutgoingDatagram): Ou
   return datagrams;
 }
 
-/** The receiver may keep `bytes`. If it has asked for that, they can be several datagrams, which the kernel has joined. */
+/**
+ * Callback for received datagrams. It may retain `bytes`. If the receiver has opted in, `bytes` may
+ * contain several datagrams that the kernel has coalesced.
+ */
 export type OnDatagram = (from: Address, bytes: Uint8Array) => void;
 
 export interface Network {
   readonly address: Address;
   readonly acceptsSegments?: boolean;
-  /** Whether it obeys `isMtuProbe`. */
+  /** Whether the network honors `isMtuProbe` by disabling IP fragmentation. */
   readonly canForbidFragments?: boolean;
-  /** Does not report errors. The datagrams may be lost. */
+  /** Sends datagrams on a best-effort basis. They may be lost, and errors are not reported. */
   readonly send: (datagrams: readonly OutgoingDatagram[]) => void;
-  /** Asks whether a process listens at the numeric address. The answer, if any, is a refusal, which goes to the socket's owner. */
+  /**
+   * Tests whether a process is listening at the address, whose host must be an IP address. The only
+   * possible response is a "port closed" error, which is reported to the socket's owner.
+   */
   readonly probePort?: (to: Address) => void;
-  /** For the link to an embedded node: whether it is missing because that node still replays its log. */
+  /**
+   * Returns whether the link to an embedded node is down because the node is still replaying its
+   * log. Only implemented by such links.
+   */
   readonly isNodeReplaying?: () => boolean;
-  /** No datagram is received after this call. */
+  /** Closes the socket. No datagrams are received afterwards. */
   readonly close: () => void;
 }
 
-/** The size of datagrams that is assumed to work by default. Streams try larger ones (protocol/stream/path-mtu.ts). */
+/**
+ * Datagram sizes that are assumed to be safe by default. Streams probe for larger sizes
+ * (protocol/stream/path-mtu.ts).
+ */
 export const datagramBytesDefault = {
   loopback: 60_000,
-  /** Fits the smallest MTU of IPv6. */
+  /** Small enough for the minimum IPv6 MTU. */
   network: 1200,
 } as const;
 
-/** `addresses` are those of all nodes. */
+/** Returns the default datagram size for a cluster, given the addresses of all its nodes. */
 export const defaultDatagramBytes = (addresses: Iterable<Address>): number =>
   [...addresses].every(({ host }) => isLoopback(host))
     ? datagramBytesDefault.loopback

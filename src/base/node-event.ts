@@ -1,12 +1,13 @@
 /**
- * Something that happened on a node, reported to the operator as one line of output. Not an entry of the Raft log.
- * Programs recognise an event by its code; the wording of the text may change.
+ * Node events: things that happen on a node and are reported to the operator as one line of output
+ * each. They are not Raft log entries. Programs should identify an event by its code, because the
+ * message text may change.
  */
 import type { LogIndex } from "./ids.ts";
 
 /**
- * The events in the activity of a node (protocol/activity.ts), with their numbers there. A released client drops an
- * activity that contains any other number.
+ * Wire numbers of the events that can appear in a node's activity report (protocol/activity.ts).
+ * Released clients discard the whole report if it contains any other number.
  */
 export const nodeEventCodes = {
   "campaign-started": 0,
@@ -35,7 +36,7 @@ export const nodeEventCodes = {
   "message-refused": 23,
 } as const;
 
-/** The other events only appear in the output of the node. */
+/** All event codes. Codes that are not in `nodeEventCodes` appear only in the node's own output. */
 export type NodeEventCode =
   | keyof typeof nodeEventCodes
   | "level-raised"
@@ -63,8 +64,8 @@ export type NodeEvent = {
 } & NodeEventDetails;
 
 export type NodeEventDetails = {
-  /** Log entries that the event is about, both ends included. */
+  /** The inclusive range of log entries that the event refers to. */
   readonly entries?: { readonly from: LogIndex; readonly to: LogIndex };
-  /** Time since the last message of a leader, if that is the reason. */
+  /** Milliseconds since the last message from a leader, if the event was caused by that silence. */
   readonly silentMs?: number;
 };

@@ -1,18 +1,26 @@
 /**
- * Decides which characters can be printed as they are. The lists are fixed, because the Unicode tables of the runtime change
- * between versions.
+ * Determines which characters are safe to print unescaped. The character ranges are hard-coded
+ * because the runtime's Unicode tables change between versions.
  */
 
 /**
- * Characters that a terminal would execute, hide or reorder: control characters, zero-width and bidirectional marks,
- * surrogates, tags. The first alternative is the flag of a region, such as Scotland, which consists of tags.
+ * Matches characters that a terminal would interpret, hide or use to reorder text: control
+ * characters, zero-width and bidirectional marks, surrogates and tag characters. The first
+ * alternative matches a whole regional flag emoji, such as Scotland's, which is made up of tag
+ * characters.
  */
 const invisible =
   /\u{1f3f4}[\u{e0030}-\u{e007a}]{3,6}\u{e007f}|[\p{Cc}\xad\u061c\u180e\u200b-\u200f\u2028-\u202e\u2060-\u206f\ud800-\udfff\ufeff\ufff9-\ufffb\ufffe\uffff\u{1bca0}-\u{1bca3}\u{1d173}-\u{1d17a}\u{e0000}-\u{e0fff}]/gu;
 
-/** Joiners, word separators and variation selectors. They belong to the spelling of Persian, Hindi, Thai, Japanese and emoji. */
+/**
+ * Matches joiners, word separators and variation selectors, which are part of normal spelling in
+ * Persian, Hindi, Thai, Japanese and emoji.
+ */
 const spellingMark = /[\u180e\u200b-\u200d\u2060\u{1bca0}-\u{1bca3}]|[\u{e0100}-\u{e01ef}]/u;
-/** A code unit of a script that has such marks, or of an emoji. Latin, Greek and Cyrillic have none. */
+/**
+ * Matches a code unit of an emoji or of a script that uses `spellingMark` characters. Latin, Greek
+ * and Cyrillic do not use them.
+ */
 const usesSpellingMarks = /[\u0590-\u1dff\u2190-\ufe0f\ufe70-\ufefc\uff00-\uffef]/;
 const directionMark = /[\u061c\u200e\u200f]/;
 const rightToLeft = /[\u0590-\u061b\u061d-\u08ff\ufb1d-\ufdff\ufe70-\ufefc\u{1e900}-\u{1e95f}]/u;
@@ -20,8 +28,9 @@ const softHyphen = "\xad";
 const hyphenatedLetter = /[a-zA-Z\xc0-\u1fff]/;
 
 /**
- * Replaces the characters that a reader would not see. A mark that is part of ordinary text stays: the joiner in a Persian word
- * does, the same joiner in `admin` does not.
+ * Replaces characters that would be invisible to a reader. Marks that are a normal part of the
+ * surrounding text are kept. For example, a joiner is kept in a Persian word but replaced in
+ * `admin`.
  */
 export function replaceInvisible(text: string, replace: (character: string) => string): string {
   let hasRightToLeft: boolean | undefined;

@@ -1,20 +1,24 @@
-/** The random number interface, and a generator that returns the same numbers for the same seed on every machine. */
+/**
+ * The random number interface, and a seeded generator that produces the same sequence on every
+ * machine.
+ */
 import { assert } from "./assert.ts";
 
 export interface Random {
-  /** Returns an integer from 0 to `exclusiveMax` - 1. */
+  /** Returns a random integer in the range `[0, exclusiveMax)`. */
   readonly below: (exclusiveMax: number) => number;
 }
 
-/** Returns an integer from `min` to `max`, both included. */
+/** Returns a random integer between `min` and `max`, inclusive. */
 export function between(random: Random, range: { min: number; max: number }): number {
   assert(range.min <= range.max, "min is at most max");
   return range.min + random.below(range.max - range.min + 1);
 }
 
 /**
- * The sfc32 generator, seeded with an integer of up to 53 bits. Not for secrets. The state uses signed 32-bit integers,
- * which the engine handles fastest.
+ * Creates an sfc32 generator from an integer seed of up to 53 bits. It is not cryptographically
+ * secure. The state is kept in signed 32-bit integers, which are the fastest for the JavaScript
+ * engine.
  */
 export function seededRandom(seed: number): Random {
   let a = 0x9e3779b9 | 0;

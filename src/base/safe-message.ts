@@ -1,19 +1,25 @@
 /**
- * Messages end up in terminals and in logs, and they quote what users have passed. Every error and every line of a log passes
- * through here, so that no single message can give away a key or control a terminal.
+ * Sanitizes messages, which often quote user input and end up in terminals and logs. Every error
+ * and log line passes through this module, so that no message can leak a secret key or inject
+ * terminal control sequences.
  */
 
-/** The forms of platform/secret-text.ts, also if a few digits are missing. */
+/**
+ * Matches secret keys in the formats of platform/secret-text.ts, even if a few digits are missing.
+ */
 const keyText =
   /((?:peer|operator|client|reader):|(?:named|child):[\w.-]{1,64}:[0-9a-f]{32}:)(?:[0-9a-f]+:)?[0-9a-f]{48,}/gi;
 const privateKey =
   /(-----BEGIN [A-Z ]*PRIVATE KEY-----)[\s\S]*?(?:-----END [A-Z ]*PRIVATE KEY-----|$)/g;
 
-/** Keeps the beginning, which says what kind of key it is. */
+/** Redacts secret keys in a message. The prefix that identifies the type of key stays visible. */
 export const hideKeys = (text: string): string =>
   text.replace(keyText, "$1<hidden>").replace(privateKey, "$1<hidden>");
 
-/** Control characters other than tab and line feed, and the marks that reorder a line. */
+/**
+ * Matches control characters other than tab and line feed, and bidirectional marks that can reorder
+ * a line.
+ */
 const controls = /[^\t\n -~\xa0-\u2027\u202f-\u2065\u206a-\uffff]/g;
 
 const hexOf = (code: number, digits: number): string => code.toString(16).padStart(digits, "0");
@@ -28,6 +34,9 @@ export const escapeTerminalControls = (text: string): string =>
 
 export const toSafeMessage = (text: string): string => escapeTerminalControls(hideKeys(text));
 
-/** `JSON.stringify` leaves the control characters above 0x7e as they are. The escaped text has the same value. */
+/**
+ * Like `JSON.stringify`, but also escapes the control characters above 0x7e, which `JSON.stringify`
+ * leaves as they are. The result still parses to the same value.
+ */
 export const formatJson = (value: unknown): string =>
   JSON.stringify(value).replace(controls, (found) => `\\u${hexOf(found.charCodeAt(0), 4)}`);

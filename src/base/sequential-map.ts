@@ -1,13 +1,13 @@
 /**
- * A map for sequentially allocated integer keys whose values are removed soon, such as log indexes. Each key has a slot
- * in a ring buffer, which is ten times cheaper than a `Map` and creates no garbage. If the slot is still in use when another
- * key needs it, the old value moves to an overflow `Map`.
+ * A map for short-lived entries with sequential integer keys, such as log indexes. Each key maps to
+ * a slot in a ring buffer, which is ten times faster than a `Map` and creates no garbage. If a new
+ * key needs a slot that is still in use, the old value is moved to an overflow `Map`.
  */
 const slotsMin = 2;
 const slotsMax = 1024;
 
 export class SequentialMap<Value extends object> {
-  /** The length of both arrays is a power of two. */
+  /** The ring buffer, as parallel arrays of keys and values. Their length is a power of two. */
   #keys = new Float64Array(slotsMin);
   #values = new Array<Value | null>(slotsMin).fill(null);
   readonly #overflow = new Map<number, Value>();
@@ -17,12 +17,12 @@ export class SequentialMap<Value extends object> {
     return this.#size;
   }
 
-  /** For tests. */
+  /** The current capacity of the ring buffer. Exposed for tests. */
   get slotCount(): number {
     return this.#keys.length;
   }
 
-  /** The map must not contain `key`. */
+  /** Adds a value. The key must not already be in the map. */
   add(key: number, value: Value): void {
     this.#size += 1;
     if (2 * this.#size > this.#keys.length && this.#keys.length < slotsMax)
@@ -40,7 +40,7 @@ export class SequentialMap<Value extends object> {
     return this.#overflow.size === 0 ? null : (this.#overflow.get(key) ?? null);
   }
 
-  /** Removes the value and returns it, or null if the key has none. */
+  /** Removes a key and returns its value, or null if the key is not in the map. */
   remove(key: number): Value | null {
     const slot = this.#slotOf(key);
     const isInSlot = this.#keys[slot] === key;
@@ -52,7 +52,7 @@ export class SequentialMap<Value extends object> {
     return value;
   }
 
-  /** All keys with their values, sorted by key. */
+  /** Returns all key-value pairs, sorted by key. */
   entries(): (readonly [key: number, value: Value])[] {
     const entries: (readonly [number, Value])[] = [...this.#overflow];
     for (const [slot, value] of this.#values.entries())
@@ -60,19 +60,19 @@ export class SequentialMap<Value extends object> {
     return entries.sort(([a], [b]) => a - b);
   }
 
-  /** All values, in the order of their keys. The caller may remove values during the iteration. */
+  /** Iterates over the values in key order. It is safe to remove values while iterating. */
   *[Symbol.iterator](): Generator<Value> {
     for (const [key, value] of this.entries()) if (this.get(key) === value) yield value;
   }
 
-  /** Frees the slots of a map that has had far more values than now. */
+  /** Shrinks the ring buffer if it is much larger than the current entries require. */
   shrink(): void {
     let slots = slotsMin;
     while (slots < 2 * this.#size) slots *= 2;
     if (4 * slots <= this.#keys.length) this.#resize(slots);
   }
 
-  /** `&` also works for keys above 2^32. */
+  /** Returns the slot for a key. Masking with `&` is correct even for keys above 2^32. */
   #slotOf(key: number): number {
     return key & (this.#keys.length - 1);
   }

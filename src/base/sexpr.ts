@@ -1,19 +1,21 @@
 /**
- * S-expressions, the notation for status, logs, `inspect`, test scenarios and failure reports. Each value has only one
- * representation: the dotted list `(a . (b c))` becomes `(a b c)`, so that equal values give equal text.
+ * S-expressions, the notation used for node status, logs, `inspect`, test scenarios and failure
+ * reports. Values are normalized so that equal values always format to the same text. For example,
+ * the dotted list `(a . (b c))` becomes `(a b c)`.
  *
- * SYNTAX
- *   token     the characters between white space, parentheses, `"` and `;`
- *   integer   a token of digits with an optional sign: `7`, `-7`, `+7`, `007`;
- *             an error beyond 2^53 - 1
+ * Syntax:
+ *
+ *   token     a run of characters delimited by whitespace, parentheses, `"` or `;`
+ *   integer   a token of digits with an optional sign: `7`, `-7`, `+7`, `007`.
+ *             A magnitude above 2^53 - 1 is an error.
  *   symbol    any other token: `put`, `-`, `1a`, `127.0.0.1:7101`. Case-sensitive.
- *   dot       the token `.`, inside a list before its last value
- *   string    `"…"` with the escapes \" \\ \n \t \r \xNN \u{…}: code points in two,
- *             and in one to six hex digits
- *   bytes     `#x"00ff"`; a token begins with `#` nowhere else
+ *   dot       the token `.`, allowed only before the last value of a list
+ *   string    `"…"` with the escapes \" \\ \n \t \r \xNN \u{…}. The last two give a code
+ *             point in two hex digits and in one to six hex digits, respectively.
+ *   bytes     `#x"00ff"`. No other token may start with `#`.
  *   comment   from `;` to the end of the line
  *
- * The characters ' ` , | [ ] { } \ are reserved: tokens cannot contain them.
+ * The characters ' ` , | [ ] { } \ are reserved and cannot appear in tokens.
  */
 import { assert, must, unreachable } from "./assert.ts";
 import { decodeUtf8, fromHex, toHex } from "./bytes.ts";
@@ -28,12 +30,15 @@ export type Sexp =
   | { readonly kind: "string"; readonly text: string }
   | { readonly kind: "bytes"; readonly bytes: Uint8Array }
   | { readonly kind: "list"; readonly items: readonly Sexp[] }
-  /** `(a b . c)`: at least one item, and a tail that is no list. */
+  /** A dotted list such as `(a b . c)`. It has at least one item, and its tail is not a list. */
   | { readonly kind: "dotted"; readonly items: readonly Sexp[]; readonly tail: Sexp };
 
 export type SexpList = Extract<Sexp, { kind: "list" }>;
 
-/** The constructors also accept plain numbers, strings and bytes. */
+/**
+ * An argument to the list constructors, which convert plain numbers, strings and byte arrays
+ * automatically.
+ */
 export type SexpInput = Sexp | number | string | Uint8Array;
 
 export function symbol(name: string): Sexp {
@@ -48,7 +53,7 @@ export function integer(value: number): Sexp {
 
 export const string = (text: string): Sexp => ({ kind: "string", text });
 
-/** Does not copy `value`. */
+/** Wraps a byte array without copying it. */
 export const bytes = (value: Uint8Array): Sexp => ({ kind: "bytes", bytes: value });
 
 export const list = (...items: readonly SexpInput[]): SexpList => listFrom(items);
@@ -58,13 +63,13 @@ export const listFrom = (items: readonly SexpInput[]): SexpList => ({
   items: items.map(toSexp),
 });
 
-/** `(name item item …)`. */
+/** Creates a list that starts with a symbol: `(name item item …)`. */
 export const tagged = (name: string, ...items: readonly SexpInput[]): SexpList => ({
   kind: "list",
   items: [symbol(name), ...items.map(toSexp)],
 });
 
-/** `(items … . tail)`, or a plain list if `tail` is a list. */
+/** Creates the dotted list `(items … . tail)`, or a plain list if `tail` is a list. */
 export function dottedList(items: readonly SexpInput[], tail: SexpInput): Sexp {
   assert(items.length > 0, "a dotted list has an item before the dot");
   const before = items.map(toSexp);
@@ -80,7 +85,10 @@ function toSexp(input: SexpInput): Sexp {
   return input instanceof Uint8Array ? bytes(input) : input;
 }
 
-/** Returns a string if the bytes are printable UTF-8, otherwise bytes. Does not copy `value`. */
+/**
+ * Returns a string value if `value` is printable UTF-8. Otherwise returns a bytes value that wraps
+ * it without copying.
+ */
 export function stringOrBytes(value: Uint8Array): Sexp {
   const text = decodeUtf8(value);
   return text !== null && isPrintableText(text) ? string(text) : bytes(value);
@@ -96,7 +104,10 @@ export function headSymbol(value: Sexp): string | null {
   return head?.kind === "symbol" ? head.name : null;
 }
 
-/** Returns the values after the name in the first item `(name …)` of a list, or null if there is no such item. */
+/**
+ * Finds the first item of the form `(name …)` in a list, and returns the values that follow the
+ * name. Returns null if there is no such item.
+ */
 export function getField(value: Sexp, name: string): readonly Sexp[] | null {
   if (value.kind !== "list") return null;
   for (const item of value.items) {
@@ -105,19 +116,25 @@ export function getField(value: Sexp, name: string): readonly Sexp[] | null {
   return null;
 }
 
-/** Returns the values of `getField` as a list, so that its fields can be read. It is empty if there is no such item. */
+/**
+ * Like `getField`, but wraps the values in a list so that nested fields can be read from it.
+ * Returns an empty list if the field is missing.
+ */
 export const getListField = (value: Sexp, name: string): SexpList => ({
   kind: "list",
   items: getField(value, name) ?? [],
 });
 
-/** Returns the integer of an item such as `(term 3)`, or null. */
+/** Returns the value of an integer field such as `(term 3)`, or null if there is no such field. */
 export function getIntegerField(value: Sexp, name: string): number | null {
   const only = getSingleValue(value, name);
   return only?.kind === "integer" ? only.value : null;
 }
 
-/** Returns the text of an item such as `(role leader)` or `(role "leader")`, or null. */
+/**
+ * Returns the value of a symbol or string field such as `(role leader)` or `(role "leader")`, or
+ * null if there is no such field.
+ */
 export function getTextField(value: Sexp, name: string): string | null {
   const only = getSingleValue(value, name);
   if (only?.kind === "symbol") return only.name;
@@ -132,14 +149,17 @@ function getSingleValue(value: Sexp, name: string): Sexp | null {
 // Tokens
 
 export const sexpLimits = {
-  /** Nesting depth of lists. The parser rejects more, so that input cannot exhaust the stack. */
+  /**
+   * Maximum nesting depth of lists. The parser rejects deeper input so that it cannot overflow the
+   * stack.
+   */
   nestingMax: 256,
 } as const;
 
 const integerPattern = /^[+-]?[0-9]+$/;
 const reservedPattern = /['`,|[\]{}\\]/;
 
-/** Spaces that do not end a token. */
+/** Matches Unicode spaces that look like delimiters but do not end a token. */
 const unusualSpace = /[\xa0\u2000-\u200a\u202f\u205f\u3000]/;
 
 const isIntegerToken = (token: string): boolean => integerPattern.test(token);
@@ -163,7 +183,7 @@ function symbolProblem(token: string): string | null {
   return isVisible ? null : "it contains an invisible character";
 }
 
-/** Fast check that accepts nearly all symbols. */
+/** Fast path for `isSymbolToken` that matches nearly all symbols in practice. */
 const simpleSymbolPattern = /^[a-zA-Z][a-zA-Z0-9-]*$/;
 
 export function isSymbolToken(token: string): boolean {
@@ -175,7 +195,7 @@ export function isSymbolToken(token: string): boolean {
 
 const printableAsciiPattern = /^[ -~\n\t\r]*$/;
 
-/** Whether a text contains only printable characters, spaces, tabs and line ends. */
+/** Returns whether the text contains only printable characters, spaces, tabs and line breaks. */
 function isPrintableText(text: string): boolean {
   if (printableAsciiPattern.test(text)) return true;
   return replaceInvisible(text, (character) => (isWhitespace(character) ? character : "")) === text;
@@ -183,7 +203,7 @@ function isPrintableText(text: string): boolean {
 
 // Formatting
 
-/** Formats in one line. In strings, characters that a terminal would not show are escaped as `\u{…}`. */
+/** Formats a value on a single line. Invisible characters in strings are escaped as `\u{…}`. */
 export const formatSexp = (value: Sexp): string => formatAt(value, 0);
 
 function formatAt(value: Sexp, depth: number): string {
@@ -232,13 +252,16 @@ const escapeCharacter = (character: string): string =>
 export type SexpErrorDetails = {
   readonly line: number;
   readonly column: number;
-  /** `incomplete`: the text is valid so far, but ends too early. */
+  /** `incomplete` means that the text is valid so far but ends too early. */
   readonly kind: "incomplete" | "malformed";
   readonly expected: string;
   readonly found: string;
 };
 
-/** Incomplete text has its own kind of error, so that a prompt can ask for the next line. Line and column count from 1. */
+/**
+ * A syntax error in an s-expression. Incomplete input is distinguished from malformed input so that
+ * an interactive prompt can ask for another line. Lines and columns start at 1.
+ */
 export class SexpError extends Error {
   override readonly name = "SexpError";
   readonly details: SexpErrorDetails;
@@ -251,7 +274,7 @@ export class SexpError extends Error {
   }
 }
 
-/** Parses a text that contains exactly one value. Throws SexpError. */
+/** Parses text that contains exactly one value. Throws a SexpError if the text is invalid. */
 export function parseSexp(text: string): Sexp {
   const cursor: Cursor = { text, at: 0 };
   skipWhitespace(cursor);
@@ -313,7 +336,7 @@ function parseList(cursor: Cursor, depth: number): Sexp {
   }
 }
 
-/** Whether the next token is a single dot. `.5` and `...` are symbols. */
+/** Returns whether the next token is a lone dot. Tokens such as `.5` and `...` are symbols. */
 function isDot(cursor: Cursor): boolean {
   if (currentCharacter(cursor) !== ".") return false;
   const next = cursor.text.charAt(cursor.at + 1);
@@ -375,7 +398,7 @@ const simpleEscapes: ReadonlyMap<string, string> = new Map([
 const codeEscape = /x([0-9a-fA-F]{2})|u\{([0-9a-fA-F]{1,6})\}/y;
 const codePointMax = 0x10ffff;
 
-/** Parses one escape. The cursor remains on its last character. */
+/** Parses one escape sequence and leaves the cursor on its last character. */
 function parseEscape(cursor: Cursor): string {
   const backslash = cursor.at;
   if (backslash + 1 >= cursor.text.length)
@@ -444,7 +467,7 @@ const malformed = (cursor: Cursor, at: number, expected: string): SexpError =>
 
 const excerptLength = 20;
 
-/** Returns the token at a position, shortened if it is long. */
+/** Returns the token at offset `at` for use in an error message, truncated if it is long. */
 function excerpt(text: string, at: number): string {
   if (at >= text.length) return "the end of the text";
   let end = at + 1;

@@ -1,6 +1,7 @@
 /**
- * Long synchronous work that pauses between short steps. A node runs the steps of its start between turns of the event loop, so that
- * it can answer meanwhile. Other callers run them all at once.
+ * Long-running synchronous work, written as a generator that yields between short steps. A node
+ * that is starting up lets the event loop run between steps so that it stays responsive. Other
+ * callers run all the steps without pausing.
  */
 export type Steps<Result> = Generator<void, Result, void>;
 

@@ -1,6 +1,9 @@
 /**
- * Decodes every text file that a person can save, and text from a pipe: UTF-8, UTF-16 and UTF-32, with or without a byte order
- * mark. A code page, such as Windows-1252, is an error: its bytes do not say which one it is, and a guess would change the text.
+ * Decodes text from user-supplied files and pipes. Supports UTF-8, UTF-16 and UTF-32, with or
+ * without a byte order mark.
+ *
+ * Legacy code pages such as Windows-1252 are rejected, because the bytes do not identify the code
+ * page and a wrong guess would corrupt the text.
  */
 import { concat, emptyBytes } from "./bytes.ts";
 
@@ -20,7 +23,10 @@ export class EncodingError extends Error {
   }
 }
 
-/** Returns the text without its byte order mark. Throws EncodingError. */
+/**
+ * Decodes a whole file and strips its byte order mark. Throws an EncodingError if the bytes are
+ * invalid.
+ */
 export function decodeTextFile(bytes: Uint8Array): string {
   const decoder = new TextFileDecoder();
   return [...decoder.push(bytes), ...decoder.end()].join("");
@@ -28,16 +34,25 @@ export function decodeTextFile(bytes: Uint8Array): string {
 
 const lineFeed = 0x0a;
 
-/** Decodes a file that arrives in chunks. Yields the lines before an invalid one, then throws EncodingError. */
+/**
+ * Streaming decoder for a file that arrives in chunks. On invalid input, it yields the preceding
+ * lines and then throws an EncodingError.
+ */
 export class TextFileDecoder {
   #encoding: Encoding | null = null;
   #decode: Decode = () => "";
-  /** The first bytes while the encoding is unknown; later, an incomplete code unit. */
+  /**
+   * Bytes not yet decoded: the start of the file until the encoding is detected, and after that any
+   * incomplete code unit.
+   */
   #pending = emptyBytes;
   #line = 1;
   #isAtStart = true;
 
-  /** Yields pieces of text. A line feed is always the last character of its piece. */
+  /**
+   * Decodes the next chunk and yields it in pieces. A line feed can only appear at the end of a
+   * piece.
+   */
   push(bytes: Uint8Array): Generator<string> {
     return this.#read(this.#pending.length === 0 ? bytes : concat([this.#pending, bytes]), false);
   }
@@ -85,8 +100,11 @@ export class TextFileDecoder {
 }
 
 /**
- * Returns null if more bytes are needed. Without a byte order mark, the zero bytes of the first character decide: all our
- * formats begin with an ASCII character. A short line of UTF-8 is enough, because its writer may wait for the response.
+ * Detects the encoding from the first bytes, or returns null if more bytes are needed.
+ *
+ * All our formats start with an ASCII character, so without a byte order mark, the zero bytes in
+ * the first character identify the encoding. UTF-8 is detected from just two bytes, because the
+ * writer may send one short line and then wait for a response.
  */
 function detectEncoding(bytes: Uint8Array, isLast: boolean): Encoding | null {
   const [a, b, c, d] = bytes;
@@ -98,7 +116,7 @@ function detectEncoding(bytes: Uint8Array, isLast: boolean): Encoding | null {
   return c === 0 && d === 0 ? "UTF-32LE" : "UTF-16LE";
 }
 
-/** Takes whole code units. Throws if they are invalid. */
+/** Decodes bytes that consist of whole code units. Throws if they are invalid. */
 type Decode = (bytes: Uint8Array, isLast: boolean) => string;
 
 function createDecode(encoding: Encoding): Decode {
@@ -108,7 +126,7 @@ function createDecode(encoding: Encoding): Decode {
   return (bytes, isLast) => decoder.decode(bytes, { stream: !isLast });
 }
 
-/** `TextDecoder` does not know this encoding. */
+/** Decodes UTF-32, which `TextDecoder` does not support. */
 function decodeUtf32(bytes: Uint8Array, isLittleEndian: boolean): string {
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
   let text = "";

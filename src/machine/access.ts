@@ -1,35 +1,62 @@
-/** Who has sent a request, and why it is refused. replica/access-gate.ts asks the state machine, which has the rights. */
+/**
+ * Types for access control: who sent a request and why it was denied. replica/access-gate.ts
+ * delegates these decisions to the state machine, which stores the permissions.
+ */
 import type { Millis } from "../base/ids.ts";
 
-/** What the holder of a named key has proven in the handshake (protocol/named-keys.ts). Whether the key exists is not part of it. */
+/**
+ * The named key that a client authenticated with during the handshake (protocol/named-keys.ts). The
+ * handshake does not check that the key exists in the store.
+ */
 export type KeyInfo = {
-  /** 32 hex digits. */
+  /** The key's ID, as 32 hex digits. */
   readonly id: string;
-  /** As the key file states it. It is not proven, and only names a key that the cluster does not know. */
+  /**
+   * The name given in the key file. It is not authenticated, and is only used to refer to a key
+   * that the cluster does not know.
+   */
   readonly name: string;
-  /** Rights and expiry of a child key, as the state machine encodes them. null: the named key itself. */
+  /**
+   * A child key's permissions and expiry, in the state machine's encoding. Null if the client uses
+   * the named key itself.
+   */
   readonly child: Uint8Array | null;
 };
 
 export type Caller =
   | {
       readonly role: "operator" | "client" | "reader";
-      /** An operator can send a request with the rights, and as the author, of the principal with this name. */
+      /**
+       * The name of a principal that an operator is acting for. The request then has that
+       * principal's permissions and is attributed to it.
+       */
       readonly onBehalfOf?: string;
     }
   | { readonly role: "named"; readonly keyInfo: KeyInfo };
 
-/** Whether the caller has only the rights of a principal. */
+/**
+ * Returns whether the caller acts as a principal, and is therefore limited to that principal's
+ * permissions.
+ */
 export const isRestricted = (caller: Caller): boolean =>
   caller.role === "named" || caller.onBehalfOf !== undefined;
 
-/** The machine has its own kinds. The replica knows only `callerDenials` (protocol/requests.ts). */
+/**
+ * The reason why access was denied. Each state machine defines its own kinds, and the replica only
+ * understands those in `callerDenials` (protocol/requests.ts).
+ */
 export type AnyDenial = { readonly kind: string };
 
-/** "wait": the server cannot tell yet. The client repeats its message, or turns to another server. */
+/**
+ * The result of an access check. "wait" means that the server cannot decide yet, so the client
+ * should retry or try another server.
+ */
 export type Verdict<Denial = AnyDenial> = "permitted" | "wait" | Denial;
 
-/** The answer to the holder of a seed (protocol/named-keys.ts). `secret` is the id of the secret that it is derived from. */
+/**
+ * A named key derived from a client-supplied seed (protocol/named-keys.ts). `secret` is the ID of
+ * the cluster secret that the key was derived from.
+ */
 export type IssuedKey = {
   readonly id: string;
   readonly bytes: Uint8Array;
@@ -43,21 +70,36 @@ export type QueryContext = {
   readonly issueKey: (seed: Uint8Array) => IssuedKey;
 };
 
-/** `unixMs` is the time of day on this server, which decides whether a key has expired. */
+/**
+ * The access checks that a state machine implements. `unixMs` is always this server's wall-clock
+ * time, which is used to check whether a key has expired.
+ */
 export type MachineAccess<Command = unknown, Query = unknown, Reply = unknown> = {
-  /** Returns null if the caller is valid. */
+  /**
+   * Checks that the caller's credentials are valid. Returns null if they are, and the denial
+   * otherwise.
+   */
   check(caller: Caller, unixMs: number): AnyDenial | null;
-  /** Whether the caller may see this key in the summary of a command. */
+  /** Returns whether the caller is allowed to see this key in the summary of a command. */
   mayShow(caller: Caller, unixMs: number, key: string): boolean;
-  /** Whether the caller has the rights of its role key, although it names another one. */
+  /**
+   * Returns whether the caller keeps the full permissions of its role key, even if it sets
+   * `onBehalfOf`.
+   */
   isUnrestricted(caller: Caller): boolean;
-  /** On the leader. Returns the bytes for the log, which name the author, so that `apply` checks the command again. `decoded`: see `Proposal`. */
+  /**
+   * Authorizes a command on the leader. Returns the bytes to append to the log, which include the
+   * author so that `apply` can check the permissions again. See `Proposal` for `decoded`.
+   */
   admit(
     caller: Caller,
     unixMs: number,
     command: Uint8Array,
     decoded: Command | null,
   ): Uint8Array | AnyDenial | "wait";
-  /** Like `StateMachine.query`. A denial is a reply. After "wait", here and in `admit`, the client is told that the server is busy. */
+  /**
+   * Like `StateMachine.query`, but checks the caller's permissions and returns a denial as a normal
+   * reply. If this method or `admit` returns "wait", the client is told that the server is busy.
+   */
   query(caller: Caller, query: Query, context: QueryContext): Reply | "wait";
 };

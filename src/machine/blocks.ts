@@ -1,7 +1,7 @@
-/** Functions for the blocks of a snapshot that consist of items. */
+/** Helpers for snapshot blocks that consist of a sequence of items. */
 import { concat } from "../base/bytes.ts";
 
-/** Joins items to blocks of at least `bytesMin`. */
+/** Concatenates items into blocks of at least `bytesMin` bytes. The last block may be smaller. */
 export function* joinItems(items: Iterable<Uint8Array>, bytesMin: number): Generator<Uint8Array> {
   let parts: Uint8Array[] = [];
   let length = 0;
@@ -17,8 +17,8 @@ export function* joinItems(items: Iterable<Uint8Array>, bytesMin: number): Gener
 }
 
 /**
- * Reads all items of a block. `readItem` returns the end of the item at an offset, or null if it is malformed. Returns
- * false if an item is malformed.
+ * Calls `readItem` for each item in a block. Given an item's start offset, `readItem` returns its
+ * end offset, or null if the item is malformed. Returns false if any item is malformed.
  */
 export function readItems(block: Uint8Array, readItem: (at: number) => number | null): boolean {
   let at: number | null = 0;

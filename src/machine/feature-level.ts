@@ -1,22 +1,30 @@
 /**
- * The feature level says which commands a cluster accepts, and with which limits and rules it applies them. It is
- * replicated state: a log begins at level 1, and only an entry of the kind "level" raises it. So every server applies an
- * entry at the same level, whatever release it runs (docs/compatibility.md).
+ * The feature level determines which commands a cluster accepts, and which limits and rules it uses
+ * to apply them. It is part of the replicated state: every log starts at level 1, and only a
+ * "level" entry can raise it. As a result, all servers apply a given entry at the same level,
+ * regardless of the release they run (docs/compatibility.md).
  *
- * A level that a release has supported never changes. A new command, limit or rule belongs to a new level.
+ * Once a level has been released, its behavior must never change. A new command, limit or rule
+ * requires a new level.
  */
 import { type FeatureLevel, featureLevel } from "../base/ids.ts";
 
-/** The level before the first "level" entry. A server that announces no level supports only this level. */
+/**
+ * The level in effect before the first "level" entry. A server that does not announce a level
+ * supports only this one.
+ */
 export const firstLevel: FeatureLevel = featureLevel(1);
 
-/** From this level on, a store has an id. */
+/** The first level at which a store has an ID. */
 export const identityLevel: FeatureLevel = featureLevel(3);
 
-/** From this level on, a store knows the time of day. */
+/** The first level at which a store tracks wall-clock time. */
 export const timeLevel: FeatureLevel = featureLevel(3);
 
-/** From this level on, a deadline that was given as a moment follows a clock that is set. */
+/**
+ * The first level at which deadlines given as a wall-clock time are adjusted when the clock is
+ * changed.
+ */
 export const momentsLevel: FeatureLevel = featureLevel(4);
 
 /** The highest level that this release supports. */

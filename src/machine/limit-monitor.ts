@@ -1,4 +1,7 @@
-/** Measures the shared limits of a server, looks for the largest user of those that are near, and warns once of each. */
+/**
+ * Monitors a server's usage of the shared limits. When a limit is nearly reached, it finds the top
+ * user and logs a single warning.
+ */
 import { addMs, distantPast, type Millis, type NodeId, noDeadline } from "../base/ids.ts";
 import { type Sexp, tagged } from "../base/sexpr.ts";
 import {
@@ -13,12 +16,17 @@ import {
 } from "./shared-limits.ts";
 
 const timing = {
-  /** Without a request for the status, and with one. Every client asks once a second. */
+  /**
+   * Maximum age of a measurement: `measureMs` normally, and `describeMs` when a status is
+   * requested. Every client requests the status once per second.
+   */
   measureMs: 1000,
   describeMs: 200,
-  /** Between the steps of a search. */
+  /** Delay between the steps of a search for the top user. */
   searchMs: 50,
-  /** A largest user is kept for this time, unless the use changes by `changeShare` of the limit. */
+  /**
+   * How long the top user is cached, unless usage changes by more than `changeShare` of the limit.
+   */
   keepMs: 60_000,
 } as const;
 
@@ -28,7 +36,7 @@ type Search = { readonly top: TopUser | null; readonly at: Millis; readonly used
 
 type LimitMonitorOptions = {
   readonly me: NodeId;
-  /** Returns null while the state cannot be read. */
+  /** Measures the current usage of each limit. Returns null while the state cannot be read. */
   readonly measure: (now: Millis) => readonly MeasuredUse[] | null;
   readonly warn: (text: string) => void;
 };
@@ -38,14 +46,17 @@ export class LimitMonitor {
   #uses: readonly LimitUse[] = [];
   #measuredAt: Millis = distantPast;
   #isSearching = false;
-  /** The last complete one of each limit that is near. */
+  /** The last completed search for the top user, for each limit that is nearly reached. */
   readonly #searches = new Map<SharedLimit, Search>();
 
   constructor(options: LimitMonitorOptions) {
     this.#options = options;
   }
 
-  /** Called once per turn. A server has one at least every second. */
+  /**
+   * Refreshes the measurements if they are due. Called on every replica turn, which happens at
+   * least once per second.
+   */
   advance(now: Millis): void {
     this.#measureIfOlder(now, this.#isSearching ? timing.searchMs : timing.measureMs);
   }
@@ -54,7 +65,10 @@ export class LimitMonitor {
     return this.#isSearching ? addMs(this.#measuredAt, timing.searchMs) : noDeadline;
   }
 
-  /** The names of users tell of keys, so they are not for every caller. */
+  /**
+   * Returns the `limits` field of the node's status. Top users are only included if `showsUsers` is
+   * set, because their names can reveal keys.
+   */
   describe(now: Millis, { showsUsers }: { readonly showsUsers: boolean }): readonly Sexp[] {
     this.#measureIfOlder(now, timing.describeMs);
     const uses = this.#uses.map((use) => limitUseToSexp(showsUsers ? use : { ...use, top: null }));
@@ -80,7 +94,8 @@ export class LimitMonitor {
     const { limit, used, max } = use;
     const last = this.#searches.get(limit);
     const hasChanged = last === undefined || Math.abs(used - last.used) > changeShare * max;
-    // The fullest quota of a user can be that of another one now.
+    // The result for a per-user limit is never cached, because a different user may now be closest
+    // to their quota.
     const mayKeep = !hasChanged && limitKind(limit).isOfUser !== true;
     if (mayKeep && now < addMs(last.at, timing.keepMs)) return last.top;
     const top = use.findTop();

@@ -1,22 +1,33 @@
-/** How much state a server has room for. What the members have room for is replicated, as the quota of the state machine. */
+/**
+ * How much state a server has the capacity to hold. The members' capacity is replicated and becomes
+ * the state machine's quota.
+ */
 
 export type Room = {
-  /** The size of the state for which the memory is sufficient. */
+  /** The maximum state size that fits in memory. */
   readonly memoryBytes: number;
-  /** The same for the disk. At most `memoryBytes`, so that a disk with much room causes no log entries. */
+  /**
+   * The maximum state size that fits on disk. Capped at `memoryBytes`, so that changes in free
+   * space on a large disk do not generate log entries.
+   */
   readonly diskBytes: number;
 };
 
 export type Capacity = Room & {
-  /** Budget for what the machine keeps besides its state, such as old versions. */
+  /**
+   * Budget for data that the state machine keeps in addition to its state, such as old versions.
+   */
   readonly historyBytes: number;
 };
 
-/** The state may grow to this size. */
+/** Returns the maximum size that the state may grow to. */
 export const quotaBytesOf = ({ memoryBytes, diskBytes }: Room): number =>
   Math.min(memoryBytes, diskBytes);
 
-/** What a majority of the voters has room for. If `rooms` are fewer, the smallest of them. */
+/**
+ * Returns the largest state size that fits on the disks of a majority of the voters. If `rooms`
+ * covers less than a majority, returns the smallest size in it.
+ */
 export function diskBytesOfMajority(rooms: readonly Room[], voterCount: number): number {
   const sizes = rooms.map(({ diskBytes }) => diskBytes).sort((a, b) => b - a);
   return sizes[Math.floor(voterCount / 2)] ?? sizes.at(-1) ?? Number.POSITIVE_INFINITY;
@@ -27,5 +38,5 @@ export type Resource = "memory" | "disk";
 export const scarceResource = ({ memoryBytes, diskBytes }: Room): Resource =>
   diskBytes < memoryBytes ? "disk" : "memory";
 
-/** From this share of the quota on, operators are warned. */
+/** The fraction of the quota at which operators are warned. */
 export const quotaWarningShare = 0.8;

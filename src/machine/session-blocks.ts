@@ -1,11 +1,15 @@
 /**
- * The sessions in a snapshot.
+ * Snapshot encoding of client sessions.
  *
- * SESSIONS BLOCK: sessions sorted by last use, the least recently used first. Session ids are unique.
- *    u8 1  session: u48 id, u48 cluster time of its last use, u48 acknowledged
- *    u8 2  reply of the previous session, which can be in an earlier block:
- *          u48 sequence, u32 length, reply; sorted by sequence. The sequence is unique and inside the
- *          window that begins with `acknowledged`.
+ * A sessions block contains two kinds of items. Sessions have unique IDs and are sorted by last
+ * use, least recently used first.
+ *
+ *    u8 1  session: u48 id, u48 cluster time of last use, u48 acknowledged
+ *    u8 2  cached reply: u48 sequence, u32 length, reply
+ *
+ * A reply belongs to the preceding session, which may be in an earlier block. A session's replies
+ * are sorted by sequence number. These numbers are unique and lie within the window that starts at
+ * `acknowledged`.
  */
 
 import { millis } from "../base/ids.ts";
@@ -16,7 +20,7 @@ import { addReply, createSession } from "./sessions.ts";
 
 type ReplyEncoding<Reply extends object> = {
   encode(reply: Reply | SessionReply): Uint8Array;
-  /** Returns null if the bytes are malformed. */
+  /** Decodes a reply. Returns null if the bytes are malformed. */
   decode(bytes: Uint8Array): Reply | SessionReply | null;
 };
 
@@ -31,7 +35,10 @@ type SessionCopy<Reply extends object> = Pick<
   readonly replies: readonly (readonly [sequence: number, reply: Reply | SessionReply])[];
 };
 
-/** Copies all sessions at once, because they can change before their block is written. Replies never change. */
+/**
+ * Serializes the sessions into snapshot blocks. All sessions are copied up front, because they may
+ * change before their block is written. Replies are immutable and need no copy.
+ */
 export function serializeSessions<Reply extends object>(
   sessions: Sessions<Reply>,
   encoding: ReplyEncoding<Reply>,
@@ -75,7 +82,10 @@ function replyItem(sequence: number, bytes: Uint8Array): Uint8Array {
   return item;
 }
 
-/** Adds the items of a block. Returns false if it is malformed. */
+/**
+ * Loads the sessions and replies in a snapshot block into `sessions`. Returns false if the block is
+ * malformed.
+ */
 export const deserializeSessions = <Reply extends object>(
   sessions: Sessions<Reply>,
   encoding: ReplyEncoding<Reply>,

@@ -1,46 +1,54 @@
 /**
- * Client sessions (dissertation 6.3): a request that is sent twice takes effect once. A session caches the replies to
- * its writes until the client acknowledges them. What is cached and when sessions expire depends only on the log and on
- * cluster time, never on a replica's own clock.
+ * Client sessions (dissertation 6.3) ensure that a request takes effect only once, even if it is
+ * sent twice. A session caches the replies to its writes until the client acknowledges them.
+ * Caching and expiry depend only on the log and on cluster time, never on a replica's own clock.
  *
- * A client that ends does not acknowledge its last replies, and they can contain values that a transaction has read. So
- * the size of cached replies is limited, per session and in total. A retry whose reply was deleted because of that gets
- * `already-acknowledged`: it is not applied again, but the client does not learn the result.
+ * A client that exits never acknowledges its last replies, and those may contain values read by a
+ * transaction. The size of the cache is therefore limited, both per session and in total. If a
+ * reply has been evicted, a retry receives `already-acknowledged`: the request is not applied
+ * again, but the client does not learn the result.
  */
 import { assert } from "../base/assert.ts";
 import { idLimits, type LogIndex, type Millis } from "../base/ids.ts";
 import { SequentialMap } from "../base/sequential-map.ts";
 
-/** Log index of the entry that registered the session, plus `Sessions.idOffset`. */
+/** A session's ID: the log index of the entry that registered it, plus `Sessions.idOffset`. */
 export type SessionId = number;
 
-/** The replies that the sessions give in place of the state machine. */
+/** Replies that come from the session layer instead of the state machine. */
 export type SessionReply =
-  /** The session has expired. It is unknown whether an earlier attempt of this request took effect. */
+  /**
+   * The session has expired. It is unknown whether an earlier attempt of this request took effect.
+   */
   | { readonly kind: "session-unknown" }
-  /** The client has acknowledged the reply to this request before, so the store has dropped it. */
+  /** The reply is no longer cached, because the client has acknowledged it or it was evicted. */
   | { readonly kind: "already-acknowledged" }
   /**
-   * `sequence` is too far ahead of `acknowledged` (see `sessionWindow`). Nothing was changed; a later retry can
-   * succeed.
+   * `sequence` is too far ahead of `acknowledged` (see `sessionWindow`). The request had no effect,
+   * and a later retry may succeed.
    */
   | { readonly kind: "window-exceeded" };
 
-/** What a reply without content counts. Such a reply is always cached. */
+/** The size charged for a reply with no payload. Replies of this size are always cached. */
 export const replyBytesMin = 64;
 
 export type Session<Reply extends object> = {
   readonly kind: "session";
   readonly id: SessionId;
-  /** Cluster time of the last request or of the registration. */
+  /**
+   * Cluster time of the session's last request, or of its registration if it has had no requests.
+   */
   lastUsed: Millis;
-  /** Replies below this sequence are no longer cached: the client has acknowledged them, or `deleteOldReplies` has deleted them. */
+  /**
+   * Replies with a lower sequence number are no longer cached, because the client has acknowledged
+   * them or `deleteOldReplies` has evicted them.
+   */
   acknowledged: number;
-  /** Cached replies to writes, by sequence. */
+  /** Cached replies to writes, keyed by sequence number. */
   readonly replies: SequentialMap<Reply | SessionReply>;
-  /** Approximate size of `replies`, see `sizeOf`. */
+  /** Approximate size of `replies`, as measured by `sizeOf`. */
   replyBytes: number;
-  /** The named key that has registered it. No other named key may use it. */
+  /** The named key that registered the session. Other named keys cannot use the session. */
   owner?: string;
 };
 
@@ -54,23 +62,28 @@ export type SessionLimits = {
 
 export type Sessions<Reply extends object> = {
   limits: SessionLimits;
-  /** Approximate size of a reply, at least `replyBytesMin`. */
+  /** Returns the approximate size of a reply, which is at least `replyBytesMin`. */
   readonly sizeOf: (reply: Reply | SessionReply) => number;
-  /** Ordered by last use, the least recently used session first. */
+  /** All sessions, ordered from least to most recently used. */
   readonly byId: Map<SessionId, Session<Reply>>;
-  /** Keeps the ids apart from those that another store has given out. */
+  /**
+   * Offset added to new session IDs so that they do not collide with IDs issued by another store.
+   */
   idOffset: number;
-  /** The last session in `byId`, which need not be moved to the end when it is used again; 0: none. */
+  /**
+   * The ID of the last session in `byId`, or 0 if there is none. That session does not have to be
+   * moved to the end when it is used again.
+   */
   lastUsedId: SessionId;
-  /** Approximate size of the cached replies of all sessions. */
+  /** Approximate total size of the cached replies in all sessions. */
   replyBytes: number;
-  /** Sessions that were registered in this process. Not part of the replicated state. */
+  /** Number of sessions registered in this process. This is not part of the replicated state. */
   registrations: number;
 };
 
 /**
- * After this many registrations, every session shrinks its map of replies. A map grows with the writes in flight, and would
- * stay large after its client has ended.
+ * Number of registrations between passes that shrink every session's reply map. A map grows with
+ * the number of in-flight writes, and would otherwise stay large after its client has exited.
  */
 const shrinkInterval = 256;
 
@@ -87,14 +100,17 @@ export const createSessions = <Reply extends object>(
   registrations: 0,
 });
 
-/** The session id follows from the index of the registering entry, so it is never used again. */
+/**
+ * Registers a new session and returns its ID. The ID is derived from the log index of the
+ * registration, so it is never reused.
+ */
 export function registerSession<Reply extends object>(
   sessions: Sessions<Reply>,
   index: LogIndex,
   time: Millis,
 ): SessionId {
   let id: SessionId = index + sessions.idOffset;
-  // A session from before the last change of the offset can have this id.
+  // A session registered before the offset last changed may already have this ID.
   while (sessions.idOffset > 0 && sessions.byId.has(id)) id += 1;
   assert(!sessions.byId.has(id), "each log index registers at most one session");
   removeExpired(sessions, time);
@@ -131,12 +147,18 @@ export type SessionRequest = {
 };
 
 export type RequestLookup<Reply extends object> =
-  /** No reply is cached, so the request must be executed: it is new, or it is a retry of a read that goes through the log. */
+  /**
+   * No reply is cached, so the request must be executed. It is either new or a retry of a read that
+   * goes through the log.
+   */
   | Session<Reply>
-  /** The request must not be executed; this is the reply. */
+  /** The request must not be executed, and `reply` is returned instead. */
   | { readonly kind: "reply"; readonly reply: Reply | SessionReply };
 
-/** Decides whether a request must be executed. Updates the session's last use and drops acknowledged replies. */
+/**
+ * Checks whether a request must be executed or already has a reply. Also updates the session's
+ * last-used time and drops acknowledged replies.
+ */
 export function lookupRequest<Reply extends object>(
   sessions: Sessions<Reply>,
   request: SessionRequest,
@@ -151,8 +173,8 @@ export function lookupRequest<Reply extends object>(
   touchSession(sessions, session, time);
   acknowledge(sessions, session, request.acknowledged);
   if (request.sequence < session.acknowledged) return alreadyAcknowledged;
-  // The highest sequence is refused: `deleteOldReplies` could set `acknowledged` to `sequence + 1`, which would not fit
-  // the 48 bits that a snapshot has for it.
+  // The maximum sequence number is rejected, because `deleteOldReplies` could set `acknowledged` to
+  // `sequence + 1`, which would overflow its 48-bit field in a snapshot.
   if (request.sequence === idLimits.uint48Max) return windowExceeded;
   if (request.sequence >= session.acknowledged + sessions.limits.sessionWindow)
     return windowExceeded;
@@ -160,7 +182,7 @@ export function lookupRequest<Reply extends object>(
   return reply === null ? session : { kind: "reply", reply };
 }
 
-/** Caches the reply to a write for retries. */
+/** Caches the reply to a write, so that a retry receives the same reply. */
 export function cacheReply<Reply extends object>(
   sessions: Sessions<Reply>,
   session: Session<Reply>,
@@ -188,9 +210,11 @@ export function addReply<Reply extends object>(
 }
 
 /**
- * Deletes replies as if their clients had acknowledged them, those of the least recently used sessions first. Frees half
- * of the limit, so that the search for these sessions is rare. If an earlier request of such a session is still in
- * flight, it is not applied, and its client reports the outcome as unknown.
+ * Evicts cached replies as if their clients had acknowledged them, starting with the least recently
+ * used sessions. It frees half of the limit, so this scan rarely has to run.
+ *
+ * If an affected session still has an earlier request in flight, that request is not applied, and
+ * its client reports an unknown outcome.
  */
 function deleteOldReplies<Reply extends object>(sessions: Sessions<Reply>): void {
   for (const session of sessions.byId.values()) {
@@ -218,7 +242,10 @@ function touchSession<Reply extends object>(
   sessions.lastUsedId = session.id;
 }
 
-/** The loop is bounded by the window, even if a client acknowledges an arbitrary sequence. */
+/**
+ * Drops the cached replies below `acknowledged`. The loop is bounded by the session window, even if
+ * a client acknowledges an arbitrarily high sequence number.
+ */
 function acknowledge<Reply extends object>(
   sessions: Sessions<Reply>,
   session: Session<Reply>,
@@ -243,8 +270,9 @@ const isExpired = <Reply extends object>(
 ): boolean => time - session.lastUsed >= sessions.limits.sessionIdleMs;
 
 /**
- * Expired sessions are removed when they are used, and all of them before a new one is registered. For clients, this is
- * the same as removing each one when it expires.
+ * Removes all expired sessions. Expiry is lazy: this runs before each registration, and an expired
+ * session is also removed when a request uses it. Clients cannot tell this apart from immediate
+ * removal.
  */
 function removeExpired<Reply extends object>(sessions: Sessions<Reply>, time: Millis): void {
   for (const session of sessions.byId.values()) {

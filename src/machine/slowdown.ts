@@ -1,13 +1,21 @@
-/** Why a leader slows writes (replica/snapshots/backlog.ts), as its status and its log say it, and as clients read it. */
+/**
+ * The reasons why a leader throttles writes (replica/snapshots/backlog.ts), and their wording.
+ * Shared by the leader's status and log output and by the clients that read them.
+ */
 
 export const slowedWrites = {
-  /** For each kind of write, in the first and in the second step. In the third, only coordination goes on, as in the second. */
+  /**
+   * The allowed rate for each class of writes in throttling stages 1 and 2. In stage 3, only
+   * coordination writes such as locks continue, at the stage 2 rate.
+   */
   bytesPerMs: [2048, 128],
   smallBytesMax: 16 << 10,
 } as const;
 
 export type Slowdown = {
-  /** "snapshot": the node writes one. "lag": it is a follower that catches up. */
+  /**
+   * "snapshot" if the node is writing a snapshot, or "lag" if it is a follower that is catching up.
+   */
   readonly cause: "snapshot" | "lag";
   readonly node: number;
 };

@@ -1,8 +1,10 @@
 /**
- * What a replica knows of the state that it replicates. Commands are bytes in the log; queries and replies are objects.
- * Every method is synchronous, and its result depends only on the commands applied so far.
+ * The interface between a replica and the state that it replicates. Commands are bytes in the log,
+ * while queries and replies are objects. Every method is synchronous, and its result depends only
+ * on the commands applied so far.
  *
- * The key-value store is one state machine (store/machine.ts), tests/harness/counter.ts another.
+ * The key-value store (store/machine.ts) is one implementation, and tests/harness/counter.ts is
+ * another.
  */
 
 import type { FeatureLevel, LogIndex, Millis } from "../base/ids.ts";
@@ -11,134 +13,209 @@ import type { MachineAccess } from "./access.ts";
 import type { SessionId } from "./sessions.ts";
 
 export interface StateMachine<Command = unknown, Query = unknown, Reply = unknown> {
-  /** On the leader, before it proposes a client's command. null refuses it. */
+  /**
+   * Validates a client's command on the leader before it is proposed. Returns null to reject it.
+   */
   validate(command: Uint8Array): Proposal<Command> | null;
   /**
-   * Applies a committed command. `decoded` is from `validate`, if this server has proposed it. Returns null, and changes
-   * nothing, if the command is unknown: that stops the server.
+   * Applies a committed command. `decoded` comes from `validate` if this server proposed the
+   * command. If the command is unknown, this returns null without changing anything, and the server
+   * stops.
    */
   apply(command: Uint8Array, at: EntryPosition, decoded: Command | null): Reply | null;
-  /** `leaderTime` is the current cluster time; null on a follower, which knows only the times of entries. */
+  /**
+   * Answers a read-only query. `leaderTime` is the current cluster time. It is null on a follower,
+   * which only knows the timestamps of log entries.
+   */
   query(query: Query, leaderTime: Millis | null): Reply;
-  /** The state as it is now. It is read in blocks of about `blockBytes`, while further commands are applied. */
+  /**
+   * Starts a snapshot of the current state. The snapshot is read in blocks of about `blockBytes`,
+   * and more commands may be applied in the meantime.
+   */
   snapshot(blockBytes: number): SectionReader;
-  /** A 32-bit hash of the state. Servers compare theirs. */
+  /** A 32-bit hash of the state, which servers compare to detect divergence. */
   readonly hash: number;
 
-  /** Called at the start and after each "level" entry (feature-level.ts). */
+  /** Sets the feature level. Called at startup and after each "level" entry (feature-level.ts). */
   setLevel?(level: FeatureLevel): void;
-  /** Whether the answer to the query needs a higher feature level than the machine has. */
+  /** Returns whether the query requires a higher feature level than the current one. */
   isQueryTooNew?(query: Query): boolean;
-  /** Whether a query that a client sends right after this command waits until that is applied. */
+  /**
+   * Returns whether a query that a client sends right after this command should wait until the
+   * command has been applied.
+   */
   followsCommand?(query: Query, command: Command): boolean;
-  /** For commands that the passing of time causes. */
+  /** Generates commands that are triggered by the passage of time. */
   readonly timer?: MachineTimer;
-  /** For a machine whose state must not be seen after its time, until a command of the timer has removed it. */
+  /**
+   * Keeps requests from seeing expired state that a timer command has not removed yet. Only needed
+   * if state can expire.
+   */
   readonly expiry?: MachineExpiry<Command, Query>;
-  /** For a machine that has named keys. */
+  /** Access control, for state machines that support named keys. */
   readonly access?: MachineAccess<Command, Query, Reply>;
-  /** For a machine whose state can be large. */
+  /** Spreads work over several replica turns, for state machines whose state can be large. */
   readonly pacing?: MachinePacing;
-  /** Without it, only the size of the log causes snapshots. */
+  /**
+   * Cost estimates for scheduling snapshots. If omitted, snapshots are triggered by log size alone.
+   */
   readonly costs?: MachineCosts;
 }
 
-/** Log index and cluster time of the entry that is applied. */
+/** The log index and cluster time of the entry being applied. */
 export type EntryPosition = { readonly index: LogIndex; readonly time: Millis };
 
-/** The request id of a write. `session` is null for a request that registers a session. */
+/** The request ID of a write. `session` is null if the request registers a new session. */
 export type WriteId = {
   readonly session: SessionId | null;
   readonly sequence: number;
-  /** Of a registration: a number that its client repeats in each attempt. */
+  /** Identifies a session registration. The client sends the same number with every retry. */
   readonly nonce?: number | undefined;
 };
 
 export type Proposal<Command> = WriteId & {
-  /** The lowest feature level that has the command. */
+  /** The lowest feature level that supports the command. */
   readonly level: FeatureLevel;
-  /** null: `apply` decodes it again. */
+  /** The decoded command, or null if `apply` has to decode it again. */
   readonly decoded: Command | null;
-  /** The command only keeps or frees what a client has, like a renewal or a delete. A leader that slows writes lets it pass. */
+  /**
+   * Whether the command only maintains or frees something that a client already has, such as a
+   * renewal or a delete. These commands are exempt from write throttling.
+   */
   readonly isUpkeep?: boolean;
-  /** A leader that slows writes has a separate rate for these commands, such as new locks. */
+  /**
+   * Whether this is a coordination command, such as acquiring a lock. These commands have their own
+   * rate limit while writes are throttled.
+   */
   readonly isCoordination?: boolean;
-  /** The number of changes that it can make. Default: 1. */
+  /** The number of changes that the command can make. Default: 1. */
   readonly steps?: number;
-  /** If the cluster has this level, or may be about to get it, the command must wait for one of the timer. */
+  /**
+   * If the cluster is at this level or may be about to reach it, the command has to wait until a
+   * timer command has been applied. The client is told that the server is busy.
+   */
   readonly waitsAtLevel?: FeatureLevel | undefined;
-  /** The command restricts callers that were unchecked. Their later commands wait until it is applied, because `apply` cannot check them. */
+  /**
+   * Whether the command restricts callers that were previously unchecked. Their later commands must
+   * wait until it has been applied, because `apply` cannot check those commands.
+   */
   readonly restrictsCallers?: boolean;
 };
 
-/** The leader proposes these commands. All times are cluster time. */
+/**
+ * A source of time-triggered commands, which the leader proposes. All times are in cluster time.
+ */
 export type MachineTimer = {
-  /** `noDeadline` if nothing waits. */
+  /** Returns when the next command is due, or `noDeadline` if nothing is scheduled. */
   dueAt(): Millis;
-  /** Whether something expires unless a client renews it. A pause of the leader must not count against that. */
+  /**
+   * Returns whether anything will expire unless a client renews it. Time during which the leader
+   * was paused must not count toward such an expiry.
+   */
   hasLeases?(): boolean;
   command(now: Millis): Uint8Array;
-  /** Proposed when the leader stops while something waits, so that the log contains the time that has passed. */
+  /**
+   * Returns the command to propose if the leader shuts down while a timer is pending, so that the
+   * log records the time that has elapsed.
+   */
   commandAtStop(): Uint8Array;
 };
 
-/** `time` is cluster time. */
+/**
+ * Hooks that keep queries and commands from seeing expired state. `time` is always in cluster time.
+ */
 export type MachineExpiry<Command = unknown, Query = unknown> = {
-  /** The last entry that has set the time of day. Each leader appends one, and until then a downtime is not counted. */
+  /**
+   * Index of the last entry that set the wall-clock time. Each leader appends such an entry, and
+   * any downtime is not accounted for until it does.
+   */
   readonly timeSetAt: LogIndex | null;
-  /** Whether the query would see what has expired, also by this machine's time of day if that is given. */
+  /**
+   * Returns whether the query must wait because it would see expired state. If `unixMs` is given,
+   * state that has expired according to that wall-clock time also counts.
+   */
   delaysQuery(query: Query, time: Millis, unixMs?: number): boolean;
-  /** On the leader: a command that must precede `command`. `time` null: an entry that is not applied yet changes the time. */
+  /**
+   * Called on the leader. Returns a command that must be appended before `command`, "wait" if
+   * `command` cannot be proposed yet, or null if nothing is needed. `time` is null if an entry that
+   * has not been applied yet will change the time.
+   */
   commandBefore(command: Command, time: Millis | null): Uint8Array | "wait" | null;
 };
 
-/** How a machine spreads its work over turns. Unlike the other members, this may differ between servers with the same state. */
+/**
+ * Lets a state machine spread its work over several replica turns. Unlike the rest of
+ * `StateMachine`, the results may differ between servers that have the same state.
+ */
 export type MachinePacing = {
-  /** The last command is incomplete: the state must not be read, and no other command is applied. */
+  /**
+   * Whether the last command is only partly applied. Until it is complete, the state must not be
+   * read and no other command may be applied.
+   */
   readonly hasWork: boolean;
-  /** Continues that command for a few milliseconds. */
+  /** Continues applying the incomplete command for a few milliseconds. */
   advance(): void;
-  /** These entries are applied next. The machine may load its data for them into the processor's cache. */
+  /**
+   * Hints that these entries will be applied next, so the state machine can prefetch its data into
+   * the CPU cache.
+   */
   prefetch(entries: readonly Entry[]): void;
-  /** Approximate size of a snapshot. */
+  /** Returns the approximate size of a snapshot of the current state. */
   stateBytes(): number;
-  /** What the state takes of the memory for which its quota stands. */
+  /** Returns how much of the memory covered by the quota is used by the current state. */
   memoryBytes(): number;
-  /** The same for the former state that is kept only for a snapshot. */
+  /**
+   * Returns the memory used by old state that is retained only for a snapshot, measured like
+   * `memoryBytes`.
+   */
   heldBytes(): number;
   canReclaim(): boolean;
-  /** Frees some unused memory, in about a millisecond. It does not change the state. */
+  /** Spends about a millisecond freeing unused memory. This does not change the state. */
   reclaim(): void;
 };
 
-/** Estimated times in microseconds, by which a server decides when to take a snapshot. */
+/** Time estimates, in microseconds, that a server uses to decide when to take a snapshot. */
 export type MachineCosts = {
-  /** The time to apply all commands again that this instance has applied. It starts at 0, also after loading a snapshot. */
+  /**
+   * The time it would take to replay all commands that this instance has applied. It starts at 0,
+   * even after a snapshot is loaded.
+   */
   readonly appliedUs: number;
-  /** The time to write a snapshot of the current state. It is positive. */
+  /** Returns the time it would take to write a snapshot of the current state. Always positive. */
   snapshotUs(): number;
 };
 
-/** A part of a snapshot. The machine chooses the kinds, from `sectionKindMin` on. */
+/**
+ * One block of a snapshot. The state machine defines its own kinds, starting at `sectionKindMin`.
+ */
 export type SectionBlock = { readonly kind: number; readonly bytes: Uint8Array };
 
-/** Lower kinds are reserved for the header and the end of the file. */
+/**
+ * The lowest block kind that a state machine may use. Lower kinds are reserved for the file's
+ * header and end marker.
+ */
 export const sectionKindMin = 16;
 
 export type SectionReader = {
-  /** Returns the next block, or null after the last one. It is valid until the next call. An empty block ends a turn's slice. */
+  /**
+   * Returns the next block, or null after the last one. The block is only valid until the next
+   * call. An empty block tells the caller to stop reading until the next replica turn.
+   */
   next(): SectionBlock | null;
-  /** Called if the snapshot is given up before its last block. */
+  /** Called if the snapshot is abandoned before its last block has been read. */
   end?(): void;
 };
 
-/** Builds the content of a snapshot from its blocks. */
+/** Rebuilds the contents of a snapshot from its blocks. */
 export type SectionLoader<Content> = {
-  /** Must copy what it keeps of the block. After any result but "added", the loader is discarded. */
+  /**
+   * Adds the next block. The loader must copy any bytes that it retains. If the result is not
+   * "added", the loader is discarded.
+   */
   add(block: SectionBlock): "added" | "unknown-section" | "malformed";
-  /** Returns null if the blocks do not fit together. */
+  /** Returns the loaded contents, or null if the blocks are inconsistent with each other. */
   finish(): Content | null;
 };
 
-/** Starts to load a snapshot of this feature level. */
+/** Creates a loader for a snapshot that was written at the given feature level. */
 export type Restore<Content> = (level: FeatureLevel) => SectionLoader<Content>;

@@ -1,6 +1,6 @@
 /**
- * The ambient names that exist for src/raft and what it imports, and no others: its tsconfig loads no types of
- * any runtime. All are pure.
+ * The only runtime globals available to src/raft and the modules it imports, because its tsconfig
+ * does not load any runtime's types. All of them are free of side effects.
  */
 declare const Buffer: {
   from(bytes: Uint8Array): { toString(encoding: "base64"): string };

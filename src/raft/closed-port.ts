@@ -1,10 +1,15 @@
 /**
- * An election without the election timeout. A follower whose leader is silent, and whose port is reported as closed, forgets that
- * leader: it grants pre-votes, and soon asks for them. The report is a hint that anyone can forge. A follower without it still
- * rejects the pre-vote, so no term begins unless a quorum has lost the leader. Safety does not depend on when that happens.
+ * Starts an election early when the leader's port is closed, instead of waiting for the election
+ * timeout.
  *
- * All followers get the hint at about the same time, so a random timeout does not keep them apart. They start in the order of
- * their ids, and of two pre-candidates the worse one gives way.
+ * If the leader is silent and its port is reported as closed, a follower forgets that leader. It
+ * then grants pre-votes and soon requests them itself. The report is only a hint, and anyone can
+ * forge it. Followers that have not received the hint still reject the pre-vote, so a new term only
+ * starts if a quorum has lost the leader. Safety does not depend on when that happens.
+ *
+ * All followers receive the hint at about the same time, so a randomized timeout does not separate
+ * them. Instead, they start in order of node ID, and if two pre-candidates compete, the weaker one
+ * backs off.
  */
 import { addMs, distantPast, minTime } from "../base/ids.ts";
 import { isLessUpToDate } from "./log.ts";
@@ -12,12 +17,12 @@ import type { PreVoteRequest, VoteAnswer } from "./message.ts";
 import { becomeFollower } from "./roles.ts";
 import type { RaftState } from "./state.ts";
 
-/** The time between the pre-votes of two followers, in heartbeat intervals. */
+/** The delay between the pre-votes of successive followers, in heartbeat intervals. */
 const staggerHeartbeats = 1 / 8;
 
 export function onLeaderPortClosed(state: RaftState): void {
   const { role, settings } = state;
-  // Without a pre-vote, one forged hint would depose the leader.
+  // The hint requires pre-vote, because otherwise a single forged hint would depose the leader.
   if (role.kind !== "follower" || role.leader === null || !settings.preVote) return;
   const earlier = state.membership.current.voters.filter(
     (id) => id < settings.me && id !== role.leader,
@@ -28,18 +33,25 @@ export function onLeaderPortClosed(state: RaftState): void {
   preVoteAfter(state, earlier.length * staggerHeartbeats);
 }
 
-/** Whether this server acts on a hint. That ends with the election timeout that would have run without it. */
+/**
+ * Returns whether this server is acting on a hint that the leader's port is closed. The hint
+ * expires when the original election timeout would have fired.
+ */
 export const isLeaderPortClosed = ({ closedPort, term, now }: RaftState): boolean =>
   closedPort !== null && closedPort.term === term && now < closedPort.until;
 
-/** Called when a pre-vote has begun. The others may get their hints later, so it is repeated. */
+/**
+ * Schedules a retry of an early pre-vote, because the other followers may receive their hints
+ * later. Called when a pre-vote starts.
+ */
 export function repeatEarlyPreVote(state: RaftState): void {
   preVoteAfter(state, 1);
 }
 
 export function afterPreVoteAnswer(state: RaftState, m: PreVoteRequest, answer: VoteAnswer): void {
   if (!isLeaderPortClosed(state)) return;
-  // The sender has lost the leader too, and would vote for this server.
+  // The sender has also lost the leader and would vote for this server, so start a pre-vote
+  // immediately.
   if (answer === "log-behind") return preVoteAfter(state, 0);
   if (answer !== "granted") return;
   preVoteAfter(state, 1);

@@ -1,6 +1,6 @@
 /**
- * Calculates the configuration that results from a list of membership changes. Pure functions; whether a change may
- * start now is decided in membership-change.ts.
+ * Pure functions that compute the configuration resulting from a list of membership changes.
+ * membership-change.ts decides whether a change may start.
  */
 import { type Address, addressesEqual, isLoopback, isWildcard } from "../base/address.ts";
 import { unreachable } from "../base/assert.ts";
@@ -8,23 +8,31 @@ import type { NodeId } from "../base/ids.ts";
 import { memberIds, membershipLimits } from "./membership.ts";
 import type { Configuration, MemberInfo } from "./types.ts";
 
-/** One requested change. Several of them can take effect together. A change that is already in effect is no error. */
+/**
+ * One requested membership change. Several changes can take effect together. It is not an error to
+ * request a change that is already in effect.
+ */
 export type ConfigurationChange =
-  /** Adds a server as a learner. It can have the address of the member that it will replace. */
+  /** Adds a server as a learner. It may reuse the address of the member that it will replace. */
   | { readonly kind: "add"; readonly member: MemberInfo; readonly replaces?: NodeId }
-  /** Makes a learner a voter. */
+  /** Promotes a learner to a voter. */
   | { readonly kind: "promote"; readonly id: NodeId }
   | { readonly kind: "remove"; readonly id: NodeId }
-  /** Changes the address of a member. The caller has checked that the member responds there. */
+  /**
+   * Changes a member's address. The caller must have verified that the member responds at the new
+   * address.
+   */
   | { readonly kind: "move"; readonly member: MemberInfo };
 
-/** Why a change is invalid. A retry does not help. */
+/** The reason why a change is invalid. Retrying will not help. */
 export type InvalidChangeReason =
   | "unknown-member"
-  /** The cluster has, or had, a member with this id but another data folder. */
+  /** A current or former member has the same ID but a different data folder. */
   | "other-incarnation"
   | "address-taken"
-  /** The address is only valid on the member's own machine, and other members are elsewhere. */
+  /**
+   * The address is only valid on the member's own machine, but other members run on other machines.
+   */
   | "local-address"
   | "last-voter"
   | "too-many-members";
@@ -40,7 +48,10 @@ type ConfigurationDraft = {
   memberInfo: Map<NodeId, MemberInfo>;
 };
 
-/** `current` must not be joint. */
+/**
+ * Applies a list of changes to `current`, which must not be a joint configuration, and returns the
+ * target configuration.
+ */
 export function applyConfigurationChanges(
   current: Configuration,
   changes: readonly ConfigurationChange[],
@@ -58,7 +69,7 @@ export function applyConfigurationChanges(
   }
   if (changedCount === 0) return { kind: "noop" };
   if (draft.voters.size === 0) return { kind: "invalid", reason: "last-voter" };
-  // The joint configuration also contains the current voters.
+  // The member limit must also hold for the joint configuration, which includes the current voters.
   const newMembersMax = membershipLimits.membersMax - current.voters.length;
   if (draft.voters.size + draft.learners.size > newMembersMax) {
     return { kind: "invalid", reason: "too-many-members" };
@@ -73,7 +84,8 @@ function applyChange(
   const { voters, learners, memberInfo } = draft;
   switch (change.kind) {
     case "add":
-      // The replaced member stays reachable until it is removed, unless the new one has its address.
+      // The replaced member keeps its address until it is removed, unless the new member takes over
+      // that address.
       if (change.replaces !== undefined && sharesAddress(draft, change.replaces, change.member)) {
         forgetAddress(draft, change.replaces);
       }
@@ -85,14 +97,15 @@ function applyChange(
       return "changed";
     case "remove": {
       const wasMember = voters.delete(change.id) || learners.delete(change.id);
-      // The incarnation stays, so that no other server gets this id.
+      // The incarnation is kept so that no other server can reuse this ID.
       forgetAddress(draft, change.id);
       return wasMember ? "changed" : "unchanged";
     }
     case "move": {
       const { id, address } = change.member;
       if (!isMember(draft, id)) return "unknown-member";
-      // Addresses are reused: another member had this one before it moved or was lost.
+      // Addresses can be reused. Any other member still listed at this address has moved or been
+      // lost.
       for (const other of memberInfo.values()) {
         if (other.id !== id && hasAddress(other, address)) forgetAddress(draft, other.id);
       }
@@ -149,7 +162,10 @@ function setMemberInfo(
   return "changed";
 }
 
-/** An unknown incarnation (null) matches every incarnation. */
+/**
+ * Returns whether two incarnations are known to differ. An unknown incarnation (null) matches any
+ * other.
+ */
 const incarnationsDiffer = (a: number | null, b: number | null): boolean =>
   a !== null && b !== null && a !== b;
 
@@ -164,7 +180,10 @@ const toConfiguration = ({ voters, learners, memberInfo }: ConfigurationDraft): 
     withoutLocalAddresses([...memberInfo.values()]),
   );
 
-/** Returns the configuration with the info of its members, and the incarnations of the latest former ones. */
+/**
+ * Returns the configuration with `memberInfo` filled in for its members. It also keeps the
+ * incarnations of former members, up to `formerMembersMax` of them.
+ */
 function withInfo(configuration: Configuration, known: readonly MemberInfo[]): Configuration {
   const members = new Set(memberIds(configuration));
   const byId = [...known].sort((a, b) => a.id - b.id);
@@ -181,8 +200,8 @@ function withInfo(configuration: Configuration, known: readonly MemberInfo[]): C
 }
 
 /**
- * Adds the member info and the incarnations that `configuration` lacks, from `memberInfoOf`. A member without a stored
- * incarnation could not be distinguished from another server with its id.
+ * Fills in missing member info and incarnations from `memberInfoOf`. Without a stored incarnation,
+ * a member could not be distinguished from another server with the same ID.
  */
 export function withMemberInfo(
   configuration: Configuration,
@@ -199,15 +218,18 @@ export function withMemberInfo(
 }
 
 /**
- * A server can know itself by an address that is only valid on its own machine. For the others this address is wrong, so
- * it is stored as unknown.
+ * Replaces machine-local addresses with null (unknown). A server may know itself by an address that
+ * only works on its own machine, which would be wrong for the other members.
  */
 const withoutLocalAddresses = (members: readonly MemberInfo[]): MemberInfo[] =>
   members.map((member) =>
     isLocalAddress(member, members) ? { ...member, address: null } : member,
   );
 
-/** Loopback addresses are valid while all members are on one machine. */
+/**
+ * Returns whether the other members could not use this member's address. This is always true for a
+ * wildcard address, and true for a loopback address unless all members are on one machine.
+ */
 function isLocalAddress({ address }: MemberInfo, members: readonly MemberInfo[]): boolean {
   if (address === null) return false;
   if (!isLoopback(address.host)) return isWildcard(address.host);
@@ -215,7 +237,10 @@ function isLocalAddress({ address }: MemberInfo, members: readonly MemberInfo[])
   return hosts.some((host) => !isLoopback(host) && !isWildcard(host));
 }
 
-/** Returns the joint configuration C-old,new (dissertation 4.3). `leaving` has the member info of removed voters. */
+/**
+ * Returns the joint configuration C-old,new (dissertation 4.3). `leaving` contains the member info
+ * of the voters being removed.
+ */
 export function enterJoint(
   current: Configuration,
   target: Configuration,
@@ -223,7 +248,8 @@ export function enterJoint(
 ): Configuration {
   const remaining = memberIds(target);
   const memberInfo = new Map(target.memberInfo?.map((member) => [member.id, member]));
-  // In `target`, a removed voter has no address any more. Until C-new is in force it is needed.
+  // `target` has dropped the addresses of removed voters, but they are still needed until C-new
+  // takes effect.
   for (const member of [...leaving, ...(current.memberInfo ?? [])]) {
     if (!remaining.includes(member.id)) memberInfo.set(member.id, member);
   }
@@ -231,6 +257,6 @@ export function enterJoint(
   return withInfo({ voters, outgoing: current.voters, learners }, [...memberInfo.values()]);
 }
 
-/** Returns C-new, which follows a joint configuration. */
+/** Returns C-new, the configuration that follows a joint configuration. */
 export const leaveJoint = ({ voters, learners, memberInfo = [] }: Configuration): Configuration =>
   withInfo({ voters, outgoing: [], learners }, memberInfo);

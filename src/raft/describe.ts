@@ -1,4 +1,7 @@
-/** Raft state as s-expressions, for status output and traces. Equal states give equal text. */
+/**
+ * Formats Raft state as s-expressions for status output and traces. Equal states always produce the
+ * same text.
+ */
 import { formatAddress } from "../base/address.ts";
 import type { NodeId } from "../base/ids.ts";
 import { list, type SexpInput, type SexpList, symbol, tagged } from "../base/sexpr.ts";
@@ -25,7 +28,10 @@ export function describeState(state: RaftState): readonly SexpList[] {
   ];
 }
 
-/** Omits empty groups. */
+/**
+ * Returns the fields that describe a configuration, such as `(voters 1 2 3)`. Empty groups are
+ * omitted.
+ */
 export function describeConfiguration(configuration: Configuration): readonly SexpList[] {
   const { voters, outgoing, learners } = configuration;
   const groups = [tagged("voters", ...voters)];
@@ -41,7 +47,10 @@ export function describeConfiguration(configuration: Configuration): readonly Se
   return groups;
 }
 
-/** `(4 "127.0.0.1:7104" "00000000abcd")`, with `none` for an unknown address or incarnation. */
+/**
+ * Formats a member as `(4 "127.0.0.1:7104" "00000000abcd")`, using `none` for an unknown address or
+ * incarnation.
+ */
 const memberInfoToSexp = ({ id, address, incarnation }: MemberInfo): SexpList =>
   list(
     id,
@@ -49,7 +58,10 @@ const memberInfoToSexp = ({ id, address, incarnation }: MemberInfo): SexpList =>
     incarnation === null ? none : incarnation.toString(16).padStart(12, "0"),
   );
 
-/** `(changing (index 17))` while a membership change is in progress; `index` is that of the current configuration. */
+/**
+ * Returns a field such as `(changing (index 17))` while a membership change is in progress. `index`
+ * is the log index of the current configuration.
+ */
 function describePendingChange({ membership, commitIndex }: RaftState): readonly SexpList[] {
   const { configurationIndex, current } = membership;
   if (configurationIndex <= commitIndex && !isJoint(current)) return [];

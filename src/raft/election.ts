@@ -1,6 +1,7 @@
 /**
- * Leader election (§5.2, §5.4.1) and pre-vote (dissertation 9.6). Servers with a live leader reject candidates, so that
- * a server that cannot hear the leader does not depose it (dissertation 4.2.3).
+ * Leader election (§5.2, §5.4.1) and pre-vote (dissertation 9.6). Servers that have a live leader
+ * reject candidates, so a server that has lost contact with the leader cannot depose it
+ * (dissertation 4.2.3).
  */
 import { assert } from "../base/assert.ts";
 import type { NodeId } from "../base/ids.ts";
@@ -22,7 +23,7 @@ import { becomeFollower, becomeLeader } from "./roles.ts";
 import type { RaftState } from "./state.ts";
 import { reportEvent, resetElectionTimer, send } from "./state.ts";
 
-/** The election timeout has elapsed without a message from the leader. */
+/** Called when the election timeout elapses without a message from the leader. */
 export function onElectionTimeout(state: RaftState): void {
   assert(state.role.kind !== "leader", "a leader has no election timeout");
   if (!canCampaign(state)) return resetElectionTimer(state);
@@ -31,9 +32,10 @@ export function onElectionTimeout(state: RaftState): void {
 }
 
 /**
- * Returns whether this server may start an election: it is a voter, or it was one before an uncommitted configuration
- * removed it. In the second case it can be the only server with the newest entry, so that no other server can win an
- * election (dissertation 4.2.2). Its own vote does not count then.
+ * Returns whether this server may start an election. It must either be a voter, or have been
+ * removed as a voter by a configuration that is not committed yet. In the second case it may be the
+ * only server that has the latest entry, so no other server could win (dissertation 4.2.2). Its own
+ * vote then does not count.
  */
 function canCampaign(state: RaftState): boolean {
   const { membership, settings, commitIndex } = state;
@@ -43,7 +45,10 @@ function canCampaign(state: RaftState): boolean {
   return isVoter(previous, settings.me);
 }
 
-/** Asks the other voters whether an election would succeed. No server changes its term. */
+/**
+ * Asks the other voters whether this server would win an election, without changing any server's
+ * term.
+ */
 function startPreVote(state: RaftState): void {
   const { me } = state.settings;
   state.role = { kind: "pre-candidate", votes: new Map([[me, true]]) };
@@ -56,7 +61,7 @@ function startPreVote(state: RaftState): void {
   countPreVotes(state);
 }
 
-/** Starts an election in a new term and votes for itself. */
+/** Starts an election in a new term, in which this server votes for itself. */
 export function campaign(state: RaftState, reason: CampaignReason): void {
   const { me } = state.settings;
   reportEvent(
@@ -105,7 +110,10 @@ const otherVoters = (state: RaftState): readonly NodeId[] =>
     (id) => id !== state.settings.me && isVoter(state.membership.current, id),
   );
 
-/** Whether this server is the leader, or has received a message from the leader within the minimum election timeout. */
+/**
+ * Returns whether this server is the leader or has heard from the leader within the minimum
+ * election timeout.
+ */
 export function hasRecentLeader(state: RaftState): boolean {
   if (state.role.kind === "leader") return true;
   const silentMsMax = state.settings.timing.electionMsMin + state.leaderSlackMs;
@@ -152,9 +160,10 @@ export function onVoteRequest(state: RaftState, m: VoteRequest): void {
   send(state, { kind: "vote-response", from, to: m.from, term: state.term, answer });
 }
 
-/** Paper Fig. 2, RequestVote RPC, receiver 1 and 2. */
+/** Decides whether to grant a vote (paper Fig. 2, RequestVote RPC, receiver rules 1 and 2). */
 function voteAnswer(state: RaftState, m: VoteRequest): VoteAnswer {
-  // `onMessage` has adopted a higher term, unless `shouldIgnoreVoteRequest` returned true.
+  // `onMessage` adopts a higher term unless `shouldIgnoreVoteRequest` is true, so a higher term
+  // here means that the leader is alive.
   if (m.term > state.term) return "leader-alive";
   if (m.term < state.term) return "stale-term";
   if (state.votedFor !== null && state.votedFor !== m.from) return "already-voted";
@@ -179,7 +188,10 @@ export function onVoteResponse(state: RaftState, m: VoteResponse): void {
   countVotes(state);
 }
 
-/** `votes` has one entry per server, so a duplicated message does not count twice (P6). */
+/**
+ * Tallies the votes and ends the election if it is decided. `votes` has one entry per server, so a
+ * duplicated message is not counted twice (P6).
+ */
 function countVotes(state: RaftState): void {
   if (state.role.kind !== "candidate") return;
   const { votes } = state.role;
@@ -189,7 +201,8 @@ function countVotes(state: RaftState): void {
 }
 
 /**
- * The leader transfers its leadership to this server, which campaigns at once, without a pre-vote (dissertation 3.10).
+ * Handles a leadership transfer to this server by starting an election immediately, without a
+ * pre-vote (dissertation 3.10).
  */
 export function onTimeoutNow(state: RaftState, m: TimeoutNow): void {
   if (m.term < state.term || state.role.kind === "leader") return;
@@ -198,8 +211,9 @@ export function onTimeoutNow(state: RaftState, m: TimeoutNow): void {
 }
 
 /**
- * Whether a vote request of a higher term is rejected without adopting the term. Otherwise a server that cannot hear
- * the leader would depose it (dissertation 4.2.3).
+ * Returns whether a vote request with a higher term should be rejected without adopting that term.
+ * This prevents a server that has lost contact with the leader from deposing it (dissertation
+ * 4.2.3).
  */
 export const shouldIgnoreVoteRequest = (state: RaftState, m: VoteRequest): boolean =>
   m.reason === "timeout" && hasRecentLeader(state);

@@ -1,11 +1,13 @@
 /**
- * Linearizable reads at a follower (dissertation 6.4). The follower requests a read index from the leader and answers
- * its clients as soon as it has applied that index.
+ * Linearizable reads on a follower (dissertation 6.4). The follower requests a read index from the
+ * leader, and answers its clients as soon as it has applied that index.
  *
- * One request covers all reads that arrived before it was sent. A read that arrives later needs a new request: the
- * requested index could be older than a write that completed before that read began (P27). A response that arrives after
- * the next request was sent still completes the reads that its own request covers. Otherwise no read would succeed if the
- * leader's response takes longer than the retry interval.
+ * One request covers all reads that arrived before it was sent. A later read needs a new request,
+ * because the earlier index could miss a write that completed before the read began (P27).
+ *
+ * A response that arrives after a retry was sent still completes the reads that its own request
+ * covers. Otherwise no read would ever succeed if the leader took longer than the retry interval to
+ * respond.
  */
 
 import { addMs, type Millis, type NodeId, noDeadline } from "../base/ids.ts";
@@ -14,16 +16,20 @@ import type { FollowerReads, InflightRequests, RaftState, ReadId } from "./state
 import { replicationLimits, send } from "./state.ts";
 
 /**
- * Request ids start at a random number, so that a response to a request from before a restart matches no new request.
+ * Upper bound for the random initial request ID. Starting at a random ID keeps a response to a
+ * request from before a restart from matching a new request.
  */
 const initialRequestIdMax = 2 ** 40;
 
-/** Called once per batch of inputs. Sends one request for all pending reads, unless a request is in flight. */
+/**
+ * Sends one read index request for all pending reads, unless a request is already in flight. Called
+ * once per batch of inputs.
+ */
 export function forwardReadsToLeader(state: RaftState): void {
   const { followerReads: reads } = state;
   if (reads.inflight === null && reads.pending.length === 0) return;
   const { role } = state;
-  // This server has become leader: it confirms the reads by its next heartbeat round.
+  // This server has become the leader, so it confirms the reads itself in its next heartbeat round.
   if (role.kind === "leader") {
     role.reads.pending.push(
       ...drainReads(reads).map((readId) => ({ kind: "local", readId }) as const),
@@ -57,7 +63,10 @@ function sendFirstRequest(state: RaftState, leader: NodeId): void {
   sendReadIndexRequest(state, followerReads.inflight);
 }
 
-/** The request or its response was lost or delayed. The new request also covers the reads that arrived since. */
+/**
+ * Retries with backoff after a request or its response was lost or delayed. The new request also
+ * covers reads that have arrived in the meantime.
+ */
 function retryRequest(state: RaftState, inflight: InflightRequests): void {
   inflight.retryMs = Math.min(inflight.retryMs * 2, state.settings.timing.electionMsMin);
   inflight.retryAt = addMs(state.now, inflight.retryMs);
@@ -78,7 +87,10 @@ function sendReadIndexRequest(state: RaftState, inflight: InflightRequests): voi
   send(state, { kind: "read-index-request", from, to, term, id });
 }
 
-/** If the leader does not respond, the reads fail, and the clients can try another server. */
+/**
+ * Returns whether the leader has taken too long to respond. The reads then fail, so that clients
+ * can try another server.
+ */
 const hasTimedOut = (state: RaftState, inflight: InflightRequests | null): boolean =>
   inflight !== null && state.now >= addMs(inflight.waitsSince, state.settings.timing.electionMsMax);
 
@@ -100,6 +112,9 @@ export function onReadIndexResponse(state: RaftState, m: ReadIndexResponse): voi
   if (inflight.reads.length === 0) state.followerReads.inflight = null;
 }
 
-/** When the next request must be sent. */
+/**
+ * Returns when the in-flight read index request is due for a retry, or `noDeadline` if there is
+ * none.
+ */
 export const readIndexRetryAt = (state: RaftState): Millis =>
   state.followerReads.inflight?.retryAt ?? noDeadline;

@@ -1,13 +1,17 @@
 /**
- * The leader of an idle cluster sends fewer heartbeats. No message announces that: the interval grows slowly, and each follower
- * expects the next one to be a little longer than the last. All timeouts grow by as much as the interval, so a stall or an outage that a
- * busy cluster survives causes no election in an idle one. An entry, a read or a missing response restores the usual interval.
+ * Reduces the heartbeat rate while the cluster is idle.
+ *
+ * The leader does not announce this. Instead, the interval grows gradually, and each follower
+ * expects the next interval to be slightly longer than the last. All timeouts are extended by the
+ * same amount as the interval, so a stall or outage that a busy cluster would survive does not
+ * cause an election in an idle one. A new entry, a read or a missed response restores the normal
+ * interval.
  */
 import { addMs, minTime } from "../base/ids.ts";
 import type { Leader, RaftState, RaftTiming } from "./state.ts";
 
 const pace = {
-  /** The interval begins to grow after this many heartbeat intervals without work. */
+  /** Number of idle heartbeat intervals after which the interval starts to grow. */
   idleAfterHeartbeats: 16,
   growth: 1.25,
   heartbeatsMax: 3,
@@ -19,7 +23,10 @@ const grown = ({ heartbeatMs, electionMsMin }: RaftTiming, intervalMs: number): 
     Math.min(pace.growth * intervalMs, pace.heartbeatsMax * heartbeatMs, electionMsMin / 3),
   );
 
-/** Called in each turn of the leader, before it sends heartbeats. */
+/**
+ * Restores the normal heartbeat interval if the leader has work to do. Called on each of the
+ * leader's turns, before it sends heartbeats.
+ */
 export function noteWork(state: RaftState, role: Leader, mayIdle: boolean): void {
   const { heartbeatMs } = state.settings.timing;
   const isIdle = mayIdle && role.reads.pending.length === 0 && role.transfer === null;
@@ -30,7 +37,7 @@ export function noteWork(state: RaftState, role: Leader, mayIdle: boolean): void
   role.nextHeartbeatAt = minTime(role.nextHeartbeatAt, addMs(state.now, heartbeatMs));
 }
 
-/** Called before a heartbeat round begins. Returns the time until the next one. */
+/** Returns the interval until the following heartbeat round. Called just before a round starts. */
 export function nextHeartbeatInterval(state: RaftState, role: Leader): number {
   const { timing } = state.settings;
   const { heartbeatMs } = timing;
@@ -42,20 +49,25 @@ export function nextHeartbeatInterval(state: RaftState, role: Leader): number {
   }
   role.pace.intervalMs =
     isIdle && haveAllAnswered ? grown(timing, role.pace.intervalMs) : heartbeatMs;
-  // The silence of a follower may have begun in a long interval.
+  // A follower may have gone silent during a long interval, so the extra slack is kept until all
+  // followers respond or an election timeout has passed.
   if (haveAllAnswered || state.now >= addMs(role.pace.slowedAt, timing.electionMsMax))
     role.pace.slackMs = role.pace.intervalMs - heartbeatMs;
   if (role.pace.intervalMs > heartbeatMs) role.pace.slowedAt = state.now;
   return role.pace.intervalMs;
 }
 
-/** On a follower, before it notes a heartbeat: by how much the next one may be later than a heartbeat interval. */
+/**
+ * Returns how many milliseconds beyond the normal interval the leader's next heartbeat may arrive.
+ * A follower calls this when it receives a heartbeat, before it records the contact.
+ */
 export function leaderSlackAfter(state: RaftState): number {
   const { timing, idles } = state.settings;
   if (idles !== true || state.role.kind !== "follower") return 0;
   if (state.role.leader === null) return 0;
   const intervalMs = state.now - state.lastLeaderContactAt;
-  // A heartbeat that was delayed shortens the following interval.
+  // The slack shrinks only gradually, because a delayed heartbeat makes the following interval look
+  // shorter than it is.
   return Math.max(
     grown(timing, intervalMs) - timing.heartbeatMs,
     state.leaderSlackMs / pace.growth,

@@ -1,6 +1,7 @@
 /**
- * Invariants of one server, checked around every step, in production too. Each check takes constant time. Invariants
- * that involve several servers, such as one leader per term, are checked by the simulator.
+ * Single-server invariants, which are checked around every step, even in production. Each check
+ * takes constant time. The simulator checks invariants that span several servers, such as having
+ * one leader per term.
  */
 import { assert } from "../base/assert.ts";
 import type { LogIndex, NodeId, Term } from "../base/ids.ts";
@@ -26,7 +27,7 @@ export const captureBeforeStep = (state: RaftState): StateBeforeStep => ({
   truncationCount: state.log.truncationCount,
 });
 
-/** Invariants of a single state. */
+/** Checks the invariants that must hold in every state. */
 export function checkState(state: RaftState): void {
   const { log, role } = state;
   assert(log.lastTerm <= state.term, "no log entry has a term higher than the current term");
@@ -54,7 +55,7 @@ function checkLeader(state: RaftState, role: Leader): void {
   }
 }
 
-/** Invariants of a state transition. */
+/** Checks the invariants that must hold across a state transition. */
 export function checkStep(before: StateBeforeStep, after: RaftState): void {
   assert(after.term >= before.term, "the term never decreases");
   assert(after.commitIndex >= before.commitIndex, "the commit index never decreases");

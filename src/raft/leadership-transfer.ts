@@ -1,6 +1,6 @@
 /**
- * Leadership transfer (dissertation 3.10): the leader accepts no new commands, waits until the target has the whole
- * log, and then sends it TimeoutNow.
+ * Leadership transfer (dissertation 3.10). The leader stops accepting commands, waits until the
+ * target has the entire log, and then sends it TimeoutNow.
  */
 import { assert, must } from "../base/assert.ts";
 import type { NodeId } from "../base/ids.ts";
@@ -8,7 +8,10 @@ import { addMs, indexAfter } from "../base/ids.ts";
 import type { Leader, Progress, RaftState } from "./state.ts";
 import { reportEvent, send } from "./state.ts";
 
-/** A voter that has not responded for this many heartbeat intervals is no transfer target. */
+/**
+ * A voter that has not responded for this many heartbeat intervals is not eligible as a transfer
+ * target.
+ */
 const responsiveHeartbeats = 3;
 
 export type TransferResult =
@@ -19,7 +22,7 @@ export type TransferResult =
   /** Another transfer is in progress. */
   | "transferring-leadership";
 
-/** Returns why a transfer to `target` cannot start now, or null. */
+/** Returns the reason why a transfer to `target` cannot start now, or null if it can. */
 export function transferRefusal(
   { role, settings, membership }: RaftState,
   target: NodeId,
@@ -49,8 +52,9 @@ function isSilent({ now, settings }: RaftState, role: Leader, progress: Progress
 }
 
 /**
- * Returns why a transfer to the follower `target` would pause the writes in vain, or null. A
- * follower that has lacked an entry for an election timeout would not get it before the deadline.
+ * Returns the reason why a transfer to the follower `target` would pause writes only to fail, or
+ * null if it is likely to succeed. A follower that has been missing an entry for a whole election
+ * timeout is not expected to catch up before the transfer's deadline.
  */
 export function transferObstacle(state: RaftState, target: NodeId): "silent" | "behind" | null {
   const { role, log, settings } = state;
@@ -63,7 +67,7 @@ export function transferObstacle(state: RaftState, target: NodeId): "silent" | "
   return missingMs >= settings.timing.electionMsMin ? "behind" : null;
 }
 
-/** Returns the responsive voter with the most up-to-date log, or null. */
+/** Returns the responsive voter with the most up-to-date log, or null if there is none. */
 export function bestTransferTarget(state: RaftState): NodeId | null {
   if (state.role.kind !== "leader") return null;
   let best: NodeId | null = null;
@@ -78,8 +82,9 @@ export function bestTransferTarget(state: RaftState): NodeId | null {
 }
 
 /**
- * Called once per batch of inputs. As soon as the target has the whole log, the leader sends TimeoutNow, and repeats it
- * in every heartbeat interval. At the deadline the leader cancels the transfer.
+ * Advances a leadership transfer. Once the target has the entire log, the leader sends TimeoutNow
+ * and resends it every heartbeat interval. It cancels the transfer at the deadline. Called once per
+ * batch of inputs.
  */
 export function continueTransfer(state: RaftState, role: Leader): void {
   const { transfer } = role;

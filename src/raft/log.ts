@@ -1,12 +1,15 @@
 /**
- * The in-memory copy of the log.
+ * The in-memory copy of the Raft log.
  *
  *     base       entries
- *     (3, t1)    4 t1   5 t2   6 t2   7 t4        firstUnrecorded = 6: entries 6 and 7 are not in the journal yet
+ *     (3, t1)    4 t1   5 t2   6 t2   7 t4
+ *                              ^ firstUnrecorded: entries 6 and 7 are not in the journal yet
  *
- * `base` is the last compacted entry, or (0, 0) if the log was never compacted. The snapshot can end after `base`, because
- * some entries are kept for followers that lag. Terms never decrease along the log.
- * Old entries are stored in packed form (packed-entries.ts); this makes no difference to callers.
+ * `base` is the last compacted entry, or (0, 0) if the log has never been compacted. The snapshot
+ * may extend past `base`, because some entries are retained for lagging followers. Terms never
+ * decrease along the log.
+ *
+ * Old entries are stored in packed form (packed-entries.ts), which is transparent to callers.
  */
 import { assert, must } from "../base/assert.ts";
 import type { LogIndex, Millis, Term } from "../base/ids.ts";
@@ -23,19 +26,19 @@ import {
 import { PackedEntries } from "./packed-entries.ts";
 import type { Entry, EntryId } from "./types.ts";
 
-/** Represents the entry before the first one. */
+/** The ID of the imaginary entry that precedes the first log entry. */
 export const zeroEntryId: EntryId = { index: noIndex, term: noTerm };
 
-/** Consecutive entries of one term. Both ends are included. */
+/** An inclusive range of consecutive entries that have the same term. */
 export type TermRange = { readonly from: LogIndex; readonly to: LogIndex; readonly term: Term };
 
 /**
- * A server that repairs its journal describes its remaining entries to peers with at most this many `TermRange`s, plus
- * one for its last entry.
+ * Maximum number of `TermRange`s that a server repairing its journal uses to describe its remaining
+ * entries to peers, not counting one more for its last entry.
  */
 export const termRangesMax = 8;
 
-/** Estimated size of an entry without its body. */
+/** Estimated size of an entry, excluding its body. */
 export const entryOverheadBytes = 32;
 
 export const estimatedEntryBytes = (entry: Entry): number =>
@@ -48,15 +51,19 @@ function estimatedBodyBytes(entry: Entry): number {
 }
 
 /**
- * Compares two logs by their last entries (§5.4.1). The log with the higher last term is more up to date; if the terms
- * are equal, the longer log.
+ * Returns whether the log ending at `last` is less up to date than the log ending at `other`
+ * (§5.4.1). The log with the higher last term is more up to date. If the terms are equal, the
+ * longer log is.
  */
 export const isLessUpToDate = (last: EntryId, other: EntryId): boolean =>
   last.term !== other.term ? last.term < other.term : last.index < other.index;
 
 export type PackingOptions = {
   readonly entriesPerBlock: number;
-  /** Number of newest entries that are not packed, because they are about to be sent to followers and applied. */
+  /**
+   * Number of recent entries that are left unpacked, because they are about to be replicated and
+   * applied.
+   */
   readonly recentCount: number;
 };
 
@@ -65,17 +72,23 @@ export const defaultPacking: PackingOptions = { entriesPerBlock: 256, recentCoun
 export class Log {
   /** The entry before the first one in this log. */
   base: EntryId;
-  /** Only this class changes it. It is no getter, because a turn reads it about twenty times. */
+  /**
+   * Index of the last entry. Only this class may modify it. It is a field rather than a getter
+   * because each replica turn reads it about 20 times.
+   */
   lastIndex: LogIndex;
   /** The value of `lastTime` while the log has no entries. */
   #baseTime: Millis;
   readonly #packed: PackedEntries;
-  /** The entries after the packed ones. */
+  /** The unpacked entries, which follow the packed ones. */
   #entries: Entry[];
   readonly #recentCount: number;
   /** Index of the first entry that has not been passed to the journal. */
   #firstUnrecorded: LogIndex;
-  /** Counts truncations, so that the invariants can check that a leader never truncates its log. */
+  /**
+   * Number of truncations so far. The invariant checks use it to verify that a leader never
+   * truncates its log.
+   */
   truncationCount = 0;
 
   constructor(
@@ -115,7 +128,10 @@ export class Log {
     return { index: this.lastIndex, term: this.lastTerm };
   }
 
-  /** Returns null if `index` is before `base` or after the last entry. */
+  /**
+   * Returns the term of the entry at `index`, or null if `index` is before `base` or after the last
+   * entry.
+   */
   termAt(index: LogIndex): Term | null {
     if (index === this.base.index) return this.base.term;
     const offset = index - this.base.index - 1;
@@ -124,7 +140,7 @@ export class Log {
     return offset < 0 ? null : this.#packed.termAt(offset);
   }
 
-  /** `index` must be in the log. */
+  /** Returns the entry at `index`, which must be in the log. */
   entryAt(index: LogIndex): Entry {
     const offset = index - this.base.index - 1;
     const { count } = this.#packed;
@@ -132,7 +148,10 @@ export class Log {
     return must(this.#entries[offset - count], "the requested entry is in the log");
   }
 
-  /** The estimated size of the packed block that ends at `index`, or null if no block ends there. */
+  /**
+   * Returns the estimated size of the packed block that ends at `index`, or null if no block ends
+   * there.
+   */
   #blockBytesAt(index: LogIndex): number | null {
     const block = this.#packed.blockEndingAt(index - this.base.index - 1);
     if (block === null) return null;
@@ -141,7 +160,10 @@ export class Log {
     return bytes;
   }
 
-  /** Packs whole blocks of entries that are applied and passed to the journal, except for the newest `recentCount`. */
+  /**
+   * Packs entries that have been applied and passed to the journal, in whole blocks. The newest
+   * `recentCount` entries stay unpacked.
+   */
   packApplied(applied: LogIndex): void {
     const packed = this.#packed;
     const entries = this.#entries;
@@ -167,8 +189,8 @@ export class Log {
   }
 
   /**
-   * Removes the entry `from` and all entries after it, because they conflict with the leader's log (paper Fig. 2,
-   * AppendEntries RPC, receiver 3).
+   * Removes the entry at `from` and all later entries, because they conflict with the leader's log
+   * (paper Fig. 2, AppendEntries RPC, receiver rule 3).
    */
   truncate(from: LogIndex, commitIndex: LogIndex): void {
     assert(from > commitIndex, "a committed entry is never truncated");
@@ -180,7 +202,10 @@ export class Log {
     this.truncationCount += 1;
   }
 
-  /** Removes the entries up to and including `to`, because a snapshot contains them (dissertation 5.1). */
+  /**
+   * Removes the entries up to and including `to`, which must be covered by a snapshot (dissertation
+   * 5.1).
+   */
   compact(to: LogIndex): void {
     if (to <= this.base.index) return;
     assert(to < this.#firstUnrecorded, "compacted entries have been passed to the journal");
@@ -192,7 +217,9 @@ export class Log {
     this.#baseTime = time;
   }
 
-  /** Discards the whole log and restarts it after `base`, the last entry of an installed snapshot. */
+  /**
+   * Discards the whole log and restarts it after `base`, the last entry of an installed snapshot.
+   */
   resetTo(base: EntryId, time: Millis): void {
     assert(this.termAt(base.index) !== base.term, "a log that contains the entry is not discarded");
     if (this.lastIndex > this.base.index) this.truncationCount += 1;
@@ -205,8 +232,8 @@ export class Log {
   }
 
   /**
-   * Returns the lowest index to compact to, so that of the entries up to `last` at most `retain.entries` entries and
-   * `retain.bytes` bytes remain.
+   * Returns the lowest index that the log can be compacted to while retaining at most
+   * `retain.entries` entries and `retain.bytes` bytes. Only entries up to `last` are counted.
    */
   compactionPoint(
     last: LogIndex,
@@ -216,7 +243,8 @@ export class Log {
     let index = last;
     let bytes = 0;
     while (index > this.base.index && entryCount(index, last) < retain.entries) {
-      // Counts whole blocks where possible: counting 250,000 entries one by one would block the node for 10 ms.
+      // Whole blocks are counted where possible, because counting 250,000 entries one by one would
+      // block the node for 10 ms.
       const blockBytes = this.#blockBytesAt(index);
       const hasRoomForBlock = entryCount(index, last) + entriesPerBlock <= retain.entries;
       if (blockBytes !== null && hasRoomForBlock && bytes + blockBytes <= retain.bytes) {
@@ -231,7 +259,10 @@ export class Log {
     return index;
   }
 
-  /** Returns entries from `from` on, up to `bytesMax`. Returns at least one entry if the log has one. */
+  /**
+   * Returns the entries starting at `from`, up to a total size of `bytesMax`. The first entry is
+   * always included, even if it exceeds the limit.
+   */
   entriesFrom(from: LogIndex, bytesMax: number): readonly Entry[] {
     assert(from >= this.firstIndex, "the requested entries have not been compacted");
     const entries: Entry[] = [];
@@ -246,8 +277,9 @@ export class Log {
   }
 
   /**
-   * Returns the last entry at or before `index` whose term is at most `term`. Leader and follower use it to skip whole
-   * terms when their logs conflict (§5.3, end). Returns null if that entry was compacted.
+   * Returns the last entry at or before `index` whose term is at most `term`, or null if that entry
+   * has been compacted. Leaders and followers use this to skip whole terms when their logs conflict
+   * (end of §5.3).
    */
   findConflictByTerm(index: LogIndex, term: Term): EntryId | null {
     const { base } = this;
@@ -258,7 +290,7 @@ export class Log {
     return at === base.index && base.term <= term ? base : null;
   }
 
-  /** Returns the entries that the journal does not have yet, and marks them as passed to the journal. */
+  /** Returns the entries that have not been passed to the journal yet, and marks them as passed. */
   drainUnrecorded(): readonly Entry[] {
     if (this.#firstUnrecorded > this.lastIndex) return noEntries;
     const first = this.#firstUnrecorded - this.base.index - 1 - this.#packed.count;

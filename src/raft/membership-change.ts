@@ -1,11 +1,13 @@
 /**
- * Membership changes by joint consensus (dissertation 4.3).
+ * Membership changes using joint consensus (dissertation 4.3).
  *
- * The leader appends the joint configuration C-old,new, which is in force at once. When both majorities have committed
- * it, the leader appends C-new. A change that does not affect the voters needs no joint configuration.
+ * The leader appends the joint configuration C-old,new, which takes effect immediately. Once both
+ * majorities have committed it, the leader appends C-new. A change that does not affect the voters
+ * skips the joint configuration.
  *
- * Only one change is in progress at a time. A new leader starts none before it has committed an entry of its own term,
- * because it does not know earlier whether its predecessor's change is committed (P19).
+ * Only one change can be in progress at a time. A new leader must commit an entry of its own term
+ * before it starts a change, because until then it cannot know whether its predecessor's change is
+ * committed (P19).
  */
 import { assert } from "../base/assert.ts";
 import type { NodeId } from "../base/ids.ts";
@@ -19,19 +21,25 @@ import type { Leader, Progress, RaftState } from "./state.ts";
 import { reportEvent, send } from "./state.ts";
 import type { Configuration, MemberInfo } from "./types.ts";
 
-/** Why a membership change cannot start now. Except for "not-leader", a retry can succeed later. */
+/**
+ * The reason why a membership change cannot start now. A later retry may succeed, except after
+ * "not-leader".
+ */
 export type MembershipChangeRefusal =
   | "not-leader"
   | "transferring-leadership"
   | "change-in-progress"
   /** The leader has not committed an entry of its term yet. */
   | "no-commit-in-term"
-  /** A learner lags so far behind that commits would wait for it if it were a voter. */
+  /** A learner is so far behind that promoting it would delay commits. */
   | "not-caught-up"
-  /** No majority of the new voters responds, so the change could not be completed. */
+  /** A majority of the new voters is not responding, so the change could not complete. */
   | "would-lose-quorum";
 
-/** Returns null if the change to `target` can start now. Without `target`, checks only the state of the leader. */
+/**
+ * Returns the reason why a change to `target` cannot start now, or null if it can. If `target` is
+ * null, only the leader's own state is checked.
+ */
 export function membershipChangeRefusal(
   state: RaftState,
   target: Configuration | null,
@@ -54,8 +62,8 @@ const haveSameVoters = (a: Configuration, b: Configuration): boolean =>
   a.voters.length === b.voters.length && a.voters.every((id, at) => id === b.voters[at]);
 
 /**
- * Whether a learner can be promoted without delaying commits: its last catch-up round took less than an election
- * timeout, and so does the current one so far (dissertation 4.2.1).
+ * Returns whether a learner can be promoted without delaying commits. Both its last catch-up round
+ * and the current one so far must have taken less than an election timeout (dissertation 4.2.1).
  */
 function isCaughtUp(state: RaftState, { matchIndex, catchUp, lastContactAt }: Progress): boolean {
   const { electionMsMin } = state.settings.timing;
@@ -64,7 +72,9 @@ function isCaughtUp(state: RaftState, { matchIndex, catchUp, lastContactAt }: Pr
   return Math.max(catchUp.lastRoundMs, state.now - catchUp.roundStartedAt) < electionMsMin;
 }
 
-/** Whether a majority of the new voters has responded within the minimum election timeout. */
+/**
+ * Returns whether a majority of the new voters has responded within the minimum election timeout.
+ */
 function hasReachableQuorum(state: RaftState, role: Leader, target: Configuration): boolean {
   const lastContactAt = (id: NodeId): number => {
     if (id === state.settings.me) return state.now;
@@ -74,7 +84,10 @@ function hasReachableQuorum(state: RaftState, role: Leader, target: Configuratio
   return state.now - quorumValue(target, lastContactAt) < electionMsMin;
 }
 
-/** Does nothing if `membershipChangeRefusal` returns a reason. */
+/**
+ * Starts a change to the `target` configuration. Does nothing if `membershipChangeRefusal` returns
+ * a reason.
+ */
 export function startMembershipChange(
   state: RaftState,
   { target, leaving }: { readonly target: Configuration; readonly leaving: readonly MemberInfo[] },
@@ -111,8 +124,9 @@ const formatVoterChange = (from: Configuration, to: Configuration): string => {
 };
 
 /**
- * Called once per batch of inputs. If the joint configuration is committed, appends C-new. If C-new is committed and
- * this server is not a voter in it, the server steps down. Returns whether this server is still the leader.
+ * Advances a membership change. Once the joint configuration is committed, the leader appends
+ * C-new. Once C-new is committed, the leader steps down if it is no longer a voter. Called once per
+ * batch of inputs, and returns whether this server is still the leader.
  */
 export function continueMembershipChange(state: RaftState, role: Leader): boolean {
   const { membership, commitIndex } = state;
@@ -127,7 +141,10 @@ export function continueMembershipChange(state: RaftState, role: Leader): boolea
   return false;
 }
 
-/** Sends TimeoutNow to the most up-to-date voter, so that the cluster does not wait for an election timeout (4.2.2). */
+/**
+ * Steps down after this leader has been removed. It first sends TimeoutNow to the most up-to-date
+ * voter, so that the cluster does not have to wait for an election timeout (dissertation 4.2.2).
+ */
 function stepDownRemovedLeader(state: RaftState): void {
   const { me } = state.settings;
   const successor = bestTransferTarget(state);

@@ -1,24 +1,26 @@
 /**
- * The configuration in force: the latest one in the log, whether it is committed or not, from the moment it is appended
- * (dissertation 4.1). If its entry is truncated, the previous configuration is in force again.
+ * Tracks the active configuration, which is the latest one in the log. A configuration takes effect
+ * as soon as it is appended, whether or not it is committed (dissertation 4.1). If its entry is
+ * truncated, the previous configuration takes effect again.
  */
 import { assert, must } from "../base/assert.ts";
 import type { LogIndex, NodeId } from "../base/ids.ts";
 import type { Configuration, Entry } from "./types.ts";
 
 export const membershipLimits = {
-  /** Voters, outgoing voters and learners together. */
+  /** Maximum total number of voters, outgoing voters and learners. */
   membersMax: 62,
   /**
-   * Former members whose incarnations are stored, so that no other server gets their ids. The configuration must fit
-   * into the header of a segment. Beyond this number, the lowest ids are dropped.
+   * Maximum number of former members whose incarnations are kept to prevent reuse of their IDs. It
+   * is limited because the configuration must fit in a journal segment's header. Beyond the limit,
+   * the lowest IDs are dropped.
    */
   formerMembersMax: 1000,
 } as const;
 
 type ConfigurationAt = { readonly index: LogIndex; readonly configuration: Configuration };
 
-/** Returns the rule that a configuration violates, or null. */
+/** Returns a description of the rule that the configuration violates, or null if it is valid. */
 export function configurationProblem(configuration: Configuration): string | null {
   const { voters, outgoing, learners } = configuration;
   for (const group of [voters, outgoing, learners]) {
@@ -41,13 +43,18 @@ export function configurationProblem(configuration: Configuration): string | nul
   return null;
 }
 
-/** Initial configuration of a server that joins an existing cluster. It waits for a message from the leader. */
+/**
+ * The initial configuration of a server that is joining an existing cluster. Such a server waits to
+ * hear from the leader.
+ */
 export const emptyConfiguration: Configuration = { voters: [], outgoing: [], learners: [] };
 
 export class Membership {
-  /** All configurations that can still come into force or be requested, oldest first. */
+  /**
+   * Every configuration that may still become active again or be looked up by index, oldest first.
+   */
   readonly #history: ConfigurationAt[];
-  /** Number of configurations that were removed because their entries were truncated. */
+  /** Number of configurations that were rolled back because their entries were truncated. */
   rollbackCount = 0;
 
   constructor(base: ConfigurationAt, log: readonly Entry[]) {
@@ -66,7 +73,10 @@ export class Membership {
     return this.#history[this.#history.length - 1]!.index;
   }
 
-  /** The configuration that would be in force if the current one were truncated; null if there is none. */
+  /**
+   * The configuration that would become active if the current one were truncated, or null if there
+   * is none.
+   */
   get previous(): Configuration | null {
     return this.#history[this.#history.length - 2]?.configuration ?? null;
   }
@@ -77,7 +87,7 @@ export class Membership {
     this.#history.push({ index: entry.index, configuration: entry.body });
   }
 
-  /** Returns the configuration that was in force at `index`, which must not be compacted. */
+  /** Returns the configuration that was active at `index`, which must not have been compacted. */
   configurationAt(index: LogIndex): Configuration {
     const latest = this.#history.findLast((item) => item.index <= index) ?? this.#history[0];
     return must(latest, "the history is not empty").configuration;
@@ -87,7 +97,7 @@ export class Membership {
     while (this.#history[1] !== undefined && this.#history[1].index <= to) this.#history.shift();
   }
 
-  /** The log was discarded and restarts after `base.index`. */
+  /** Called when the log is discarded and restarts after `base.index`. */
   onReset(base: ConfigurationAt): void {
     assert(
       configurationProblem(base.configuration) === null,
@@ -97,7 +107,7 @@ export class Membership {
     this.#history.push(base);
   }
 
-  /** The entries from `from` on were truncated. */
+  /** Rolls back the configurations at or after `from`, whose entries have been truncated. */
   onTruncated(from: LogIndex): void {
     while (this.#history.length > 1 && this.configurationIndex >= from) {
       this.#history.pop();
@@ -106,13 +116,13 @@ export class Membership {
   }
 }
 
-/** Whether `id` votes in this configuration; in a joint one, in either group. */
+/** Returns whether `id` is a voter. In a joint configuration, both old and new voters count. */
 export const isVoter = (configuration: Configuration, id: NodeId): boolean =>
   configuration.voters.includes(id) || configuration.outgoing.includes(id);
 
 export const isJoint = (configuration: Configuration): boolean => configuration.outgoing.length > 0;
 
-/** Returns all voters and learners, sorted. */
+/** Returns the sorted IDs of all voters and learners. */
 export function memberIds(configuration: Configuration): readonly NodeId[] {
   const all = new Set([
     ...configuration.voters,

@@ -1,13 +1,16 @@
 /**
- * The messages between servers. A type that implements an RPC of the paper names it. The network may lose, duplicate,
- * delay and reorder messages.
+ * The Raft messages that servers exchange. Where a message corresponds to an RPC in the paper, its
+ * comment names that RPC. The network may lose, duplicate, delay and reorder messages.
  */
 import type { LogIndex, Millis, NodeId, Term } from "../base/ids.ts";
 import type { Entry, EntryId, SnapshotId } from "./types.ts";
 
 type Envelope = { readonly from: NodeId; readonly to: NodeId; readonly term: Term };
 
-/** Why a candidate campaigns. With "transfer", servers vote although the leader is alive (dissertation 4.2.3). */
+/**
+ * The reason for an election. With "transfer", servers vote even if the leader is still alive
+ * (dissertation 4.2.3).
+ */
 export type CampaignReason = "timeout" | "transfer";
 
 export type VoteAnswer =
@@ -20,21 +23,24 @@ export type VoteAnswer =
   | "leader-alive";
 
 /**
- * Pre-candidate to voters: would you vote for me in `term`? (dissertation 9.6). `term` is the pre-candidate's current
- * term + 1. No server changes its term because of this message.
+ * Pre-candidate to voters: asks whether they would vote for the sender in `term`, which is its
+ * current term + 1 (dissertation 9.6). This message never changes any server's term.
  */
 export type PreVoteRequest = Envelope & {
   readonly kind: "pre-vote-request";
   readonly lastEntry: EntryId;
 };
 
-/** `term` is the term of the request if the pre-vote is granted, otherwise the voter's current term. */
+/**
+ * Voter to pre-candidate. `term` is the request's term if the pre-vote is granted, and the voter's
+ * current term otherwise.
+ */
 export type PreVoteResponse = Envelope & {
   readonly kind: "pre-vote-response";
   readonly answer: VoteAnswer;
 };
 
-/** Candidate to voters (paper Fig. 2, RequestVote RPC). */
+/** Candidate to voters: requests a vote (paper Fig. 2, RequestVote RPC). */
 export type VoteRequest = Envelope & {
   readonly kind: "vote-request";
   readonly lastEntry: EntryId;
@@ -47,62 +53,78 @@ export type VoteResponse = Envelope & {
   readonly answer: VoteAnswer;
 };
 
-/** Leader to follower (paper Fig. 2, AppendEntries RPC). `entries` is empty if the leader probes at the end of its log. */
+/**
+ * Leader to follower: replicates log entries (paper Fig. 2, AppendEntries RPC). `entries` is empty
+ * if the leader is probing at the end of its log.
+ */
 export type AppendRequest = Envelope & {
   readonly kind: "append-request";
   /** The entry before `entries` (prevLogIndex and prevLogTerm). */
   readonly previous: EntryId;
   readonly entries: readonly Entry[];
-  /** The leader's commit index, but at most the index of the last entry in this message. */
+  /** The leader's commit index, capped at the index of the last entry in this message. */
   readonly commitIndex: LogIndex;
 };
 
 export type AppendAnswer =
-  /** The follower's log matches the leader's up to `index`, and the follower has these entries on disk. */
+  /**
+   * The follower's log matches the leader's up to `index`, and the follower has these entries on
+   * disk.
+   */
   | { readonly kind: "accepted"; readonly index: LogIndex }
   /**
-   * The follower's log does not contain the entry `previous` of the request. `hint` is the follower's last entry that
-   * can match: the last one at or before `previous` whose term is not higher (§5.3, end).
+   * The follower's log does not contain the request's `previous` entry. `hint` is the follower's
+   * last entry that could still match: the last one at or before `previous` whose term is not
+   * higher (end of §5.3).
    */
   | { readonly kind: "rejected"; readonly previous: LogIndex; readonly hint: EntryId };
 
-/** Follower to leader. */
+/** Follower to leader: accepts or rejects an AppendRequest. */
 export type AppendResponse = Envelope & {
   readonly kind: "append-response";
   readonly answer: AppendAnswer;
 };
 
 /**
- * Leader to all other members. Unlike the paper's empty AppendEntries RPC, it does not compare logs (see
- * replication.ts).
+ * Leader to all other members. Unlike the paper's empty AppendEntries RPC, it does not compare logs
+ * (see replication.ts).
  */
 export type Heartbeat = Envelope & {
   readonly kind: "heartbeat";
-  /** The leader's commit index, but at most the receiver's `matchIndex`. */
+  /** The leader's commit index, capped at the receiver's `matchIndex`. */
   readonly commitIndex: LogIndex;
   /**
-   * Number of the heartbeat round in this term. If a quorum answers a round, the sender was still the leader when the
-   * round began.
+   * The number of the heartbeat round within this term. If a quorum acknowledges a round, the
+   * sender was still the leader when that round began.
    */
   readonly round: number;
-  /** The leader's cluster time, rounded down. If the receiver becomes leader, it may continue from this time (`initialClusterTime`). */
+  /**
+   * The leader's cluster time, rounded down. If the receiver becomes leader, it may resume the
+   * clock from this value (see `initialClusterTime`).
+   */
   readonly clusterTime: Millis;
 };
 
-/** Follower to leader. It waits for the follower's term to be on disk, but not for entries. */
+/**
+ * Follower to leader: acknowledges a heartbeat. Before sending it, the follower waits for its term
+ * to be on disk, but not for its entries.
+ */
 export type HeartbeatResponse = Envelope & {
   readonly kind: "heartbeat-response";
-  /** The round of the heartbeat, or 0 if the heartbeat was from an older term. */
+  /** The heartbeat's round, or 0 if the heartbeat was from an older term. */
   readonly round: number;
   /**
-   * Highest index up to which the follower knows that its log matches the leader's: its commit index, or the last index
-   * that an append of this leader has confirmed since the follower started. If it is lower than what the follower had
-   * acknowledged when the round began (`matchIndexAtRound`), the follower has restarted and may have lost entries.
+   * The highest index at which the follower knows that its log matches the leader's. This is the
+   * higher of its commit index and the last index confirmed by an append from this leader since the
+   * follower started.
+   *
+   * If it is lower than what the follower had acknowledged when the round began
+   * (`matchIndexAtRound`), the follower has restarted and may have lost entries.
    */
   readonly matchIndex: LogIndex;
 };
 
-/** Leader to follower: part of a snapshot file (paper Fig. 13, InstallSnapshot RPC). */
+/** Leader to follower: one chunk of a snapshot file (paper Fig. 13, InstallSnapshot RPC). */
 export type SnapshotRequest = Envelope & {
   readonly kind: "snapshot-request";
   readonly snapshot: SnapshotId;
@@ -111,8 +133,8 @@ export type SnapshotRequest = Envelope & {
 };
 
 /**
- * Follower to leader: the follower has the first `receivedBytes` bytes of the snapshot. An AppendResponse confirms the
- * installation.
+ * Follower to leader: acknowledges the first `receivedBytes` bytes of the snapshot. Installation is
+ * confirmed separately, with an AppendResponse.
  */
 export type SnapshotResponse = Envelope & {
   readonly kind: "snapshot-response";
@@ -123,13 +145,19 @@ export type SnapshotResponse = Envelope & {
 /** Leader to the target of a leadership transfer: start an election now (dissertation 3.10). */
 export type TimeoutNow = Envelope & { readonly kind: "timeout-now" };
 
-/** Follower to leader: requests a read index (dissertation 6.4). Every request, also a retry, has a new `id`. */
+/**
+ * Follower to leader: requests a read index (dissertation 6.4). Every request has a new `id`, even
+ * a retry.
+ */
 export type ReadIndexRequest = Envelope & {
   readonly kind: "read-index-request";
   readonly id: number;
 };
 
-/** Leader to follower, after a quorum has answered a heartbeat round that began after the request arrived. */
+/**
+ * Leader to follower: returns the read index. Sent once a quorum has acknowledged a heartbeat round
+ * that began after the request arrived.
+ */
 export type ReadIndexResponse = Envelope & {
   readonly kind: "read-index-response";
   readonly id: number;
