@@ -1,6 +1,6 @@
 /**
- * Runs one command line: parses it, runs the command, prints an error on stderr, and returns the
- * exit code. Reads no global state, so tests can run it in their own process.
+ * Runs one command line: parses it, runs the command, prints any error to stderr, and returns the
+ * exit code. It reads no global state, so tests can call it in-process.
  */
 import { must } from "../base/assert.ts";
 import { exitCodes } from "../base/error.ts";
@@ -29,11 +29,17 @@ type ProcessStream = { readonly sink: OutputSink; readonly isTerminal: boolean }
 type ProcessIO = {
   readonly argv: readonly string[];
   readonly environment: Environment;
-  /** Names of earlier releases. If absent, only the current names are accepted and printed. */
+  /**
+   * The aliases for names from earlier releases. If omitted, only the current names are accepted
+   * and printed.
+   */
   readonly aliases?: readonly Alias[];
   readonly isStdinTerminal: boolean;
   readonly columns?: CommandContext["columns"];
-  /** Set by the prompt and by tests. If absent, each command connects to the cluster that its flags name. */
+  /**
+   * The client context, set by the interactive prompt and by tests. If omitted, each command
+   * connects to the cluster that its flags select.
+   */
   readonly client?: ClientContext;
   readonly stdout: ProcessStream;
   readonly stderr: ProcessStream;
@@ -69,7 +75,8 @@ async function runParsed(root: NamedCommand, context: CommandContext): Promise<C
     return exitCodes.ok;
   }
   if (help === true) {
-    // A pager shows the help on the terminal too.
+    // The terminal's width is used even if stdout is a pipe, because a pager also displays the help
+    // on the terminal.
     const columns = columnsOf(context, { isTerminal: true });
     await output.printLine(await formatHelp(command, { colors: output.colors, columns }));
     return exitCodes.ok;

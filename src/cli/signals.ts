@@ -1,11 +1,13 @@
 /**
- * Receives SIGINT, SIGTERM and SIGHUP as values to await. While an instance exists, these signals do
- * not end the process.
+ * Turns SIGINT, SIGTERM and SIGHUP into values that can be awaited. These signals do not terminate
+ * the process while a `Signals` instance is open.
  */
 
 /**
- * One Ctrl-C can arrive twice (from the terminal, and forwarded by a parent process such as npm),
- * or after it has already ended the command. A second Ctrl-C of the user comes later than this.
+ * The window within which a second signal is treated as a duplicate. A single Ctrl-C can arrive
+ * twice, once from the terminal and once forwarded by a parent process such as npm, and may even
+ * arrive after it has already stopped the command. A deliberate second Ctrl-C takes longer than
+ * this.
  */
 export const duplicateSignalMs = 300;
 
@@ -26,8 +28,9 @@ export class Signals {
   }
 
   /**
-   * Delivers a signal. Callers in raw terminal mode call it for Ctrl-C. A signal that arrives twice
-   * at once, from the terminal and from a parent process, counts once.
+   * Delivers a signal. Code that puts the terminal in raw mode calls this for Ctrl-C. A signal that
+   * arrives twice in quick succession, from the terminal and from a parent process, is delivered
+   * only once.
    */
   readonly raise = (name: SignalName): void => {
     const now = this.#now();
@@ -39,7 +42,10 @@ export class Signals {
     else resolve(name);
   };
 
-  /** Resolves with the next signal. Only the promise of the latest call is resolved. */
+  /**
+   * Resolves with the next signal. If this is called again before a signal arrives, only the most
+   * recent promise is resolved.
+   */
   next(): Promise<SignalName> {
     const pending = this.#pending.shift();
     if (pending !== undefined) return Promise.resolve(pending);
@@ -48,7 +54,10 @@ export class Signals {
     });
   }
 
-  /** If the last signal may arrive a second time, that must not end the process either. */
+  /**
+   * Removes the signal handlers. If a duplicate of the last signal could still arrive, the removal
+   * is delayed so that the duplicate does not kill the process.
+   */
   close(): void {
     const removeListeners = (): void => {
       for (const name of signalNames) process.off(name, this.raise);
@@ -59,7 +68,10 @@ export class Signals {
   }
 }
 
-/** The signal that interrupts a command, both to await and to check. */
+/**
+ * Creates a holder for the signal that interrupts a command. The signal can be awaited with
+ * `interrupted`, or checked synchronously with `interruptedBy`.
+ */
 export function createInterruption() {
   const { promise, resolve } = Promise.withResolvers<SignalName>();
   let received: SignalName | null = null;
@@ -70,7 +82,7 @@ export function createInterruption() {
   return { interrupt, interrupted: promise, interruptedBy: () => received };
 }
 
-/** Thrown by a command that a signal has ended. */
+/** Thrown when a command is interrupted by a signal. */
 export class Interrupted extends Error {
   readonly signal: SignalName;
 
@@ -81,8 +93,8 @@ export class Interrupted extends Error {
 }
 
 /**
- * Calls `poll` repeatedly, with a pause of `everyMs`, until a signal arrives. Returns the signal. A long `poll` should end
- * early when `isInterrupted` returns true.
+ * Calls `poll` repeatedly, waiting `everyMs` between calls, until a signal arrives. Returns that
+ * signal. A long-running `poll` should return early once `isInterrupted` returns true.
  */
 export async function pollUntilSignal(
   everyMs: number,

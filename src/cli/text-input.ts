@@ -1,9 +1,12 @@
-/** Reads a script or an import as text, from a file or a pipe. */
+/** Reads a script or import data as text, from a file or a pipe. */
 
 import { exitCodes, OperatorError } from "../base/error.ts";
 import { EncodingError, TextFileDecoder } from "../base/text-file.ts";
 
-/** Yields the text in pieces; a line feed is the last character of its piece. Throws at the first line that cannot be decoded. */
+/**
+ * Decodes the input and yields it in pieces, where a line feed always ends its piece. Throws at the
+ * first line that cannot be decoded.
+ */
 export async function* readText(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<string> {
   const decoder = new TextFileDecoder();
   try {

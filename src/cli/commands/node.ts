@@ -60,7 +60,10 @@ import {
   warnIfEtcdIsOpen,
 } from "./cluster/tls.ts";
 
-/** Flags that `cluster up` accepts too and passes to the nodes that it starts. */
+/**
+ * The tuning flags of `node`. `cluster up` accepts them too, and passes them on to the nodes that
+ * it starts.
+ */
 export const tuningArgs = {
   heartbeat: option(
     "Interval between heartbeats of the leader",
@@ -99,7 +102,10 @@ export const tuningArgs = {
   },
 } as const satisfies ArgsDef;
 
-/** `processes`: those that share the memory of this machine. */
+/**
+ * Converts the tuning flags to node settings. `processes` counts the processes that share this
+ * machine's memory, which determines the default memory limit.
+ */
 export const parseTuning = (
   args: ArgValues<typeof tuningArgs>,
   addresses: Iterable<Address>,
@@ -116,7 +122,8 @@ export const parseTuning = (
 });
 
 /**
- * A flag for one start, not a setting: a node that was always started with it would accept every old backup.
+ * The `--accept-copied-data` flag. It is a one-time action rather than a setting, because a node
+ * that was always started with it would accept any old backup.
  */
 export const acceptCopyFlag = flag(
   "Accept data files that were copied or moved here while the node was stopped, then exit",
@@ -269,7 +276,10 @@ function parseNodeConfig(args: NodeFlags): NodeConfig {
   };
 }
 
-/** With `--etcd-advertise` alone, a node announces a server that runs beside it. */
+/**
+ * Returns the etcd client URLs that the node advertises. With `--etcd-advertise` but no `--etcd`,
+ * the node advertises an etcd server that runs separately.
+ */
 function clientUrlsOf(args: NodeFlags, { host: nodeHost }: Address): readonly string[] {
   const { etcd: listen, "etcd-advertise": urls } = args;
   if (urls !== undefined || listen === undefined) return urls ?? [];
@@ -277,7 +287,10 @@ function clientUrlsOf(args: NodeFlags, { host: nodeHost }: Address): readonly st
   return defaultClientUrls({ listen, nodeHost, certificate });
 }
 
-/** A node never runs without a secret by accident, for example because the file was lost. */
+/**
+ * Throws unless the node has either a secret or `--insecure`, but not both. This keeps a node from
+ * running without a secret by accident, for example because the file was lost.
+ */
 function checkInsecureFlag(
   { insecure = false }: NodeFlags,
   { id, secretFile, dataFolder }: NodeConfig,
@@ -303,11 +316,17 @@ function checkInsecureFlag(
   });
 }
 
-/** 0: a joining node learns the cluster id from the cluster. */
+/**
+ * Returns the cluster ID to use if `--cluster-id` is not given. A joining node uses 0, and learns
+ * the real ID from the cluster.
+ */
 const defaultClusterId = (peers: NodeConfig["peers"], join: JoinOptions | null): number =>
   join === null ? derivedClusterId(peers) : 0;
 
-/** The effective configuration, as flags or as JSON. It contains the path of the secret file, never the secret. */
+/**
+ * Formats the effective configuration as flags or as JSON. The output contains the path of the
+ * secret file, but never the secret itself.
+ */
 function configResult(config: NodeConfig): CommandResult {
   const { dataFolder, join, ...settings } = config;
   return {
@@ -329,7 +348,7 @@ function configResult(config: NodeConfig): CommandResult {
   };
 }
 
-/** Parses `--join` and the flags that depend on it; null if `--join` is not given. */
+/** Parses `--join` and the flags that depend on it. Returns null if `--join` is not given. */
 function parseJoinFlags(args: NodeFlags): JoinOptions | null {
   const { join, learner = false, peers } = args;
   const replaces = args.replaces ?? null;

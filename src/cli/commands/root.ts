@@ -1,4 +1,7 @@
-/** Root of the command tree. Subcommands are loaded when needed, so `--version` loads none. */
+/**
+ * The root of the command tree. Subcommands are loaded on demand, so `--version` does not load any
+ * of them.
+ */
 import { group, named } from "../command.ts";
 
 export const rootCommand = named(

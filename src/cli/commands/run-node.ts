@@ -1,4 +1,7 @@
-/** Runs a node as a process: adds signals, the messages of a supervisor, and the gateways to node/start-node.ts. */
+/**
+ * Runs a node as a standalone process. It builds on node/start-node.ts, adding signal handling,
+ * messages from the supervisor, and the gateway processes.
+ */
 
 import { formatAddress } from "../../base/address.ts";
 import { formatDuration } from "../../base/duration.ts";
@@ -19,19 +22,23 @@ import type { Colors } from "../output/output.ts";
 import { defaultColumns } from "../output/sexpr-printer.ts";
 import { duplicateSignalMs } from "../signals.ts";
 
-/** Returns when the node has stopped: after SIGTERM or SIGINT, or because its supervisor (`cluster up`) has ended. */
+/**
+ * Runs a node and resolves once it has stopped, either after SIGTERM or SIGINT or because its
+ * supervisor (`cluster up`) exited.
+ */
 export async function runNode(config: NodeConfig, colors: Colors): Promise<ExitCode> {
   const log = createLogger(config.logLevel);
   let gateways: readonly GatewayProcess[] = [];
-  /** The problems of the gateways of `cluster up`. */
+  /** Problems with the shared gateways that `cluster up` runs, as reported by the supervisor. */
   let sharedProblems: readonly string[] = [];
   let stoppingSince: number | null = null;
-  // The gateways finish their open calls first, while the node still votes and leads. A second signal ends that wait.
+  // The gateways are stopped first, so that they can finish their calls in progress while the node
+  // is still voting and leading. A second signal kills them instead of waiting.
   const stop = (transfersLeadership: boolean): void => {
     if (stoppingSince === null) {
       stoppingSince = performance.now();
       const stopped = Promise.all(gateways.map((gateway) => gateway.stop()));
-      // A failure is reported below.
+      // A failure can be ignored here because awaiting `node.stopped` below reports it.
       stopped.then(() => node.stop({ transfersLeadership })).catch(() => undefined);
     } else if (performance.now() - stoppingSince > duplicateSignalMs)
       for (const gateway of gateways) gateway.kill();
@@ -52,7 +59,8 @@ export async function runNode(config: NodeConfig, colors: Colors): Promise<ExitC
     });
     process.on("disconnect", () => stop(false));
   }
-  // After the handlers: a signal that arrives while the journal is read must not end the process at once.
+  // The node is started only after the signal handlers are installed, so that a signal cannot kill
+  // the process while the journal is being read.
   const node = startNode({ ...config, gatewayProblems }, log, processHost);
   const address = await Promise.race([node.listening, node.stopped]);
   if (address && stoppingSince === null) gateways = startGateways(config, log);
@@ -65,8 +73,8 @@ export async function runNode(config: NodeConfig, colors: Colors): Promise<ExitC
 }
 
 /**
- * Starts the gateways, for HTTP and for etcd's API, as separate processes, so that neither their load nor a crash
- * disturbs the node.
+ * Starts the HTTP and etcd gateways. They run as separate processes so that neither their load nor
+ * a crash affects the node.
  */
 function startGateways(config: NodeConfig, log: Logger): readonly GatewayProcess[] {
   const { http, etcd, id, listen, dataFolder: data, secretFile } = config;

@@ -1,27 +1,29 @@
-/** Scripts that complete commands and flags in bash, zsh and fish, generated from the definitions of the commands. */
+/** Generates completion scripts for bash, zsh and fish from the command definitions. */
 import type { ArgsDef } from "citty";
 import { type Command, flagsOf, globalArgs, positionalNames } from "../command.ts";
 
 type Shell = (typeof globalArgs.completion.options)[number];
 
-/** A flag or the name of a command. */
+/** A completion candidate: a flag or a command name. */
 type Word = { readonly text: string; readonly description: string };
 
-/** A command, and what can follow it. */
+/** A command, and the words that can follow it on the command line. */
 type Position = {
-  /** `cluster up`; empty for the program itself. */
+  /**
+   * The command's name without the program name, such as `cluster up`. Empty for the root command.
+   */
   readonly path: string;
   readonly commands: readonly Word[];
-  /** Without those of every command. */
+  /** The command's own flags, excluding the global ones. */
   readonly flags: readonly Flag[];
-  /** Its arguments can be files. */
+  /** Whether the command's arguments can be file paths. */
   readonly takesPaths: boolean;
 };
 
 type Flag = Word & {
   readonly takesValue: boolean;
   readonly isPath: boolean;
-  /** The valid values; null if the flag accepts other text. */
+  /** The flag's valid values, or null if they are not a fixed set. */
   readonly values: readonly string[] | null;
 };
 
@@ -64,18 +66,24 @@ const globalFlags = describeFlags(globalArgs);
 
 const quote = (text: string): string => `'${text.replaceAll("'", "'\\''")}'`;
 
-/** `cluster up|cluster down`, for a case statement. */
+/**
+ * Returns a shell `case` pattern that matches the given commands, such as
+ * `'cluster up'|'cluster down'`.
+ */
 const pathPattern = (positions: readonly Position[]): string =>
   positions.flatMap(({ path }) => (path === "" ? [] : quote(path))).join("|");
 
-/** What a shell runs to complete a value. */
+/** The shell code that completes each kind of flag value. */
 type ValueCommands = {
   readonly paths: string;
   readonly words: (values: string) => string;
   readonly nothing: string;
 };
 
-/** The branches of a case statement on `COMMAND --FLAG`, for the flags that take a value. */
+/**
+ * Returns the branches of a shell `case` statement that matches `COMMAND --FLAG`, covering every
+ * flag that takes a value.
+ */
 function valueBranches(positions: readonly Position[], commands: ValueCommands): string {
   const patterns = [
     ...positions.flatMap(({ path, flags }) =>

@@ -20,12 +20,16 @@ import type { Operation } from "../../store/operations/command.ts";
 import { keyToSexp } from "../../store/operations/sexpr.ts";
 
 /**
- * The same data as the JSON. An object becomes a list of its fields, `((revision 3) (max-age-ms 35))`, and an object or list
- * in a field follows its name: `(voters 1 2 3)`. Fractions, true, false and null become symbols.
+ * Converts JSON to an s-expression with the same data. An object becomes a list of its fields, as
+ * in `((revision 3) (max-age-ms 35))`. The items of a nested object or array directly follow the
+ * field name, as in `(voters 1 2 3)`. Fractions, true, false and null become symbols.
  */
 export const jsonToSexp = (value: unknown): Sexp => toSexp(value, { isOwn: true });
 
-/** JSON that a user's program has stored. Its fields keep their names, even a field named `b64`. */
+/**
+ * Wraps JSON that was stored by an application. In s-expression output, its field names are left
+ * unchanged, and a field named `b64` is not treated as bytes.
+ */
 export class UserJson {
   readonly #value: unknown;
 
@@ -59,19 +63,23 @@ function toSexp(value: unknown, origin: { readonly isOwn: boolean }): Sexp {
 const toKebabCase = (name: string): string =>
   name.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`);
 
-/** The fields of an object, without the list around them. */
+/** Converts an object's fields to s-expressions, without the enclosing list. */
 export function jsonToSexpFields(value: object): readonly Sexp[] {
   const fields = jsonToSexp(value);
   return fields.kind === "list" ? fields.items : [];
 }
 
-/** Whether a text can be printed without quotes: on one line, and not like a quoted text. */
+/**
+ * Returns whether a string can be printed without quotes. It must be non-empty, have no control
+ * characters, and not look like a quoted string.
+ */
 const needsNoQuotes = (text: string): boolean =>
   text !== "" && escapeControl(text) === text && !text.startsWith('"') && !text.startsWith('#x"');
 
 /**
- * The key itself, or its bytes as `#x"…"` if it does not fit on a line, is not valid UTF-8, or looks like bytes.
- * Every argument for a key accepts this text (`parseKeyArgument`).
+ * Formats a key as plain text. Falls back to hex bytes, `#x"…"`, if the key contains control
+ * characters, is not valid UTF-8, or itself looks like that notation. Every key argument accepts
+ * the result (see `parseKeyArgument`).
  */
 export function formatKey(key: string): string {
   const text = decodeUtf8(fromBinaryString(key)) ?? "";
@@ -82,7 +90,7 @@ export function formatKey(key: string): string {
 const shownCharactersMax = 60;
 const shownBytesMax = 16;
 
-/** A value on one line, truncated if it is long. */
+/** Formats a value on one line, truncating it if it is long. */
 export function formatValue(value: Uint8Array): string {
   const text = decodeUtf8(value);
   if (text === null) {
@@ -94,7 +102,10 @@ export function formatValue(value: Uint8Array): string {
   return shown === formatted ? formatted : `${shown} (${value.length} bytes)`;
 }
 
-/** Cuts a long text after `charactersMax` code points, but not between a letter and its accents, and appends `…`. */
+/**
+ * Truncates a string that is longer than `charactersMax` code points, and appends `…`. Avoids
+ * separating a letter from its accents.
+ */
 export function shorten(text: string, charactersMax: number): string {
   if (text.length <= charactersMax) return text;
   const start = [...text.slice(0, 2 * charactersMax)].slice(0, charactersMax).join("");
@@ -105,17 +116,19 @@ export function shorten(text: string, charactersMax: number): string {
   return `${text.slice(0, boundary?.index || start.length)}…`;
 }
 
-/** A value with all control characters escaped except newlines and tabs. */
+/**
+ * Formats a whole value for a terminal, escaping all control characters except newlines and tabs.
+ */
 export function formatForTerminal(value: Uint8Array): string {
   const text = decodeUtf8(value);
   if (text === null) return formatSexp(stringOrBytes(value));
   return replaceInvisible(text, (one) => (one === "\n" || one === "\t" ? one : escapeControl(one)));
 }
 
-/** Rounds to one decimal. */
+/** Rounds milliseconds to one decimal place. */
 export const roundMs = (ms: number): number => Math.round(ms * 10) / 10;
 
-/** Names an operation in messages: `put "color"`. */
+/** Returns a short description of an operation for use in messages, such as `put "color"`. */
 export function describeOperation(operation: Operation): string {
   switch (operation.kind) {
     case "put":

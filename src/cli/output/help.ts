@@ -1,4 +1,4 @@
-/** Formats the help of a command from the same definitions that the parser uses. */
+/** Formats a command's help text from the same definitions that the parser uses. */
 import type { ArgDef } from "citty";
 import { aliases, environmentVariable, hasEnvironmentVariable } from "../args/parse-args.ts";
 import { placeholder, usageLine } from "../args/syntax-errors.ts";
@@ -9,15 +9,18 @@ import type { Colors } from "./output.ts";
 
 type Row = readonly [left: string, right: string];
 
-/** `columns` is infinite without a terminal, so that `grep` finds a flag together with its description. */
+/**
+ * The colors and line width for help text. Without a terminal, `columns` is infinite, so that
+ * `grep` finds a flag and its description on the same line.
+ */
 type Layout = { readonly colors: Colors; readonly columns: number };
 
 const indent = "  ";
-/** Of a description that is below its name. */
+/** The indentation of a description that is printed below its name. */
 const hangingIndent = "      ";
-/** Names get at most this share of a line. */
+/** The maximum width of the name column, as a fraction of the line width. */
 const nameShareMax = 0.4;
-/** For a line without a limit. */
+/** The absolute maximum width of the name column, which matters if the line width is unlimited. */
 const nameColumnsMax = 60;
 
 export async function formatHelp(command: NamedCommand, layout: Layout): Promise<string> {
@@ -48,7 +51,10 @@ type Flag = readonly [name: string, definition: ArgDef];
 const selectsCluster = ([, definition]: Flag): boolean =>
   Object.values<ArgDef>(targetArgs).includes(definition);
 
-/** Descriptions start in the same column as in `aligned`. A long name gets its description on the next line. */
+/**
+ * Formats a titled section of names and descriptions. The descriptions are aligned with those of
+ * the rows in `aligned`. If a name is too long, its description starts on the next line.
+ */
 function section(
   { colors, columns }: Layout,
   title: string,
@@ -73,7 +79,10 @@ function section(
   return [colors.bold(title), ...lines].join("\n");
 }
 
-/** Breaks a command line as a shell reads it: with a backslash, and not within quotes or between a flag and its value. */
+/**
+ * Wraps an example command with backslash continuations, so that it is still valid in a shell. It
+ * never breaks inside quotes or between a flag and its value.
+ */
 function wrapCommand(text: string, columns: number): string[] {
   if (indent.length + text.length <= columns || !text.includes("rusty-boat ")) return [text];
   const words = text.match(/(?:--[\w-]+ (?!-))?(?:'[^']*'|"[^"]*"|\S)+/g) ?? [];

@@ -1,15 +1,24 @@
-/** Fits text to the width of a terminal. A pipe has no width, so `grep` finds whole lines there. */
+/**
+ * Fits text to the width of the terminal. Piped output is not wrapped, so that `grep` sees whole
+ * lines.
+ */
 import type { CommandContext } from "../command.ts";
 
 export const unlimited = Number.POSITIVE_INFINITY;
 
-/** `stream` is `output` or `messages` of the context. */
+/**
+ * Returns the line width for a stream, which is the context's `output` or `messages`. The width is
+ * unlimited unless the stream is a terminal.
+ */
 export const columnsOf = (
   { environment, columns }: CommandContext,
   stream: { readonly isTerminal: boolean },
 ): number => (stream.isTerminal && (Number(environment["COLUMNS"]) || columns?.())) || unlimited;
 
-/** A word that is longer than a line stays whole. */
+/**
+ * Joins words into lines of at most `columns` columns. A word that is longer than a line is not
+ * split.
+ */
 export function wrapWords(words: readonly string[], columns: number): string[] {
   const lines: string[] = [];
   for (const word of words) {
@@ -20,17 +29,23 @@ export function wrapWords(words: readonly string[], columns: number): string[] {
   return lines;
 }
 
-/** A command counts as one word, so that it can be copied. */
+/**
+ * Matches one word for the purpose of wrapping. A whole command is treated as a single word so that
+ * it can be copied and pasted.
+ */
 const wordPattern = /`[^`]*`\S*|rusty-boat (?:client|cluster|inspect|node)\b.*|\S+/g;
 
-/** The lines after the first begin with `margin`. The caller puts as much before the first. */
+/**
+ * Wraps text to `columns`, starting every line after the first with `margin`. The caller must put a
+ * prefix of the same width before the first line.
+ */
 export function wrapText(text: string, columns: number, margin = ""): string {
   const width = columns - margin.length;
   if (Bun.stringWidth(text) <= width) return text;
   return wrapWords(text.match(wordPattern) ?? [], width).join(`\n${margin}`);
 }
 
-/** Keeps the indentation of the line. */
+/** Wraps a line, repeating its indentation on each continuation line. */
 export function wrapLine(line: string, columns: number): string {
   const text = line.trimStart();
   const margin = line.slice(0, line.length - text.length);
@@ -40,8 +55,8 @@ export function wrapLine(line: string, columns: number): string {
 const gap = "  ";
 
 /**
- * One text for each row, with the cells below each other. The cells that do not fit continue on an
- * indented line.
+ * Formats rows as a table with aligned columns, and returns one string per row. Cells that do not
+ * fit continue on an indented line.
  */
 export function formatColumns(
   rows: readonly (readonly string[])[],

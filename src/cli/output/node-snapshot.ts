@@ -1,6 +1,7 @@
 /**
- * The snapshot of a node's state for people, as `cluster show` and SIGUSR1 print it. The input is the
- * status of a node of any release (replica/describe.ts), so unknown fields are kept.
+ * Formats a human-readable snapshot of a node's state, as printed by `cluster show` and on SIGUSR1.
+ * The input is a node's status (see replica/describe.ts). It can come from any release, so unknown
+ * fields are preserved.
  */
 import {
   formatSexp,
@@ -18,21 +19,30 @@ import {
 import { noColors } from "./output.ts";
 import { formatTimeOfDay, type IndentOptions, indentSexp, type Screen } from "./sexpr-printer.ts";
 
-/** What a node prints after SIGUSR1, and `cluster show --full`. `text` is its status. */
+/**
+ * Formats a node's full state, as printed on SIGUSR1 and by `cluster show --full`. `text` is the
+ * node's status as an s-expression.
+ */
 export const formatSnapshot = (text: string, screen: Screen): string =>
   indentSnapshot(arrangeSnapshot(parseSexp(text), true), screen);
 
-/** The fields of Raft and the store, in the order in which they are shown. */
+/** The main Raft and store fields, in display order. */
 const mainFields: readonly string[] =
   "role term voted-for leader log commit applied snapshot followers members store".split(" ");
 
-/** A healthy node has these too. Any other field, such as `(disk full)`, is always shown. */
+/**
+ * Routine fields that a healthy node also reports, and that the short form hides. Any other field,
+ * such as `(disk full)`, is always shown.
+ */
 const detailFields: readonly string[] = (
   "addresses client-urls secrets release supported-level level identity durable journal waiting " +
   "watches space clocks backup limits counters member-info former hash leases sessions"
 ).split(" ");
 
-/** Longer lines of fields are hard to read, and the followers would not form a table. */
+/**
+ * The maximum line width. Longer lines of fields would be hard to read, and the followers would not
+ * line up as a table.
+ */
 const snapshotColumnsMax = 100;
 
 const lineStarts: ReadonlySet<string> = new Set(["log", "followers", "members", "addresses"]);
@@ -41,7 +51,10 @@ export function indentSnapshot(snapshot: Sexp, screen: Screen): string {
   return paint(snapshot, screen, isAbsent(snapshot) ? {} : { lineStarts });
 }
 
-/** `(node 2 09:20:01.630 (role leader) (term 2))`, with the time in UTC. */
+/**
+ * Formats the changes to a node's state with a UTC timestamp, for example
+ * `(node 2 09:20:01.630 (role leader) (term 2))`.
+ */
 export function indentChanges(
   snapshot: SexpList,
   changes: readonly Sexp[],
@@ -53,7 +66,7 @@ export function indentChanges(
 
 const isAbsent = (snapshot: Sexp): boolean => getField(snapshot, "unreachable") !== null;
 
-/** The leader and the nodes that do not respond stand out. */
+/** Indents and colors a snapshot, highlighting the leader and any unresponsive node. */
 function paint(snapshot: Sexp, screen: Screen, options: IndentOptions): string {
   const { colors } = screen;
   const columns = Math.min(screen.columns, snapshotColumnsMax);
@@ -64,7 +77,10 @@ function paint(snapshot: Sexp, screen: Screen, options: IndentOptions): string {
   return text.replace(`${role}leader`, role + colors.bold(colors.magenta("leader")));
 }
 
-/** Puts the main fields first and the details last. The short form has no details but the size of the store. */
+/**
+ * Sorts a snapshot's fields so that the main fields come first and the details last. Unless
+ * `isFull` is set, all details are dropped except for the store's size.
+ */
 export function arrangeSnapshot(snapshot: Sexp, isFull: boolean): SexpList {
   const items = snapshot.kind === "list" ? snapshot.items : [];
   const fields = items.toSorted((a, b) => rankOf(a) - rankOf(b));
@@ -96,8 +112,8 @@ function rankOf(field: Sexp): number {
 }
 
 /**
- * The fields that are new or have changed, and `(no NAME…)` for the conditions that have ended. Of
- * the followers, only those that have changed.
+ * Returns the fields that are new or have changed, plus `(no NAME…)` for conditions that have
+ * cleared. The `followers` field includes only the followers that changed.
  */
 export function changedFields(before: SexpList, after: SexpList): readonly Sexp[] {
   const changed = newItems(before, after).flatMap((field): readonly Sexp[] => {
@@ -109,7 +125,8 @@ export function changedFields(before: SexpList, after: SexpList): readonly Sexp[
   const ended = before.items
     .flatMap((field) => headSymbol(field) ?? [])
     .filter((name) => !names.includes(name) && !mainFields.includes(name));
-  // The whole state appears or disappears with the node.
+  // When a node becomes unreachable or comes back, its whole state is replaced, so that is not
+  // reported as a cleared condition.
   const conditions = isAbsent(after) ? [] : ended.filter((name) => name !== "unreachable");
   return conditions.length === 0 ? changed : [...changed, tagged("no", ...conditions.map(symbol))];
 }

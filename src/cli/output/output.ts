@@ -1,7 +1,7 @@
 /**
- * `Output` prints results on stdout in the requested format. If the reader of stdout has exited, as
- * in `| head -1`, it throws `BrokenPipe`, and the program ends without an error. `Messages` prints
- * everything else on stderr.
+ * `Output` prints results to stdout in the requested format. If the process reading stdout has
+ * exited, as with `| head -1`, it throws `BrokenPipe` and the program exits without an error.
+ * `Messages` prints everything else to stderr.
  */
 
 import { styleText } from "node:util";
@@ -19,22 +19,28 @@ import { jsonToSexp } from "./format-values.ts";
 
 export type Format = "text" | "json" | "sexpr";
 
-/** stdout was closed by its reader (EPIPE). */
+/** Thrown when the process reading stdout has closed the pipe (EPIPE). */
 export class BrokenPipe extends Error {
   override readonly name = "BrokenPipe";
 }
 
-/** `Bun.stdout.writer()` in the program. */
+/** A destination for output. The real program uses `Bun.stdout.writer()`. */
 export type OutputSink = {
   write(bytes: string | Uint8Array): unknown;
   flush(): unknown;
 };
 
-/** A result as text and as data. `--json` and `--sexpr` print the same data. */
+/**
+ * A command's result, available both as text and as data. `--json` and `--sexpr` print the same
+ * data.
+ */
 export type CommandResult = {
   readonly text: () => string;
   readonly json: () => unknown;
-  /** Values that only the fields of earlier releases show (aliases/table.ts). */
+  /**
+   * Values that are not printed themselves, but are needed to compute the fields of earlier
+   * releases. See aliases/table.ts.
+   */
   readonly unprinted?: JsonObject;
 };
 
@@ -45,8 +51,9 @@ export const formatData = (data: unknown, format: "json" | "sexpr"): string =>
   format === "json" ? formatJson(data) : formatSexp(jsonToSexp(data));
 
 /**
- * Sends the bytes at once and reports every error. Both calls are made in the same turn of the event
- * loop: Bun's writer sends buffered bytes by itself in a later turn, and loses the error of that write.
+ * Writes the bytes immediately and rejects on any error. `write` and `flush` must be called in the
+ * same event loop iteration. Otherwise Bun's writer would later flush the buffered bytes on its
+ * own, and swallow any error from that write.
  */
 async function writeAndFlush(sink: OutputSink, bytes: Uint8Array | string): Promise<void> {
   const write = async () => (bytes.length === 0 ? undefined : sink.write(bytes));
@@ -60,7 +67,7 @@ export class Output {
   readonly format: Format;
   readonly isTerminal: boolean;
   readonly colors: Colors;
-  /** Whether results have the fields of earlier releases too. */
+  /** Whether results also include the fields of earlier releases. */
   readonly hasOldFields: boolean;
   readonly withOldFields: (result: unknown, unprinted?: JsonObject) => unknown;
   readonly #oldEvents: ReadonlyMap<unknown, string>;
@@ -89,7 +96,10 @@ export class Output {
     this.colors = options.colors;
   }
 
-  /** Prints a result, or one item of a stream, as one line. An empty text prints nothing. */
+  /**
+   * Prints a result, or one item of a stream, followed by a newline. In text format, an empty
+   * result prints nothing.
+   */
   async print(result: CommandResult): Promise<void> {
     if (this.format === "text") {
       const line = result.text();
@@ -102,7 +112,7 @@ export class Output {
     if (event !== undefined) await this.printLine(formatData({ ...data, event }, this.format));
   }
 
-  /** Prints one line of JSON, whatever the format is. */
+  /** Prints one line of JSON, regardless of the output format. */
   printJson(data: object): Promise<void> {
     return this.printLine(formatJson(this.withOldFields(data)));
   }
@@ -112,8 +122,8 @@ export class Output {
   }
 
   /**
-   * Writes exactly these bytes; waits if the reader is slow. Call `flush` to send buffered output
-   * at once.
+   * Writes exactly these bytes, waiting if the reader is slow. The output may be buffered, so call
+   * `flush` to send it immediately.
    */
   async write(bytes: string | Uint8Array): Promise<void> {
     const encoded = typeof bytes === "string" ? encodeUtf8(bytes) : bytes;
@@ -122,7 +132,7 @@ export class Output {
     if (this.#bufferedBytes >= bufferedBytesMax || this.isTerminal) await this.flush();
   }
 
-  /** Resolves when all output was written. */
+  /** Sends any buffered output, and resolves once it has been written. */
   async flush(): Promise<void> {
     const bytes = concat(this.#buffer);
     this.#buffer = [];
@@ -135,7 +145,10 @@ export class Output {
   }
 }
 
-/** For example, stdout is a file on a full disk. */
+/**
+ * Creates the error for a failed write to stdout, for example because it is redirected to a file on
+ * a full disk.
+ */
 const outputError = (error: unknown): OperatorError =>
   new OperatorError({
     code: "stdout-failed",
@@ -148,8 +161,8 @@ const outputError = (error: unknown): OperatorError =>
   });
 
 /**
- * Prints hints, progress and errors on stderr. They are dropped if stderr cannot be written, for example
- * because its reader has exited or the disk is full: the command itself is not affected.
+ * Prints hints, progress and errors to stderr. If stderr cannot be written, for example because its
+ * reader has exited or the disk is full, the messages are dropped and the command continues.
  */
 export class Messages {
   readonly isTerminal: boolean;
@@ -181,10 +194,13 @@ const createColors = (apply: (style: Style, text: string) => string): Colors =>
 const ansiColors = createColors((style, text) => styleText(style, text, { validateStream: false }));
 export const noColors = createColors((_, text) => text);
 
-/** What `ansiColors` writes. */
+/** Matches the escape sequences that `ansiColors` produces. */
 const colorCodes = new RegExp(`(${"\x1b"}\\[(?:1|2|22|31|32|33|35|36|39)m)`);
 
-/** Escapes all control characters except our colour codes. Commands escape users' text themselves; this function catches what a command has missed. */
+/**
+ * Escapes terminal control characters, except for our own color codes. Commands are expected to
+ * escape user data themselves, and this is a safety net for anything that they miss.
+ */
 export const toPrintable = (text: string, colors: Colors): string =>
   colors === noColors
     ? escapeTerminalControls(text)
@@ -194,11 +210,12 @@ export const toPrintable = (text: string, colors: Colors): string =>
         .join("");
 
 /**
- * Terminal colours. `--color` decides; by default a terminal gets colours unless `NO_COLOR` is set.
+ * Decides whether output is colored. `--color` and `--no-color` take precedence. By default, a
+ * terminal gets colors unless `NO_COLOR` is set or `TERM` is "dumb".
  */
 export function chooseColors(options: {
   readonly isTerminal: boolean;
-  /** `--color` or `--no-color`; undefined if neither is given. */
+  /** True for `--color`, false for `--no-color`, and undefined if neither is given. */
   readonly isForced: boolean | undefined;
   readonly environment: Readonly<Record<string, string | undefined>>;
 }): Colors {

@@ -1,4 +1,4 @@
-/** The progress of long work, on stderr if that is a terminal. */
+/** Reports the progress of long-running work on stderr, if stderr is a terminal. */
 import { formatBytes } from "../../base/byte-size.ts";
 import type { Messages } from "./output.ts";
 
@@ -7,7 +7,10 @@ const intervalMs = 2000;
 export const formatShare = (bytes: number, totalBytes: number): string =>
   `${formatBytes(bytes)} of ${formatBytes(totalBytes)}`;
 
-/** Returns a function that prints a line, at most every two seconds. Short work prints none. */
+/**
+ * Returns a function that prints a progress line at most once every two seconds. Work that finishes
+ * sooner prints nothing.
+ */
 export function createProgress(
   messages: Messages,
   now: () => number = () => performance.now(),

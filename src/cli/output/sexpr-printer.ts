@@ -1,6 +1,7 @@
 /**
- * Prints s-expressions for people: indented to the width of the terminal, coloured, and on request
- * shortened. Output for programs uses `formatSexp`, which gives one line with everything.
+ * Pretty-prints s-expressions for human readers: indented to fit the terminal, colored, and
+ * optionally abbreviated. Machine-readable output uses `formatSexp` instead, which prints the whole
+ * value on one line.
  */
 import { formatSexp, headSymbol, type Sexp } from "../../base/sexpr.ts";
 import type { CommandContext } from "../command.ts";
@@ -12,7 +13,10 @@ export type Screen = { readonly columns: number; readonly colors: Colors };
 
 export const defaultColumns = 80;
 
-/** In `--brief | less`, the width is still that of the terminal. */
+/**
+ * Returns the width and colors for pretty-printing. The terminal's width is used even if stdout is
+ * a pipe, as in `--brief | less`.
+ */
 export function screenOf(context: CommandContext): Screen {
   const columns = columnsOf(context, { isTerminal: true });
   return {
@@ -21,33 +25,38 @@ export function screenOf(context: CommandContext): Screen {
   };
 }
 
-/** `09:20:01.630`, in UTC. It is valid as a symbol. */
+/**
+ * Formats a time of day in UTC, such as `09:20:01.630`. The result is a valid s-expression symbol.
+ */
 export const formatTimeOfDay = (at: Date): string => at.toISOString().slice(-13, -1);
 
-/** What exceeds a limit is left out, and `…` stands in its place. */
+/** Limits for abbreviating an s-expression. Anything beyond a limit is replaced with `…`. */
 export type SexpLimits = {
-  /** Of a string or of bytes, with the quotes and the `…`. */
+  /** The maximum width of a string or byte literal, including the quotes and the `…`. */
   readonly atomColumnsMax: number;
-  /** Of a list, without its first item. */
+  /** The maximum number of items in a list, not counting the first. */
   readonly itemsMax: number;
 };
 
 const unlimited: SexpLimits = { atomColumnsMax: Infinity, itemsMax: Infinity };
 
-/** A shorter string would say nothing. */
+/** The minimum width to which a string is truncated. Anything shorter would be meaningless. */
 export const atomColumnsMin = 16;
 
 export type IndentOptions = {
   readonly limits?: SexpLimits;
-  /** The column of the opening parenthesis. The caller prints what precedes it. */
+  /** The column of the opening parenthesis. The caller prints whatever comes before it. */
   readonly column?: number;
-  /** The columns that the caller needs after the closing parenthesis. */
+  /** The number of columns to reserve for the caller after the closing parenthesis. */
   readonly trailing?: number;
-  /** The fields of the outermost list that begin a line, even if the whole list fits in one. */
+  /**
+   * The fields of the outermost list that always start a new line, even if the whole list would fit
+   * on one.
+   */
   readonly lineStarts?: ReadonlySet<string>;
 };
 
-/** A value in one line. `text` has the colours. */
+/** A value formatted on one line. `text` includes color codes, which `width` does not count. */
 export type SexpLine = {
   readonly text: string;
   readonly width: number;
@@ -56,7 +65,7 @@ export type SexpLine = {
 
 type Block = SexpLine & {
   readonly head: string | null;
-  /** null for an atom. */
+  /** The items of a list, or null for an atom. */
   readonly items: readonly Block[] | null;
 };
 
@@ -72,7 +81,10 @@ export function indentSexp(
 
 export type StdoutOptions = IndentOptions & { readonly colors?: Colors };
 
-/** A pipe, a file and `--sexpr` get one line without colours. */
+/**
+ * Formats an s-expression for stdout. It is pretty-printed for text output on a terminal. For a
+ * pipe, a file or `--sexpr`, it is a single line without colors.
+ */
 export function formatForStdout(
   value: Sexp,
   context: CommandContext,
@@ -83,7 +95,10 @@ export function formatForStdout(
   return indentSexp(value, { ...screenOf(context), colors }, options).text;
 }
 
-/** Shortens the strings until the value fits, but not below `atomColumnsMin`. */
+/**
+ * Formats a value on one line, truncating its strings until it fits. Strings are never cut below
+ * `atomColumnsMin`, so the line may still be too wide.
+ */
 export function fitSexp(value: Sexp, { columns, colors }: Screen, itemsMax: number): SexpLine {
   const lineWith = (atomColumnsMax: number): SexpLine =>
     toBlock(value, colors, { atomColumnsMax, itemsMax });
@@ -131,14 +146,18 @@ function atomBlock(value: Sexp, colors: Colors, columnsMax: number): Block {
 
 type Quoted = Extract<Sexp, { kind: "string" | "bytes" }>;
 
-/** The `…` follows the closing quote, so it cannot be taken for a part of the value. */
+/**
+ * Formats a string or byte literal, truncated to `columnsMax`. The `…` goes after the closing quote
+ * so that it cannot be mistaken for part of the value.
+ */
 function formatQuoted(value: Quoted, columnsMax: number): string {
   const length = value.kind === "string" ? value.text.length : value.bytes.length;
   if (length <= columnsMax) {
     const whole = formatSexp(value);
     if (Bun.stringWidth(whole) <= columnsMax) return whole;
   }
-  // Escapes and wide characters take several columns each.
+  // The right length has to be searched for, because escapes and wide characters take up several
+  // columns each.
   for (let count = Math.min(length - 1, columnsMax - '""…'.length); ; count--) {
     const text = `${formatSexp(startOf(value, count))}…`;
     if (count <= 1 || Bun.stringWidth(text) <= columnsMax) return text;
@@ -150,7 +169,10 @@ const startOf = (value: Quoted, count: number): Quoted =>
     ? { ...value, text: shorten(value.text, count).replace(/…$/, "") }
     : { ...value, bytes: value.bytes.subarray(0, count) };
 
-/** In these forms, the first argument follows the name, and each further argument has its own line. */
+/**
+ * Forms that are laid out like code: the first argument follows the name, and each remaining
+ * argument gets its own line.
+ */
 const forms: ReadonlySet<string | null> = new Set(["if", "do", "and", "or", "not", "txn"]);
 
 type Place = {
@@ -159,7 +181,10 @@ type Place = {
   readonly lineStarts?: ReadonlySet<string> | undefined;
 };
 
-/** Fills each line with as many items as fit. `end` is the column after the last character. */
+/**
+ * Lays out a block, filling each line with as many items as fit. Returns the text and `end`, the
+ * column after its last character.
+ */
 function layOut(block: Block, screen: Screen, place: Place): { text: string; end: number } {
   const { items } = block;
   const { column, lineStarts } = place;
@@ -173,7 +198,7 @@ function layOut(block: Block, screen: Screen, place: Place): { text: string; end
   let isLineClosed = false;
   for (const [at, item] of items.entries()) {
     const trailing = at === items.length - 1 ? place.trailing + 1 : 0;
-    // A list without a name is a row of a table.
+    // A list that does not start with a symbol is treated as a table row, so it starts a new line.
     const isRow = item.items !== null && item.head === null;
     const startsLine = isLineClosed || isRow || lineStarts?.has(item.head ?? "") === true;
     const isBeside = isForm ? at === 1 : !startsLine && end + 1 + item.width + trailing <= columns;

@@ -1,6 +1,6 @@
 /**
- * Runs the lines of the prompt over one connection. Each line is run like a separate command line, so
- * that commands behave the same at the prompt and in the shell.
+ * Runs the lines entered at the interactive prompt over a single connection. Each line is run as if
+ * it were a separate command line, so that commands behave the same at the prompt as in a shell.
  */
 
 import { unreachable } from "../../base/assert.ts";
@@ -33,7 +33,10 @@ type LineResult =
   | { readonly kind: "completed"; readonly exit: CommandExit }
   /** The command or s-expression continues on the next line. */
   | { readonly kind: "unfinished" }
-  /** Only in a script, which knows the number of the line. */
+  /**
+   * The line is invalid. This is returned only for scripts, so that the caller can add the line
+   * number to the error.
+   */
   | { readonly kind: "malformed"; readonly reason: string }
   /** The line was `.exit`, or stdout is closed. */
   | { readonly kind: "exit" };
@@ -47,7 +50,8 @@ export class LineRunner {
   constructor(context: CommandContext, client: ClientContext) {
     this.#context = context;
     this.#client = client;
-    // The flags of the prompt apply to its lines as environment variables, so that a line can override them.
+    // The prompt's own flags are passed to each line as environment variables, so that a line can
+    // override them.
     const flags = [...context.line.commandLineFlags];
     this.#environment = {
       ...context.environment,
@@ -139,7 +143,10 @@ const promptCommands = named(
   }),
 );
 
-/** Runs a line that is not a command: an s-expression, or an invalid line, whose error it reports. */
+/**
+ * The command that handles lines that are not ordinary commands. It runs an s-expression, or
+ * reports the error in an invalid line.
+ */
 const expressionCommand = named(
   "expression",
   command({

@@ -1,10 +1,13 @@
 /**
- * Parses a line of the prompt: a command as on the command line, an s-expression (which may continue
- * on the next lines), a builtin such as `.help`, or an empty line.
+ * Parses a line entered at the interactive prompt. A line is a command as on the command line, an
+ * s-expression (which may span several lines), a builtin such as `.help`, or empty.
  *
- * Words are separated by spaces. "…" supports the escapes of s-expressions, '…' is literal, and both
- * may be part of a word and contain line breaks. A line that begins with # or ; is a comment. A command whose line ends with a
- * backslash continues on the next line, as in a shell. Unlike in a shell, a JSON object or array keeps its quotes and spaces.
+ * Words are separated by spaces. Double quotes support the same escapes as s-expressions, while
+ * single quotes are literal. Quoted text may be part of a word and may contain line breaks. A line
+ * that begins with # or ; is a comment.
+ *
+ * As in a shell, a trailing backslash continues a command on the next line. Unlike in a shell, a
+ * JSON object or array keeps its quotes and spaces.
  */
 import type { OperatorError } from "../../base/error.ts";
 import { jsonAt, parseJson } from "../../base/json-text.ts";
@@ -15,7 +18,10 @@ type PromptLine =
   | { readonly kind: "empty" }
   | { readonly kind: "words"; readonly words: readonly string[] }
   | { readonly kind: "expression"; readonly value: Sexp }
-  /** An incomplete command or s-expression: parse it again together with the next line. */
+  /**
+   * The command or s-expression is incomplete. The caller should append the next line and parse it
+   * again.
+   */
   | { readonly kind: "unfinished" }
   | { readonly kind: "builtin"; readonly builtin: "help" | "exit" }
   /** A quote is not closed. On a terminal, the command continues on the next line. */
@@ -43,15 +49,15 @@ export function parseLine(text: string): PromptLine {
 }
 
 /**
- * Returns a multi-line command as one line, for the history; null if that line would have another meaning, for
- * example because a value contains a line break.
+ * Joins a multi-line command into one line for the history. Returns null if that would change its
+ * meaning, for example because a value contains a line break.
  */
 export function toOneLine(text: string): string | null {
   const line = text.replace(/\\[ \t]*\n/g, "").replaceAll("\n", " ");
   return Bun.deepEquals(parseLine(line), parseLine(text)) ? line : null;
 }
 
-/** A backslash at the end of a line, with the line break. */
+/** Matches a backslash at the end of a line, including the line break. */
 const continuation = /\\[ \t]*(?:\n|$)/y;
 
 function parseExpressionLine(text: string): PromptLine {
@@ -64,11 +70,17 @@ function parseExpressionLine(text: string): PromptLine {
   }
 }
 
-/** Whether the line ends with a word `{` or `[`, which may be a value or the start of JSON on several lines. */
+/**
+ * Returns whether the line's last word is a lone `{` or `[`, which could be either a literal value
+ * or the start of multi-line JSON.
+ */
 export const endsWithBracket = (line: string): boolean =>
   /\s[{[]$/.test(line.trimEnd().slice(-2)) && parseLine(line).kind === "words";
 
-/** Each bracket may begin JSON that reaches to the end of the line. Without a limit, the search for it takes quadratic time. */
+/**
+ * Limits how many characters may be scanned while looking for JSON. Every bracket could start JSON
+ * that extends to the end of the line, so an unlimited search would take quadratic time.
+ */
 type SearchBudget = { characters: number };
 
 function splitWords(line: string): PromptLine {
@@ -88,14 +100,20 @@ function splitWords(line: string): PromptLine {
   return { kind: "words", words: withoutProgramName(words) };
 }
 
-/** Where a bracket and a space do not begin JSON: `put { }` has a key and a value, and `lock NAME [ "text" ]` runs the program `[`. */
+/**
+ * Returns whether a bracket followed by a space is a word of its own rather than the start of JSON.
+ * For example, `put { }` has a key and a value, and `lock NAME [ "text" ]` runs the program `[`.
+ */
 function isSingleBracket(line: string, at: number, before: readonly string[]): boolean {
   if (!/^[{[] /.test(line.slice(at, at + 2))) return false;
   const runsProgram = before[0] === "lock" || before[0] === "elect";
   return before.length === 1 || (runsProgram && line.charAt(at) === "[");
 }
 
-/** `text` is null if there was only a backslash at the end of a line. */
+/**
+ * A parsed word and the offset just after it. `text` is null if the word was nothing but a line
+ * continuation.
+ */
 type Word = { readonly text: string | null; readonly end: number };
 
 function readWord(line: string, from: number, budget: SearchBudget): Word | PromptLine {
@@ -123,7 +141,8 @@ function readWord(line: string, from: number, budget: SearchBudget): Word | Prom
     at = part.end;
     wasQuoted = part.isQuoted;
   }
-  // In `{'"port"':80}`, the quotes are meant to be removed.
+  // Removing quotes inside brackets is allowed if the result is valid JSON, because in a word like
+  // `{'"port"':80}` that is what the user intended.
   if (losesQuotes && !(text?.includes('"') && parseJson(text) !== undefined)) return notJson(from);
   return { text, end: at };
 }
@@ -136,7 +155,10 @@ const notJson = (at: number): PromptLine =>
     "the text in brackets is not valid JSON, and would lose its quotes; correct it, or put the whole word in quotes: '…'",
   );
 
-/** Returns null if no JSON object or array begins here. Without a string in it, only a whole word counts: not `a[1, 2]`. */
+/**
+ * Reads the JSON object or array that starts at `at`, or returns null if there is none. JSON that
+ * contains no string is recognized only as a whole word, so `a[1, 2]` is not treated as JSON.
+ */
 function readJson(
   line: string,
   at: number,
@@ -160,13 +182,22 @@ function readJson(
   return kind === "open" ? { kind: "unfinished" } : notJson(at);
 }
 
-/** All that `jsonStart` needs. */
+/**
+ * Matches the start of the text up to its first string, which is all that `jsonStart` needs to
+ * examine.
+ */
 const untilFirstName = /^[{[\s]*(?:"[^"\\]*(?:"\s*[:,]?)?)?/;
 
-/** The name of a field, a string in an array, or a bracket at the end of a line that is continued. */
+/**
+ * Matches text that was clearly meant as JSON: an object with a field name, an array that starts
+ * with a string, or an opening bracket followed by a line break.
+ */
 const jsonStart = /^(?:[{[\s]*\{\s*"[^"\\]*"\s*:|\[[[\s]*"[^"\\]*"\s*,|[{[][ \t]*\n)/;
 
-/** A key in hex, which the command parses; text in single quotes; or unquoted text up to the next bracket or backslash. */
+/**
+ * Matches one part of a word: a hex key (left for the command to parse), single-quoted text, or
+ * unquoted text up to the next bracket or backslash.
+ */
 const plainPart = /#x"[\da-fA-F]*"|'[^']*'|[^\s"'][^\s"'\\{[]*/y;
 
 function readPart(line: string, at: number): Part | PromptLine {
@@ -180,7 +211,10 @@ function readPart(line: string, at: number): Part | PromptLine {
   return { text, end: at + source.length, isQuoted: text !== source };
 }
 
-/** A regular expression would fail on a long text with many escapes. */
+/**
+ * Returns the double-quoted string that starts at `from`, or undefined if it is not closed. This
+ * uses a loop because a regular expression would fail on long text with many escapes.
+ */
 function doubleQuoted(line: string, from: number): string | undefined {
   for (let at = from + 1; at < line.length; at += line.charAt(at) === "\\" ? 2 : 1)
     if (line.charAt(at) === '"') return line.slice(from, at + 1);
@@ -192,7 +226,10 @@ const malformed = (at: number, reason: string) => ({
   reason: `at column ${at + 1}: ${reason}`,
 });
 
-/** Returns null if the text contains an invalid escape. */
+/**
+ * Removes the quotes from part of a word and resolves its escapes. Returns null if an escape is
+ * invalid.
+ */
 function unquote(text: string): string | null {
   if (text.startsWith("'")) return text.slice(1, -1);
   if (!text.startsWith('"')) return text;
@@ -205,13 +242,19 @@ function unquote(text: string): string | null {
   }
 }
 
-/** Allows complete command lines to be pasted. */
+/**
+ * Strips a leading `rusty-boat` and `client`, so that complete command lines can be pasted at the
+ * prompt.
+ */
 function withoutProgramName(words: readonly string[]): readonly string[] {
   const rest = words[0] === "rusty-boat" ? words.slice(1) : words;
   return rest[0] === "client" ? rest.slice(1) : rest;
 }
 
-/** `lineNumber` is the position in a script. */
+/**
+ * Creates the error for a line that cannot be parsed. `lineNumber` is given if the line comes from
+ * a script.
+ */
 export const invalidLineError = (reason: string, lineNumber?: number): OperatorError =>
   usageError({
     code: "bad-line",

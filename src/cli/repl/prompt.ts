@@ -1,7 +1,7 @@
 /**
- * `rusty-boat client` without a command. On a terminal, it shows a prompt, which continues after
- * errors. From a pipe, it runs one command per line and stops at the first error. All lines share one
- * connection.
+ * `rusty-boat client` without a subcommand. On a terminal, it shows an interactive prompt that
+ * keeps going after errors. With piped input, it runs one command per line and stops at the first
+ * error. All lines share one connection.
  */
 
 import { resolve } from "node:path";
@@ -52,7 +52,10 @@ export const promptCommand = command({
     }),
 });
 
-/** The flags of the prompt apply to its lines. Other flags would select another cluster. */
+/**
+ * Throws if a line's flags select a different cluster. Lines inherit the prompt's flags, so any
+ * difference means that the line overrode them.
+ */
 function checkSameCluster(prompt: TargetFlags, line: TargetFlags): void {
   const isSame =
     resolve(prompt.data) === resolve(line.data) &&

@@ -1,13 +1,16 @@
-/** Runs the commands of a file or pipe, one per line. */
+/** Runs commands from a file or pipe, one per line. */
 import { exitCodes } from "../../base/error.ts";
 import type { CommandContext, CommandExit } from "../command.ts";
 import type { LineRunner } from "./line-runner.ts";
 import { endsWithBracket, invalidLineError } from "./parse-line.ts";
 
-/** Enough for a key and a value of 1.5 MiB whose bytes are all escaped: `\u{1}`. */
+/**
+ * The maximum length of a line. It is enough for a key and a value of 1.5 MiB each, even if every
+ * byte is written as an escape such as `\u{1}`.
+ */
 const lineCharactersMax = 20 << 20;
 
-/** Stops at the first error and returns its exit code. */
+/** Runs each line in turn. Stops at the first command that fails, and returns its exit code. */
 export async function runScript(
   commands: LineRunner,
   lines: AsyncIterable<string>,
@@ -18,7 +21,8 @@ export async function runScript(
   for await (const line of joinBrackets(lines)) {
     const text = unfinished + line;
     const result = await commands.run(text);
-    // The writer of the pipe may wait for this output before it sends the next line.
+    // The output is flushed because the process writing the commands may wait for it before sending
+    // the next line.
     await output.flush();
     if (result.kind === "exit") return exitCodes.ok;
     if (result.kind === "malformed") throw invalidLineError(result.reason, lineNumber);
@@ -30,7 +34,11 @@ export async function runScript(
   throw invalidLineError("the input ends within a command", lineNumber);
 }
 
-/** `put k {` writes a bracket, unless the next line continues it as JSON. No command begins like such a line. */
+/**
+ * Joins a line that ends in a lone bracket with the next line, if that line looks like a
+ * continuation of JSON. Otherwise `put k {` writes a literal bracket. This is unambiguous because
+ * no command starts like JSON.
+ */
 async function* joinBrackets(lines: AsyncIterable<string>): AsyncGenerator<string> {
   let held: string | null = null;
   for await (const next of lines) {
@@ -43,7 +51,10 @@ async function* joinBrackets(lines: AsyncIterable<string>): AsyncGenerator<strin
   if (held !== null) yield held;
 }
 
-/** Takes the pieces of `readText`. A line ends with LF or CRLF. CR alone ends lines only in a text without LF. */
+/**
+ * Splits the output of `readText` into lines. A line ends with LF or CRLF. A lone CR ends a line
+ * only if the input contains no LF at all.
+ */
 export async function* splitLines(pieces: AsyncIterable<string>): AsyncGenerator<string> {
   let pending = "";
   let lines = 0;

@@ -1,7 +1,7 @@
 /**
- * The prompt on a terminal: a line editor with history and completion. Lines that are typed while a
- * command runs are queued. Ctrl-C ends the running command but not the prompt; SIGTERM and SIGHUP end
- * both.
+ * The interactive prompt on a terminal: a line editor with history and completion. Lines typed
+ * while a command is running are queued. Ctrl-C interrupts the running command but leaves the
+ * prompt open, while SIGTERM and SIGHUP stop both.
  */
 
 import {
@@ -72,11 +72,11 @@ class Prompt {
   readonly #end: (exit: CommandExit) => void;
   readonly #pendingLines: string[] = [];
   #state: "idle" | "busy" | "closed" = "idle";
-  /** If set, the prompt exits with this code when the running line has ended. */
+  /** If set, the prompt exits with this code once the running command has finished. */
   #exitWhenIdle: CommandExit | null = null;
-  /** The lines of an incomplete command or s-expression. */
+  /** The lines entered so far for an incomplete command or s-expression. */
   #unfinished = "";
-  /** Each line has its own. */
+  /** Interrupts the current line's command. A new one is created for each line. */
   #interruption = createInterruption();
 
   constructor({ connection, context, client }: TerminalOptions, history: InputHistory) {
@@ -180,7 +180,8 @@ class Prompt {
   }
 
   /**
-   * Ctrl-C: interrupts the running command and drops queued lines, or clears the line being typed.
+   * Handles Ctrl-C. If a command is running, interrupts it and drops any queued lines. Otherwise
+   * clears the line being typed.
    */
   #cancel(signal: SignalName): void {
     this.#pendingLines.length = 0;
@@ -191,13 +192,15 @@ class Prompt {
     }
     this.#unfinished = "";
     void this.#messages.printLine("^C");
-    // Moves the cursor to the end of the line, then deletes everything before it.
+    // Ctrl-E moves the cursor to the end of the line, and Ctrl-U then deletes everything before it.
     this.#editor.write(null, { ctrl: true, name: "e" });
     this.#editor.write(null, { ctrl: true, name: "u" });
     this.#showPrompt();
   }
 
-  /** Ctrl-D: exits after the running command and the queued lines have completed. */
+  /**
+   * Handles Ctrl-D. The prompt exits once the running command and any queued lines have completed.
+   */
   #onEditorClosed(): void {
     this.#exitWhenIdle ??= exitCodes.ok;
     if (this.#state === "idle") this.#end(this.#exitWhenIdle);
@@ -213,15 +216,18 @@ const ownerOnly = 0o600;
 export const historyPath = (dataFolder: string): string => join(dataFolder, "client-history.txt");
 
 /**
- * Saves the typed lines in the data folder, if there is one. Only the owner can read the file, because it contains
- * values. Each line is appended immediately, so that two prompts do not overwrite each other's lines. When the file has
- * twice the maximum number of lines, the oldest half is removed.
+ * Saves the prompt's input history in the data folder, if that folder exists. The file is readable
+ * only by its owner because it contains values.
+ *
+ * Each line is appended immediately, so that two concurrent prompts do not overwrite each other's
+ * history. If the file has more than twice the maximum number of lines when it is loaded, it is
+ * trimmed to the maximum.
  */
 export class InputHistory {
-  /** Saved lines, the oldest first. */
+  /** The lines loaded from the history file, oldest first. */
   readonly lines: readonly string[];
   readonly #path: string | null;
-  /** The error that disabled the history; null if there was none. */
+  /** The message of the error that disabled the history, or null if there was no error. */
   problem: string | null = null;
 
   constructor(dataFolder: string) {
@@ -252,7 +258,10 @@ export class InputHistory {
     });
   }
 
-  /** An error disables the history, not the prompt. */
+  /**
+   * Runs a file operation. If it fails, the history is disabled and null is returned, so that the
+   * prompt keeps working.
+   */
   #attempt<T>(work: () => T): T | null {
     try {
       return work();
@@ -266,10 +275,10 @@ export class InputHistory {
 const canSave = (line: string): boolean =>
   line.trim() !== "" && line.length <= historyLimits.lineCharactersMax && !/[\n\r]/.test(line);
 
-/** What can be completed at the end of a line. */
+/** The kind of word that can be completed at the end of a line. */
 type CompletionContext =
   | { readonly kind: "command"; readonly typed: string }
-  /** The key is inserted between `before` and `after`. */
+  /** A key is being typed. Each completion is wrapped in `before` and `after`. */
   | {
       readonly kind: "key";
       readonly typed: string;
@@ -300,8 +309,8 @@ export function completionContextAt(line: string): CompletionContext {
 }
 
 /**
- * Returns the completions and the end of the line that they replace. Returns no completions if the
- * cluster does not answer in time.
+ * Returns the completions for a line, and the suffix of the line that they replace. Returns no
+ * completions if the cluster does not respond in time.
  */
 export async function completeLine(
   line: string,
@@ -324,7 +333,10 @@ export async function completeLine(
   }
 }
 
-/** The read is linearizable, so that a key that was just written is found. */
+/**
+ * Lists the keys that start with `typed`. The read is linearizable so that it finds a key that was
+ * just written.
+ */
 async function findKeys(typed: string, cluster: Connection): Promise<readonly string[]> {
   const prefix = toBinaryString(encodeUtf8(typed));
   const operation = { ...listAllKeys, prefix, limit: completionLimits.keysMax };
@@ -333,6 +345,6 @@ async function findKeys(typed: string, cluster: Connection): Promise<readonly st
   return result.reply.items.flatMap(({ key }) => decodeUtf8(fromBinaryString(key)) ?? []);
 }
 
-/** Whether a key can be typed without quotes. */
+/** Returns whether a key can be typed at the prompt without quotes. */
 const needsNoQuotes = (key: string): boolean =>
   /^[^\s"'\\-][^\s"'\\]*$/.test(key) && escapeControl(key) === key;

@@ -1,6 +1,7 @@
 /**
- * `inspect --verify`: checks whether a node could start with these files, and reports the same errors as the
- * node. It also decodes every command, which a node does only when it applies it.
+ * `inspect --verify`: checks whether a node could start from these files, and reports the same
+ * errors that the node would. It also decodes every command, which a node does only when it applies
+ * that command.
  */
 import { basename, dirname } from "node:path";
 import { type ExitCode, exitCodes, type OperatorError } from "../../../base/error.ts";
@@ -25,7 +26,7 @@ import {
   scanLog,
 } from "./log-reader.ts";
 
-/** Prints a verdict for each log, then throws the error of the first invalid one. */
+/** Prints a verdict for each log, then throws the error for the first invalid log, if any. */
 export async function verifyLogs(
   logs: readonly LogFiles[],
   context: CommandContext,
@@ -36,7 +37,8 @@ export async function verifyLogs(
     const error = findStartError(scan) ?? findCommandError(scan);
     firstError ??= error;
     const { last, commitIndex: commit, unreadable: problem } = scan;
-    // "unfinished": the node would start and remove the unfinished write at the end.
+    // "unfinished" means that the node would start, and would discard the unfinished write at the
+    // end of the log.
     const verdict = error !== null ? "invalid" : problem === null ? "valid" : "unfinished";
     const files = log.files.map(({ path }) => path);
     const records = scan.result.recordCount;
@@ -59,12 +61,14 @@ export async function verifyLogs(
 }
 
 /**
- * With the active file of a node, the whole log must be present. A closed segment or a copy can be checked
- * alone.
+ * Returns whether the whole log must be present, which is the case if it includes a node's active
+ * file. A closed segment or a renamed copy can be checked on its own.
  */
 const isComplete = (log: LogFiles): boolean => log.node !== null && log.active !== null;
 
-/** Why a node does not start with this log; null if it does. */
+/**
+ * Returns the error that would keep a node from starting with this log, or null if it would start.
+ */
 export function findStartError(scan: LogScan): OperatorError | null {
   const { node, path } = scan.log;
   const identity = scan.result.first?.identity;
@@ -74,7 +78,10 @@ export function findStartError(scan: LogScan): OperatorError | null {
   return identityMismatchError({ folder: dirname(path), node }, expected, identity);
 }
 
-/** A node does not start if its location file shows that the log was longer. */
+/**
+ * Returns an error if the log is shorter than the node's location file says it was. A node refuses
+ * to start in that case.
+ */
 function findLostEndError({ log, result, format }: LogScan): OperatorError | null {
   const { node, active, durableEnd } = log;
   if (node === null || active === null || durableEnd === null || format === 1) return null;
@@ -87,7 +94,10 @@ function findLostEndError({ log, result, format }: LogScan): OperatorError | nul
   return compareEnd(describe, durableEnd, { segment: result.segment, size }, () => result);
 }
 
-/** A node does not start without the snapshot to which its log refers. */
+/**
+ * Returns an error if the snapshot that the log refers to is missing or damaged. A node cannot
+ * start without it.
+ */
 function findSnapshotError(scan: LogScan): OperatorError | null {
   const expected = isComplete(scan.log) ? expectedSnapshot(scan) : null;
   if (expected === null || scan.log.node === null) return null;
@@ -102,7 +112,10 @@ function findSnapshotError(scan: LogScan): OperatorError | null {
   return unreadableSnapshotError(owner, basename(path), loaded);
 }
 
-/** Replaced entries are never applied. */
+/**
+ * Returns an error for the first command that cannot be decoded. Replaced entries are skipped
+ * because they are never applied.
+ */
 function findCommandError(scan: LogScan): OperatorError | null {
   for (const { entry, record } of finalEntries(scan)) {
     if (entry.kind === "command" && decodeCommandOf(scan.format, entry.body) === null)
