@@ -1,11 +1,17 @@
-/** What `rateLimit` does below feature level 3. queue/ has its own file of this kind. */
+/**
+ * The fallback that `rateLimit` uses on clusters below feature level 3. The fallbacks for queues
+ * are in queue/older-levels.ts.
+ */
 import { ifSupported } from "../../connection/features.ts";
 import type { AdmitMode } from "../../store/operations/timed-command.ts";
 import { quote } from "../errors.ts";
 import type { Host } from "./host.ts";
 import { warn } from "./warnings.ts";
 
-/** @internal Counts one call. `send` sends the step "admit", with these fields changed. */
+/**
+ * @internal Counts one call against a rate limit, using whichever form the cluster supports. `send`
+ * sends the "admit" step with the given fields overridden.
+ */
 export async function countAtAnyLevel<Result>(
   host: Host,
   { key, windowMs }: { readonly key: string; readonly windowMs: number },
@@ -15,15 +21,24 @@ export async function countAtAnyLevel<Result>(
   return result ?? (await send({ admit: keyBelowLevel3(host, key, windowMs) }));
 }
 
-/** @internal Between the key of a rate limit and the length of a shorter window. */
+/**
+ * @internal Separates a rate limit's key from the window length in the keys of its shorter windows.
+ */
 export const shorterWindows = "/:window/";
 const rememberedNamesMax = 10_000;
-/** By client: the longest window of each recent name, and whether the client has warned. */
+/**
+ * Per-client state: the longest window seen for each recently used name, and whether the client has
+ * already warned about mixed windows.
+ */
 const seen = new WeakMap<object, { readonly longest: Map<string, number>; hasWarned: boolean }>();
 
 /**
- * Below feature level 3, a key has one window. The longest one keeps the key, which earlier releases share; a shorter one gets its own.
- * A client knows only the windows of its own calls, so its first call can still cut the count of another process.
+ * Picks the key for a window below feature level 3, where one key can hold only one window. The
+ * longest window uses the plain key, which it shares with earlier releases, and each shorter window
+ * gets a key of its own.
+ *
+ * A client only knows the windows that it has used itself, so its first call can still truncate the
+ * count of a longer window in another process.
  */
 function keyBelowLevel3(host: Host, key: string, windowMs: number): string {
   const known = seen.get(host.closed) ?? { longest: new Map<string, number>(), hasWarned: false };

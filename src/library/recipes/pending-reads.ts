@@ -1,20 +1,26 @@
 /**
- * Counts the reads of one run of a transaction that have no answer yet. A run may read any number
- * of keys, but a read in flight takes about 10 KB, so a loop that starts millions at once would
- * exhaust the memory before the first answer arrives.
+ * Limits the number of reads that one transaction attempt has in flight. An attempt may read any
+ * number of keys in total. But each pending read uses about 10 KB, so a loop that started millions
+ * of them would run out of memory before the first reply arrived.
  */
 import { storeLimits } from "../../store/operations/command.ts";
 import { argumentError } from "../arguments.ts";
 import type { BoatError } from "../errors.ts";
 
-/** Each limit stands for more than 4 GiB of memory. A cancellation takes several reads. */
+/**
+ * Each of these limits corresponds to more than 4 GiB of memory. The limit on cancellations is
+ * lower because each one needs several reads.
+ */
 const pendingLimits = { reads: 500_000, cancels: 100_000, keyLength: 2 ** 32 } as const;
-/** Further reads wait for a microtask, so that a loop which exceeds a limit sends nothing. */
+/**
+ * The number of pending reads that are sent immediately. Further reads are deferred by a microtask,
+ * so that they are never sent if the loop that starts them goes on to exceed a limit.
+ */
 const eagerReadsMax = 1000;
 
 type PendingRead = {
   readonly call: "get" | "list" | "cancel";
-  /** The key, or the bounds of the range, as the caller has passed them. */
+  /** The key or the range bounds exactly as the caller passed them, before validation. */
   readonly keys: readonly unknown[];
 };
 
@@ -31,7 +37,10 @@ export class PendingReads {
   readonly #counts = { reads: 0, cancels: 0, keyLength: 0 };
   #refusal: Promise<never> | null = null;
 
-  /** A rejected promise once a limit was exceeded. All refused reads share it, so a million cost nothing. */
+  /**
+   * A rejected promise if a limit has been exceeded, otherwise null. All rejected reads share this
+   * promise, so even a million of them allocate nothing.
+   */
   get refusal(): Promise<never> | null {
     return this.#refusal;
   }
@@ -40,7 +49,10 @@ export class PendingReads {
     return this.#counts.reads + this.#counts.cancels > eagerReadsMax;
   }
 
-  /** Returns null if the read may begin. The caller then calls `remove` when it has ended. */
+  /**
+   * Registers a read. Returns null if it may proceed, in which case the caller must call `remove`
+   * when it finishes. Otherwise returns a rejected promise.
+   */
   add(read: PendingRead): Promise<never> | null {
     if (this.#refusal !== null) return this.#refusal;
     this.#count(read, 1);
@@ -57,7 +69,7 @@ export class PendingReads {
 
   #count({ call, keys }: PendingRead, sign: 1 | -1): void {
     this.#counts[call === "cancel" ? "cancels" : "reads"] += sign;
-    // A key that is too long has an error of its own.
+    // Oversized keys are not counted, because they are rejected with a more specific error.
     for (const key of keys)
       if (typeof key === "string" && key.length <= storeLimits.keyBytesMax)
         this.#counts.keyLength += sign * key.length;

@@ -1,4 +1,4 @@
-/** Which queues exist, at a bounded cost, for the page, the metrics and the command line. */
+/** Lists queue names at a bounded cost, for the web UI, the metrics and the CLI. */
 import {
   keyAfterQueue,
   parseQueueKey,
@@ -8,10 +8,17 @@ import {
 import type { CallOptions } from "../calls.ts";
 import type { KeyCalls } from "../key-calls.ts";
 
-/** @internal `next` is `from` of the following page; null on the last one. */
+/**
+ * @internal A page of queue names. Pass `next` as `from` to get the following page. It is null on
+ * the last page.
+ */
 export type QueueNames = { readonly names: readonly string[]; readonly next: string | null };
 
-/** @internal One short list for each queue, however many jobs it has. Other keys below `queue/` can end a page early. */
+/**
+ * @internal Returns a page of queue names, using at most one short list request per queue
+ * regardless of its job count. The page can be shorter than `limit` if there are unrelated keys
+ * under `queue/`.
+ */
 export async function pageOfQueues(
   boat: KeyCalls,
   {
@@ -40,7 +47,9 @@ export async function pageOfQueues(
   return { names, next };
 }
 
-/** @internal A queue exists from its first job, schedule or pause on. */
+/**
+ * @internal Returns whether a queue exists. A queue is created by its first job, schedule or pause.
+ */
 export const queueExists = async (
   boat: KeyCalls,
   name: string,

@@ -1,4 +1,4 @@
-/** `add` and `addMany`, and the defaults of a queue for its new jobs. */
+/** Implements `add` and `addMany`, and validates a queue's default job options. */
 import {
   argumentError,
   checkArgument,
@@ -27,27 +27,36 @@ import {
 } from "./jobs.ts";
 import { explainFullStore } from "./queue-groups.ts";
 
-/** Options of `queue`. */
+/** Options for `queue`. */
 export type QueueOptions = {
-  /** For the jobs of `add`, `addMany`, `tx.add` and `repeat` with this object. They are not stored. */
+  /**
+   * Default options for jobs added through this queue object with `add`, `addMany`, `tx.add` or
+   * `repeat`. The defaults are not saved in the cluster.
+   */
   readonly defaults?: JobDefaults;
 };
 
-/** A job for `addMany`: its data beside its options. */
+/** A job to pass to `addMany`: its `data` and its options in one object. */
 export type NewJob<Data = unknown> = JobOptions & { readonly data: Data };
 
-/** `added` is false if the queue knows the id. */
+/** The result of adding a job. `added` is false if the queue already had a job with this ID. */
 export type AddedJob = { id: string; added: boolean };
 
-/** A call encodes all its jobs before it sends the first. */
+/** Limits for one `addMany` call, which encodes all its jobs in memory before it sends any. */
 const callLimits = { jobs: 100_000, bytes: 64 << 20 } as const;
-/** Well below the limits of a transaction: a node answers no other request while it applies a transaction. */
+/**
+ * Limits for one commit of `addMany`. They are well below the transaction limits, because a node
+ * cannot serve other requests while it applies a transaction.
+ */
 const commitLimits = { jobs: 2000, bytes: 1 << 20 } as const;
 const newJobFields = ["data", ...jobOptions];
 
-/** @internal Release 0.3.0 ignores the argument, so other fields only get a warning. */
+/**
+ * @internal Validates the options of `queue` and returns the job defaults. Unknown options only
+ * cause a warning, because release 0.3.0 ignored this argument entirely.
+ */
 export function checkDefaults(name: string, options: QueueOptions | undefined): JobDefaults {
-  // `names.map(boat.queue)` passes a number.
+  // Ignore non-objects, such as the index that `names.map(boat.queue)` passes.
   if (typeof options !== "object" || options === null) return {};
   if (fieldsOf(options)?.every((field) => field === "defaults") !== true) {
     const text = `queue(${JSON.stringify(name)}, options) ignores all options but \`defaults\`: pass them in \`defaults\`, or to \`work\` or \`add\``;
@@ -76,7 +85,10 @@ export async function addJob(
   return result!;
 }
 
-/** @internal The commits are sequential, so after a failure only a prefix of the jobs is added. */
+/**
+ * @internal Implements `addMany`. The commits are sent one after another, so after a failure the
+ * jobs that were added form a prefix of the list.
+ */
 export async function addJobs(
   producer: Producer,
   jobs: readonly NewJob[],
@@ -87,7 +99,8 @@ export async function addJobs(
   const addition = { keys: producer.keys, operation: "send", count: jobs.length } as const;
   return await traceAdd(addition, async (trace) => {
     const results: AddedJob[] = [];
-    // A restore between two commits can drop the earlier jobs, so the call must not succeed then.
+    // Pin all commits to one store. A restore between two commits can drop the earlier jobs, and
+    // the call must then fail.
     const pinned = { ...producer, host: producer.host.inOneStore({}) };
     for (const commit of commits) {
       try {
@@ -102,7 +115,7 @@ export async function addJobs(
   });
 }
 
-/** Checks all jobs, and divides them into commits. */
+/** Validates all jobs and splits them into commits. */
 function planCommits(producer: Producer, jobs: readonly NewJob[]): CheckedJob[][] {
   checkArgument(Array.isArray(jobs), "`jobs` must be an array of `{ data, …options }`", "addMany");
   if (jobs.length > callLimits.jobs) throw tooManyError(`${callLimits.jobs} jobs`);
@@ -116,7 +129,7 @@ function planCommits(producer: Producer, jobs: readonly NewJob[]): CheckedJob[][
     const job = newJob(producer, { data: given.data, call }, given);
     callBytes += job.bytes;
     if (callBytes > callLimits.bytes) throw tooManyError(`${callLimits.bytes >> 20} MiB of jobs`);
-    // The step also has three keys with the name of the queue.
+    // Besides the job itself, each step contains three keys that include the queue name.
     const bytes = job.bytes + 3 * nameBytes;
     const last = commits.at(-1);
     const fits =

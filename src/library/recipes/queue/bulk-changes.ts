@@ -1,6 +1,7 @@
 /**
- * Cancels, retries or discards the jobs that a selector picks, and removes a queue. The store
- * changes a page of jobs in each step (store/queues/sweep.ts), and serves other requests in between.
+ * Cancels, retries or discards all jobs that match a selector, and removes whole queues. The store
+ * processes one page of jobs per step (store/queues/sweep.ts) and serves other requests between
+ * steps.
  */
 import { ifSupported } from "../../../connection/features.ts";
 import { removeQueueInSteps } from "../../../connection/queue-removal.ts";
@@ -19,16 +20,22 @@ import {
 } from "./job-selector.ts";
 import { checkJobId, type QueueKeys } from "./jobs.ts";
 
-/** Options of the calls that change many jobs. `timeoutMs` applies to each step. */
+/**
+ * Options for calls that change many jobs. `timeoutMs` applies to each step rather than to the
+ * whole call.
+ */
 export type BulkOptions = CallOptions & {
-  /** Called after each step with the number of jobs so far. */
+  /** Called after each step with the total number of jobs changed so far. */
   readonly onProgress?: (jobs: number) => void;
 };
 
 /** @internal */
 export type BulkChange = { readonly call: BulkCall; readonly selector: JobSelector };
 
-/** @internal Returns the number of jobs. Jobs that arrive after the first step are left alone. */
+/**
+ * @internal Cancels, retries or discards the selected jobs, and returns how many there were. Jobs
+ * added after the first step are not affected.
+ */
 export async function changeJobs(
   root: KeyCalls,
   keys: QueueKeys,
@@ -42,7 +49,10 @@ export async function changeJobs(
   );
 }
 
-/** @internal `retry` and `discard`, for one failed job or for a selector. Returns the number of jobs. */
+/**
+ * @internal Implements `retry` and `discard` for either a failed job's ID or a selector. Returns
+ * the number of jobs changed.
+ */
 export async function resolveJobs(
   root: KeyCalls,
   keys: QueueKeys,
@@ -57,11 +67,14 @@ export async function resolveJobs(
   return Number(entry !== null && (await resolveFailedJob(root, keys, { action, entry }, limits)));
 }
 
-/** @internal An id that is undefined or null by mistake is reported as a wrong id. */
+/**
+ * @internal Returns whether the argument is a selector rather than a job ID. An accidental
+ * undefined or null counts as an ID, so that it is reported as an invalid one.
+ */
 export const isSelector = (target: string | JobSelector): target is JobSelector =>
   typeof target === "object" && target !== null;
 
-/** @internal The number of jobs that `changeJobs` would change now. */
+/** @internal Returns the number of jobs that `changeJobs` would change right now. */
 export async function countSelected(
   root: KeyCalls,
   keys: QueueKeys,
@@ -76,7 +89,10 @@ export async function countSelected(
 
 type Sweep = { readonly action: "count" | "delete" | "retry"; readonly selection: Selection };
 
-/** Yields the number of jobs of each page. Below feature level 5, the client changes failed jobs itself. */
+/**
+ * Runs a sweep and yields the number of jobs in each page. Below feature level 5, the store cannot
+ * sweep, so the client processes failed jobs one by one instead.
+ */
 async function* pagesAtAnyLevel(
   root: KeyCalls,
   keys: QueueKeys,
@@ -107,8 +123,8 @@ async function* sweepPages(
     olderThanMs,
   } as const;
   const { states } = selection;
-  // A job can move to a state that has been swept already, as from running to a backoff. Few jobs
-  // do, so a second pass finds them before they move again.
+  // A job can move into a state that was already swept, for example from running to delayed when it
+  // is retried. Few jobs do, so a second pass catches them before they move again.
   const passes = action === "delete" && states.length > 1 ? [...states, ...states] : states;
   let untilRevision: number | undefined;
   for (const state of passes)
@@ -120,7 +136,9 @@ async function* sweepPages(
     }
 }
 
-/** @internal Returns the number of jobs that the queue had, completed ones included. */
+/**
+ * @internal Deletes a queue and returns the number of jobs that it had, including completed ones.
+ */
 export function removeQueue(
   root: KeyCalls,
   keys: QueueKeys,
@@ -142,7 +160,10 @@ function checkBulkOptions(options: BulkOptions, call: string) {
   return { onProgress, limits };
 }
 
-/** Checks the options, and adds up the jobs of the steps. */
+/**
+ * Validates the options, runs the steps while reporting progress, and returns the total number of
+ * jobs.
+ */
 async function sumSteps(
   call: string,
   options: BulkOptions,
@@ -158,7 +179,7 @@ async function sumSteps(
     return count;
   } catch (error) {
     if (!(error instanceof BoatError) || (count === 0 && error.applied !== "unknown")) throw error;
-    // The error of one request would say that the call had no effect.
+    // Wrap the error, because on its own it would claim that the whole call had no effect.
     const text = `${call}: at least ${count} jobs are done, and a new call does the rest: ${error.message}`;
     throw new (error.constructor as typeof BoatError)(text, {
       code: error.code,

@@ -1,13 +1,17 @@
 /**
- * Cron expressions as cron(8) and BullMQ 6 read them. `croner` parses them and knows the time zones; it runs no
- * timer here. Syntax that `croner` would refuse or read differently is rewritten before it is stored, so workers
- * of earlier releases can read the result too.
+ * Interprets cron expressions the same way as cron(8) and BullMQ 6. `croner` does the parsing and
+ * handles time zones, but its timers are not used.
+ *
+ * Syntax that `croner` would reject or interpret differently is rewritten before it is stored, so
+ * that workers from earlier releases also understand the result.
  */
 import { Cron, CronPattern } from "croner";
 import { quote } from "../../errors.ts";
 import { warnOnce } from "../warnings.ts";
 
-/** From the second to the day of the week, which has Sunday as 0 and as 7. */
+/**
+ * The value range of each cron field, from seconds to day of the week. Both 0 and 7 mean Sunday.
+ */
 const cronFields = [
   { first: 0, last: 59, stepMax: 60 },
   { first: 0, last: 59, stepMax: 60 },
@@ -17,14 +21,20 @@ const cronFields = [
   { first: 0, last: 7, stepMax: 7 },
 ] as const;
 
-/** `croner` has a bit for each of the five weeks of a month, and one for the last. */
+/**
+ * The `croner` bit mask for a weekday that matches in every week: one bit for each of the five
+ * weeks of a month, and one for the last week.
+ */
 const everyWeek = 0b11_1111;
 
-/** @internal Returns the same text if nothing must change. Throws if the expression is invalid. */
+/**
+ * @internal Rewrites a cron expression in standard syntax, or returns it unchanged if it is already
+ * standard. Throws if the expression is invalid.
+ */
 export function toStandardCron(cron: string): string {
   const given = cron.trim().split(/\s+/);
   if (given.length > 6 || given[0] === "" || given[0]!.startsWith("@")) return cron;
-  // BullMQ counts the fields from the right.
+  // BullMQ aligns the fields to the right, so missing fields are added on the left.
   const padding = Array.from({ length: Math.max(0, 5 - given.length) }, () => "*");
   const stepped = [...padding, ...given].map((text, at, { length }) =>
     withStandardSteps(text, cronFields.at(at - length)!),
@@ -54,7 +64,10 @@ function warnOfMeaning(
   warnOnce(code, `repeat: in \`cron\`, ${quote(text)} means ${quote(meaning)}, because ${reason}`);
 }
 
-/** "5/10" is "5-59/10", and a step beyond its field leaves the first value. */
+/**
+ * Normalizes the steps in one cron field. "5/10" becomes "5-59/10", and a step larger than the
+ * field's range is reduced to its start value.
+ */
 function withStandardSteps(
   text: string,
   { first, last, stepMax }: (typeof cronFields)[number],
@@ -74,8 +87,9 @@ function withStandardSteps(
 }
 
 /**
- * If neither day field is "*", either one matches. So "1-31" or "1-7" overrides the other field,
- * which is rarely the intention, and which BullMQ 5 reads differently.
+ * Returns whether one day field matches every day and thereby overrides the other. If neither field
+ * is "*", a day matches when either field does, so "1-31" or "1-7" makes the other field
+ * irrelevant. That is rarely intended, and BullMQ 5 interprets it differently.
  */
 function matchesEveryDayByEitherField(cron: string): boolean {
   const { day, dayOfWeek, starDOM, starDOW, useAndLogic } = new CronPattern(cron);
@@ -84,8 +98,12 @@ function matchesEveryDayByEitherField(cron: string): boolean {
 }
 
 /**
- * @internal When the clocks change, an expression with all 24 hours is an interval: it runs in both
- * passes of a repeated hour. Any other expression runs at each of its times once a day.
+ * @internal Returns the next time after `after` that matches the expression, or null if there is
+ * none.
+ *
+ * Across a daylight saving change, an expression that covers all 24 hours acts as an interval and
+ * runs in both occurrences of a repeated hour. Any other expression runs only once a day at each of
+ * its times.
  */
 export function nextMoment(cron: string, timezone: string, after: number): number | null {
   const { second, minute, hour, pattern } = new CronPattern(cron);

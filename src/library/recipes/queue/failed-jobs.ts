@@ -1,4 +1,7 @@
-/** Lists the failed jobs of a queue by id, and retries or discards single ones. */
+/**
+ * Lists a queue's failed jobs (its dead-letter list) by ID, and retries or discards them
+ * individually.
+ */
 import { checkCount, checkOptions } from "../../arguments.ts";
 import { type CallOptions, callOptions } from "../../calls.ts";
 import type { Entry } from "../../entry.ts";
@@ -9,26 +12,26 @@ import { failedJob } from "./job-lookup.ts";
 import type { Selection } from "./job-selector.ts";
 import { checkJobId, deleteId, enqueueAgain, type QueueKeys } from "./jobs.ts";
 
-/** A job that has no attempt left. */
+/** A job that has failed and will not be retried automatically. */
 export type FailedJob<Data = unknown> = {
   readonly id: string;
   readonly data: Data;
   readonly attempts: number;
-  /** The message of the last error, at most 1,000 characters. */
+  /** The message of the last error, truncated to 1,000 characters. */
   readonly error: string;
 };
 
-/** Options of `failed`. */
+/** Options for `failed`. */
 export type FailedOptions = CallOptions & {
-  /** Return at most this many jobs. Default: all. */
+  /** The maximum number of jobs to return. Default: no limit. */
   readonly limit?: number;
-  /** Return the jobs after the one with this id. */
+  /** Returns only jobs whose ID sorts after this one. Use it for pagination. */
   readonly after?: string;
 };
 
 const partJobsMax = 500;
 
-/** @internal Sorted by id. */
+/** @internal Returns a queue's failed jobs, sorted by ID. */
 export async function failedJobs(
   boat: KeyCalls,
   keys: QueueKeys,
@@ -51,7 +54,10 @@ export async function failedJobs(
 
 type Action = "retry" | "delete";
 
-/** @internal Returns false if the job has changed since it was read. A retry gives a job all its attempts again. */
+/**
+ * @internal Retries or deletes one failed job. A retry resets the job's attempt count. Returns
+ * false if the job has changed since `entry` was read.
+ */
 export async function resolveFailedJob(
   boat: KeyCalls,
   keys: QueueKeys,
@@ -77,7 +83,10 @@ export async function resolveFailedJob(
   return (await boat.txn({ if: [isUnchanged], do: steps }, options)).succeeded;
 }
 
-/** @internal For a cluster below feature level 5. Yields the number of jobs of each part. */
+/**
+ * @internal Retries, deletes or counts the selected failed jobs from the client, for clusters below
+ * feature level 5. Yields the number of jobs in each page.
+ */
 export async function* resolveFailedOneByOne(
   boat: KeyCalls,
   keys: QueueKeys,
@@ -94,7 +103,7 @@ export async function* resolveFailedOneByOne(
     const since = record.end?.finishedAt ?? record.addedAt ?? 0;
     return (group === undefined || record.group === group) && since <= until;
   };
-  // A job that fails again meanwhile is before `from`, so the loop ends.
+  // The loop terminates even if retried jobs fail again, because their keys sort before `from`.
   for (let from = ""; ; ) {
     const part = await boat.list({ prefix: keys.failed, from }, { ...options, limit: partJobsMax });
     const outcomes = await Promise.allSettled(

@@ -1,4 +1,7 @@
-/** Cancelling and rescheduling a job, and pausing a queue or a group. All need feature level 3. */
+/**
+ * Cancels and reschedules jobs, and pauses queues and groups. All of these require at least feature
+ * level 3.
+ */
 import { formatGroup } from "../../../store/operations/queue-keys.ts";
 import { checkArgument, checkOptions } from "../../arguments.ts";
 import { type CallOptions, callOptions } from "../../calls.ts";
@@ -31,12 +34,16 @@ export const signalStep = (keys: QueueKeys, signal: Signal): AnyTxnStep => ({
   value: signal,
 });
 
-/** A job without the value of its key. */
+/** A stored job of whose entry only the key and revision are needed. */
 type LocatedJob = Omit<StoredJob, "entry"> & {
   readonly entry: Pick<ListedKey, "key" | "revision">;
 };
 
-/** @internal Returns null if the job has ended. Each commit of a worker requires the job's key, so the worker commits nothing afterwards. */
+/**
+ * @internal Returns the transaction steps that cancel a job, or null if the job has already
+ * finished. Every commit by a worker is conditional on the job's key, so the worker cannot commit
+ * anything once that key is deleted.
+ */
 export const cancelSteps = (
   keys: QueueKeys,
   { place, entry, record }: LocatedJob,
@@ -56,22 +63,27 @@ export async function cancelJob(
   checkOptions(options, callOptions, "cancel");
   return await changeJob(calls, keys, { call: "cancel", id, options }, (job) => {
     const steps = cancelSteps(keys, job);
-    // Always write `signal`. An import skips a queue that has keys, so it cannot restore the
-    // cancelled job.
+    // Write the `signal` key even if the job is not running. An import skips any queue that has
+    // keys, so this stops it from bringing the canceled job back.
     return (
       steps && [...steps, signalStep(keys, { cancelled: job.place === "running" ? [id] : [] })]
     );
   });
 }
 
-/** A prefetched job begins or goes back within one pause. The further pauses leave time for the requests. */
+/**
+ * How many times `reschedule` sleeps while a job appears to be running. A prefetched job either
+ * starts or is requeued within one sleep, and the extra ones allow for request latency.
+ */
 const pausesForPrefetched = 3;
 
 type ReschedulingCalls = QueueCalls & { readonly sleep?: (ms: number) => Promise<unknown> };
 
 /**
- * @internal The store cannot tell a job that a worker has taken ahead from one that has begun. With
- * `calls.sleep`, the call waits until a prefetched job would be back in the queue.
+ * @internal Changes when a waiting or delayed job is due, and returns whether it did.
+ *
+ * The store cannot distinguish a prefetched job from one whose handler has started. If
+ * `calls.sleep` is provided, this waits long enough for a prefetched job to be requeued.
  */
 export async function rescheduleJob(
   calls: ReschedulingCalls,
@@ -97,11 +109,17 @@ export async function rescheduleJob(
   }
 }
 
-/** A producer of feature level 2 creates no key `id/ID` for a random id. */
+/**
+ * Makes sure that the job gets an `id/ID` key when it is requeued. Producers at feature level 2 do
+ * not create one for a generated ID.
+ */
 const withIdKey = (record: JobRecord): JobRecord =>
   record.keepIdMs === undefined ? { ...record, keepIdMs: 0, isRecent: true } : record;
 
-/** Returns whether the job was changed. If its key changes meanwhile, the lookup is repeated. */
+/**
+ * Looks up a job and commits the steps that `stepsFor` returns, retrying if the job's key changes
+ * in between. Returns whether the job was changed.
+ */
 async function changeJob(
   calls: QueueCalls,
   keys: QueueKeys,
@@ -119,12 +137,14 @@ async function changeJob(
     const job: LocatedJob | null = renewed ?? (await findJob(root, keys, id, options)).job;
     const steps = job && stepsFor(job);
     if (job === null || steps === null) return false;
-    // The progress of a running job changes only its revision.
+    // For a running job, only require that the key still exists, because progress updates change
+    // its revision.
     const { key, revision }: LocatedJob["entry"] = job.entry;
     const isThere = job.place === "running" ? { key, exists: true } : { key, revision };
     const change = { if: [isThere], do: steps, else: [needsLevel3(keys)] };
     if ((await root.txn(change, options)).succeeded) return true;
-    // `findJob` takes several round trips, in which a short lease is renewed again.
+    // Find the renewed key with a single read. `findJob` needs several round trips, during which a
+    // short lease would be renewed again.
     const entry: ListedKey | null =
       job.place === "running" ? await findRenewed(root, keys, key, options) : null;
     renewed = entry && { ...job, entry };
@@ -153,7 +173,8 @@ export async function setPaused(
   checkArgument(!isMissing, "`group` is undefined; leave it out to mean the whole queue", call);
   const key = group === undefined ? keys.paused : keys.pausedGroup + formatGroup(group);
   const guard = group === undefined ? needsLevel3(keys) : needsLevel5(keys);
-  // Workers watch the pause of the queue, but not that of a group.
+  // Workers watch the queue's pause key but not those of its groups, so resuming a group has to
+  // wake them explicitly.
   const wake = group === undefined ? [] : [{ put: keys.wake, value: "" }];
   const change = isPaused
     ? { do: [{ put: key, value: "" }, signalStep(keys, { isPaused })] }

@@ -1,11 +1,17 @@
-/** The errors that a handler throws, and their form in the job's record. */
+/**
+ * Defines `PermanentError`, and converts whatever a handler throws into the form stored in the job
+ * record.
+ */
 import { describeValue } from "../../arguments.ts";
 import { previewJson } from "../../json-value.ts";
 
 /** Marks a PermanentError. Unlike `instanceof`, this works across copies of the library. */
 const permanent = Symbol.for("rusty-boat.PermanentError");
 
-/** A handler throws it if another attempt is useless. The job is failed at once. */
+/**
+ * Throw this from a job handler when retrying would be pointless. The job fails immediately,
+ * without using its remaining attempts.
+ */
 export class PermanentError extends Error {
   override readonly name: string = "PermanentError";
   /** @internal */
@@ -17,18 +23,24 @@ export class PermanentError extends Error {
 /** @internal */
 export const isPermanent = (thrown: unknown): boolean => read(thrown, permanent) === true;
 
-/** The error of one attempt. */
+/** The error from one failed attempt of a job. */
 export type JobError = {
   readonly attempt: number;
-  /** Milliseconds since 1970, by the clock of the worker. */
+  /** When the attempt failed, in Unix milliseconds on the worker's clock. */
   readonly at?: number;
   readonly name: string;
-  /** At most 1,000 characters. The name, if the error has no message. */
+  /**
+   * The error message, truncated to 1,000 characters. If the error has no message, this is its
+   * name.
+   */
   readonly message: string;
   readonly code?: string;
-  /** At most 4,000 characters. */
+  /** The stack trace, truncated to 4,000 characters. */
   readonly stack?: string;
-  /** The stacks of `cause`, of its cause, and so on, and those of an AggregateError's `errors`. At most 4,000 characters. */
+  /**
+   * The stack traces of the error's `cause` chain and of an AggregateError's `errors`, truncated to
+   * 4,000 characters in total.
+   */
   readonly cause?: string;
 };
 
@@ -38,7 +50,10 @@ const causesMax = 8;
 const searchedErrorsMax = 1000;
 const errorsLengthMax = 100_000;
 
-/** A handler can throw any value, also one whose getters throw. */
+/**
+ * Reads a property without throwing. A handler can throw any value, even an object whose getters
+ * throw.
+ */
 function read(thrown: unknown, field: string | symbol): unknown {
   try {
     return Object(thrown)[field];
@@ -52,7 +67,10 @@ function textOf(thrown: unknown, field: string): string | undefined {
   return typeof value === "string" && value !== "" ? value : undefined;
 }
 
-/** The runtime copies the message into the stack. The kept part of a huge one has no frames. */
+/**
+ * Returns the start of the error's stack trace. Returns undefined if the message is huge, because
+ * the stack begins with the message and the truncated part would contain no frames.
+ */
 function stackOf(thrown: unknown): string | undefined {
   if ((textOf(thrown, "message")?.length ?? 0) > errorsLengthMax) return undefined;
   return textOf(thrown, "stack")?.slice(0, 2 * stackLengthMax);
@@ -60,7 +78,7 @@ function stackOf(thrown: unknown): string | undefined {
 
 function messageOf(thrown: unknown): string {
   try {
-    // `String` would convert every item of a large array.
+    // Avoid `String` for arrays, because it would convert every item however many there are.
     const isList = Array.isArray(thrown) || ArrayBuffer.isView(thrown);
     const text = textOf(thrown, "message") ?? (isList ? previewJson(thrown) : String(thrown));
     const message = text === "[object Object]" ? previewJson(thrown) : text;
@@ -103,13 +121,16 @@ export function describeThrown(thrown: unknown, attempt: number, at: number): Jo
   };
 }
 
-/** @internal If the errors become too long, the first one and the latest remain. */
+/**
+ * @internal Appends an error to a job's list of errors. If the list gets too large, it keeps the
+ * first error and the most recent ones.
+ */
 export function withError(errors: readonly JobError[] | undefined, error: JobError): JobError[] {
   const all = [...(errors ?? []), error];
   while (all.length > 2 && JSON.stringify(all).length > errorsLengthMax) all.splice(1, 1);
   return all;
 }
 
-/** @internal The stack and the causes, as a runtime prints them. */
+/** @internal Formats the stack trace and its causes the way a JavaScript runtime prints them. */
 export const formatStack = ({ stack = "", cause }: JobError): string =>
   cause === undefined ? stack : `${stack}\ncaused by: ${cause}`;

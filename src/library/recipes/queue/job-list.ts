@@ -1,4 +1,7 @@
-/** `list`: a page of the jobs in one state. Merges the key ranges of that state, and reads at most a page of each. */
+/**
+ * Implements `Queue.list`, which returns a page of the jobs in one state. It merges the key ranges
+ * for that state, reading at most one page from each.
+ */
 import { ifSupported } from "../../../connection/features.ts";
 import {
   parseTimedName,
@@ -34,38 +37,55 @@ import {
 import { readQueueTime } from "./older-levels.ts";
 import { type QueueTime, queuedRanges } from "./queue-time.ts";
 
-/** Options of `list` of a queue. */
+/** Options for `Queue.list`. */
 export type JobListOptions = CallOptions & {
   readonly state: JobState;
-  /** Only the jobs of this group. */
+  /** Lists only the jobs in this group. */
   readonly group?: string;
-  /** At most this many jobs, up to 1,000. Default: 100. */
+  /** The maximum number of jobs to return, up to 1,000. Default: 100. */
   readonly limit?: number;
-  /** `next` of the previous page. */
+  /** The cursor to continue from: pass `next` from the previous page. */
   readonly after?: string | undefined;
 };
 
-/** A page of jobs. `next` is missing on the last one. */
+/**
+ * A page of jobs. Pass `next` as `after` to get the following page. `next` is absent on the last
+ * page.
+ */
 export type JobList<Data = unknown, Result = unknown> = JobInfo<Data, Result>[] & {
   readonly next?: string;
 };
 
-/** Keys in the order of the list. The position of a key is `section` and its rest after the prefix; positions order all sources. */
+/**
+ * A key range that contributes jobs to a list. A key's position is `section` followed by the part
+ * of the key after `prefix`, and sorting by position merges all sources into list order.
+ */
 type Source = Range & {
   readonly prefix: string;
   readonly section: string;
-  /** For a key that stands for several jobs. `read` is called with each id. */
+  /**
+   * Returns the job IDs in an entry that represents several jobs. `read` is then called once per
+   * ID.
+   */
   readonly idsOf?: (entry: Entry) => string[];
-  /** Returns null if the key stands for no job of the list. */
+  /**
+   * Loads the job for an entry, or returns null if the entry has no job that belongs in the list.
+   */
   readonly read: (entry: Entry, id: string) => StoredJob | null | Promise<StoredJob | null>;
 };
 
 type Reader = { readonly boat: KeyCalls; readonly keys: QueueKeys; readonly at: ReadOptions };
 
 const limitMax = 1000;
-/** Running and completed jobs have no index by group, so a list of one group searches them. */
+/**
+ * The page size when scanning for one group's running or completed jobs, which are not indexed by
+ * group.
+ */
 const searchedPageJobs = 500;
-/** Far above the length of a key of a queue with an id. */
+/**
+ * The maximum length of the `after` cursor. It is far longer than any queue key that contains a job
+ * ID.
+ */
 const positionLengthMax = 10_000;
 
 /** @internal */
@@ -93,7 +113,8 @@ export async function listJobs(
   checkCount(limit, { call, name: "limit" }, limitMax);
   if (state === "waiting" || (group !== undefined && (state === "delayed" || state === "failed"))) {
     const listing = listFromIndex(calls, keys, { state, group, limit, after }, limits);
-    // The keys have the waiting jobs too, but in an order that ignores the priorities of groups.
+    // On older clusters, fall back to listing the keys below. They also contain all waiting jobs,
+    // but their order ignores the priorities of grouped jobs.
     const jobs = await (group === undefined ? ifSupported(listing) : listing);
     if (jobs !== null) return jobs;
   }
@@ -135,7 +156,10 @@ type IndexedPage = {
   readonly after: string;
 };
 
-/** The node finds these jobs in its index (store/queues/select-jobs.ts). A reply can end early, at a limit of the node. */
+/**
+ * Lists jobs from the node's in-memory index (store/queues/select-jobs.ts). The node may return
+ * fewer jobs than requested, so this can take several requests.
+ */
 async function listFromIndex(
   calls: QueueCalls,
   keys: QueueKeys,
@@ -158,7 +182,7 @@ async function listFromIndex(
     if (state === "failed") return describeJob(keys, failedJob(keys, entry), now);
     const record =
       parseJob(entry) ?? malformedJob(parseWaiting(keys, entry.key)?.stamp ?? entry.key, entry);
-    // The job may have become due since the node has answered.
+    // Keep the requested state, even if a delayed job has become due since the node replied.
     return { ...describeJob(keys, { place: "queued", entry, record }, now), state };
   });
   return next === null ? jobs : withNext(jobs, decodeKey(next));
@@ -189,12 +213,14 @@ async function sourcesOf(
   if (state === "running")
     return [keys.running, keys.groupedRunning].map((prefix) => jobsIn({ prefix }, "running"));
   if (state === "delayed") return delayed.map((range) => jobsIn(range, "queued"));
-  // The next request of a worker sorts the ranked jobs that have become due. Until then they come last.
+  // Ranked jobs that have just become due are listed last, until a worker's next request sorts them
+  // by priority.
   if (state === "waiting")
     return [
       ...plain.map((range) => jobsIn(range, "queued", `${formatRank(plainRank)}-`)),
       jobsIn(ready, "queued"),
-      // The start order of groups depends on which jobs end first, so list the groups by name.
+      // Groups are listed by name, because the order in which they start depends on which jobs
+      // finish first.
       jobsIn(groupedReady, "queued", "y"),
       jobsIn(unsorted, "queued", "z"),
       jobsIn(groupedUnsorted, "queued", "z"),
@@ -212,7 +238,10 @@ async function sourcesOf(
   }));
 }
 
-/** Programs of feature level 2 do not keep the keys below `failure/`. The jobs that they have failed come last. */
+/**
+ * Returns the sources for listing failed jobs. Workers at feature level 2 do not maintain the time
+ * index under `failure/`, so jobs that failed there are listed last.
+ */
 async function failedSources({ boat, keys, at }: Reader): Promise<Source[]> {
   const byTime: Source = {
     prefix: keys.failure,
@@ -255,7 +284,7 @@ async function mergedPage(
       if (isReversed) range.to = last;
       else if (last >= from) range.from = `${last}\0`;
     } else if (after !== "" && precedes(section, after)) return [];
-    // The key of the last page can have no further id.
+    // Read one extra key, because the key on which the previous page ended may have no IDs left.
     const entries = await boat.list(range, {
       ...at,
       limit: limit + (source.idsOf ? 1 : 0),

@@ -1,6 +1,9 @@
 /**
- * Finds a job by its id, with a few reads. `id/ID` has the stamp with which the job began to wait, and a job keeps the arrival in that stamp
- * while it runs. Only a job that a program of feature level 2 has added or moved must be searched.
+ * Finds a job by its ID in a few reads.
+ *
+ * The key `id/ID` holds the stamp with which the job was enqueued. While the job runs, its key
+ * keeps the arrival part of that stamp. A scan is only needed for jobs that were added or moved by
+ * a client at feature level 2.
  */
 import {
   arrivalOfStamp,
@@ -51,7 +54,10 @@ export async function getJob(
   );
 }
 
-/** @internal The job at one revision. */
+/**
+ * @internal Looks up a job, and returns it (or null) together with the revision at which it was
+ * read.
+ */
 export function findJob(
   boat: KeyCalls,
   keys: QueueKeys,
@@ -63,7 +69,8 @@ export function findJob(
     const listed = await boat.list({ from: idKey, to: `${idKey}\0` }, options);
     const { revision } = listed;
     const job = await new Search(boat, keys, id, { ...options, at: revision }).find(listed[0]);
-    // Without a key `id/ID`, the first read has not waited for the end of the job's TTL.
+    // A read only waits for expired keys in its own range. If there is no `id/ID` key, the first
+    // read did not wait for this job's TTL, so check that the job still exists.
     const mayBeExpired = listed.length === 0 && job?.entry.expiresAt !== undefined;
     if (mayBeExpired && (await boat.get(job.entry.key, { ...options, at: 0 })) === null)
       return { job: null, revision };
@@ -71,7 +78,10 @@ export function findJob(
   });
 }
 
-/** @internal The present key of the same run, with one read; null if that run has ended. A renewal changes only the time in the key. */
+/**
+ * @internal Finds the current key of a running job after a lease renewal, which changes only the
+ * time in the key. Uses one read, and returns null if that run has ended.
+ */
 export async function findRenewed(
   boat: KeyCalls,
   keys: QueueKeys,
@@ -83,13 +93,19 @@ export async function findRenewed(
   return listed.find(({ key }) => key.endsWith(run)) ?? null;
 }
 
-/** @internal The value of `id/ID` is a completed job. Returns null if it is a stamp. */
+/**
+ * @internal Parses the value of an `id/ID` key as a completed job. Returns null if the value is the
+ * stamp of an unfinished job.
+ */
 export function completedJob(entry: Entry): StoredJob | null {
   const record = entry.text().startsWith("{") ? parseJob(entry) : null;
   return record === null ? null : { place: "completed", entry, record };
 }
 
-/** @internal A worker of feature level 2 keeps only the id. */
+/**
+ * @internal Returns a placeholder for a completed job of which only the ID was kept, as workers at
+ * feature level 2 do.
+ */
 export const bareCompletedJob = (id: string, entry: Entry): StoredJob => ({
   place: "completed",
   entry,
@@ -133,13 +149,17 @@ class Search {
     );
     if (failed) return failedJob(this.#keys, failed);
     const found = this.#among(queued, "queued");
-    // A producer of feature level 2 creates no key `id/ID` for a random id.
+    // Producers at feature level 2 do not create an `id/ID` key for generated IDs, so keep
+    // searching if the ID looks generated.
     if (found !== null || (idEntry === undefined && !randomIdPattern.test(this.#id))) return found;
     const other = (await this.#running(arrival)) ?? (await this.#searchEarlierScale());
     return other ?? (idEntry === undefined ? null : bareCompletedJob(this.#id, idEntry));
   }
 
-  /** A job that was given back without a label has the time 0. */
+  /**
+   * Returns the keys at which the job could be waiting. They include those with time 0, which a
+   * requeued job gets if its running key had no label.
+   */
   #queuedKeys(position: JobPosition): string[] {
     const atFront = { ...position, stamp: withTime(position.stamp, 0) };
     const ready = [position, atFront].map((one) => waitingKey(this.#keys, one, "ready"));
@@ -155,7 +175,10 @@ class Search {
     return null;
   }
 
-  /** The workers bound the number of these keys. Another arrival is possible only for a job that has not waited in real time. */
+  /**
+   * Searches the running jobs, whose number is bounded by the workers' capacity. The job's key
+   * normally contains `arrival`. It can only differ if the job was not scheduled in real time.
+   */
   async #running(arrival: string | undefined): Promise<StoredJob | null> {
     const listed = await this.#boat.list(
       { prefix: this.#keys.anyRunning },
@@ -174,7 +197,10 @@ class Search {
     );
   }
 
-  /** Programs of feature level 2 schedule by the clock key. */
+  /**
+   * Scans the waiting jobs that were scheduled by the queue's clock key instead of real time, as
+   * clients at feature level 2 do.
+   */
   async #searchEarlierScale(): Promise<StoredJob | null> {
     const { waiting: prefix } = this.#keys;
     const to = prefix + formatDue(realTimeMin);

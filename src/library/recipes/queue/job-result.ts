@@ -1,13 +1,15 @@
 /**
- * `result`: waits for the end of a job. Watches report nearly every end at once, with its result,
- * so the job may be deleted right afterwards:
+ * Implements `Queue.result`, which waits for a job to finish. In nearly all cases, a watch on one
+ * of these keys delivers the outcome immediately, so it does not matter if the job is deleted right
+ * afterwards:
  *
- *    id/ID        gets the completed job, or is deleted with the job
- *    result/ID    gets a completed job that leaves no `id/ID`
- *    failed/ID    gets the failed job
+ *     id/ID        receives the completed job, or is deleted along with the job
+ *     result/ID    receives a completed job that does not keep its `id/ID` key
+ *     failed/ID    receives the failed job
  *
- * A worker of an earlier release, or one in a full store, can end a job without a change of these
- * keys. So `result` also looks the job up again, some time after the job's own key is deleted.
+ * A worker from an earlier release, or any worker when the store is full, can finish a job without
+ * changing these keys. To cover that, `result` also looks the job up again shortly after the job's
+ * own key is deleted.
  */
 import { storeLimits } from "../../../store/operations/command.ts";
 import { checkOptions } from "../../arguments.ts";
@@ -22,16 +24,25 @@ import { describeJob, type StoredJob } from "./job-types.ts";
 import { checkJobId, type QueueKeys } from "./jobs.ts";
 
 const call = "result";
-/** The pause before a lookup doubles, because each renewal of a running job deletes its key. */
+/**
+ * The delay between the deletion of a job's key and the next lookup. It doubles each time, because
+ * every lease renewal of a running job also deletes its key.
+ */
 const lookupPause = { firstMs: 500, maxMs: 16_000 };
 
-/** @internal Part of a completion that leaves no `id/ID`. `value`: the completed job. */
+/**
+ * @internal Returns the step that briefly publishes a result under `result/ID`, for completions
+ * that do not keep an `id/ID` key. `value` is the completed job's record.
+ */
 export const resultStep = (keys: QueueKeys, id: string, value: Uint8Array): AnyTxnStep =>
   markAbsolute({ put: keys.result + id, value, ttlMs: storeLimits.leaseMsMin });
 
 const hasEnded = ({ place }: StoredJob): boolean => place === "completed" || place === "failed";
 
-/** @internal Without `timeoutMs`, it waits as long as the job takes. */
+/**
+ * @internal Waits for a job to finish and returns its result. Without `timeoutMs`, it waits
+ * indefinitely.
+ */
 export async function awaitResult(
   anyStore: Host,
   keys: QueueKeys,
@@ -73,10 +84,13 @@ export async function awaitResult(
 
 type Found = { readonly job: StoredJob; readonly revision: number };
 
-/** null: the wait was aborted. */
+/**
+ * The outcome of a wait: the finished job, "gone" if the job disappeared, or null if the wait was
+ * aborted.
+ */
 type End = StoredJob | "gone" | null;
 
-/** Waits for one job, and keeps waiting while the cluster does not answer. */
+/** Waits for one job to finish, and keeps waiting while the cluster is unreachable. */
 class JobWait {
   readonly #host: Host;
   readonly #keys: QueueKeys;
@@ -146,7 +160,10 @@ class JobWait {
     return this.#host.root.watch({ key, after, signal, atLeader: true });
   }
 
-  /** `id/ID` was deleted at this revision. The watch that has the end of the job can be behind. */
+  /**
+   * Determines how the job ended, given that its `id/ID` key was deleted at `revision`. It reads
+   * the other keys directly, because their watches may lag behind.
+   */
   async #endAt(revision: number, signal: AbortSignal): Promise<End> {
     const keys = this.#keys;
     const read = (key: string, at: number) =>
@@ -162,7 +179,10 @@ class JobWait {
     return failed === null ? "gone" : failedJob(keys, failed);
   }
 
-  /** Sends no request while the job stays in its place. */
+  /**
+   * Follows the job from key to key until it finishes. It sends no requests while the job's key
+   * stays the same.
+   */
   async #follow(first: Found, signal: AbortSignal): Promise<End> {
     let found = first;
     for (let ms = lookupPause.firstMs; ; ms = Math.min(2 * ms, lookupPause.maxMs)) {
@@ -175,7 +195,7 @@ class JobWait {
       if (hasEnded(job)) return job;
       found = { job, revision };
     }
-    // If the job has had a key `id/ID`, the watch of that key tells how the job has ended.
+    // If the job had an `id/ID` key, leave it to the watch on that key to report how the job ended.
     if (found.job.record.keepIdMs === undefined) return "gone";
     await sleep(this.#host, Number.POSITIVE_INFINITY, { signal });
     return null;
@@ -186,7 +206,7 @@ class JobWait {
   }
 }
 
-/** Repeats a read after each timeout, until the read's signal is aborted. */
+/** Retries a read after every timeout, until the read's signal is aborted. */
 async function patiently<Result>(read: () => Promise<Result>): Promise<Result> {
   for (;;) {
     try {

@@ -1,4 +1,7 @@
-/** The selector with which calls pick jobs by state, group and age. Each field is obeyed or rejected. */
+/**
+ * Job selectors, which pick jobs by state, group and age. A selector field is never silently
+ * ignored: it is either applied or rejected.
+ */
 import { formatGroup } from "../../../store/operations/queue-keys.ts";
 import {
   argumentError,
@@ -13,25 +16,31 @@ import type { JobState } from "./job-types.ts";
 import { checkGroup } from "./jobs.ts";
 
 /**
- * Selects the jobs that match all its fields. It needs at least one, so a mistake cannot select
- * every job; `{ all: true }` does that.
+ * Selects the jobs that match all of the given fields. At least one field is required, so that you
+ * cannot select every job by mistake. To select every job on purpose, pass `{ all: true }`.
  */
 export type JobSelector<State extends JobState = JobState> = {
-  /** Default: waiting, delayed and running jobs for `cancel`; failed jobs for `retry` and `discard`. */
+  /**
+   * The state of the jobs to select. By default, `cancel` selects waiting, delayed and running
+   * jobs, while `retry` and `discard` select failed jobs.
+   */
   readonly state?: State;
   readonly group?: string;
-  /** Counts from the end of a failed or completed job, and otherwise from when the job was added. */
+  /**
+   * The minimum age in milliseconds. For failed and completed jobs, age is measured from when they
+   * finished. For other jobs, it is measured from when they were added.
+   */
   readonly olderThanMs?: number;
   readonly all?: true;
 };
 
-/** Limits a call to one group. */
+/** Restricts a call to one job group. */
 export type GroupSelector = { readonly group?: string };
 
 /** @internal */
 export type BulkCall = "cancel" | "retry" | "discard";
 
-/** @internal A checked selector. `group` is the name that the user has given. */
+/** @internal A validated selector. `group` is the name as the user gave it, before escaping. */
 export type Selection = {
   readonly states: readonly JobState[];
   readonly group: string | undefined;
@@ -39,8 +48,8 @@ export type Selection = {
 };
 
 /**
- * @internal The states that each call accepts. A job can change its state during a call, so `cancel`
- * follows its usual path: from delayed to waiting to running.
+ * @internal The job states that each bulk call accepts. Jobs can change state during a call, so
+ * `cancel` visits the states in the order in which jobs normally pass through them.
  */
 export const selectableStates: Readonly<Record<BulkCall, readonly JobState[]>> = {
   cancel: ["delayed", "waiting", "running"],
@@ -53,7 +62,8 @@ const selectorFields: readonly (keyof JobSelector)[] = ["state", "group", "older
 /** @internal */
 export function checkSelector(selector: JobSelector, call: BulkCall): Selection {
   checkFields(selector, selectorFields, call, "the selector");
-  // A variable that is undefined by mistake would widen the selection.
+  // Reject fields that are present but undefined, because ignoring them would select more jobs than
+  // intended.
   const unset = selectorFields.find((name) => name in selector && selector[name] === undefined);
   if (unset !== undefined) throw argumentError(`\`${unset}\` of the selector is undefined`, call);
   const { state, olderThanMs, all } = selector;
@@ -86,6 +96,6 @@ export function checkSelector(selector: JobSelector, call: BulkCall): Selection 
 export const checkSelectedGroup = ({ group }: GroupSelector, call: string): string | undefined =>
   group === undefined ? undefined : checkGroup(group, { call, name: "group" }, formatGroup);
 
-/** @internal The group as the store's operations name it. */
+/** @internal Escapes and encodes a group name for use in store operations. */
 export const encodeGroup = (group: string | undefined): string | undefined =>
   group === undefined ? undefined : encodeKey(formatGroup(group));

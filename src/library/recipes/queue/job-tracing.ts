@@ -1,6 +1,6 @@
 /**
- * Publishes new jobs and their runs on tracing channels. From feature level 4 on, the record of a
- * job or a schedule keeps the trace that a subscriber has given it.
+ * Publishes job additions and job runs on tracing channels. From feature level 4, the trace context
+ * that a subscriber attaches is stored in the record of the job or schedule.
  */
 import { encodeUtf8 } from "../../../base/bytes.ts";
 import { Channel, type JobMessage, type JobTrace, within } from "../../tracing.ts";
@@ -21,7 +21,10 @@ const decoder = new TextDecoder();
 const isHeader = (text: unknown): text is string =>
   typeof text === "string" && text.length <= headerLengthMax;
 
-/** A subscriber or another program has written the value. */
+/**
+ * Returns a sanitized copy of a trace context, or undefined if it is invalid. The input cannot be
+ * trusted, because it comes from a subscriber or another application.
+ */
 function readTrace(trace: JobTrace | undefined, isLinked: boolean): JobTrace | undefined {
   if (!isHeader(trace?.traceparent)) return undefined;
   return {
@@ -38,7 +41,10 @@ const attributesOf = (keys: QueueKeys, operation: Operation): Attributes => ({
   "messaging.destination.name": keys.name,
 });
 
-/** @internal With `id`, one job is added; with `count`, several jobs; with neither, a schedule. */
+/**
+ * @internal Describes what is being added: one job if `id` is set, several jobs if `count` is set,
+ * and otherwise a schedule.
+ */
 export type Addition = {
   readonly keys: QueueKeys;
   readonly operation: "send" | "create";
@@ -46,7 +52,10 @@ export type Addition = {
   readonly count?: number;
 };
 
-/** @internal Calls `add` synchronously. */
+/**
+ * @internal Publishes an addition on the tracing channel, and passes the subscriber's trace context
+ * to `add`, which it calls synchronously.
+ */
 export function traceAdd<T>(
   { keys, operation, id, count }: Addition,
   add: (trace: JobTrace | undefined) => Promise<T>,
@@ -62,7 +71,10 @@ export function traceAdd<T>(
   return adds.publish(message, () => within(message, () => add(readTrace(message.trace, false))));
 }
 
-/** @internal The step writes the record of a job or a schedule. A job that must wait is linked. */
+/**
+ * @internal Adds a trace context to the job or schedule record that `step` writes. Unless the job
+ * is due immediately, its run links to the trace instead of continuing it.
+ */
 export function withTrace(
   keys: QueueKeys,
   step: AnyTxnStep,
@@ -77,7 +89,10 @@ export function withTrace(
   return withTracedValue(step, { value, guard: needsLevel4(keys) });
 }
 
-/** @internal Only the first run continues the trace, also if workers of 0.3.0 made the earlier runs. */
+/**
+ * @internal Builds the tracing message for a job run. Only the first run continues the producer's
+ * trace. Later runs link to it, even if the earlier runs were on 0.3.0 workers.
+ */
 export const runMessage = (keys: QueueKeys, record: JobRecord): JobMessage => ({
   attributes: {
     ...attributesOf(keys, "process"),

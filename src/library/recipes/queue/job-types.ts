@@ -1,23 +1,33 @@
-/** A job as its handler gets it, and as `get` and `list` show it. */
+/**
+ * The public views of a job: the one passed to its handler, and the one returned by `get` and
+ * `list`.
+ */
 import { parseRunning, parseWaiting, timeOfStamp } from "../../../store/operations/queue-keys.ts";
 import type { Entry } from "../../entry.ts";
 import type { JobError } from "./job-errors.ts";
 import type { JobRecord, QueueKeys } from "./jobs.ts";
 import { msUntil, type QueueTime } from "./queue-time.ts";
 
-/** A job as its handler gets it. */
+/** A job as it is passed to the handler. */
 export type Job<Data = unknown> = {
   readonly id: string;
   readonly data: Data;
-  /** 1, and one more for each earlier attempt that has failed. */
+  /** The attempt number. It starts at 1 and increases with each failed attempt. */
   readonly attempt: number;
-  /** Whether the job is failed if this attempt throws; in `onError`, whether it is failed now. A worker always sets it. Not enumerable. */
+  /**
+   * In a handler, true if the job will fail permanently should this attempt throw. In `onError`,
+   * true if the job has now failed permanently. Workers always set this property, and it is
+   * non-enumerable.
+   */
   readonly isLastAttempt?: boolean;
-  /** Only if the job has one. */
+  /** The job's group, if it has one. */
   readonly group?: string;
 };
 
-/** "waiting": it can start now. "delayed": its delay or backoff has not passed. "running": a worker has taken it. */
+/**
+ * The state of a job. A job is "delayed" until its delay or retry backoff has passed, "waiting"
+ * once it is due, and "running" once a worker has claimed it. It ends as "completed" or "failed".
+ */
 export type JobState = "waiting" | "delayed" | "running" | "failed" | "completed";
 
 /** @internal */
@@ -29,56 +39,70 @@ export const jobStates: readonly JobState[] = [
   "completed",
 ];
 
-/** Milliseconds since 1970. `runAt` is by the cluster's clock, the other times by the clocks of the producer and the worker. */
+/**
+ * A job's timestamps, in Unix milliseconds. `runAt` uses the cluster's clock. The others use the
+ * clock of the producer or the worker.
+ */
 export type JobTimes = {
   readonly addedAt?: number;
-  /** Of a waiting or delayed job: when it was or will be due. */
+  /** When the job became or will become due. Present only for waiting and delayed jobs. */
   readonly runAt?: number;
-  /** Of the last attempt, unless the job waits. */
+  /** When the latest attempt started. Absent for waiting and delayed jobs. */
   readonly startedAt?: number;
   readonly finishedAt?: number;
 };
 
-/** What the queue knows of a job. */
+/** The details of a job, as returned by `get` and `list`. */
 export type JobInfo<Data = unknown, Result = unknown> = {
   readonly id: string;
   readonly state: JobState;
-  /** A completed job keeps at most 16 KiB of data. If it had more, this is undefined. */
+  /**
+   * The job's data. A completed job keeps at most 16 KiB of data, so this is undefined if it had
+   * more.
+   */
   readonly data: Data;
   readonly priority: number;
   readonly group?: string;
-  /** The attempts that have failed. */
+  /** The number of failed attempts. */
   readonly attempts: number;
-  /** How often its worker has died or lost the lease. Missing if that has not happened. */
+  /**
+   * The number of times a worker died or lost its lease while holding the job. Absent if that never
+   * happened.
+   */
   readonly crashes?: number;
   readonly times: JobTimes;
-  /** The oldest first. */
+  /** The errors from failed attempts, oldest first. */
   readonly errors: readonly JobError[];
-  /** The last value that the handler has passed to `progress`. */
+  /** The last value that the handler passed to `progress`. */
   readonly progress?: unknown;
-  /** What the handler has returned. */
+  /** The handler's return value. */
   readonly result?: Result;
-  /** The host and the process that runs the job, or that has ended it. */
+  /** The host and process that is running the job, or that finished it. */
   readonly worker?: string;
-  /** The name of the schedule that has added the job. */
+  /** The name of the schedule that added the job, if any. */
   readonly schedule?: string;
 };
 
-/** @internal A job with its key. The key of a completed job is `id/ID`. */
+/**
+ * @internal A job's record together with the entry that stores it. For a completed job, that entry
+ * is `id/ID`.
+ */
 export type StoredJob = {
   readonly place: "queued" | Exclude<JobState, "waiting" | "delayed">;
   readonly entry: Entry;
   readonly record: JobRecord;
 };
 
-/** @internal When a queued job is due; 0 if its key does not say. */
+/** @internal Returns the time at which a queued job is due, or 0 if its key contains no time. */
 export const dueOfQueued = (keys: QueueKeys, key: string): number =>
   timeOfStamp(parseWaiting(keys, key)?.stamp ?? "");
 
 const withoutUndefined = <Fields extends object>(fields: object): Fields =>
   Object.fromEntries(Object.entries(fields).filter(([, value]) => value !== undefined)) as Fields;
 
-/** @internal `now` is needed only for a queued job. */
+/**
+ * @internal Converts a stored job to its public form. `now` may be null unless the job is queued.
+ */
 export function describeJob(
   keys: QueueKeys,
   { place, entry, record }: StoredJob,
@@ -86,7 +110,8 @@ export function describeJob(
 ): JobInfo {
   const { id, data, priority = 0, failures, addedAt, progress, result, schedule, error } = record;
   const due = place === "queued" ? dueOfQueued(keys, entry.key) : 0;
-  // A job that was given back without a label has the time 0.
+  // The due time is 0, and thus unknown, if the job was requeued from a running key that had no
+  // label.
   const waitMs = now === null || due === 0 ? null : msUntil(due, now);
   const run =
     place === "running"
@@ -95,7 +120,7 @@ export function describeJob(
         ? {}
         : record.end;
   const { worker, ...times }: Partial<NonNullable<JobRecord["end"]>> = run ?? {};
-  // A worker of feature level 2 keeps only the message of the last error.
+  // Workers at feature level 2 store only the message of the last error.
   const {
     errors = error === undefined ? [] : [{ attempt: failures, name: "Error", message: error }],
   } = record;

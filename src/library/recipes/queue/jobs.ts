@@ -1,4 +1,7 @@
-/** The options and the record of a job, and the steps that enqueue it. store/operations/queue-keys.ts has its keys. */
+/**
+ * Job options, the stored job record, and the transaction steps that enqueue a job. The key layout
+ * is documented in store/operations/queue-keys.ts.
+ */
 
 import { encodeUtf8 } from "../../../base/bytes.ts";
 import { groupOf, rankOf } from "../../../store/operations/job-record.ts";
@@ -37,42 +40,56 @@ import type { Host } from "../host.ts";
 import { warnOnce } from "../warnings.ts";
 import type { JobError } from "./job-errors.ts";
 
-/** When a job may start. Give at most one of the two. */
+/** The earliest time at which a job may start. Set either `delayMs` or `runAt`, but not both. */
 export type JobTime = {
-  /** The job starts no earlier than after this time, by the clock of the cluster. Default: 0. */
+  /** Milliseconds to wait before the job may start, measured on the cluster's clock. Default: 0. */
   readonly delayMs?: number;
-  /** The job starts no earlier than at this moment: a Date, or milliseconds since 1970. Needs feature level 3. */
+  /** The earliest start time, as a Date or in Unix milliseconds. Requires feature level 3. */
   readonly runAt?: Date | number;
 };
 
-/** How a job is run and kept. */
+/** Options that control how a job is run and how long it is kept. */
 export type JobRules = {
-  /** Of the jobs that are due, one with a lower number starts first. An integer. Default: 0. Needs feature level 3. */
+  /**
+   * An integer priority. Among the jobs that are due, those with lower numbers start first.
+   * Default: 0. Requires feature level 3.
+   */
   readonly priority?: number;
   /**
-   * For whom the job runs, such as a customer. Within a priority, the groups take turns, and `runningPerGroup` of `setLimits` applies to
-   * each. At most 256 bytes. Needs feature level 4.
+   * The group that the job belongs to, such as a customer or tenant. Within one priority, groups
+   * are served round-robin, and the `runningPerGroup` limit of `setLimits` applies to each group.
+   * At most 256 bytes. Requires feature level 4.
    */
   readonly group?: string;
-  /** Replaces `attempts` of the worker. Needs feature level 3. */
+  /**
+   * The maximum number of attempts for this job, overriding the worker's `attempts`. Requires
+   * feature level 3.
+   */
   readonly attempts?: number;
   /**
-   * The time for which the completed job and its id are kept. Default: 300000, five minutes; for a job without `id`, less if thousands are
-   * completed after it.
+   * Milliseconds to keep the job and its ID after it completes. Default: 300000 (five minutes).
+   * With the default, a job without an explicit `id` is deleted sooner if thousands of other jobs
+   * complete after it.
    */
   readonly keepIdMs?: number;
-  /** The time after which the job is deleted if it has failed. Default: the worker's option. Needs feature level 3. */
+  /**
+   * Milliseconds to keep the job after it has failed. Default: the worker's `keepFailedMs`.
+   * Requires feature level 3.
+   */
   readonly keepFailedMs?: number;
 };
 
-/** Options of a new job. */
+/** Options for a new job. */
 export type JobOptions = JobTime &
   JobRules & {
-    /** While the queue has a job with this id, and for `keepIdMs` after its completion, nothing is added. Default: a random id. */
+    /**
+     * The job ID, which deduplicates jobs. Adding a job does nothing while the queue has another
+     * job with the same ID, and for `keepIdMs` after that job completes. Default: a random ID.
+     */
     readonly id?: string;
   };
 
-/** Options that the jobs of a queue have unless they give their own. `repeat` ignores `delayMs`. */
+/** Default options for a queue's jobs, which each job can override. `repeat` ignores `delayMs`. */
 export type JobDefaults = JobRules & Pick<JobTime, "delayMs">;
 
 /** @internal */
@@ -90,42 +107,55 @@ export const ruleOptions: readonly (keyof JobRules)[] = [
 /** @internal */
 export const jobOptions: readonly (keyof JobOptions)[] = ["id", ...timeOptions, ...ruleOptions];
 
-/** @internal The value of a job's key, as JSON. store/operations/job-record.ts reads some of its fields. Workers of feature level 2 keep the fields that they do not know. */
+/**
+ * @internal The JSON value stored in a job's key. The store reads some of these fields too
+ * (store/operations/job-record.ts). Workers at feature level 2 preserve fields that they do not
+ * know.
+ */
 export type JobRecord = {
   readonly id: string;
-  /** Attempts that have thrown. */
+  /** The number of failed attempts. */
   readonly failures: number;
-  /** Leases that have ended. */
+  /** The number of times the job's lease has expired. */
   readonly expiries: number;
-  /** Only if the job has a key `id/ID`. */
+  /** How long to keep the job after it completes. Present only if the job has an `id/ID` key. */
   readonly keepIdMs?: number | undefined;
-  /** After its completion, the job is kept below `recent/`. `keepIdMs` is then 0, for workers of feature level 2. */
+  /**
+   * True if the job is tracked under `recent/` after it completes. `keepIdMs` is then 0, for the
+   * benefit of workers at feature level 2.
+   */
   readonly isRecent?: true | undefined;
   readonly addedAt?: number | undefined;
-  /** The moment for which the job waits, if it was given one (moments.ts). */
+  /** The wall-clock time that the job is waiting for, if it was given one. See moments.ts. */
   readonly runAt?: number | undefined;
   readonly priority?: number | undefined;
   readonly attempts?: number | undefined;
   readonly keepFailedMs?: number | undefined;
   readonly group?: string | undefined;
   readonly schedule?: string | undefined;
-  /** The `overlap` of the job's schedule, unless that is "allow". The jobs of the schedule are then a group with one place. */
+  /**
+   * The `overlap` option of the job's schedule, unless it is "allow". If set, the schedule's jobs
+   * form a group that has a single slot.
+   */
   readonly overlap?: "skip" | "wait" | undefined;
   readonly errors?: readonly JobError[] | undefined;
   readonly progress?: unknown;
-  /** From feature level 4 on (job-tracing.ts). */
+  /** The producer's trace context, stored from feature level 4. See job-tracing.ts. */
   readonly trace?: JobTrace | undefined;
-  /** Only in a failed job. */
+  /** The message of the last error. Present only in failed jobs. */
   readonly error?: string | undefined;
-  /** Only in a failed or completed job. */
+  /** Details of the last run. Present only in failed and completed jobs. */
   readonly end?: JobEnd | undefined;
-  /** Only in a completed job: what its handler has returned, or why that is not kept. */
+  /**
+   * The handler's return value, present only in completed jobs. If it could not be kept,
+   * `lostResult` holds the reason.
+   */
   readonly result?: unknown;
   readonly lostResult?: string | undefined;
   readonly data: unknown;
 };
 
-/** @internal The last run of a job. */
+/** @internal When a job's last run started and finished, and on which worker. */
 export type JobEnd = {
   readonly startedAt?: number | undefined;
   readonly worker?: string | undefined;
@@ -135,24 +165,33 @@ export type JobEnd = {
 /** @internal */
 export type QueueKeys = ReturnType<typeof queueKeysOf>;
 
-/** @internal The dependencies of a queue's calls. `Host` and the command line each provide them. */
+/** @internal The dependencies of queue operations. Both `Host` and the CLI provide them. */
 export type QueueCalls = { readonly root: KeyCalls; readonly unixMs: () => number };
 
 /** @internal */
 export const keepIdMsDefault = 300_000;
 
-/** The rest of a transaction is for the keys, the errors of the job, and the writes of its handler. */
+/**
+ * The maximum size of a job. It leaves space in a transaction for the keys, the job's errors and
+ * the handler's writes.
+ */
 const jobBytesMax = 1_000_000;
 const jobLimit: JsonLimit = {
   lengthMax: jobBytesMax,
   rule: `at most ${jobBytesMax} bytes of JSON, with the id`,
 };
-/** The fields of the record that every job has, besides the id and the counts. */
+/**
+ * The size of the fixed fields in every job record. They do not count toward `jobBytesMax`, but the
+ * ID does.
+ */
 const recordBytes = 56;
-/** A job has several keys, and a request can take hundreds of jobs. */
+/**
+ * The maximum length of a queue's keys. It is low because each job has several keys, and one
+ * request can claim hundreds of jobs.
+ */
 const keyBytesMax = 1024;
 
-/** @internal Checks the name. */
+/** @internal Validates a queue name and returns the queue's keys and prefixes. */
 export function keysOfQueue(name: string): QueueKeys {
   const otherBytes = queueKeysOf("").waiting.length + stampBytesMax;
   checkRoom({ call: "queue", name: "name" }, name, otherBytes);
@@ -162,7 +201,10 @@ export function keysOfQueue(name: string): QueueKeys {
   return queueKeysOf(name);
 }
 
-/** `otherBytes`: the rest of the longest key that contains the text. */
+/**
+ * Throws if `text` is too long to fit in a key. `otherBytes` is the length of the rest of the
+ * longest key that contains it.
+ */
 function checkRoom(argument: Argument, text: string, otherBytes: number): void {
   const bytesMax = keyBytesMax - otherBytes;
   if (isLongerThan(text, bytesMax))
@@ -180,7 +222,10 @@ export function checkJobId(keys: QueueKeys, id: string, call: string, name = "id
   );
 }
 
-/** @internal Starts the timeout of a call. The returned function says whether to retry after `attempts` lost races. */
+/**
+ * @internal Starts the call's timeout, and returns a function that decides whether to retry after
+ * `attempts` lost races.
+ */
 export function attemptLimit(
   { unixMs }: QueueCalls,
   { timeoutMs }: CallOptions,
@@ -189,7 +234,7 @@ export function attemptLimit(
   return (attempts) => attempts < racesMax && unixMs() < deadline;
 }
 
-/** @internal The options of a call that its requests get. */
+/** @internal Extracts the options that a call passes on to its requests. */
 export const limitsIn = ({ signal, timeoutMs }: CallOptions): CallOptions => ({
   ...(signal === undefined ? {} : { signal }),
   ...(timeoutMs === undefined ? {} : { timeoutMs }),
@@ -198,7 +243,7 @@ export const limitsIn = ({ signal, timeoutMs }: CallOptions): CallOptions => ({
 /** @internal */
 export const randomIdPattern = /^[0-9a-f]{24}$/;
 
-/** @internal The time of a step `schedule`. */
+/** @internal The due time of a `schedule` step, either relative or absolute. */
 export type DueTime = { readonly delayMs: number } | { readonly runAt: number };
 
 /** @internal */
@@ -209,7 +254,7 @@ export function checkJobTime({ delayMs, runAt }: JobTime, call: string): DueTime
   return { runAt: checkMoment(runAt, { call, name: "runAt" }) };
 }
 
-/** @internal Returns the fields of the record. */
+/** @internal Validates the job rules and returns the corresponding fields of the job record. */
 export function checkJobRules(
   { priority = 0, group, attempts, keepIdMs, keepFailedMs }: JobRules,
   { call, hasId }: { readonly call: string; readonly hasId: boolean },
@@ -234,7 +279,10 @@ export function checkJobRules(
   };
 }
 
-/** @internal `format` turns the name into its part of a key. */
+/**
+ * @internal Validates and returns a group name. `format` converts the name to the form used in
+ * keys.
+ */
 export function checkGroup(
   name: string,
   argument: Argument,
@@ -251,7 +299,7 @@ export function checkGroup(
   return name;
 }
 
-/** @internal Returns the JSON of the data. */
+/** @internal Validates a job's data and returns it as JSON. */
 export function checkJobData(keys: QueueKeys, data: unknown, call: string): string {
   const json = toJson(data, { call, name: "data" }, jobLimit);
   if (json.includes('{"type":"Buffer","data":[')) {
@@ -268,7 +316,10 @@ export function encodeJob(record: Omit<JobRecord, "data">, json: string, call: s
   throw fieldError({ call, name: "data" }, jobLimit.rule, "value-too-long");
 }
 
-/** @internal An option that is undefined has its default. `runAt` replaces a default delay. */
+/**
+ * @internal Fills in defaults for options that are undefined. An explicit `runAt` overrides a
+ * default `delayMs`.
+ */
 export function withDefaults<Options extends JobOptions>(
   options: Options,
   defaults: JobDefaults,
@@ -281,21 +332,24 @@ export function withDefaults<Options extends JobOptions>(
   return all;
 }
 
-/** @internal `step` adds the job. `bytes`: the size of its record. */
+/**
+ * @internal A validated new job. `step` is the transaction step that adds it, and `bytes` is the
+ * size of its record.
+ */
 export type CheckedJob = {
   readonly id: string;
   readonly step: TxnTimedStep;
   readonly bytes: number;
 };
 
-/** @internal What makes new jobs for a queue. */
+/** @internal The context needed to create jobs for a queue. */
 export type Producer<Own = Host> = {
   readonly host: Own;
   readonly keys: QueueKeys;
   readonly defaults: JobDefaults;
 };
 
-/** @internal Checks the arguments. */
+/** @internal Validates a job's data and options, and builds the step that adds it. */
 export function newJob(
   { host, keys, defaults }: Producer<Pick<Host, "random" | "unixMs">>,
   { data, call }: { readonly data: unknown; readonly call: string },
@@ -319,10 +373,16 @@ export function newJob(
 
 const momentIn = (time: DueTime): number | undefined => ("runAt" in time ? time.runAt : undefined);
 
-/** @internal With a `clock`, the step counts cluster time below feature level 3. */
+/**
+ * @internal Makes a step use real time. If the step also has a `clock`, it falls back to cluster
+ * time below feature level 3.
+ */
 export const inRealTime = { time: "real" } as const;
 
-/** @internal Adds nothing if the job has a key `id/ID` already. */
+/**
+ * @internal Returns the step that enqueues a job. The step does nothing if the job's `id/ID` key
+ * already exists.
+ */
 export function scheduleStep(
   keys: QueueKeys,
   record: Omit<JobRecord, "data">,
@@ -335,13 +395,17 @@ export function scheduleStep(
     clock: keys.clock,
     rank,
     group,
-    // A job without `id/ID` stays among the keys that job-lookup.ts searches.
+    // A job without an `id/ID` key must not use real time, so that it stays in the key range that
+    // job-lookup.ts scans.
     ...(record.keepIdMs === undefined ? {} : { unique: keys.id + record.id, ...inRealTime }),
     ...fields,
   };
 }
 
-/** @internal A revision for several reads. The store first deletes the failed jobs that have expired. */
+/**
+ * @internal Returns the current revision, for use by several reads. It lists the failed jobs, which
+ * makes the store delete the expired ones first.
+ */
 export const presentRevision = async (
   root: KeyCalls,
   keys: QueueKeys,
@@ -349,13 +413,20 @@ export const presentRevision = async (
 ): Promise<number> =>
   (await root.list({ prefix: keys.failed }, { ...options, limit: 1, keysOnly: true })).revision;
 
-/** @internal For a job that waits again: its next run does not continue the trace. */
+/**
+ * @internal Returns the trace context for a requeued job, whose next run links to the trace instead
+ * of continuing it.
+ */
 export const linkedTrace = ({ trace }: JobRecord): JobTrace | undefined =>
   trace && { ...trace, isLinked: true };
 
-/** @internal The steps that let a job wait again, after its key was deleted. */
+/**
+ * @internal Returns the steps that requeue a job. The caller must delete the job's current key
+ * first.
+ */
 export function enqueueAgain(keys: QueueKeys, record: JobRecord, time: DueTime): AnyTxnStep[] {
-  // Only a delayed run of a schedule keeps the next run from passing it.
+  // Delay a schedule's job by at least 1 ms, because only a delayed job stops the schedule's next
+  // run from overtaking it.
   const keepsPlace = record.overlap !== undefined && "delayMs" in time && time.delayMs === 0;
   const fields = {
     value: { ...record, runAt: momentIn(time), trace: linkedTrace(record) },
@@ -368,7 +439,7 @@ export function enqueueAgain(keys: QueueKeys, record: JobRecord, time: DueTime):
 export const deleteId = (keys: QueueKeys, { id, keepIdMs }: JobRecord): AnyTxnStep[] =>
   keepIdMs === undefined ? [] : [{ delete: keys.id + id }];
 
-/** @internal Takes no job. It fails below feature level 3. */
+/** @internal Returns a no-op `take` step that makes its transaction fail below feature level 3. */
 export const needsLevel3 = ({ waiting, clock, running }: QueueKeys): AnyTxnStep => ({
   take: waiting,
   clock,
@@ -377,20 +448,22 @@ export const needsLevel3 = ({ waiting, clock, running }: QueueKeys): AnyTxnStep 
   label: "",
 });
 
-/** @internal Takes no job. It fails below feature level 4. */
+/** @internal Returns a no-op `take` step that makes its transaction fail below feature level 4. */
 export const needsLevel4 = (keys: QueueKeys): AnyTxnStep => ({
   ...needsLevel3(keys),
   ranked: keys.ranked,
   withGroups: true,
 });
 
-/** @internal Takes no job. It fails below feature level 5. */
+/** @internal Returns a no-op `take` step that makes its transaction fail below feature level 5. */
 export const needsLevel5 = (keys: QueueKeys): AnyTxnStep => ({
   ...needsLevel4(keys),
   suspects: { crashes: 1, jobs: 0 },
 });
 
-/** @internal Returns null if the store is full. */
+/**
+ * @internal Returns the result of a write, or null if it was rejected because the store is full.
+ */
 export const unlessFull = <Result>(write: Promise<Result>): Promise<Result | null> =>
   write.catch((error: unknown) => {
     if (isFullError(error)) return null;
@@ -400,7 +473,7 @@ export const unlessFull = <Result>(write: Promise<Result>): Promise<Result | nul
 /** @internal */
 export const isFullError = (error: unknown): error is BoatError => hasCode(error, "store-full");
 
-/** @internal The completed jobs that a key below `done/` or `recent/` stands for. */
+/** @internal Returns the IDs of the completed jobs recorded in a key under `done/` or `recent/`. */
 export function idsOfNote(keys: QueueKeys, note: Entry): string[] {
   if (note.key.startsWith(keys.done)) return [note.text()];
   try {
@@ -410,7 +483,10 @@ export function idsOfNote(keys: QueueKeys, note: Entry): string[] {
   }
 }
 
-/** @internal Counts the id keys that belong to no open or failed job. The count is too low if jobs have no `id/ID`. */
+/**
+ * @internal Counts completed jobs by subtracting the unfinished and failed jobs from the number of
+ * `id/ID` keys. The result is too low if some jobs have no such key.
+ */
 export async function countCompleted(
   root: KeyCalls,
   keys: QueueKeys,
@@ -431,14 +507,20 @@ export async function countCompleted(
   );
 }
 
-/** @internal The value of the key `signal`. With `isPaused`, workers return the jobs that they have prefetched. */
+/**
+ * @internal The value of a queue's `signal` key. `cancelled` lists running jobs to abort, and
+ * `isPaused` tells workers to requeue their prefetched jobs.
+ */
 export type Signal = { readonly cancelled?: readonly string[]; readonly isPaused?: true };
 
 const isValidGroup = (group: string | undefined): boolean =>
   group === undefined ||
   (group !== "" && group.isWellFormed() && !isLongerThan(group, groupBytesMax));
 
-/** @internal Returns null if another program has written the value, and it is no job. */
+/**
+ * @internal Parses a job record. Returns null if the value is not a valid job, for example because
+ * another application wrote it.
+ */
 export function parseJob(entry: Entry): JobRecord | null {
   try {
     const record = entry.json<JobRecord>();
@@ -457,7 +539,7 @@ export function parseJob(entry: Entry): JobRecord | null {
   }
 }
 
-/** @internal A failed job in the place of a value that is no job. */
+/** @internal Returns a failed job record that stands in for a value that is not a valid job. */
 export const malformedJob = (id: string, entry: Entry): JobRecord => ({
   id,
   failures: 0,

@@ -1,4 +1,4 @@
-/** Types for what JSON makes of the data and the result of a job. */
+/** Types that describe a job's data and result after a round trip through JSON. */
 
 declare const source: unique symbol;
 
@@ -19,28 +19,34 @@ type Parsed<Value> = Value extends { toJSON(): infer Converted }
 type Method = (...values: never[]) => unknown;
 
 /**
- * The value as it arrives through JSON: a Date is a string, and methods are gone. With
- * `queue<AsJson<Mail>>`, `add` takes a `Mail`, and the handler gets this type.
+ * The type of a value after a round trip through JSON: a Date becomes a string, and methods are
+ * dropped. With `queue<AsJson<Mail>>`, `add` accepts a `Mail`, and the handler receives the
+ * converted type.
  */
 export type AsJson<Value> = Value extends object
   ? Parsed<Value> & { readonly [source]?: Value }
   : Value;
 
-/** What can be added to a queue with this data: the data, or the value in its `AsJson`. */
+/**
+ * The data type that `add` accepts: `Data` itself or, if `Data` is `AsJson<Value>`, the original
+ * `Value` as well.
+ */
 export type JobInput<Data> =
   | Data
   | (Data extends unknown ? NonNullable<Data[keyof Data & typeof source]> : never);
 
 /**
- * What a handler may return besides `Result`: anything that can be a `Result` after JSON, such as a
- * `string` for a union of words. Only a type that can never be one is an error.
+ * The types that a handler may return besides `Result`: any type whose values could be a `Result`
+ * after conversion to JSON, such as `string` for a union of string literals. Only a type that can
+ * never match is a compile error.
  */
 export type OtherResult<Returned, Result> = Returned &
   Allowed<Result>[IsImpossible<Awaited<Returned>, Result> extends true ? Any : "possible"];
 
 /**
- * A conditional type would reject every handler in generic code, where it stays unresolved. As an
- * index, it counts as "possible" there, because TypeScript ignores a branch that is `any`.
+ * A lookup table that replaces a conditional type. In generic code, a conditional type would stay
+ * unresolved and reject every handler. Used as an index, the same condition resolves to "possible"
+ * there, because TypeScript ignores a branch that is `any`.
  */
 type Allowed<Result> = { possible: Any; [impossible: string]: Result };
 type Any = ReturnType<typeof JSON.parse>;
@@ -51,7 +57,10 @@ type IsImpossible<Value, Result> = [Value] extends [never]
     ? false
     : true;
 
-/** Includes `true` if a member of the union `Value` can be a member of `Result`. `Depth` bounds recursive types. */
+/**
+ * Includes `true` if some member of the union `Value` could be a member of `Result`. `Depth` limits
+ * the recursion for recursive types.
+ */
 type Overlaps<Value, Result, Depth extends 0[]> = Depth["length"] extends 6
   ? true
   : unknown extends Value
@@ -84,14 +93,20 @@ type MembersOverlap<Value, Result, Depth extends 0[]> = Result extends Primitive
           ? true
           : false;
 
-/** The fields of `Result` that `Value` lacks, or has with a type that cannot match. */
+/**
+ * The names of the fields of `Result` that are missing from `Value` or have an incompatible type
+ * there.
+ */
 type WrongFields<Value, Result, Depth extends 0[]> = {
   [Name in keyof Result]-?: true extends Overlaps<FieldOf<Value, Name>, Result[Name], Depth>
     ? never
     : Name;
 }[keyof Result];
 
-/** For an index signature of the result, `Name` is `string`, and any field may be the one that matches. */
+/**
+ * The type of the field `Name` in `Value`. If the result type has an index signature, `Name` is
+ * `string` and any field can match.
+ */
 type FieldOf<Value, Name> = Name extends keyof Value
   ? Value[Name]
   : string extends Name

@@ -1,7 +1,9 @@
 /**
- * Keeps delayed jobs at their `runAt` when clocks are set back or corrected (feature level 4). The
- * key of a job is due in real time, which such a step shifts against the time of day
- * (store/time/clock.ts). So the record keeps the moment, and a worker schedules the job again.
+ * Keeps delayed jobs due at their `runAt` when clocks are set back or corrected (feature level 4).
+ *
+ * A job's key holds its due time in the store's real time, and a clock step shifts real time
+ * relative to wall-clock time (store/time/clock.ts). The job record therefore keeps the original
+ * `runAt`, and a worker reschedules the job after a shift.
  */
 import { parseWaiting, timeOfStamp } from "../../../store/operations/queue-keys.ts";
 import type { TimeReply } from "../../../store/operations/time.ts";
@@ -11,15 +13,15 @@ import { enqueueAgain, parseJob, type QueueKeys, unlessFull } from "./jobs.ts";
 import { readTimeWithShifts } from "./older-levels.ts";
 import { queuedRanges } from "./queue-time.ts";
 
-/** A smaller shift is the drift of clocks. */
+/** Shifts up to this size are treated as clock drift and ignored. */
 const shiftMsMax = 1000;
 const pageJobsMax = 200;
 
 const isNear = (a: number, b: number): boolean => Math.abs(a - b) <= shiftMsMax;
 
 /**
- * @internal Reads the delayed jobs only if the store's `shiftedMs` has changed since `checkedAt`.
- * Returns the next `checkedAt`.
+ * @internal Reschedules the delayed jobs that have a `runAt`, but only if the store's `shiftedMs`
+ * differs from `checkedAt`. Returns the value to pass as `checkedAt` next time.
  */
 export async function moveMoments(
   root: KeyCalls,
@@ -35,19 +37,22 @@ export async function moveMoments(
   for (const range of queuedRanges(keys, { ...time, cluster: 0 }).delayed) {
     for (let from = range.from, hasMore = true; hasMore; ) {
       const page = await root.list({ ...range, from }, { limit: pageJobsMax });
-      // The client sends these transactions together, so they share a commit.
+      // The client batches these concurrent transactions, so they share a commit.
       await Promise.all(page.map((entry) => moveJob(root, keys, entry, time)));
       hasMore = page.hasMore;
       isLong ||= hasMore;
       from = `${page.at(-1)?.key}\0`;
     }
   }
-  // The mark spares the workers that start later a long scan.
+  // Record that the scan is done, so that workers that start later do not repeat a long one.
   if (isLong) await unlessFull(root.txn({ do: [{ put: keys.moments, value: `${shiftedMs}` }] }));
   return shiftedMs;
 }
 
-/** Does nothing if the job has changed meanwhile: that change has used the present clock. */
+/**
+ * Reschedules one job if its key no longer matches its `runAt`. A job that was changed concurrently
+ * is skipped, because that change already used the current clock.
+ */
 async function moveJob(
   root: KeyCalls,
   keys: QueueKeys,

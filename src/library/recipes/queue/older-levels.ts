@@ -1,4 +1,7 @@
-/** How a queue reads the time. Below feature level 3, the store has only the queue's clock key. */
+/**
+ * Reads the current time for a queue, with fallbacks for older clusters. Below feature level 3, the
+ * only time available is the queue's clock key.
+ */
 import { ifSupported } from "../../../connection/features.ts";
 import { realTimeMin, type TimeReply } from "../../../store/operations/time.ts";
 import type { CallOptions } from "../../calls.ts";
@@ -6,7 +9,10 @@ import type { KeyCalls } from "../../key-calls.ts";
 import type { QueueCalls, QueueKeys } from "./jobs.ts";
 import type { QueueTime } from "./queue-time.ts";
 
-/** @internal Read the time after the keys, so that every job without a delay is due. */
+/**
+ * @internal Reads the current time on each of the queue's clocks. Call this after reading the job
+ * keys, so that every job without a delay appears due.
+ */
 export async function readQueueTime(
   { root, unixMs }: QueueCalls,
   keys: QueueKeys,
@@ -19,6 +25,9 @@ export async function readQueueTime(
   return { cluster, ...(time ?? { realTime: realTimeMin, unixMs: unixMs() }) };
 }
 
-/** @internal Returns null if the node's release or the cluster's level is too old for this read. */
+/**
+ * @internal Reads the store's time along with its clock shifts. Returns null if the node's release
+ * or the cluster's feature level is too old.
+ */
 export const readTimeWithShifts = (root: KeyCalls): Promise<TimeReply | null> =>
   ifSupported(root.readTime({}, { withShifts: true }));

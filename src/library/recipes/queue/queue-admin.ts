@@ -1,4 +1,7 @@
-/** What an operator does with queues: list them, and count their jobs. `Queue` and `client queue` both use it. */
+/**
+ * Administrative queries: listing queues, and counting and summarizing their jobs. Used by both
+ * `Queue` and the `client queue` command.
+ */
 
 import { ifSupported } from "../../../connection/features.ts";
 import {
@@ -27,31 +30,43 @@ import { readGroup } from "./queue-groups.ts";
 import { type BlockedBy, findBlocker, type QueueLimits } from "./queue-limits.ts";
 import { msUntil, type QueueTime, queuedRanges } from "./queue-time.ts";
 
-/** The jobs of a queue at one moment. */
+/** The number of jobs in each state, counted at a single point in time. */
 export type QueueCounts = {
-  /** Jobs that are due. A limit or a pause can hold them back. */
+  /** Jobs that are due but have not started. A limit or a pause may be holding them back. */
   readonly waiting: number;
-  /** Jobs whose delay or backoff has not passed. */
+  /** Jobs whose delay or retry backoff has not passed yet. */
   readonly delayed: number;
-  /** Jobs that a worker has taken. The jobs of a dead worker count until another worker returns them. */
+  /**
+   * Jobs that a worker has claimed. This includes the jobs of a dead worker until another worker
+   * requeues them.
+   */
   readonly running: number;
   readonly failed: number;
 };
 
-/** `QueueCounts`, and what else a dashboard shows. */
+/** The result of `summary`: the job counts plus other details that are useful for a dashboard. */
 export type QueueSummary = QueueCounts & {
-  /** The completed jobs that are still kept. */
+  /** The number of completed jobs that are still retained. */
   readonly completed: number;
   readonly isPaused: boolean;
-  /** The time since the oldest waiting job became due; 0 if none waits. Of the jobs with a priority, it sees the first and the last priority, and of each group the next job. */
+  /**
+   * Milliseconds since the oldest waiting job became due, or 0 if no job is waiting. This can be an
+   * underestimate: of the jobs with a priority, only the highest and lowest priorities are checked,
+   * and of each group only the next job.
+   */
   readonly oldestWaitingMs: number;
-  /** Only if the queue has limits. */
+  /** The queue's limits, if it has any. */
   readonly limits?: QueueLimits;
-  /** Only if jobs wait and none of them can start. */
+  /**
+   * The reason why no job can start. Present only if jobs are waiting and all of them are blocked.
+   */
   readonly blockedBy?: BlockedBy;
 };
 
-/** @internal The names that begin with the prefix. Reads one page of keys for a queue, however many jobs it has. */
+/**
+ * @internal Returns the sorted names of the queues that start with `prefix`. Reads at most one page
+ * of keys per queue, regardless of its job count.
+ */
 export async function queueNames(
   boat: KeyCalls,
   prefix: string,
@@ -67,7 +82,8 @@ export async function queueNames(
     if (!page.hasMore) return [...names].sort();
     const next =
       found.at(-1) === undefined ? `${page.at(-1)!.key}\0` : keyAfterQueue(found.at(-1)!);
-    // Keys that are not UTF-8 cannot be the start of a range.
+    // A key that is not valid UTF-8 cannot be used as the start of a range, so stop if the scan
+    // makes no progress.
     if (next === from) return [...names].sort();
     from = next;
   }
@@ -86,7 +102,7 @@ export async function countJobs(
     const { waiting, delayed, running, failed } = await readGroup(boat, keys, group, options);
     return { waiting, delayed, running, failed };
   }
-  // The counts do not depend on the time of day.
+  // The counts do not depend on wall-clock time, so a dummy clock is enough.
   const calls = { root: boat, unixMs: () => 0 };
   return (await atOneRevision({}, () => readCounts(calls, keys, options))).counts;
 }
@@ -157,7 +173,10 @@ export async function summarizeQueue(
 export const readTotals = async (root: KeyCalls, keys: QueueKeys): Promise<QueueTotals> =>
   decodeTotals((await root.get(keys.totals))?.bytes);
 
-/** With nodes that do not support feature level 5, `oldestWaitingMs` samples this many open groups, and as many full groups. */
+/**
+ * On nodes that do not support feature level 5, `oldestWaitingMs` samples this many groups that
+ * have a free slot, and as many that are at their limit.
+ */
 const sampledGroupsMax = 8;
 
 async function oldestWaiting(
@@ -183,7 +202,7 @@ async function oldestWaiting(
     groups === null ? firstsOfGroups(turnPrefix(keys, "open")) : [],
     groups === null ? firstsOfGroups(turnPrefix(keys, "full")) : [],
   ]);
-  // A job that a worker of feature level 2 has given back has the time 0.
+  // Skip due times of 0, which workers at feature level 2 assign when they requeue a job.
   const dues = firsts.flat().flatMap((key) => (key && dueOfQueued(keys, key)) || []);
   return Math.max(groups?.oldestWaitingMs ?? 0, ...dues.map((due) => -msUntil(due, now)));
 }

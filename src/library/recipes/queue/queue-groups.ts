@@ -1,4 +1,4 @@
-/** The groups of a queue and the space that it takes, from the index that the nodes keep in memory. */
+/** Reports a queue's groups and its space usage, using the index that nodes keep in memory. */
 
 import { formatBytes } from "../../../base/byte-size.ts";
 import { ifSupported } from "../../../connection/features.ts";
@@ -13,24 +13,24 @@ import type { KeyCalls } from "../../key-calls.ts";
 import { encodeGroup } from "./job-selector.ts";
 import { isFullError, keysOfQueue, type QueueCalls, type QueueKeys } from "./jobs.ts";
 
-/** The jobs of one group. */
+/** The job counts and pause state of one group. */
 export type GroupInfo = {
   readonly group: string;
   readonly waiting: number;
   readonly delayed: number;
   readonly running: number;
   readonly failed: number;
-  /** Whether this group is paused, regardless of the pause of the queue. */
+  /** True if this group is paused. This is independent of whether the whole queue is paused. */
   readonly isPaused: boolean;
 };
 
-/** Options of `groups`. */
+/** Options for `groups`. */
 export type GroupListOptions = CallOptions & {
-  /** At most this many groups, up to 1,000. Default: 100. */
+  /** The maximum number of groups to return, up to 1,000. Default: 100. */
   readonly limit?: number;
 };
 
-/** @internal The largest backlog first. */
+/** @internal Lists a queue's groups, starting with the largest backlog. */
 export async function listGroups(
   root: KeyCalls,
   keys: QueueKeys,
@@ -47,7 +47,7 @@ export async function listGroups(
   return items.map((item) => ({ ...item, group: parseGroup(decodeKey(item.group)) }));
 }
 
-/** @internal A group without jobs has zeros. */
+/** @internal Returns the counts for one group. They are all zero if the group has no jobs. */
 export async function readGroup(
   root: KeyCalls,
   keys: QueueKeys,
@@ -65,7 +65,10 @@ export type QueueSpace = ReturnType<typeof explainUsage> & {
   readonly bytes: number;
 };
 
-/** @internal The largest queue whose keys have the prefix. Returns null if there is none, or if the node's release is too old. */
+/**
+ * @internal Returns the space usage of the largest queue whose keys start with `prefix`. Returns
+ * null if there is no such queue or the node's release is too old.
+ */
 export async function readLargestQueue(root: KeyCalls, prefix: string): Promise<QueueSpace | null> {
   const query = { topic: "usage", prefix: encodeKey(prefix), limit: 1 } as const;
   const usage = (await ifSupported(root.queryQueue(query, {})))?.items[0];
@@ -76,16 +79,22 @@ export async function readLargestQueue(root: KeyCalls, prefix: string): Promise<
   return { queue, bytes: totalBytes(usage), ...explainUsage({ ...usage, queue }, backlog) };
 }
 
-/** The refusals of this time share one explanation, so a flood of them causes no flood of reads. */
+/**
+ * How long an explanation for "store-full" errors is cached, so that a flood of rejected writes
+ * does not cause a flood of reads.
+ */
 const explanationMs = 1000;
-/** A smaller queue is not what has filled a store. */
+/** Queues smaller than this are not reported as the cause of a full store. */
 const explainedBytesMin = 64 << 10;
 const explanations = new WeakMap<
   QueueKeys,
   { readonly at: number; readonly text: Promise<string> }
 >();
 
-/** @internal Adds to the error "store-full" which queue is the largest, and how to free it. */
+/**
+ * @internal If the error is "store-full", extends its message with the name of the largest queue
+ * and advice on freeing its space.
+ */
 export async function explainFullStore(
   { root, unixMs }: QueueCalls,
   keys: QueueKeys,
@@ -100,11 +109,14 @@ export async function explainFullStore(
   error.message += await known.text;
 }
 
-/** @internal The sentence to append to the error "store-full". It is empty if no large queue can be read. */
+/**
+ * @internal Returns the sentence to append to a "store-full" error, or an empty string if the
+ * client cannot find a large queue.
+ */
 export function describeFillingQueue(root: KeyCalls, keys: QueueKeys): Promise<string> {
   return (
     readLargestQueue(root, queuesPrefix)
-      // A named key may read only its own queue.
+      // A named key may only be allowed to read its own queue, so fall back to that.
       .catch(() => readLargestQueue(root, keys.all))
       .then(describeSpace, () => "")
   );
