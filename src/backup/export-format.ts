@@ -141,7 +141,7 @@ export type ExportLine =
   /** Earlier releases write no checksum. */
   | ({ readonly kind: "last"; readonly keys: number } & Checksums)
   /** `reason` is the predicate of a sentence whose subject is the line. */
-  | { readonly kind: "malformed"; readonly reason: string };
+  | { readonly kind: "malformed"; readonly reason: string; readonly isNotBase64?: true };
 
 /** `value` is the parsed text, if the caller has it already. */
 export function parseExportLine(text: string, value = parseObject(text)): ExportLine {

@@ -156,6 +156,12 @@ function detectFormat(fields: JsonFields): ImportFormat {
   return isConsul && /^(\d+|null)$/.test(scalarText(flags)) ? "consul" : "rusty-boat";
 }
 
+const notBase64 = (reason: string): ExportLine => ({
+  kind: "malformed",
+  reason,
+  isNotBase64: true,
+});
+
 /** Whether a field that should be base64 is plain text, and no other one is base64. */
 function isDecoded(format: ForeignFormat, { key, value }: JsonFields): boolean {
   if (typeof key !== "string" || typeof value !== "string") return false;
@@ -177,8 +183,8 @@ function classify(field: string): "base64" | "text" | "unknown" {
 function parseEtcdKey(fields: JsonFields): ExportLine {
   const key = decodeBase64(fields["key"]);
   const value = decodeBase64(fields["value"] ?? "");
-  if (key === null) return malformed('is a record of etcd, but its "key" is not base64');
-  if (value === null) return malformed('is a record of etcd, but its "value" is not base64');
+  if (key === null) return notBase64('is a record of etcd, but its "key" is not base64');
+  if (value === null) return notBase64('is a record of etcd, but its "value" is not base64');
   return { kind: "key", key: toBinaryString(key), value };
 }
 
@@ -186,6 +192,6 @@ function parseConsulKey(fields: JsonFields): ExportLine {
   const key = bytesFromJson(fields["key"] ?? fields["Key"]);
   const value = decodeBase64(fields["value"] ?? fields["Value"] ?? "");
   if (key === null) return malformed('is a record of Consul, but has no "key" that is a string');
-  if (value === null) return malformed('is a record of Consul, but its "value" is not base64');
+  if (value === null) return notBase64('is a record of Consul, but its "value" is not base64');
   return { kind: "key", key: toBinaryString(key), value };
 }

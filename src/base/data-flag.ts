@@ -4,9 +4,7 @@
  * its data folder.
  */
 
-/** Matches a CLI command in backticks, if it is a command that connects to a running node. */
-const commandPattern =
-  /`(?:rusty-boat )?((?:cluster (?:status|doctor|upgrade|key|restore|client-secret)|client \w+)\b[^`]*)`/g;
+import { formatReferences } from "./references.ts";
 
 export const shellQuote = (text: string): string =>
   /^[\w@%+=:,./-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`;
@@ -18,15 +16,5 @@ export const shellQuote = (text: string): string =>
 export const dataFlag = (folder: string): string =>
   `--data ${/^([a-z]:|\\)\\/i.test(folder) ? `"${folder}"` : shellQuote(folder)}`;
 
-/**
- * Appends flags to each CLI command in the message, except commands that already select a cluster
- * with `--data` or `--nodes`.
- */
-export const withFlags = (text: string, flagsOf: (command: string) => readonly string[]): string =>
-  text.replaceAll(commandPattern, (match, command: string) => {
-    const flags = /--(data|nodes)\b/.test(command) ? [] : flagsOf(command);
-    return flags.length === 0 ? match : `\`rusty-boat ${command} ${flags.join(" ")}\``;
-  });
-
 export const withDataFlag = (text: string, folder: string): string =>
-  withFlags(text, () => [dataFlag(folder)]);
+  formatReferences(text, { clusterFlags: () => [dataFlag(folder)] });

@@ -45,8 +45,11 @@ export type SuggestedCommand = {
   readonly flags?: readonly string[];
 };
 
+/** Advice that differs between a user of the command line and an application with an embedded node. */
+export type AdviceByAudience = { readonly commandLine: string; readonly embedded: string };
+
 /** A suggested fix: either a description in words or a command to run. */
-export type Suggestion = string | SuggestedCommand;
+export type Suggestion = string | AdviceByAudience | SuggestedCommand;
 
 /** Whether the failed request took effect. */
 export type Applied = "yes" | "no" | "unknown";

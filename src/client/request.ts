@@ -308,11 +308,14 @@ export function formatReachability(reachability: Reachability): string {
       return `belongs to cluster ${formatClusterId(reachability.cluster)}`;
     case "other-secret":
       if (reachability.lacksNamedKeys === true) return "has a release without named keys";
-      return "has another secret";
+      return otherSecretText;
     default:
       return unreachable(reachability);
   }
 }
+
+/** Describes a node that rejects the client's key. The web UI looks for it to explain a failed sign-in. */
+export const otherSecretText = "has another secret";
 
 function formatReportedRole(role: ReportedRole): string {
   switch (role.kind) {

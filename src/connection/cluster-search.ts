@@ -184,7 +184,13 @@ export async function resolveCluster(
     code: "unknown-host",
     message: "cannot connect to the cluster",
     reason: `cannot resolve the host names ${namedNodes.map(formatAddress).join(", ")}${timeoutMs === undefined ? "" : ` within ${timeoutMs} ms`}`,
-    suggestions: ["check the host names in --nodes", "use IP addresses: --nodes 10.0.0.1:7101"],
+    suggestions: [
+      {
+        commandLine: "check the host names in --nodes",
+        embedded: "check the host names in `peers` or `join`",
+      },
+      { commandLine: "use IP addresses: --nodes 10.0.0.1:7101", embedded: "use IP addresses" },
+    ],
     exitCode: exitCodes.unreachable,
     effect: "nothing was sent",
   });

@@ -2,6 +2,7 @@
 
 import { dataFlag, withDataFlag } from "../base/data-flag.ts";
 import type { Suggestion } from "../base/error.ts";
+import { formatReferences } from "../base/references.ts";
 import { BoatError } from "../index.ts";
 import type { Failure } from "./messages.ts";
 
@@ -38,21 +39,13 @@ function replaceFlag(flag: string, name: string): string {
     : flag;
 }
 
-/** A command in backticks stays as it is. */
+/** Replaces the flags in a message with the corresponding options of `open`. */
 export const withOptionNames = (text: string): string =>
-  text
-    .replace("run the same command once with --accept-copied-data", "call acceptCopiedData() once")
-    .replace(", or --base-port for a whole cluster", "")
-    .replace("repeat the command to finish it", "call `open` again to finish it")
-    .replace("give the nodes more memory", "raise `memoryBytes`")
-    .replace("the host names in --nodes", "the host names in --peers or --join")
-    .replace(/(?<=use IP addresses): --nodes \S+/, "")
-    .replaceAll(/`[^`]*`|(?<=^|[ (])--([a-z-]+)(?: [A-Z][A-Z:]*\b)?/g, (match, name?: string) =>
-      name === undefined ? match : replaceFlag(match, name),
-    );
+  formatReferences(text, { formatFlag: replaceFlag });
 
 function formatSuggestion(suggestion: Suggestion, folder: string): readonly string[] {
   if (typeof suggestion === "string") return [withOptionNames(suggestion)];
+  if ("embedded" in suggestion) return [suggestion.embedded];
   const { purpose, command, dataFiles = [], args = [], flags = [] } = suggestion;
   // These commands need the supervisor of a local cluster.
   if (command === "cluster down") return [];

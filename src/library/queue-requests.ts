@@ -53,6 +53,9 @@ export async function sweepQueue(
   return result;
 }
 
+/** @internal A queue could not be removed because producers keep adding jobs. Applications see a plain BoatError. */
+export class OutpacedError extends BoatError {}
+
 /** @internal */
 export const removalRequests = (calls: Requests, options: CallOptions): RemovalRequests => ({
   sweep: (step) => sweepQueue(calls, step, options),
@@ -61,5 +64,5 @@ export const removalRequests = (calls: Requests, options: CallOptions): RemovalR
     const range = { prefix, from: "", to: "", after: "", revision: noRevision };
     return (await reader(calls, options, "counted")({ kind: "count", ...range })).keys;
   },
-  outpacedError: () => new BoatError(outpacedText, { code: "conflict", applied: "no" }),
+  outpacedError: () => new OutpacedError(outpacedText, { code: "conflict", applied: "no" }),
 });

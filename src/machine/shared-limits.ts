@@ -14,7 +14,10 @@ import {
 import { quotaWarningShare } from "./quota.ts";
 
 type LimitKind = {
+  /** The name of the limit inside a sentence. */
   readonly title: string;
+  /** The name of the limit in the web UI. */
+  readonly label: string;
   /** The limit applies per node. */
   readonly isOfNode?: true;
   /** The limit applies per user. The figures are those of the user closest to the limit. */
@@ -28,50 +31,59 @@ type LimitKind = {
 export const sharedLimits = {
   bytes: {
     title: "the quota of the store",
+    label: "Quota of the store",
     advice: "`rusty-boat client du` shows the sizes by prefix.",
   },
   "rate-limits": {
     title: "the share of rate limits",
+    label: "Share of rate limits",
     advice:
       "At the limit, `rateLimit` refuses new names: use shorter windows or fewer names, or give the nodes more memory.",
   },
   "named-key": {
     title: "the quota of a named key",
+    label: "Quota of a named key",
     isOfUser: true,
     advice:
       "At its quota, its writes are refused: delete keys, or raise it with `rusty-boat cluster key quota NAME SIZE`.",
   },
   disk: {
     title: "the room on the disk",
+    label: "Room on the disk",
     isOfNode: true,
     advice:
       "Free disk space on that node. With a full disk, it falls behind while the others go on.",
   },
   leases: {
     title: "the limit of leases",
+    label: "Leases",
     unit: "leases",
     advice: "At the limit, only locks get new leases: revoke leases, or let keys share one.",
   },
   sessions: {
     title: "the limit of sessions",
+    label: "Sessions",
     unit: "clients that have written in the last hour",
     advice:
       "At the limit, a write that is retried can end with an unknown outcome: let each program keep one client.",
   },
   watches: {
     title: "the limit of watches",
+    label: "Watches",
     isOfNode: true,
     unit: "watched keys and prefixes",
     advice: "If all nodes are at the limit, new watches fail: watch a prefix instead of its keys.",
   },
   subscriptions: {
     title: "the limit of subscriptions",
+    label: "Subscriptions",
     isOfNode: true,
     unit: "subscriptions of watches",
     advice: "If all nodes are at the limit, new watches fail: let each program keep one client.",
   },
   channels: {
     title: "the limit of channels",
+    label: "Channels",
     isOfNode: true,
     unit: "clients of the last 10 s",
     advice: "At the limit, the node rejects new clients: let each program keep one client.",

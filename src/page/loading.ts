@@ -2,6 +2,7 @@
 import { signal } from "@preact/signals";
 import { useEffect, useRef, useState } from "preact/hooks";
 import { errorMessage } from "../base/error.ts";
+import { hasCode } from "../library/errors.ts";
 import type { Read } from "./model/reader.ts";
 import { source } from "./state.ts";
 
@@ -20,6 +21,8 @@ export type Loaded<Value> = {
   readonly value: Value | null;
   /** Why the last reading has failed; `value` is then an earlier result. */
   readonly error: string | null;
+  /** True if retrying cannot help, because the key lacks a permission or the feature level is too low. */
+  readonly isRejected?: boolean;
   /** False while `value` is that of earlier inputs. */
   readonly isCurrent: boolean;
 };
@@ -38,7 +41,12 @@ export function useLoaded<Value>(
   inputs: readonly unknown[],
 ): Loaded<Value> {
   const [, render] = useState({});
-  const last = useRef({ value: null as Value | null, error: null as string | null, inputs });
+  const last = useRef({
+    value: null as Value | null,
+    error: null as string | null,
+    isRejected: false,
+    inputs,
+  });
   const isCurrent = (): boolean => last.current.inputs.every((one, at) => one === inputs[at]);
   useEffect(() => {
     const controller = new AbortController();
@@ -48,8 +56,12 @@ export function useLoaded<Value>(
       if (!isRepeated || !document.hidden) {
         const previous = isCurrent() ? last.current.value : null;
         const result = await load(readUntil(controller.signal), previous).then(
-          (value) => ({ value, error: null }),
-          (error: unknown) => ({ value: previous, error: errorMessage(error) }),
+          (value) => ({ value, error: null, isRejected: false }),
+          (error: unknown) => ({
+            value: previous,
+            error: errorMessage(error),
+            isRejected: hasCode(error, "not-permitted") || hasCode(error, "level-too-low"),
+          }),
         );
         if (controller.signal.aborted) return;
         last.current = { ...result, inputs };
@@ -69,5 +81,6 @@ export function useLoaded<Value>(
       clearTimeout(timer);
     };
   }, [...inputs, ownWrites.value, source.value]);
-  return { value: last.current.value, error: last.current.error, isCurrent: isCurrent() };
+  const { value, error, isRejected } = last.current;
+  return { value, error, isRejected, isCurrent: isCurrent() };
 }

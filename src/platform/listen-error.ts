@@ -11,7 +11,10 @@ export function listenError(listen: Address, error: unknown): OperatorError {
       reason: "another program uses that port, perhaps a node that is still running",
       suggestions: [
         { purpose: "if a cluster of yours uses it, stop that one", command: "cluster down" },
-        "choose another port: --listen, or --base-port for a whole cluster",
+        {
+          commandLine: "choose another port: --listen, or --base-port for a whole cluster",
+          embedded: "choose another port: `listen`",
+        },
       ],
       exitCode: exitCodes.environment,
     });

@@ -256,7 +256,10 @@ export const copiedJournalError = (
       `node ${node} may have voted or acknowledged writes after the copy was made, and the copy does not contain them`,
     suggestions: [
       ...(isAlone ? [] : [replaceSuggestion({ node })]),
-      `if node ${node} has not run since the copy was made, accept it: run the same command once with --accept-copied-data`,
+      {
+        commandLine: `if node ${node} has not run since the copy was made, accept it: run the same command once with --accept-copied-data`,
+        embedded: `if node ${node} has not run since the copy was made, accept it: call acceptCopiedData() once`,
+      },
       rescueCopySuggestion({ folder, node }),
       ...(isAlone ? [replaceSuggestion({ node, isAlone })] : []),
     ],

@@ -324,7 +324,10 @@ class Restore {
       reason,
       suggestions: [
         { purpose: "see which node sets the quota", command: "cluster doctor" },
-        `give the nodes more ${space.resource}, or restore a part with --prefix`,
+        {
+          commandLine: `give the nodes more ${space.resource}, or restore a part with --prefix`,
+          embedded: `${space.resource === "memory" ? "raise `memoryBytes`" : "give the nodes more disk space"}, or restore a part with \`rusty-boat cluster restore --prefix\``,
+        },
       ],
       exitCode: exitCodes.negative,
       effect: "nothing was written",
@@ -379,8 +382,9 @@ class Restore {
     } catch (error) {
       await writer.settle();
       const written = `${pluralize(writer.done.keys, "key")} written, possibly some more`;
+      const blocked = "until then, the store serves no other client and no backup";
       const repeat = isMarked
-        ? "repeat the command to finish it; until then, the store serves no other client and no backup"
+        ? `run the restore again to finish it; ${blocked}`
         : `repeat the command with --at ${loaded.copy.revision}${access === null ? "" : " --overwrite"}; it writes only what differs, and deletes keys that the backup lacks`;
       if (!(error instanceof OperatorError)) {
         await this.#warn(`the restore is incomplete: ${written}; ${repeat}`);
@@ -391,7 +395,12 @@ class Restore {
         ...details,
         message: `the restore is incomplete: ${details.message}`,
         reason: `${details.reason}; ${written}`,
-        suggestions: [repeat, ...details.suggestions],
+        suggestions: [
+          isMarked
+            ? { commandLine: repeat, embedded: `call \`open\` again to finish it; ${blocked}` }
+            : repeat,
+          ...details.suggestions,
+        ],
         applied: isMarked || writer.done.keys > 0 ? "yes" : appliedState(details),
         effect: "the keys written so far remain",
       });

@@ -57,14 +57,18 @@ export type Candidate = {
   readonly target: BackupTarget;
   readonly identity: StoreIdentity;
   readonly cluster: number;
+  /** How error messages refer to the store that is being checked. Defaults to "the cluster". */
+  readonly subject?: string;
 };
+
+const defaultSubject = "the cluster";
 
 /** Throws `OtherStoreError` unless the target is unused, or has the files of this store or of its parent. */
 export async function findOwnFiles(
   candidate: Candidate,
   catalogs: readonly Catalog[],
 ): Promise<{ readonly owner: FileOwner; readonly catalog: Catalog }> {
-  const { identity, target } = candidate;
+  const { identity, target, subject = defaultSubject } = candidate;
   const { id } = identity;
   const own = catalogs.find(({ owner }) => owner.id === id);
   if (own !== undefined) {
@@ -81,7 +85,7 @@ export async function findOwnFiles(
     const theirs = others.map(formatCatalog).join("; ");
     throw new OtherStoreError(
       target,
-      `the backup has ${theirs}; the cluster has ${formatIdentity(identity)}`,
+      `the backup has ${theirs}; ${subject} has ${formatIdentity(identity)}`,
     );
   }
   await checkContinues(candidate, unnamed);
@@ -94,13 +98,18 @@ export async function checkContinues(candidate: Candidate, catalog: Catalog): Pr
   const { newest, owner } = catalog;
   if (newest === undefined) return;
   const current = await source.currentRevision();
-  if (current < newest.to) throw new OlderStoreError(target, { saved: newest.to, current });
+  if (current < newest.to)
+    throw new OlderStoreError(target, { saved: newest.to, current }, candidate.subject);
   if (owner.id === noStore) await compareKeys(candidate, catalog, newest);
 }
 
 export class OlderStoreError extends OtherStoreError {
-  constructor(target: BackupTarget, { saved, current }: Record<"saved" | "current", Revision>) {
-    super(target, `the backup has revision ${saved}, and the cluster is at revision ${current}`);
+  constructor(
+    target: BackupTarget,
+    { saved, current }: Record<"saved" | "current", Revision>,
+    subject = defaultSubject,
+  ) {
+    super(target, `the backup has revision ${saved}, and ${subject} is at revision ${current}`);
   }
 }
 
@@ -117,7 +126,7 @@ async function compareKeys(
   catalog: Catalog,
   newest: BackupFile,
 ): Promise<void> {
-  const { source, target, identity } = candidate;
+  const { source, target, identity, subject = defaultSubject } = candidate;
   const operation = { ...listAllKeys, limit: 1, revision: newest.to };
   const page = await source.read(operation, "listed");
   // A store that has always had an id has most likely not written files without an id.
@@ -136,15 +145,14 @@ async function compareKeys(
     const differs = (sample: KeyVersion, at: number): boolean =>
       !isSame(sample, found[at]) && (found[at] !== null || sample.lease === noLease);
     if (page !== null && saved.isComplete && samples.some(differs))
-      throw new OtherStoreError(target, `the cluster has other keys at revision ${newest.to}`);
+      throw new OtherStoreError(target, `${subject} has other keys at revision ${newest.to}`);
     const hasWitness = samples.some((sample, at) => isWitness(sample, found[at]));
     if (hasWitness && (wasUnnamed || page !== null)) return;
   }
   if (catalog.isBlank) return;
   const endsEmpty = saved.isComplete && !saved.hasKeys;
   if (page === null ? endsEmpty && wasUnnamed : page.items.length === 0 && !saved.hasKeys) return;
-  const reason =
-    "the files of the backup name no store, and the keys of the cluster do not show that they are its backup";
+  const reason = `the files of the backup name no store, and the keys of ${subject} do not show that they are its backup`;
   throw new OtherStoreError(target, reason);
 }
 

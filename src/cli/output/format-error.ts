@@ -4,7 +4,6 @@
  */
 import { join, resolve } from "node:path";
 import { AssertionError } from "../../base/assert.ts";
-import { withFlags } from "../../base/data-flag.ts";
 import {
   appliedState,
   errorMessage,
@@ -13,6 +12,7 @@ import {
   type OperatorErrorDetails,
   type Suggestion,
 } from "../../base/error.ts";
+import { formatReferences } from "../../base/references.ts";
 import { hideKeys } from "../../base/safe-message.ts";
 import { release } from "../../node/release.ts";
 import { type TargetFlags, targetFlagNames } from "../args/target.ts";
@@ -112,7 +112,7 @@ const isRetryable = ({ exitCode }: OperatorErrorDetails): boolean =>
 
 /** `cluster replace` needs the supervisor of `cluster up`, so the way for other nodes precedes it. */
 function withPlainNodes(suggestion: Suggestion): readonly Suggestion[] {
-  if (typeof suggestion === "string") return [suggestion];
+  if (typeof suggestion === "string" || "commandLine" in suggestion) return [suggestion];
   const node = /^cluster replace (\d+)$/.exec(suggestion.command)?.[1];
   if (node === undefined) return [suggestion];
   return [
@@ -130,6 +130,7 @@ export const joinFlags = (replaces: number | null): readonly string[] => [
 /** Adds the flags of the failed command that select the cluster. Arguments that look like flags are put after `--`. */
 function formatSuggestion(suggestion: Suggestion, target: TargetFlags): string {
   if (typeof suggestion === "string") return withClusterFlags(suggestion, target);
+  if ("commandLine" in suggestion) return withClusterFlags(suggestion.commandLine, target);
   const { purpose, command, args = [], dataFiles = [], flags = [] } = suggestion;
   const hasFolder = flags.includes("--data");
   const allFlags = [...(hasFolder ? [] : clusterFlags(command, target)), ...flags];
@@ -144,7 +145,7 @@ function formatSuggestion(suggestion: Suggestion, target: TargetFlags): string {
 
 /** For the commands in backticks. */
 export const withClusterFlags = (text: string, target: TargetFlags): string =>
-  withFlags(text, (command) => clusterFlags(command, target));
+  formatReferences(text, { clusterFlags: (command) => clusterFlags(command, target) });
 
 /** The flags of the failed command that a suggested one gets. The first row that matches counts. */
 const inheritedFlags = [

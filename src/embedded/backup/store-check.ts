@@ -18,10 +18,9 @@ export async function findLack(
   saved: readonly Catalog[],
 ): Promise<string | null> {
   try {
-    await findOwnFiles(candidate, saved);
+    await findOwnFiles({ ...candidate, subject: "the folder" }, saved);
   } catch (error) {
-    if (error instanceof OtherStoreError)
-      return error.details.reason.replaceAll("the cluster", "the folder");
+    if (error instanceof OtherStoreError) return error.details.reason;
     throw error;
   }
   const revision = await candidate.source.currentRevision();

@@ -77,7 +77,7 @@ export function ReadingState({ loaded }: { readonly loaded: Loaded<unknown> }) {
   return (
     <p class="notice" data-state="broken" role="alert">
       <strong>{value === null ? "This cannot be read." : "This may be out of date."}</strong>{" "}
-      {upperFirst(error)}.{/no right|feature level/.test(error) ? "" : " The page keeps trying."}
+      {upperFirst(error)}.{loaded.isRejected === true ? "" : " The page keeps trying."}
     </p>
   );
 }

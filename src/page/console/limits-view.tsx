@@ -43,11 +43,11 @@ export function Limits({ statuses }: { readonly statuses: readonly NodeStatus[] 
       {limits.length === 0 ? <p class="note">No node reports them.</p> : null}
       {limits.map((use) => {
         const { limit, used, max, node, top } = use;
-        const { title, isOfNode, advice } = limitKind(limit);
+        const { label, isOfNode, advice } = limitKind(limit);
         return (
           <div key={limit} class="limit">
             <span>
-              {upperFirst(title.replace(/^the (limit of )?/, ""))}
+              {label}
               {isOfNode ? <span class="note"> of node {node}</span> : null}
             </span>
             <span>

@@ -3,6 +3,7 @@
  * `cluster up`. With a named key, the page uses nothing but the WebSocket, so all that it shows has passed the check of a node.
  */
 import { errorMessage } from "../../base/error.ts";
+import { otherSecretText } from "../../client/request.ts";
 import type { ClientTarget } from "../../connection/client.ts";
 import { readSelf, type Self } from "../../connection/named-keys.ts";
 import type { PageSession } from "../../gateway/access.ts";
@@ -44,7 +45,7 @@ async function openNamed(key: string): Promise<Session> {
     return { key, self, requests: calls, nodes: target, controlsProcesses: false, linkKey: null };
   } catch (error) {
     calls.close();
-    throw errorMessage(error).includes("another secret") ? new Error(notAccepted) : error;
+    throw errorMessage(error).includes(otherSecretText) ? new Error(notAccepted) : error;
   }
 }
 

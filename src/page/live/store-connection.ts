@@ -43,7 +43,12 @@ export function throughGateway(key: string): Requests {
     const timeout = AbortSignal.timeout(options.timeoutMs ?? timeoutMs);
     const failure = (message: string, isRefused: boolean, code?: string): BoatError =>
       new BoatError(message, {
-        code: code === "level-too-low" ? code : "unreachable",
+        code:
+          code === "denied"
+            ? "not-permitted"
+            : code === "level-too-low" || code === "not-permitted"
+              ? code
+              : "unreachable",
         applied: isRefused || !canChangeStore(operation) ? "no" : "unknown",
       });
     const response = await fetch(

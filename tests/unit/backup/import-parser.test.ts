@@ -103,6 +103,7 @@ test.each([
   expect(parse(new ImportParser(format), fields, { kind: "kvs" })).toEqual({
     kind: "malformed",
     reason,
+    ...(reason.endsWith("base64") && { isNotBase64: true }),
   });
 });
 

@@ -266,7 +266,10 @@ test("the quota counts keys, TTLs and leases, less the keys that are replaced", 
     reason,
     suggestions: [
       { purpose: "see which node sets the quota", command: "cluster doctor" },
-      "give the nodes more disk, or restore a part with --prefix",
+      {
+        commandLine: "give the nodes more disk, or restore a part with --prefix",
+        embedded: expect.stringContaining("give the nodes more disk space"),
+      },
     ],
     exitCode: 1,
     effect: "nothing was written",
@@ -281,8 +284,12 @@ test("a failure says what is written, and how to go on", async () => {
     const on = ({ key }) => (key === failed ? { kind: "compacted" } : null);
     return restore({ saved: both.saved, on, ...given }, { batchKeysMax: 1, ...options });
   };
-  const finish =
-    "repeat the command to finish it; until then, the store serves no other client and no backup";
+  const finish = {
+    commandLine:
+      "run the restore again to finish it; until then, the store serves no other client and no backup",
+    embedded:
+      "call `open` again to finish it; until then, the store serves no other client and no backup",
+  };
   const repeat = (flags) =>
     `repeat the command with ${flags}; it writes only what differs, and deletes keys that the backup lacks`;
   for (const [failed, given, options, written, advice, isApplied] of [
@@ -439,7 +446,7 @@ test("an abort is passed on, with a warning once the restore has begun", async (
     progress: expect.not.objectContaining({ restored: 2 }),
     warned: [
       expect.stringMatching(
-        /^the restore is incomplete: 0 keys written, possibly some more; repeat/,
+        /^the restore is incomplete: 0 keys written, possibly some more; run the restore again/,
       ),
     ],
   });

@@ -135,7 +135,10 @@ test("one host name must have an address", async () => {
     code: "unknown-host",
     message: "cannot connect to the cluster",
     reason: "cannot resolve the host names 127.0.0.1:1, 127.0.0.1:2",
-    suggestions: ["check the host names in --nodes", expect.stringContaining("use IP addresses")],
+    suggestions: [
+      { commandLine: "check the host names in --nodes", embedded: expect.any(String) },
+      { commandLine: expect.stringContaining("use IP addresses"), embedded: "use IP addresses" },
+    ],
   });
 });
 

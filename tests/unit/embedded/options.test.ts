@@ -102,7 +102,7 @@ test("no text of the code that an embedded node runs keeps a flag without its co
   for (const file of new Bun.Glob(`{${folders}}/**/*.ts`).scanSync(root)) {
     if (file === join("embedded", "errors.ts")) continue;
     for (const line of (await Bun.file(join(root, file)).text()).split("\n")) {
-      if (/^\s*(\/?\*|\/\/)|\b(command|flags):/.test(line)) continue;
+      if (/^\s*(\/?\*|\/\/)|\b(command|commandLine|flags):/.test(line)) continue;
       for (const [, quoted, template] of line.matchAll(/"([^"]*)"|`((?:\\`|[^`])*)`/g)) {
         const text = (quoted ?? template!).replaceAll("\\`", "`");
         const outside = withOptionNames(text).replaceAll(/`[^`]*`/g, "");
@@ -119,8 +119,8 @@ test("a full store names the option, and a restore the command that has the flag
   expect([message.includes("`memoryBytes`"), message.includes("--")]).toEqual([true, false]);
   const located = replyError({ kind: "store-full", resource: "disk", quotaBytes: 1, folder: "/a" });
   expect(located.message).toEndWith("`rusty-boat cluster doctor --data /a` names it");
-  expect(withOptionNames("give the nodes more memory, or restore a part with --prefix")).toBe(
-    "raise `memoryBytes`, or restore a part with `rusty-boat cluster restore --prefix`",
+  expect(withOptionNames("restore a part with --prefix")).toBe(
+    "restore a part with `rusty-boat cluster restore --prefix`",
   );
 });
 
@@ -284,8 +284,12 @@ test.each([
   expect(message.replaceAll(/rusty-boat cluster .*/g, "")).not.toContain("--");
 });
 
-test("an unfinished restore is finished by `open`, not by a command", () => {
-  expect(withOptionNames("repeat the command to finish it")).toBe("call `open` again to finish it");
+test("advice that depends on the audience uses the text for embedded nodes", () => {
+  const suggestions = [{ commandLine: "pass --fast", embedded: "call `open` again" }];
+  const details = { code: "damaged", message: "cannot start", reason: "why", suggestions };
+  expect(toBoatError({ kind: "operator", details }, "/d").message).toBe(
+    "cannot start: why\n  - call `open` again",
+  );
 });
 
 test("the advice of a node names calls and commands that an application has", () => {

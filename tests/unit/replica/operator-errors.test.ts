@@ -233,6 +233,7 @@ const phrase = /^(?!.*(undefined|null|NaN|\[object| {2}| [,;:]|\(\)))[\w/].* .*[
 function linesOf({ message, reason, effect, suggestions }): string[] {
   const advice = suggestions.flatMap((one) => {
     if (typeof one === "string") return [one];
+    if ("commandLine" in one) return [one.commandLine];
     const { purpose, command, dataFiles = [], args = [] } = one;
     return [
       [command, ...dataFiles, ...args].join(" "),

@@ -450,7 +450,7 @@ async function* readBatches(
       throw invalidRecordError(record, "follows the last line of the export");
     switch (parsed.kind) {
       case "malformed":
-        throw invalidRecordError(record, parsed.reason);
+        throw invalidRecordError(record, parsed.reason, parsed.isNotBase64);
       case "response":
         break;
       case "first":
@@ -523,7 +523,11 @@ const invalidFileError = (details: {
     effect: "nothing after this line was written",
   });
 
-const invalidRecordError = ({ line, list }: JsonRecord, problem: string): OperatorError =>
+const invalidRecordError = (
+  { line, list }: JsonRecord,
+  problem: string,
+  isNotBase64 = false,
+): OperatorError =>
   invalidFileError({
     code: "bad-import",
     message: `line ${line}${list === null ? "" : ` (item ${list.item})`} ${problem}`,
@@ -531,9 +535,7 @@ const invalidRecordError = ({ line, list }: JsonRecord, problem: string): Operat
       "each record must have the format of `export`, `etcdctl get -w json` or `consul kv export`",
     suggestions: [
       'write {"key":"color","value":"blue"}, and for bytes {"b64":"…"}',
-      ...(problem.includes("base64")
-        ? ["if keys and values are plain text: --format rusty-boat"]
-        : []),
+      ...(isNotBase64 ? ["if keys and values are plain text: --format rusty-boat"] : []),
     ],
   });
 

@@ -1,9 +1,9 @@
 /** What the commands of `client queue` share: the calls of the library with the errors of the command line, and the check that a queue exists. */
 import { exitCodes, OperatorError } from "../../../../base/error.ts";
-import { outpacedText } from "../../../../connection/queue-removal.ts";
 import type { Requests } from "../../../../library/calls.ts";
 import { BoatError } from "../../../../library/errors.ts";
 import { type KeyCalls, keyCallsOf } from "../../../../library/key-calls.ts";
+import { OutpacedError } from "../../../../library/queue-requests.ts";
 import {
   keysOfQueue,
   type QueueCalls,
@@ -38,7 +38,7 @@ export function withKeyCalls(
     } catch (error) {
       if (!(error instanceof BoatError)) throw error;
       const { code, message: reason } = error;
-      if (reason.includes(outpacedText))
+      if (error instanceof OutpacedError)
         throw new OperatorError({
           code,
           message: "the queue is not removed",

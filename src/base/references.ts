@@ -1,0 +1,30 @@
+/**
+ * Formats the settings and commands that a message refers to, for the audience that reads it.
+ *
+ * A message refers to a setting by its flag (`--memory-max SIZE`) and to a command by putting it in
+ * backticks. Only these references are rewritten, so the words around them can change freely. If
+ * the whole sentence differs between audiences, use `AdviceByAudience` (error.ts) instead.
+ */
+
+export type Audience = {
+  /** Returns the audience's name for a flag. `flag` includes the dashes and the placeholder. */
+  readonly formatFlag?: (flag: string, name: string) => string;
+  /** Returns the flags that `command` needs to reach the audience's cluster. */
+  readonly clusterFlags?: (command: string) => readonly string[];
+};
+
+/** Matches a span in backticks, or a flag with an optional placeholder. */
+const referencePattern = /`([^`]*)`|(?<=^|[ (])--([a-z-]+)(?: [A-Z][A-Z:]*\b)?/g;
+
+/** Matches the commands that connect to a running node. */
+const clusterCommandPattern =
+  /^(?:rusty-boat )?((?:cluster (?:status|doctor|upgrade|key|restore|client-secret)|client \w+)\b.*)$/s;
+
+export const formatReferences = (text: string, { formatFlag, clusterFlags }: Audience): string =>
+  text.replaceAll(referencePattern, (reference, code?: string, flagName?: string) => {
+    if (flagName !== undefined) return formatFlag?.(reference, flagName) ?? reference;
+    const command = clusterCommandPattern.exec(code ?? "")?.[1];
+    if (command === undefined || /--(data|nodes)\b/.test(command)) return reference;
+    const flags = clusterFlags?.(command) ?? [];
+    return flags.length === 0 ? reference : `\`rusty-boat ${command} ${flags.join(" ")}\``;
+  });
