@@ -1,20 +1,33 @@
 /**
- * The format of backups, from `client export` and from `etcdctl snapshot save`. It is one JSON object per line:
+ * The export format, which `client export` and `etcdctl snapshot save` produce. Each line is one
+ * JSON object:
  *
- *   {"export":"rusty-boat","version":1,"prefix":"","revision":42}  first line; if keys have leases, also "cluster";
- *                                                                  if etcd's API needs a password, "etcdAuth":true;
- *                                                                  if a clock of the store was wrong, "leadMs" (source.ts)
- *   {"key":"color","value":"blue","revision":7}                    a key; if it is not UTF-8: {"b64":"…"}
- *   {"key":"lock","value":"","revision":9,"lease":5,"ttlMs":10000} a key with its lease
- *   {"key":"s","value":"","revision":9,"lease":6,"ttlMs":60000,"expiresAt":"2030-01-31T17:00:00.000Z"}      a key with a TTL
- *   {"end":"rusty-boat","checksum":"1a2b3c4d","keys":2}            last line; shows that the export is complete
+ * ```
+ *   First line:
+ *     {"export":"rusty-boat","version":1,"prefix":"","revision":42}
+ *   A key (bytes that are not valid UTF-8 are written as {"b64":"…"}):
+ *     {"key":"color","value":"blue","revision":7}
+ *   A key with a lease:
+ *     {"key":"lock","value":"","revision":9,"lease":5,"ttlMs":10000}
+ *   A key with a TTL (wrapped here):
+ *     {"key":"s","value":"","revision":9,"lease":6,"ttlMs":60000,
+ *      "expiresAt":"2030-01-31T17:00:00.000Z"}
+ *   Last line, which shows that the export is complete:
+ *     {"end":"rusty-boat","checksum":"1a2b3c4d","keys":2}
+ * ```
  *
- * A file without the first and last line is valid too. The order of keys, empty lines and unknown fields are ignored.
- * A value may also be a number, a boolean, an array or an object; it stands for its JSON text.
+ * The first line also contains `"cluster"` if any keys have leases, `"etcdAuth":true` if the etcd
+ * API requires a password, and `"leadMs"` if one of the store's clocks was ever wrong (see
+ * source.ts).
  *
- * The checksum is the sum of a CRC-32 for each key with its value and lease, and one for the revision and the cluster of the first
- * line. So it covers all that an import uses, and stays valid if the keys are sorted or the lines are formatted. Release 0.2.0
- * knows no `expiresAt`, so that has a sum of its own, `expiryChecksum`.
+ * A file without the first and last lines is also valid. Keys can be in any order, and empty lines
+ * and unknown fields are ignored. A value can also be a number, boolean, array or object, in which
+ * case its JSON text is stored.
+ *
+ * The checksum is a sum of CRC-32s: one for each key with its value and lease, and one for the
+ * revision and cluster in the first line. It therefore covers the data that an import uses, and
+ * stays valid if the keys are sorted or the lines are reformatted. Release 0.2.0 does not know
+ * about `expiresAt`, so that field is covered by a separate sum, `expiryChecksum`.
  */
 import { bytesJson, emptyBytes, encodeUtf8, keyJson, toBinaryString } from "../base/bytes.ts";
 import { crc32, crc32OfText } from "../base/checksum.ts";
@@ -33,7 +46,7 @@ import { withExpiry } from "../store/operations/times.ts";
 const formatName = "rusty-boat";
 export const exportVersion = 1;
 
-/** A lease of the cluster that was saved. `id` and `ttlMs` are 0 if the input lacks them. */
+/** A lease in the saved cluster. `id` and `ttlMs` are 0 if the input does not contain them. */
 export type SavedLease = {
   readonly id: LeaseId;
   readonly ttlMs: number;
@@ -83,7 +96,10 @@ export class ExportChecksum {
   }
 }
 
-/** Returns the lines of one export as objects. */
+/**
+ * Builds the lines of one export as objects, keeping a running key count and checksum for the last
+ * line.
+ */
 export class ExportLines {
   #keys = 0;
   readonly #checksum = new ExportChecksum();
@@ -138,12 +154,14 @@ export type ExportLine =
       readonly leadMs?: number;
     }
   | ({ readonly kind: "key" } & SavedKey)
-  /** Earlier releases write no checksum. */
+  /** The last line. Exports from older releases have no checksum. */
   | ({ readonly kind: "last"; readonly keys: number } & Checksums)
-  /** `reason` is the predicate of a sentence whose subject is the line. */
+  /** An invalid line. `reason` completes a sentence about the line, as in "has no version". */
   | { readonly kind: "malformed"; readonly reason: string; readonly isNotBase64?: true };
 
-/** `value` is the parsed text, if the caller has it already. */
+/**
+ * Parses one line of an export. A caller that has already parsed the JSON can pass it as `value`.
+ */
 export function parseExportLine(text: string, value = parseObject(text)): ExportLine {
   if (value === null) return malformed("is not a JSON object");
   if (value["export"] === formatName) {
@@ -186,18 +204,27 @@ export function parseExportLine(text: string, value = parseObject(text)): Export
   return { kind: "key", key: toBinaryString(key), value: bytes, lease };
 }
 
-/** A checksum of the wrong type becomes a text that matches no checksum. */
+/**
+ * Normalizes a checksum field. A value of the wrong type becomes "", which never matches a
+ * checksum.
+ */
 const textOf = (checksum: unknown): string | undefined =>
   checksum === undefined || typeof checksum === "string" ? checksum : "";
 
-/** Returns the problem if the field is invalid. */
+/**
+ * Parses a `ttlMs` field. Returns milliseconds, undefined if the field is absent, or an error
+ * message if it is invalid.
+ */
 function parseTtl(field: unknown): number | undefined | string {
   if (field === undefined || field === null || typeof field === "number") return field ?? undefined;
   const text = typeof field === "string" ? field.replace(/^\d+$/, "$&ms") : "";
   return parseDuration(text) ?? explainDuration(text) ?? 'write milliseconds, or "30s"';
 }
 
-/** A TTL without a lease comes from another program, which has its own range and its own ways to say "none". */
+/**
+ * Parses the TTL of a key that has no lease. Such a TTL comes from another system, which has its
+ * own valid range and its own ways to say "no expiry".
+ */
 function parseForeignTtl(field: unknown): number | undefined | string {
   if (field === false || (typeof field === "string" && /^(|-1|none|never)$/i.test(field)))
     return undefined;
@@ -207,7 +234,10 @@ function parseForeignTtl(field: unknown): number | undefined | string {
   return Math.max(Math.ceil(ttlMs), storeLimits.leaseMsMin);
 }
 
-/** Returns the problem if the field is invalid. */
+/**
+ * Parses an `expiresAt` field. Returns Unix milliseconds, undefined if the field is absent, or an
+ * error message if it is invalid.
+ */
 function parseExpiresAt(field: unknown): number | undefined | string {
   if (field === undefined || field === null || typeof field === "number") return field ?? undefined;
   const advice = 'write milliseconds since 1970, or "2030-01-31T17:00:00Z"';
@@ -228,7 +258,10 @@ export function parseObject(text: string): JsonFields | null {
 export const isRecord = (value: unknown): value is JsonFields =>
   typeof value === "object" && value !== null && !Array.isArray(value);
 
-/** Whether the value stands for its JSON text. `null` does not: it could also mean an empty value or a deleted key. */
+/**
+ * Returns whether the value should be imported as its JSON text. `null` is excluded, because it
+ * could also mean an empty value or a deleted key.
+ */
 const isJsonValue = (value: unknown): boolean =>
   isRecord(value) ? Object.keys(value).join() !== "b64" : typeof (value ?? "") !== "string";
 
@@ -239,7 +272,10 @@ export const decodeBase64 = (text: unknown): Uint8Array | null =>
     ? new Uint8Array(Buffer.from(text, "base64"))
     : null;
 
-/** Rejects strings with unpaired surrogates: UTF-8 cannot represent them. */
+/**
+ * Converts a string or a `{"b64":"…"}` object to bytes. Returns null for anything else, and for
+ * strings with unpaired surrogates, which UTF-8 cannot represent.
+ */
 export function bytesFromJson(value: unknown): Uint8Array | null {
   if (typeof value === "string") return value.isWellFormed() ? encodeUtf8(value) : null;
   return isRecord(value) ? decodeBase64(value["b64"]) : null;

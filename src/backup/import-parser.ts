@@ -1,9 +1,15 @@
 /**
- * Interprets the records of an import: those of our own export (export-format.ts), and those of other stores, which have base64.
+ * Parses the records of an import. It accepts our own export format (export-format.ts) and the
+ * following formats of other stores, which use base64:
  *
- *   {"key":"Y29sb3I=","create_revision":2,"mod_revision":2,"version":1,"value":"Ymx1ZQ=="}   etcdctl get -w json
- *   {"key":"color","flags":0,"value":"Ymx1ZQ=="}                                             consul kv export
- *   {"LockIndex":0,"Key":"color","Flags":0,"Value":"Ymx1ZQ==","ModifyIndex":7}               Consul's HTTP API
+ * ```
+ *   etcdctl get -w json
+ *     {"key":"Y29sb3I=","create_revision":2,"mod_revision":2,"version":1,"value":"Ymx1ZQ=="}
+ *   consul kv export
+ *     {"key":"color","flags":0,"value":"Ymx1ZQ=="}
+ *   Consul's HTTP API
+ *     {"LockIndex":0,"Key":"color","Flags":0,"Value":"Ymx1ZQ==","ModifyIndex":7}
+ * ```
  */
 import { decodeUtf8, toBinaryString } from "../base/bytes.ts";
 import { isUint48 } from "../base/ids.ts";
@@ -23,10 +29,16 @@ export const importFormats = ["rusty-boat", "etcd", "consul"] as const;
 export type ImportFormat = (typeof importFormats)[number];
 type ForeignFormat = Exclude<ImportFormat, "rusty-boat">;
 
-/** `response`: the object around the keys of etcd. */
+/**
+ * A parsed input record. The kind "response" is the outer object that wraps the keys in an etcd
+ * response.
+ */
 export type ImportRecord = ExportLine | { readonly kind: "response" };
 
-/** The number of records with each property that an import drops or cannot be sure about. */
+/**
+ * Counts of records, by foreign format and by each property that the import drops or cannot
+ * interpret with certainty.
+ */
 export type ImportRemarks = Record<
   | ForeignFormat
   | "leases"
@@ -53,13 +65,15 @@ export class ImportParser {
     namespaces: 0,
     readAsText: 0,
   };
-  /** The highest revision of the saved store that the records have shown so far. */
+  /** The highest revision of the saved store seen in any record so far. */
   knownRevision = 0;
   readonly #format: ImportFormat | undefined;
-  /** Whether the records outside of lists have our own format, whatever their fields are. */
+  /**
+   * If true, records outside of arrays are parsed in our own format, regardless of their fields.
+   */
   #hasOwnLines = false;
 
-  /** Without a format, the fields of each record decide. */
+  /** If `format` is omitted, it is detected from the fields of each record. */
   constructor(format?: ImportFormat) {
     this.#format = format;
   }
@@ -88,7 +102,11 @@ export class ImportParser {
     return format === "etcd" ? parseEtcdKey(fields) : parseConsulKey(fields);
   }
 
-  /** Our own format ignores unknown fields, so lines that `jq` has decoded already are valid too. The first of them decides. */
+  /**
+   * Determines a record's format. An etcd or Consul line whose base64 was already decoded (by `jq`,
+   * for example) is valid in our own format, which ignores unknown fields. The first such line
+   * decides the format of the lines that follow.
+   */
   #recognise(fields: JsonFields, list: JsonRecord["list"]): ImportFormat {
     if (list !== null) return list.kind === "kvs" ? "etcd" : detectFormat(fields);
     const format = this.#hasOwnLines ? "rusty-boat" : detectFormat(fields);
@@ -104,7 +122,10 @@ export class ImportParser {
     if (isUint48(revision)) this.knownRevision = Math.max(this.knownRevision, revision);
   }
 
-  /** For a key that is imported without an expiry. */
+  /**
+   * Counts records that appear to have a lease or an expiry field but are imported without an
+   * expiry.
+   */
   #countLostExpiry(fields: JsonFields): void {
     const names = Object.keys(fields).filter((name) => isSet(fields[name]));
     this.remarks.leases += Number(names.includes("lease"));
@@ -127,18 +148,28 @@ export class ImportParser {
   }
 }
 
-/** The conversion of an object or an array could throw: it may have a field `toString`, or any depth. */
+/**
+ * Converts a scalar to a string. Objects and arrays become "", because `String()` can throw on an
+ * object with a `toString` field or on a deeply nested array.
+ */
 const scalarText = (value: unknown): string =>
   typeof value === "object" && value !== null ? "" : String(value);
 
-/** etcd's HTTP API writes its numbers as strings. */
+/**
+ * Returns whether a field has a non-default value. "0" counts as unset because etcd's HTTP API
+ * encodes numbers as strings.
+ */
 const isSet = (value: unknown): boolean =>
   ![undefined, null, 0, "0", "", "default"].some((unset) => unset === value);
 
 const hasOnly = (fields: JsonFields, names: readonly string[]): boolean =>
   Object.keys(fields).every((name) => names.includes(name));
 
-/** `JsonRecords` has taken the keys out of `kvs`. Without keys, etcd leaves the field out. */
+/**
+ * Returns whether the object is the wrapper of an etcd response. Its `kvs` is either empty, because
+ * `JsonRecords` has already extracted the keys, or missing, because etcd omits the field when there
+ * are no keys.
+ */
 function isEtcdResponse(fields: JsonFields): boolean {
   const { header, kvs } = fields;
   const isEmpty = Array.isArray(kvs) ? kvs.length === 0 : kvs === undefined && isRecord(header);
@@ -162,14 +193,20 @@ const notBase64 = (reason: string): ExportLine => ({
   isNotBase64: true,
 });
 
-/** Whether a field that should be base64 is plain text, and no other one is base64. */
+/**
+ * Returns whether the record's base64 fields appear to be decoded already: at least one is plain
+ * text, and none looks like base64.
+ */
 function isDecoded(format: ForeignFormat, { key, value }: JsonFields): boolean {
   if (typeof key !== "string" || typeof value !== "string") return false;
   const kinds = (format === "etcd" ? [key, value] : [value]).map(classify);
   return kinds.includes("text") && !kinds.includes("base64");
 }
 
-/** `port` and `8080` are valid base64 too, but not of any text. */
+/**
+ * Guesses whether a field is base64 or plain text. Strings such as `port` and `8080` are valid
+ * base64, but they count as text because they do not decode to valid UTF-8.
+ */
 function classify(field: string): "base64" | "text" | "unknown" {
   if (field === "") return "unknown";
   if (/^\S{3,}=$/.test(field)) return "base64";
@@ -179,7 +216,7 @@ function classify(field: string): "base64" | "text" | "unknown" {
   return /^\/?[A-Za-z\d][a-z\d/]*$/.test(field) ? "text" : "unknown";
 }
 
-/** etcd leaves out an empty value. */
+/** Parses a key in etcd's JSON format, which omits `value` if it is empty. */
 function parseEtcdKey(fields: JsonFields): ExportLine {
   const key = decodeBase64(fields["key"]);
   const value = decodeBase64(fields["value"] ?? "");

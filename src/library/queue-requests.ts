@@ -1,4 +1,7 @@
-/** Sends the store's operations for selecting jobs (store/operations/queue-operations.ts). Keys are binary strings. */
+/**
+ * Sends the store operations that query and sweep a queue's jobs
+ * (store/operations/queue-operations.ts). All keys here are binary strings.
+ */
 
 import { noRevision } from "../base/ids.ts";
 import { outpacedText, type RemovalRequests, sweepOperation } from "../connection/queue-removal.ts";
@@ -53,7 +56,10 @@ export async function sweepQueue(
   return result;
 }
 
-/** @internal A queue could not be removed because producers keep adding jobs. Applications see a plain BoatError. */
+/**
+ * @internal A queue could not be removed because producers keep adding jobs. Applications see a
+ * plain BoatError.
+ */
 export class OutpacedError extends BoatError {}
 
 /** @internal */

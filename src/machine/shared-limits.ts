@@ -1,6 +1,6 @@
 /**
- * How much of each limit is in use that the clients of a cluster share, and who uses most. A node reports it in its status, from
- * which `status`, `doctor`, the metrics and the page take it.
+ * Usage of the limits that all clients of a cluster share, and the top user of each limit. Nodes
+ * report this in their status, which feeds `status`, `doctor`, the metrics and the web UI.
  */
 import { formatBytes } from "../base/byte-size.ts";
 import {
@@ -18,13 +18,16 @@ type LimitKind = {
   readonly title: string;
   /** The name of the limit in the web UI. */
   readonly label: string;
-  /** The limit applies per node. */
+  /** Set if the limit applies to each node separately. */
   readonly isOfNode?: true;
-  /** The limit applies per user. The figures are those of the user closest to the limit. */
+  /**
+   * Set if the limit applies to each user separately. The reported numbers are for the user who is
+   * closest to the limit.
+   */
   readonly isOfUser?: true;
-  /** What it counts; missing for bytes. */
+  /** The unit that the limit is counted in. Omitted for bytes. */
   readonly unit?: string;
-  /** What happens at the limit, and what the operator can do. */
+  /** Advice for the operator on what happens at the limit and how to avoid it. */
   readonly advice: string;
 };
 
@@ -94,11 +97,14 @@ export type SharedLimit = keyof typeof sharedLimits;
 
 export const limitKind = (limit: SharedLimit): LimitKind => sharedLimits[limit];
 
-/** `name` is for people: `prefix "web/"`, `key "billing"`, `host 10.0.0.7`. */
+/**
+ * The largest consumer of a limit. `name` is a human-readable label, such as `prefix "web/"`,
+ * `key "billing"` or `host 10.0.0.7`.
+ */
 export type TopUser = {
   readonly name: string;
   readonly used: number;
-  /** The queue that fills the quota of a named key. */
+  /** The queue that is filling up the quota, if the user is a named key. */
   readonly queue?: TopUser;
 };
 
@@ -106,11 +112,17 @@ export type LimitUse = {
   readonly limit: SharedLimit;
   readonly used: number;
   readonly max: number;
-  /** null unless the limit is near. Only callers that may read all keys learn it. */
+  /**
+   * The largest consumer, or null unless the limit is nearly reached. It is only disclosed to
+   * callers that can read all keys.
+   */
   readonly top: TopUser | null;
 };
 
-/** `findTop` can take some milliseconds. "pending": it continues with the next call. */
+/**
+ * A measurement whose top user is computed on demand. `findTop` can take a few milliseconds. If it
+ * returns "pending", the next call resumes the search.
+ */
 export type MeasuredUse = Omit<LimitUse, "top"> & {
   readonly findTop: () => TopUser | null | "pending";
 };
@@ -136,13 +148,20 @@ export function findTopUser<Item>(
 
 export const nameOfKey = (name: string): string => `key "${name}"`;
 
-/** A role key says nothing about the program, so its host stands for it. */
+/**
+ * Returns a label for a client: the name of its named key, or its host if it uses a role key, which
+ * does not identify an application.
+ */
 export const nameOfClient = (
   caller: { readonly role: string; readonly keyInfo?: { readonly name: string } },
   { host }: { readonly host: string },
 ): string => (caller.keyInfo === undefined ? `host ${host}` : nameOfKey(caller.keyInfo.name));
 
-/** `toLocaleString` would load 5 MiB of locale data into a node that is near a limit. */
+/**
+ * Formats an amount as a byte size or as a count with thousands separators. It avoids
+ * `toLocaleString`, which would load 5 MiB of locale data on a node that is already close to a
+ * limit.
+ */
 export const formatAmount = (limit: SharedLimit, amount: number): string =>
   limitKind(limit).unit === undefined
     ? formatBytes(amount)
@@ -154,7 +173,10 @@ const formatQueueOf = ({ queue }: TopUser): string =>
 export const formatTopUser = ({ limit, top }: LimitUse): string | null =>
   top && `${top.name} has ${formatAmount(limit, top.used)}${formatQueueOf(top)}`;
 
-/** `the limit of leases is 90 % used (90,000 of 100,000 leases; key "web" has 89,000)` */
+/**
+ * Describes the usage of a limit, for example: `the limit of leases is 90 % used (90,000 of 100,000
+ * leases; key "web" has 89,000)`.
+ */
 export function formatLimitUse(use: LimitUse, node: number): string {
   const { limit, used, max } = use;
   if (limit === "disk")
@@ -168,7 +190,10 @@ export function formatLimitUse(use: LimitUse, node: number): string {
   return `${title}${isOfNode ? ` of node ${node}` : ""} is ${share} (${details})`;
 }
 
-/** `(leases (used 90000) (max 100000) (top (name "key \"web\"") (used 89000)))` */
+/**
+ * Encodes the usage of a limit for the node's status, for example: `(leases (used 90000) (max
+ * 100000) (top (name "key \"web\"") (used 89000)))`.
+ */
 export const limitUseToSexp = ({ limit, used, max, top }: LimitUse): Sexp =>
   tagged(
     limit,
@@ -184,10 +209,16 @@ const userToSexp = (tag: string, { name, used, queue }: TopUser): Sexp =>
     ...(queue === undefined ? [] : [userToSexp("queue", queue)]),
   );
 
-/** Clients search the text of a status for some lists, without parsing it. */
+/**
+ * Escapes opening parentheses in a name. Clients search the raw status text for certain lists
+ * without parsing it, so a name must not look like a list.
+ */
 const withoutLists = (name: string): string => name.replaceAll("(", "\\x28");
 
-/** Returns null for a limit of a later release. */
+/**
+ * Parses the output of `limitUseToSexp`. Returns null if it is malformed or names an unknown limit,
+ * such as one added in a later release.
+ */
 export function limitUseOfSexp(list: Sexp): LimitUse | null {
   const limit = headSymbol(list) ?? "";
   const used = getIntegerField(list, "used");

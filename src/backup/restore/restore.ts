@@ -1,9 +1,11 @@
 /**
- * Makes the keys of a cluster, or those with a prefix, equal to those of one moment of a backup.
+ * Restores all keys of a cluster, or the keys under a prefix, to their state at one point in a
+ * backup.
  *
- * Everything that can be checked is checked before the first write. A restore of all keys then marks the store, which keeps other
- * clients and backups away, writes the users and named keys, then the keys, and removes the mark. The mark says what is being
- * restored, so a repetition finishes the same revision.
+ * Everything that can be checked in advance is checked before the first write. A restore of all
+ * keys then sets the restore mark, which locks out other clients and backups. It writes the users
+ * and named keys, then the data, and finally removes the mark. The mark records what is being
+ * restored, so running an interrupted restore again finishes the same revision.
  */
 
 import { formatBytes } from "../../base/byte-size.ts";
@@ -52,40 +54,50 @@ export type RestoreProgress = {
 };
 
 export type RestoreOptions = DestinationOptions & {
-  /** The files of one store. */
+  /** The backup to read, narrowed to the files of one store. */
   readonly target: BackupTarget;
-  /** Default: the latest moment. `text` is the user's input. */
+  /** The point to restore to. Defaults to the latest. `text` is the value as the user typed it. */
   readonly moment?: Moment & { readonly text?: string | undefined };
-  /** The flags that have chosen the store and the moment. A suggested command repeats them. */
+  /**
+   * The CLI flags that selected the store and the restore point. Suggested commands in errors
+   * include them.
+   */
   readonly choiceFlags?: readonly string[];
-  /** Default: all keys. */
+  /** Restore only the keys with this prefix. Defaults to all keys. */
   readonly prefix?: string | undefined;
-  /** Restores all keys although the store has some, or although another restore has not finished. */
+  /** Restore all keys even if the store is not empty or another restore is unfinished. */
   readonly overwrites?: boolean | undefined;
-  /** If given, this callback gets the differences, and nothing is written. */
+  /** If set, nothing is written, and each difference is passed to this callback instead. */
   readonly dryRun?: ((difference: Difference) => unknown) | undefined;
   readonly batchKeysMax?: number | undefined;
-  /** For the id of the new store. */
+  /** The source of randomness for generating the new store ID. */
   readonly random?: Random;
   readonly onProgress?: (progress: RestoreProgress) => void;
-  /** Called as soon as a warning is known. */
+  /** Called with each warning as soon as it occurs. */
   readonly onWarning?: (warning: string) => unknown;
 };
 
 export type Restored = {
   readonly revision: Revision;
-  /** The saved store had reached the revision by this time. */
+  /** A wall-clock time by which the saved store had reached `revision`. */
   readonly timeMs: number;
   readonly counts: Readonly<Record<Difference["kind"], number>>;
   readonly access: AccessSummary | null;
   readonly warnings: readonly string[];
 };
 
-/** Throws an `OperatorError`: "no-backup" if the target has none, "cluster-not-empty" if there is nothing to finish or to fill. */
+/**
+ * Restores a backup. Throws an `OperatorError` with code "no-backup" if the target contains no
+ * backup, or "cluster-not-empty" if the cluster already has keys and there is no interrupted
+ * restore to finish.
+ */
 export const restoreBackup = (options: RestoreOptions): Promise<Restored> =>
   new Restore(options).run();
 
-/** Removes the mark of a restore that cannot be finished, and returns it; null if there is none. */
+/**
+ * Abandons a restore that cannot be finished by removing its restore mark. Returns the mark, or
+ * null if there was none.
+ */
 export async function abandonRestore(options: DestinationOptions): Promise<string | null> {
   const destination = new Destination("the restore", options);
   const { restoreMark: mark } = await destination.source.identity();
@@ -96,7 +108,7 @@ export async function abandonRestore(options: DestinationOptions): Promise<strin
 type StoreState = {
   readonly identity: StoreIdentity;
   readonly revision: Revision;
-  /** Whether the store has keys with the prefix. */
+  /** Whether the store has any keys under the prefix being restored. */
   readonly hasKeys: boolean;
 };
 
@@ -116,7 +128,8 @@ class Restore {
   }
 
   async run(): Promise<Restored> {
-    // Finds an unreachable or a used cluster before the backup is read.
+    // Check the store first, so that an unreachable or non-empty cluster is detected before the
+    // backup is read.
     const before = await this.#readStore();
     const loaded = await this.#load(before.identity);
     using _ = loaded.copy;
@@ -126,7 +139,7 @@ class Restore {
     } catch (error) {
       const isNotEmpty = error instanceof OperatorError && error.details.code === notEmptyCode;
       if (!isNotEmpty || this.#options.overwrites !== true) throw error;
-      // A running program has written the first key meanwhile.
+      // The store was empty, but a running application has written a key since the check.
       return await this.#restore(loaded, { ...(await this.#readStore()), hasKeys: true });
     }
   }
@@ -222,7 +235,10 @@ class Restore {
     return { identity, revision, hasKeys: items.length > 0 };
   }
 
-  /** The restore mark of the store, if a restore from this backup has set it. Files without a store id are known by their location. */
+  /**
+   * Returns the store's restore mark if it was set by a restore from this backup, and null
+   * otherwise. A backup without a store ID is identified by its location.
+   */
   #markOf({ restoreMark }: StoreIdentity, saved: StoreId): RestoreMark | null {
     const mark = restoreMark === null ? null : parseRestoreMark(restoreMark);
     const isSamePlace = mark?.target === shortenForMark(this.#options.target.location);
@@ -280,8 +296,8 @@ class Restore {
     const { id, unnamedUntil } = identity;
     if (isSuccessorOf(identity, loaded.store) || (id !== noStore && id === loaded.store))
       return "own";
-    // Files without a store id have only a cluster id. A new installation has the same cluster id,
-    // but a lower revision.
+    // Files without a store ID can only be matched by cluster ID. A fresh installation has the same
+    // cluster ID, but its lower revision gives it away.
     const wasUnnamed = loaded.store === noStore && (id === noStore || unnamedUntil > 1);
     if (wasUnnamed && revision > 1 && revision >= loaded.lastRevision)
       if ((await this.#destination.source.clusterId()) === loaded.cluster) return "own";
@@ -297,7 +313,10 @@ class Restore {
     return readPages((page) => this.#destination.expect(page, "listed"), first, { isLatest: true });
   }
 
-  /** Throws if the result would exceed the quota, and warns of TTLs that the backup lacks. */
+  /**
+   * Throws if the restored store would exceed the quota. Also warns about TTLs that are missing
+   * from the backup.
+   */
   async #checkFit(work: Work): Promise<void> {
     const { copy } = work.loaded;
     const saved = new Size(work.store.identity.id !== noStore);
@@ -313,7 +332,7 @@ class Restore {
     const replaced = new Size(false);
     for await (const { items } of this.#listCurrent(work)) replaced.add(items);
     const neededBytes = Math.max(0, space.usedBytes - replaced.bytes) + saved.bytes;
-    // A store above its quota still takes writes that do not grow it.
+    // A store that is over its quota still accepts writes that do not increase its size.
     if (neededBytes <= space.quotaBytes || saved.bytes <= replaced.bytes) return;
     const reason = `the store would have ${formatBytes(neededBytes)}, and the ${space.resource} of the nodes allows ${formatBytes(space.quotaBytes)}`;
     if (this.#options.dryRun !== undefined || !enforcesQuota(statuses))
@@ -334,7 +353,10 @@ class Restore {
     });
   }
 
-  /** Compares all keys, and yields those that the pass writes. The last of two passes does not count them again. */
+  /**
+   * Compares all keys and yields the differences that the given pass should write. The "growing"
+   * pass runs second, so it does not count the keys again.
+   */
   async *#differences(work: Work, pass: Pass): AsyncGenerator<readonly Difference[]> {
     const { loaded, writer, store, cluster } = work;
     const { copy } = loaded;
@@ -355,7 +377,7 @@ class Restore {
         if (pass !== "growing") this.#counts[kind] += 1;
         if (kind !== "deleted") bytes += version.key.length + version.value!.length;
       }
-      // `LiveKeys` needs the keys of a queue in their order.
+      // `LiveKeys` must see a queue's keys in order, so they are all written in the same pass.
       const isLate = ({ grows, version }: Difference): boolean =>
         grows || (this.#prefix !== "" && isQueueKey(version.key));
       yield group.filter(
@@ -374,7 +396,8 @@ class Restore {
     const { mark, access } = plan;
     const isMarked = access !== null && (await this.#begin(work, mark, access.relation));
     try {
-      // First, so that no key can be read without authentication.
+      // Access rules are written first, so that no restored key is ever readable without
+      // authentication.
       if (access !== null) await writeAccess(this.#destination, access);
       await writer.jumpOver(loaded.lastRevision);
       await this.#writeKeys(work);
@@ -408,12 +431,16 @@ class Restore {
     await this.#warn(...writer.warnings);
   }
 
-  /** Marks the store. An empty one becomes the successor of the saved one. Returns false if the feature level has no mark. */
+  /**
+   * Sets the restore mark. An empty store also becomes the successor of the saved store. Returns
+   * false if the feature level does not support the mark.
+   */
   async #begin({ store, loaded }: Work, mark: string, relation: Relation): Promise<boolean> {
     const { identity, hasKeys } = store;
     const { random = systemRandom() } = this.#options;
     const destination = this.#destination;
-    // The successor of the saved store is not that store.
+    // The relation "own" also covers successors of the saved store, but this is true only for the
+    // saved store itself.
     const isSaved =
       relation === "own" && (identity.id === loaded.store || identity.unnamedUntil !== noRevision);
     const isResumed = this.#markOf(identity, loaded.store) !== null;
@@ -428,7 +455,10 @@ class Restore {
     return destination.isRestoring;
   }
 
-  /** Removes the mark. The store becomes the successor of `parent`, so that its backup continues on the target. */
+  /**
+   * Removes the restore mark. If `parent` is given, the store becomes its successor, so that
+   * backups can continue on the same target.
+   */
   async #end(mark: string, parent: StoreId | null): Promise<void> {
     const identity = await this.#destination.source.identity();
     if (parent !== null && !isSuccessorOf(identity, parent)) {
@@ -451,12 +481,14 @@ class Restore {
 
   async #writeKeys(work: Work): Promise<void> {
     const { loaded, writer, store, onlyAdds } = work;
-    // In this order, the store is never larger than before or after the restore, so the quota does not stop it halfway.
+    // Freeing space first means that the store never exceeds the larger of its initial and final
+    // size, so the restore cannot hit the quota halfway through.
     const passes: readonly Pass[] = store.hasKeys && !onlyAdds ? ["freeing", "growing"] : ["all"];
     const isWanted = ({ kind }: Difference): boolean => !onlyAdds || kind === "added";
     for (const pass of passes) await this.#writePass(work, this.#differences(work, pass), isWanted);
-    // At feature level 4, while jobs are written, the store gives their groups new turns. A group whose turn is above
-    // the restored counter would wait until the counter reaches it. So the saved turns come last.
+    // At feature level 4, writing jobs makes the store assign their groups new turns in the round
+    // robin. A group whose turn is above the restored counter would have to wait until the counter
+    // caught up, so the saved turns are written last.
     if (this.#prefix === "" && !onlyAdds && writer.jobKeys.hasChangedGroups) {
       const compared = compareKeys(loaded.copy.pages(), this.#list(queuesPrefix));
       await this.#writePass(work, compared, ({ version }) => isTurnKey(version.key));
@@ -498,13 +530,16 @@ type RestoredChange = KeyChange & { readonly kind: Difference["kind"]; isLeftOut
 
 function toChange({ kind, version }: Difference, { copy }: Loaded): RestoredChange {
   const { key } = version;
-  // The expiry of a key that is deleted does not matter.
+  // The expiry time is irrelevant for a key that is being deleted.
   const saved = kind === "deleted" ? { ...version, expiresAt: undefined } : version;
   const lease = savedLeaseOf(saved, (id) => copy.ttlOf(id));
   return { kind, key, value: kind === "deleted" ? null : version.value, lease, isLeftOut: false };
 }
 
-/** A saved key whose TTL has passed counts as missing in the backup. */
+/**
+ * Treats saved keys that have already expired as missing from the backup: they are not added, and a
+ * differing key in the store is deleted.
+ */
 async function withoutExpired(
   group: readonly Difference[],
   { loaded, writer: { expiry }, cluster }: Work,
@@ -525,24 +560,33 @@ async function withoutExpired(
 }
 
 type Work = {
-  /** Missing if the store has no keys of running programs. */
+  /**
+   * Protects the keys that running applications own. Undefined if the restore cannot overwrite any
+   * such keys.
+   */
   readonly live: LiveKeys | undefined;
   readonly loaded: Loaded;
   readonly writer: BatchWriter;
   readonly store: StoreState;
-  /** No key that exists is changed or deleted. */
+  /** If true, existing keys are never changed or deleted. */
   readonly onlyAdds: boolean;
-  /** See `BatchWriter.write`. */
+  /**
+   * The saved cluster's ID if the destination is the saved store or its successor, and null
+   * otherwise. See `BatchWriter.write`.
+   */
   readonly cluster: number | null;
 };
 
-/** The size of keys and their leases, as the quota counts it. */
+/** Adds up the size of keys and their leases the same way as the quota does. */
 class Size {
   #keyBytes = 0;
   readonly #leases = new Set<LeaseId>();
   readonly #becomeTtls: boolean;
 
-  /** `becomeTtls`: the keys are written at feature level 3, where no saved lease takes one of the store. */
+  /**
+   * Set `becomeTtls` if the keys will be written at feature level 3 or higher, where saved leases
+   * turn into per-key TTLs instead of store leases.
+   */
   constructor(becomeTtls: boolean) {
     this.#becomeTtls = becomeTtls;
   }

@@ -1,4 +1,7 @@
-/** Decides whether a store may be backed up to a target, and which of the files there are its own. */
+/**
+ * Decides whether a store may be backed up to a target, and which of the target's files belong to
+ * that store.
+ */
 import { bytesEqual } from "../../base/bytes.ts";
 import { exitCodes, OperatorError, type Suggestion } from "../../base/error.ts";
 import { formatClusterId, noRevision, noStore, type Revision } from "../../base/ids.ts";
@@ -24,7 +27,10 @@ const restoreSuggestion = (location: string): Suggestion => ({
   flags: ["--overwrite"],
 });
 
-/** An unrelated store has replaced the saved store. The remedy is a restore into the new store. */
+/**
+ * Thrown when the backed-up store has been replaced by a new, unrelated store. The fix is to
+ * restore the backup into the new store.
+ */
 export class NewStoreError extends OperatorError {
   constructor({ location }: BackupTarget) {
     super({
@@ -38,7 +44,10 @@ export class NewStoreError extends OperatorError {
   }
 }
 
-/** The cluster does not have the store that the backup is of. A retry does not help. */
+/**
+ * Thrown when the target holds the backup of a different store than the cluster's. Retrying will
+ * not help.
+ */
 export class OtherStoreError extends OperatorError {
   constructor({ location }: BackupTarget, reason: string) {
     super({
@@ -63,7 +72,10 @@ export type Candidate = {
 
 const defaultSubject = "the cluster";
 
-/** Throws `OtherStoreError` unless the target is unused, or has the files of this store or of its parent. */
+/**
+ * Returns this store's files on the target, and the owner to put in new file names. Throws
+ * `OtherStoreError` unless the target is unused or holds the files of this store or its parent.
+ */
 export async function findOwnFiles(
   candidate: Candidate,
   catalogs: readonly Catalog[],
@@ -92,7 +104,10 @@ export async function findOwnFiles(
   return { owner: { id, parent: null, isUpgraded: true }, catalog: unnamed };
 }
 
-/** Throws `OtherStoreError` unless the store's history continues the history in the files. */
+/**
+ * Throws `OtherStoreError` unless the store's history is a continuation of the history in the
+ * backup.
+ */
 export async function checkContinues(candidate: Candidate, catalog: Catalog): Promise<void> {
   const { source, target } = candidate;
   const { newest, owner } = catalog;
@@ -113,13 +128,16 @@ export class OlderStoreError extends OtherStoreError {
   }
 }
 
-/** Keys that are compared at a time. */
+/** Maximum number of keys to compare at a time. */
 const samplesMax = 32;
 
 /**
- * Files without an id only have the id of the cluster, which a new installation has too. So some
- * of their keys are compared at their last revision. If that revision is compacted, one key that the store
- * has created at the same revision is enough.
+ * Checks that files without a store ID belong to this store, and throws `OtherStoreError` if they
+ * do not.
+ *
+ * Such files carry only the cluster ID, which a fresh installation shares. So a sample of their
+ * keys is compared with the store at the backup's last revision. If that revision has been
+ * compacted, it is enough to find one key with the same creation revision in both.
  */
 async function compareKeys(
   candidate: Candidate,
@@ -129,7 +147,7 @@ async function compareKeys(
   const { source, target, identity, subject = defaultSubject } = candidate;
   const operation = { ...listAllKeys, limit: 1, revision: newest.to };
   const page = await source.read(operation, "listed");
-  // A store that has always had an id has most likely not written files without an id.
+  // A store that has always had an ID is very unlikely to have written files without one.
   const wasUnnamed = identity.id === noStore || identity.unnamedUntil > 1;
   const revision = page === null ? noRevision : newest.to;
   const saved = { hasKeys: false, isComplete: catalog.spans().at(-1)?.to === newest.to };
@@ -165,8 +183,9 @@ const isWitness = (sample: KeyVersion, found: FoundKey | null | undefined): bool
   found?.revision === sample.revision ? isSame(sample, found) : found?.created === sample.created;
 
 /**
- * Yields keys that exist at the last revision of the backup: some of each file of changes, from
- * the newest one back, and of each page of the full copy. Also compares the id of the cluster.
+ * Yields samples of the keys that exist at the backup's last revision: first from each changes
+ * file, newest first, then from each page of the full copy. Throws if a file belongs to a different
+ * cluster.
  */
 async function* sampleKeys(
   { target, cluster }: Candidate,
@@ -196,7 +215,7 @@ async function* sampleKeys(
         else for (const item of block.items) changed.set(item.key, item);
       }
     } catch (error) {
-      // A running backup removes the files that it has merged.
+      // A file can be missing because a running backup has merged and removed it.
       const hasGone = error instanceof TargetError && error.isMissing;
       if (!hasGone && !(error instanceof DamagedBackupError)) throw error;
       yield "damaged";

@@ -1,6 +1,6 @@
 /**
- * Formats an error: as a text block with message, reason, suggestions and effect, or as one JSON
- * object or s-expression.
+ * Formats an error, either as a text block with its message, reason, suggestions and effect, or as
+ * a single JSON object or s-expression.
  */
 import { join, resolve } from "node:path";
 import { AssertionError } from "../../base/assert.ts";
@@ -20,11 +20,17 @@ import { escapeControl, shellQuote } from "./format-values.ts";
 import { unlimited, wrapLine, wrapText } from "./layout.ts";
 import { type Colors, type Format, formatResult } from "./output.ts";
 
-/** If the suggestions do not fit into one line of this length, each gets its own line. */
+/**
+ * The maximum length of a line that joins all suggestions. If they do not fit, each is printed on
+ * its own line.
+ */
 const suggestionColumnsMax = 100;
 const separator = "      or ";
 
-/** Converts any thrown value. Everything but an OperatorError is a bug in this program. */
+/**
+ * Converts any thrown value to an `OperatorError`. Anything that is not already one is reported as
+ * a bug in this program.
+ */
 export function toOperatorError(error: unknown): OperatorError {
   if (error instanceof OperatorError) return error;
   const isAssertion = error instanceof AssertionError;
@@ -48,7 +54,10 @@ export function formatError(
     readonly format: Format;
     readonly colors: Colors;
     readonly columns?: number;
-    /** The cluster that the failed command was for; suggested commands get the same flags. */
+    /**
+     * The flags that selected the cluster for the failed command. They are copied to suggested
+     * commands.
+     */
     readonly target?: TargetFlags;
     readonly withOldFields?: (result: unknown) => unknown;
   },
@@ -64,7 +73,7 @@ export function formatError(
   return formatResult(result, format);
 }
 
-/** As wide as `  why  `. */
+/** The indentation for wrapped lines. It has the same width as the `  why  ` label. */
 const margin = " ".repeat(7);
 
 function formatText(
@@ -79,7 +88,8 @@ function formatText(
   const escaped = suggestions.map(escapeControl);
   const joined = escaped.join(separator);
   const isShort = joined.length <= Math.min(suggestionColumnsMax, columns - margin.length);
-  // A suggestion with a path can be a command of the shell, which must stay on one line.
+  // A suggestion that contains a path is not wrapped, because it may be a shell command that has to
+  // stay on one line.
   const fixes = isShort ? [joined] : escaped.map((one) => (one.includes("/") ? one : fit(one)));
   return [
     wrapText(`${heading}: ${escapeControl(details.message)}`, columns, "  "),
@@ -103,14 +113,18 @@ function errorJson(details: OperatorErrorDetails, suggestions: readonly string[]
 }
 
 /**
- * Whether the request can be retried safely; if the outcome is unknown, only with its request id.
+ * Returns whether the request can safely be retried. If its outcome is unknown, the retry must use
+ * the same request ID.
  */
 const isRetryable = ({ exitCode }: OperatorErrorDetails): boolean =>
   exitCode === exitCodes.unreachable ||
   exitCode === exitCodes.notApplied ||
   exitCode === exitCodes.outcomeUnknown;
 
-/** `cluster replace` needs the supervisor of `cluster up`, so the way for other nodes precedes it. */
+/**
+ * Expands a `cluster replace` suggestion into two. That command needs the `cluster up` supervisor,
+ * so the equivalent `node` command for unsupervised nodes is suggested first.
+ */
 function withPlainNodes(suggestion: Suggestion): readonly Suggestion[] {
   if (typeof suggestion === "string" || "commandLine" in suggestion) return [suggestion];
   const node = /^cluster replace (\d+)$/.exec(suggestion.command)?.[1];
@@ -121,13 +135,18 @@ function withPlainNodes(suggestion: Suggestion): readonly Suggestion[] {
   ];
 }
 
-/** The flags of `node` for a new member, with placeholders. */
+/**
+ * Returns the `node` flags for starting a new member, with placeholders for the user to fill in.
+ */
 export const joinFlags = (replaces: number | null): readonly string[] => [
   "--id NEW_ID --data EMPTY_FOLDER --listen HOST:PORT --secret-file FILE --join MEMBER:PORT",
   ...(replaces === null ? [] : [`--replaces ${replaces}`]),
 ];
 
-/** Adds the flags of the failed command that select the cluster. Arguments that look like flags are put after `--`. */
+/**
+ * Formats a suggestion, adding the flags with which the failed command selected its cluster.
+ * Arguments that look like flags are placed after `--`.
+ */
 function formatSuggestion(suggestion: Suggestion, target: TargetFlags): string {
   if (typeof suggestion === "string") return withClusterFlags(suggestion, target);
   if ("commandLine" in suggestion) return withClusterFlags(suggestion.commandLine, target);
@@ -143,19 +162,25 @@ function formatSuggestion(suggestion: Suggestion, target: TargetFlags): string {
   return purpose === undefined ? line : `${purpose}: ${line}`;
 }
 
-/** For the commands in backticks. */
+/** Adds the flags that select the cluster to the commands that appear in backticks in `text`. */
 export const withClusterFlags = (text: string, target: TargetFlags): string =>
   formatReferences(text, { clusterFlags: (command) => clusterFlags(command, target) });
 
-/** The flags of the failed command that a suggested one gets. The first row that matches counts. */
+/**
+ * Determines which flags a suggested command inherits from the failed command. The first matching
+ * row applies.
+ */
 const inheritedFlags = [
   [/^client\b|^cluster (restore|status|doctor)\b/, ["data", ...targetFlagNames]],
-  // These commands need the key of an operator.
+  // These commands need an operator's key, so they do not inherit `--secret-file`.
   [/^cluster (key|upgrade)\b/, ["data", "nodes", "cluster-id"]],
   [/^cluster\b/, ["data"]],
 ] as const;
 
-/** The default cluster needs no flag. */
+/**
+ * Returns the flags that a suggested command needs to select the same cluster. `--data` is omitted
+ * if it has its default value.
+ */
 function clusterFlags(command: string, target: TargetFlags): readonly string[] {
   const names = inheritedFlags.find(([pattern]) => pattern.test(command))?.[1] ?? [];
   return names.flatMap((name) => {

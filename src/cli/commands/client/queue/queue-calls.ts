@@ -1,4 +1,7 @@
-/** What the commands of `client queue` share: the calls of the library with the errors of the command line, and the check that a queue exists. */
+/**
+ * Helpers shared by the `client queue` commands. They call the library, convert its errors to
+ * command-line errors, and check that a queue exists.
+ */
 import { exitCodes, OperatorError } from "../../../../base/error.ts";
 import type { Requests } from "../../../../library/calls.ts";
 import { BoatError } from "../../../../library/errors.ts";
@@ -21,7 +24,10 @@ import { VisibleReads } from "../visible-reads.ts";
 
 type Call = { readonly context: CommandContext; readonly args: ClientFlags };
 
-/** Requests fail with the errors of the command line. */
+/**
+ * Connects to the cluster and runs `work` with the library's key-value API. Library errors are
+ * converted to command-line errors.
+ */
 export function withKeyCalls(
   call: Call,
   work: (boat: KeyCalls, reads: VisibleReads) => Promise<void>,
@@ -78,7 +84,7 @@ export const printDone = (
     json: () => ({ ok: true, ...fields }),
   });
 
-/** For a job that changes faster than the requests of the command. */
+/** Creates the error for a job whose state changed between two of the command's requests. */
 export const movingJobError = (reason: string, suggestion: string): OperatorError =>
   new OperatorError({
     code: "conflict",
@@ -93,14 +99,17 @@ const listSuggestion = { command: "client queue ls", args: [], flags: [] };
 
 export const name = argument("Name of the queue");
 
-/** A variable of the environment must not change what a command selects or deletes. */
+/**
+ * Marks a flag as command-line only, so that an environment variable cannot change what a command
+ * selects or deletes.
+ */
 export const onlyAsFlag = { hasVariable: false } as const;
 
 export const groupOption = (description: string) => option(description, text("name"), onlyAsFlag);
 
 const namedQueuesMax = 5;
 
-/** Returns null if the queue exists. */
+/** Returns the error details for a queue that does not exist, or null if it does exist. */
 async function explainMissing(boat: KeyCalls, queue: string) {
   if (await queueExists(boat, queue, {})) return null;
   const page = await pageOfQueues(boat, { prefix: "", from: "", limit: namedQueuesMax }, {});
@@ -113,7 +122,10 @@ async function explainMissing(boat: KeyCalls, queue: string) {
   return { message: `queue ${JSON.stringify(queue)} does not exist`, reason, suggestions };
 }
 
-/** For the commands that succeed without a queue. Returns the field that their JSON then has. */
+/**
+ * Prints a warning if the queue does not exist, for commands that succeed anyway. Returns the
+ * fields to add to their JSON output.
+ */
 export async function warnIfMissing(
   { messages }: CommandContext,
   boat: KeyCalls,
@@ -125,7 +137,9 @@ export async function warnIfMissing(
   return { exists: false };
 }
 
-/** Fails if the queue does not exist. */
+/**
+ * Connects to the cluster and runs `work` on the named queue. Throws if the queue does not exist.
+ */
 export function withQueue(
   call: Call & { readonly args: { readonly name: string } },
   work: (calls: QueueCalls, keys: QueueKeys) => Promise<void>,
