@@ -1,7 +1,9 @@
 /**
- * The files of a local cluster in its data folder. `cluster.json` contains the ids and addresses of the nodes. The
- * supervisor writes it, all other commands read it. It is kept when the cluster stops, because the cluster id must stay
- * the same. It contains the token of the control channel, so only its owner can read it.
+ * Reads and writes `cluster.json`, the file in a local cluster's data folder that lists the IDs and
+ * addresses of the nodes. The supervisor writes it, and all other commands read it.
+ *
+ * The file is kept when the cluster stops, because the cluster ID must not change. Only its owner
+ * can read it, because it contains the control channel's token.
  */
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -19,15 +21,15 @@ import { upgradeClusterJson } from "../upgrade/format1-files.ts";
 export type ClusterNode = {
   readonly id: NodeId;
   readonly address: Address;
-  /** null: not running. */
+  /** The node's process ID, or null if it is not running. */
   readonly pid: number | null;
-  /** null: an initial member. */
+  /** The role in which the node joined the cluster, or null if it is an initial member. */
   readonly joinedAs: "voter" | "learner" | null;
 };
 
 export type SupervisorRecord = {
   readonly pid: number;
-  /** URL of the control channel: `http://127.0.0.1:port`, or with `[::1]`. */
+  /** URL of the control channel: `http://127.0.0.1:port` or `http://[::1]:port`. */
   readonly control: string;
   readonly token: string;
 };
@@ -36,13 +38,16 @@ export type ClusterFile = {
   readonly clusterId: number;
   readonly basePort: number;
   readonly nodes: readonly ClusterNode[];
-  /** The initial members have the ids 1 to this number. */
+  /** Number of initial members. Their IDs run from 1 to this number. */
   readonly initialNodeCount: number;
-  /** The highest id that a node ever had. Ids are not reused. */
+  /** The highest node ID assigned so far. IDs are never reused. */
   readonly highestNodeId: number;
-  /** null: `secret` in the data folder, so that the folder can be renamed. */
+  /**
+   * Path of the secret file. Null stands for the file `secret` in the data folder; that path is not
+   * stored, so that the folder can be renamed.
+   */
   readonly secretFile: string | null;
-  /** null: the cluster was stopped normally. */
+  /** How to reach the supervisor, or null if the cluster was shut down cleanly. */
   readonly supervisor: SupervisorRecord | null;
 };
 
@@ -50,7 +55,10 @@ const format = 1;
 
 export const clusterFilePath = (dataFolder: string): string => join(dataFolder, "cluster.json");
 
-/** Writes a temporary file and renames it, so that readers never see an incomplete file. */
+/**
+ * Writes `cluster.json` to a temporary file and renames it, so that readers never see an incomplete
+ * file.
+ */
 export function writeClusterFile(dataFolder: string, file: ClusterFile): void {
   const path = clusterFilePath(dataFolder);
   const { clusterId, nodes, ...rest } = file;
@@ -78,7 +86,7 @@ export function writeClusterFile(dataFolder: string, file: ClusterFile): void {
   }
 }
 
-/** null: the file does not exist. */
+/** Reads `cluster.json`. Returns null if the file does not exist. */
 export function readClusterFile(dataFolder: string): ClusterFile | null {
   const path = clusterFilePath(dataFolder);
   let text: string;
@@ -131,16 +139,19 @@ export function parseClusterFile(text: string): ClusterFile | null {
       ? { clusterId, nodes, ...rest }
       : null;
   } catch {
-    // The text is not JSON, or a field is missing or has another type.
+    // The text is not valid JSON, or a field is missing or has the wrong type.
     return null;
   }
 }
 
-/** The token of the control channel must not be sent to another machine. */
+/**
+ * Returns true if the control URL is absent or points to the loopback interface. The control token
+ * must never be sent to another machine.
+ */
 const isLocalUrl = (url: string | undefined): boolean =>
   url === undefined || /^http:\/\/(127\.0\.0\.1|\[::1\]):\d+$/.test(url);
 
-/** Ids of the nodes whose active segment is in the folder, sorted. */
+/** Returns the sorted IDs of the nodes that have an active journal segment in the folder. */
 export const nodesWithJournal = (dataFolder: string): readonly NodeId[] =>
   listFolder(dataFolder)
     .map((name) => Number(/^node(\d+)\.log$/.exec(name)?.[1]))

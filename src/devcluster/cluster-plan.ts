@@ -1,6 +1,7 @@
 /**
- * The nodes that `cluster up` will start, computed and validated before any file is changed. If the data
- * folder contains a cluster, its cluster.json determines the nodes and the cluster id.
+ * Works out which nodes `cluster up` will start, and validates that plan before any file is
+ * changed. If the data folder already contains a cluster, the nodes and the cluster ID come from
+ * its `cluster.json`.
  */
 
 import { type Address, formatAddress } from "../base/address.ts";
@@ -19,21 +20,23 @@ import {
 export const clusterDefaults = { nodes: 3, basePort: 7101 } as const;
 const portMax = 65_535;
 
-/** Flags of `cluster up`. null: use the value in cluster.json, else the default. */
+/**
+ * The flags of `cluster up`. A null value falls back to `cluster.json`, and then to the default.
+ */
 type UpOptions = {
   readonly dataFolder: string;
   readonly nodes: number | null;
   readonly basePort: number | null;
   readonly clusterId: number | null;
   readonly secretFile: string | null;
-  /** Delete the existing data of the cluster. */
+  /** Whether to delete the cluster's existing data first (`--fresh`). */
   readonly isFresh: boolean;
 };
 
 export type ClusterPlan = {
   readonly dataFolder: string;
   readonly isFresh: boolean;
-  /** `cluster.json` before the cluster runs. */
+  /** The initial contents of `cluster.json`, before any node has started. */
   readonly file: ClusterFile;
 };
 
@@ -61,8 +64,10 @@ export function planCluster(options: UpOptions): ClusterPlan {
 }
 
 /**
- * The nodes of a cluster without cluster.json whose ids are too high for initial members. Its members have changed, so the
- * log contains them and their addresses. A node that has joined as a learner does not request another change.
+ * Reconstructs the node list when `cluster.json` is missing and the node IDs are too high to all be
+ * initial members. Such a cluster has had membership changes, so its log records the members and
+ * their addresses. Every node is listed as having joined as a learner, because a learner does not
+ * request another membership change when it starts.
  */
 const joinedMembers = (
   ids: readonly NodeId[],
@@ -77,7 +82,10 @@ const joinedMembers = (
   initialNodeCount: 1,
 });
 
-/** `cluster up N`. Without a valid N, the command takes the nodes from the data folder. */
+/**
+ * Returns the `cluster up N` command to suggest. If N would exceed the node limit, it is left out,
+ * and the command then finds the nodes in the data folder.
+ */
 const upCommand = (count: number): string =>
   count <= nodeLimits.nodesMax ? `cluster up ${count}` : "cluster up";
 
@@ -99,7 +107,7 @@ function nodesOf(
   return saved.nodes.map((node) => ({ ...node, address: addressAt(basePort, node.id), pid: null }));
 }
 
-/** Addresses of the initial members, including those that were removed since. */
+/** Returns the addresses of the initial members, including any that have since been removed. */
 export const initialAddresses = ({
   basePort,
   initialNodeCount,
@@ -117,8 +125,9 @@ export const addressAt = (basePort: number, id: NodeId): Address => ({
 });
 
 /**
- * After a membership change the log contains the addresses. Only a leader can change them, and with other
- * ports for all nodes there would be no leader.
+ * Creates the error for changing the base port after a membership change. From then on, the
+ * addresses are stored in the log and only a leader can update them. If every node moved to a new
+ * port, no leader could be elected.
  */
 function portsFixedError({ basePort }: ClusterFile): OperatorError {
   return new OperatorError({
@@ -164,8 +173,9 @@ function portRangeError(basePort: number, count: number): OperatorError {
 }
 
 /**
- * `cluster up N` starts the nodes 1 to N, so N must be the highest id, not the number of members.
- * The folder may be that of an application, so --fresh is no advice.
+ * Creates the error for a folder that has node data but no `cluster.json`. The suggested
+ * `cluster up N` starts nodes 1 to N, so N must be the highest ID rather than the member count. The
+ * error does not suggest `--fresh`, because the data may belong to an application.
  */
 function missingClusterFileError(dataFolder: string, highestId: number): OperatorError {
   return new OperatorError({
@@ -188,7 +198,7 @@ function missingClusterFileError(dataFolder: string, highestId: number): Operato
   });
 }
 
-/** Throws if the port is in use. Call it before any node is started. */
+/** Throws if the node's UDP port is in use. Call this before starting the node. */
 export async function assertPortFree(
   plan: ClusterPlan,
   id: NodeId,
@@ -216,7 +226,9 @@ export async function assertPortFree(
   }
 }
 
-/** Throws if the address, the value of a flag, cannot be used. Call it before any node is started. */
+/**
+ * Throws if the TCP address passed with `flag` cannot be bound. Call this before starting any node.
+ */
 export function assertTcpPortFree(flag: "--http" | "--etcd", address: Address): void {
   try {
     listenBriefly(address);
@@ -234,7 +246,7 @@ export function assertTcpPortFree(flag: "--http" | "--etcd", address: Address): 
   }
 }
 
-/** Returns the address, or the same host with a free port if the TCP port of the address is in use. */
+/** Returns `address` if its TCP port is free, or else the same host with a free port. */
 export function findFreeTcpAddress(address: Address): Address {
   try {
     return listenBriefly(address);
@@ -243,7 +255,10 @@ export function findFreeTcpAddress(address: Address): Address {
   }
 }
 
-/** With port 0, the system chooses a port. */
+/**
+ * Binds a TCP address, closes it again, and returns the address that was bound. If the port is 0,
+ * the operating system picks one.
+ */
 function listenBriefly({ host, port }: Address): Address {
   const server = Bun.listen({
     hostname: hostToBind(host),

@@ -1,7 +1,9 @@
 /**
- * Control channel of the supervisor, for commands from other terminals. HTTP on the loopback interface, on a
- * port chosen by the system. Requests must carry the token from `cluster.json`. The token proves that the other side is
- * this program, started by the same user, so requests and replies are not validated.
+ * The supervisor's control channel, which receives commands from other terminals. It uses HTTP on
+ * the loopback interface, on a port chosen by the operating system.
+ *
+ * Requests must carry the token from `cluster.json`. The token proves that the peer is this same
+ * program, run by the same user, so requests and replies are not validated.
  */
 
 import { request as httpRequest } from "node:http";
@@ -22,12 +24,15 @@ import type { SupervisorRecord } from "./cluster-file.ts";
 
 export type ControlRequest =
   | { readonly kind: "state" | "heal" | "down" }
-  /** "remove": stops a node that was removed from the cluster and deletes it from `cluster.json`. */
+  /**
+   * Acts on one node. "remove" stops a node that has been removed from the cluster, and deletes its
+   * entry from `cluster.json`.
+   */
   | { readonly kind: NodeAction | "remove"; readonly node: NodeId }
   | { readonly kind: "partition"; readonly partition: Partition }
   /**
-   * Starts a new node, which then joins the cluster. `replaces` is removed when the new node becomes a
-   * voter.
+   * Starts a new node, which then joins the cluster. If `replaces` is set, that node is removed
+   * when the new one becomes a voter.
    */
   | {
       readonly kind: "add";
@@ -35,21 +40,24 @@ export type ControlRequest =
       readonly replaces: NodeId | null;
     };
 
-/** A node that exited although no command stopped it. */
+/** A node whose process exited unexpectedly, without a command stopping it. */
 export type FailedNode = {
   readonly node: NodeId;
   readonly exitCode: ExitCode;
   readonly reason: string;
 };
 
-/** The cluster has its first leader. `ms`: time since the start. `failed`: nodes that exited before. */
+/**
+ * Reports that the cluster has elected its first leader. `ms` is the time since startup, and
+ * `failed` lists the nodes that exited before the election.
+ */
 export type ClusterReady = {
   readonly nodes: number;
   readonly leader: number;
   readonly term: number;
   readonly ms: number;
   readonly failed: readonly FailedNode[];
-  /** Address of the live page, with a key for it; null: the HTTP server does not run. */
+  /** URL of the web UI, including its access key. Null if the HTTP server is not running. */
   readonly page: string | null;
 };
 
@@ -107,8 +115,9 @@ const toErrorDetails = (error: unknown): OperatorErrorDetails =>
       };
 
 /**
- * Sends a request. Throws the error of the supervisor if it cannot execute the request. Returns "not-running" if there
- * is no such supervisor, and "no-reply" if it may have received and executed the request.
+ * Sends a request to the supervisor and returns the cluster's state. Returns "not-running" if the
+ * supervisor is not running, and "no-reply" if it did not answer but may have executed the request.
+ * If the request fails, rethrows the supervisor's error.
  */
 export async function callControl(
   supervisor: SupervisorRecord | null,
@@ -123,7 +132,10 @@ export async function callControl(
   return reply;
 }
 
-/** Does not use `fetch`, which would send the request to the proxy in `HTTP_PROXY`. */
+/**
+ * Posts `body` to the supervisor. This avoids `fetch`, which would route the request through the
+ * proxy in `HTTP_PROXY`.
+ */
 function postJson(
   { control, token }: SupervisorRecord,
   body: string,
@@ -141,7 +153,8 @@ function postJson(
     response.on("error", fail);
     response.on("end", () => {
       if (response.statusCode === 200) resolve(chunks.join(""));
-      // With another status, the port is now used by another program or another supervisor.
+      // Any status other than 200 or 500 means that a different program or supervisor has taken
+      // over the port.
       else resolve(response.statusCode === 500 ? "no-reply" : "not-running");
     });
   });

@@ -1,6 +1,6 @@
 /**
- * A cluster on this machine while `cluster up` runs: its processes, `cluster.json`, the control channel, and
- * the monitor that polls the nodes for their leader.
+ * The local cluster that `cluster up` runs. It ties together the child processes, `cluster.json`,
+ * the control channel, and a monitor that polls the nodes to find the leader.
  */
 
 import { randomBytes } from "node:crypto";
@@ -47,21 +47,24 @@ export type ClusterEvent =
   | ({ readonly kind: "ready" } & ClusterReady)
   | { readonly kind: "leader"; readonly node: NodeId; readonly term: number }
   | { readonly kind: "leader-lost"; readonly term: number }
-  /** The HTTP server has started after the cluster was ready. */
+  /** The HTTP server has started. Emitted only if that happens after the "ready" event. */
   | { readonly kind: "page"; readonly page: string }
-  /** The server for etcd clients has started. */
+  /** The etcd gateway has started. */
   | { readonly kind: "etcd"; readonly address: string };
 
 type LocalClusterOptions = {
   readonly plan: ClusterPlan;
-  /** To delete if the plan is fresh, otherwise to supervise. */
+  /**
+   * The claim on the data folder. Its purpose is "delete" for a fresh plan, and "supervise"
+   * otherwise.
+   */
   readonly claim: FolderClaim;
-  /** The arguments that start a node: `node` and its flags. */
+  /** Returns the command-line arguments that start a node: the `node` command and its flags. */
   readonly argumentsFor: (node: NodeStartOptions) => readonly string[];
   readonly keys: RoleKeys;
-  /** Address of the HTTP server; null: none. */
+  /** Address of the HTTP server, or null to run without one. */
   readonly http: Address | null;
-  /** The server for etcd clients; null: none. */
+  /** Configuration of the etcd gateway, or null to run without one. */
   readonly etcd: GatewayConfig | null;
   readonly onEvent: (event: ClusterEvent) => void;
 };
@@ -73,8 +76,9 @@ export type NodeStartOptions = {
 };
 
 /**
- * `replaces` is not stored: after a restart of the supervisor, the node has joined already or joins without
- * a replacement.
+ * A node, together with the ID of the node that it replaces. `replaces` is not saved in
+ * `cluster.json`. After a supervisor restart, the node has either joined already or joins without
+ * replacing another node.
  */
 type ClusterMember = ClusterNode & { readonly replaces: NodeId | null };
 
@@ -119,7 +123,10 @@ export class LocalCluster {
     });
   }
 
-  /** Resolves when `cluster down` was executed, or with an error when too many nodes have failed to elect a first leader. */
+  /**
+   * Resolves with "down" when `cluster down` is run, or with an error when so many nodes have
+   * failed that the rest cannot elect the first leader.
+   */
   get stopRequested(): Promise<"down" | OperatorError> {
     return this.#stopRequested.promise;
   }
@@ -167,14 +174,15 @@ export class LocalCluster {
 
   #announcePage(http: Address): void {
     if (this.#page !== null) return;
-    // The part after # is not sent to servers, and the page removes it from the address.
+    // The key goes in the URL fragment, which browsers do not send to servers. The web UI removes
+    // it from the address bar.
     this.#page = `http://${formatAddress(http)}/#key=${this.#token}`;
     if (this.#readyInfo === null) return;
     this.#readyInfo = { ...this.#readyInfo, page: this.#page };
     this.#options.onEvent({ kind: "page", page: this.#page });
   }
 
-  /** Stops the nodes one after the other, the leader last. */
+  /** Stops the gateways, and then the nodes one at a time, with the leader last. */
   async shutDown(): Promise<void> {
     this.#phase = "stopping";
     await Promise.all(this.#gateways.map((gateway) => gateway.stop()));
@@ -191,8 +199,8 @@ export class LocalCluster {
   }
 
   /**
-   * Executes a command from the dashboard or from another terminal. Rejects with an OperatorError if the command is not
-   * possible.
+   * Executes a command from the dashboard or from another terminal. Rejects with an `OperatorError`
+   * if the command cannot be carried out.
    */
   async execute(request: ControlRequest): Promise<ClusterState> {
     const added = request.kind === "add" ? await this.#add(request) : null;
@@ -233,13 +241,16 @@ export class LocalCluster {
     }
   }
 
-  /** Starts a new node. Ids are not reused: the data folder may still contain the files of a removed node. */
+  /**
+   * Starts a new node and returns its ID. IDs are never reused, because the data folder may still
+   * contain a removed node's files.
+   */
   async #add(request: Extract<ControlRequest, { kind: "add" }>): Promise<NodeId> {
     const { plan } = this.#options;
     const id = nodeId(this.#highestNodeId + 1);
     const address = addressAt(plan.file.basePort, id);
     await assertPortFree(plan, id, address);
-    // Another request may have taken this id while the port was checked.
+    // A concurrent request may have taken this ID while we were checking the port.
     if (id <= this.#highestNodeId) return this.#add(request);
     this.#highestNodeId = id;
     const { as: joinedAs, replaces } = request;
@@ -253,7 +264,7 @@ export class LocalCluster {
     const node = must(this.#nodes.get(id), "only known nodes are started");
     const { address, joinedAs, replaces } = node;
     const others = [...this.#nodes.values()].filter((other) => other !== node);
-    // `--join` needs an address, also if all other nodes were removed.
+    // `--join` needs at least one address, even if all other nodes have been removed.
     const addresses =
       others.length > 0
         ? others.map((other) => other.address)
@@ -268,7 +279,7 @@ export class LocalCluster {
     if (event.kind === "ended") this.#failIfNoQuorumPossible();
   }
 
-  /** Requests the stop if too few nodes are left to elect the first leader. */
+  /** Requests a shutdown if too few nodes are left to elect the first leader. */
   #failIfNoQuorumPossible(): void {
     if (this.#readyInfo !== null) return;
     const failed = this.#failedNodes();
@@ -310,7 +321,10 @@ export class LocalCluster {
     }
   }
 
-  /** All nodes run this executable, so the cluster gets its feature level as soon as all members respond. */
+  /**
+   * Raises the cluster's feature level as soon as all members respond. There is no reason to wait,
+   * because every node runs this same executable.
+   */
   async #raiseLevel(): Promise<void> {
     const { nodes, quorum } = this.#status;
     const status = clusterLevel(nodes.flatMap((node) => node.status ?? []));
@@ -350,8 +364,8 @@ export class LocalCluster {
   }
 
   /**
-   * After a restart, waits until the node responds: an existing process is not enough. Reading a large journal on a busy
-   * machine takes long.
+   * Waits until a restarted node answers status requests. A running process does not imply that,
+   * because reading a large journal can take a long time on a busy machine.
    */
   async #waitUntilResponding(node: NodeId): Promise<void> {
     const deadline = performance.now() + timing.restartMs;
@@ -384,7 +398,10 @@ export class LocalCluster {
     }));
   }
 
-  /** The nodes continue if the file cannot be updated: only the process ids in it are outdated then. */
+  /**
+   * Updates `cluster.json` and ignores write errors. The nodes can keep running, because a failed
+   * update only leaves stale process IDs in the file.
+   */
   #tryWriteFile(): void {
     try {
       this.#writeFile();

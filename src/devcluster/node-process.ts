@@ -1,9 +1,10 @@
 /**
- * A node as a child process of the supervisor. Each node runs in its own session, so that Ctrl-C reaches
- * only the supervisor. A node stops when its IPC channel to the supervisor closes. A paused node cannot do
- * that, so an orphan reaper kills it if the supervisor ends.
+ * Runs a node as a child process of the supervisor, and reads its output. Node 1 logs to
+ * `node1.txt`, and so on.
  *
- * The output of node 1 is in the text log `node1.txt`.
+ * Each node runs in its own process session, so that Ctrl-C reaches only the supervisor. A node
+ * stops when its IPC channel to the supervisor closes. A paused node cannot notice that, so an
+ * orphan reaper kills it if the supervisor exits.
  */
 import { statSync } from "node:fs";
 import { join } from "node:path";
@@ -18,13 +19,13 @@ import { type OrphanReaper, startOrphanReaper } from "../platform/orphan-reaper.
 
 export type NodeSignal = "SIGTERM" | "SIGKILL" | "SIGSTOP" | "SIGCONT";
 
-/** Takes the place of SIGTERM on Windows. */
+/** The IPC message that asks a node to stop. It replaces SIGTERM on Windows. */
 type StopRequest = { readonly kind: "stop" };
 
 export const isStopRequest = (message: unknown): boolean =>
   (message as Partial<StopRequest> | null)?.kind === "stop";
 
-/** A running node. Tests use an implementation without processes. */
+/** A handle to a running node. Tests implement it without real processes. */
 export interface NodeProcess {
   readonly pid: number;
   readonly signal: (signal: NodeSignal) => void;
@@ -34,7 +35,8 @@ export interface NodeProcess {
 
 export function spawnNode(args: readonly string[], logPath: string): NodeProcess {
   const child = spawnProgram(args, logPath, { serialization: "json", ipc: () => undefined });
-  // Set while the node is paused. It then does not notice that its channel is closed.
+  // The reaper is armed while the node is paused, because a paused node cannot notice that its IPC
+  // channel has closed.
   let reaper: OrphanReaper | null = null;
   const disarmReaper = (): void => {
     reaper?.disarm();
@@ -44,7 +46,7 @@ export function spawnNode(args: readonly string[], logPath: string): NodeProcess
     try {
       child.send(message);
     } catch {
-      // The channel is closed, because the node is stopping. `exited` reports the end of the process.
+      // The channel is closed because the node is stopping. `exited` will report the exit.
     }
   };
   return {
@@ -52,7 +54,7 @@ export function spawnNode(args: readonly string[], logPath: string): NodeProcess
     signal: (signal) => {
       if (process.platform === "win32") {
         if (signal === "SIGSTOP") throw cannotPauseError();
-        // There, SIGTERM ends a process at once.
+        // On Windows, SIGTERM would kill the process immediately, without a graceful shutdown.
         if (signal === "SIGTERM") return send({ kind: "stop" });
       }
       if (signal === "SIGSTOP") {
@@ -80,34 +82,43 @@ const cannotPauseError = (): OperatorError =>
     effect: "nothing was changed",
   });
 
-/** The exit code with which to report that a child process has ended unexpectedly with `code`. */
+/**
+ * Returns the exit code to report when a child process has exited unexpectedly. That is `code`
+ * itself if it is one of our failure codes, and `exitCodes.environment` otherwise.
+ */
 export const failureExitCode = (code: number | null): ExitCode =>
   Object.values(exitCodes).find((known) => known === code && code !== 0) ?? exitCodes.environment;
 
-/** Whether a process with this id exists. The system may have reused the id for another process. */
+/**
+ * Returns true if a process with this ID exists. It may be an unrelated process, because the
+ * operating system reuses IDs.
+ */
 export function processExists(pid: number): boolean {
   try {
     process.kill(pid, 0);
     return true;
   } catch (error) {
-    // EPERM: the process exists, but belongs to another user.
+    // EPERM means that the process exists but belongs to another user.
     return errorCode(error) === "EPERM";
   }
 }
 
-/** At most this much of a log is read at once. */
+/** Maximum number of bytes to read from a log file at a time. */
 const readBytesMax = 1 << 20;
 const errorBlockLinesMax = 40;
 
 export const nodeLogPath = (dataFolder: string, node: NodeId): string =>
   join(dataFolder, `node${node}.txt`);
 
-/** `offset`: the position for `readNewLines`. */
+/** Lines read from a log file. Pass `offset` to `readNewLines` to continue after them. */
 export type LogLines = { readonly lines: readonly string[]; readonly offset: number };
 
 const noLines: LogLines = { lines: [], offset: 0 };
 
-/** Returns the last `count` lines, including an incomplete last one. No lines if the file does not exist. */
+/**
+ * Returns the last `count` lines of a file, including an unterminated final line. Returns no lines
+ * if the file does not exist.
+ */
 export function lastLines(path: string, count: number): LogLines {
   const size = sizeOf(path);
   if (size === 0) return noLines;
@@ -118,7 +129,10 @@ export function lastLines(path: string, count: number): LogLines {
   return { lines: count === 0 ? [] : lines.slice(-count), offset: size };
 }
 
-/** Returns the complete lines after `offset`. If the file became shorter, it is read from its beginning. */
+/**
+ * Returns the complete lines after `offset`. If the file has shrunk below that offset, reading
+ * starts over from the beginning.
+ */
 export function readNewLines(path: string, offset: number): LogLines {
   const size = sizeOf(path);
   if (size === 0) return noLines;
@@ -130,8 +144,8 @@ export function readNewLines(path: string, offset: number): LogLines {
 }
 
 /**
- * Returns the last output of a program: its error block if there is one (a stack trace may follow
- * it), otherwise the last lines.
+ * Returns up to `count` lines from the end of a log. If an error block is near the end, the lines
+ * start there, because a stack trace may follow it.
  */
 export function lastLogLines(path: string, count: number): readonly string[] {
   const { lines } = lastLines(path, errorBlockLinesMax);
@@ -139,7 +153,10 @@ export function lastLogLines(path: string, count: number): readonly string[] {
   return block < 0 ? lines.slice(-count) : lines.slice(block, block + count);
 }
 
-/** Message and reason of the error at the end of a log, or the last lines if there is no error. */
+/**
+ * Returns the message and reason of the error at the end of a log, as one line. If there is no
+ * error, returns the log's last lines instead.
+ */
 export function lastErrorText(path: string): string {
   const lines = lastLogLines(path, 2).map((line) =>
     line.trim().replace(/^(error\[[\w-]+\]:|why) +/, ""),

@@ -1,7 +1,7 @@
 /**
- * Manages the processes of a local cluster: starts, stops, pauses and kills nodes, simulates network
- * partitions, and reports events. A node that exits unexpectedly is reported but not restarted, so that the
- * failure stays visible.
+ * Manages the processes of a local cluster: starts, stops, pauses and kills nodes, simulates
+ * network partitions, and reports events. A node that exits unexpectedly is reported but not
+ * restarted, so that the failure stays visible.
  */
 import { must } from "../base/assert.ts";
 import { exitCodes, OperatorError } from "../base/error.ts";
@@ -17,7 +17,7 @@ export type SupervisedNode = {
   readonly id: NodeId;
   readonly state: ProcessState;
   readonly pid: number | null;
-  /** How the last process ended. */
+  /** How the node's most recent process exited, or null if none has exited yet. */
   readonly exit: ProcessExit | null;
 };
 
@@ -28,7 +28,7 @@ export type SupervisorEvent =
       readonly node: NodeId;
       readonly state: "stopped" | "killed" | "failed";
       readonly exit: ProcessExit;
-      /** If it failed: the last lines of its log. */
+      /** The last lines of the node's log if it failed, and empty otherwise. */
       readonly lines: readonly string[];
     }
   | { readonly kind: "paused" | "resumed"; readonly node: NodeId }
@@ -50,11 +50,14 @@ type ManagedNode = {
   state: ProcessState;
   process: NodeProcess | null;
   exit: ProcessExit | null;
-  /** The state after the process has ended: "failed" unless a command ends it. */
+  /**
+   * The state to enter when the process exits. It is "failed" unless a command stops or kills the
+   * process.
+   */
   stateAfterExit: "stopped" | "killed" | "failed";
-  /** Resolves when the process has ended and `state` is updated. */
+  /** Resolves once the process has exited and `state` has been updated. */
   exited: Promise<void>;
-  /** Serializes the actions on this node. */
+  /** Promise chain that makes the actions on this node run one at a time. */
   queue: Promise<unknown>;
 };
 
@@ -112,7 +115,7 @@ export class Supervisor {
     });
   }
 
-  /** Sends SIGKILL, like a crash. Also works for a paused node. */
+  /** Sends SIGKILL to simulate a crash. This also works on a paused node. */
   kill(node: NodeId): Promise<void> {
     return this.#enqueue(node, async (managed) => {
       const process = runningProcess(node, managed);
@@ -157,7 +160,10 @@ export class Supervisor {
     });
   }
 
-  /** Replaces the previous partition. Also applies to nodes that start later. */
+  /**
+   * Partitions the network, replacing any previous partition. The partition also applies to nodes
+   * that start later.
+   */
   partitionNodes(partition: Partition): void {
     const reason = findPartitionProblem(this.#nodeIds, partition);
     if (reason !== null) {
@@ -181,8 +187,8 @@ export class Supervisor {
   }
 
   /**
-   * Stops all nodes, one after the other. `last` is the leader: it stops last, so that the leadership is not
-   * transferred several times.
+   * Stops all nodes one at a time. Pass the leader as `last`, so that leadership is not transferred
+   * repeatedly during the shutdown.
    */
   async shutDown(last: NodeId | null): Promise<void> {
     const order = this.#nodeIds.filter((id) => id !== last);
@@ -206,7 +212,7 @@ export class Supervisor {
     return done;
   }
 
-  /** The nodes show them in their status. */
+  /** Sends the current gateway problems to the nodes, which report them in their status. */
   setGatewayProblems(problems: readonly string[]): void {
     if (Bun.deepEquals(problems, this.#gatewayProblems)) return;
     this.#gatewayProblems = problems;
@@ -284,7 +290,7 @@ export function unknownNodeError(node: NodeId, nodes: readonly NodeId[]): Operat
   });
 }
 
-/** Returns why the partition is invalid. null: it is valid. */
+/** Returns the reason why the partition is invalid, or null if it is valid. */
 function findPartitionProblem(
   nodes: readonly NodeId[],
   { groups, isOneWay }: Partition,
@@ -323,7 +329,7 @@ function blockedLinksOf(
     : { kind: "block", receiveFrom: others, sendTo: [] };
 }
 
-/** `1,2/3,4,5` */
+/** Formats a partition like `1,2/3,4,5`. */
 export const formatPartition = ({ groups, isOneWay }: Partition): string => {
   const text = groups.map((group) => group.join(",")).join("/");
   return isOneWay ? `${text} one-way` : text;
