@@ -64,7 +64,7 @@ export type IssuedKey = {
 };
 
 export type QueryContext = {
-  /** See `StateMachine.query`. */
+  /** The current cluster time, or null on a follower (see `StateMachine.query`). */
   readonly leaderTime: Millis | null;
   readonly unixMs: number;
   readonly issueKey: (seed: Uint8Array) => IssuedKey;

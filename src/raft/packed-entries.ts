@@ -1,39 +1,47 @@
 /**
- * Compact storage for old log entries, which are applied and rarely read.
+ * Compact storage for old log entries, which have been applied and are rarely read.
  *
- * A log keeps some hundred thousand entries for followers that lag behind. As objects they need three
- * times the memory, and the garbage collector scans them again and again. Here, a block of entries stores all bodies
- * in one byte array, and two 32-bit numbers for each entry. Reading an entry creates a new object that is equal to the
- * original.
+ * The log retains hundreds of thousands of entries for lagging followers. As objects, they would
+ * use three times as much memory, and the garbage collector would scan them over and over. Instead,
+ * each block of entries stores all of its bodies in one byte array, plus two 32-bit numbers per
+ * entry. Reading an entry creates a new object that is equal to the original.
  */
 import { assert, must } from "../base/assert.ts";
 import { addMs, type LogIndex, type Millis, type Term } from "../base/ids.ts";
 import type { Entry } from "./types.ts";
 
-/** Longer bodies are not copied into the byte array. */
+/**
+ * Maximum size of a body that is copied into a block's byte array. Larger entries stay unpacked.
+ */
 const packableBodyBytesMax = 4096;
-/** Sizes of byte arrays are multiples of this, so that dropped ones can be reused more often. */
+/**
+ * Body arrays are rounded up to a multiple of this size, which makes them more likely to be
+ * reusable after their block is dropped.
+ */
 const bodyBufferAlignment = 1024;
 
 type Block = {
-  /** Term and time of the first entry. */
+  /** Term and cluster time of the block's first entry. */
   readonly term: Term;
   readonly time: Millis;
-  /** Milliseconds from `time` to the time of each entry. */
+  /** Each entry's timestamp, as an offset in milliseconds from `time`. */
   readonly delays: Uint32Array;
   /** End offset of each body in `bodies`. */
   readonly ends: Uint32Array;
   readonly bodies: Uint8Array;
-  /** Entries that cannot be packed (see `isPackable`), by their position in the block. */
+  /** Entries that cannot be packed (see `isPackable`), keyed by their position in the block. */
   readonly unpacked: Map<number, Entry>;
 };
 
 export class PackedEntries {
   readonly entriesPerBlock: number;
   readonly #blocks: Block[] = [];
-  /** The blocks that were dropped last. Their arrays are reused, because new ones would cause full garbage collections. */
+  /**
+   * The most recently dropped blocks. Their arrays are reused, because allocating new ones would
+   * trigger full garbage collections.
+   */
   #spareBlocks: Block[] = [];
-  /** Number of dropped entries in the first block. */
+  /** Number of entries that have been dropped from the first block. */
   #droppedCount = 0;
 
   constructor(entriesPerBlock: number) {
@@ -44,7 +52,10 @@ export class PackedEntries {
     return this.#blocks.length * this.entriesPerBlock - this.#droppedCount;
   }
 
-  /** `offset` 0 is the oldest entry that was not dropped, here and below. */
+  /**
+   * Returns the term of the entry at `offset`. In all methods of this class, offset 0 is the oldest
+   * entry that has not been dropped.
+   */
   termAt(offset: number): Term {
     const at = offset + this.#droppedCount;
     const block = this.#blockOf(at);
@@ -52,8 +63,8 @@ export class PackedEntries {
   }
 
   /**
-   * If `offset` is the last entry of a block from which nothing was dropped, returns the length of the block's packed bodies, and
-   * its other entries.
+   * Returns the total size of the packed bodies, and the unpacked entries, of the block that ends
+   * at `offset`. Returns null if no block ends there or if part of that block has been dropped.
    */
   blockEndingAt(
     offset: number,
@@ -65,7 +76,10 @@ export class PackedEntries {
     return { bodyBytes: ends[last]!, unpacked: unpacked.values() };
   }
 
-  /** `index` is the log index of the entry, which is not stored here. */
+  /**
+   * Returns the entry at `offset`. The caller supplies its log `index`, because blocks do not store
+   * indexes.
+   */
   entryAt(offset: number, index: LogIndex): Entry {
     const at = offset + this.#droppedCount;
     const position = at % this.entriesPerBlock;
@@ -99,7 +113,7 @@ export class PackedEntries {
     this.#blocks.push({ term: first.term, time: first.time, delays, ends, bodies, unpacked });
   }
 
-  /** Drops the `count` oldest entries, or all if there are fewer. */
+  /** Drops the oldest `count` entries, or all entries if there are fewer. */
   dropOldest(count: number): void {
     const dropped = this.#droppedCount + Math.min(count, this.count);
     const droppedBlocks = Math.floor(dropped / this.entriesPerBlock);
@@ -108,7 +122,10 @@ export class PackedEntries {
     this.#droppedCount = dropped % this.entriesPerBlock;
   }
 
-  /** `at` also counts the dropped entries of the first block. */
+  /**
+   * Returns the block that contains position `at`. Unlike an offset, `at` includes the entries
+   * dropped from the first block.
+   */
   #blockOf(at: number): Block {
     return must(
       this.#blocks[Math.floor(at / this.entriesPerBlock)],
@@ -117,7 +134,10 @@ export class PackedEntries {
   }
 }
 
-/** Whether the entry is a small command with the term of the first entry of its block, and at most 49 days newer. */
+/**
+ * Returns whether an entry can be packed. It must be a small command with the same term as the
+ * block's first entry, and be at most 49 days (2^32 ms) newer.
+ */
 function isPackable(
   entry: Entry,
   first: Entry,
@@ -127,7 +147,10 @@ function isPackable(
   return entry.term === first.term && delayMs >>> 0 === delayMs;
 }
 
-/** Returns an array of at least `bytes` bytes: `spare`, unless it is too small or far too large. */
+/**
+ * Returns an array of at least `bytes` bytes, reusing `spare` unless it is too small or much too
+ * large.
+ */
 function reuseOrAllocate(spare: Uint8Array | undefined, bytes: number): Uint8Array {
   const length = Math.ceil(bytes / bodyBufferAlignment) * bodyBufferAlignment;
   const fits = spare !== undefined && spare.length >= bytes && spare.length <= 2 * length;

@@ -1,18 +1,22 @@
 /**
- * Majorities. A joint configuration needs a majority of both voter groups (dissertation 4.3). If the configuration is
- * not joint, `outgoing` is empty, and an empty group never affects the result.
+ * Quorum calculations. A joint configuration requires a majority of both voter groups (dissertation
+ * 4.3). In any other configuration, `outgoing` is empty, and an empty group never affects the
+ * result.
  */
 import { assert } from "../base/assert.ts";
 import type { LogIndex, NodeId } from "../base/ids.ts";
 import { logIndex, minIndex } from "../base/ids.ts";
 import type { Configuration } from "./types.ts";
 
-/** 3 of 5, 3 of 4. */
+/** Returns the size of a majority of `count` voters, such as 3 out of 4 or 3 out of 5. */
 export const majority = (count: number): number => Math.floor(count / 2) + 1;
 
 export type VoteResult = "won" | "lost" | "pending";
 
-/** `voteOf` returns whether the server granted its vote, or null if it has not answered. */
+/**
+ * Determines the outcome of an election so far. `voteOf` returns whether a server granted its vote,
+ * or null if it has not responded.
+ */
 export function tallyVotes(
   configuration: Configuration,
   voteOf: (id: NodeId) => boolean | null,
@@ -40,10 +44,13 @@ function tallyGroupVotes(
   return group.length - rejected < needed ? "lost" : "pending";
 }
 
-/** The result for an empty group. */
+/** The quorum value of an empty group, which never limits the result. */
 const unbounded = Number.POSITIVE_INFINITY;
 
-/** Returns the highest value that a quorum has reached: log indexes, heartbeat rounds or times. */
+/**
+ * Returns the highest value that a quorum has reached. Used for log indexes, heartbeat rounds and
+ * timestamps.
+ */
 export function quorumValue(
   configuration: Configuration,
   valueFor: (id: NodeId) => number,
@@ -55,7 +62,8 @@ export function quorumValue(
 
 function majorityValue(group: readonly NodeId[], valueFor: (id: NodeId) => number): number {
   if (group.length === 0) return unbounded;
-  // Insertion sort in descending order, into an array that is reused: this runs several times per input batch.
+  // This runs several times per batch of inputs, so it uses an insertion sort (descending) into a
+  // reused array.
   let count = 0;
   for (const id of group) {
     const value = valueFor(id);
@@ -69,7 +77,10 @@ function majorityValue(group: readonly NodeId[], valueFor: (id: NodeId) => numbe
 
 const sortedScratch: number[] = [];
 
-/** Returns the highest log index that a quorum has on disk, but at most `last` (paper Fig. 2, last rule for leaders). */
+/**
+ * Returns the highest log index that a quorum has on disk, capped at `last` (paper Fig. 2, last
+ * rule for leaders).
+ */
 export function quorumMatchIndex(
   configuration: Configuration,
   matchIndexOf: (id: NodeId) => LogIndex,

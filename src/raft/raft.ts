@@ -1,10 +1,11 @@
 /**
- * The Raft algorithm of one server. `step` takes one input, changes the state and collects effects (messages to send,
- * reads that are ready). It does no I/O and reads no clock.
+ * The Raft algorithm for a single server. `step` processes one input, updates the state and
+ * collects effects, such as messages to send and reads that are ready. It performs no I/O and never
+ * reads a clock.
  *
- * `RaftInput` lists everything that can happen to a server, `onMessage` everything that it can receive. The rule that a
- * server adopts a higher term (§5.1) is applied in `onMessage`, before any handler runs. Invariants are checked around
- * every step.
+ * `RaftInput` lists everything that can happen to a server, and `onMessage` lists every message
+ * that it can receive. `onMessage` also adopts a higher term (§5.1) before any handler runs.
+ * Invariants are checked around every step.
  */
 import { unreachable } from "../base/assert.ts";
 import type { FeatureLevel, LogIndex, Millis, NodeId } from "../base/ids.ts";
@@ -54,51 +55,68 @@ export type RaftInput =
   | { readonly kind: "message"; readonly message: Message }
   /** Time has passed. */
   | { readonly kind: "tick" }
-  /** The leader had nothing to do since its last input, and no lease exists. All that time counts as cluster time. */
+  /**
+   * The leader has been idle since its last input and there are no leases, so all of the elapsed
+   * time counts as cluster time.
+   */
   | { readonly kind: "idled" }
-  /** The leader is silent, and no process seems to listen at its address. This can be wrong. */
+  /**
+   * The leader is silent and no process seems to be listening at its address. This is only a hint
+   * and may be wrong.
+   */
   | { readonly kind: "leader-port-closed" }
-  /** Commands of clients. Ignored if `proposalRefusal` returns a reason. */
+  /** Proposes client commands. Ignored if `proposalRefusal` returns a reason. */
   | { readonly kind: "propose"; readonly commands: readonly Uint8Array[] }
-  /** Like "propose", for an entry that raises the feature level. */
+  /** Like "propose", but for an entry that raises the feature level. */
   | { readonly kind: "propose-level"; readonly level: FeatureLevel }
-  /** Requests a read index for linearizable reads. The result appears in `readsReady` or `readsFailed` of the effects. */
+  /**
+   * Requests a read index for linearizable reads. The result is reported in the `readsReady` or
+   * `readsFailed` effect.
+   */
   | { readonly kind: "read"; readonly readId: ReadId }
-  /** This server's disk has all log entries up to `last`. */
+  /** All log entries up to `last` have been synced to this server's disk. */
   | { readonly kind: "durable"; readonly last: EntryId }
   | { readonly kind: "transfer-leadership"; readonly target: NodeId }
-  /** Ignored if `membershipChangeRefusal` returns a reason. */
+  /** Starts a membership change. Ignored if `membershipChangeRefusal` returns a reason. */
   | {
       readonly kind: "change-membership";
       readonly target: Configuration;
-      /** Addresses of the removed members: they still vote in the joint configuration, so others must reach them. */
+      /**
+       * Addresses of the members being removed. They still vote in the joint configuration, so the
+       * other members must be able to reach them.
+       */
       readonly leaving: readonly MemberInfo[];
     }
   /**
-   * A received snapshot is on disk. Unless `decideSnapshotInstall` returns "ignore", the caller also replaces its state
-   * machine.
+   * A snapshot received from the leader is now on disk. The caller must also replace its state
+   * machine, unless `decideSnapshotInstall` returns "ignore".
    */
   | { readonly kind: "install-snapshot"; readonly metadata: SnapshotMetadata }
-  /** A snapshot on disk contains all entries up to `compactIndex`, so the log does not need them. */
+  /**
+   * A snapshot on disk covers all entries up to `compactIndex`, so they can be removed from the
+   * log.
+   */
   | { readonly kind: "compact-log"; readonly compactIndex: LogIndex }
-  /** This server's disk does not respond. A leader steps down. */
+  /** This server's disk is not responding. If the server is the leader, it steps down. */
   | { readonly kind: "disk-stalled" }
-  /** The server takes no part until its disk has room again. */
+  /**
+   * This server's disk is full, so the server stops participating until space is available again.
+   */
   | { readonly kind: "disk-full" }
   /**
-   * Once per turn, after all messages and proposals. The leader sends new entries and due heartbeats; a follower sends
-   * its read index requests.
+   * Runs once per replica turn, after all messages and proposals. A leader sends new entries and
+   * any heartbeats that are due, and a follower sends its read index requests.
    */
   | Flush;
 
 type Flush = {
   readonly kind: "flush";
   readonly routeTo?: (follower: NodeId) => FollowerRoute;
-  /** Whether the leader may send fewer heartbeats while it has no work. */
+  /** Whether the leader may reduce its heartbeat rate while it is idle. */
   readonly mayIdle?: boolean;
 };
 
-/** Why this server accepts no commands now. */
+/** The reason why this server cannot accept commands right now. */
 export type ProposalRefusal = "not-leader" | "transferring-leadership";
 
 export function proposalRefusal(state: RaftState): ProposalRefusal | null {
@@ -119,7 +137,7 @@ export function step(state: RaftState, now: Millis, input: RaftInput): void {
   checkStep(before, state);
 }
 
-/** Returns the effects of all steps since the last call. */
+/** Returns and clears the effects that have accumulated since the last call. */
 export function drainEffects(state: RaftState): RaftEffects {
   const { effects } = state;
   state.effects = createRaftEffects();
@@ -198,8 +216,8 @@ function flush(state: RaftState, { routeTo, mayIdle = false }: Flush): void {
   if (!isStillLeader) return;
   if (routeTo !== undefined)
     for (const [id, progress] of role.followers) progress.route = routeTo(id);
-  // Check on every flush, not at `nextHeartbeatAt`: each heartbeat round for reads postpones that time, so under a
-  // constant load of reads it is never reached.
+  // This is checked on every flush rather than at `nextHeartbeatAt`. Each heartbeat round for reads
+  // postpones that time, so it would never be reached under a constant read load.
   resendOverdue(state, role);
   noteWork(state, role, mayIdle);
   if (state.now >= role.nextHeartbeatAt) sendHeartbeats(state, role);
@@ -246,8 +264,9 @@ function onMessage(state: RaftState, m: Message): void {
 }
 
 /**
- * Whether the higher term of a message is adopted. There are two exceptions. A pre-vote request, and the response that
- * grants it, carry a term that has not begun yet. A server with a live leader ignores vote requests.
+ * Returns whether to adopt a message's higher term. It is adopted except in two cases: pre-vote
+ * requests and granted pre-vote responses carry a term that has not started yet, and a server with
+ * a live leader ignores vote requests.
  */
 function shouldAdoptTerm(state: RaftState, m: Message): boolean {
   switch (m.kind) {
@@ -262,7 +281,7 @@ function shouldAdoptTerm(state: RaftState, m: Message): boolean {
   }
 }
 
-/** When the next "tick" and "flush" inputs are due. */
+/** Returns the time at which the next "tick" and "flush" inputs are due. */
 export const nextDeadline = (state: RaftState): Millis =>
   state.role.kind === "leader"
     ? minTime(state.role.nextHeartbeatAt, state.role.nextAppendAt)

@@ -1,9 +1,9 @@
 /**
- * Linearizable reads at the leader without a log entry: ReadIndex (dissertation 6.4).
+ * Linearizable reads on the leader using ReadIndex (dissertation 6.4), which needs no log entry.
  *
- * The leader notes its commit index and begins a heartbeat round. If a quorum answers, no newer leader existed when the
- * round began, and the read can be answered as soon as the noted index is applied. Reads that arrive during a round
- * share the next one.
+ * The leader records its commit index and starts a heartbeat round. If a quorum responds, no newer
+ * leader existed when the round began, so the read can be served as soon as the recorded index has
+ * been applied. Reads that arrive during a round share the next one.
  */
 import { assert } from "../base/assert.ts";
 import type { LogIndex, NodeId } from "../base/ids.ts";
@@ -18,7 +18,10 @@ export function requestRead(state: RaftState, readId: ReadId): void {
   else state.effects.readsFailed.push(readId);
 }
 
-/** A follower requests a read index for its own clients. Its latest request replaces an earlier one. */
+/**
+ * Handles a follower's request for a read index. A new request replaces any pending request from
+ * the same follower.
+ */
 export function onReadIndexRequest(state: RaftState, m: ReadIndexRequest): void {
   const { role } = state;
   if (role.kind !== "leader" || m.term !== state.term || !role.followers.has(m.from)) return;
@@ -28,7 +31,8 @@ export function onReadIndexRequest(state: RaftState, m: ReadIndexRequest): void 
 }
 
 /**
- * Whether the leader should begin a heartbeat round now, without waiting for the next regular one, to confirm reads.
+ * Returns whether the leader should start a heartbeat round immediately to confirm pending reads,
+ * instead of waiting for the next regular round.
  */
 export function needsHeartbeatRound(state: RaftState, role: Leader): boolean {
   if (role.reads.pending.length === 0 || role.reads.confirming !== null) return false;
@@ -36,7 +40,7 @@ export function needsHeartbeatRound(state: RaftState, role: Leader): boolean {
   return state.commitIndex >= role.firstIndexOfTerm;
 }
 
-/** Attaches all pending reads to the heartbeat round that has just begun. */
+/** Attaches all pending reads to the heartbeat round that has just started. */
 export function attachReadsToRound(state: RaftState, role: Leader): void {
   assert(
     state.commitIndex >= role.firstIndexOfTerm,
@@ -51,7 +55,7 @@ export function attachReadsToRound(state: RaftState, role: Leader): void {
   confirmReadsOnQuorum(state, role);
 }
 
-/** Completes the attached reads if a quorum has answered their heartbeat round. */
+/** Completes the reads attached to a heartbeat round, if a quorum has acknowledged that round. */
 export function confirmReadsOnQuorum(state: RaftState, role: Leader): void {
   const { confirming } = role.reads;
   if (confirming === null) return;

@@ -1,8 +1,9 @@
 /**
  * Log replication (§5.3), the commit index (§5.4.2) and heartbeats.
  *
- * In the paper a heartbeat is an empty AppendEntries RPC. Here it is a separate message, so the follower can answer
- * before its entries are synced, and heartbeats are never queued behind large appends.
+ * In the paper, a heartbeat is an empty AppendEntries RPC. Here it is a separate message, so that a
+ * follower can respond before its entries are synced, and so that heartbeats never queue behind
+ * large appends.
  */
 import { assert, must } from "../base/assert.ts";
 import type { LogIndex, Millis, NodeId } from "../base/ids.ts";
@@ -38,7 +39,10 @@ import type { EntryId } from "./types.ts";
 
 // Follower
 
-/** Called for each append, heartbeat and snapshot chunk from the leader of the current term. */
+/**
+ * Records contact with the current term's leader and resets the election timer. Called for every
+ * append, heartbeat and snapshot chunk from that leader.
+ */
 export function onLeaderContact(state: RaftState, leader: NodeId, slackMs = 0): void {
   assert(state.role.kind !== "leader", "a term has at most one leader");
   becomeFollower(state, leader);
@@ -51,7 +55,7 @@ export function onLeaderContact(state: RaftState, leader: NodeId, slackMs = 0): 
   state.electionDeadline = addMs(state.electionDeadline, slackMs);
 }
 
-/** Paper Fig. 2, AppendEntries RPC, receiver. */
+/** Handles an append from the leader (paper Fig. 2, AppendEntries RPC, receiver rules). */
 export function onAppendRequest(state: RaftState, m: AppendRequest): void {
   const isStale = m.term < state.term;
   if (!isStale) onLeaderContact(state, m.from);
@@ -63,7 +67,8 @@ export function onAppendRequest(state: RaftState, m: AppendRequest): void {
 function tryAppend(state: RaftState, m: AppendRequest): AppendAnswer {
   const { log } = state;
   const lastNewIndex = logIndex(m.previous.index + m.entries.length);
-  // Committed entries cannot conflict (§5.4, Leader Completeness), so an old duplicate needs no comparison.
+  // Committed entries cannot conflict (§5.4, Leader Completeness), so an old duplicate can be
+  // accepted without comparing logs.
   if (lastNewIndex <= state.commitIndex) return { kind: "accepted", index: state.commitIndex };
   if (m.previous.index >= state.commitIndex && log.termAt(m.previous.index) !== m.previous.term) {
     return rejectAppend(state, m);
@@ -82,8 +87,9 @@ function tryAppend(state: RaftState, m: AppendRequest): AppendAnswer {
 }
 
 /**
- * Removes entries that conflict with the leader's log. Only a different term at the same index is a conflict. An append
- * that ends before our last entry may be an old one that arrives late (P7 in tests/pitfalls.md).
+ * Removes entries that conflict with the leader's log. Only a different term at the same index
+ * counts as a conflict. An append that merely ends before our last entry does not, because it may
+ * be an old message that arrived late (P7 in tests/pitfalls.md).
  */
 function truncateConflict(state: RaftState, from: LogIndex, m: AppendRequest): void {
   const to = state.log.lastIndex;
@@ -100,8 +106,9 @@ function truncateConflict(state: RaftState, from: LogIndex, m: AppendRequest): v
 }
 
 /**
- * `hint` tells the leader where to probe next (see `AppendAnswer`). If that entry was compacted here, the hint is
- * `log.base`, which is committed, so the leader has it in its log or snapshot.
+ * Builds the rejection of an append. `hint` tells the leader where to probe next (see
+ * `AppendAnswer`). If this server has compacted that entry, the hint is `log.base`, which is
+ * committed and therefore in the leader's log or snapshot.
  */
 const rejectAppend = ({ log }: RaftState, m: AppendRequest): AppendAnswer => ({
   kind: "rejected",
@@ -110,16 +117,18 @@ const rejectAppend = ({ log }: RaftState, m: AppendRequest): AppendAnswer => ({
 });
 
 /**
- * Resets the election timer and advances the commit index, but only up to `confirmedIndex`. A leader of an older term
- * learns the newer term from the response.
+ * Handles a heartbeat by resetting the election timer and advancing the commit index, but no
+ * further than `confirmedIndex`. A leader from an older term learns the newer term from the
+ * response.
  */
 export function onHeartbeat(state: RaftState, m: Heartbeat): void {
   const { term } = state;
   const kind = "heartbeat-response";
   const { from: to, round } = m;
   const from = state.settings.me;
-  // Each term counts its rounds from 1. If the response contained the round of the old term, the sender could mistake it
-  // for a round of the current term, and confirm reads with it.
+  // Round numbers restart at 1 in each term, so a stale heartbeat is answered with round 0. If we
+  // echoed its round, the sender could mistake it for a round of the current term and use it to
+  // confirm reads.
   if (m.term < term) return send(state, { kind, from, to, term, round: 0, matchIndex: noIndex });
   onLeaderContact(state, m.from, leaderSlackAfter(state));
   state.commitIndex = maxIndex(state.commitIndex, minIndex(m.commitIndex, state.confirmedIndex));
@@ -132,11 +141,17 @@ export function onHeartbeat(state: RaftState, m: Heartbeat): void {
 
 // Leader
 
-/** Returns null if this server is not the leader or `id` is not a member. */
+/**
+ * Returns the leader's replication state for a follower, or null if this server is not the leader
+ * or `id` is not a member.
+ */
 export const followerProgress = (state: RaftState, id: NodeId): Progress | null =>
   state.role.kind === "leader" ? (state.role.followers.get(id) ?? null) : null;
 
-/** Responses can be delayed, duplicated and reordered (P9). */
+/**
+ * Handles a follower's response to an append. Responses may be delayed, duplicated or reordered
+ * (P9).
+ */
 export function onAppendResponse(state: RaftState, m: AppendResponse): void {
   const progress = m.term === state.term ? followerProgress(state, m.from) : null;
   if (progress === null) return;
@@ -160,7 +175,10 @@ function onAppendAccepted(state: RaftState, progress: Progress, index: LogIndex)
   if (hasAdvanced) advanceCommitIndex(state);
 }
 
-/** If the learner has reached the target of its catch-up round, the next round begins (dissertation 4.2.1). */
+/**
+ * Starts the learner's next catch-up round if it has reached the target of the current one
+ * (dissertation 4.2.1).
+ */
 function finishCatchUpRound(state: RaftState, matchIndex: LogIndex, round: CatchUp): void {
   if (matchIndex < round.targetIndex) return;
   round.lastRoundMs = state.now - round.roundStartedAt;
@@ -169,7 +187,8 @@ function finishCatchUpRound(state: RaftState, matchIndex: LogIndex, round: Catch
 }
 
 /**
- * Continues probing after the last entry that both logs can have in common. Both servers skip whole terms (§5.3, end).
+ * Handles a rejected append by probing again after the last entry that the two logs could have in
+ * common. Both servers skip whole terms to find that entry (end of §5.3).
  */
 function onAppendRejected(
   state: RaftState,
@@ -177,9 +196,10 @@ function onAppendRejected(
   answer: Extract<AppendAnswer, { kind: "rejected" }>,
 ): void {
   if (answer.previous <= progress.matchIndex || progress.mode === "snapshot") return;
-  // While probing, only the response to the current probe counts.
+  // While probing, responses to anything but the current probe are ignored.
   if (progress.mode === "probing" && answer.previous !== indexBefore(progress.nextIndex)) return;
-  // null: the entry was compacted. Then `nextIndex` is below the first entry, and the follower gets a snapshot.
+  // A null result means that the entry was compacted. `nextIndex` then falls before the start of
+  // the log, and the follower is sent a snapshot.
   const commonIndex =
     state.log.findConflictByTerm(answer.hint.index, answer.hint.term)?.index ?? noIndex;
   startProbing(progress, indexAfter(maxIndex(progress.matchIndex, commonIndex)));
@@ -218,9 +238,9 @@ export function onHeartbeatResponse(state: RaftState, m: HeartbeatResponse): voi
 }
 
 /**
- * The follower's heartbeat response reports a lower index than the follower had acknowledged. So the follower has
- * restarted, and its disk may have lost entries. The leader checks that with a probe after the last acknowledged entry.
- * The commit index does not decrease.
+ * Resets a follower's progress after its heartbeat response reported a lower index than it had
+ * acknowledged. This means that the follower has restarted and its disk may have lost entries, so
+ * the leader probes again after the last acknowledged entry. The commit index does not decrease.
  */
 function resetProgress(state: RaftState, m: HeartbeatResponse, progress: Progress): void {
   reportEvent(
@@ -236,8 +256,8 @@ function resetProgress(state: RaftState, m: HeartbeatResponse, progress: Progres
 }
 
 /**
- * This server's disk has the log up to `last`. The leader counts its own copy of an entry only when it is on disk
- * (dissertation 10.2.1).
+ * Records that the log is on this server's disk up to `last`. The leader only counts its own copy
+ * of an entry toward a quorum once it is on disk (dissertation 10.2.1).
  */
 export function onDurable(state: RaftState, last: EntryId): void {
   // The entries may have been truncated and replaced while the disk was writing them (P12).
@@ -247,8 +267,9 @@ export function onDurable(state: RaftState, last: EntryId): void {
 }
 
 /**
- * Paper Fig. 2, last rule for leaders. The leader counts copies only for entries of the current term; earlier
- * entries are committed with them (§5.4.2, Fig. 8; P1).
+ * Advances the commit index to the highest entry stored on a quorum (paper Fig. 2, last rule for
+ * leaders). The leader only counts replicas for entries of its own term. Earlier entries are
+ * committed along with them (§5.4.2, Fig. 8; P1).
  */
 function advanceCommitIndex(state: RaftState): void {
   const { role } = state;
@@ -265,7 +286,7 @@ function advanceCommitIndex(state: RaftState): void {
 const matchIndexOf = (state: RaftState, role: Leader, id: NodeId): LogIndex =>
   id === state.settings.me ? state.durableIndex : (role.followers.get(id)?.matchIndex ?? noIndex);
 
-/** Sends new entries to all followers. Called once per turn. */
+/** Sends new entries to all followers. Called once per replica turn. */
 export function replicate(state: RaftState, role: Leader): void {
   role.nextAppendAt = noDeadline;
   for (const [id, progress] of role.followers) {
@@ -276,8 +297,10 @@ export function replicate(state: RaftState, role: Leader): void {
 }
 
 /**
- * A commit needs only the fastest followers. Under load, the others get their entries in fewer and larger appends, which
- * saves messages and syncs. If a fast follower stalls, a spare one answers first, and takes its place.
+ * Returns whether to delay the next append to a spare follower, meaning one that was not needed for
+ * the last commit. Only the fastest followers are needed to commit, so under load the others
+ * receive fewer, larger appends, which saves messages and syncs. If a fast follower stalls, a spare
+ * one responds first and takes its place.
  */
 function holdBackIfSpare(state: RaftState, role: Leader, progress: Progress): boolean {
   if (!progress.route.keepsOrder || !progress.isSpare || progress.nextIndex > state.log.lastIndex)
@@ -294,8 +317,9 @@ function sendProbe(state: RaftState, to: NodeId, progress: Progress): void {
 }
 
 /**
- * If the entry before `nextIndex` was compacted, no append can name it as `previous`, and the follower needs a
- * snapshot.
+ * Switches a follower to snapshot mode if the entry at `nextIndex` has been compacted, and returns
+ * whether it did. No append can be built in that case, because the term of its `previous` entry is
+ * unknown.
  */
 function switchToSnapshotIfCompacted(state: RaftState, to: NodeId, progress: Progress): boolean {
   if (progress.nextIndex > state.log.base.index) return false;
@@ -319,7 +343,7 @@ function fillInflightWindow(state: RaftState, to: NodeId, progress: Progress): v
   }
 }
 
-/** Sends one append that begins at `nextIndex`. Returns the index of its last entry. */
+/** Sends one append starting at `nextIndex`, and returns the index of its last entry. */
 function sendAppend(state: RaftState, to: NodeId, progress: Progress): LogIndex {
   const { log, term } = state;
   const { nextIndex } = progress;
@@ -334,7 +358,8 @@ function sendAppend(state: RaftState, to: NodeId, progress: Progress): LogIndex 
   const last = addToIndex(index, entries.length);
   let bytes = 0;
   for (const entry of entries) bytes += estimatedEntryBytes(entry);
-  // Split appends are sent one after the other, and would time out in a long queue. So two of them fill the window.
+  // Split appends are transmitted one at a time and would time out in a long queue, so each one
+  // counts as at least half of the in-flight window.
   if (isSplit) bytes = Math.max(bytes, inflightBytesMax / 2);
   progress.inflight.push({ lastIndex: last, bytes, sentAt: state.now });
   progress.inflightBytes += bytes;
@@ -345,7 +370,10 @@ function sendAppend(state: RaftState, to: NodeId, progress: Progress): LogIndex 
   return last;
 }
 
-/** Begins a heartbeat round. If a quorum answers it, the reads that are attached to it are confirmed (reads.ts). */
+/**
+ * Starts a heartbeat round. Once a quorum acknowledges it, the reads attached to it are confirmed
+ * (reads.ts).
+ */
 export function sendHeartbeats(state: RaftState, role: Leader): void {
   const { term, settings } = state;
   const { me: from } = settings;
@@ -355,18 +383,21 @@ export function sendHeartbeats(state: RaftState, role: Leader): void {
   const clusterTime = millis(Math.floor(role.clusterTime));
   for (const [to, progress] of role.followers) {
     progress.matchIndexAtRound = progress.matchIndex;
-    // Beyond `matchIndex`, the follower's entries can differ from the committed ones (P8).
+    // The commit index is capped at `matchIndex`, because the follower's later entries may differ
+    // from the committed ones (P8).
     const commitIndex = minIndex(progress.matchIndex, state.commitIndex);
     send(state, { kind: "heartbeat", from, to, term, commitIndex, round, clusterTime });
   }
 }
 
 /**
- * An append that was not acknowledged in time counts as lost. The leader returns to probing, and continues after
- * `matchIndex`. A lost probe is repeated at the same index.
+ * Treats appends that were not acknowledged in time as lost. The leader goes back to probing and
+ * resumes after `matchIndex`. A lost probe is retried at the same index.
  *
- * If the route keeps the order, the time does not count while appends are still being delivered. After that, the follower most likely has
- * them, and its disk is slow or its response was lost. So the probe begins after them; the follower rejects it otherwise.
+ * On a route that preserves order, the timeout does not run while appends are still being
+ * delivered. If it then expires, the follower most likely has the entries, and either its disk is
+ * slow or its response was lost. The probe therefore starts after those entries, and the follower
+ * rejects it if it does not have them.
  */
 export function resendOverdue(state: RaftState, role: Leader): void {
   for (const progress of role.followers.values()) {
@@ -381,7 +412,9 @@ export function resendOverdue(state: RaftState, role: Leader): void {
   }
 }
 
-/** Returns the latest time at which a quorum, including this server, had been in contact with this leader. */
+/**
+ * Returns the most recent time at which the leader was in contact with a quorum, counting itself.
+ */
 function quorumContactAt(state: RaftState, role: Leader): Millis {
   const contactAt = (id: NodeId): number =>
     id === state.settings.me
@@ -391,7 +424,8 @@ function quorumContactAt(state: RaftState, role: Leader): Millis {
 }
 
 /**
- * Check-quorum (dissertation 6.2): a leader steps down if no quorum has responded within the minimum election timeout.
+ * Makes the leader step down if it has not heard from a quorum within the minimum election timeout
+ * (check-quorum, dissertation 6.2).
  */
 export function checkQuorum(state: RaftState, role: Leader): void {
   const lastContactAt = quorumContactAt(state, role);

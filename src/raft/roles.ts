@@ -1,4 +1,4 @@
-/** Role changes (paper Fig. 4), and what a leader does when it appends an entry. */
+/** Role transitions (paper Fig. 4), and appending entries as the leader. */
 import { assert } from "../base/assert.ts";
 import type { Millis, NodeId } from "../base/ids.ts";
 import { addMs, distantPast, indexAfter, millis, noDeadline, noIndex } from "../base/ids.ts";
@@ -9,7 +9,7 @@ import type { CatchUp, Leader, RaftState } from "./state.ts";
 import { initialProgress, reportEvent, resetElectionTimer } from "./state.ts";
 import type { Entry } from "./types.ts";
 
-/** Adopts the higher term of a message and becomes follower (§5.1). */
+/** Adopts a message's higher term and becomes a follower (§5.1). */
 export function adoptTerm(state: RaftState, { from, term }: Message): void {
   assert(term > state.term, "the term never decreases");
   if (state.role.kind === "leader" || state.role.kind === "candidate") {
@@ -27,27 +27,30 @@ export function adoptTerm(state: RaftState, { from, term }: Message): void {
   becomeFollower(state, null);
 }
 
-/** Does not reset `votedFor`: a server that steps down within a term has still voted in it (P3). */
+/**
+ * Makes this server a follower of `leader`, which is null if unknown. `votedFor` is not reset,
+ * because a server that steps down within a term has still voted in that term (P3).
+ */
 export function becomeFollower(state: RaftState, leader: NodeId | null): void {
   const { role } = state;
   if (role.kind === "leader") {
     failReads(state, role);
     state.lastLeader.id = state.settings.me;
     state.lastLeader.heardAt = state.now;
-    // A leader's log ends in its own term.
+    // A leader's last entry is always from its own term, so `lastTerm` is the term that it led.
     state.lastClusterTime = { term: state.log.lastTerm, time: role.clusterTime };
   }
   if (role.kind === "follower" && role.leader === leader) return;
   state.role = { kind: "follower", leader };
-  // A leader has no election timeout, so it starts one now. A candidate that lost keeps the random timeout that it
-  // chose when its election began (§5.2).
+  // A leader has no election timer running, so it starts one now. A candidate that lost keeps the
+  // random timeout that it picked when its election began (§5.2).
   if (role.kind === "leader") resetElectionTimer(state);
   if (leader === null) return;
   const { me } = state.settings;
   reportEvent(state, "leader-followed", `n${me} follows n${leader} in term ${state.term}`);
 }
 
-/** Reads in progress fail, because this server can no longer confirm that it is the leader. */
+/** Fails the reads in progress, because this server can no longer confirm that it is the leader. */
 function failReads(state: RaftState, leader: Leader): void {
   const { pending, confirming } = leader.reads;
   for (const request of [...pending, ...(confirming?.requests ?? [])]) {
@@ -56,7 +59,7 @@ function failReads(state: RaftState, leader: Leader): void {
   }
 }
 
-/** Runs when a quorum has voted for this server. Appends a no-op entry (§8). */
+/** Makes this server the leader after it has won an election, and appends a no-op entry (§8). */
 export function becomeLeader(state: RaftState): void {
   assert(state.role.kind === "candidate", "only a candidate becomes leader");
   const voters = [...state.role.votes].filter(([, granted]) => granted).map(([id]) => `n${id}`);
@@ -91,9 +94,11 @@ export function becomeLeader(state: RaftState): void {
 }
 
 /**
- * A new leader continues from the time of the last heartbeat, if that heartbeat is from the term of its last entry.
- * Otherwise it continues from the time of that entry. In that case the heartbeat may be from an older leader whose
- * cluster time was higher, and continuing from it would expire the newer leader's leases early.
+ * Returns the cluster time that a new leader starts from. This is the time in the last heartbeat if
+ * that heartbeat has the same term as the last log entry, and the time of that entry otherwise.
+ *
+ * A heartbeat from another term may come from an older leader whose cluster time was further ahead.
+ * Resuming from it would expire the newer leader's leases too early.
  */
 export function initialClusterTime({ log, lastClusterTime: { term, time } }: RaftState): Millis {
   return term === log.lastTerm && time > log.lastTime ? time : log.lastTime;
@@ -105,7 +110,10 @@ type EntryContent = Entry extends infer E
     : never
   : never;
 
-/** Appends an entry to the leader's log. A configuration is in force from now on (dissertation 4.1). */
+/**
+ * Appends an entry to the leader's log. A configuration entry takes effect immediately
+ * (dissertation 4.1).
+ */
 export function appendAsLeader(state: RaftState, role: Leader, content: EntryContent): void {
   const { log } = state;
   const index = indexAfter(log.lastIndex);
@@ -118,7 +126,7 @@ export function appendAsLeader(state: RaftState, role: Leader, content: EntryCon
   updateFollowers(state, role);
 }
 
-/** Creates `Progress` for new members and deletes that of removed ones. */
+/** Creates a `Progress` for each new member, and deletes the `Progress` of each removed member. */
 function updateFollowers(state: RaftState, role: Leader): void {
   const { current } = state.membership;
   const members = memberIds(current);
@@ -134,23 +142,26 @@ function updateFollowers(state: RaftState, role: Leader): void {
     progress.catchUp = isVoter(current, id) ? null : (progress.catchUp ?? firstRound);
     role.followers.set(id, progress);
   }
-  // Without the removed members, the answers so far can be a quorum.
+  // With members removed, the heartbeat responses received so far may already form a quorum.
   confirmReadsOnQuorum(state, role);
 }
 
-/** Maximum number of heartbeat intervals by which one input advances cluster time. */
+/** Maximum number of heartbeat intervals by which a single input can advance cluster time. */
 const countedHeartbeatsMax = 2;
 
 /**
- * Advances cluster time by the time between two inputs of the leader, but by at most two heartbeat intervals. A running
- * leader has an input in every heartbeat interval. If more time has passed, the process was suspended or its clock
- * jumped, and clients could not renew their leases, which therefore must not expire.
+ * Advances cluster time by the time since the leader's previous input, capped at two heartbeat
+ * intervals.
+ *
+ * A running leader receives an input in every heartbeat interval, so a longer gap means that the
+ * process was suspended or its clock jumped. Clients could not renew their leases during that gap,
+ * so the leases must not expire because of it.
  */
 export function advanceClusterTime(state: RaftState, role: Leader, elapsedMs: number): void {
   role.clusterTime = clusterTimeAfter(state, role, elapsedMs);
 }
 
-/** The cluster time that the leader has if its next input comes after this time. */
+/** Returns what the leader's cluster time will be if its next input arrives after `elapsedMs`. */
 export function clusterTimeAfter(state: RaftState, role: Leader, elapsedMs: number): Millis {
   const countedMs = Math.min(elapsedMs, countedHeartbeatsMax * state.settings.timing.heartbeatMs);
   return addMs(role.clusterTime, countedMs);

@@ -1,7 +1,8 @@
 /**
- * The part of Raft that concerns snapshots (paper section 7; dissertation ch. 5): replacing log entries by a snapshot,
- * and installing a snapshot of the leader. The replica writes, sends and receives the files. Snapshot messages pass
- * through here because they carry a term and prove that the leader is alive.
+ * Raft's handling of snapshots (paper section 7; dissertation ch. 5): compacting the log, and
+ * installing a snapshot received from the leader. The replica writes, sends and receives the files.
+ * Snapshot messages still pass through here, because they carry a term and show that the leader is
+ * alive.
  */
 import { assert } from "../base/assert.ts";
 import type { LogIndex } from "../base/ids.ts";
@@ -12,7 +13,9 @@ import type { RaftState } from "./state.ts";
 import { knownLeader, reportEvent, send } from "./state.ts";
 import type { SnapshotMetadata } from "./types.ts";
 
-/** Paper Fig. 13, InstallSnapshot RPC, receiver. */
+/**
+ * Handles a snapshot chunk from the leader (paper Fig. 13, InstallSnapshot RPC, receiver rules).
+ */
 export function onSnapshotRequest(state: RaftState, m: SnapshotRequest): void {
   const envelope = { from: state.settings.me, to: m.from };
   if (m.term < state.term) {
@@ -26,7 +29,8 @@ export function onSnapshotRequest(state: RaftState, m: SnapshotRequest): void {
     state.effects.snapshotMessages.push(m);
     return;
   }
-  // This server has already committed everything in the snapshot. The response contains the index from which the leader continues.
+  // This server has already committed everything in the snapshot, so it tells the leader where to
+  // resume replication instead.
   const answer = { kind: "accepted", index: state.commitIndex } as const;
   send(state, { kind: "append-response", ...envelope, term: state.term, answer });
 }
@@ -39,13 +43,16 @@ export function onSnapshotResponse(state: RaftState, m: SnapshotResponse): void 
 }
 
 export type SnapshotDecision =
-  /** All entries in the snapshot are committed here, or this server is the leader. */
+  /** This server has already committed everything in the snapshot, or it is the leader. */
   | "ignore"
-  /** The log contains the snapshot's last entry, so the entries after it remain (Fig. 13, receiver 6). */
+  /**
+   * The log contains the snapshot's last entry, so the entries after it are kept (Fig. 13, receiver
+   * rule 6).
+   */
   | "keep-log"
   /**
-   * The log ends before the snapshot's last entry or conflicts with it, so the whole log is discarded (Fig. 13,
-   * receiver 7; P25).
+   * The log ends before the snapshot's last entry or conflicts with it, so the whole log is
+   * discarded (Fig. 13, receiver rule 7; P25).
    */
   | "discard-log";
 
@@ -57,7 +64,11 @@ export function decideSnapshotInstall(
   return state.log.termAt(last.index) === last.term ? "keep-log" : "discard-log";
 }
 
-/** Unless the decision is "ignore", the caller also replaces its state machine, before it handles other inputs. */
+/**
+ * Updates the Raft state for a snapshot received from the leader. Unless `decideSnapshotInstall`
+ * returns "ignore", the caller must also replace its state machine before it handles any other
+ * input.
+ */
 export function installSnapshot(state: RaftState, metadata: SnapshotMetadata): void {
   const decision = decideSnapshotInstall(state, metadata);
   const { last, time, configuration } = metadata;
@@ -91,7 +102,10 @@ export function installSnapshot(state: RaftState, metadata: SnapshotMetadata): v
   send(state, { kind: "append-response", ...envelope, term: state.term, answer });
 }
 
-/** Removes the entries up to `to` from the log. A follower that needs one of them gets a snapshot. */
+/**
+ * Removes the entries up to `to` from the log. A follower that still needs one of them will be sent
+ * a snapshot.
+ */
 export function compactLog(state: RaftState, to: LogIndex): void {
   assert(to <= state.commitIndex, "only committed entries are compacted");
   state.log.compact(to);

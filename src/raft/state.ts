@@ -1,8 +1,10 @@
 /**
- * The Raft state of one server (paper Fig. 2, "State"), its settings, and the effects of its steps.
+ * The Raft state of one server (paper Fig. 2, "State"), its settings, and the effects that its
+ * steps produce.
  *
- * Handlers change the state in place, for speed. In each turn, the replica records the term and the vote if they have
- * changed, and the entries that the log marks as unrecorded. So no handler can forget to persist something.
+ * For speed, handlers modify the state in place. On each turn, the replica persists any change to
+ * the term or vote, along with the entries that the log marks as unrecorded. This way, a handler
+ * cannot forget to persist something.
  */
 import { assert } from "../base/assert.ts";
 import type { LogIndex, Millis, NodeId, Term } from "../base/ids.ts";
@@ -24,7 +26,7 @@ import type { Configuration, Entry, EntryId, HardState } from "./types.ts";
 
 export type RaftTiming = {
   readonly heartbeatMs: number;
-  /** Each election timeout is a random time between `electionMsMin` and `electionMsMax`. */
+  /** Each election timeout is picked at random between `electionMsMin` and `electionMsMax`. */
   readonly electionMsMin: number;
   readonly electionMsMax: number;
 };
@@ -36,42 +38,51 @@ export const defaultRaftTiming: RaftTiming = {
 };
 
 export const replicationLimits = {
-  /** Unacknowledged appends per follower. */
+  /** Maximum number of unacknowledged appends per follower. */
   inflightMessagesMax: 64,
-  /** A follower that the last commit did not need gets at most one append in this time, if its route keeps the order. */
+  /**
+   * Minimum interval between appends to a spare follower, meaning one that was not needed for the
+   * last commit. Only applies to routes that preserve order.
+   */
   spareIntervalMs: 4,
-  /** If an append is not acknowledged within this many heartbeat intervals, the leader sends it again. */
+  /** Number of heartbeat intervals after which the leader resends an unacknowledged append. */
   resendHeartbeats: 2,
 } as const;
 
-/** What the transport reports about the way to one follower. */
+/** Properties of the network path to one follower, as reported by the transport. */
 export type FollowerRoute = {
   readonly appendBytesMax: number;
-  /** If larger: the size of an append whose first entry exceeds `appendBytesMax`. The transport has to split it anyway. */
+  /**
+   * Size limit for an append whose first entry already exceeds `appendBytesMax`, so that the
+   * transport has to split it anyway. Ignored unless it is larger than `appendBytesMax`.
+   */
   readonly splitBytesMax: number;
-  /** Of all unacknowledged appends. */
+  /** Maximum total size of unacknowledged appends. */
   readonly inflightBytesMax: number;
-  /** If not, appends can be lost or overtake each other. */
+  /**
+   * Whether the route delivers messages reliably and in order. If false, appends may be lost or
+   * reordered.
+   */
   readonly keepsOrder: boolean;
-  /** When the oldest message was sent that is known not to have arrived yet. */
+  /** The send time of the oldest message that is known to be still undelivered. */
   readonly pendingSince: Millis;
 };
 
 export type RaftSettings = {
-  /** The id of this server. */
+  /** This server's node ID. */
   readonly me: NodeId;
   readonly timing: RaftTiming;
-  /** Size limit of an append, until the transport reports a `FollowerRoute`. */
+  /** Maximum size of an append. Used until the transport reports a `FollowerRoute`. */
   readonly appendBytesMax: number;
-  /** Whether a server runs a pre-vote before it campaigns (dissertation 9.6). */
+  /** Whether to run a pre-vote before starting an election (dissertation 9.6). */
   readonly preVote: boolean;
-  /** Whether heartbeats become rarer in an idle cluster (heartbeat-pace.ts). */
+  /** Whether to send heartbeats less often while the cluster is idle (heartbeat-pace.ts). */
   readonly idles?: boolean;
   /** How old log entries are packed in memory. Default: `defaultPacking`. */
   readonly packing?: PackingOptions;
 };
 
-/** An append that was sent and not yet acknowledged. */
+/** An append that has been sent but not yet acknowledged. */
 export type InflightAppend = {
   readonly lastIndex: LogIndex;
   readonly bytes: number;
@@ -81,62 +92,84 @@ export type InflightAppend = {
 /** The leader's view of one follower. */
 export type Progress = {
   /**
-   * Highest log index that the follower has on disk and that matches our log. It is reset to 0 if a heartbeat response
-   * shows that the follower has restarted and may have lost entries.
+   * Highest log index that the follower has on disk and that matches our log. It is reset to 0 if a
+   * heartbeat response shows that the follower has restarted and may have lost entries.
    */
   matchIndex: LogIndex;
   /** Index of the next entry to send. Always greater than `matchIndex`. */
   nextIndex: LogIndex;
   /**
-   * "probing": the leader sends one append at a time to find where the logs match.
-   * "replicating": the leader sends entries without waiting for acknowledgements, within the limits of `route`.
-   * "snapshot": the next entry was compacted; the leader sends no appends until the follower has a snapshot.
+   * The replication mode for this follower:
+   *
+   * - "probing": the leader sends one append at a time to find where the logs match.
+   * - "replicating": the leader sends entries without waiting for acknowledgments, within the
+   *   limits of `route`.
+   * - "snapshot": the next entry has been compacted, so the leader sends no appends until the
+   *   follower has installed a snapshot.
    */
   mode: "probing" | "replicating" | "snapshot";
-  /** As of the last "flush". */
+  /** The network path to the follower, as of the last "flush" input. */
   route: FollowerRoute;
-  /** Oldest first. */
+  /** Unacknowledged appends, oldest first. */
   inflight: InflightAppend[];
   inflightBytes: number;
-  /** Time until an unacknowledged append is sent again. Doubles with every retry, up to `electionMsMin`. */
+  /**
+   * Timeout after which an unacknowledged append is resent. It doubles with every retry, up to
+   * `electionMsMin`.
+   */
   resendMs: number;
-  /** When the transport was last seen to be still delivering an append. `resendMs` counts from then. */
+  /**
+   * The last time that the transport was seen still delivering an append. The `resendMs` timeout
+   * starts from this time.
+   */
   deliveringAt: Millis;
-  /** Whether its last acknowledgement was for entries that were committed already, because other followers were faster. */
+  /**
+   * Whether the follower's last acknowledgment was for entries that faster followers had already
+   * allowed the leader to commit.
+   */
   isSpare: boolean;
   lastAppendAt: Millis;
-  /** Time of the last response from the follower in this term. */
+  /** Time of the follower's last response in this term. */
   lastContactAt: Millis;
-  /** The latest heartbeat round that the follower has answered. */
+  /** The latest heartbeat round that the follower has acknowledged. */
   acknowledgedRound: number;
   /**
-   * `matchIndex` at the beginning of the current heartbeat round. A response to that round with a lower index reveals a
-   * restart.
+   * The value of `matchIndex` when the current heartbeat round began. If the response to that round
+   * reports a lower index, the follower has restarted.
    */
   matchIndexAtRound: LogIndex;
-  /** Catch-up state of a learner; null for voters. */
+  /** Catch-up state if the follower is a learner, or null if it is a voter. */
   catchUp: CatchUp | null;
 };
 
 /**
- * Catch-up rounds of a learner (dissertation 4.2.1). A round ends when the learner has all entries that the leader's
- * log had when the round began. If the last round was short, the learner can be promoted without delaying commits.
+ * Tracks a learner's catch-up rounds (dissertation 4.2.1). A round ends when the learner has all
+ * the entries that were in the leader's log when the round began. If the last round was short, the
+ * learner can be promoted without delaying commits.
  */
 export type CatchUp = { targetIndex: LogIndex; roundStartedAt: Millis; lastRoundMs: number };
 
-/** Identifies a read index request of this server. All linearizable reads that its clients send in one turn share one. */
+/**
+ * Identifies one of this server's read index requests. All linearizable reads that arrive in the
+ * same replica turn share one ID.
+ */
 export type ReadId = number;
 
-/** Source of a read index request: this server, or a follower that serves a read. */
+/**
+ * A read index request, either from this server itself or from a follower that is serving a read.
+ */
 export type ReadRequest =
   | { readonly kind: "local"; readonly readId: ReadId }
   | { readonly kind: "follower"; readonly follower: NodeId; readonly id: number };
 
-/** Read index requests at the leader (dissertation 6.4). */
+/** The read index requests that the leader is processing (dissertation 6.4). */
 export type LeaderReads = {
-  /** Requests that wait for the next heartbeat round. */
+  /** Requests waiting for the next heartbeat round. */
   pending: ReadRequest[];
-  /** Requests that wait until a quorum has answered `round`. `index` was the commit index when the round began. */
+  /**
+   * Requests waiting for a quorum to acknowledge `round`. `index` is the commit index from when
+   * that round began.
+   */
   confirming: {
     readonly round: number;
     readonly index: LogIndex;
@@ -146,34 +179,43 @@ export type LeaderReads = {
 
 export type LeadershipTransfer = {
   readonly target: NodeId;
-  /** If this server is still the leader at this time, it abandons the transfer. */
+  /** The time at which the leader abandons the transfer if it has not completed. */
   readonly deadline: Millis;
-  /** When the last `TimeoutNow` was sent; null before the first one, which waits until the target has the whole log. */
+  /**
+   * When `TimeoutNow` was last sent, or null if the leader is still waiting for the target to have
+   * the entire log.
+   */
   timeoutNowSentAt: Millis | null;
 };
 
-/** See heartbeat-pace.ts. */
+/** The leader's state for slowing down heartbeats in an idle cluster (heartbeat-pace.ts). */
 export type HeartbeatPace = {
   intervalMs: number;
-  /** By how much followers may be silent for longer than usual. */
+  /**
+   * Extra time for which followers may stay silent, because the heartbeat interval is longer than
+   * normal.
+   */
   slackMs: number;
-  /** When the last interval began that was longer than usual. */
+  /** Start time of the most recent interval that was longer than normal. */
   slowedAt: Millis;
-  /** When the leader was last seen to have work, and the end of its log then. */
+  /** When the leader last had work to do. `lastIndex` is its last log index at that time. */
   workedAt: Millis;
   lastIndex: LogIndex;
 };
 
 export type Role =
   | { readonly kind: "follower"; readonly leader: NodeId | null }
-  /** `votes` contains the answers so far: true if the server granted its vote. */
+  /**
+   * `votes` holds the responses so far: true if the server granted its vote, false if it rejected
+   * the request.
+   */
   | { readonly kind: "pre-candidate"; readonly votes: Map<NodeId, boolean> }
   | { readonly kind: "candidate"; readonly votes: Map<NodeId, boolean> }
   | Leader;
 
 export type Leader = {
   readonly kind: "leader";
-  /** All members except this server. */
+  /** Replication progress for every member except this server. */
   readonly followers: Map<NodeId, Progress>;
   /** Index of the no-op entry that this leader appended when it was elected. */
   readonly firstIndexOfTerm: LogIndex;
@@ -184,22 +226,27 @@ export type Leader = {
   round: number;
   nextHeartbeatAt: Millis;
   readonly pace: HeartbeatPace;
-  /** When a spare follower gets the entries that were held back. */
+  /** The time at which entries held back from a spare follower are due to be sent. */
   nextAppendAt: Millis;
   reads: LeaderReads;
   transfer: LeadershipTransfer | null;
 };
 
-/** Output of the steps since the last call of `drainEffects`, in order. */
+/** The output of all steps since the last call to `drainEffects`, in order. */
 export type RaftEffects = {
   readonly messages: Message[];
-  /** Reads that can be answered as soon as all entries up to `index` are applied. */
+  /** Reads that can be served as soon as all entries up to `index` have been applied. */
   readonly readsReady: { readonly readId: ReadId; readonly index: LogIndex }[];
-  /** Reads that failed because there is no leader, or the leader changed. The client can retry. */
+  /**
+   * Reads that failed because there is no leader or the leader changed. The client can retry them.
+   */
   readonly readsFailed: ReadId[];
-  /** Followers that now need a snapshot, because the entries that they need were compacted. */
+  /** Followers that need a snapshot because the entries they are missing have been compacted. */
   readonly needsSnapshot: NodeId[];
-  /** Received snapshot chunks and their acknowledgements. The replica handles them, because it has the files. */
+  /**
+   * Received snapshot chunks and chunk acknowledgments. They are passed on to the replica, which
+   * manages the snapshot files.
+   */
   readonly snapshotMessages: (SnapshotRequest | SnapshotResponse)[];
   /** Events to report to the operator. */
   readonly events: NodeEvent[];
@@ -214,26 +261,34 @@ export const createRaftEffects = (): RaftEffects => ({
   events: [],
 });
 
-/** The read index requests of a follower that are in flight, and the reads that they cover. */
+/** A follower's in-flight read index requests, and the reads that they cover. */
 export type InflightRequests = {
-  /** Id of the last request. A retry has a new id, because it also covers the reads that arrived in the meantime. */
+  /**
+   * ID of the most recent request. Each retry uses a new ID, because it also covers reads that
+   * arrived in the meantime.
+   */
   lastId: number;
   readonly leader: NodeId;
   readonly term: Term;
-  /** When the first request was sent, or the leader last responded. */
+  /**
+   * Start of the current wait: when the first request was sent, or when the leader last responded.
+   */
   waitsSince: Millis;
-  /** In the order of `requestId`, the first request that covers the read. */
+  /**
+   * The waiting reads, sorted by `requestId`, which identifies the first request that covers the
+   * read.
+   */
   reads: { readonly readId: ReadId; readonly requestId: number }[];
   retryAt: Millis;
   retryMs: number;
 };
 
-/** Reads at a follower that wait for a read index (follower-reads.ts). */
+/** Reads on a follower that are waiting for a read index (follower-reads.ts). */
 export type FollowerReads = {
-  /** Reads that no request covers yet. */
+  /** Reads that are not yet covered by a request. */
   pending: ReadId[];
   inflight: InflightRequests | null;
-  /** 0 before the first request. */
+  /** ID of the most recent read index request, or 0 if none has been sent. */
   lastRequestId: number;
 };
 
@@ -255,48 +310,65 @@ export type RaftState = {
   readonly membership: Membership;
   commitIndex: LogIndex;
   /**
-   * Highest index up to which an append of this term's leader has matched our log since this process started. Entries
-   * after it can conflict with the leader's log, so a heartbeat does not commit them. It is not persisted: a crash can
-   * undo a truncation that was not on disk yet, and the log then contains the conflicting entries again.
+   * Highest index at which an append from the current leader has matched our log since this process
+   * started. Later entries may conflict with the leader's log, so a heartbeat must not commit them.
+   *
+   * It is not persisted, because a crash can undo a truncation that was not yet on disk, which
+   * brings the conflicting entries back.
    */
   confirmedIndex: LogIndex;
   /**
-   * The latest cluster time that this server has heard from a leader, and that leader's term. If this server becomes
-   * leader and its log ends in that term, its cluster time starts at this value. Otherwise it starts at the time of the
-   * last entry. Without this field, a lease would never expire while the leader changes often and nothing is written.
+   * The latest cluster time that this server has received from a leader, and that leader's term. If
+   * this server becomes leader and its log ends in that term, it resumes cluster time from this
+   * value. Otherwise it resumes from the time of the last entry.
+   *
+   * Without this field, leases would never expire while leadership changes often and nothing is
+   * written.
    */
   lastClusterTime: { readonly term: Term; readonly time: Millis };
-  /** Highest index up to which this server's log is on its own disk. */
+  /** Highest log index that has been synced to this server's disk. */
   durableIndex: LogIndex;
-  /** Read index requests of this server while it is not the leader. */
+  /** This server's own read index requests while it is not the leader. */
   readonly followerReads: FollowerReads;
-  /** When the next election timeout ends. */
+  /** The time at which the current election timeout expires. */
   electionDeadline: Millis;
-  /** When the last append, heartbeat or snapshot chunk from the leader of the current term arrived. */
+  /** When the last append, heartbeat or snapshot chunk arrived from the current term's leader. */
   lastLeaderContactAt: Millis;
-  /** By how much the leader may be silent for longer than usual, because it is idle. */
+  /**
+   * Extra time for which the leader may stay silent, because it is idle and sending fewer
+   * heartbeats.
+   */
   leaderSlackMs: number;
-  /** Set when the port of the leader of `term` was reported as closed (closed-port.ts). */
+  /**
+   * Set when the leader's port has been reported as closed. The hint is valid only in `term`, and
+   * expires at `until` (closed-port.ts).
+   */
   closedPort: { readonly term: Term; readonly until: Millis } | null;
   /**
-   * The last leader of any term, and when this server heard from it. Used only in the events that explain an election
-   * to the operator.
+   * The most recent leader of any term, and when this server last heard from it. Used only in the
+   * events that explain an election to the operator.
    */
   readonly lastLeader: { id: NodeId | null; heardAt: Millis };
   effects: RaftEffects;
 };
 
-/** What a restarted server has read from its disk. */
+/** The state that a server reads back from disk when it restarts. */
 export type RecoveredState = {
   readonly hardState: HardState;
-  /** The entry before the first one in `entries`; `zeroEntryId` if the log was never compacted. */
+  /**
+   * The entry before the first one in `entries`, or `zeroEntryId` if the log has never been
+   * compacted.
+   */
   readonly base: EntryId;
-  /** Cluster time at the end of the snapshot, if there is one. Used only while the log has no entries. */
+  /**
+   * Cluster time at the end of the snapshot, if there is one. Used only while the log has no
+   * entries.
+   */
   readonly baseTime?: Millis;
   readonly entries: readonly Entry[];
-  /** The configuration in force at `base`. */
+  /** The configuration that was active at `base`. */
   readonly configuration: Configuration;
-  /** At least these entries are committed. */
+  /** A lower bound for the commit index. */
   readonly commitIndex: LogIndex;
 };
 
@@ -338,7 +410,7 @@ export function createRaftState(
   return state;
 }
 
-/** Only the leader of the current term sends these. */
+/** Message kinds that only the current term's leader may send. */
 const leaderMessages: ReadonlySet<Message["kind"]> = new Set([
   ...(["append-request", "heartbeat", "timeout-now", "read-index-response"] as const),
 ]);
@@ -358,7 +430,10 @@ export const reportEvent = (
   state.effects.events.push({ code, text, ...details });
 };
 
-/** Starts a new election timeout. It is random, so that few servers campaign at the same time (§5.2). */
+/**
+ * Restarts the election timer. The timeout is randomized so that servers rarely start elections at
+ * the same time (§5.2).
+ */
 export function resetElectionTimer(state: RaftState): void {
   const { electionMsMin, electionMsMax } = state.settings.timing;
   const timeoutMs = between(state.random, { min: electionMsMin, max: electionMsMax });
@@ -372,7 +447,8 @@ export function knownLeader(state: RaftState): NodeId | null {
 }
 
 /**
- * A new leader starts with `nextIndex` = last index + 1 for every follower and corrects it by probing (paper Fig. 2).
+ * Returns the initial replication state for a follower. The leader starts with `nextIndex` just
+ * past its last entry and corrects it by probing (paper Fig. 2).
  */
 export const initialProgress = (state: RaftState): Progress => ({
   matchIndex: noIndex,
