@@ -1,6 +1,7 @@
 /**
- * The package `rusty-boat/testing`: a cluster for tests, in the process of the test (docs/guides/testing.md). The nodes and the
- * clients are the real ones. Their clock, network and disks are simulated.
+ * Entry point of `rusty-boat/testing`, which runs a cluster inside the test process
+ * (docs/guides/testing.md). The nodes and clients run the real code, but their clocks, network and
+ * disks are simulated.
  */
 
 import { type Address, formatAddress } from "./base/address.ts";
@@ -21,21 +22,27 @@ import { SimCluster } from "./simulator/cluster.ts";
 import { randomDelays, type SimNetwork } from "./simulator/network.ts";
 import { type SimServer, storeOf } from "./simulator/server.ts";
 
-/** Options of `testCluster`. */
+/** Options for `testCluster`. */
 export type TestClusterOptions = {
-  /** Number of nodes. Their ids begin at 1. Default: 3. */
+  /** Number of nodes. Node IDs start at 1. Default: 3. */
   readonly nodes?: number;
-  /** Decides how long datagrams take, and which node becomes the leader. The same seed gives the same run. Default: 1. */
+  /**
+   * Random seed that determines network delays and which node becomes the leader. The same seed
+   * always produces the same run. Default: 1.
+   */
   readonly seed?: number;
 };
 
-/** A node by its id, or a client. */
+/** A node (identified by its ID) or a client. */
 export type Participant = number | Boat;
 
-/** `"10s"`, `"250ms"`, `"1h30m"`, or a number of milliseconds. */
+/**
+ * A duration, given as a string such as `"10s"`, `"250ms"` or `"1h30m"`, or as a number of
+ * milliseconds.
+ */
 export type Duration = number | `${number}${string}`;
 
-/** Starts a cluster and waits until it has a leader. */
+/** Starts a simulated cluster and waits until it has elected a leader. */
 export async function testCluster(options: TestClusterOptions = {}): Promise<TestCluster> {
   Boat.checkFields(options, ["nodes", "seed"], "testCluster");
   const cluster = new TestCluster(options);
@@ -43,16 +50,23 @@ export async function testCluster(options: TestClusterOptions = {}): Promise<Tes
   return cluster;
 }
 
-/** Time in which a cluster elects a leader if a majority of its nodes can communicate. */
+/**
+ * How long to wait for an election. This is enough as long as a majority of the nodes can
+ * communicate.
+ */
 const electionMsMax = 60_000;
 const pollMs = 10;
 /**
- * Time that passes after a change of the time of day, while there is a leader. `min` is enough for
- * a few requests, one after the other. `max` ends the wait for clients that are never idle.
+ * How long to let the cluster react after the wall clock changes, counting only time with a leader.
+ * `min` is enough for a few sequential requests. `max` bounds the wait for clients that never
+ * become idle.
  */
 const reactionMs = { min: 100, max: 5000 };
 const openChannels: ClientMachine["openChannels"] = (options) => new SecureChannels(options);
-/** The elections of production with fewer heartbeats, which take most of the time of `advance`. */
+/**
+ * Production election timeouts, but with less frequent heartbeats, because simulating heartbeats is
+ * most of the cost of `advance`.
+ */
 const timing: RaftTiming = { ...defaultRaftTiming, heartbeatMs: 200 };
 
 function msOf(duration: Duration): number {
@@ -61,12 +75,12 @@ function msOf(duration: Duration): number {
   return ms;
 }
 
-/** A simulated cluster, from `testCluster`. */
+/** A simulated cluster for tests. Create one with `testCluster`. */
 export class TestCluster {
   readonly #cluster: SimCluster;
   readonly #time: SimulatedTime;
   readonly #machines = new Map<Boat, SimulatedMachine>();
-  /** The pairs of nodes that a partition separates, in both orders. */
+  /** The pairs of nodes that are separated by a partition. Each pair is stored in both orders. */
   readonly #cuts = new Set<`${number} ${number}`>();
   #clientCount = 0;
 
@@ -83,7 +97,10 @@ export class TestCluster {
     this.#cluster.start();
   }
 
-  /** Opens a client. Use one for each process that the test simulates. It is an operator, unless `secret` is from `createKey` or `childKey`. */
+  /**
+   * Connects a new client. Use one client for each process that the test simulates. The client has
+   * operator permissions, unless you pass a `secret` from `createKey` or `childKey`.
+   */
   async connect(options: Pick<ConnectOptions, "timeoutMs" | "secret"> = {}): Promise<Boat> {
     Boat.checkFields(options, ["timeoutMs", "secret"], "connect");
     const keys = options.secret === undefined ? wellKnownKeys : Boat.keysOfSecret(options.secret);
@@ -104,7 +121,8 @@ export class TestCluster {
       machine,
     };
     const boat = await Boat.open(target, options.timeoutMs);
-    // A paused client cannot release anything, and time does not pass for it.
+    // A paused client cannot release anything and its timers do not fire, so disposing it closes it
+    // first.
     const dispose = boat.dispose.bind(boat);
     boat.dispose = ((...options: []) => {
       if (machine.isPaused) boat.close();
@@ -114,34 +132,44 @@ export class TestCluster {
     return boat;
   }
 
-  /** Simulated milliseconds since the start. */
+  /** Simulated time since the cluster started, in milliseconds. */
   get now(): number {
     return this.#cluster.clock.now();
   }
 
   /**
-   * Lets this much time pass. Otherwise time passes only while a call to the cluster has not ended. It may be used like a sleep, also
-   * several times at once.
+   * Advances simulated time by `duration`. Outside of this method, time only passes while a call to
+   * the cluster is pending. You can use it like a sleep function, even from several tasks
+   * concurrently.
    */
   async advance(duration: Duration): Promise<void> {
     await this.#time.sleep(msOf(duration));
   }
 
-  /** The time of day of all nodes and clients, in milliseconds like `Date.now()`. It begins at 2030-01-01T00:00:00Z. */
+  /**
+   * The simulated wall-clock time of all nodes and clients, in Unix milliseconds like `Date.now()`.
+   * It starts at 2030-01-01T00:00:00Z.
+   */
   get timeOfDay(): number {
     return Math.floor(this.#time.unixMs());
   }
 
   /**
-   * Moves the time of day forward at once, by weeks if need be. TTLs, delays of jobs and windows of rate limits count this time.
-   * Locks, leases and running jobs do not, so their holders keep them. Then it waits until the cluster and
-   * its clients have reacted: 100 ms, or longer if they elect a leader or are still busy.
+   * Jumps the wall clock forward instantly, even by weeks. The skipped time counts toward TTLs, job
+   * delays and rate limit windows. It does not count toward locks, leases or running jobs, so their
+   * holders keep them.
+   *
+   * Resolves once the cluster and its clients have reacted. That takes 100 ms of simulated time, or
+   * longer if an election is in progress or clients are still busy.
    */
   skip(duration: Duration): Promise<void> {
     return this.setTimeOfDay(this.#time.unixMs() + msOf(duration));
   }
 
-  /** Like `skip`, to this moment. If it is earlier, the clocks are set back, and durations keep running. */
+  /**
+   * Like `skip`, but sets the wall clock to the given time. If that time is in the past, the clocks
+   * are set back, but TTLs and other durations keep counting down.
+   */
   async setTimeOfDay(moment: Date | number): Promise<void> {
     const unixMs = moment instanceof Date ? moment.getTime() : moment;
     if (!(Number.isFinite(unixMs) && unixMs >= 0))
@@ -156,7 +184,8 @@ export class TestCluster {
   async #awaitReaction(): Promise<void> {
     const electionEnd = this.now + electionMsMax;
     let since = this.now;
-    // A client can be idle for a moment between two requests, so one look is not enough.
+    // A client can be briefly idle between two requests, so it must be idle in two consecutive
+    // checks.
     let idleLooks = 0;
     for (;;) {
       const connected = this.#nodesWithMajority();
@@ -171,7 +200,7 @@ export class TestCluster {
     }
   }
 
-  /** The nodes that can be the leader. */
+  /** Returns the active nodes that can reach a majority, and could therefore be the leader. */
   #nodesWithMajority(): SimServer[] {
     const { servers } = this.#cluster;
     const active = [...servers.values()].filter((node) => node.isRunning && !node.isPaused);
@@ -181,7 +210,10 @@ export class TestCluster {
     });
   }
 
-  /** A client that is paused, or cannot reach a leader, cannot react. */
+  /**
+   * Returns whether any client has pending requests or undelivered watch events. Clients that are
+   * paused or cannot reach the leader are ignored, because they cannot make progress.
+   */
   #hasBusyClient(leader: SimServer | undefined): boolean {
     if (leader === undefined) return false;
     const address = this.#cluster.addressName(leader.id);
@@ -189,14 +221,18 @@ export class TestCluster {
     let isBusy = false;
     for (const machine of this.#machines.values()) {
       if (machine.isPaused || machine.unreachable.has(address)) continue;
-      // A watch whose keys have not changed would learn that only with its next keep-alive.
+      // If none of a watch's keys have changed, it would not learn that until its next keep-alive,
+      // so request a progress update now.
       if (lagging.has(machine)) machine.client?.askForProgress();
       isBusy ||= lagging.has(machine) || machine.client?.hasPendingRequests === true;
     }
     return isBusy;
   }
 
-  /** Waits until there is a leader, and returns its id. */
+  /**
+   * Waits until there is a leader and returns its node ID. Throws a `no-leader` error if none is
+   * elected within 60 seconds of simulated time.
+   */
   async leader(): Promise<number> {
     const end = addMs(this.#cluster.clock.now(), electionMsMax);
     while (this.#cluster.clock.now() < end) {
@@ -210,19 +246,25 @@ export class TestCluster {
     });
   }
 
-  /** Kills the process of the leader, and returns its id. */
+  /** Kills the leader's process and returns its node ID. */
   async killLeader(): Promise<number> {
     const id = await this.leader();
     this.kill(id);
     return id;
   }
 
-  /** Kills the process of a node. Its files remain. To simulate the death of a client's process, close the client. */
+  /**
+   * Kills a node's process, leaving its files intact. To simulate a client process dying, close
+   * that client instead.
+   */
   kill(node: number): void {
     this.#cluster.server(node).kill();
   }
 
-  /** Starts a node again; if it runs, kills it first. Without an argument: starts all nodes that do not run. */
+  /**
+   * Restarts a node, killing it first if it is running. If no node is given, starts all stopped
+   * nodes.
+   */
   restart(node?: number): void {
     const { servers } = this.#cluster;
     if (node !== undefined && this.#cluster.server(node).isRunning) this.kill(node);
@@ -232,14 +274,15 @@ export class TestCluster {
     this.#time.start();
   }
 
-  /** @internal Replaces the cluster by a new, empty one at the same addresses. */
+  /** @internal Replaces the cluster with a new, empty one at the same addresses. */
   reinstall(): void {
     this.#cluster.reinstall();
     this.#time.start();
   }
 
   /**
-   * Cuts the connections between the groups, until `heal`. Nodes and clients in no group reach all others.
+   * Creates a network partition between the groups, which lasts until `heal` is called. Nodes and
+   * clients that are not in any group can still reach all nodes.
    *
    *     cluster.partition([1, worker], [2, 3]);
    */
@@ -257,7 +300,7 @@ export class TestCluster {
     });
   }
 
-  /** Ends all partitions. */
+  /** Removes all network partitions. */
   heal(): void {
     this.#cluster.network.rules.clear();
     this.#cuts.clear();
@@ -265,15 +308,16 @@ export class TestCluster {
   }
 
   /**
-   * Stops a node or a client until `resume`, like a long garbage collection or a suspended machine. A client that is paused
-   * notices nothing, not even that its lock is lost.
+   * Freezes a node or client until `resume` is called, simulating a long garbage collection pause
+   * or a suspended machine. A paused client does not notice anything, not even the loss of its
+   * lock.
    */
   pause(participant: Participant): void {
     if (typeof participant === "number") this.#cluster.server(participant).pause();
     else this.#machineOf(participant).pause();
   }
 
-  /** Continues a node or a client that was paused. */
+  /** Resumes a paused node or client. */
   resume(participant: Participant): void {
     if (typeof participant === "number") this.#cluster.server(participant).resume();
     else this.#machineOf(participant).resume();
@@ -294,30 +338,39 @@ export class TestCluster {
   }
 }
 
-/** A promise that is waited for. */
+/** A pending promise that a client or the test is waiting for. */
 type Wait = {
-  /** null: the test itself. */
+  /** The machine of the waiting client, or null if the test itself is waiting. */
   readonly machine: SimulatedMachine | null;
-  /** Only for a watch: see `ClientMachine.wait`. */
+  /**
+   * Returns the revision that a watch is waiting for. Only set for watches (see
+   * `ClientMachine.wait`).
+   */
   readonly nextChange?: (() => Revision) | undefined;
 };
 
-/** Events between two turns of the runtime's event loop, if no client gets anything. */
+/**
+ * Maximum number of simulated events to run per iteration of the real event loop. An event for a
+ * client ends the batch early.
+ */
 const eventsPerTurnMax = 1000;
 
-/** `setImmediate` as it is before a test replaces the timers. */
+/** The real `setImmediate`, captured before a test can install fake timers. */
 const { setImmediate: nextTurn } = globalThis;
 
 /**
- * Runs the simulation while the code of the test waits for it. After each event that concerns a client, the code of the test continues before the
- * time does.
+ * Runs the simulation while the test is waiting for it. After each event that affects a client, the
+ * test's code gets to run before simulated time advances any further.
  */
 class SimulatedTime implements Clock {
   readonly #cluster: SimCluster;
   readonly #waits = new Set<Wait>();
   #isRunning = false;
   #hasClientTurn = false;
-  /** Highest revision that a node has had. A node that starts again reads it from its disk, for which time must pass. */
+  /**
+   * The highest revision that any node has reached. It is remembered here because a restarted node
+   * needs simulated time to recover its revision from disk.
+   */
   #lastChange = noRevision;
 
   constructor(cluster: SimCluster) {
@@ -351,7 +404,10 @@ class SimulatedTime implements Clock {
     return promise;
   }
 
-  /** Call it when a promise may be waited for from now on. */
+  /**
+   * Starts running the simulation if it is not already running. Call this whenever a pending
+   * promise may need simulated time to pass.
+   */
   start(): void {
     if (!this.#isRunning) nextTurn(this.#run);
     this.#isRunning = true;
@@ -370,7 +426,9 @@ class SimulatedTime implements Clock {
     nextTurn(this.#run);
   };
 
-  /** The machines with a loop over a watch that has not reached the last revision. */
+  /**
+   * Returns the machines that are waiting on a watch that has not caught up to the latest revision.
+   */
   machinesWithUnreportedChanges(): Set<SimulatedMachine | null> {
     const machines = new Set<SimulatedMachine | null>();
     for (const { machine, nextChange } of this.#waits)
@@ -387,9 +445,9 @@ class SimulatedTime implements Clock {
   }
 }
 
-/** The machine of one client. */
+/** The simulated machine that one client runs on. */
 class SimulatedMachine implements ClientMachine {
-  /** Addresses of nodes. */
+  /** Addresses of the nodes that this machine is partitioned from. */
   readonly unreachable = new Set<string>();
   isPaused = false;
   client: Client | null = null;
@@ -431,7 +489,10 @@ class SimulatedMachine implements ClientMachine {
     return () => void this.#skipListeners.delete(listener);
   };
 
-  /** The first client belongs to the Boat. `status` opens further clients for a moment. */
+  /**
+   * Remembers the first client opened, which is the Boat's own. `status` briefly opens additional
+   * clients.
+   */
   readonly onOpened = (client: Client): void => {
     this.client ??= client;
   };

@@ -1,4 +1,4 @@
-/** A simulated client: the real ClientCore on the simulated network. */
+/** A simulated client, which runs the real ClientCore on the simulated network. */
 
 import type { Address } from "../base/address.ts";
 import {
@@ -44,7 +44,7 @@ export type SimClientOptions = {
   readonly keys: RoleKeys;
   readonly datagramBytesMax: number;
   readonly storeLimits: StoreLimits;
-  /** Like a client of a release without streams. */
+  /** Whether to behave like a client from an older release that does not support streams. */
   readonly isOld?: boolean;
 };
 
@@ -101,7 +101,7 @@ export function openSocket(
   return { send, streamTo: channels.streamTo, probePort: (to) => socket.probePort?.(to), close };
 }
 
-/** A request with its operation, times and result, for checkers. */
+/** A record of a request's operation, timing and result, for the simulator's checkers. */
 export type SimRequest = {
   readonly operation: Operation;
   readonly startedAt: Millis;
@@ -114,17 +114,20 @@ export type SimRequestOptions = {
   readonly consistency?: ReadConsistency;
   readonly ageMsMax?: number | undefined;
   readonly timeoutMs?: number;
-  /** Id of an earlier attempt whose outcome is unknown. */
+  /** The request ID of an earlier attempt whose outcome is unknown. */
   readonly retryOf?: RequestId | null;
   readonly onBehalfOf?: string | undefined;
-  /** For an invalid operation, it is called before `submit` returns. */
+  /**
+   * Called with the request's result. If the operation is invalid, this happens before `submit`
+   * returns.
+   */
   readonly onResult?: SimRequest["onResult"];
 };
 
 export type SimWatchConsumer = {
-  /** Delay until the application reads events that have arrived. Default: it reads them at once. */
+  /** How long the simulated application waits before it reads new events. Default: 0. */
   readonly readDelayMs?: number;
-  /** Called with all events since the last call, up to the revision before `next`. */
+  /** Called with all events since the previous call, up to but not including revision `next`. */
   readonly onEvents: (events: readonly KeyVersion[], next: Revision) => void;
   readonly onEnded: (ended: WatchEnded) => void;
 };
@@ -146,7 +149,7 @@ export class SimClient {
     this.#clock = clock;
     this.address = address;
     const { sessionWindow, sessionIdleMs } = storeLimits;
-    // The clocks of servers may run at twice the rate.
+    // The idle limit has a safety margin, because simulated server clocks may run twice as fast.
     const session = { sessionWindow, sessionIdleMsMax: sessionIdleMs / 4 };
     const streamTo: StreamTo = (to, receiver) => this.#socket.streamTo(to, receiver);
     const isOld = options.isOld === true;
@@ -170,7 +173,10 @@ export class SimClient {
     });
   }
 
-  /** Submits a request. `result` is set when the outcome is known, at the latest at the deadline. */
+  /**
+   * Submits a request. Its `result` is set once the outcome is known, or at the deadline at the
+   * latest.
+   */
   submit(operation: Operation, options: SimRequestOptions = {}): SimRequest {
     const { consistency = "linearizable", timeoutMs = 10_000, retryOf = null, ageMsMax } = options;
     const { onResult = () => {}, onBehalfOf } = options;
@@ -186,7 +192,10 @@ export class SimClient {
     return request;
   }
 
-  /** The callbacks are never called before this returns, or after `close`. */
+  /**
+   * Starts a watch. The consumer's callbacks are never called before this method returns or after
+   * `close`.
+   */
   watch(options: WatchOptions, consumer: SimWatchConsumer): SimWatch {
     const { watches } = this.#core;
     const watch = watches.add(options, this.#clock.now());
@@ -213,8 +222,8 @@ export class SimClient {
   }
 
   /**
-   * Ends the process: pending requests are completed with the outcome known so far. The client
-   * cannot be used afterwards.
+   * Simulates the client process exiting. Pending requests complete with whatever outcome is known
+   * so far. The client cannot be used afterwards.
    */
   close(): void {
     this.#isClosed = true;
@@ -225,7 +234,10 @@ export class SimClient {
     this.#socket.close();
   }
 
-  /** So the watches that begin in one event share a subscription, as those of a real client do. */
+  /**
+   * Schedules a flush for after the current event. Deferring it lets watches that start in the same
+   * event share a subscription, as they do in a real client.
+   */
   #flushSoon(): void {
     if (!this.#isClosed) this.#wakeAt(this.#clock.now());
   }
@@ -242,7 +254,7 @@ export class SimClient {
     const { datagrams, completed, wakeAt } = this.#core.drainOutput();
     this.#socket.send(datagrams);
     this.#wakeAt(wakeAt);
-    // Must come last: a callback may submit the next request.
+    // Callbacks must run last, because they may submit another request.
     this.#complete(completed);
     for (const watch of this.#core.watches.drainUpdated()) this.#onWatchUpdate(watch);
   }

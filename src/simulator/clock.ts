@@ -1,6 +1,6 @@
 /**
- * Simulated clock. Time advances only from one scheduled event to the next. Events with the same
- * time run in the order in which they were scheduled, so that a run depends only on its seed.
+ * The simulated clock. Time jumps from one scheduled event to the next. Events scheduled for the
+ * same time run in the order in which they were added, so a run depends only on its seed.
  */
 import { assert } from "../base/assert.ts";
 import type { Clock } from "../base/clock.ts";
@@ -8,15 +8,15 @@ import { addMs, type Millis, millis, noDeadline } from "../base/ids.ts";
 
 type Alarm = { readonly at: Millis; callback: (() => void) | null };
 
-/** The time of day at which every simulation begins: 2030-01-01T00:00:00Z. */
+/** The wall-clock time at which every simulation starts: 2030-01-01T00:00:00Z. */
 export const simulatedEpochMs = 1_893_456_000_000;
 
 export class SimClock implements Clock {
   #time: Millis = millis(0);
-  /** The next alarm is the last one. */
+  /** Pending alarms, sorted so that the next one to fire is at the end. */
   readonly #alarms: Alarm[] = [];
 
-  /** The true time of day at time 0. */
+  /** The true wall-clock time at simulation time 0, in Unix milliseconds. */
   epochMs = simulatedEpochMs;
 
   readonly now = (): Millis => this.#time;
@@ -26,7 +26,8 @@ export class SimClock implements Clock {
   readonly scheduleAt = (time: Millis, callback: () => void): (() => void) => {
     const at = time > this.#time ? time : this.#time;
     const alarm: Alarm = { at, callback };
-    // Before all alarms with the same time, so that it runs after them.
+    // Alarms fire from the end of the array, so inserting before other alarms with the same time
+    // makes this one run after them.
     if (at < Number.POSITIVE_INFINITY) this.#alarms.splice(this.#countAfter(at), 0, alarm);
     return () => {
       alarm.callback = null;
@@ -39,7 +40,7 @@ export class SimClock implements Clock {
     this.scheduleAt(addMs(this.#time, ms), callback);
   }
 
-  /** Number of alarms that are later than this time. */
+  /** Returns the number of alarms scheduled later than `time`. */
   #countAfter(time: Millis): number {
     let low = 0;
     let high = this.#alarms.length;
@@ -51,7 +52,7 @@ export class SimClock implements Clock {
     return low;
   }
 
-  /** Advances the time by `ms` and runs all events that are due. */
+  /** Advances the clock by `ms`, running all events that become due. */
   advance(ms: number): void {
     const end = addMs(this.#time, ms);
     while ((this.#alarms.at(-1)?.at ?? noDeadline) <= end) this.runNext();
@@ -69,13 +70,16 @@ export class SimClock implements Clock {
   }
 }
 
-/** Alarm times are rounded up to this resolution, so that no alarm is early because of rounding. */
+/**
+ * Alarm times are rounded up to a multiple of `1 / unitsPerMs` milliseconds, so that rounding
+ * errors never make an alarm fire early.
+ */
 const unitsPerMs = 1024;
 
 /**
- * The clock of one simulated machine. It can run faster or slower than the simulation clock and can
- * jump ahead, like the clock of a suspended machine. It never goes back, as base/clock.ts
- * guarantees.
+ * The clock of one simulated machine. It can run faster or slower than the simulation clock, and it
+ * can jump ahead, like the clock of a suspended machine. It never goes backward, as required by
+ * base/clock.ts.
  */
 export class LocalClock implements Clock {
   readonly #simulationClock: Clock;
@@ -101,7 +105,10 @@ export class LocalClock implements Clock {
 
   readonly defer = (callback: () => void): void => this.#simulationClock.defer(callback);
 
-  /** Alarms that are already set keep their old time; the caller sets them again. */
+  /**
+   * Changes the clock's speed. Existing alarms are not adjusted, so the caller must reschedule
+   * them.
+   */
   setRate(rate: number): void {
     assert(rate > 0, "a clock runs");
     this.#restart(this.now());

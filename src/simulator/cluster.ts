@@ -1,6 +1,6 @@
 /**
- * A simulated cluster with its clients in one process and in simulated time. The same seed gives
- * the same run.
+ * A simulated cluster and its clients, running in one process in simulated time. The same seed
+ * always produces the same run.
  */
 import { type Address, formatAddress } from "../base/address.ts";
 import { must } from "../base/assert.ts";
@@ -19,7 +19,7 @@ import { SimClock } from "./clock.ts";
 import { dropOneWay, SimNetwork } from "./network.ts";
 import { SimServer, type SimServerSettings } from "./server.ts";
 
-/** The last entry before the run. Index 0: a new cluster. */
+/** The last log entry from before the simulation starts. Index 0 means a new cluster. */
 export type LogStart = EntryId & { readonly time: Millis };
 
 export const newLog: LogStart = { index: noIndex, term: noTerm, time: millis(0) };
@@ -31,16 +31,16 @@ export type SimClusterOptions = {
   /** Number of initial members. */
   readonly servers: number;
   /**
-   * Number of further servers, which know no members and may be added later. Their ids follow those
-   * of the members.
+   * Number of extra servers, which start with an empty configuration and can be added to the
+   * cluster later. Their IDs follow the members' IDs.
    */
   readonly spares?: number;
-  /** Host of all addresses. */
+  /** The host used for all server and client addresses. Default: 127.0.0.1. */
   readonly host?: string;
-  /** The last entry in the logs of the initial members. Default: they are empty. */
+  /** The last entry in the initial members' logs. By default, the logs are empty. */
   readonly start?: LogStart;
   readonly settings?: Partial<SharedSettings>;
-  /** If true, every second client has a release without streams. */
+  /** If true, every other client simulates an older release that does not support streams. */
   readonly hasOldClients?: boolean;
 };
 
@@ -50,7 +50,7 @@ const firstClientPort = 20_000;
 const defaultSettings: SharedSettings = {
   timing: defaultRaftTiming,
   preVote: true,
-  // So small that most logs contain both packed and unpacked entries.
+  // These values are small enough that most logs contain both packed and unpacked entries.
   packing: { entriesPerBlock: 4, recentCount: 3 },
   datagramBytesMax: 60_000,
   segmentBytesMax: 64 << 20,
@@ -97,8 +97,8 @@ export class SimCluster {
   }
 
   /**
-   * Lets a server begin as if it had run for years: with a snapshot of an empty store at a high log
-   * index, term and cluster time.
+   * Sets up a server's disk as if it had been running for years, with a snapshot of an empty store
+   * at a high log index, term and cluster time.
    */
   #writeInitialLog(node: NodeId, { index, term, time }: LogStart): void {
     const cluster = this.clusterId;
@@ -108,7 +108,7 @@ export class SimCluster {
     encoder.end();
     const bytes = [encoder.drain().slice()];
     installRepairedJournal(this.server(node).disk, {
-      // New servers draw incarnations up to 2^32, so these are unique.
+      // New servers pick random incarnations up to 2^32, so these values cannot collide with them.
       identity: { node, cluster, incarnation: 2 ** 33 + node },
       configuration,
       segment: 0,
@@ -128,7 +128,10 @@ export class SimCluster {
     for (const server of this.servers.values()) server.start();
   }
 
-  /** Starts the initial members again with empty disks: a new installation at the same addresses, with the same cluster id. */
+  /**
+   * Wipes every server's disk and restarts it, simulating a fresh installation with the same
+   * addresses and cluster ID.
+   */
   reinstall(): void {
     for (const server of this.servers.values()) {
       if (server.isRunning) server.kill();
@@ -146,25 +149,31 @@ export class SimCluster {
     return { host: this.#host, port: firstPort + id - 1 };
   }
 
-  /** The address of a server as the rules of the network see it. */
+  /** Returns a server's address in the string form used by network rules. */
   addressName(id: number): string {
     return formatAddress(this.addressOf(nodeId(id)));
   }
 
-  /** Servers that currently consider themselves leader. There can be several, in different terms. */
+  /**
+   * Returns the servers that currently believe they are the leader. There can be several, in
+   * different terms.
+   */
   leaders(): readonly SimServer[] {
     return [...this.servers.values()].filter(
       (server) => server.replica?.state.role.kind === "leader",
     );
   }
 
-  /** Like `leaders`, the highest term first. */
+  /** Like `leaders`, but sorted with the highest term first. */
   leadersByTerm(): readonly SimServer[] {
     const termOf = ({ replica }: SimServer): number => replica?.state.term ?? 0;
     return this.leaders().toSorted((a, b) => termOf(b) - termOf(a));
   }
 
-  /** Advances the time until `done` returns true. Returns false if that takes longer than `ms`. */
+  /**
+   * Advances the clock until `done` returns true. Returns false if that does not happen within
+   * `ms`.
+   */
   runUntil(done: () => boolean, ms: number): boolean {
     const end: Millis = addMs(this.clock.now(), ms);
     while (this.clock.now() < end) {
@@ -181,15 +190,19 @@ export class SimCluster {
     this.network.rules.add(dropOneWay(names(other), names(one)));
   }
 
-  /** `keys`: instead of the secret of the cluster. Such a client has this release. */
+  /**
+   * Creates a client. If `keys` is given, the client uses them instead of the cluster's secret, and
+   * never simulates an older release.
+   */
   client(keys?: RoleKeys): SimClient {
     const options = this.#newClientOptions();
     return new SimClient(keys === undefined ? options : { ...options, keys, isOld: false });
   }
 
   /**
-   * The nodes that a new client is given: the initial members and the present ones. With the initial ones alone, a client
-   * that starts after all of them have left would find no node.
+   * Returns the nodes that a new client is configured with: both the initial and the current
+   * members. With only the initial members, a client that starts after all of them have left would
+   * not find any node.
    */
   #knownMembers(): ReadonlySet<NodeId> {
     const ids = new Set(this.#initialMembers);
@@ -200,7 +213,10 @@ export class SimCluster {
     return ids;
   }
 
-  /** Options for a new client. It learns the addresses of later members. */
+  /**
+   * Returns the options for a new client. The client discovers members that are added later on its
+   * own.
+   */
   #newClientOptions(): SimClientOptions {
     const address = { host: this.#host, port: firstClientPort + this.#clientCount };
     this.#clientCount += 1;

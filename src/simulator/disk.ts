@@ -1,18 +1,21 @@
 /**
- * Simulated disk: a directory in memory that is as unreliable as the contract of Disk permits. For
- * file contents and for directory entries it keeps both what readers see and what survives a power
- * cut.
+ * A simulated disk: an in-memory directory that is as unreliable as the Disk contract allows. For
+ * both file contents and directory entries, it tracks what readers see and what would survive a
+ * power cut.
  *
- * A power cut keeps all synced bytes. The following are random:
- *   - unsynced bytes: lost, kept, kept up to some offset, kept in some sectors (the others contain
- *   zeros, random or old bytes), or replaced by zeros or random bytes. If they replace synced
- *   zeros, the file keeps its size
- *   - creates, renames and removes since the last syncFolder: the first few happened, or any subset
+ * All synced bytes survive a power cut. Everything else is decided at random:
  *
- * Beyond that contract, it can return wrong bytes from one read (`misreads`), lose synced bytes at the end of a
- * file (`loseEnd`), and be copied slowly while it is written (`copySlowly`).
+ * - Unsynced bytes may be lost, kept, kept up to some offset, kept only in some sectors (the others
+ *   then contain zeros, random bytes or old bytes), or replaced with zeros or random bytes. If they
+ *   overwrote synced zeros, the file keeps its size.
+ * - Of the creates, renames and removes since the last `syncFolder`, either a prefix or an
+ *   arbitrary subset survives.
  *
- * Randomness and faults are passed in, so that a run is reproducible.
+ * The disk can also go beyond that contract. It can return wrong bytes from a read (`misreads`),
+ * lose synced bytes at the end of a file (`loseEnd`), and be copied slowly while it is being
+ * written to (`copySlowly`).
+ *
+ * Randomness and faults are injected, so runs are reproducible.
  */
 import { assert, must, unreachable } from "../base/assert.ts";
 import { bytesEqual } from "../base/bytes.ts";
@@ -29,33 +32,44 @@ import {
 import type { ByteSource } from "../storage/record-reader.ts";
 import { pick, randomBytes } from "./distributions.ts";
 
-/** What goes wrong with an operation. */
+/** A fault to inject into a disk operation. */
 export type DiskFault =
-  /** The operation does not happen. For startSync: the sync does not start. */
+  /** The operation fails without any effect. For `startSync`, the sync never starts. */
   | { readonly kind: "refused"; readonly code: DiskErrorCode }
-  /** create, append and extend: `bytes` bytes are written, then the operation fails. */
+  /**
+   * The operation fails after writing `bytes` bytes. Applies to `create`, `append` and `extend`.
+   */
   | { readonly kind: "partial-write"; readonly code: DiskErrorCode; readonly bytes: number }
   /**
-   * sync, startSync and startFolderSync: the sync fails. Later syncs succeed, but do not write the data that this
-   * one lost.
+   * The sync fails. Later syncs succeed, but do not write the data that this one lost. Applies to
+   * `sync`, `startSync` and `startFolderSync`.
    */
   | { readonly kind: "sync-lost" }
-  /** Power is cut before the operation. The caller of the disk gets a PowerCut. */
+  /** Power is cut just before the operation, which throws a PowerCut. */
   | { readonly kind: "power-cut" };
 
-/** Thrown through all code of the simulated machine and caught by the simulator. */
+/**
+ * Signals a power cut. It propagates through all of the simulated machine's code and is caught by
+ * the simulator.
+ */
 export class PowerCut extends Error {
   override readonly name = "PowerCut";
 }
 
-/** Called before every operation that changes the disk. `count` starts at 1. */
+/**
+ * Decides which fault to inject, if any. Called before every operation that modifies the disk.
+ * `count` starts at 1.
+ */
 export type DiskFaultPlan = (operation: {
   readonly count: number;
   readonly kind: DiskOperation;
   readonly file: string;
 }) => DiskFault | null;
 
-/** Called for every read with the correct bytes, which it may change. Returns the result of the read. `count` starts at 1. */
+/**
+ * Decides what a read returns. Called for every read with the correct bytes, which it may modify.
+ * `count` starts at 1.
+ */
 export type MisreadPlan = (read: {
   readonly count: number;
   readonly file: string;
@@ -64,7 +78,10 @@ export type MisreadPlan = (read: {
 
 export const misreadStyles = ["flipped-bit", "zeros", "short"] as const;
 
-/** Returns a wrong result of a read: with a flipped bit at `at`, with zeros from there on, or ending there. */
+/**
+ * Returns a corrupted copy of the bytes from a read. Depending on `style`, it flips a bit at offset
+ * `at`, zeroes everything from there on, or truncates there.
+ */
 export function misread(
   style: (typeof misreadStyles)[number],
   bytes: Uint8Array,
@@ -85,7 +102,10 @@ export function misread(
 type Directory = ReadonlyMap<string, SimFile>;
 type Rename = (name: string) => string;
 
-/** Removes the directory entry `from` and adds the entry `to`. */
+/**
+ * A create, rename or remove: removes the directory entry `from` and adds the entry `to`, each
+ * unless it is null.
+ */
 type DirectoryChange = {
   readonly from: string | null;
   readonly to: string | null;
@@ -93,10 +113,10 @@ type DirectoryChange = {
 };
 
 type PendingSync = {
-  /** null: the folder. */
+  /** The file being synced, or null for a folder sync. */
   readonly file: SimFile | null;
   readonly fails: boolean;
-  /** Makes what existed at the start of the sync durable, or loses it. */
+  /** Makes the data that existed when the sync started durable, or loses it if `fails` is true. */
   readonly complete: (fails: boolean) => void;
 };
 
@@ -108,18 +128,18 @@ export class SimDisk implements Disk {
   readCount = 0;
   #files: Directory = new Map();
   #filesOnDisk: Directory = new Map();
-  /** Since the last syncFolder, in order. */
+  /** Directory changes since the last `syncFolder`, in order. */
   #unsyncedChanges: DirectoryChange[] = [];
   pendingSyncs = new Map<number, PendingSync>();
-  /** Number of operations so far that change the disk. */
+  /** Number of modifying operations so far. */
   operationCount = 0;
-  /** Increases whenever more data may have become durable. */
+  /** A counter that increases whenever more data may have become durable. */
   durableVersion = 0;
   readonly #onSyncStarted: (operationId: number) => void;
 
   /**
-   * `onSyncStarted` is called for each startSync and startFolderSync. Its receiver calls finishSync when the sync
-   * completes.
+   * `onSyncStarted` is called for every `startSync` and `startFolderSync`. The callback must
+   * arrange for `finishSync` to be called when the sync should complete.
    */
   constructor(parts: {
     readonly folder: string;
@@ -129,7 +149,9 @@ export class SimDisk implements Disk {
     this.#onSyncStarted = parts.onSyncStarted;
   }
 
-  /** Directory entries that survive a power cut, with their files. See also SimFile.durableSize. */
+  /**
+   * The files whose directory entries would survive a power cut. See also `SimFile.durableSize`.
+   */
   get durableFiles(): ReadonlyMap<string, SimFile> {
     return this.#filesOnDisk;
   }
@@ -239,7 +261,10 @@ export class SimDisk implements Disk {
     this.#persistDirectory();
   }
 
-  /** Completes the sync with this operation id. Returns the input for the replica. */
+  /**
+   * Completes the pending sync with this operation ID, and returns the input to pass to the
+   * replica.
+   */
   finishSync(operationId: number): SyncCompleted {
     const { file, fails, complete } = must(
       this.pendingSyncs.get(operationId),
@@ -255,7 +280,10 @@ export class SimDisk implements Disk {
     return { kind: "synced", operationId, outcome: { kind: "failed", error } };
   }
 
-  /** Cuts the power. Afterwards the disk contains the synced data and a random part of the rest. */
+  /**
+   * Simulates a power cut. Afterwards, the disk contains the synced data and a random part of the
+   * unsynced data, or none of it with "lose-all".
+   */
   crash(random: Random | "lose-all"): void {
     const kept = random === "lose-all" ? [] : survivingChanges(this.#unsyncedChanges, random);
     this.#files = kept.reduce(applyChange, this.#filesOnDisk);
@@ -266,8 +294,8 @@ export class SimDisk implements Disk {
   }
 
   /**
-   * The process exits but the machine keeps running: no data is lost, and no sync completion is
-   * delivered.
+   * Simulates the process exiting while the machine keeps running. No data is lost, but pending
+   * syncs never complete.
    */
   onProcessExit(): void {
     this.pendingSyncs = new Map();
@@ -280,7 +308,7 @@ export class SimDisk implements Disk {
     this.pendingSyncs = new Map();
   }
 
-  /** Exchanges the files of two directories and renames them. */
+  /** Swaps the files of this disk with those on `other`, renaming them on the way. */
   swapFiles(other: SimDisk, rename: { readonly mine: Rename; readonly theirs: Rename }): void {
     assert(
       this.pendingSyncs.size + other.pendingSyncs.size === 0,
@@ -295,7 +323,10 @@ export class SimDisk implements Disk {
     other.#persistDirectory();
   }
 
-  /** Returns a copy without faults, to examine what a power cut would leave. */
+  /**
+   * Returns a copy of the disk with no fault injection, for examining what a power cut would leave
+   * behind.
+   */
   copy(): SimDisk {
     const copy = new SimDisk({ folder: this.folder, onSyncStarted: () => {} });
     const files = new Map<SimFile, SimFile>();
@@ -311,7 +342,7 @@ export class SimDisk implements Disk {
     return copy;
   }
 
-  /** Flips a bit at rest. Bit 0 is the lowest bit of the first byte. */
+  /** Corrupts stored data by flipping one bit. Bit 0 is the lowest bit of the first byte. */
   flipBit(name: string, bit: number): void {
     const at = bit >>> 3;
     const [byte] = this.read(name, at, 1);
@@ -322,12 +353,15 @@ export class SimDisk implements Disk {
     );
   }
 
-  /** Overwrites bytes at rest, like a misdirected write. */
+  /** Corrupts stored data by overwriting it, like a misdirected write. */
   overwrite(name: string, at: number, bytes: Uint8Array): void {
     this.#existingFile("read", name).overwrite(at, bytes);
   }
 
-  /** The disk has lost the synced bytes from `offset` on. The file has zeros there, or is shorter. */
+  /**
+   * Simulates the disk losing synced bytes from `offset` to the end of the file. They are either
+   * replaced with zeros or cut off.
+   */
   loseEnd(name: string, offset: number, leaves: "zeros" | "nothing"): void {
     const file = this.#existingFile("read", name);
     if (leaves === "zeros") return file.overwrite(offset, new Uint8Array(file.size - offset));
@@ -336,8 +370,9 @@ export class SimDisk implements Disk {
   }
 
   /**
-   * Copies the folder like `tar`: lists it once, and reads each file from its start to the size that it had when it was opened. Yields
-   * after each block, so that the caller can write meanwhile. A file that has gone when its turn comes is skipped.
+   * Copies the folder the way `tar` would: it lists the files once, then reads each file from the
+   * start up to the size it had when it was opened. Files that have been removed by then are
+   * skipped. Yields after each block, so that the caller can write in between.
    */
   *copySlowly(blockBytes: number): Generator<void, SimDisk> {
     const copy = new SimDisk({ folder: this.folder, onSyncStarted: () => {} });
@@ -374,8 +409,8 @@ export class SimDisk implements Disk {
   }
 
   /**
-   * Returns the fault for an operation that writes data or directory entries. Throws if the
-   * operation must not happen at all.
+   * Returns the partial-write fault to inject into an operation that writes data or directory
+   * entries, or null if there is none. Throws if the operation must not happen at all.
    */
   #writeFault(kind: DiskOperation, file: string): (DiskFault & { kind: "partial-write" }) | null {
     const fault = this.#nextFault(kind, file);
@@ -426,33 +461,37 @@ function copyOnce(copies: Map<SimFile, SimFile>, file: SimFile): SimFile {
 
 export const sectorBytes = 512;
 
-/** What a power cut does to the bytes after the last sync. */
+/** The ways in which a power cut can affect bytes written since the last sync. */
 type TearStyle = "lost" | "kept" | "prefix" | "sectors" | "grown";
 const tearStyles: readonly TearStyle[] = ["lost", "kept", "prefix", "sectors", "sectors", "grown"];
 
-/** The appended bytes of a file reach up to `end`. Zeros follow them up to `size`. */
+/** The extent of a file. Appended data runs up to `end`, followed by zeros up to `size`. */
 type FileExtent = { readonly end: number; readonly size: number };
 
-/** Inode numbers are unique across all disks. */
+/** Counter for inode numbers, which are unique across all disks. */
 let fileCount = 0n;
 
 /**
- * A file of the simulated disk: the content that readers see, and the content that survives a power
- * cut. Files are only appended to and truncated, so the two are equal up to some offset.
+ * A file on the simulated disk. It tracks both the visible content, which readers see, and the
+ * durable content, which survives a power cut. Files are only appended to and truncated, so the two
+ * are identical up to some offset.
  */
 export class SimFile {
   readonly inode: bigint;
   #visible: FileContent;
   #durable: FileContent;
-  /** End of the appended bytes. The zeros of an extension follow. */
+  /** End offset of the appended data. Anything after it is zero padding added by `extend`. */
   #end: number;
-  /** The size up to which an extension is durable, or 0. A power cut does not reduce it. */
+  /**
+   * The size to which the file has been durably extended, or 0 if it has not. A power cut never
+   * shrinks the file below this size.
+   */
   #durableExtension = 0;
-  /** The visible and the durable content are equal before this offset. */
+  /** The first offset at which the visible and durable content may differ. */
   #dirtyFrom = 0;
   /**
-   * Data after this offset was lost by a failed sync: readers still see it, but later syncs do not
-   * write it.
+   * The offset from which data was lost by a failed sync. Readers still see that data, but later
+   * syncs do not write it.
    */
   #lostWriteFrom: number = Number.POSITIVE_INFINITY;
 
@@ -471,12 +510,12 @@ export class SimFile {
     return { end: this.#end, size: this.size };
   }
 
-  /** Number of bytes at the start of the file that survive a power cut. */
+  /** Number of bytes at the start of the file that would survive a power cut. */
   get durableSize(): number {
     return Math.min(this.#dirtyFrom, this.#durable.size, this.#lostWriteFrom);
   }
 
-  /** Reads the bytes that survive a power cut. */
+  /** Returns a reader for the bytes that would survive a power cut. */
   durableSource(): ByteSource {
     const size = this.durableSize;
     const { bytes } = this.#durable;
@@ -506,8 +545,8 @@ export class SimFile {
   }
 
   /**
-   * Makes the content that the file had with this extent durable. If the file was truncated, its
-   * durable size shrinks too.
+   * Makes the content within the given extent durable. If the file has been truncated, its durable
+   * size shrinks as well.
    */
   sync({ end, size }: FileExtent): void {
     const upTo = Math.min(end, this.#end);
@@ -525,15 +564,18 @@ export class SimFile {
   }
 
   /**
-   * A sync fails and the system marks these bytes as written (fsyncgate): no later sync writes
-   * them, and readers see them until the power is cut.
+   * Simulates a failed sync after which the kernel marks the dirty bytes as clean ("fsyncgate"). No
+   * later sync writes them, but readers still see them until the power is cut.
    */
   failSync({ end }: FileExtent): void {
     this.#lostWriteFrom = Math.min(this.#lostWriteFrom, this.#dirtyFrom);
     this.#dirtyFrom = Math.max(this.#dirtyFrom, Math.min(end, this.#end));
   }
 
-  /** Rewrites the content after `offset`, so that the next sync makes it durable. Wrong bytes replace the right ones. */
+  /**
+   * Rewrites the file from `offset` to the end, so that the next sync makes that part durable. If
+   * `bytes` differs from the current content, it overwrites the correct data.
+   */
   rewriteTail(offset: number, bytes: Uint8Array): void {
     assert(offset + bytes.length === this.size, "the bytes reach the end of the file");
     if (!bytesEqual(bytes, this.read(offset, bytes.length))) this.overwrite(offset, bytes);
@@ -542,7 +584,7 @@ export class SimFile {
     this.#lostWriteFrom = Number.POSITIVE_INFINITY;
   }
 
-  /** Cuts the power: synced bytes stay, the rest is random. */
+  /** Simulates a power cut. Synced bytes survive, and the fate of the rest is random. */
   crash(random: Random | "lose-all"): void {
     const style = random === "lose-all" ? "lost" : pick(random, tearStyles);
     if (random !== "lose-all" && style !== "lost" && this.#dirtyFrom <= this.#visible.size) {
@@ -556,7 +598,7 @@ export class SimFile {
     this.#lostWriteFrom = Number.POSITIVE_INFINITY;
   }
 
-  /** Returns a copy, to examine what a power cut would leave. */
+  /** Returns a copy of the file, for examining what a power cut would leave behind. */
   copy(): SimFile {
     const copy = new SimFile(this.#visible.copy(), this.inode);
     copy.#durable = new FileContent(this.#durable.copy());
@@ -567,7 +609,7 @@ export class SimFile {
     return copy;
   }
 
-  /** Overwrites bytes at rest, like a misdirected write. */
+  /** Corrupts stored data by overwriting it, like a misdirected write. */
   overwrite(at: number, bytes: Uint8Array): void {
     assert(at + bytes.length <= this.#visible.size, "the bytes are in the file");
     this.#visible.write(at, bytes);
@@ -577,7 +619,7 @@ export class SimFile {
 
   #tear(style: Exclude<TearStyle, "lost">, random: Random): void {
     const from = this.#dirtyFrom;
-    // Synced zeros stay as they are unless an append has replaced them.
+    // Synced zero padding is unaffected, except where an append has overwritten it.
     const end = this.size === this.#durableExtension ? this.#end : this.size;
     const unsynced = end - from;
     switch (style) {
@@ -604,8 +646,8 @@ export class SimFile {
   }
 
   /**
-   * The durable size becomes `size`. Each unsynced sector is written, or contains zeros, random or
-   * old bytes.
+   * Sets the durable size to `size`. Each unsynced sector is either written correctly or left with
+   * zeros, random bytes or old bytes.
    */
   #persistSectors(size: number, random: Random): void {
     const before = this.#durable.copy();

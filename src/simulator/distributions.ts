@@ -1,4 +1,4 @@
-/** Random distributions on top of base/random.ts. */
+/** Helpers for generating random values, built on base/random.ts. */
 import { must } from "../base/assert.ts";
 import type { Random } from "../base/random.ts";
 

@@ -1,6 +1,7 @@
 /**
- * Simulated UDP. By default, every datagram arrives after one millisecond. A DeliveryModel can lose, delay, duplicate and
- * corrupt datagrams (faults/network-faults.ts). Rules block links, for example in a partition.
+ * Simulated UDP. By default, every datagram arrives after one millisecond. A DeliveryModel can
+ * drop, delay, duplicate and corrupt datagrams (tests/simulator/faults/network-faults.ts). Drop
+ * rules block links, for example to create a partition.
  */
 
 import { type Address, addressesEqual, formatAddress, parseAddress } from "../base/address.ts";
@@ -17,7 +18,7 @@ import { between, type Random } from "../base/random.ts";
 import { kindOfDatagram, type VisibleKind } from "../protocol/datagram.ts";
 import type { SecureChannelsOptions } from "../protocol/secure-channels.ts";
 
-/** A datagram in flight. The addresses are formatted by formatAddress. */
+/** A datagram in flight. Its addresses are strings produced by `formatAddress`. */
 export type SentDatagram = {
   readonly from: string;
   readonly to: string;
@@ -33,7 +34,7 @@ export type DatagramDelivery = {
 type InFlightFilter = (sent: SentDatagram, due: Millis) => boolean;
 
 export type DeliveryModel = {
-  /** Returns all deliveries of this datagram; none if it is lost. */
+  /** Returns the deliveries to schedule for a datagram. An empty array means that it is lost. */
   readonly planDeliveries: (sent: SentDatagram, now: Millis) => readonly DatagramDelivery[];
 };
 
@@ -43,7 +44,10 @@ export const deliverReliably = ({ bytes }: Pick<SentDatagram, "bytes">): Datagra
   isDuplicate: false,
 });
 
-/** Delivers every datagram once, after a random delay. Those that are sent together to one address keep their order. */
+/**
+ * Returns a model that delivers every datagram exactly once, after a random delay. Datagrams sent
+ * together to the same address stay in order.
+ */
 export function randomDelays(random: Random, delayMs: { min: number; max: number }): DeliveryModel {
   let last = { from: "", to: "", now: -1, delayMs: 0 };
   return {
@@ -61,16 +65,19 @@ export type DropRule = (
   kind: VisibleKind | null,
 ) => boolean;
 
-/** Maximum payload of UDP over IPv4. Larger datagrams are not sent. */
+/** Maximum UDP payload over IPv4. Larger datagrams are dropped. */
 const datagramBytesMax = 65_507;
 
-/** Linux sends another machine this many refusals at once, and then one in each interval. */
+/**
+ * Linux's rate limit for refusals (ICMP "port unreachable") sent to another machine: an initial
+ * burst, then one per interval.
+ */
 const refusalLimit = { burst: 6, intervalMs: 1000 } as const;
 
 type Socket = {
   isOpen: boolean;
   readonly onDatagram: OnDatagram;
-  /** The address that the process has opened. */
+  /** The address that the process originally bound, which `changeAddress` does not affect. */
   readonly boundAddress: Address;
   address: Address;
 };
@@ -78,13 +85,19 @@ type Socket = {
 export class SimNetwork {
   deliveryModel: DeliveryModel = { planDeliveries: (sent) => [deliverReliably(sent)] };
   readonly rules = new Set<DropRule>();
-  /** Whether the sockets that are opened from now on can probe a port. */
+  /** Whether newly opened sockets support `probePort`. */
   reportsClosedPorts = false;
-  /** Names the machine of an address. Refusals between two machines are limited. */
+  /**
+   * Returns the name of the machine that an address belongs to. "Port closed" responses between
+   * different machines are rate-limited.
+   */
   machineOf: (address: string) => string = () => "";
-  /** The probes that one of these rules matches are refused, although a process may listen. */
+  /**
+   * Rules for forging "port closed" responses. A matching probe is refused even if a process is
+   * listening.
+   */
   readonly forgeries = new Set<DropRule>();
-  /** By name in the coverage report. */
+  /** Event counters, keyed by their names in the coverage report. */
   readonly counts = {
     blocked: 0,
     duplicated: 0,
@@ -94,11 +107,20 @@ export class SimNetwork {
   };
   readonly #clock: Clock;
   readonly #sockets = new Map<string, Socket>();
-  /** For each pair of machines, the time at which the whole burst of refusals is allowed again. */
+  /**
+   * Rate limiter state for "port closed" responses: for each pair of machines, the time at which a
+   * full burst is allowed again.
+   */
   readonly #refusalsFreeAt = new Map<string, number>();
-  /** Numbers the datagrams. The time cannot tell whether one was sent before `dropInFlight` in the same instant. */
+  /**
+   * Counter that assigns each datagram a sequence number. A timestamp could not tell whether a
+   * datagram was sent before or after a `dropInFlight` call in the same instant.
+   */
   #scheduledCount = 0;
-  /** Datagrams whose number is below `sentBefore` and that match `isLost` are not delivered. */
+  /**
+   * The filter set by `dropInFlight`. A datagram is dropped if its sequence number is below
+   * `sentBefore` and it matches `isLost`.
+   */
   #inFlightFilter: { readonly sentBefore: number; readonly isLost: InFlightFilter } | null = null;
 
   constructor(clock: Clock) {
@@ -124,7 +146,9 @@ export class SimNetwork {
     };
   }
 
-  /** A running process gets another address, as behind a router that has forgotten its mappings. */
+  /**
+   * Changes the address of a running process, as happens when a NAT router forgets its mappings.
+   */
   changeAddress(boundAddress: Address, to: Address): void {
     const socket = [...this.#sockets.values()].find((socket) =>
       addressesEqual(socket.boundAddress, boundAddress),
@@ -135,13 +159,16 @@ export class SimNetwork {
     this.#sockets.set(formatAddress(to), socket);
   }
 
-  /** Delivers a recorded datagram again, even if other processes have its addresses now. */
+  /** Replays a recorded datagram, even if its addresses now belong to other processes. */
   replay(recorded: SentDatagram): void {
     const from = must(parseAddress(recorded.from), "a recorded datagram has a source");
     this.#schedule(from, recorded, deliverReliably(recorded));
   }
 
-  /** Drops the datagrams in flight for which `isLost` returns true. `due` is the delivery time. */
+  /**
+   * Drops the in-flight datagrams for which `isLost` returns true. The filter's `due` argument is
+   * the scheduled delivery time.
+   */
   dropInFlight(isLost: InFlightFilter): void {
     this.#inFlightFilter = { sentBefore: this.#scheduledCount, isLost };
   }
@@ -163,7 +190,10 @@ export class SimNetwork {
       this.#schedule(from, sent, delivery);
   }
 
-  /** A probe and its refusal can be lost, delayed and duplicated like other datagrams. */
+  /**
+   * Sends a port probe, and calls `onRefused` if the port is closed. The probe and its response can
+   * be lost, delayed or duplicated like any other datagram.
+   */
   #probe(from: Address, to: Address, onRefused: () => void): void {
     const prober = formatAddress(from);
     const target = formatAddress(to);
@@ -185,7 +215,10 @@ export class SimNetwork {
     });
   }
 
-  /** Called for every datagram that reaches a closed port. Returns whether it is refused. */
+  /**
+   * Returns whether the rate limit allows a "port closed" response, and counts it if so. Called for
+   * every datagram that reaches a closed port.
+   */
   #takeRefusal({ from, to }: Pick<SentDatagram, "from" | "to">): boolean {
     if (this.machineOf(from) === this.machineOf(to)) return true;
     const machines = `${this.machineOf(from)} ${this.machineOf(to)}`;
@@ -225,14 +258,17 @@ export class SimNetwork {
   }
 }
 
-/** Blocks datagrams from one group to the other. The opposite direction stays open. */
+/**
+ * Returns a rule that blocks datagrams from one group to the other. The opposite direction stays
+ * open.
+ */
 export function dropOneWay(from: readonly string[], to: readonly string[]): DropRule {
   const senders = new Set(from);
   const receivers = new Set(to);
   return (link) => senders.has(link.from) && receivers.has(link.to);
 }
 
-/** The options of a simulated process that has streams. */
+/** Returns the channel options that enable streams for a simulated process. */
 export const simStreams = (datagramBytes: number): Pick<SecureChannelsOptions, "streams"> => ({
   streams: {
     sizes: { base: datagramBytes, max: Number.POSITIVE_INFINITY, searchAfterBytes: 4096 },

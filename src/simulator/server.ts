@@ -1,7 +1,7 @@
 /**
- * One simulated server: the real replica and journal on a simulated disk, network and clock. It can
- * lose power at any time, be killed, or be paused while its inbox fills, and it restarts from what
- * its disk has kept.
+ * A simulated server, which runs the real replica and journal on a simulated disk, network and
+ * clock. At any time it can lose power, be killed, or be paused while its inbox fills up. It
+ * restarts from whatever survived on its disk.
  */
 
 import type { Address } from "../base/address.ts";
@@ -43,7 +43,7 @@ import { LocalClock, type SimClock } from "./clock.ts";
 import { PowerCut, SimDisk } from "./disk.ts";
 import { type SimNetwork, simStreams } from "./network.ts";
 
-/** What the flags of a node say about addresses. */
+/** The address settings that a real node receives from its command-line flags. */
 export type AddressFlags = Omit<AddressSettings, "me">;
 
 export type SimServerSettings = Pick<
@@ -62,21 +62,26 @@ export type SimServerSettings = Pick<
   readonly cluster: number;
   readonly configuration: Configuration;
   readonly segmentBytesMax: number;
-  /** See `JournalOpenOptions`. */
+  /**
+   * How many zero bytes the active journal segment is extended by at a time (see
+   * `JournalOpenOptions`).
+   */
   readonly extensionBytes?: number;
   /** Whether the server checks and updates a location file, as a real node does. Default: false. */
   readonly hasLocationFile?: boolean;
-  /** Duration of a sync. */
+  /** How long a disk sync takes, in milliseconds. */
   readonly syncMs: number;
   readonly keys: RoleKeys;
   /** What the server does if its journal is damaged. Default: refuse to start. */
   readonly damagedJournalPolicy?: "repair" | "refuse";
-  /** Default: the store, with the following limits. */
+  /** The state machine to run. Default: the key-value store, with the limits below. */
   readonly definition?: MachineDefinition;
   readonly storeLimits: StoreLimits;
-  /** The limits that differ from feature level 2 on. */
+  /** Overrides for `storeLimits` that apply at feature level 2 and above. */
   readonly raisedLimits?: Partial<StoreLimits>;
-  /** See `StoreOptions`. */
+  /**
+   * Number of keys that the store processes in one slice of a large command (see `StoreOptions`).
+   */
   readonly sliceKeys?: number | undefined;
 };
 
@@ -85,7 +90,10 @@ export const limitsOf =
   (level: FeatureLevel): StoreLimits =>
     level === firstLevel ? storeLimits : { ...storeLimits, ...raisedLimits };
 
-/** The store of a replica that runs the store. Callers must not change it. */
+/**
+ * Returns a replica's key-value store, which callers must not modify. Throws if the replica runs a
+ * different state machine.
+ */
 export function storeOf({ machine }: Replica): Store {
   assert(machine instanceof StoreMachine, "the replica runs the store");
   return machine.store;
@@ -98,7 +106,7 @@ const shutdownTiming = {
   pollMs: 10,
 } as const;
 
-/** A datagram as the network delivers it. The server decrypts it in its next step. */
+/** A datagram as delivered by the network. The server decrypts it in its next step. */
 type EncryptedDatagram = {
   readonly kind: "encrypted-datagram";
   readonly from: Address;
@@ -106,8 +114,8 @@ type EncryptedDatagram = {
 };
 
 /**
- * Points in a step at which the power can be cut: after the replica has computed its effects, after
- * its datagrams are sent, and after its disk operations.
+ * The points within a step at which the power can be cut: after the replica has computed its
+ * effects, after its datagrams are sent, or after its disk operations are performed.
  */
 export type CrashPoint = "after-step" | "after-send" | "after-write";
 
@@ -120,20 +128,23 @@ type SimServerHooks = {
   readonly onSend?: (datagrams: readonly DatagramToSend[]) => void;
   /** Called before the replica removes a file. */
   readonly beforeRemove?: (file: string) => void;
-  /** Like `onSend`, for a server that repairs its journal. */
+  /** Like `onSend`, but called while the server is repairing its journal. */
   readonly onRepairSend?: (datagrams: readonly DatagramToSend[]) => void;
   /** Called after the datagrams of a step are sent and its disk operations are performed. */
   readonly afterEffects?: () => void;
   readonly onNodeEvent?: (event: NodeEvent) => void;
-  /** Called when the power is cut, while the disk still has the content that the server saw. */
+  /** Called just before a power cut, while the disk still holds the content that the server saw. */
   readonly beforeCrash?: () => void;
-  /** Called when the journal is repaired and the replica runs. */
+  /** Called once the journal has been repaired and the replica has started. */
   readonly onRepaired?: (recovered: RecoveredJournal) => void;
   /** Called when the server has stopped because of an error. */
   readonly onStop?: (failure: OperatorError) => void;
 };
 
-/** The running process: a replica, or a repairer that runs until the journal is complete. */
+/**
+ * The server's running process: either a replica, or a repairer that runs until the journal has
+ * been repaired.
+ */
 type RunningProcess = { readonly network: Network; readonly channels: SecureChannels } & (
   | { readonly kind: "replica"; readonly replica: Replica; readonly journal: Journal }
   | { readonly kind: "repairer"; readonly repairer: RepairingReplica }
@@ -145,22 +156,25 @@ export class SimServer {
   readonly localClock: LocalClock;
   readonly events: NodeEvent[] = [];
   failure: OperatorError | null = null;
-  /** Called in this order. */
+  /** The registered hooks, which are called in array order. */
   readonly hooks: SimServerHooks[] = [];
-  /** Runs a step of Raft. A replacement has to call `step`. */
+  /**
+   * The function that runs a Raft step. Tests may replace it with a wrapper, which must call
+   * `step`.
+   */
   runRaftStep = step;
   shouldCrashAt: (crashPoint: CrashPoint) => boolean = () => false;
-  /** Returns the duration of a sync that starts now. */
+  /** Returns how long the sync that is about to start will take. */
   nextSyncMs = (): number => this.#settings.syncMs;
-  /** Further datagrams are dropped, as by a full socket buffer. */
+  /** Maximum inbox length. Further datagrams are dropped, as if the socket buffer were full. */
   inboxMax: number = Number.POSITIVE_INFINITY;
   overflowed = 0;
-  /** The size of the store for which the server has room; null: any. */
+  /** The store size that this server has capacity for, or null if it is unlimited. */
   capacity: Capacity | null = null;
-  /** The URLs that the server announces after its next start. */
+  /** The client URLs that the server will advertise after its next start. */
   clientUrls: readonly string[] = [];
   isPaused = false;
-  /** By how much the time of day of its machine is ahead. */
+  /** How far this machine's wall clock is ahead of the true time, in milliseconds. */
   skewMs = 0;
   readonly unixMs = (): number => this.#clock.unixMs() + this.skewMs;
   /** The disk queue of the running process. */
@@ -175,7 +189,7 @@ export class SimServer {
   #inbox: (ReplicaInput | EncryptedDatagram)[] = [];
   #isStepScheduled = false;
   #cancelAlarm: () => void = () => {};
-  /** The timer of the streams. It does not wake the replica. */
+  /** The timer that drives the streams. It fires without waking the replica. */
   #streamAlarm: { readonly at: Millis; readonly cancel: () => void } | null = null;
 
   constructor(parts: {
@@ -222,7 +236,7 @@ export class SimServer {
     return this.#running?.kind === "repairer" ? this.#running.repairer : null;
   }
 
-  /** The server is started with other flags the next time, which include its own address. */
+  /** Changes the address flags, including the server's own address, for its next start. */
   changeAddresses(flags: AddressFlags): void {
     this.#settings = { ...this.#settings, ...flags };
   }
@@ -231,7 +245,10 @@ export class SimServer {
     return this.#settings.supportedLevel ?? latestLevel;
   }
 
-  /** Replaces the executable of a stopped server by one that supports the feature levels up to this one. */
+  /**
+   * Simulates upgrading or downgrading a stopped server to a release that supports feature levels
+   * up to `supportedLevel`.
+   */
   changeRelease(supportedLevel: FeatureLevel): void {
     assert(this.#running === null, "the release of a running server cannot change");
     this.#settings = { ...this.#settings, supportedLevel };
@@ -256,10 +273,11 @@ export class SimServer {
     const channels = new SecureChannels({
       me: identity,
       keys: this.#settings.keys,
-      // No two processes draw the same keys, as in reality, also if the cluster is created again.
+      // As in production, no two processes may generate the same keys, even if the cluster is
+      // recreated.
       random: seededRandom(identity.incarnation * 1024 + this.#startCount),
       transmit: (datagrams) => network.send(datagrams),
-      // The releases of the first level have no streams.
+      // Releases that only support feature level 1 do not have streams.
       ...(this.supportedLevel === firstLevel ? {} : simStreams(this.#settings.datagramBytesMax)),
       onDropped: (reason) => this.#countDropped(reason),
     });
@@ -363,20 +381,26 @@ export class SimServer {
     return { kind: "replica", replica, journal } as const;
   }
 
-  /** Cuts the power. Unsynced data is lost partly, at random, or completely. */
+  /**
+   * Simulates a power cut. A random part of the unsynced data is lost, or all of it with
+   * "lose-all".
+   */
   crash(unsynced: Random | "lose-all"): void {
     for (const hooks of this.hooks) hooks.beforeCrash?.();
     this.#closeProcess();
     this.disk.crash(unsynced);
   }
 
-  /** Kills the process. The machine keeps running, so all written data stays. */
+  /** Kills the process. The machine keeps running, so no written data is lost. */
   kill(): void {
     this.#closeProcess();
     this.disk.onProcessExit();
   }
 
-  /** Stops the process as SIGTERM does (node/start-node.ts): a leader hands over, a cheap snapshot is taken, and the journal gets its trailer. */
+  /**
+   * Shuts down gracefully, as on SIGTERM (node/start-node.ts). The server transfers leadership if
+   * it is the leader, takes a snapshot if that is cheap, and writes the journal's trailer.
+   */
   shutDown(exit = (): void => this.kill()): void {
     const running = this.#running;
     if (running?.kind !== "replica") return exit();
@@ -395,7 +419,10 @@ export class SimServer {
     this.#waitUntil(() => replica.hasHandedOver, shutdownTiming.transferMs, takeSnapshot);
   }
 
-  /** Calls `next` when the condition is true, at the latest after `waitMs`. Never, if the process ends before. */
+  /**
+   * Calls `next` once the condition is true or `waitMs` has elapsed. If the process exits first,
+   * `next` is never called.
+   */
   #waitUntil(isTrue: () => boolean, waitMs: number, next: () => void): void {
     const running = this.#running;
     const deadline = addMs(this.#clock.now(), waitMs);
@@ -408,8 +435,8 @@ export class SimServer {
   }
 
   /**
-   * Stops the steps of the server while its inbox fills, like a stopped process or a suspended
-   * machine.
+   * Pauses the server, like a stopped process or a suspended machine. Its inbox keeps filling in
+   * the meantime.
    */
   pause(): void {
     this.isPaused = true;
@@ -426,7 +453,7 @@ export class SimServer {
     this.#scheduleStep();
   }
 
-  /** Changes the clock. The server sets its alarms again. */
+  /** Applies `change` to the server's clock, and then reschedules the server's alarms. */
   changeClock(change: (time: LocalClock) => void): void {
     change(this.localClock);
     this.#resetStreamAlarm();
@@ -480,7 +507,9 @@ export class SimServer {
     });
   }
 
-  /** A step runs after all events with the same time, as in an event loop. */
+  /**
+   * Schedules a step to run after all other events for the current time, as an event loop would.
+   */
   #scheduleStep(): void {
     if (this.#isStepScheduled) return;
     this.#isStepScheduled = true;
@@ -537,7 +566,7 @@ export class SimServer {
     for (const input of this.#inbox.splice(0)) {
       if (input.kind === "encrypted-datagram") {
         for (const datagram of channels.receive(this.localClock.now(), input.from, input.bytes)) {
-          // The releases of the first level do not know this kind.
+          // Releases that only support feature level 1 do not recognize "level-exchange" datagrams.
           const isUnknown =
             datagram.kind === "level-exchange" && this.supportedLevel === firstLevel;
           if (!isUnknown) inputs.push({ kind: "datagram", datagram });
@@ -547,7 +576,7 @@ export class SimServer {
     return inputs;
   }
 
-  /** The repair is complete: starts the replica on the repaired journal. */
+  /** Installs the repaired journal and starts the replica on it. */
   #startRepaired(summary: string, repairedJournal: RepairedJournal): void {
     try {
       withOpenErrors(this.disk, () => installRepairedJournal(this.disk, repairedJournal));
@@ -593,7 +622,7 @@ export class SimServer {
     } catch (error) {
       if (error instanceof PowerCut) return this.crash(this.#random);
       if (!(error instanceof DiskError)) throw error;
-      // No injected fault removes a file of a running server.
+      // Injected faults never remove a running server's files, so a missing file is a bug.
       assert(error.code !== "missing", "a server accesses only existing files");
       this.push({ kind: "disk-failed", error });
     }
