@@ -1,6 +1,6 @@
 /**
- * Divides the memory and the disk of a node: the budgets of its log and its requests, and the size of the store for which
- * it has room (docs/reference/limits.md, "Quota").
+ * Divides a node's memory and disk space into budgets for its log and its requests, and computes
+ * how large a store fits in the rest (docs/reference/limits.md, "Quota").
  */
 import type { Capacity } from "../machine/quota.ts";
 import { requestLimits } from "../replica/pending-writes.ts";
@@ -12,61 +12,87 @@ import { watcherLimits } from "../store/operations/watch-messages.ts";
 const mib = 2 ** 20;
 
 /**
- * The runtime, its compiled code and its uncollected garbage. An application has loaded most of the
- * runtime anyway. A thread on Bun takes about 12 MiB more, but no release may lower a quota: that
- * would make existing stores full.
+ * Memory set aside for the runtime, its compiled code and uncollected garbage. A thread needs less
+ * than a process, because the application has already loaded most of the runtime.
+ *
+ * On Bun, a thread actually uses about 12 MiB more than this. The value stays as it is because no
+ * release may lower a quota, which could leave existing stores full.
  */
 const runtimeBytes = { process: 152 * mib, thread: 57 * mib } as const;
-/** Memory for each byte of the quota: slabs have unused space, and garbage grows with the heap. */
+/**
+ * Bytes of memory needed per byte of quota. The overhead covers unused space in slabs, and garbage,
+ * which grows with the heap.
+ */
 const memoryPerStoreByte = 1.25;
-/** The snapshot, the next snapshot, the log between them, and the log while the next snapshot is written. Older snapshots are deleted to make room. */
+/**
+ * The number of store-sized copies that must fit on the disk: the current snapshot, the next
+ * snapshot, the log between the two, and the log that accumulates while the next snapshot is
+ * written. Older snapshots are deleted to free up space.
+ */
 const diskCopies = 4;
-/** A node with less memory than it needs can still serve locks and configuration. */
+/**
+ * The smallest quota, so that a node that is short of memory can still serve locks and
+ * configuration data.
+ */
 const quotaBytesMin = 4 * mib;
 
 export type Budgets = {
-  /** Log since the last snapshot, and log before it. */
+  /**
+   * Size limits for the log. `logBytes` covers the entries after the last snapshot, and
+   * `keptLogBytes` the entries kept from before it.
+   */
   readonly logBytes: number;
   readonly keptLogBytes: number;
   readonly segmentBytes: number;
-  /** Writes that wait for their commit. */
+  /** Size limit for writes that are waiting to be committed. */
   readonly pendingBytes: number;
   readonly historyBytes: number;
-  /** Compacted changes that watchers still need. */
+  /** Size limit for changes that have been compacted but that watchers still need. */
   readonly watchBytes: number;
-  /** The log and the old versions that a snapshot or a follower holds, if the store is full. Writes are slowed to stay within it. */
+  /**
+   * Size limit for the backlog when the store is full. The backlog is the log entries and old
+   * versions kept in memory for a snapshot or a lagging follower. Writes are throttled to stay
+   * within this limit.
+   */
   readonly backlogBytes: number;
-  /** The part of a snapshot that is written in one turn. */
+  /** Maximum amount of snapshot data written in one replica turn. */
   readonly sliceBytes: number;
-  /** A received snapshot that is loaded besides the old store. */
+  /** Maximum size of a received snapshot that is loaded while the old store is still in memory. */
   readonly secondStateBytes: number;
-  /** The size of the store for which the memory is sufficient. */
+  /** Size of the largest store that fits in memory. */
   readonly storeBytes: number;
 };
 
-/** `diskBytes`: free space plus the node's own files, at its start. */
+/**
+ * Computes a node's budgets from its memory and disk space. `diskBytes` is the free space plus the
+ * size of the node's own files, measured at startup.
+ */
 export function budgetsFor(machine: {
   readonly memoryBytes: number;
   readonly diskBytes: number;
   readonly segmentBytesMax: number;
-  /** The node is a thread of an application, and `memoryBytes` is what it may add. */
+  /**
+   * True if the node runs as a thread in an application. `memoryBytes` is then the amount that the
+   * node may add to the application's memory use.
+   */
   readonly isEmbedded?: boolean | undefined;
 }): Budgets {
   const share = Math.max(mib, wholeMib(Math.min(machine.memoryBytes, machine.diskBytes) / 32));
   const logBytes = Math.min(defaultSnapshotSettings.everyBytes, share);
   const keptLogBytes = Math.min(defaultSnapshotSettings.keptBytesMax, share / 2);
-  // A pending write has several copies, for which a thread has no reserve.
+  // A pending write is held in memory several times over. An embedded node has no headroom for
+  // those copies, so it gets half the budget.
   const pendingShare = machine.isEmbedded === true ? share / 2 : share;
   const pendingBytes = Math.min(requestLimits.writeBytesMax, pendingShare);
   const historyBytes = Math.min(storeLimits.historyBytesMax, Math.max(2 * mib, share));
   const watchBytes = Math.min(watcherLimits.keptBytesMax, Math.max(2 * mib, share));
   const backlogBytes = (machine.isEmbedded === true ? 2 : 3) * wholeMib(machine.memoryBytes / 32);
-  // An old version takes up to twice the size that it counts. The streams to the clients hold `pendingBytes` too, and
-  // the keys of watches take `watchBytes` too.
+  // These budgets count twice. An old version can occupy up to twice its accounted size, the client
+  // streams buffer another `pendingBytes`, and the keys being watched use another `watchBytes`.
   const budgetBytes = backlogBytes + 2 * pendingBytes + 2 * historyBytes + 2 * watchBytes;
   const ownBytes = runtimeBytes[machine.isEmbedded === true ? "thread" : "process"];
   const roomBytes = (machine.memoryBytes - ownBytes - budgetBytes) / memoryPerStoreByte;
-  // Locks and jobs have a reserve above the quota.
+  // Leave space for the reserve that locks and jobs may use above the quota.
   const storeBytes = wholeMib(roomBytes - reserveBytesOf(roomBytes));
   return {
     logBytes,
@@ -76,31 +102,36 @@ export function budgetsFor(machine: {
     watchBytes,
     backlogBytes,
     sliceBytes: Math.min(defaultSnapshotSettings.sliceBytesMax, backlogBytes / 8),
-    // In memory, tiny keys take eight times their size in a snapshot.
+    // Tiny keys take up eight times as much space in memory as they do in a snapshot.
     secondStateBytes: Math.min(defaultSnapshotSettings.secondStateBytesMax, backlogBytes / 8),
-    // A node that starts reads whole segments.
+    // Segments are limited by memory too, because a node reads each one whole at startup.
     segmentBytes: Math.min(machine.segmentBytesMax, share),
     storeBytes: Math.max(quotaBytesMin, storeBytes),
   };
 }
 
 export type DiskUse = {
-  /** Free space plus the node's own files. It does not change when the node writes or removes a file. */
+  /**
+   * Free space plus the size of the node's own files. This sum stays the same when the node writes
+   * or removes a file.
+   */
   readonly roomBytes: number;
   readonly snapshotBytes: number;
 };
 
-/** What the disk holds besides the copies of the store. */
+/** Returns the disk space that the node needs in addition to the copies of the store. */
 export function diskReserveBytes(budgets: Budgets): number {
   const { logBytes, keptLogBytes, segmentBytes, pendingBytes, historyBytes } = budgets;
-  // Each of two snapshots contains the history, and the versions that it has written.
+  // The history counts four times, because each of the two snapshots contains both the history and
+  // the versions that the history's changes wrote.
   return logBytes + keptLogBytes + pendingBytes + 2 * segmentBytes + 4 * historyBytes;
 }
 
 export function capacityOf(budgets: Budgets, { roomBytes, snapshotBytes }: DiskUse): Capacity {
   const { historyBytes, storeBytes } = budgets;
   const copyBytes = (roomBytes - diskReserveBytes(budgets)) / diskCopies;
-  // A snapshot of a larger store, and a log of its size, stay until the next snapshot is complete.
+  // If the current snapshot is from a time when the store was larger, it stays on disk until the
+  // next one is complete, along with a log of the same size.
   const excessBytes = Math.max(0, snapshotBytes - 2 * historyBytes - copyBytes);
   const onDisk = Math.max(0, Math.floor(copyBytes - excessBytes));
   return { memoryBytes: storeBytes, diskBytes: Math.min(storeBytes, onDisk), historyBytes };

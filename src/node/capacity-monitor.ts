@@ -1,4 +1,8 @@
-/** Measures the disk of a running node, and provides its budgets and its present capacity. It has no timer: the node's turns drive it. */
+/**
+ * Measures a running node's disk space, and provides the node's budgets and current capacity. The
+ * monitor has no timer of its own. It measures at the start of a replica turn when its interval has
+ * elapsed.
+ */
 import { distantPast, type Millis } from "../base/ids.ts";
 import type { Capacity } from "../machine/quota.ts";
 import { type FolderSpace, measureFolder, measureFreeBytes } from "../platform/resources.ts";
@@ -12,7 +16,10 @@ import { type Budgets, budgetsFor, capacityOf, type DiskUse, diskReserveBytes } 
 import type { NodeConfig } from "./config.ts";
 
 const timing = {
-  /** The interval while the node writes or has clients, and for `busyForMs` after that. */
+  /**
+   * Measurement interval while the node is writing or serving clients, and for `busyForMs`
+   * afterward.
+   */
   busyMs: 500,
   busyForMs: 2000,
   idleMs: 5000,
@@ -21,7 +28,7 @@ const timing = {
 export type CapacityMonitor = {
   readonly budgets: Budgets;
   readonly capacity: () => Capacity;
-  /** The free space of the disk, less the reserve for the budgets. */
+  /** Returns the free disk space minus the amount reserved for the budgets. */
   readonly spareDiskBytes: () => number;
   readonly beforeTurn: (
     now: Millis,
@@ -31,7 +38,8 @@ export type CapacityMonitor = {
 
 export async function startCapacityMonitor(config: NodeConfig): Promise<CapacityMonitor> {
   const { id, dataFolder, memoryBytesMax: memoryBytes, segmentBytesMax, isEmbedded } = config;
-  // Only segments and snapshots: the node never removes the copies of damaged files.
+  // Only segments and snapshots count as reclaimable space, because the node never removes its
+  // saved copies of damaged files.
   const ownFiles = (names: readonly string[]): readonly string[] => [
     activeSegmentName(id),
     ...closedSegmentNames(id, names),
@@ -57,7 +65,8 @@ export async function startCapacityMonitor(config: NodeConfig): Promise<Capacity
     if (isMeasuring || now - measuredAt < intervalMs) return;
     measuredAt = now;
     if (isWaking) {
-      // The node's own files have not changed while it slept, and this turn must not use the old free space.
+      // This turn must not act on a stale value, so measure the free space synchronously. The
+      // node's own files cannot have changed while it was asleep.
       const space = { ...disk, freeBytes: measureFreeBytes(dataFolder) };
       disk = { ...space, ...diskUseOf(space) };
       return;

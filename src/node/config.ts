@@ -1,6 +1,7 @@
 /**
- * Configuration of one node, validated before any file or socket is opened. The CLI parses it from flags;
- * `nodeArguments` formats it as flags again, for the node processes that the supervisor starts.
+ * The configuration of one node, which is validated before any file or socket is opened. The CLI
+ * parses it from flags. `nodeArguments` turns it back into flags for the node processes that the
+ * supervisor starts.
  */
 import { createHash } from "node:crypto";
 import {
@@ -22,9 +23,12 @@ export type LogLevel = (typeof logLevels)[number];
 
 /** How a new node joins an existing cluster. */
 export type JoinOptions = {
-  /** Addresses of some members. */
+  /** Addresses of one or more existing members. */
   readonly addresses: readonly Address[];
-  /** Every new node joins as a learner. With "voter" it requests its promotion once it has caught up. */
+  /**
+   * The node's final role. Every new node joins as a learner. With "voter", it asks to be promoted
+   * once it has caught up.
+   */
   readonly as: "voter" | "learner";
   /** A member to remove in the same configuration change that promotes this node. */
   readonly replaces: NodeId | null;
@@ -33,48 +37,64 @@ export type JoinOptions = {
 export type NodeConfig = {
   readonly id: NodeId;
   readonly listen: Address;
-  /** Where the other nodes and the clients reach this node. */
+  /** The address at which other nodes and clients reach this node. */
   readonly advertise: Address;
-  /** Where clients reach it, if not at `advertise`. */
+  /** The address at which clients reach this node, or null if they use `advertise`. */
   readonly advertiseClient: Address | null;
-  /** All initial members of the cluster. For a joining node: only itself. */
+  /** The cluster's initial members and their addresses. A joining node lists only itself. */
   readonly peers: ReadonlyMap<NodeId, Address>;
-  /** null: this node is an initial member. */
+  /** How to join an existing cluster, or null if this node is an initial member. */
   readonly join: JoinOptions | null;
   readonly dataFolder: string;
-  /** 1 to 2^48 - 1. 0: that of the journal. Without one, a joining node learns the id from the cluster, and any other draws one. */
+  /**
+   * The cluster ID, from 1 to 2^48 - 1, or 0 to use the ID in the journal. If it is 0 and there is
+   * no journal, a joining node asks the cluster for the ID, and any other node generates one.
+   */
   readonly clusterId: number;
-  /** Path of the file with the secret; null: `--insecure`. */
+  /** Path of the secret file, or null with `--insecure`. */
   readonly secretFile: string | null;
   /**
-   * If the journal is damaged, fetch the lost entries from other nodes. Otherwise the node does not start.
+   * Whether to repair a damaged journal by fetching the lost entries from other nodes. If false, a
+   * node with a damaged journal does not start.
    */
   readonly repair: boolean;
   readonly heartbeatMs: number;
   readonly electionMsMin: number;
   readonly segmentBytesMax: number;
   readonly snapshotEntries: number;
-  /** The memory of the process. The budgets of the node and the quota of the store follow from it (budgets.ts). */
+  /**
+   * Memory limit of the process. The node's budgets and the store's quota are derived from it
+   * (budgets.ts).
+   */
   readonly memoryBytesMax: number;
-  /** The node is a thread of an application, and `memoryBytesMax` is what it may add to the process. */
+  /**
+   * Set if the node runs as a thread in an application. `memoryBytesMax` is then the amount that
+   * the node may add to the process's memory use.
+   */
   readonly isEmbedded?: true;
   readonly datagramBytesMax: number;
-  /** If true, streams do not try larger datagrams. */
+  /** If true, streams never try datagrams larger than `datagramBytesMax`. */
   readonly isMtuFixed: boolean;
   readonly logLevel: LogLevel;
-  /** The HTTP server of the node; null: none. */
+  /** Configuration of the node's HTTP gateway, or null to run without one. */
   readonly http: GatewayConfig | null;
-  /** The server for etcd clients; null: none. */
+  /** Configuration of the node's etcd gateway, or null to run without one. */
   readonly etcd: GatewayConfig | null;
-  /** Why clients cannot use these servers now, for the status. */
+  /**
+   * Returns the problems that currently keep clients from using the gateways. The node reports them
+   * in its status.
+   */
   readonly gatewayProblems?: () => readonly string[];
-  /** What `member list` of etcd's API names for this node. Default: nothing. */
+  /** The client URLs that etcd's `member list` reports for this node. Empty by default. */
   readonly clientUrls?: readonly string[];
 };
 
 export type GatewayConfig = {
   readonly listen: Address;
-  /** Flags of `node` that it passes on to `cluster gateway` or `cluster etcd`, including the address. */
+  /**
+   * The flags that the `node` command forwards to `cluster gateway` or `cluster etcd`, including
+   * the listen address.
+   */
   readonly flags: Flags;
 };
 
@@ -84,16 +104,19 @@ export const nodeLimits = {
   nodesMax: 31,
   heartbeatMsMin: 5,
   electionMsMax: 10 * 60_000,
-  /** A few lost heartbeats must not start an election. */
+  /**
+   * Minimum number of heartbeats per election timeout, so that losing a few does not trigger an
+   * election.
+   */
   heartbeatsPerElectionMin: 10,
   segmentBytesMin: journalLimits.segmentBytesMin,
   segmentBytesMax: 4 * 1024 ** 3,
   snapshotEntriesMax: 10 ** 9,
   memoryBytesMin: 200 * 2 ** 20,
   memoryBytesMax: 2 ** 44,
-  /** A request with the longest key still fits into one datagram. */
+  /** Large enough for a request with the longest key to fit in one datagram. */
   datagramBytesMin: 1200,
-  /** The largest payload of UDP over IPv4. */
+  /** The maximum UDP payload over IPv4. */
   datagramBytesMax: 65_507,
 } as const;
 
@@ -105,10 +128,13 @@ export const nodeDefaults = {
   logLevel: "info",
 } as const;
 
-/** What a gateway process takes of the memory that it shares with its nodes. */
+/** Memory set aside for each gateway process that shares a machine with the nodes. */
 const gatewayBytes = 80 * 2 ** 20;
 
-/** The default of `--memory-max`: an equal share of what the gateways leave of the memory of the cgroup or the machine. */
+/**
+ * Returns the default for `--memory-max`. It subtracts the gateways' memory from the cgroup's or
+ * machine's total, and splits the rest equally among the nodes.
+ */
 export function memoryShare(machine: {
   readonly bytes: number;
   readonly nodes: number;
@@ -124,12 +150,12 @@ assert(
 );
 
 /**
- * Election timeouts are drawn from a range as wide as the minimum, so that two candidates rarely start
- * together (§9.3).
+ * Returns the maximum election timeout. Timeouts are picked at random between the minimum and twice
+ * the minimum, so that two candidates rarely start at the same time (§9.3).
  */
 export const electionMsMaxFor = (electionMsMin: number): number => 2 * electionMsMin;
 
-/** Parses twelve hex digits. null: invalid, or all digits are 0. */
+/** Parses a cluster ID of twelve hex digits. Returns null if the text is invalid or all zeros. */
 export function parseClusterId(text: string): number | null {
   if (!/^[0-9a-f]{12}$/i.test(text)) return null;
   const id = Number.parseInt(text, 16);
@@ -137,8 +163,9 @@ export function parseClusterId(text: string): number | null {
 }
 
 /**
- * The default cluster id: a hash of the peers, so that every node with the same `--peers` has the same id.
- * If the addresses may change later, set `--cluster-id`.
+ * Returns the default cluster ID, which is a hash of the peers, so that all nodes with the same
+ * `--peers` agree on it. A cluster whose addresses may change later should set `--cluster-id`
+ * instead.
  */
 export function derivedClusterId(peers: ReadonlyMap<NodeId, Address>): number {
   const digest = createHash("sha256")
@@ -147,14 +174,16 @@ export function derivedClusterId(peers: ReadonlyMap<NodeId, Address>): number {
   return digest.readUIntBE(0, 6) || 1;
 }
 
-/** `3` or `node3`. */
+/** Parses a node name such as `3` or `node3`. Returns null if it is invalid. */
 export function parseNodeName(text: string): NodeId | null {
   const match = /^(?:node)?([1-9]\d{0,4})$/.exec(text);
   const id = match === null ? 0 : Number(match[1]);
   return isNodeId(id) ? id : null;
 }
 
-/** Parses `1=host:port,2=host:port`. null: invalid, or too many nodes. */
+/**
+ * Parses `1=host:port,2=host:port`. Returns null if the text is invalid or lists too many nodes.
+ */
 export function parsePeers(text: string): ReadonlyMap<NodeId, Address> | null {
   const peers = new Map<NodeId, Address>();
   for (const part of text.split(",")) {
@@ -167,14 +196,17 @@ export function parsePeers(text: string): ReadonlyMap<NodeId, Address> | null {
   return peers.size <= nodeLimits.nodesMax ? peers : null;
 }
 
-/** `1=host:port,2=host:port`, sorted by id. */
+/** Formats peers as `1=host:port,2=host:port`, sorted by ID. */
 const formatPeers = (peers: ReadonlyMap<NodeId, Address>): string =>
   [...peers]
     .sort(([a], [b]) => a - b)
     .map(([id, address]) => `${id}=${formatAddress(address)}`)
     .join(",");
 
-/** Throws if the settings do not fit together. The types of the flags limit each single value. */
+/**
+ * Throws if the settings conflict with each other. Individual values are validated earlier, when
+ * the flags are parsed.
+ */
 export function checkNodeConfig(config: NodeConfig): void {
   checkPeers(config);
   checkAdvertised(config);
@@ -209,7 +241,10 @@ function checkPeers(config: NodeConfig): void {
   }
 }
 
-/** A node that joins with an address that is only valid on its own machine would never get the log. */
+/**
+ * Throws if an advertised address is unreachable from other machines. A node that joined with such
+ * an address would never receive the log.
+ */
 function checkAdvertised({ id, advertise, advertiseClient, join }: NodeConfig): void {
   const { host } = advertise;
   if (advertiseClient !== null && isWildcard(advertiseClient.host)) {
@@ -259,7 +294,7 @@ function checkSecretPolicy(config: NodeConfig): void {
   });
 }
 
-/** Command line that starts a node with this configuration. */
+/** Returns the command-line arguments that start a node with this configuration. */
 export function nodeArguments(config: NodeConfig): string[] {
   const { peers, join, advertise, clusterId } = config;
   const isDefaultAddress = addressesEqual(advertise, defaultAdvertise(config));
@@ -285,7 +320,8 @@ export function nodeArguments(config: NodeConfig): string[] {
     "secret-file": config.secretFile,
     insecure: config.secretFile === null || null,
     repair: config.repair,
-    // The flags of a server contain it, unless it has the default.
+    // If the node runs an etcd gateway, that gateway's flags already include any non-default
+    // `--etcd-advertise`.
     "etcd-advertise": config.etcd === null ? config.clientUrls?.join(",") || null : null,
     ...config.http?.flags,
     ...config.etcd?.flags,
@@ -293,7 +329,10 @@ export function nodeArguments(config: NodeConfig): string[] {
   return ["node", ...flags];
 }
 
-/** Formats flags for a command line: `--name=value`, `--name` or `--no-name`. Omits null and undefined. */
+/**
+ * Formats flags for a command line: `--name=value`, `--name` or `--no-name`. Omits null and
+ * undefined.
+ */
 export const formatFlags = (flags: Flags): readonly string[] =>
   Object.entries(flags).flatMap(([name, value]) => {
     if (value === null || value === undefined) return [];
@@ -301,7 +340,10 @@ export const formatFlags = (flags: Flags): readonly string[] =>
     return [`--${name}=${value}`];
   });
 
-/** Without the flag, a node has its address in `--peers`, or that of `--listen`. */
+/**
+ * Returns the default for `--advertise`: the node's address in `--peers`, or else its `--listen`
+ * address.
+ */
 export const defaultAdvertise = ({
   id,
   peers,

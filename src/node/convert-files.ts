@@ -1,4 +1,7 @@
-/** Converts the journals of a data folder from an earlier format (upgrade/convert.ts), with real files and locks. */
+/**
+ * Converts the journals in a data folder from an earlier format. This runs upgrade/convert.ts on
+ * real files, under the folder's locks.
+ */
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import type { NodeId } from "../base/ids.ts";
@@ -24,7 +27,10 @@ import { executableLocks } from "./executable-claim.ts";
 
 type Report = ConversionOptions["report"];
 
-/** For a node that starts. Throws an OperatorError, and changes nothing, if it needs the journals of other nodes. */
+/**
+ * Converts one node's journal at startup. If the conversion needs other nodes' journals, throws an
+ * `OperatorError` without changing anything.
+ */
 export async function convertNodeFiles(
   folder: string,
   node: NodeId,
@@ -34,7 +40,10 @@ export async function convertNodeFiles(
   await convertLocked(folder, { nodes: [node], scope: "node", report });
 }
 
-/** For `cluster up`. A member whose journal cannot be converted reports the reason when it starts. */
+/**
+ * Converts all journals in the folder for `cluster up`. If a member's journal cannot be converted,
+ * that member reports the reason when it starts.
+ */
 export async function convertClusterFiles(
   folder: string,
   { members, report }: { readonly members: readonly NodeId[]; readonly report: Report },
@@ -44,14 +53,21 @@ export async function convertClusterFiles(
   await convertLocked(folder, { nodes, scope: "folder", report });
 }
 
-/** If a majority is converted and the state for the other nodes is gone, the cluster starts without those nodes. */
+/**
+ * Returns true if `cluster up` must run a conversion first. If a majority is already converted and
+ * the saved state for converting the rest is gone, returns false, and the cluster starts without
+ * the unconverted nodes.
+ */
 function needsConversion(folder: string, members: readonly NodeId[]): boolean {
   if (findFormat(1, folder, members).length === 0) return false;
   if (existsSync(join(folder, convertedStateName))) return true;
   return 2 * findFormat(2, folder, members).length <= members.length;
 }
 
-/** For `cluster convert`. Returns null if no journal has format 1. */
+/**
+ * Converts every format 1 journal in the folder, for `cluster convert`. Returns null if there are
+ * none.
+ */
 export async function convertAllFiles(
   folder: string,
   report: Report,
@@ -72,7 +88,7 @@ const findFormat = (
 ): readonly NodeId[] =>
   findNodes(folder, (disk) => nodes.filter((node) => detectFormat(filesOf(disk), node) === format));
 
-/** A folder that does not exist has no nodes. */
+/** Runs `find` on the folder's files. Returns no nodes if the folder does not exist. */
 const findNodes = (folder: string, find: (disk: Disk) => readonly NodeId[]): readonly NodeId[] =>
   existsSync(folder) ? readFolder(folder, find) : [];
 
@@ -85,7 +101,8 @@ async function convertLocked(
     disk,
     nodes: request.nodes.filter((node) => isFormat1(disk, node)),
   });
-  // Locking creates files, so a node first checks that its journal can be converted.
+  // Taking the locks creates files, so a starting node first checks that its journal can be
+  // converted.
   const check = (): void => {
     if (request.scope !== "node") return;
     readFolder(folder, (disk) =>

@@ -1,6 +1,9 @@
 /**
- * The owner of a data folder. Code that creates, converts or deletes files there first claims the
- * folder for a purpose. The claim has every lock that the purpose needs, and opens the disk.
+ * Ownership of a data folder. Any code that creates, converts or deletes files in the folder must
+ * first claim it for a specific purpose. The claim holds all the locks that the purpose requires,
+ * and provides access to the disk.
+ *
+ * A claim moves through these states:
  *
  *   locking ──▶ held ──▶ released
  *                 └──▶ supervising ──▶ released     `cluster up`, whose nodes lock the journals
@@ -21,7 +24,7 @@ import { format1FilePattern, originalsFolderName } from "../upgrade/format1-file
 export type Purpose =
   /** Runs a node. */
   | "serve"
-  /** Runs the nodes of `cluster up` as processes. */
+  /** Runs the nodes of `cluster up` as child processes. */
   | "supervise"
   /** Deletes the data of all nodes, and then supervises new nodes. */
   | "delete"
@@ -30,17 +33,23 @@ export type Purpose =
   | "recover"
   | "accept-copy";
 
-/** The locks that a runtime can take. Each throws an OperatorError that names the holder. */
+/**
+ * The kinds of locks that are available on a runtime. If a lock is already held, its function
+ * throws an `OperatorError` that names the holder.
+ */
 export type FolderLocks = {
   readonly journal: (folder: string, node: NodeId) => Promise<FileLock>;
-  /** Excludes the first release, and creates no file. An embedded node has the seal instead. */
+  /**
+   * Locks out the first release without creating a file. An embedded node omits this lock and uses
+   * the seal file instead.
+   */
   readonly firstRelease?: (folder: string, nodes: readonly NodeId[]) => FileLock;
   readonly supervisor?: (folder: string) => FileLock;
 };
 
 export type ClaimRequest = {
   readonly locks: FolderLocks;
-  /** May throw. It runs before a lock has created a file. */
+  /** A check that runs before the journal locks create any files. It throws to abort the claim. */
   readonly check?: () => void;
 } & (
   | { readonly purpose: "delete" }
@@ -49,7 +58,7 @@ export type ClaimRequest = {
 
 type ClaimState = "locking" | "held" | "supervising" | "released";
 
-/** The part of a claim that a node uses. The node disposes of the claim when it has stopped. */
+/** The subset of a claim that a node uses. The node disposes of it after stopping. */
 export type NodeClaim = Pick<FolderClaim, "openDisk"> & Disposable;
 
 type OnSynced = ConstructorParameters<typeof FileDisk>[1];
@@ -68,7 +77,10 @@ export class FolderClaim {
     this.#purpose = purpose;
   }
 
-  /** Creates the folder, and takes all locks or none. Throws an OperatorError. */
+  /**
+   * Creates the folder if necessary, and acquires all the locks for the requested purpose. On
+   * failure, releases any locks it acquired and throws an `OperatorError`.
+   */
   static async take(folder: string, request: ClaimRequest): Promise<FolderClaim> {
     createDataFolder(folder);
     const claim = new FolderClaim(folder, request.purpose);
@@ -80,7 +92,8 @@ export class FolderClaim {
       claim.release();
       const isInUse = error instanceof OperatorError && error.details.code === "folder-locked";
       if (!isInUse || request.purpose !== "delete") throw error;
-      // Do not suggest ending the other process or removing its lock: its data would be deleted.
+      // Do not suggest stopping the other process or removing its lock, because a retry would then
+      // delete that process's data.
       throw new OperatorError({ ...error.details, suggestions: [useOtherFolder] });
     }
   }
@@ -92,10 +105,13 @@ export class FolderClaim {
       if (!isSupervisor(purpose)) return;
       this.#supervisorLock ??= must(locks.supervisor, "only the executable supervises")(folder);
     };
-    // A running cluster is reported as a whole. The folder of an application gets no new file.
+    // If a supervisor has used this folder, take its lock first, so that the error names the
+    // running cluster rather than one of its nodes. Otherwise take it last, so that a failed claim
+    // leaves no new file in an application's folder.
     if (listFolder(folder).includes("cluster.lock.sqlite")) lockSupervisor();
     this.#nodes = nodesToLock(folder, request);
-    // A node converts the files of the first release before it serves. NFS can refuse this lock.
+    // Serving and supervising skip this lock, because a node converts the first release's files
+    // before it serves, and NFS may reject the lock.
     if (purpose !== "serve" && purpose !== "supervise" && locks.firstRelease !== undefined)
       this.#journalLocks.push(locks.firstRelease(folder, this.#nodes));
     if (purpose !== "serve") await refuseDuringTakeOver(folder, this.#nodes);
@@ -104,23 +120,29 @@ export class FolderClaim {
     lockSupervisor();
   }
 
-  /** The path, for the files of a supervisor, which belong to no journal. */
+  /**
+   * The folder's path, which the supervisor needs for its own files. Those are not part of any
+   * journal.
+   */
   get folder(): string {
     assert(this.#state === "held" || this.#state === "supervising", "the folder is claimed");
     return this.#folder;
   }
 
-  /** The disk of the journals. `release` closes it. */
+  /** Opens the disk that holds the journals. `release` closes it. */
   openDisk(onSynced: OnSynced = () => {}, policy?: FsyncPolicy): FileDisk {
     return this.#open(this.#folder, onSynced, policy);
   }
 
-  /** A claim for a node that another node will follow: its end closes the disk, and keeps the locks. */
+  /**
+   * Lends the claim to a node that another node may replace. Disposing of the result closes the
+   * open disks but keeps the locks.
+   */
   lend(): NodeClaim {
     return { openDisk: this.openDisk.bind(this), [Symbol.dispose]: () => this.#closeDisks() };
   }
 
-  /** The disk on which a conversion keeps the original files. */
+  /** Opens the subfolder where a conversion keeps the original files. */
   openOriginals(): FileDisk {
     assert(this.#purpose === "convert", "only a conversion has originals");
     return this.#open(join(this.#folder, originalsFolderName), () => {});
@@ -133,7 +155,10 @@ export class FolderClaim {
     return disk;
   }
 
-  /** A node that has begun a journal since the claim keeps its files. */
+  /**
+   * Deletes the data files in the folder. Skips the files of any node that created its journal
+   * after the claim was taken.
+   */
   removeDataFiles(): void {
     assert(this.#purpose === "delete" && this.#state === "held", "the claim allows deleting");
     for (const name of listFolder(this.#folder).filter(isDataFile)) {
@@ -144,7 +169,7 @@ export class FolderClaim {
     }
   }
 
-  /** Unlocks the journals for the nodes that the supervisor starts. */
+  /** Unlocks the journals, so that the nodes the supervisor starts can lock them. */
   beginSupervising(): void {
     assert(isSupervisor(this.#purpose) && this.#state === "held", "a supervisor has the journals");
     this.#state = "supervising";
@@ -180,7 +205,10 @@ export class FolderClaim {
 
 const isSupervisor = (purpose: Purpose): boolean => purpose === "supervise" || purpose === "delete";
 
-/** During a take-over of a shared folder, the journal is unlocked but still in use. */
+/**
+ * Throws if a process is taking over a shared folder. During a takeover, the journal is unlocked
+ * but still in use.
+ */
 async function refuseDuringTakeOver(folder: string, nodes: readonly NodeId[]): Promise<void> {
   for (const node of nodes) {
     const guest = await findTakeOver(folder, node);
@@ -191,18 +219,24 @@ async function refuseDuringTakeOver(folder: string, nodes: readonly NodeId[]): P
 function nodesToLock(folder: string, request: ClaimRequest): readonly NodeId[] {
   const present = new Set(listFolder(folder).flatMap((name) => nodeOfFile(name) ?? []));
   if (request.purpose === "delete") return [...present].sort((a, b) => a - b);
-  // A new node creates its own lock files.
+  // Skip nodes that have no files yet. They create their own lock files when they start.
   if (request.purpose === "supervise") return request.nodes.filter((node) => present.has(node));
   return request.nodes;
 }
 
-/** Lock files count too, because a node that starts has no other file yet. */
+/**
+ * Returns the ID of the node that a file belongs to, or null. Lock files are included, because a
+ * node that is just starting may have no other files yet.
+ */
 function nodeOfFile(name: string): NodeId | null {
   const id = Number(/^\.?node(\d+)\./.exec(name)?.[1]);
   return isNodeId(id) ? id : null;
 }
 
-/** Reads a folder that exists, without a claim. A node may be writing to it. */
+/**
+ * Calls `read` on an existing folder without claiming it. A node may be writing to the folder at
+ * the same time.
+ */
 export const readFolder = <T>(folder: string, read: (disk: Disk) => T): T =>
   withOpenErrors({ folder }, () => {
     const disk = new FileDisk(folder, () => {});
@@ -214,12 +248,15 @@ export const readFolder = <T>(folder: string, read: (disk: Disk) => T): T =>
   });
 
 /**
- * `removeDataFiles` deletes these files and no others. Lock files are kept: if one were deleted
- * while a process holds the lock, a second process could lock a new file with the same name.
+ * The only files that `removeDataFiles` may delete. Lock files are excluded: if one were deleted
+ * while a process held the lock, a second process could create and lock a new file with the same
+ * name.
  */
 const dataFilePatterns = [
   /^node\d+\.(log|txt|snap)$/,
-  /** Closed segments, snapshots, and cut, damaged or temporary files (storage/file-names.ts). */
+  /**
+   * Closed segments, snapshots, and truncated, damaged or temporary files (storage/file-names.ts).
+   */
   /^node\d+\.(\d{15}\.)?(log|snap)(\.(new|part|repaired|repairing|(damaged|truncated)(-\d+)+))?$/,
   /^node\d+\.location(-\d+|\.new)$/,
   format1FilePattern,

@@ -1,4 +1,4 @@
-/** Claims a data folder (data-folder.ts) with the locks of the executable, which need Bun. */
+/** Claims a data folder (data-folder.ts) on behalf of the executable. These locks require Bun. */
 import type { NodeId } from "../base/ids.ts";
 import { folderError } from "../platform/disk.ts";
 import { flockJournals, lockJournal, lockSupervisor } from "../platform/locks/file-lock.ts";
@@ -11,7 +11,10 @@ export const executableLocks: FolderLocks = {
   supervisor: lockSupervisor,
 };
 
-/** Gives `use` the disk of journals that no node has open. Throws an OperatorError. */
+/**
+ * Claims the folder, calls `use` with its disk, and releases the claim afterward. Throws an
+ * `OperatorError` if a node is using one of the journals or the disk fails.
+ */
 export async function withClaimedDisk<T>(
   folder: string,
   request: { readonly purpose: "recover" | "accept-copy"; readonly nodes: readonly NodeId[] },

@@ -1,7 +1,7 @@
 /**
- * Refuses the first start of a node whose `--id` does not match its address in `--peers`. The other
- * members would permanently record its data folder for that id, and then reject the right node
- * (replica/identity-handshake.ts).
+ * Rejects the first start of a node whose `--id` does not match its address in `--peers`. Otherwise
+ * the other members would permanently associate that ID with this node's data folder, and later
+ * reject the correct node (replica/identity-handshake.ts).
  */
 import { type Address, addressesEqual, formatAddress } from "../base/address.ts";
 import { exitCodes, OperatorError } from "../base/error.ts";
@@ -12,12 +12,18 @@ import { lookupHostWithin } from "../platform/resolve-host.ts";
 import { nodesInFolder } from "../upgrade/detect-format.ts";
 import type { NodeConfig } from "./config.ts";
 
-/** The names of peers often do not resolve yet, and that must not hold up the start. */
+/**
+ * Timeout for DNS lookups. Peer names often do not resolve yet at first start, and that must not
+ * delay startup.
+ */
 const lookupMsMax = 1000;
 
 type Settings = Pick<NodeConfig, "id" | "listen" | "advertise" | "peers" | "dataFolder">;
 
-/** A node that has a journal is not checked: it may have moved to a former address of a peer. */
+/**
+ * Throws if a new node would run at another member's address. A node that already has a journal is
+ * not checked, because it may have moved to a peer's former address.
+ */
 export async function checkFirstStart(
   settings: Settings,
   lookup = (host: string) => lookupHostWithin(host, lookupMsMax),
@@ -34,7 +40,8 @@ export async function checkFirstStart(
     [...peers].map(async ([peer, address]) => ({ peer, address, isOwn: await isOwn(address) })),
   );
   const others = entries.filter(({ peer }) => peer !== id);
-  // A machine can have the addresses of several members, such as the service IPs of Kubernetes.
+  // One machine can have the addresses of several members, for example Kubernetes service IPs. That
+  // is fine as long as the node's own address is among them.
   const hasOwnAddress = entries.some(({ peer, isOwn }) => peer === id && isOwn);
   const taken = others.find(
     ({ address, isOwn }) => addressesEqual(address, advertise) || (isOwn && !hasOwnAddress),

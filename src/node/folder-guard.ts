@@ -1,6 +1,9 @@
 /**
- * Notices that the files of a running node are deleted, moved or replaced. The system still accepts writes to an open file then, but
- * no start would find them. It has no timer: the driver asks before each turn, and the system reports changes while the node sleeps.
+ * Detects when a running node's files are deleted, moved or replaced. The operating system still
+ * accepts writes to the open files, but a restarted node would not find them.
+ *
+ * The guard has no timer. The driver calls it before each replica turn, and a file system watcher
+ * reports changes while the node is asleep.
  */
 import { existsSync, watch } from "node:fs";
 import { basename, dirname, join, resolve } from "node:path";
@@ -10,18 +13,23 @@ import type { ReplicaInput } from "../replica/replica.ts";
 import { activeSegmentName } from "../storage/file-names.ts";
 import { folderLostError } from "./folder-lost.ts";
 
-/** Time between two checks, each of which is a system call. */
+/** Minimum time between checks, each of which costs a system call. */
 const checkMs = {
-  /** For a turn that completes no disk operation. */
+  /**
+   * The interval for turns whose only inputs are datagrams, so that no disk operation completes.
+   */
   idle: 1000,
   /**
-   * For the other turns of a node that has copies elsewhere. To the cluster, this is as if the
-   * files were lost that much later. The only voter checks every such turn.
+   * The interval for all other turns, if other voters also store the data. To the cluster, the
+   * delay is the same as losing the files slightly later. A sole voter checks on every such turn.
    */
   replicated: 20,
 } as const;
 
-/** Returns the check for the turns of a node whose journal is open. That throws an OperatorError. */
+/**
+ * Returns a function to call before each replica turn. That function throws an `OperatorError` if
+ * the journal file is no longer in place. The journal must already be open.
+ */
 export function guardFolder(
   disk: Pick<FileDisk, "folder" | "isInPlace">,
   node: NodeId,
@@ -32,14 +40,19 @@ export function guardFolder(
   disk.isInPlace(journal);
   return (now, inputs) => {
     if (now - checkedAt < checkMs.replicated && isReplicated()) return;
-    // Only a completed sync lets the node acknowledge a write.
+    // Turns that only handle datagrams need fewer checks, because the node can acknowledge a write
+    // only after a sync completes.
     if (now - checkedAt < checkMs.idle && inputs.every(({ kind }) => kind === "datagram")) return;
     checkedAt = now;
     if (!disk.isInPlace(journal)) throw folderLostError(disk.folder);
   };
 }
 
-/** Calls `onChange` when the folder or its files change. Returns a stop function. If watching fails, the next turn notices. */
+/**
+ * Calls `onChange` when the folder or its files change, and returns a function that stops watching.
+ * It is not an error if the folder cannot be watched, because the next replica turn detects the
+ * change anyway.
+ */
 export function watchFolder(folder: string, onChange: () => void): () => void {
   try {
     const watcher = watch(folder, { persistent: false }, onChange).on("error", onChange);
@@ -49,12 +62,18 @@ export function watchFolder(folder: string, onChange: () => void): () => void {
   }
 }
 
-/** Folders that build tools and package managers empty. */
+/** Folders that build tools and package managers routinely wipe. */
 const toolFolders = [".next", ".nuxt", ".output", ".svelte-kit", ".vercel", "node_modules"];
-/** These names also have other uses, so they count only beside a package.json. */
+/**
+ * Common names for build output. They have other uses too, so they only count when they are next to
+ * a package.json.
+ */
 const outputFolders = ["dist", "build", "out"];
 
-/** Returns the folder of a build or an installation that contains `folder`, or null. */
+/**
+ * Returns the build output or package installation folder that contains `folder`, or null if there
+ * is none.
+ */
 export function findBuildOutput(folder: string): string | null {
   for (let path = resolve(folder); path !== dirname(path); path = dirname(path)) {
     const name = basename(path);

@@ -1,4 +1,4 @@
-/** The error of a node whose files are no longer those at the path of its folder. */
+/** The error reported when a running node's files have been deleted, moved or replaced. */
 import { exitCodes, OperatorError } from "../base/error.ts";
 
 export const folderLostError = (folder: string): OperatorError =>

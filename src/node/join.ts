@@ -1,10 +1,10 @@
 /**
- * Membership requests that a node sends for itself. A node with `--join` asks the cluster to add it as a
- * learner, then to promote it once it has caught up. A restarted node announces its address if the log
- * contains a different address.
+ * Membership requests that a node sends on its own behalf. A node started with `--join` asks the
+ * cluster to add it as a learner, and then to promote it once it has caught up. A restarted node
+ * announces its address if the log records a different one.
  *
- * A node whose journal is not empty never asks to be added again: it may have been removed, and its `--join`
- * flag is still there.
+ * A node with a non-empty journal never asks to be added again, because it may have been removed on
+ * purpose and then restarted with the same `--join` flag.
  */
 
 import { type Address, addressesEqual, formatAddress } from "../base/address.ts";
@@ -29,7 +29,7 @@ const membershipTiming = {
   roundMs: 5_000,
 } as const;
 
-/** What the node found in its data folder. */
+/** The state of the node's data folder at startup. */
 export type StartState = { readonly isFirstStart: boolean; readonly isLogEmpty: boolean };
 
 type MembershipOptions = {
@@ -41,11 +41,17 @@ type MembershipOptions = {
   readonly log: Logger;
   /** Aborted when the node stops. */
   readonly signal: AbortSignal;
-  /** Called at once, unless the node first has to be added. */
+  /**
+   * Called once the node is a member: immediately for an existing member, or after a new node has
+   * been added.
+   */
   readonly onMember: () => void;
 };
 
-/** Resolves when all requests are answered. Rejects if the cluster refuses to add this node. */
+/**
+ * Sends the membership requests that this node needs, and resolves once all of them are answered.
+ * Rejects if the cluster refuses to add the node.
+ */
 export async function updateMembership(options: MembershipOptions): Promise<void> {
   const { config, start, log } = options;
   const { join } = config;
@@ -86,8 +92,8 @@ async function requestPromotion(
 }
 
 /**
- * If the log contains another address for this node, asks the leader to change it. Otherwise new members and clients
- * could not reach this node.
+ * Asks the leader to update this node's address if the log records a different one. Otherwise new
+ * members and clients could not reach the node.
  */
 async function announceAddress(options: MembershipOptions): Promise<void> {
   const { config, start, replica, log } = options;
@@ -106,7 +112,7 @@ async function announceAddress(options: MembershipOptions): Promise<void> {
   );
 }
 
-/** Repeats the request until the leader responds. null: the node stops. */
+/** Retries a membership change until the leader responds. Returns null if the node stops first. */
 async function retryUntilAnswered(
   options: MembershipOptions,
   changes: readonly ConfigurationChange[],
@@ -122,7 +128,8 @@ async function retryUntilAnswered(
       timeoutMs: membershipTiming.roundMs,
     });
     if (result.kind !== "timed-out") return result;
-    // The response may have been lost. A committed promotion in our own log is as good.
+    // The response may have been lost. If our own log shows the promotion as committed, the request
+    // succeeded.
     if (changes[0]?.kind === "promote" && isPromoted(config, replica.state))
       return { kind: "done" };
     const reason = result.reason ?? "no leader found";
@@ -132,7 +139,10 @@ async function retryUntilAnswered(
   return null;
 }
 
-/** Whether the committed configuration has this node as a voter, and does not have the member that it replaces. */
+/**
+ * Returns true if the current configuration is committed, lists this node as a voter, and no longer
+ * lists the member that it replaces.
+ */
 export function isPromoted(
   { id, join }: Pick<NodeConfig, "id" | "join">,
   { membership, commitIndex }: Pick<Replica["state"], "membership" | "commitIndex">,
@@ -142,7 +152,10 @@ export function isPromoted(
   return isVoter(current, id) && configurationIndex <= commitIndex;
 }
 
-/** Addresses of the members in the log, then those from the flags. */
+/**
+ * Returns the addresses to send requests to: first those of the members in the log, then those from
+ * the flags. The node's own address is left out.
+ */
 function targetAddresses({ config, replica }: MembershipOptions): readonly Address[] {
   const known = memberIds(replica.state.membership.current).flatMap(
     (id) => replica.memberInfo(id)?.address ?? [],
@@ -195,7 +208,10 @@ function joinRefusedError(
   });
 }
 
-/** Asks the given nodes for the id of their cluster. Returns "stopped" if the signal is aborted before. */
+/**
+ * Asks the given nodes for their cluster ID. Returns "stopped" if the signal is aborted before one
+ * of them answers.
+ */
 export async function discoverClusterId(
   addresses: readonly Address[],
   keys: RoleKeys,

@@ -1,9 +1,12 @@
-/** Simulates a network partition: drops datagrams to and from the peers that the supervisor has blocked. */
+/**
+ * Simulates a network partition by dropping datagrams to and from the peers that the supervisor has
+ * blocked.
+ */
 import type { Address } from "../base/address.ts";
 import { isNodeId, type NodeId } from "../base/ids.ts";
 import type { OutgoingDatagram } from "../base/network.ts";
 
-/** Message from the supervisor to a node: the peers whose datagrams it must drop, by direction. */
+/** A message from the supervisor that tells a node which peers to block, in each direction. */
 export type BlockedLinks = {
   readonly kind: "block";
   readonly receiveFrom: readonly number[];
@@ -16,7 +19,7 @@ export class LinkFilter {
   readonly #isAddressOf: (id: NodeId, address: Address) => boolean;
   #blockedLinks: BlockedLinks = noBlockedLinks;
 
-  /** `isAddressOf` is called for every datagram, because the address of a member can change. */
+  /** `isAddressOf` is called for every datagram, because a member's address can change. */
   constructor(isAddressOf: (id: NodeId, address: Address) => boolean) {
     this.#isAddressOf = isAddressOf;
   }

@@ -1,13 +1,17 @@
 /**
- * Log of a node: lines on stderr with a timestamp. Losing lines must never stop a node, so lines are dropped while
- * stderr cannot be written: its reader has exited or is too slow, or the disk is full.
+ * A node's logger, which writes timestamped lines to stderr. Logging must never stop a node, so
+ * lines are dropped while stderr is not writable: when its reader has exited or is too slow, or
+ * when the disk is full.
  */
 import { createConsola, LogLevels } from "consola/basic";
 import { hideKeys, toSafeMessage } from "../base/safe-message.ts";
 import type { LogLevel } from "./config.ts";
 
 export type Logger = {
-  /** Writes text without a time, on every log level. It may have colours, so the caller escapes it. */
+  /**
+   * Writes text without a timestamp, regardless of the log level. The text may contain color codes,
+   * so the caller is responsible for escaping it.
+   */
   readonly print: (text: string) => void;
   readonly info: (message: string) => void;
   readonly warn: (message: string) => void;
@@ -19,7 +23,7 @@ export function createLogger(level: LogLevel): Logger {
     level: LogLevels[level],
     stdout: stream,
     stderr: stream,
-    // Do not merge equal lines: their number matters.
+    // Do not collapse repeated lines, because how often a message occurs is useful information.
     throttleMin: Number.MAX_SAFE_INTEGER,
     formatOptions: { date: true },
   });
@@ -32,14 +36,17 @@ export function createLogger(level: LogLevel): Logger {
   };
 }
 
-/** Never throws or blocks. Drops text until the previous write is completed, so that a slow reader costs no memory. */
+/**
+ * Returns a function that writes to stderr without ever throwing or blocking. It drops text while
+ * stderr is backed up, so that a slow reader cannot make memory use grow.
+ */
 function createStderrWriter(): (text: string) => void {
   let isBlocked = false;
   const unblock = (): void => {
     isBlocked = false;
   };
   process.stderr.on("drain", unblock);
-  // After an error, the next line is tried again: a full disk may have space by then.
+  // After an error, try again with the next line, because a full disk may have free space by then.
   process.stderr.on("error", unblock);
   return (text) => {
     if (!isBlocked) isBlocked = !process.stderr.write(text);

@@ -1,4 +1,7 @@
-/** The host of a node that is the executable's own process. It converts old files, and excludes earlier releases by their locks. */
+/**
+ * The host for a node that runs as its own process. It converts files from older formats, and takes
+ * the locks that earlier releases use, to keep them out.
+ */
 import { existsSync } from "node:fs";
 import type { NodeId } from "../base/ids.ts";
 import { thisMachine } from "../platform/secure-socket.ts";
@@ -18,8 +21,8 @@ export const processHost: NodeHost = {
 };
 
 /**
- * Marks a copied journal as the original. Returns false if the journal is no copy or does not exist. Throws
- * if a node uses it.
+ * Marks a copied journal as the original. Returns false if the journal is not a copy or does not
+ * exist. Throws if a node is using it.
  */
 export async function acceptCopiedNode(folder: string, node: NodeId): Promise<boolean> {
   if (!existsSync(folder)) return false;

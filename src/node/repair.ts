@@ -1,6 +1,6 @@
 /**
- * Opens the journal of a node. If it is damaged, fetches the lost entries from other nodes first
- * (docs/internals/file-format.md, "Repair").
+ * Opens a node's journal. If the journal is damaged, first fetches the lost entries from other
+ * nodes (docs/internals/file-format.md, "Repair").
  */
 
 import type { OperatorError } from "../base/error.ts";
@@ -28,12 +28,17 @@ import { runReplay, type StandInOptions } from "./replay-runner.ts";
 export type RepairOptions<Machine extends StateMachine = StateMachine> = StandInOptions & {
   readonly definition: MachineDefinition<Machine>;
   readonly journal: JournalOpenOptions<Machine>;
-  /** `describe` returns the state of the repair, for SIGUSR1. */
+  /**
+   * Called when a repair begins. `describe` returns the repair's current state, which the node
+   * prints on SIGUSR1.
+   */
   readonly onRepairStarted: (describe: () => string) => void;
 };
 
 /**
- * Returns "stopped" if the node was stopped before the repair was complete; the journal is unchanged then.
+ * Opens the journal, repairing it first if necessary. Returns "stopped" if the node is stopped
+ * before the journal is open. A repair that is stopped before it completes leaves the journal
+ * unchanged.
  */
 export async function openOrRepair<Machine extends StateMachine>(
   options: RepairOptions<Machine>,

@@ -1,6 +1,7 @@
 /**
- * Runs the steps in which a node loads its snapshot and replays its log, and lets the event loop run between them. If they take long,
- * a `ReplayingReplica` listens on the node's port meanwhile and tells callers so.
+ * Runs the steps that load a node's snapshot and replay its log, yielding to the event loop between
+ * them. If this takes a while, a `ReplayingReplica` listens on the node's port in the meantime and
+ * tells callers that the node is still replaying.
  */
 import type { Address } from "../base/address.ts";
 import type { Steps } from "../base/steps.ts";
@@ -19,29 +20,41 @@ import { fileSource, RecordReader } from "../storage/record-reader.ts";
 import type { Logger } from "./logger.ts";
 
 const timing = {
-  /** The event loop runs after this much work. */
+  /** How long to work before yielding to the event loop. */
   sliceMs: 20,
-  /** A shorter replay is not worth a socket: its clients would have to open their channels twice. */
+  /**
+   * How long to replay before opening a socket. It is not worth it for a shorter replay, because
+   * clients would have to open their channels twice.
+   */
   quietMs: 500,
 } as const;
 
-/** What a node needs to listen before its replica exists. */
+/** The options that a node needs to answer requests before its replica exists. */
 export type StandInOptions = {
   readonly disk: FileDisk;
   readonly machine: Machine;
-  /** Port 0: only the guests of an embedded node can call, and the folder's socket tells them (embedded/sharing/greeting.ts). */
+  /**
+   * The address to listen on. Port 0 means an embedded node that is reachable only by processes
+   * sharing its folder. They learn that it is starting from the folder's Unix socket instead
+   * (embedded/sharing/greeting.ts).
+   */
   readonly listen: Address;
   readonly isMtuFixed: boolean;
-  /** Cluster id and incarnation are read from the journal. */
+  /**
+   * Transport settings, except for the cluster ID and incarnation, which are read from the journal.
+   */
   readonly transport: Omit<ReplicaTransportSettings, "cluster" | "incarnation">;
   readonly definition: Pick<MachineDefinition, "codec">;
   readonly keys: RoleKeys;
   readonly log: Logger;
-  /** Resolves when the node must stop. */
+  /** Resolves when the node is asked to stop. */
   readonly stopRequested: Promise<string>;
 };
 
-/** Returns "stopped" if the node was stopped first. The port is free again when this returns. */
+/**
+ * Runs `steps` to completion and returns their result, or "stopped" if the node is stopped first.
+ * Either way, the node's port is free again on return.
+ */
 export async function runReplay<Result>(
   steps: Steps<Result>,
   options: StandInOptions,
@@ -69,8 +82,10 @@ export async function runReplay<Result>(
 }
 
 /**
- * The promise keeps its callback as long as the node runs. A callback inside `runReplay` would share
- * that function's scope, and so keep all replayed entries in memory.
+ * Returns a function that reports whether `promise` has resolved.
+ *
+ * Do not inline this. The promise retains its callback for as long as the node runs, and a callback
+ * created inside `runReplay` would capture that scope, keeping all replayed entries in memory.
  */
 function trackSettled(promise: Promise<unknown>): () => boolean {
   let isSettled = false;
@@ -80,7 +95,10 @@ function trackSettled(promise: Promise<unknown>): () => boolean {
 
 const nextTurn = (): Promise<void> => new Promise((resolve) => systemClock.defer(resolve));
 
-/** Returns the function that closes the socket. */
+/**
+ * Starts answering requests with a `ReplayingReplica`. Returns a function that stops it and closes
+ * the socket.
+ */
 async function startAnswering(options: StandInOptions): Promise<() => void> {
   const { listen, transport, disk, log } = options;
   const header = listen.port === 0 ? null : readActiveHeader(options);
@@ -117,7 +135,11 @@ async function startAnswering(options: StandInOptions): Promise<() => void> {
   };
 }
 
-/** Returns null if the header is not readable. The steps report that, or complete the rotation that has left no active segment. */
+/**
+ * Returns the active segment's header, or null if it cannot be read. Errors are ignored here,
+ * because the replay steps either report them or complete the interrupted rotation that left no
+ * active segment.
+ */
 function readActiveHeader({ disk, transport }: StandInOptions): SegmentHeader | null {
   const name = activeSegmentName(transport.me);
   try {

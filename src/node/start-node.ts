@@ -1,7 +1,9 @@
 /**
- * Starts one node in this thread; several can run side by side. `serve` has the steps in order: open the journal, run
- * the replica on a socket, join the cluster, and stop. Signals, exit codes and gateways belong to the `node` command.
- * An embedded node runs the same code, also on Node.js 20; `NodeHost` has what differs.
+ * Starts one node in the current thread. Several nodes can run side by side. `serve` shows the
+ * lifecycle: open the journal, run the replica on a socket, join the cluster, and stop.
+ *
+ * Signals, exit codes and gateways are handled by the `node` command. An embedded node runs this
+ * same code, including on Node.js 20, and `NodeHost` captures the differences.
  */
 
 import type { Address } from "../base/address.ts";
@@ -54,54 +56,80 @@ import { release } from "./release.ts";
 import { openOrRepair, type RepairOptions } from "./repair.ts";
 import { runReplay } from "./replay-runner.ts";
 
-/** A leader that stops waits up to `waitMs` for another node to take over the leadership. */
+/** On shutdown, a leader waits up to `waitMs` for another node to take over as leader. */
 const transferTiming = { waitMs: 1500, pollMs: 2 } as const;
-/** A node that stops waits up to `waitMs` for its last snapshot. */
+/** On shutdown, a node waits up to `waitMs` for its final snapshot. */
 const lastSnapshotTiming = { waitMs: 2000, pollMs: 2 } as const;
-/** A node that stops waits up to `waitMs` for its last fsync. */
+/** On shutdown, a node waits up to `waitMs` for its final fsync. */
 const lastSyncTiming = { waitMs: 1000, pollMs: 5 } as const;
-/** The only member waits up to `waitMs` until it has applied a higher feature level. */
+/** A single-member cluster waits up to `waitMs` for a higher feature level to be applied. */
 const levelTiming = { waitMs: 10_000, pollMs: 10 } as const;
 
-/** What runs the node: the executable (process-host.ts), or a thread of an application (embedded/). */
+/**
+ * The environment that a node runs in: the executable (process-host.ts), or a thread in an
+ * application (embedded/).
+ */
 export type NodeHost = {
   readonly machine: Machine<UdpSocket>;
-  /** If false, other work can fill the runtime's thread pool. */
+  /**
+   * True if the node has the runtime's thread pool to itself. If false, other work can saturate the
+   * pool.
+   */
   readonly ownsThreadPool: boolean;
-  /** Claims the folder to serve. Throws an OperatorError if this host cannot use the journal. */
+  /**
+   * Claims the data folder for the node to serve from. Throws an `OperatorError` if this host
+   * cannot use the journal.
+   */
   readonly claimFolder: (config: NodeConfig, log: Logger) => Promise<NodeClaim>;
 };
 
-/** The id of the cluster, and the members that the node knows. */
+/** Information about the cluster, available once the node is a member. */
 export type Admission = {
   readonly cluster: number;
   readonly members: readonly NodeId[];
-  /** The feature level in the journal at the start. null: the log was empty. */
+  /** The feature level found in the journal at startup, or null if the log was empty. */
   readonly level: FeatureLevel | null;
-  /** If the node is the only member, raises the level to the latest one. Resolves with false if that has not succeeded in time. */
+  /**
+   * Raises the feature level to the latest one if this node is the only member. Resolves with false
+   * if that does not succeed in time.
+   */
   readonly raiseLevel: () => Promise<boolean>;
-  /** The present size of the store, as the quota counts it. */
+  /** Returns the store's current size, as counted against the quota. */
   readonly storeBytes: () => number;
 };
 
 export type NodeHandle = {
-  /** Resolves when the node listens: with its address, or with null if it has ended before. */
+  /**
+   * Resolves with the node's address once it is listening, or with null if it stops before that.
+   */
   readonly listening: Promise<Address | null>;
-  /** Resolves when the node listens and, if it is new, has been added. Stays pending if the node ends first. */
+  /**
+   * Resolves once the node is listening and, if it is new, has been added to the cluster. Never
+   * settles if the node stops first.
+   */
   readonly admitted: Promise<Admission>;
-  /** Resolves when the node has stopped and released its files and its socket. Rejects if it has failed. */
+  /**
+   * Resolves once the node has stopped and released its files and socket. Rejects if the node
+   * fails.
+   */
   readonly stopped: Promise<void>;
-  /** Stops the node in order. By default, a leader first transfers its leadership. Returns `stopped`. */
+  /**
+   * Stops the node gracefully and returns `stopped`. By default, a leader first transfers
+   * leadership.
+   */
   stop(options?: { readonly transfersLeadership: boolean }): Promise<void>;
-  /** The state of the node as an s-expression. */
+  /** Returns the node's state as an s-expression. */
   describe(): string;
   /** Simulates a network partition. */
   blockLinks(blocked: BlockedLinks): void;
 };
 
-/** What `serve` shares with the handle of its node. */
+/** State shared between `serve` and the node's `NodeHandle`. */
 type NodeControl = {
-  /** What describes the node's state: a placeholder, then the repair if the journal is damaged, then the replica. */
+  /**
+   * The object that currently reports the node's state. It starts as a placeholder, becomes the
+   * repair if the journal is damaged, and finally the replica.
+   */
   running: Pick<Replica, "describe" | "isAddressOf">;
   readonly links: LinkFilter;
   readonly stopRequested: Promise<"transfer" | "no-transfer">;
@@ -152,7 +180,10 @@ async function serveLocked(config: NodeConfig, log: Logger, control: NodeControl
   }
 }
 
-/** Passes `defer` a function for everything that it opens. */
+/**
+ * Runs the node until it stops. Registers a cleanup function with `defer` for each resource that it
+ * opens.
+ */
 async function serve(
   config: NodeConfig,
   log: Logger,
@@ -220,7 +251,8 @@ async function serve(
   defer(() => socket.close());
   replica.channelUse = socket.limitUse;
   const locationRecorder: LocationRecorder = new LocationRecorder({
-    // Its syncs must neither block the event loop nor count as those of the journal.
+    // The recorder gets its own disk, because its syncs must not block the event loop or be
+    // mistaken for journal syncs.
     disk: claim.openDisk(
       (synced) => locationRecorder.onSynced(synced),
       new FsyncPolicy({ isNeverInline: true }),
@@ -236,7 +268,7 @@ async function serve(
     config.id,
     () => replica.state.membership.current.voters.length > 1,
   );
-  /** Set while the node sleeps. */
+  /** Stops the folder watcher. Non-null only while the node is asleep. */
   let stopWatching: (() => void) | null = null;
   defer(() => stopWatching?.());
   const driver = new ReplicaDriver({
@@ -307,8 +339,9 @@ type OpenOptions = Pick<
 };
 
 /**
- * Creates the replica from the journal. The result does not contain the recovered entries and store: `serve` would keep
- * them in memory as long as the node runs.
+ * Opens the journal and creates the replica from it. The result deliberately omits the recovered
+ * entries and store, because `serve` would otherwise keep them in memory for as long as the node
+ * runs.
  */
 async function openReplica(
   config: NodeConfig,
@@ -349,13 +382,19 @@ async function openReplica(
   return { journal, replica, start };
 }
 
-/** The only member has no leader to wait for. */
+/**
+ * Makes the only member of a cluster start an election immediately, since there is no other leader
+ * to wait for.
+ */
 function skipElectionTimeoutIfAlone({ state }: Replica): void {
   const isAlone = memberIds(state.membership.current).join() === `${state.settings.me}`;
   if (isAlone) state.electionDeadline = state.now;
 }
 
-/** Returns "stopped" if the node was stopped while it asked for the cluster, repaired the journal, or replayed the log. */
+/**
+ * Opens or creates the node's journal. Returns "stopped" if the node is stopped while discovering
+ * the cluster ID, repairing the journal, or replaying the log.
+ */
 async function openNodeJournal(
   config: NodeConfig,
   { addresses, monitor, ...options }: OpenOptions,
@@ -388,14 +427,15 @@ async function openNodeJournal(
   const opened = config.repair
     ? await openOrRepair({ ...standIn, journal })
     : await runReplay(openJournalInSteps(journal), standIn);
-  // Updates the location file before the node votes or acknowledges anything, so that an older copy of the journal is
-  // detected.
+  // Update the location file before the node votes or acknowledges anything, so that an older copy
+  // of the journal can be detected.
   if (opened !== "stopped") recordLocation(disk, node, opened.journal.end);
   return opened;
 }
 
 /**
- * Transfers the leadership before the node stops, so that the cluster does not wait for an election timeout.
+ * Transfers leadership before the node stops, so that the cluster does not have to wait for an
+ * election timeout.
  */
 async function handOver(driver: ReplicaDriver, replica: Replica): Promise<void> {
   driver.push({ kind: "hand-over" });
@@ -403,7 +443,10 @@ async function handOver(driver: ReplicaDriver, replica: Replica): Promise<void> 
   while (!replica.hasHandedOver && systemClock.now() < deadline) await sleep(transferTiming.pollMs);
 }
 
-/** Shortens the next start, if that is cheap. The node keeps serving meanwhile. */
+/**
+ * Takes a final snapshot to speed up the next start, if that is cheap. The node keeps serving in
+ * the meantime.
+ */
 async function takeLastSnapshot(driver: ReplicaDriver, { snapshots }: Replica): Promise<void> {
   if (!snapshots.hasWorkBeforeStop) return;
   driver.push({ kind: "snapshot-before-stop" });
@@ -426,8 +469,8 @@ async function raiseLevel(
 }
 
 /**
- * Waits for the last fsync and for the journal's trailer. Without the trailer, damage to the last write could be
- * mistaken for a torn write.
+ * Waits for the last fsync and for the journal's trailer to be written. Without the trailer, damage
+ * to the last write could be mistaken for a torn write.
  */
 async function completeWrites(
   driver: ReplicaDriver,
@@ -446,15 +489,16 @@ const initialConfiguration = ({ peers, join }: NodeConfig): Configuration =>
     : emptyConfiguration;
 
 /**
- * Returns the cluster id. A new node that joins asks the cluster for it. Returns 0 (unknown) if the id is to be read
- * from the existing journal.
+ * Returns the cluster ID. A new node that is joining asks the cluster for it. Returns 0 (unknown)
+ * if the ID should be read from the existing journal.
  */
 async function clusterIdOf(
   { clusterId, join, dataFolder, id, peers }: NodeConfig,
   { keys, stopRequested }: Pick<OpenOptions, "keys" | "stopRequested">,
 ): Promise<number | "stopped"> {
   const hasJournal = nodesInFolder(listFolder(dataFolder)).includes(id);
-  // The id of a single embedded node does not follow from an address.
+  // A single embedded node does not derive its cluster ID from its address. So if the journal is
+  // sealed, which marks it as embedded, ignore a derived ID.
   const isGuessed = peers.size === 1 && clusterId === derivedClusterId(peers);
   if (hasJournal && (clusterId === 0 || (isGuessed && isSealed(dataFolder, id)))) return 0;
   if (clusterId !== 0) return clusterId;
@@ -464,7 +508,10 @@ async function clusterIdOf(
   return discoverClusterId(join.addresses, keys, stop.signal);
 }
 
-/** A host name is resolved while the node runs: a peer can move, and its name may have no address yet. */
+/**
+ * Returns the replica's address settings. Host names are resolved while the node runs rather than
+ * once at startup, because a peer can move, and its name may not resolve yet.
+ */
 function addressSettings(config: NodeConfig, log: Logger): AddressSettings {
   const resolver = new HostResolver({
     onFailure: (host) => log.warn(`cannot resolve the host name ${host}; trying again`),
@@ -499,7 +546,8 @@ const replicaSettings = (
   ...addresses,
   cluster: identity.cluster,
   incarnation: identity.incarnation,
-  // After a snapshot the log keeps the entries since the previous snapshot, for followers that lag.
+  // After a snapshot, the log keeps the entries since the previous snapshot for the sake of lagging
+  // followers.
   snapshots: {
     everyEntries: config.snapshotEntries,
     keptEntriesMax: config.snapshotEntries,
@@ -526,8 +574,9 @@ const replicaSettings = (
 });
 
 /**
- * Throws if `--peers` names other members than the journal, because the flag cannot change the members. After a
- * membership change the log contains the members, and `--peers` only supplies addresses that the log does not contain.
+ * Throws if `--peers` lists different members than the journal, because the flag cannot change the
+ * membership. The check is skipped after a membership change. From then on the log defines the
+ * members, and `--peers` only supplies addresses that are missing from the log.
  */
 function checkMembers(config: NodeConfig, recovered: RecoveredJournal): void {
   const { configuration, origin, entries, base } = recovered;
