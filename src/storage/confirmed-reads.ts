@@ -1,18 +1,28 @@
 /**
- * Reads that are repeated until two of them agree. Bad memory, a controller or a network file system can return wrong bytes once,
- * although the file is intact. A checksum shows that a valid record was read correctly. Nothing shows that for zeros, for an invalid
- * record, or for the absence of a batch header. So code that truncates, rewrites or replaces a file uses confirmed reads.
+ * Confirmed reads, which are repeated until two in a row return the same bytes.
  *
- * Only the process that has locked a file can use them, because the file must not change between two reads.
+ * Faulty memory, a disk controller or a network file system can return wrong bytes once even though
+ * the file is intact. A checksum proves that a valid record was read correctly, but there is no
+ * such proof for zeros, an invalid record, or the absence of a batch header. Any code that
+ * truncates, rewrites or replaces a file therefore uses confirmed reads.
+ *
+ * Only the process that holds the file's lock can use them, because the file must not change
+ * between reads.
  */
 import { bytesEqual } from "../base/bytes.ts";
 import { type Disk, DiskError } from "./disk.ts";
 import type { ByteSource } from "./record-reader.ts";
 
-/** If the second read is the wrong one, the third and the fourth agree. */
+/**
+ * Four reads are enough to tolerate one bad read. In the worst case the second is bad, and the
+ * third and fourth agree.
+ */
 const readsMax = 4;
 
-/** Like `fileSource`. Its reads throw a DiskError if the disk keeps returning different bytes. */
+/**
+ * Like `fileSource`, but confirms every read. A read throws a `DiskError` if the disk keeps
+ * returning different bytes.
+ */
 export function confirmedSource(disk: Disk, name: string): ByteSource {
   const size = disk.size(name);
   const read = (offset: number, length: number): Uint8Array => {
@@ -29,7 +39,7 @@ export function confirmedSource(disk: Disk, name: string): ByteSource {
   return { size, read };
 }
 
-/** Returns the bytes of a file from `offset` to its end. */
+/** Reads a file from `offset` to its end, using a confirmed read. */
 export function readConfirmed(disk: Disk, name: string, offset = 0): Uint8Array {
   const { size, read } = confirmedSource(disk, name);
   return read(offset, size - offset);

@@ -1,15 +1,21 @@
 /**
- * Detects copied or restored journals. A copy lacks the votes and entries that its node has acknowledged since the copy
- * was made. If the node started from it, it could break consensus, so it must not start.
+ * Detects journals that were copied or restored from a backup. A copy lacks the votes and entries
+ * that its node acknowledged after the copy was made. Starting from it could break consensus, so
+ * the node refuses to.
  *
- *   node1.location-7   the identity of this file itself, which a copy does not have, and the durable end of the journal:
- *                      (home (file 9977873) (born 1797488559331535347) (segment 3) (bytes 41216))
+ * Detection relies on a location file such as `node1.location-7`. The file records its own inode
+ * number and creation time, which a copy does not preserve, and the durable end of the journal:
  *
- * A node writes a new location file with the next number when it starts, while it runs (location-recorder.ts), and when it
- * stops, and removes the older ones. If a backup is restored into an empty folder, its location file is a copy. If a backup
- * overwrites the existing files, or the disk loses synced writes, the newest location file shows that the journal was longer.
+ *   (home (file 9977873) (born 1797488559331535347) (segment 3) (bytes 41216))
  *
- * The first location file is durable before the journal is created, so a crash never leaves a journal without one.
+ * A node writes a new location file with the next number at startup, while running
+ * (location-recorder.ts), and at shutdown, and then removes the older ones. If a backup is restored
+ * into an empty folder, its location file is recognized as a copy. If a backup overwrites the
+ * existing files, or the disk loses synced writes, the newest location file shows that the journal
+ * used to be longer.
+ *
+ * The first location file is made durable before the journal is created, so a crash never leaves a
+ * journal without one.
  */
 import { must } from "../base/assert.ts";
 import { encodeUtf8 } from "../base/bytes.ts";
@@ -42,14 +48,20 @@ import { describeJournal, openSegmentFile } from "./segment-files.ts";
 
 type LocationRecord = { readonly file: FileIdentity; readonly end: JournalEnd };
 
-/** How the location files of a data format are named, and how many bytes before their end may never have been synced. */
+/**
+ * Describes a data format's location files. `word` appears in their names. `unsyncedBytesMax` is
+ * how many bytes before the recorded end may never have been synced.
+ */
 export type LocationFormat = { readonly word: string; readonly unsyncedBytesMax: number };
 
 const currentFormat: LocationFormat = { word: locationWord, unsyncedBytesMax: 0 };
 
 const startOfJournal: JournalEnd = { segment: 0, bytes: 0 };
 
-/** Call this before the journal is opened or created. Throws an OperatorError if it is a copy or has lost its end. */
+/**
+ * Throws an `OperatorError` if the journal is a copy or has lost its end. If there is no journal
+ * yet, writes the first location file. Call this before opening or creating the journal.
+ */
 export function checkNotCopied(disk: Disk, node: NodeId, format = currentFormat): void {
   withOpenErrors(disk, () => {
     if (!hasJournal(disk, node)) return writeLocation(disk, node, startOfJournal, format);
@@ -65,7 +77,10 @@ export function recordLocation(disk: Disk, node: NodeId, end: JournalEnd = start
   withOpenErrors(disk, () => writeLocation(disk, node, end, currentFormat));
 }
 
-/** Marks a copied journal as the original, after an operator confirmed it. Returns false if it is not a copy. */
+/**
+ * Marks a copied journal as the original, once an operator has confirmed that this is safe. Returns
+ * false if the journal is not a copy.
+ */
 export function acceptCopy(disk: Disk, node: NodeId, format = currentFormat): boolean {
   return withOpenErrors(disk, () => {
     if (!hasJournal(disk, node)) return false;
@@ -78,13 +93,19 @@ export function acceptCopy(disk: Disk, node: NodeId, format = currentFormat): bo
   });
 }
 
-/** Whether the location file proves that the journal has lost durable records at its end. Also works on copied files. */
+/**
+ * Returns true if the location file proves that durable records are missing from the end of the
+ * journal. This also works on copied files.
+ */
 export function hasLostEnd(disk: Disk, node: NodeId, format = currentFormat): boolean {
   const location = readNewestLocation(disk, node, format);
   return location !== null && findLostEnd(disk, node, location.end) !== null;
 }
 
-/** Whether the location file is all that is left of a journal. `checkNotCopied` then treats the folder as a new one. */
+/**
+ * Returns true if only the location file is left of a journal. `checkNotCopied` treats such a
+ * folder as new.
+ */
 export function isJournalDeleted(disk: Disk, node: NodeId): boolean {
   return withOpenErrors(disk, () => {
     if (hasJournal(disk, node)) return false;
@@ -103,7 +124,7 @@ function hasJournal(disk: Disk, node: NodeId): boolean {
   return own.some((name) => names.includes(name));
 }
 
-/** Returns null if there is no valid location file. */
+/** Reads the newest location file. Returns null if there is none or it is invalid. */
 function readNewestLocation(
   disk: Disk,
   node: NodeId,
@@ -120,7 +141,10 @@ function readNewestLocation(
   };
 }
 
-/** An older operating system may not report the creation time. */
+/**
+ * Compares two file identities. An unknown creation time (0) matches any other, because older
+ * operating systems may not report it.
+ */
 const sameFile = (a: FileIdentity, b: FileIdentity): boolean =>
   a.inode === b.inode && (a.birthTime === b.birthTime || a.birthTime === 0n || b.birthTime === 0n);
 
@@ -129,7 +153,11 @@ function checkNotRolledBack(disk: Disk, node: NodeId, known: JournalEnd): void {
   if (error !== null) throw error;
 }
 
-/** Returns null during a rotation or if the header is damaged. Opening the journal handles these cases. */
+/**
+ * Returns an error if the journal no longer reaches `known`, and null otherwise. Also returns null
+ * after an interrupted rotation or if the header is damaged, because opening the journal handles
+ * those cases.
+ */
 function findLostEnd(disk: Disk, node: NodeId, known: JournalEnd): OperatorError | null {
   const name = activeSegmentName(node);
   if (!disk.list().includes(name)) return null;
@@ -139,7 +167,8 @@ function findLostEnd(disk: Disk, node: NodeId, known: JournalEnd): OperatorError
   const active = { segment: header.record.segment, size: file.source.size };
   const describe = (): JournalLocation => describeJournal(disk, node);
   return compareEnd(describe, known, active, () => {
-    // Usually a batch header proves the same as the location file. Then the segment is not read twice.
+    // Usually a batch header already proves what the location file does, which saves reading the
+    // whole segment an extra time.
     const headerChecksum = readChecksum(file.source.read(0, frameBytes), 0);
     const lastByte = { offset: Math.max(0, known.bytes - recordAlignment), headerChecksum };
     if (findDurabilityHeader(file.source, lastByte) !== null) return null;
@@ -148,8 +177,11 @@ function findLostEnd(disk: Disk, node: NodeId, known: JournalEnd): OperatorError
 }
 
 /**
- * Returns an error if the active segment does not reach `known`, or would be truncated before it: at a torn write, or at its zeros.
- * Other damage is left to the caller. `scan` reads the segment; it may return null if it has another proof that the end is there.
+ * Compares the end of the active segment with `known`, the end recorded in the location file.
+ * Returns an error if the segment is shorter, or if opening it would truncate it before that point,
+ * at a torn write or at its trailing zeros. Other damage is left to the caller.
+ *
+ * `scan` reads the segment. It may return null if it has other proof that the end is present.
  */
 export function compareEnd(
   describe: () => JournalLocation,
@@ -171,7 +203,7 @@ export function compareEnd(
     : null;
 }
 
-/** Like `recordLocation`, but throws a DiskError. */
+/** Like `recordLocation`, but throws a plain `DiskError` instead of an `OperatorError`. */
 export function writeLocation(
   disk: Disk,
   node: NodeId,
@@ -185,7 +217,10 @@ export function writeLocation(
   for (const name of update.older) disk.remove(name);
 }
 
-/** The remaining steps: sync `temporary`, rename it to `name`, sync the folder, and remove the `older` files. */
+/**
+ * A location file update in progress. To finish it, sync `temporary`, rename it to `name`, sync the
+ * folder, and remove the `older` files.
+ */
 export type LocationUpdate = {
   readonly temporary: string;
   readonly name: string;

@@ -1,9 +1,10 @@
 /**
- * Creates a new cluster from the journal of a lost one. The old files are not changed.
+ * Creates a new cluster from the journal of a lost one, without changing the old files.
  *
- * A lost cluster is recovered from the journal with the highest term in its last entry, and among those the longest. Any
- * other node would vote for it (paper 5.4.1). If a majority of the journals is complete, it contains all acknowledged
- * writes. Of a damaged journal, only the entries before the first missing one are used.
+ * Recovery picks the journal whose last entry has the highest term, and among those the longest.
+ * Every other node would vote for that node (Raft paper §5.4.1), so if a majority of the journals
+ * are complete, it contains all acknowledged writes. If a journal is damaged, only the entries
+ * before its first gap are used.
  */
 
 import {
@@ -38,17 +39,20 @@ export type JournalCandidate =
   | {
       readonly kind: "readable";
       readonly node: NodeId;
-      /** The last entry before the first missing one. */
+      /** The last entry before the first gap, or the last entry of the log if there is no gap. */
       readonly last: EntryId;
-      /** Entries that are missing because of damage, and all later ones. */
+      /**
+       * The unusable entries, from the first one lost to damage through the end of the log. Null if
+       * no entry is missing.
+       */
       readonly damaged: IndexRange | null;
-      /** Whether an unknown number of durable entries is missing at the end. */
+      /** True if an unknown number of durable entries are missing from the end. */
       readonly hasLostEnd: boolean;
-      /** Lower bound of the commit index. It can be after `last`. */
+      /** A lower bound on the commit index. It can be greater than `last.index`. */
       readonly commitIndex: LogIndex;
       readonly configuration: Configuration;
       readonly incarnation: number;
-      /** The incarnations that the journal has recorded for the members. */
+      /** The members' incarnations, as recorded in this journal. */
       readonly peers: ReadonlyMap<NodeId, number>;
     }
   | {
@@ -59,7 +63,10 @@ export type JournalCandidate =
 
 export type ReadableCandidate = Extract<JournalCandidate, { kind: "readable" }>;
 
-/** Unlike a repair, a recovery also uses a journal whose active file is missing. */
+/**
+ * Salvages a journal for disaster recovery. Unlike a repair, this also accepts a journal whose
+ * active segment is missing.
+ */
 export const salvageForRecovery = <Content>(
   disk: Disk,
   node: NodeId,
@@ -120,15 +127,16 @@ export function mostUpToDate(candidates: readonly JournalCandidate[]): ReadableC
 
 export type DataLoss = {
   /**
-   * Whether a majority of the voters has a complete journal. In a joint configuration: of both groups. The voters are those of the
-   * most up-to-date journal, which then contains all acknowledged writes.
+   * True if a majority of the voters have a complete journal, in which case the most up-to-date
+   * journal contains all acknowledged writes. The voters are taken from that journal. A joint
+   * configuration requires a majority of both groups.
    */
   readonly hasMajority: boolean;
-  /** Highest commit index in all journals. */
+  /** The highest commit index in any of the journals. */
   readonly committed: LogIndex;
-  /** Committed entries that are not in the selected journal. */
+  /** Committed entries that are missing from the selected journal. */
   readonly lost: IndexRange | null;
-  /** Entries that are kept although they may never have been committed. */
+  /** Entries that are kept even though they may never have been committed. */
   readonly uncertain: IndexRange | null;
 };
 
@@ -140,7 +148,8 @@ export function estimateLoss(
   const { configuration } = mostUpToDate(candidates) ?? selected;
   const readable = candidates.filter((candidate) => candidate.kind === "readable");
   const committed = readable.map(({ commitIndex }) => commitIndex).reduce(maxIndex);
-  // A node that has started without its files has a new, empty journal.
+  // A node that restarted after losing its files has a new, empty journal, which must not count as
+  // complete. Its incarnation differs from the one that the others recorded.
   const isOriginal = ({ node, incarnation }: ReadableCandidate): boolean =>
     readable.every(({ peers }) => (peers.get(node) ?? incarnation) === incarnation);
   const complete = readable
@@ -161,8 +170,9 @@ export function estimateLoss(
 }
 
 /**
- * Returns the journal of every node of the new cluster: the same snapshot and entries. The new nodes have not voted and
- * know no peers. The last entry is a configuration with the new members, so earlier membership changes have no effect.
+ * Returns the journal contents for the new cluster. Every node gets the same snapshot and entries,
+ * with no vote and no known peers. A final configuration entry lists the new members and overrides
+ * all earlier membership changes.
  */
 export function planRecoveredJournal<Content>(
   salvage: Pick<SalvagedJournal, "log" | "state" | "configuration"> & {
@@ -175,7 +185,8 @@ export function planRecoveredJournal<Content>(
   const entries = log.entriesBeforeGap;
   const { index, term } = lastReadable(salvage);
   const time = entries.at(-1)?.time ?? snapshot?.metadata.time ?? millis(0);
-  // The entry has the term of the last entry. This is safe because all logs of the new cluster contain it.
+  // The new entry reuses the last entry's term. That is safe because every log in the new cluster
+  // contains it.
   const members: Entry = {
     index: indexAfter(index),
     term,
@@ -192,7 +203,7 @@ export function planRecoveredJournal<Content>(
     openCount: 0,
     peers: new Map(),
     damagedSnapshots: [],
-    // A received snapshot can have a higher term than the journal had recorded.
+    // A snapshot received from a leader can have a higher term than the journal recorded.
     hardState: { term: Math.max(term, state.hardState.term) as Term, votedFor: null },
     commitIndex: log.base.index,
     base: { index: log.base.index, term: log.base.term ?? noTerm },

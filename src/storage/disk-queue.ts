@@ -1,8 +1,10 @@
 /**
- * Performs the disk effects of a server in their order. If the disk has no room for a write, that write and all later effects wait,
- * and are tried again. To the server, this is a slow disk: nothing counts as durable before its sync, which waits too.
+ * Performs a server's disk effects in order. If a write fails because the disk is full, that write
+ * and all later effects are queued and retried. To the server this looks like a slow disk, because
+ * nothing counts as durable until it is synced, and the syncs are queued too.
  *
- * Only the bytes that the system has refused are written again. A failed sync is never repeated (disk.ts).
+ * Only the bytes that the operating system rejected are written again. A failed sync is never
+ * retried (disk.ts).
  */
 import { addMs, distantPast, type Millis } from "../base/ids.ts";
 import {
@@ -15,12 +17,15 @@ import {
 
 export const diskRetryMs = 250;
 
-/** The effects begin to wait, or have all been performed. */
+/** Reports that the disk is full and effects are being queued, or that the queue has drained. */
 export type DiskRoomChanged = { readonly kind: "disk-room"; readonly isFull: boolean };
 
 type DiskQueueOptions = {
   readonly disk: Disk;
-  /** If this returns false, a full disk is an error like any other. */
+  /**
+   * Returns whether the server can wait for free space. If not, a full disk is treated like any
+   * other disk error.
+   */
   readonly canWait: () => boolean;
   readonly report: (input: ReadCompleted | DiskRoomChanged) => void;
   readonly beforeEffect?: (effect: DiskEffect) => void;
@@ -35,7 +40,10 @@ export class DiskQueue {
     this.#options = options;
   }
 
-  /** Called in every turn. Throws a DiskError; the remaining effects are then dropped. */
+  /**
+   * Performs or queues the effects of one replica turn, and retries queued effects when they are
+   * due. Call this on every turn. If it throws a `DiskError`, the remaining effects are dropped.
+   */
   perform(now: Millis, effects: readonly DiskEffect[]): void {
     if (this.#waiting.length === 0) {
       if (this.#performAll(now, effects)) return;
@@ -48,7 +56,10 @@ export class DiskQueue {
     if (this.#performAll(now, waiting)) this.#options.report({ kind: "disk-room", isFull: false });
   }
 
-  /** Returns false if some effects must wait. */
+  /**
+   * Performs the effects in order. Returns false if the disk is full and some of them had to be
+   * queued.
+   */
   #performAll(now: Millis, effects: readonly DiskEffect[]): boolean {
     const { disk, canWait, report, beforeEffect } = this.#options;
     for (let at = 0; at < effects.length; at++) {
@@ -68,7 +79,10 @@ export class DiskQueue {
     return true;
   }
 
-  /** A rotation has changed nothing before it creates its file. */
+  /**
+   * Removes the partial file that a failed effect may have left, so that the effect can be retried.
+   * A rotation can be retried from the start, because it changes nothing before creating its file.
+   */
   #removeIncompleteFile(effect: DiskEffect): void {
     const { disk } = this.#options;
     const file =
@@ -88,6 +102,8 @@ function unwrittenPart(effect: DiskEffect, appendedBytes: number): DiskEffect {
   return effect.offset === undefined ? rest : { ...rest, offset: effect.offset + appendedBytes };
 }
 
-/** The journal reuses its buffer. */
+/**
+ * Copies an append's bytes so that the effect can be queued, because the journal reuses its buffer.
+ */
 const withOwnBytes = (effect: DiskEffect): DiskEffect =>
   effect.kind === "append" ? { ...effect, bytes: new Uint8Array(effect.bytes) } : effect;

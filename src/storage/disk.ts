@@ -1,69 +1,88 @@
 /**
- * The disk interface of the journal: one folder of files that are only appended to or truncated. All operations are
- * synchronous except startSync and startFolderSync, so that a node can process messages while the disk syncs.
+ * The journal's interface to the disk: a single folder of files that are only appended to or
+ * truncated. All operations are synchronous except `startSync` and `startFolderSync`, which let a
+ * node process messages while the disk syncs.
  *
- * platform/disk.ts implements it with real files, and simulator/disk.ts in memory. Both must pass the tests in
- * tests/contract/disk-contract.ts. Their constructors define how the completion of a started sync is delivered.
+ * platform/disk.ts implements it with real files, and simulator/disk.ts in memory. Both must pass
+ * the tests in tests/contract/disk-contract.ts. Each implementation's constructor defines how sync
+ * completions are delivered.
  */
 import { unreachable } from "../base/assert.ts";
 
 export interface Disk {
-  /** Path of the folder, for messages. */
+  /** The folder's path, for use in messages. */
   readonly folder: string;
   /** Returns the names of the files in the folder, sorted. */
   readonly list: () => readonly string[];
   readonly size: (name: string) => number;
   /**
-   * Returns the identity of a file. Renaming and writing do not change it; a copy has another one, which reveals a
-   * restored backup.
+   * Returns a file's identity. Renaming or writing to the file preserves its identity, but copying
+   * does not, which is how a restored backup is detected.
    */
   readonly identity: (name: string) => FileIdentity;
-  /** Returns `length` bytes from `offset`, or fewer at the end of the file. The caller may keep and change them. */
+  /**
+   * Returns `length` bytes starting at `offset`, or fewer at the end of the file. The caller may
+   * keep and modify the result.
+   */
   readonly read: (name: string, offset: number, length: number) => Uint8Array;
-  /** Creates a file with these bytes. Fails if it exists. Neither name nor bytes are durable yet. */
+  /**
+   * Creates a file containing `bytes`. Fails if the file exists. Neither its name nor its contents
+   * are durable yet.
+   */
   readonly create: (name: string, bytes: Uint8Array) => void;
   /**
-   * Appends bytes. They are visible to readers at once, and durable after a sync. After an error,
-   * some of them may be in the file. If the file was extended, `offset` is where its zeros begin.
+   * Appends bytes to a file. They are visible to readers immediately, and durable after a sync. On
+   * error, some of them may have been written. If the file was extended with zeros, pass the
+   * position where the zeros begin as `offset`.
    */
   readonly append: (name: string, bytes: Uint8Array, offset?: number) => void;
   /**
-   * Writes zeros after the end of the file until it has this size. Later appends replace the zeros,
-   * so their syncs need not commit a new size. After an error, some zeros may be in the file.
+   * Pads the file with zeros up to `size`. Later appends overwrite the zeros, so syncing them does
+   * not have to commit a new file size. On error, some of the zeros may have been written.
    */
   readonly extend: (name: string, size: number) => void;
-  /** Truncates the file. Durable after a sync. */
+  /** Truncates the file. The change is durable after a sync. */
   readonly truncate: (name: string, size: number) => void;
   /**
-   * Writes `bytes`, which the file already has from `offset` to its end. After a failed sync the kernel may mark cached
-   * bytes as written although they never reached the disk, and later syncs skip them. Rewriting makes the next sync write
-   * them. The caller reads the bytes, because it must be sure of them: a wrong read would become permanent.
+   * Rewrites the file from `offset` to its end with `bytes`, which must equal what is already
+   * there.
+   *
+   * After a failed sync, the kernel may mark cached pages as clean even though they never reached
+   * the disk, and later syncs skip them. Rewriting forces the next sync to write them. The caller
+   * supplies the bytes because it must verify them first, or a bad read would become permanent.
    */
   readonly rewriteTail: (name: string, offset: number, bytes: Uint8Array) => void;
-  /** Blocks until all bytes of the file are durable. Only for rare operations, such as opening, rotation and repair. */
+  /**
+   * Blocks until the whole file is durable. Use this only for rare operations such as opening,
+   * rotation and repair.
+   */
   readonly sync: (name: string) => void;
   /**
-   * Starts to sync the current bytes of the file. The completion contains `operationId`. At most one sync per file is
-   * in progress, and until it completes the file is only read and appended to.
+   * Starts syncing the file's current contents. The completion carries `operationId`. At most one
+   * sync per file may be in progress, and until it completes, the file may only be read and
+   * appended to.
    */
   readonly startSync: (name: string, operationId: number) => void;
-  /** Renames a file. Fails if the target exists. Durable after syncFolder. */
+  /** Renames a file. Fails if the target exists. The change is durable after `syncFolder`. */
   readonly rename: (from: string, to: string) => void;
-  /** Removes a file. Durable after syncFolder. */
+  /** Removes a file. The change is durable after `syncFolder`. */
   readonly remove: (name: string) => void;
-  /** Returns when all previous create, rename and remove operations are durable. */
+  /** Blocks until all earlier create, rename and remove operations are durable. */
   readonly syncFolder: () => void;
-  /** Starts to make the previous create, rename and remove operations durable. The completion contains `operationId`. */
+  /**
+   * Starts making all earlier create, rename and remove operations durable. The completion carries
+   * `operationId`.
+   */
   readonly startFolderSync: (operationId: number) => void;
 }
 
 /**
- * Inode number and creation time in nanoseconds (0: unknown). The time is needed because a file system can reuse an
- * inode number.
+ * A file's inode number and its creation time in nanoseconds (0 if unknown). The time is needed
+ * because a file system can reuse inode numbers.
  */
 export type FileIdentity = { readonly inode: bigint; readonly birthTime: bigint };
 
-/** The completion of startSync or startFolderSync. */
+/** Reports that a `startSync` or `startFolderSync` call has completed. */
 export type SyncCompleted = {
   readonly kind: "synced";
   readonly operationId: number;
@@ -71,8 +90,8 @@ export type SyncCompleted = {
 };
 
 /**
- * A failed sync is not retried; the node stops. The kernel may have marked the bytes as written, so a second sync could
- * succeed without writing them.
+ * The result of a sync. If a sync fails, the node stops instead of retrying. The kernel may have
+ * marked the pages as clean, so a second sync could succeed without writing them.
  */
 export type SyncOutcome =
   | { readonly kind: "durable" }
@@ -90,21 +109,21 @@ export type DiskErrorCode =
 
 export type DiskOperation = Exclude<keyof Disk, "folder">;
 
-/** A disk operation failed. It may have been partly executed. */
+/** Thrown when a disk operation fails. The operation may have been partly performed. */
 export class DiskError extends Error {
   override readonly name = "DiskError";
   readonly code: DiskErrorCode;
   readonly operation: DiskOperation;
-  /** Name of the file; "" for the folder itself. */
+  /** The file's name, or "" for the folder itself. */
   readonly file: string;
-  /** Of a failed append: how many of its bytes are in the file. */
+  /** For a failed append, the number of bytes that were written before the error. */
   appendedBytes = 0;
 
   constructor(parts: {
     code: DiskErrorCode;
     operation: DiskOperation;
     file: string;
-    /** Error message of the operating system, if any. */
+    /** The operating system's error message, if any. */
     detail?: string;
   }) {
     const detail = parts.detail === undefined ? "" : `: ${parts.detail}`;
@@ -116,11 +135,15 @@ export class DiskError extends Error {
 }
 
 /**
- * A disk operation as data. The simulator and the real node both pass them to a DiskQueue (disk-queue.ts). A DiskError
- * stops the node, unless the queue waits for room.
+ * A disk operation represented as data. Both the simulator and the real node pass these to a
+ * `DiskQueue` (disk-queue.ts). A `DiskError` stops the node, unless the disk is full and the queue
+ * can wait for free space.
  */
 export type DiskEffect =
-  /** `bytes` can be a buffer that the journal reuses. Write them before the next flush, and do not keep them. */
+  /**
+   * Appends to a file. The journal may reuse the `bytes` buffer, so write it before the next flush
+   * and do not keep a reference to it.
+   */
   | {
       readonly kind: "append";
       readonly file: string;
@@ -131,12 +154,12 @@ export type DiskEffect =
   | { readonly kind: "truncate"; readonly file: string; readonly size: number }
   | { readonly kind: "sync"; readonly file: string; readonly operationId: number }
   | SegmentRotation
-  /** Creates a snapshot file that is written or received. */
+  /** Creates the file for a snapshot that is being written or received. */
   | { readonly kind: "create"; readonly file: string; readonly bytes: Uint8Array }
   | { readonly kind: "rename"; readonly from: string; readonly to: string }
   | { readonly kind: "remove"; readonly file: string }
   | { readonly kind: "sync-folder"; readonly operationId: number }
-  /** Reads a part of a file. The result is a ReadCompleted. */
+  /** Reads part of a file. The result is delivered as a `ReadCompleted`. */
   | {
       readonly kind: "read";
       readonly file: string;
@@ -145,14 +168,17 @@ export type DiskEffect =
       readonly operationId: number;
     };
 
-/** The completion of a "read" effect. */
+/** The result of a "read" effect. */
 export type ReadCompleted = {
   readonly kind: "read-done";
   readonly operationId: number;
   readonly bytes: Uint8Array;
 };
 
-/** Writes zeros from `end`, the end of the file, up to `size`. Does nothing on a full disk. */
+/**
+ * Pads a file with zeros from `end`, its current size, up to `size`. Has no effect if the disk is
+ * full.
+ */
 type FileExtension = {
   readonly kind: "extend";
   readonly file: string;
@@ -160,7 +186,10 @@ type FileExtension = {
   readonly size: number;
 };
 
-/** Renames the full active file to `closed` and creates a new one with `header`. */
+/**
+ * Renames the full active segment to `closed`, and creates a new active segment that starts with
+ * `header`.
+ */
 export type SegmentRotation = {
   readonly kind: "rotate";
   readonly active: string;
@@ -169,7 +198,7 @@ export type SegmentRotation = {
   readonly header: Uint8Array;
 };
 
-/** Performs the effect. Returns the completion of a "read", otherwise null. */
+/** Performs a disk effect. Returns the result of a "read", and null for all other effects. */
 export function performDiskEffect(disk: Disk, effect: DiskEffect): ReadCompleted | null {
   switch (effect.kind) {
     case "append":
@@ -213,14 +242,15 @@ function extendIfRoom(disk: Disk, { file, end, size }: FileExtension): void {
     disk.extend(file, size);
   } catch (error) {
     if (!(error instanceof DiskError) || error.code !== "disk-full") throw error;
-    // Leave the last free space to files that need it.
+    // The zeros are optional, so give the last free space back to files that need it.
     disk.truncate(file, end);
   }
 }
 
 /**
- * Each step is durable before the next one starts. After a crash, open-journal.ts completes the rotation or removes the
- * new file. A closed file is durable up to its end, so any invalid byte in it is damage.
+ * Closes the active segment and starts a new one, making each step durable before the next. After a
+ * crash, open-journal.ts either completes the rotation or removes the new file. A closed segment is
+ * fully synced, so any invalid byte in it is damage rather than a torn write.
  */
 function rotateSegment(disk: Disk, { active, closed, temporary, header }: SegmentRotation): void {
   disk.sync(active);

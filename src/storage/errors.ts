@@ -1,4 +1,7 @@
-/** Errors of the journal for the operator: the file and its problem, the evidence, and what to do. */
+/**
+ * Journal errors for operators. Each one names the file and its problem, gives the evidence, and
+ * suggests what to do.
+ */
 
 import { unreachable } from "../base/assert.ts";
 import { shellQuote } from "../base/data-flag.ts";
@@ -17,13 +20,19 @@ import type { SnapshotLoadFailure, SnapshotProblem } from "./snapshot.ts";
 export type JournalLocation = {
   readonly folder: string;
   readonly node: NodeId;
-  /** The journal names no other member (only-member.ts), so no other node can repair or replace this one. */
+  /**
+   * True if the journal lists no other members (only-member.ts), so no other node can repair or
+   * replace this one.
+   */
   readonly isAlone?: boolean;
 };
 
 export const joinPath = (folder: string, name: string): string => `${folder}/${name}`;
 
-/** `cluster recover` reads a journal up to its first missing entry, and writes the result to another folder. */
+/**
+ * Suggests `cluster recover`, which reads a journal up to its first missing entry and writes the
+ * result to another folder.
+ */
 const recoverSuggestion = (
   purpose: string,
   { folder, node }: { readonly folder: string; readonly node: number | "NODE" },
@@ -46,26 +55,35 @@ const restoreBackupSuggestion: Suggestion = {
   flags: ["--data", "NEW_FOLDER"],
 };
 
-/** A copy, or a log without its end, does not show the nodes that have joined later. */
+/**
+ * Suggests replacing the node. This can apply even if the journal lists no other members, because a
+ * copied or truncated log does not show nodes that joined later.
+ */
 const replaceSuggestion = ({ node, isAlone }: Omit<JournalLocation, "folder">): Suggestion => ({
   purpose: `${isAlone === true ? "if other nodes have joined since, " : ""}replace the node with a new one`,
   command: `cluster replace ${node}`,
 });
 
-/** What remains if a file cannot be restored. */
+/** Suggests the fallback for when a file cannot be restored. */
 const withoutFileSuggestion = ({ node, isAlone }: JournalLocation): Suggestion =>
   isAlone === true
     ? restoreBackupSuggestion
     : `leave node ${node} stopped: the cluster works without it while a majority is running`;
 
-/** `inspect` also reads files that are not named after their node. */
+/**
+ * Extracts the folder and node ID from a segment's path. Falls back to the placeholder "NODE",
+ * because `inspect` also accepts files that are not named after a node.
+ */
 function ownerOfSegment(path: string): Parameters<typeof recoverSuggestion>[1] {
   const [, folder = ".", name = path] = /^(.*)[/\\]([^/\\]*)$/.exec(path) ?? [];
   const node = /^node(\d+)\./.exec(name)?.[1];
   return { folder, node: node === undefined ? "NODE" : Number(node) };
 }
 
-/** Returns how copying the files of a running node causes this problem, or null if it does not. */
+/**
+ * Explains how copying a running node's files could have caused this problem. Returns null if it
+ * could not have.
+ */
 function explainHotCopy(problem: JournalProblem): string | null {
   if (problem.kind === "damaged" && problem.isHole)
     return "zeros are followed by later records, as in a copy that tar, rsync or cp made while the node was running";
@@ -74,7 +92,10 @@ function explainHotCopy(problem: JournalProblem): string | null {
   return null;
 }
 
-/** The journal has a problem other than a torn write. `readable`: the part before the problem. */
+/**
+ * Creates the error for a journal problem other than a torn write. `readable` describes the intact
+ * part before the problem.
+ */
 export function unreadableJournalError(
   path: string,
   problem: JournalProblem,
@@ -97,7 +118,7 @@ export function unreadableJournalError(
   });
 }
 
-/** The suggestions that lose no write come first. */
+/** Returns the suggestions for a damaged log, starting with those that lose no writes. */
 function damagedLogSuggestions(
   path: string,
   { isAlone, mayBeHotCopy }: { readonly isAlone: boolean; readonly mayBeHotCopy: boolean },
@@ -118,7 +139,10 @@ function damagedLogSuggestions(
   ];
 }
 
-/** The other nodes cannot repair the journal: it is not known which entries are missing. */
+/**
+ * Extends an error to say that other nodes cannot repair the journal, because there is no way to
+ * tell which entries are missing.
+ */
 export const unrecoverableJournalError = (
   { details }: OperatorError,
   { reason, ...owner }: Omit<JournalLocation, "folder"> & { readonly reason: UnrecoverableReason },
@@ -129,7 +153,7 @@ export const unrecoverableJournalError = (
     suggestions: [...details.suggestions, replaceSuggestion(owner)],
   });
 
-/** Why a damaged journal cannot be repaired from other nodes. */
+/** The reason why a damaged journal cannot be repaired from other nodes. */
 export type UnrecoverableReason =
   | "identity-lost"
   | "end-lost"
@@ -137,7 +161,7 @@ export type UnrecoverableReason =
   | "incompatible"
   | "other-identity";
 
-/** Why nothing can be recovered from a damaged journal. */
+/** The operator-facing message for each `UnrecoverableReason`. */
 export const unrecoverableReasons: Readonly<Record<UnrecoverableReason, string>> = {
   "identity-lost": "no readable record identifies the node",
   "end-lost": "no readable record shows where the log ended",
@@ -146,7 +170,7 @@ export const unrecoverableReasons: Readonly<Record<UnrecoverableReason, string>>
   "other-identity": "the readable records belong to another node",
 };
 
-/** The active snapshot is missing or damaged. */
+/** Creates the error for an active snapshot that is missing, damaged, or in a newer format. */
 export function unreadableSnapshotError(
   location: JournalLocation,
   name: string,
@@ -175,7 +199,7 @@ export function unreadableSnapshotError(
   });
 }
 
-/** Describes why a snapshot is not valid, in a sentence without a full stop. */
+/** Describes why a snapshot is invalid, as a sentence without a final period. */
 export const describeSnapshotProblem = (fault: SnapshotProblem): string => snapshotProblems[fault];
 
 const snapshotProblems: Readonly<Record<SnapshotProblem, string>> = {
@@ -189,7 +213,7 @@ const snapshotProblems: Readonly<Record<SnapshotProblem, string>> = {
   "id-mismatch": "it is not the snapshot to which the log refers",
 };
 
-/** The active file is missing, and a crash cannot be the reason. */
+/** Creates the error for an active segment that is missing in a way that a crash cannot explain. */
 export const activeSegmentMissingError = (
   location: JournalLocation,
   name: string,
@@ -210,7 +234,7 @@ export const activeSegmentMissingError = (
     effect: "nothing was changed",
   });
 
-/** The files belong to another node or cluster. */
+/** Creates the error for files that belong to another node or cluster. */
 export function identityMismatchError(
   location: JournalLocation,
   expected: ExpectedIdentity,
@@ -227,7 +251,8 @@ export function identityMismatchError(
     message: `${path} does not belong to this node`,
     reason,
     suggestions: [
-      // The default id is derived from the addresses of the initial members.
+      // The default cluster ID is derived from the initial members' addresses, so it changes when
+      // they do.
       ...(isSameNode
         ? [
             `if the addresses of the members have changed, pass the cluster id: --cluster-id ${cluster}`,
@@ -241,7 +266,10 @@ export function identityMismatchError(
   });
 }
 
-/** The journal was copied from another place. `location` null: it has no valid location file, so this is not known. */
+/**
+ * Creates the error for a journal that was copied from elsewhere. If `location` is null, there is
+ * no valid location file, and the message only says that the journal may be a copy.
+ */
 export const copiedJournalError = (
   { folder, node, isAlone = false }: JournalLocation,
   location: object | null,
@@ -267,7 +295,10 @@ export const copiedJournalError = (
     effect: "nothing was changed",
   });
 
-/** Other nodes cannot repair a lost end, because it may have contained a vote. */
+/**
+ * Returns the suggestions for a journal that has lost its end. Repair from other nodes is not among
+ * them, because the lost part may have contained a vote.
+ */
 function lostEndSuggestions(location: JournalLocation): readonly Suggestion[] {
   const restoreFiles = `restore the files of node ${location.node} exactly as they were when it stopped`;
   const recover = (condition: string): Suggestion =>
@@ -277,7 +308,7 @@ function lostEndSuggestions(location: JournalLocation): readonly Suggestion[] {
     : [replaceSuggestion(location), restoreFiles, recover("if no other node has the data,")];
 }
 
-/** The journal ends before the position in its location file. */
+/** Creates the error for a journal that ends before the position recorded in its location file. */
 export const rolledBackJournalError = (
   { folder, node, isAlone = false }: JournalLocation,
   { end, known }: { readonly end: JournalEnd; readonly known: JournalEnd },
@@ -293,7 +324,7 @@ export const rolledBackJournalError = (
     effect: "nothing was changed",
   });
 
-/** The only member has a snapshot of entries that its log does not reach. */
+/** Creates the error for a single-member cluster that has a snapshot beyond the end of its log. */
 export const snapshotAfterEndError = (
   { folder, node }: JournalLocation,
   { name, lastIndex }: { readonly name: string; readonly lastIndex: number },
@@ -310,7 +341,10 @@ export const snapshotAfterEndError = (
     effect: "nothing was changed",
   });
 
-/** The end of the journal looks like a torn write, but the location file proves that it was durable. */
+/**
+ * Creates the error for damage at the end of the journal that looks like a torn write, but that the
+ * location file proves was durable.
+ */
 export const damagedEndError = (
   { folder, node, isAlone = false }: JournalLocation,
   { offset, known }: { readonly offset: number; readonly known: JournalEnd },
@@ -326,7 +360,7 @@ export const damagedEndError = (
     effect: "nothing was changed",
   });
 
-/** Converts errors of the disk into errors for the operator. */
+/** Runs `act`, and converts any `DiskError` into an `OperatorError`. */
 export function withOpenErrors<T>({ folder }: Pick<Disk, "folder">, act: () => T): T {
   try {
     return act();
@@ -347,7 +381,7 @@ const openFailedError = (folder: string, error: DiskError): OperatorError =>
     effect: "no acknowledged write is lost",
   });
 
-/** What an operator can do about an error of the disk. */
+/** Advice to the operator for each kind of disk error. */
 export const diskSuggestions: Readonly<Record<DiskError["code"], string>> = {
   "disk-full": "free some space on the disk of the data folder",
   permission: "run the command as the user that owns the data folder",
@@ -357,7 +391,7 @@ export const diskSuggestions: Readonly<Record<DiskError["code"], string>> = {
   io: "check the system log for disk errors",
 };
 
-/** `the log up to entry 41 of term 3` */
+/** Describes the readable part of a journal, for example `the log up to entry 41 of term 3`. */
 export function describeReadablePart(scan: ScanResult): string {
   const last = scan.state?.last;
   if (last === undefined) return "no part of the log";
@@ -366,7 +400,7 @@ export function describeReadablePart(scan: ScanResult): string {
     : `the log up to entry ${last.index} of term ${last.term}`;
 }
 
-/** Describes a problem and its evidence, in a sentence without a full stop. */
+/** Describes a problem and the evidence for it, as a sentence without a final period. */
 export function describeProblem(problem: JournalProblem): string {
   switch (problem.kind) {
     case "torn-write":

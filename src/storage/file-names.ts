@@ -1,13 +1,16 @@
 /**
- * Names of a node's files. The active segment is always `node1.log`. A closed segment is `node1.<number>.log`. The
- * number has 15 digits and is the index of the first entry that the segment can contain. So the names sort in log
- * order, with the active segment last.
+ * The names of a node's files.
  *
- * After entries were replaced, a segment can begin at or before the first index of an earlier one. Its number is then
- * the number of that segment plus one, so that names stay unique and sorted. The header contains the real index.
+ * The active segment is always `node1.log`. A closed segment is `node1.<number>.log`, where the
+ * 15-digit number is the index of the first entry that the segment can contain. The names therefore
+ * sort in log order, with the active segment last.
  *
- * A snapshot is `node1.<index>.snap`, with the index of its last entry. While it is written or received, it has a
- * temporary name.
+ * If entries were overwritten, a segment can begin at or before the first index of an earlier
+ * segment. It then takes that segment's number plus one, which keeps the names unique and sorted.
+ * The header records the real index.
+ *
+ * A snapshot is `node1.<index>.snap`, named after the index of its last entry. It has a temporary
+ * name while it is being written or received.
  */
 import type { NodeId } from "../base/ids.ts";
 
@@ -15,7 +18,7 @@ const numberDigits = 15;
 
 export const activeSegmentName = (node: NodeId): string => `node${node}.log`;
 
-/** A new segment. It gets its final name when its header is durable. */
+/** Returns the name that a new segment has until its header is durable. */
 export const temporarySegmentName = (node: NodeId): string => `node${node}.log.new`;
 
 export const closedSegmentName = (node: NodeId, number: number): string =>
@@ -24,21 +27,24 @@ export const closedSegmentName = (node: NodeId, number: number): string =>
 export const snapshotName = (node: NodeId, index: number): string =>
   `node${node}.${index.toString().padStart(numberDigits, "0")}.snap`;
 
-/** A snapshot that is being written or received. It gets its final name when it is durable. */
+/**
+ * Returns the name that a snapshot has while it is being written or received. It is renamed once it
+ * is durable.
+ */
 export const temporarySnapshotName = (
   node: NodeId,
   index: number,
   origin: "made" | "received",
 ): string => `${snapshotName(node, index)}.${origin === "made" ? "new" : "part"}`;
 
-/** Returns the names of a node's snapshots, complete and temporary. */
+/** Returns the names of a node's snapshots, both complete and temporary. */
 export const snapshotNames = (node: NodeId, names: readonly string[]): readonly string[] =>
   names.filter((name) => {
     const match = /^node(\d+)\.\d{15}\.snap(\.new|\.part)?$/.exec(name);
     return match !== null && Number(match[1]) === node;
   });
 
-/** Returns the index in the name of a complete snapshot, or null for other names. */
+/** Returns the log index in a complete snapshot's name, or null for any other name. */
 export function parseSnapshotName(name: string): number | null {
   const match = /^node\d+\.(\d{15})\.snap$/.exec(name);
   return match === null ? null : Number(match[1]);
@@ -50,25 +56,33 @@ export const completeSnapshotNames = (node: NodeId, names: readonly string[]): r
     .filter((name) => parseSnapshotName(name) !== null)
     .sort();
 
-/** A repaired journal that will replace a damaged one. */
+/** Returns the name of a repaired journal that has not yet replaced the damaged one. */
 export const repairedSegmentName = (node: NodeId, state: "incomplete" | "complete"): string =>
   `node${node}.log.${state === "complete" ? "repaired" : "repairing"}`;
 
-/** New name of a damaged file that was replaced. `copy` counts from 1. */
+/**
+ * Returns the name under which a damaged file is kept after it has been replaced. `copy` starts
+ * at 1.
+ */
 export const damagedFileName = (name: string, copy: number): string => `${name}.damaged-${copy}`;
 
-/** Backup of the bytes that were truncated at `offset`. `copy` counts from 1. */
+/**
+ * Returns the name of the backup of the bytes that were truncated at `offset`. `copy` starts at 1.
+ */
 export const truncatedTailName = (node: NodeId, offset: number, copy: number): string =>
   `node${node}.log.truncated-${offset}${copy === 1 ? "" : `-${copy}`}`;
 
-/** In the names of location files. An earlier format has another word. */
+/** The word used in the names of location files. Format 1 uses a different word. */
 export const locationWord: string = "location";
 
-/** Location file: proves that the journal was not copied. The one with the highest number is valid. */
+/**
+ * Returns the name of a location file, which proves that the journal is not a copy. Only the file
+ * with the highest number counts.
+ */
 export const locationFileName = (node: NodeId, number: number, word = locationWord): string =>
   `node${node}.${word}-${number}`;
 
-/** A location file that is being written. */
+/** Returns the name that a location file has while it is being written. */
 export const temporaryLocationFileName = (node: NodeId, word = locationWord): string =>
   `node${node}.${word}.new`;
 
@@ -84,7 +98,10 @@ export const locationFileNumbers = (
     .map((match) => Number(match?.[3]))
     .sort((a, b) => a - b);
 
-/** Returns the number in the name of this node's closed segment, or null for other names. */
+/**
+ * Returns the number in a closed segment's name, or null if the name is not one of this node's
+ * closed segments.
+ */
 export function parseClosedSegmentName(node: NodeId, name: string): number | null {
   const match = /^node(\d+)\.(\d{15})\.log$/.exec(name);
   return match !== null &&
@@ -98,6 +115,6 @@ export function parseClosedSegmentName(node: NodeId, name: string): number | nul
 export const closedSegmentNames = (node: NodeId, names: readonly string[]): readonly string[] =>
   names.filter((name) => parseClosedSegmentName(node, name) !== null).sort();
 
-/** Returns whether a file name or path is that of a closed or an active segment. */
+/** Returns "closed" if the name or path refers to a closed segment, and "active" otherwise. */
 export const segmentRole = (name: string): "closed" | "active" =>
   /\.\d{15}\.log$/.test(name) ? "closed" : "active";

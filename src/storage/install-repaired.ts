@@ -1,12 +1,12 @@
 /**
  * Replaces a damaged journal with a repaired one. The damaged files are kept under other names.
  *
- *   node1.log.repairing   the repaired journal while it is written
- *   node1.log.repaired    the same file, complete and durable. From here on the repair is final.
- *   node1.log.damaged-1   the damaged file; closed segments and snapshots are renamed in the same way
+ *   node1.log.repairing   the repaired journal while it is being written
+ *   node1.log.repaired    the same file once it is complete and durable; this commits the repair
+ *   node1.log.damaged-1   the damaged file; closed segments and snapshots are renamed the same way
  *
- * After a crash before the file is called `.repaired`, the damaged journal is unchanged. After a later crash, the next
- * start completes the renames.
+ * A crash before the rename to `.repaired` leaves the damaged journal unchanged. After a later
+ * crash, the next start completes the remaining renames.
  */
 import { assert } from "../base/assert.ts";
 import { type LogIndex, logIndex, minIndex, type NodeId } from "../base/ids.ts";
@@ -31,7 +31,10 @@ import {
   type SegmentHeader,
 } from "./record.ts";
 
-/** Contents of the repaired journal. It must contain every vote and entry that the node has acknowledged. */
+/**
+ * The contents of a repaired journal. They must include every vote and entry that the node has
+ * acknowledged.
+ */
 export type RepairedJournal = {
   readonly identity: JournalIdentity;
   readonly segment: number;
@@ -43,7 +46,10 @@ export type RepairedJournal = {
   /** The configuration at `base`. */
   readonly configuration: Configuration;
   readonly entries: readonly Entry[];
-  /** The snapshot up to `base`. `bytes` is null if its file is already in the folder. */
+  /**
+   * The snapshot that covers the log up to `base`. `bytes` is null if its file is already in the
+   * folder.
+   */
   readonly snapshot: {
     readonly id: SnapshotId;
     readonly bytes: readonly Uint8Array[] | null;
@@ -51,7 +57,10 @@ export type RepairedJournal = {
   readonly damagedSnapshots: readonly string[];
 };
 
-/** Returns the new names of the damaged files. After a DiskError it can be called again. */
+/**
+ * Writes the repaired journal and swaps it in. Returns the new names of the damaged files. It is
+ * safe to call this again after a `DiskError`.
+ */
 export function installRepairedJournal(disk: Disk, repaired: RepairedJournal): readonly string[] {
   const { node } = repaired.identity;
   const incomplete = repairedSegmentName(node, "incomplete");
@@ -62,11 +71,15 @@ export function installRepairedJournal(disk: Disk, repaired: RepairedJournal): r
   return [...damagedFiles, ...finishInterruptedInstall(disk, node)];
 }
 
-/** Completes a repair that was interrupted by a crash. Does nothing if there is none. */
+/**
+ * Moves a complete `.repaired` file into place, which also finishes a repair that a crash
+ * interrupted. Returns the new names of the damaged files. Does nothing if there is no such file.
+ */
 export function finishInterruptedInstall(disk: Disk, node: NodeId): readonly string[] {
   const complete = repairedSegmentName(node, "complete");
   if (!disk.list().includes(complete)) return [];
-  // The process may have exited before it synced this name. Without it, the damaged files must keep theirs.
+  // The previous process may have exited before syncing the `.repaired` name. That name must be
+  // durable before any damaged file is renamed.
   disk.syncFolder();
   const names = disk.list();
   const old = [
@@ -77,7 +90,7 @@ export function finishInterruptedInstall(disk: Disk, node: NodeId): readonly str
   const damagedFiles = old
     .filter((name) => names.includes(name))
     .map((name) => renameDamaged(disk, name));
-  // The removal of the old names must be durable before the new file gets one of them.
+  // The old files' renames must be durable before the new file takes over one of their names.
   disk.syncFolder();
   disk.rename(complete, activeSegmentName(node));
   disk.syncFolder();
@@ -116,7 +129,10 @@ function installSnapshot(disk: Disk, repaired: RepairedJournal): readonly string
   return damagedFiles;
 }
 
-/** Writes one segment: a header with the complete state, and the entries. */
+/**
+ * Writes the repaired journal as a single segment: a header with the full state, followed by the
+ * entries.
+ */
 function writeRepairedSegment(disk: Disk, file: string, repaired: RepairedJournal): void {
   const { identity, base, commitIndex, openCount, hardState, peers, configuration, snapshot } =
     repaired;
@@ -153,11 +169,14 @@ function writeRepairedSegment(disk: Disk, file: string, repaired: RepairedJourna
   }
   write(journal.flush({ commitIndex }));
   write(journal.writeTrailer({ commitIndex }));
-  // The complete file is synced before it is renamed.
+  // The whole file must be durable before it is renamed.
   disk.sync(file);
 }
 
-/** Small, because damage can make the rest of a batch unreadable. */
+/**
+ * Batch size in a repaired segment. It is small because damage can make the rest of a batch
+ * unreadable.
+ */
 const batchBytes = 1 << 14;
 
 function createWriter(header: SegmentHeader, record: Uint8Array): Journal {

@@ -1,7 +1,7 @@
 /**
- * The state that results from a journal's records: everything that the next segment header must repeat. The writer
- * and the reader both use this class, so that the reader rejects any record that the writer would not write, even if
- * its checksum matches.
+ * The state that results from applying a journal's records, which is everything that the next
+ * segment header must repeat. The writer and the reader share this class, so the reader rejects any
+ * record that the writer would not have written, even if its checksum is valid.
  */
 import { indexAfter, type LogIndex, maxIndex, type NodeId } from "../base/ids.ts";
 import type {
@@ -14,26 +14,34 @@ import type {
 } from "../raft/types.ts";
 import type { BatchHeader, SegmentHeader, SnapshotRecord } from "./record.ts";
 
-/** Why a record is inconsistent with the records before it. */
+/** The ways in which a record can be inconsistent with the records before it. */
 export type Inconsistency =
   /** The previous entry is missing. */
   | "entry-gap"
   | "committed-entry-replaced"
-  /** Terms never decrease along a log. */
+  /** An entry has a lower term than the previous entry. */
   | "entry-term-decreases"
-  /** The current term is recorded before entries of that term. */
+  /**
+   * An entry's term is higher than the current term. A term must be recorded before any of its
+   * entries.
+   */
   | "entry-of-unknown-term"
   | "term-decreases"
-  /** A node votes only once in a term. */
+  /** The vote changes within a term, but a node may vote only once per term. */
   | "vote-changed"
   | "commit-decreases"
   | "commit-of-unknown-entry"
   | "gap-too-long"
-  /** Term, vote, last entry or overwritten count of a batch header do not match the records before it. */
+  /**
+   * A batch header's term, vote, last entry or overwritten count does not match the records before
+   * it.
+   */
   | "batch-header-mismatch"
-  /** A snapshot ends after the previous one. */
+  /** A snapshot does not end after the previous snapshot. */
   | "snapshot-decreases"
-  /** According to the record, the log is kept, but the log ends before the snapshot. */
+  /**
+   * A snapshot record says that the log is kept, but the log ends before the snapshot's last entry.
+   */
   | "snapshot-of-unknown-entry";
 
 type LoggedConfiguration = { readonly index: LogIndex; readonly configuration: Configuration };
@@ -48,11 +56,11 @@ export class JournalState {
   last: EntryId;
   commitIndex: LogIndex;
   peers: ReadonlyMap<NodeId, number>;
-  /** How often an entry has replaced earlier ones in the current file. */
+  /** The number of times that earlier entries have been overwritten in the current segment. */
   overwrittenCount = 0;
-  /** The active snapshot. */
+  /** The active snapshot, from which the node restarts, or null if there is none. */
   snapshot: SnapshotId | null;
-  /** The configurations in the log. The last one is the current one. Never empty. */
+  /** The configurations in the log, oldest first, so the last one is current. Never empty. */
   #configurations: readonly LoggedConfiguration[];
 
   constructor(parts: HeaderFields) {
@@ -76,7 +84,7 @@ export class JournalState {
     return copy;
   }
 
-  /** Fields of a segment header that is written now. */
+  /** Returns the fields for a segment header written at this point. */
   headerFields(): HeaderFields {
     const { hardState, last, commitIndex, peers, configuration, snapshot } = this;
     const previous = { index: last.index, term: last.term };
@@ -114,7 +122,10 @@ export class JournalState {
     return null;
   }
 
-  /** All entries of a snapshot are committed. If the log does not contain its last entry, the log restarts after it. */
+  /**
+   * Applies a snapshot record. All entries in a snapshot are committed. If the log does not contain
+   * the snapshot's last entry, the log is discarded and restarts after that entry.
+   */
   applySnapshot({ id, log, configuration }: SnapshotRecord): Inconsistency | null {
     const { index } = id.last;
     if (this.snapshot !== null && index <= this.snapshot.last.index) return "snapshot-decreases";
@@ -132,7 +143,10 @@ export class JournalState {
     return null;
   }
 
-  /** Sets the configuration at the end of a snapshot. The remaining files may not contain it. */
+  /**
+   * Sets the configuration as of a snapshot's last entry. The segment that recorded it may already
+   * have been removed.
+   */
   setSnapshotConfiguration({
     last,
     configuration,
@@ -141,7 +155,10 @@ export class JournalState {
     this.#configurations = [{ index: last.index, configuration }, ...later];
   }
 
-  /** Call it for a segment header after a damaged range. Batch headers do not repeat the peers and the configuration. */
+  /**
+   * Restores the peers and the configuration from a segment header that follows a damaged range.
+   * Batch headers do not repeat these fields.
+   */
   restoreFromHeader({ peers, previous, configuration }: HeaderFields): void {
     this.peers = peers;
     this.#configurations = [...this.#configurations, { index: previous.index, configuration }];
