@@ -80,7 +80,7 @@ export type Proposal<Command> = WriteId & {
   readonly decoded: Command | null;
   /**
    * Whether the command only maintains or frees something that a client already has, such as a
-   * renewal or a delete. These commands are exempt from write throttling.
+   * renewal or a delete. Such a command is exempt from write throttling if it is small.
    */
   readonly isUpkeep?: boolean;
   /**

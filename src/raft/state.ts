@@ -124,8 +124,8 @@ export type Progress = {
    */
   deliveringAt: Millis;
   /**
-   * Whether the follower's last acknowledgment was for entries that faster followers had already
-   * allowed the leader to commit.
+   * Whether this is a spare follower: the entries it last acknowledged were already committed,
+   * because other followers were faster.
    */
   isSpare: boolean;
   lastAppendAt: Millis;
