@@ -1,4 +1,7 @@
-/** A rate limit for all processes: one step of a transaction, on the key `rate-limit/NAME`, which ends with its windows. */
+/**
+ * Rate limits shared by all processes. Each call is a single transaction step on the key
+ * `rate-limit/NAME`, which expires once its windows are empty.
+ */
 
 import type { AdmitMode } from "../../store/operations/timed-command.ts";
 import { argumentError, checkOptions } from "../arguments.ts";
@@ -9,12 +12,15 @@ import { type Admission, checkRate, type Rate } from "../transaction.ts";
 import type { Host } from "./host.ts";
 import { countAtAnyLevel, shorterWindows } from "./older-levels.ts";
 
-/** Options of `rateLimit`. */
+/** Options for `rateLimit`. */
 export type RateLimitOptions = Rate & CallOptions;
 
 /** The result of `rateLimit`. */
 export type RateLimitResult = Admission & {
-  /** The time until the window is empty, and the whole limit is available again, unless further calls come. */
+  /**
+   * Milliseconds until the window is empty and the full limit is available again, assuming no
+   * further calls.
+   */
   readonly resetMs: number;
 };
 
@@ -26,7 +32,7 @@ function keyOf(host: Host, name: string, call: string): string {
   return start + name;
 }
 
-/** Checks the arguments. The result sends the step. */
+/** Validates the arguments. Returns the rate limit's key and a function that sends the step. */
 function prepare(
   host: Host,
   { name, call }: Record<"name" | "call", string>,
@@ -56,7 +62,8 @@ export async function rateLimit(
   if (isLook) return await send({ mode: "look" });
   const { windowMs } = options;
   const { resetMs = windowMs, ...admission } = await countAtAnyLevel(host, { key, windowMs }, send);
-  // Not enumerable: programs compare the result with its three other fields.
+  // `resetMs` is non-enumerable because applications compare the result with an object that has
+  // only the other three fields.
   return Object.defineProperty(admission as RateLimitResult, "resetMs", { value: resetMs });
 }
 

@@ -1,4 +1,7 @@
-/** The reads of one run of a transaction: the conditions that validate them, and the key that caused a conflict. */
+/**
+ * Tracks the reads of one transaction attempt. It builds the conditions that validate them at
+ * commit time, and finds the key that caused a conflict.
+ */
 import { firstLevelLimits, storeLimits } from "../../store/operations/command.ts";
 import type { CallOptions } from "../calls.ts";
 import type { Entry, Listed } from "../entry.ts";
@@ -13,24 +16,36 @@ type ReadRange = {
   readonly entries: readonly Entry[];
 };
 
-/** @internal The number of conditions that every feature level accepts. The "and" around them counts as one more. */
+/**
+ * @internal The maximum number of conditions that every feature level accepts. It is one below the
+ * store's limit because the enclosing "and" also counts.
+ */
 export const conditionsMax = firstLevelLimits.compareNodesMax - 1;
 
-/** The search for a changed key sends this many reads at a time. */
+/** The number of concurrent reads used when searching for a changed key. */
 const parallelReadsMax = 100;
 
-/** @internal Whether the key may have had bytes that are not UTF-8. */
+/**
+ * @internal Returns whether the key may have been altered by decoding because it is not valid
+ * UTF-8.
+ */
 export const isInexact = ({ key }: Entry): boolean => key.includes("\ufffd");
 
-/** @internal Unlike `get`, `list` tells the revision of the store. The key is the first of this range, if it exists. */
+/**
+ * @internal Returns a range in which the key, if it exists, comes first. Transactions read single
+ * keys with `list` because, unlike `get`, it reports the store's revision.
+ */
 export const rangeOfKey = (key: string): Range =>
   key.length < 250 ? { from: key, to: `${key}\0` } : { prefix: key };
 
 /** @internal */
 export class ReadSet {
-  /** The revisions of keys of the namespace; 0: absent. */
+  /**
+   * The revision of each key that was read, by its name within the namespace. 0 means that the key
+   * did not exist.
+   */
   readonly keys = new Map<string, number>();
-  /** The same for keys of the whole store, which the recipes read. */
+  /** Like `keys`, but for the absolute keys that recipes read outside the namespace. */
   readonly absoluteKeys = new Map<string, number>();
   readonly ranges = new Map<string, ReadRange>();
 
@@ -42,14 +57,20 @@ export class ReadSet {
     return this.size === 0;
   }
 
-  /** Whether one transaction can compare all of it, beside a few other conditions. */
+  /**
+   * True if a single transaction can validate all these reads and still has capacity for a few
+   * other conditions.
+   */
   get fitsTransaction(): boolean {
     const { compareNodesMax, txnRangeKeysMax } = storeLimits;
     const nodes = this.keys.size + this.absoluteKeys.size + 2 * this.ranges.size;
     return nodes + conditionsMax <= compareNodesMax && 2 * this.#listed().length <= txnRangeKeysMax;
   }
 
-  /** What lies behind the last key of a limited list was not read. */
+  /**
+   * Records a range read. If the list was cut off by its limit, only the part up to its last key
+   * counts as read.
+   */
   addRange({ prefix = "", from = "", to }: Range, stored: Listed): void {
     const entries = [...stored];
     const last = stored.hasMore ? entries.pop() : undefined;
@@ -60,8 +81,11 @@ export class ReadSet {
   }
 
   /**
-   * A range is unchanged if no key in it is newer than the read, and no key is missing. Only the second needs feature level 2, and
-   * only if there are too many keys to name each.
+   * Returns conditions that hold only if nothing that was read has changed.
+   *
+   * A range is unchanged if no key in it is newer than the read and no key has been deleted.
+   * Deletions are detected with one condition per key or, if there are too many keys, by counting
+   * them. Only the count requires feature level 2.
    */
   conditions(): TxnCondition[] {
     const conditions: TxnCondition[] = [
@@ -80,7 +104,10 @@ export class ReadSet {
     return conditions;
   }
 
-  /** Repeats all reads until a key differs. Returns that key with the prefix of the namespace; null if no key differs. */
+  /**
+   * Repeats the reads until it finds a key that has changed. Returns that key with its namespace
+   * prefix, or null if nothing has changed.
+   */
   async findChange(
     { boat, root, prefix }: Host,
     options: () => CallOptions,

@@ -1,4 +1,7 @@
-/** The limits of a queue, and why it starts no job. The store enforces them (store/queues/take-jobs.ts). */
+/**
+ * Reads and writes a queue's limits, and works out why a queue is not starting jobs. The limits
+ * themselves are enforced by the store (store/queues/take-jobs.ts).
+ */
 import {
   rateKey,
   timeOfStamp,
@@ -24,12 +27,19 @@ import { type QueueTime, queuedRanges } from "./queue-time.ts";
 export type { QueueLimits };
 
 /**
- * Why a queue starts none of its waiting jobs. "pause": the queue is paused, or all groups that wait. "rate": its `rate`, or `limit` of its workers. "running": `running`, or the limits of
- * all groups that wait. "no-worker": no job holds a lease, and none has started for a second.
+ * The reason why a queue is not starting any of its waiting jobs:
+ *
+ * - "pause": the queue is paused, or every group with waiting jobs is paused.
+ * - "rate": the queue's `rate` limit or its workers' `limit` is reached.
+ * - "running": the `running` limit is reached, or every group with waiting jobs is at its limit.
+ * - "no-worker": no job holds a lease, and no job has started for a second.
  */
 export type BlockedBy = "pause" | "rate" | "running" | "no-worker";
 
-/** A worker starts a job that may start within a round trip. */
+/**
+ * How long no job must have started before a queue is reported as "no-worker". A live worker would
+ * start an eligible job within one round trip.
+ */
 const idleMsMin = 1000;
 const windowsMax = 20;
 const countLimits = ["running", "runningPerGroup", "waitingPerGroup"] as const;
@@ -49,7 +59,7 @@ function checkLimits(limits: QueueLimits): QueueLimits {
   return { ...checked, rate: { jobs, windowMs } };
 }
 
-/** @internal Replaces all limits. */
+/** @internal Validates the given limits and replaces all of the queue's limits with them. */
 export async function setLimits(
   { root }: QueueCalls,
   keys: QueueKeys,
@@ -60,7 +70,8 @@ export async function setLimits(
   checkOptions(options, callOptions, "setLimits");
   const change =
     Object.keys(value).length === 0 ? { delete: keys.limits } : { put: keys.limits, value };
-  // Jobs that were prefetched without a rate must not start beside those that it counts.
+  // When setting a rate, make workers requeue their prefetched jobs. The rate has not counted those
+  // jobs, so starting them could exceed it.
   const signal = value.rate === undefined ? [] : [signalStep(keys, { isPaused: true })];
   const guard = value.waitingPerGroup === undefined ? needsLevel4(keys) : needsLevel5(keys);
   await root.txn(
@@ -79,17 +90,23 @@ export async function readLimits(
   return decodeLimits((await root.get(keys.limits, options))?.bytes);
 }
 
-/** What `summary` has read of a queue that has waiting jobs and is not paused. */
+/** The state that `summary` has already read for an unpaused queue with waiting jobs. */
 type WaitingQueue = {
   readonly keys: QueueKeys;
   readonly limits: QueueLimits;
   readonly running: number;
   readonly now: QueueTime;
-  /** null: the node has an earlier release, and the index of the groups is in its keys. */
+  /**
+   * The node's report on the queue's groups, or null if the node runs an earlier release that
+   * stores the group index in keys.
+   */
   readonly groups: GroupsReply | null;
 };
 
-/** @internal Returns undefined if the next job can start. It only reads, so it needs no right to write. */
+/**
+ * @internal Returns why no waiting job can start, or undefined if one can. It only reads, so it
+ * works without write access.
+ */
 export async function findBlocker(
   root: KeyCalls,
   queue: WaitingQueue,
@@ -113,9 +130,10 @@ export async function findBlocker(
   ]);
   if (!hasFreeJob && groups !== null && groups.paused > 0 && groups.full === 0) return "pause";
   if (isRateReached) return "rate";
-  // Each start writes the clock.
+  // Every job start writes the clock key, so that key holds the time of the last start.
   const isIdle = clock === null || now.cluster - timeOfStamp(clock.text()) >= idleMsMin;
-  // Without a running job, only the backoff of a schedule's run holds a place.
+  // If no job is running or eligible, a worker would not help: a scheduled job in backoff must be
+  // holding its group's slot.
   if (!hasLease && isIdle && (hasFreeJob || running > 0)) return "no-worker";
   const isFull = running >= (limits.running ?? Number.POSITIVE_INFINITY);
   return isFull || !hasFreeJob ? "running" : undefined;

@@ -1,4 +1,7 @@
-/** The words in which the page and `client queue` describe limits, and a queue that starts no job. */
+/**
+ * Text shared by the web UI and `client queue` for describing limits, blocked queues, job
+ * selections and schedules.
+ */
 import { formatDuration } from "../../../base/duration.ts";
 import type { Selection } from "./job-selector.ts";
 import type { QueueSummary } from "./queue-admin.ts";
@@ -7,7 +10,10 @@ import type { Schedule } from "./schedules.ts";
 /** @internal */
 export type BlockReason = NonNullable<QueueSummary["blockedBy"]>;
 
-/** @internal `label` stands beside the name of a queue. */
+/**
+ * @internal The text for each reason why a queue is blocked. `label` is the short form shown next
+ * to the queue name.
+ */
 export const blockTexts: Readonly<Record<BlockReason, Record<"label" | "reason", string>>> = {
   pause: { label: "paused", reason: "the queue is paused" },
   rate: { label: "rate limit", reason: "the rate limit is reached" },
@@ -15,13 +21,19 @@ export const blockTexts: Readonly<Record<BlockReason, Record<"label" | "reason",
   "no-worker": { label: "no worker", reason: "no worker takes jobs" },
 };
 
-/** @internal A pause is shown also while no job waits. */
+/**
+ * @internal Returns the status label for a queue, if it has one. A paused queue is labeled even if
+ * no jobs are waiting.
+ */
 export function labelOfQueue({ isPaused, blockedBy }: QueueSummary): string | undefined {
   if (isPaused) return blockTexts.pause.label;
   return blockedBy === "pause" ? "groups paused" : blockedBy && blockTexts[blockedBy].label;
 }
 
-/** @internal Continues "jobs wait because". */
+/**
+ * @internal Returns a clause that completes the sentence "jobs wait because …", or undefined if the
+ * queue is not blocked.
+ */
 export function describeBlock({
   blockedBy,
   isPaused,
@@ -36,7 +48,10 @@ export function describeBlock({
   return blockedBy && blockTexts[blockedBy].reason;
 }
 
-/** @internal `20 running`, `2 running per group`, `10 starts in 1s` */
+/**
+ * @internal Describes each limit, for example `20 running`, `2 running per group` or
+ * `10 starts in 1s`.
+ */
 export function describeLimits({ limits = {} }: Pick<QueueSummary, "limits">): string[] {
   const { running, runningPerGroup, waitingPerGroup, rate } = limits;
   const parts: string[] = [];
@@ -50,7 +65,10 @@ export function describeLimits({ limits = {} }: Pick<QueueSummary, "limits">): s
   return parts;
 }
 
-/** @internal `1,200 failed jobs of group "acme" older than 2h` */
+/**
+ * @internal Describes a selection of jobs, for example
+ * `1,200 failed jobs of group "acme" older than 2h`.
+ */
 export function describeSelection(
   { states, group, olderThanMs }: Selection,
   count: number,

@@ -1,16 +1,29 @@
-/** The time by which the keys of a queue are due. From feature level 3 on, a queue can have keys of two scales (store/schedule.ts). */
+/**
+ * Determines which of a queue's keys are due. From feature level 3, one queue can hold due times on
+ * two scales, cluster time and real time (store/schedule.ts).
+ */
 import { realTimeMin } from "../../../store/operations/time.ts";
 import { formatDue, rankedLater, rankedReady } from "../../../store/operations/timed-command.ts";
 import type { QueueKeys } from "./jobs.ts";
 
-/** @internal One moment: by the clock key, in real time, and as the time of day. */
+/**
+ * @internal The same instant on three clocks: the queue's clock key, the store's real time, and
+ * wall-clock time.
+ */
 export type QueueTime = Readonly<Record<"cluster" | "realTime" | "unixMs", number>>;
 
-/** @internal Negative if the time has passed. */
+/**
+ * @internal Returns the milliseconds until a due time on either scale. The result is negative if
+ * that time has passed.
+ */
 export const msUntil = (due: number, now: QueueTime): number =>
   due - (due >= realTimeMin ? now.realTime : now.cluster);
 
-/** @internal The ranges of the queued jobs that are due, and of those that are not. `unsorted`: ranked jobs that no worker has seen due yet. */
+/**
+ * @internal Returns the key ranges of a queue's queued jobs. `delayed` covers the jobs that are not
+ * due yet, and the other ranges cover due jobs. The "unsorted" ranges hold ranked jobs that have
+ * become due but that no worker has sorted by priority yet.
+ */
 export function queuedRanges(keys: QueueKeys, now: QueueTime) {
   const { waiting: prefix, paused } = keys;
   const later = keys.ranked + rankedLater;

@@ -1,4 +1,7 @@
-/** A queue of jobs. jobs.ts has the record of a job, worker.ts runs the jobs, and queue-admin.ts has the calls for operators. */
+/**
+ * The public `Queue` class. Job records are defined in jobs.ts, jobs are run by worker/worker.ts,
+ * and administrative queries are in queue-admin.ts.
+ */
 
 import { fieldsOf } from "../../arguments.ts";
 import { type CallOptions, callOptions } from "../../calls.ts";
@@ -51,12 +54,15 @@ import type { JobContext, JobHandler } from "./worker/run-job.ts";
 import type { WorkOptions } from "./worker/work-options.ts";
 import { Worker } from "./worker/worker.ts";
 
-/** Options of `retry` and `discard`. */
+/** Options for `retry` and `discard`. */
 export type FailedSelection = BulkOptions;
 
-/** A queue of jobs whose data and results are JSON, from `queue`. Needs feature level 2. */
+/**
+ * A job queue, returned by `boat.queue(name)`. Job data and results are stored as JSON. Requires
+ * feature level 2.
+ */
 export class Queue<Data = unknown, Result = unknown> {
-  /** The name, with the prefix of its namespace. */
+  /** The queue name, including the namespace prefix. */
   readonly name: string;
   readonly #host: Host;
   readonly #keys: QueueKeys;
@@ -70,12 +76,18 @@ export class Queue<Data = unknown, Result = unknown> {
     this.#producer = { host, keys: this.#keys, defaults: checkDefaults(name, options) };
   }
 
-  /** @internal For `tx.add`, even from another copy of the library. */
+  /**
+   * @internal The default job options. Exposed for `tx.add`, which may come from another copy of
+   * the library.
+   */
   get defaults(): JobDefaults {
     return this.#producer.defaults;
   }
 
-  /** Adds a job. `added` is false if the queue knows the id. */
+  /**
+   * Adds a job and returns its ID. If the queue already has a job with that ID, nothing is added
+   * and `added` is false.
+   */
   add(data: JobInput<Data>, options?: JobOptions & CallOptions): Promise<AddedJob>;
   async add(
     data: JobInput<Data>,
@@ -90,17 +102,21 @@ export class Queue<Data = unknown, Result = unknown> {
   }
 
   /**
-   * Adds up to 100,000 jobs in their order, with up to 2,000 in a commit; `timeoutMs` applies to
-   * each commit. If a job is invalid, nothing is added. If a commit fails, an AddManyError says
-   * which jobs are in the queue.
+   * Adds up to 100,000 jobs in order, in commits of up to 2,000 jobs each. `timeoutMs` applies to
+   * each commit.
+   *
+   * If any job is invalid, nothing is added. If a commit fails, this throws an AddManyError that
+   * reports which jobs were added.
    */
   addMany(jobs: readonly NewJob<JobInput<Data>>[], options: CallOptions = {}): Promise<AddedJob[]> {
     return addJobs(this.#producer, jobs, options);
   }
 
   /**
-   * Runs the handler for each job, until the worker is stopped. A job can be run more than once.
-   * What the handler writes through `tx` is committed with the completion, exactly once.
+   * Starts a worker that calls `handler` for each job until the worker is stopped.
+   *
+   * The handler may run more than once for the same job. Its writes through `tx` are committed
+   * together with the job's completion, exactly once.
    */
   work<const Returned = never>(
     handler: (
@@ -111,37 +127,49 @@ export class Queue<Data = unknown, Result = unknown> {
   ): Promise<Worker> {
     const start = (): Promise<Worker> =>
       Worker.start(this.#host, this.#keys, handler as JobHandler, options as WorkOptions);
-    // The requests of the worker then descend from this call, and not from the caller's span.
+    // Start the worker in its own span, so that its later requests do not become children of the
+    // caller's span.
     return isTraced() ? traced("work", this.name, start) : start();
   }
 
-  /** Returns the job, or null if the queue does not know the id. A completed job is known for its `keepIdMs`. */
+  /**
+   * Returns the job with this ID, or null if the queue has no such job. A completed job is
+   * available until its `keepIdMs` has passed.
+   */
   get(id: string, options: CallOptions = {}): Promise<JobInfo<Data, Result> | null> {
     return getJob(this.#host, this.#keys, id, options) as Promise<JobInfo<Data, Result> | null>;
   }
 
   /**
-   * Returns a page of the jobs in one state. Waiting jobs come by priority and then group by group, although the groups take turns
-   * when they start. Delayed jobs come the next one first, and failed and completed ones the latest first.
+   * Returns a page of the jobs in one state.
+   *
+   * Waiting jobs are sorted by priority and then by group. That is not necessarily the order in
+   * which they will start, because groups are served round-robin. Delayed jobs are listed soonest
+   * first, and failed and completed jobs most recent first.
    */
   list(options: JobListOptions): Promise<JobList<Data, Result>> {
     return listJobs(this.#host, this.#keys, options) as Promise<JobList<Data, Result>>;
   }
 
   /**
-   * Waits until the job has ended, and returns what its handler has returned. If the job is failed, the error has the code "job-failed", and
-   * the last error of the handler as its `cause`. Without `timeoutMs`, it waits as long as that takes.
+   * Waits for a job to finish and returns its handler's result. If the job fails, this throws a
+   * BoatError with the code "job-failed" and the handler's last error as its `cause`. Without
+   * `timeoutMs`, it waits indefinitely.
    */
   result(id: string, options: CallOptions = {}): Promise<Result> {
     return awaitResult(this.#host, this.#keys, id, options) as Promise<Result>;
   }
 
   /**
-   * Deletes a job that is waiting, delayed or running, and returns whether there was one. A running job gets its signal, and its writes
-   * through `tx` are not committed. The id can be added again. Needs feature level 3.
+   * Cancels a waiting, delayed or running job, and returns whether there was such a job. If the job
+   * is running, its `signal` is aborted and its writes through `tx` are discarded. The ID can be
+   * reused afterwards. Requires feature level 3.
    */
   cancel(id: string, options?: CallOptions): Promise<boolean>;
-  /** Deletes the selected jobs in steps, and returns their number. Jobs that are added meanwhile stay. Needs feature level 5. */
+  /**
+   * Cancels all jobs that match the selector and returns how many there were. The call works in
+   * batches and is not atomic. Jobs added while it runs are not affected. Requires feature level 5.
+   */
   cancel(
     selector: JobSelector<"waiting" | "delayed" | "running">,
     options?: BulkOptions,
@@ -151,22 +179,28 @@ export class Queue<Data = unknown, Result = unknown> {
     return changeJobs(this.#oneStore, this.#keys, { call: "cancel", selector: target }, options);
   }
 
-  /** A call with several steps must not continue in a store that a restore has put in place. */
+  /**
+   * Calls that are pinned to a single store, so that a multi-step operation cannot continue after a
+   * restore replaces the store.
+   */
   get #oneStore(): Host["root"] {
     return this.#host.inOneStore({}).root;
   }
 
   /**
-   * Deletes the queue with all its jobs, schedules, limits and pauses, in steps, and returns the number of jobs. Running jobs get their
-   * signal. Workers and producers can stay: a job that is added after the last step begins a new queue. Needs feature level 5.
+   * Deletes the queue with all its jobs, schedules, limits and pauses, and returns the number of
+   * jobs deleted. The call works in batches, and aborts the `signal` of any running job.
+   *
+   * Workers and producers can keep running: a job added after the last batch creates the queue
+   * again. Requires feature level 5.
    */
   remove(options: BulkOptions = {}): Promise<number> {
     return removeQueue(this.#oneStore, this.#keys, options);
   }
 
   /**
-   * Gives a job whose handler has not begun another time, and returns whether there was one. Needs
-   * feature level 3.
+   * Changes when a job may start. Returns false if the job does not exist or its handler has
+   * already started. Requires feature level 3.
    */
   reschedule(id: string, options: JobTime & CallOptions): Promise<boolean> {
     const host = this.#host;
@@ -174,32 +208,44 @@ export class Queue<Data = unknown, Result = unknown> {
     return rescheduleJob({ ...host, sleep: pause }, this.#keys, id, options);
   }
 
-  /** No worker takes a job until `resume`. Running jobs go on, and jobs can be added. Needs feature level 3, and 5 for one `group`. */
+  /**
+   * Pauses the queue, or one `group`, so that workers start no more of its jobs until `resume` is
+   * called. Running jobs continue, and new jobs can still be added. Requires feature level 3, or
+   * level 5 with `group`.
+   */
   pause(options: GroupSelector & CallOptions = {}): Promise<void> {
     return setPaused(this.#host, this.#keys, true, options);
   }
 
-  /** Resumes the queue, or one `group`. A paused group stays paused when its queue resumes. */
+  /**
+   * Resumes the queue, or one `group`. Resuming the queue does not resume groups that were paused
+   * individually.
+   */
   resume(options: GroupSelector & CallOptions = {}): Promise<void> {
     return setPaused(this.#host, this.#keys, false, options);
   }
 
   /**
-   * Replaces the limits of the queue, for all its workers; `{}` removes them. A job that may not start stays waiting. Running jobs go on,
-   * also above a lowered limit. Needs feature level 4.
+   * Replaces the queue's limits, which apply to all its workers together. Pass `{}` to remove them.
+   *
+   * Jobs that are held back by a limit stay waiting. Lowering a limit does not interrupt running
+   * jobs. Requires feature level 4.
    */
   setLimits(limits: QueueLimits, options: CallOptions = {}): Promise<void> {
     return setLimits(this.#host, this.#keys, limits, options);
   }
 
-  /** Returns the limits of the queue; `{}` if it has none. */
+  /** Returns the queue's limits, or `{}` if it has none. */
   limits(options: CallOptions = {}): Promise<QueueLimits> {
     return readLimits(this.#host, this.#keys, options);
   }
 
   /**
-   * Creates or changes the schedule with this name. The workers add one job for each of its moments; if several have passed without a worker,
-   * one for all. Every process can call it at every start. Needs feature level 3.
+   * Creates or updates a named schedule for a recurring job. The call is idempotent, so every
+   * process can make it at startup.
+   *
+   * Workers add one job for each scheduled run. If several runs were missed while no worker was
+   * running, they add a single job for all of them. Requires feature level 3.
    */
   repeat(
     name: string,
@@ -209,42 +255,58 @@ export class Queue<Data = unknown, Result = unknown> {
     return setSchedule(this.#producer, { name, data }, options);
   }
 
-  /** Returns the schedules, sorted by name. */
+  /** Returns the queue's schedules, sorted by name. */
   schedules(options: CallOptions = {}): Promise<Schedule<Data>[]> {
     return listSchedules(this.#host, this.#keys, options) as Promise<Schedule<Data>[]>;
   }
 
-  /** Ends a schedule, and returns whether there was one. The jobs that it has added stay. */
+  /** Removes a schedule and returns whether it existed. Jobs that it has already added are kept. */
   removeSchedule(name: string, options: CallOptions = {}): Promise<boolean> {
     return removeSchedule(this.#host, this.#keys, name, options);
   }
 
-  /** Returns `counts`, the number of completed jobs, the pause and the limits, how long the oldest job has waited, and why none starts. */
+  /**
+   * Returns an overview of the queue: its job counts (including completed jobs), whether it is
+   * paused, its limits, how long the oldest job has been waiting, and why jobs are blocked, if they
+   * are.
+   */
   summary(options: CallOptions = {}): Promise<QueueSummary> {
     return summarizeQueue(this.#host, this.#keys, options);
   }
 
-  /** Returns the groups that have jobs or are paused, those with the most waiting and delayed jobs first. */
+  /**
+   * Returns the groups that have jobs or are paused, starting with those that have the most waiting
+   * and delayed jobs.
+   */
   groups(options: GroupListOptions = {}): Promise<GroupInfo[]> {
     return listGroups(this.#host.root, this.#keys, options);
   }
 
-  /** Returns the numbers of jobs, of the queue or of one `group`. */
+  /**
+   * Returns the number of waiting, delayed, running and failed jobs in the queue, or in one
+   * `group`.
+   */
   counts(options: GroupSelector & CallOptions = {}): Promise<QueueCounts> {
     return countJobs(this.#host.root, this.#keys, options);
   }
 
-  /** Returns the jobs that have no attempt left, in the order of their ids. */
+  /** Returns the failed jobs (the dead-letter list), sorted by ID. */
   failed(options: FailedOptions = {}): Promise<FailedJob<Data>[]> {
     return failedJobs(this.#host.root, this.#keys, options) as Promise<FailedJob<Data>[]>;
   }
 
-  /** Puts a failed job, or the selected ones, at the end of the queue, with all their attempts. Returns their number. */
+  /**
+   * Retries one failed job, or all failed jobs that match a selector. Each job goes to the end of
+   * the queue with its attempt count reset. Returns the number of jobs retried.
+   */
   retry(id: string | JobSelector<"failed">, options: FailedSelection = {}): Promise<number> {
     return resolveJobs(this.#oneStore, this.#keys, { call: "retry", target: id }, options);
   }
 
-  /** Deletes a failed job, or the selected failed or completed ones. Their ids can be added again. Returns their number. */
+  /**
+   * Deletes one failed job, or all failed or completed jobs that match a selector. Their IDs can be
+   * reused afterwards. Returns the number of jobs deleted.
+   */
   discard(
     id: string | JobSelector<"failed" | "completed">,
     options: FailedSelection = {},
@@ -253,7 +315,13 @@ export class Queue<Data = unknown, Result = unknown> {
   }
 }
 
-/** A string with options of this library, or with itself as the id, is meant as data. `id` alone is also a common field of data. */
+/**
+ * Returns whether a call looks like BullMQ's `add(name, data)`.
+ *
+ * The string is assumed to be real job data if the object contains one of this library's options,
+ * or if its `id` equals the string. Any other `id` proves nothing, because job data often has such
+ * a field.
+ */
 function mayBeNameAndData(
   data: unknown,
   options: JobOptions | undefined,

@@ -1,15 +1,21 @@
-/** The delay before the next attempt of a job, from the option `backoffMs`. */
+/** Computes the delay before a job's next attempt from the `backoffMs` option. */
 import { checkDelay } from "../../../arguments.ts";
 import { type Host, sleep } from "../../host.ts";
 import type { Reports } from "./job-reports.ts";
 import { backoffMsDefault, type Settings } from "./work-options.ts";
 
 const backoffMsMax = 3_600_000;
-/** As in BullMQ, this backoff ends the attempts. */
+/** The backoff value that means "do not retry", as in BullMQ. */
 const noRetry = -1;
-/** After this time, a result that depends on a clock has changed by at least 1. */
+/**
+ * The delay before a `backoffMs` function is called again. It is long enough for a clock-based
+ * result to change by at least 1.
+ */
 const recheckMs = 2;
-/** Enough reads of the system clock to outlast `recheckMs`. A test may have frozen that clock. */
+/**
+ * Bounds the busy-wait for `recheckMs`, in case a test has frozen the system clock. This many clock
+ * reads take longer than `recheckMs`.
+ */
 const clockReadsMax = 500_000;
 
 type Worker = {
@@ -18,7 +24,11 @@ type Worker = {
   readonly reports: Pick<Reports, "onError">;
 };
 
-/** @internal null: the job has no further attempt. A function that fails is reported, and the default applies. */
+/**
+ * @internal Returns the delay before the next attempt, or null if the job must not be retried. If
+ * the `backoffMs` function throws or returns an invalid value, the error is reported and the
+ * default backoff is used.
+ */
 export async function chooseBackoffMs(
   { host, settings: { backoffMs }, reports }: Worker,
   attempt: number,
@@ -37,11 +47,16 @@ export async function chooseBackoffMs(
   return (await changesWithTime(host, () => backoffMs(attempt, thrown))) ? 0 : null;
 }
 
-/** `retryAt - Date.now()` is -1 for one millisecond, and then means "at once" like any time that has passed. */
+/**
+ * Calls the backoff function again after a short delay, to tell a deliberate -1 from an accidental
+ * one. An expression such as `retryAt - Date.now()` equals -1 for one millisecond, and should then
+ * mean "retry immediately" like any other negative delay.
+ */
 async function changesWithTime(host: Host, ask: () => number): Promise<boolean> {
   const recheckAt = Date.now() + recheckMs;
   await host.wait(sleep(host, recheckMs, {}));
-  // In `testCluster`, the sleep takes no real time, but the function may read the system clock.
+  // Busy-wait on the system clock, which the function may read, because the sleep takes no real
+  // time in `testCluster`.
   for (let reads = 0; reads < clockReadsMax && Date.now() < recheckAt; reads++);
   try {
     const delayMs = ask();

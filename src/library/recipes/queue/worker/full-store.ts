@@ -1,4 +1,7 @@
-/** The jobs of a worker whose writes a full store has refused. They keep their leases, and commit when there is room, without running again. */
+/**
+ * Retries the commits of jobs whose writes were rejected because the store is full. These jobs keep
+ * their leases and commit once there is space, without running their handlers again.
+ */
 import { type Host, retryMs, sleep } from "../../host.ts";
 import { unlessFull } from "../jobs.ts";
 
@@ -7,7 +10,7 @@ export class FullStore {
   count = 0;
   readonly #host: Host;
   readonly #stopping: AbortSignal;
-  /** Only the first in the line sends requests. */
+  /** The end of the chain of waiting commits. Only the first commit in the chain sends requests. */
   #last: Promise<unknown> = Promise.resolve();
 
   constructor(host: Host, stopping: AbortSignal) {
@@ -15,7 +18,9 @@ export class FullStore {
     this.#stopping = stopping;
   }
 
-  /** Returns null if the worker is stopped first. */
+  /**
+   * Retries `commit` until the store has space for it. Returns null if the worker is stopped first.
+   */
   retry<Result>(commit: () => Promise<Result>): Promise<Result | null> {
     const signal = this.#stopping;
     const tryUntilAccepted = async (): Promise<Result | null> => {

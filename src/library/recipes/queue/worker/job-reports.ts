@@ -1,6 +1,6 @@
 /**
- * What a worker tells its application. Completions go to `onCompleted`, and errors to `onError`.
- * Without `onError`, the errors that need attention are warnings of the process.
+ * Reports a worker's completions to `onCompleted` and its errors to `onError`. If there is no
+ * `onError`, errors that need attention are emitted as process warnings.
  */
 import { pluralize } from "../../../../base/plural.ts";
 import { BoatError } from "../../../errors.ts";
@@ -12,10 +12,13 @@ import type { TakenJob } from "./taken-job.ts";
 import { WaitingTimes } from "./waiting-times.ts";
 import type { Settings } from "./work-options.ts";
 
-/** @internal `endedAt`: when the handler has returned, by the clock of the host. */
+/**
+ * @internal Reports a completed job. `endedAt` is the local clock time at which its handler
+ * returned.
+ */
 export type OnCompleted = (result: unknown, endedAt: number) => Promise<void>;
 
-/** `isLastAttempt`: the job is failed, and does not run again. */
+/** The job that an error belongs to. `isLastAttempt` is true if the job has failed permanently. */
 type ReportedRun = { readonly taken: TakenJob; readonly isLastAttempt: boolean };
 
 /** @internal */
@@ -44,7 +47,10 @@ export class Reports {
     );
   };
 
-  /** Returns null if the worker does not report completions. */
+  /**
+   * Records the start of a job and returns the function that reports its completion, or null if the
+   * worker has no `onCompleted`.
+   */
   onStarted(taken: TakenJob): OnCompleted | null {
     const { onCompleted, attempts } = this.#settings;
     if (onCompleted === undefined) return null;
@@ -57,7 +63,10 @@ export class Reports {
     };
   }
 
-  /** The job keeps the error, and has another attempt. */
+  /**
+   * Reports an error after which the job will be retried. Without `onError`, there is no warning,
+   * because the job record keeps the error.
+   */
   onRetried(error: unknown, job: TakenJob): void {
     this.#report(error, { taken: job, isLastAttempt: false }, () => undefined);
   }
@@ -79,7 +88,9 @@ export class Reports {
     this.onSetback(error, job, "runs apart from other suspects");
   }
 
-  /** The job is repeated or held up, and that is no attempt. */
+  /**
+   * Reports that a job is rerun or held up for a reason that does not count as a failed attempt.
+   */
   onSetback(error: Error & { readonly code: string }, job: TakenJob, consequence: string): void {
     this.#report(error, { taken: job, isLastAttempt: false }, () =>
       this.#warn(error.code, `${job.name} ${consequence}: ${error.message}`),

@@ -1,13 +1,13 @@
 /**
- * The jobs during which the event loop of a worker was blocked beyond their lease. If such a job
- * comes back, the worker gives it a lease that outlasts the block. Otherwise the workers would take
- * it from each other until it is failed.
+ * Remembers jobs whose lease expired because the worker's event loop was blocked. If the worker
+ * claims such a job again, it uses a lease long enough to outlast the block. Otherwise workers
+ * would keep taking the job from each other until it failed.
  */
 import type { JobRecord } from "../jobs.ts";
 
 const jobsMax = 1000;
 
-/** An id can be used again for another job. */
+/** Identifies a job by its ID and the time it was added, because IDs can be reused. */
 const nameOf = ({ id, addedAt }: JobRecord): string => `${addedAt} ${id}`;
 
 /** @internal */
@@ -18,7 +18,10 @@ export class LongLeases {
     return this.#ttlMs.size === 0 ? undefined : this.#ttlMs.get(nameOf(job));
   }
 
-  /** The block can have begun up to `ttlMs` earlier than `blockedMs` says. */
+  /**
+   * Records a longer lease for the job. It includes `ttlMs`, because the block may have lasted up
+   * to that much longer than the measured `blockedMs`.
+   */
   onBlocked(job: JobRecord, times: { readonly blockedMs: number; readonly ttlMs: number }): void {
     this.#ttlMs.set(nameOf(job), 2 * (times.blockedMs + times.ttlMs));
     if (this.#ttlMs.size > jobsMax) this.#ttlMs.delete(this.#ttlMs.keys().next().value!);

@@ -1,7 +1,10 @@
 /**
- * What a worker does on a cluster below feature level 5. No other file of the worker looks at the
- * level. Such a store sends any number of suspects. Below level 4, it does not know the `limit` of a worker, so the worker takes jobs, asks how
- * many of them may start, and returns the others.
+ * Worker fallbacks for clusters below feature level 5. This is the only worker file that checks the
+ * level.
+ *
+ * Below level 5, the store does not limit the number of suspect jobs that it returns. Below level
+ * 4, it does not apply a worker's `limit` either, so the worker claims jobs, asks how many of them
+ * may start, and requeues the rest.
  */
 import { type Feature, ifSupported } from "../../../../connection/features.ts";
 import { limitKey } from "../../../../store/operations/queue-keys.ts";
@@ -19,18 +22,21 @@ import {
 import type { JobLimit } from "./work-options.ts";
 
 type Options = {
-  /** Whether the last request has left jobs that may start. */
+  /** True if the previous request left jobs behind that could have started. */
   readonly hasBacklog: boolean;
   readonly onError: (error: unknown) => void;
 };
 
-/** @internal `admittedCount`: how many of the jobs, from the first, may start. */
+/**
+ * @internal Claims jobs with the newest request that the cluster supports. Only the first
+ * `admittedCount` of the returned jobs may start.
+ */
 export async function takeAtAnyLevel(
   request: JobRequest,
   { hasBacklog, onError }: Options,
 ): Promise<JobReply & { readonly admittedCount: number }> {
   const { host, count, rate } = request;
-  // Without a backlog, try the newer requests again: the cluster may have been upgraded.
+  // When there is no backlog, try the newer requests again in case the cluster has been upgraded.
   const using = (feature: Feature, take: () => Promise<JobReply>) =>
     host.supports(feature) || !hasBacklog ? ifSupported(take()) : null;
   const reply =
@@ -52,11 +58,15 @@ export async function takeAtAnyLevel(
         });
   if (admittedCount < jobs)
     return { ...taken, admittedCount, blockedBy: "rate", nextMs: Math.max(1, retryAfterMs) };
-  // This step does not see the jobs of a later level, which can exist as soon as the level rises.
+  // Never wait indefinitely, because this older step cannot see the newer kinds of jobs that may
+  // appear as soon as the feature level rises.
   return { ...taken, admittedCount, nextMs: taken.nextMs ?? waitMsMax };
 }
 
-/** Counts up to `jobs` starts. `retryAfterMs`: if not all are admitted, the time until the next. */
+/**
+ * Counts up to `jobs` job starts against the worker's rate limit, and returns how many were
+ * admitted. If some were not, `retryAfterMs` is the time until the next one can be.
+ */
 async function admitJobs(
   { host, keys }: JobRequest,
   { jobs, rate }: { readonly jobs: number; readonly rate: JobLimit },
@@ -73,10 +83,15 @@ async function admitJobs(
   return { admittedCount, retryAfterMs: 0 };
 }
 
-/** @internal Whether a completion writes `result/ID`. */
+/**
+ * @internal Returns whether completions can publish their result under `result/ID` on this cluster.
+ */
 export const announcesResults = (host: Host): boolean => host.supports("time-of-day");
 
-/** @internal With the label "", a `take` keeps the labels of its keys. Level 2 has no labels. */
+/**
+ * @internal Calls `take` with an empty label, which makes the step preserve the labels already in
+ * its keys. At feature level 2, which has no labels, it passes no label.
+ */
 export async function keepingLabels<Result>(
   host: Host,
   take: (label?: string) => Promise<Result>,

@@ -1,7 +1,7 @@
 /**
- * Keeps the rate limits equal to the calls of the handler. The store counts a job when a worker
- * takes it. So the worker refunds a job whose handler it never calls, and counts each further call
- * after a conflict.
+ * Keeps rate limits in step with the actual number of handler calls. The store counts a job when a
+ * worker claims it. The worker therefore refunds jobs whose handler it never calls, and counts each
+ * extra call that follows a conflict.
  */
 import { limitKey, rateKey } from "../../../../store/operations/queue-keys.ts";
 import type { Admission } from "../../../transaction.ts";
@@ -18,7 +18,9 @@ export class Rates {
   readonly #host: Host;
   readonly #keys: QueueKeys;
   readonly #workerLimit: JobLimit | undefined;
-  /** The refund that is being prepared, with the times at which its jobs were requested. */
+  /**
+   * The refund batch that is still accepting jobs, with the time at which each job was requested.
+   */
   #next: { readonly requestedAt: number[]; readonly done: Promise<void> } | null = null;
 
   constructor(host: Host, keys: QueueKeys, workerLimit: JobLimit | undefined) {
@@ -42,7 +44,7 @@ export class Rates {
     ];
   }
 
-  /** Jobs that go back together share one request. */
+  /** Refunds one job to the rate limits. Jobs that are requeued together share a request. */
   refund(requestedAt: number): Promise<void> {
     if (this.#next === null) {
       const times: number[] = [];
@@ -58,20 +60,25 @@ export class Rates {
     });
     const now = this.#host.clock.now();
     const steps = windows.flatMap((window) => {
-      // A start that has left the window must not be refunded from a later one.
+      // Skip jobs that have already aged out of the window, because their refund would be deducted
+      // from later starts.
       const { length } = requestedAt.filter((at) => now - at < window.windowMs);
       return length === 0
         ? []
         : { ...window, cost: Math.min(length, window.limit), mode: "refund" as const };
     });
     if (steps.length === 0) return;
-    // Workers that wait for the window would otherwise sleep until it ends.
+    // Wake the workers that are waiting on the rate limit, or they would sleep until the window
+    // ends.
     const wake = { put: this.#keys.wake, value: "" };
     const isKnown = { key: steps[0]!.admit, exists: true };
     await this.#host.root.txn({ if: [isKnown], do: [...steps, wake] }, untilAnswered);
   }
 
-  /** Waits until all rates admit one more call, and counts it. Returns early if the signal is aborted. */
+  /**
+   * Waits until every rate limit allows one more handler call, and counts that call. Returns early
+   * if the signal is aborted.
+   */
   async admit(signal: AbortSignal): Promise<void> {
     const host = this.#host;
     while (!signal.aborted && !host.closed.aborted) {

@@ -1,4 +1,7 @@
-/** Waits for the next moment of a queue's schedules, and adds its job (schedules.ts). A queue without schedules costs two reads. */
+/**
+ * Waits until one of a queue's schedules is due, and then adds its job (see schedules.ts). For a
+ * queue without schedules, this costs only two reads.
+ */
 import { parseTrigger } from "../../../../store/operations/queue-keys.ts";
 import { Alarm } from "../../alarm.ts";
 import { type Host, retryMs } from "../../host.ts";
@@ -20,9 +23,12 @@ export class Scheduler {
   readonly #keys: QueueKeys;
   readonly #options: SchedulerOptions;
   readonly #alarm: Alarm;
-  /** By the local clock. */
+  /** The local clock time of the next check. */
   #dueAt = 0;
-  /** Real time minus the time of day, when no schedule was ahead. Setting clocks back raises it. */
+  /**
+   * The store's real time minus its wall-clock time, as of the last check that found no schedule to
+   * rewind. Setting clocks back increases this offset.
+   */
   #checkedOffsetMs: number | null = null;
 
   constructor(host: Host, keys: QueueKeys, options: SchedulerOptions) {
@@ -32,7 +38,7 @@ export class Scheduler {
     this.#alarm = new Alarm(host, options.signal);
   }
 
-  /** The schedules may have changed. */
+  /** Triggers an immediate check. Call this when the schedules may have changed. */
   wake(): void {
     this.#dueAt = 0;
     this.#alarm.ring();
@@ -55,7 +61,7 @@ export class Scheduler {
     }
   }
 
-  /** Returns the time until the next check. */
+  /** Runs all due triggers and returns the milliseconds until the next check. */
   async #runDueTriggers(): Promise<number> {
     const { root } = this.#host.inOneStore({});
     const keys = this.#keys;
@@ -72,7 +78,8 @@ export class Scheduler {
     const outcomes = await Promise.allSettled(
       triggers.map(async (trigger) => {
         if (waitMsOf(trigger) > 0) return waitMsOf(trigger);
-        // The holder of a reservation sends a signal with its change, unless it dies.
+        // If the schedule is reserved, poll again later. The reservation's holder signals us when
+        // it commits, but it might die first.
         return (await runTrigger(root, keys, { key: trigger.key, now })) ? 0 : retryMs;
       }),
     );

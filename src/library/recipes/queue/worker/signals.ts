@@ -1,4 +1,7 @@
-/** Tells a worker of cancellations, pauses, new schedules and restored keys, by a watch on the keys `signal…` of its queue. */
+/**
+ * Watches a queue's `signal` keys to notify a worker of cancellations, pauses, schedule changes and
+ * restores.
+ */
 import type { Entry } from "../../../entry.ts";
 import { type Host, retryMs, sleep } from "../../host.ts";
 import type { QueueKeys, Signal } from "../jobs.ts";
@@ -6,11 +9,17 @@ import type { QueueKeys, Signal } from "../jobs.ts";
 type SignalsOptions = {
   readonly after: number;
   readonly signal: AbortSignal;
-  /** After an interruption, it is called with an empty signal. */
+  /**
+   * Called for each signal. After the watch was interrupted, it is also called once with an empty
+   * signal.
+   */
   readonly onSignal: (signal: Signal, revision: number) => void;
 };
 
-/** @internal A signal can be missed. The store still refuses what a cancelled job writes, and the next renewal aborts it. */
+/**
+ * @internal Delivers the queue's signals until `signal` is aborted. Signals can be missed, which is
+ * safe: the store still rejects a canceled job's writes, and the next lease renewal aborts the job.
+ */
 export async function followSignals(
   host: Host,
   keys: QueueKeys,
@@ -31,7 +40,8 @@ export async function followSignals(
       for await (const change of watch)
         if (change.type === "put") onSignal(parseSignal(change), change.revision);
     } catch {
-      // The requests for jobs report why the cluster does not answer.
+      // Ignore the error. If the cluster is unavailable, the worker's requests for jobs report
+      // that.
     }
     await sleep(host, retryMs, { signal });
   }

@@ -1,7 +1,9 @@
 /**
- * What every worker does besides its jobs: it returns jobs whose lease has ended, deletes completed
- * jobs after their time, and keeps delayed jobs at their moments. It reads the queue only when
- * one of these tasks is due, so an empty queue costs nothing.
+ * Background maintenance that every worker performs: requeuing jobs whose lease has expired,
+ * deleting completed jobs after their retention period, and keeping delayed jobs aligned with their
+ * `runAt`.
+ *
+ * It reads the queue only when one of these tasks is due, so an empty queue costs nothing.
  */
 import { pluralize } from "../../../../base/plural.ts";
 import { itemBytes } from "../../../../store/operations/limits.ts";
@@ -20,11 +22,14 @@ import { keepingLabels } from "./older-levels.ts";
 import { TakenJob } from "./taken-job.ts";
 
 const takenKeysMax = 250;
-/** Ids wait this much longer, so that one transaction deletes many. */
+/** An extra delay before completed jobs are deleted, so that one transaction can delete many. */
 const idBatchMs = 1000;
 const momentsIntervalMs = 30_000;
 const waitMsMax = 3_600_000;
-/** Approximate size limit of `recent/`. A worker checks it after adding an eighth of this size. */
+/**
+ * The approximate size limit for the completed jobs tracked under `recent/`. A worker checks it
+ * each time it has added an eighth of this amount.
+ */
 const recentBytesMax = 4 << 20;
 const trimmedNotesMax = 100;
 const deletedKeysMax = 1000;
@@ -35,7 +40,9 @@ type UpkeepOptions = {
   readonly maxCrashes: number;
   readonly signal: AbortSignal;
   readonly reports: Reports;
-  /** Resolves when the worker has renewed or completed its own jobs whose leases have ended. */
+  /**
+   * Waits until the worker has renewed or completed any of its own jobs whose leases have run out.
+   */
   readonly awaitLateJobs: () => Promise<void>;
 };
 
@@ -45,11 +52,17 @@ export class Upkeep {
   readonly #keys: QueueKeys;
   readonly #options: UpkeepOptions;
   readonly #alarm: Alarm;
-  /** By the local clock. */
+  /** The local clock time of the next check. */
   #dueAt = 0;
-  /** The jobs that this worker has added below `recent/` since its last size check. */
+  /**
+   * The number and size of the jobs that this worker has added under `recent/` since it last
+   * checked the size limit.
+   */
   #recent = { jobs: 0, bytes: 0 };
-  /** The result of `moveMoments`, and when to call it again, by the local clock. */
+  /**
+   * The last result of `moveMoments`. `#momentsDueAt` is the local clock time at which to call it
+   * again.
+   */
   #shiftedMs = 0;
   #momentsDueAt = 0;
 
@@ -60,12 +73,18 @@ export class Upkeep {
     this.#alarm = new Alarm(host, options.signal);
   }
 
-  /** A new job wakes all idle workers. So after any take, some worker may hold a lease that can expire. */
+  /**
+   * Schedules a check for expired leases. It is called after every `take`, even an empty one,
+   * because a new job wakes all idle workers and another worker may have claimed it.
+   */
   onTake(): void {
     this.#lookAfter(this.#options.ttlMs);
   }
 
-  /** The time of day has jumped, or an import or a restore may have brought jobs. */
+  /**
+   * Triggers an immediate check. Call this when wall-clock time has jumped, or when an import or
+   * restore may have added jobs.
+   */
   wake(): void {
     this.#momentsDueAt = 0;
     this.#lookAfter(0);
@@ -106,7 +125,10 @@ export class Upkeep {
     this.#alarm.ring();
   }
 
-  /** While jobs are delayed, a worker asks for one every minute, and so looks as often. */
+  /**
+   * Reschedules delayed jobs if the clocks have shifted. This needs no timer of its own: while jobs
+   * are delayed, the worker sends a `take` every minute, and each one triggers upkeep.
+   */
   async #followClock(): Promise<void> {
     const host = this.#host;
     if (host.clock.now() < this.#momentsDueAt) return;
@@ -129,7 +151,10 @@ export class Upkeep {
     for (const outcome of outcomes) if (outcome.status === "rejected") throw outcome.reason;
   }
 
-  /** The keys get a new lease, so that other workers leave them alone. */
+  /**
+   * Claims the due keys of running and completed jobs. Claiming gives them a new lease, so that
+   * other workers leave them alone.
+   */
   async #takeDue(): Promise<Scheduled[]> {
     const host = this.#host;
     const { running, groupedRunning, done, recent, clock } = this.#keys;
@@ -160,7 +185,10 @@ export class Upkeep {
     if (job.loss === null) this.#options.reports.onFailed(error, job, described);
   }
 
-  /** `notes`: keys below `done/` or `recent/`. Returns false if another worker has changed such a key. */
+  /**
+   * Deletes the completed jobs listed in `notes`, which are keys under `done/` or `recent/`.
+   * Returns false if another worker changed one of those keys first.
+   */
   async #deleteCompleted(notes: readonly Entry[]): Promise<boolean> {
     const keys = this.#keys;
     for (let next = 0; next < notes.length; ) {
@@ -180,7 +208,10 @@ export class Upkeep {
     return true;
   }
 
-  /** Estimates from the size of the latest jobs how many jobs fit below `recent/`. */
+  /**
+   * Deletes the oldest jobs under `recent/` until the rest fit within `recentBytesMax`. The number
+   * that fit is estimated from the average size of the latest jobs.
+   */
   async #trimRecent(): Promise<void> {
     const { root } = this.#host;
     const keys = this.#keys;

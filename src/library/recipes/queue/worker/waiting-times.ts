@@ -1,6 +1,6 @@
 /**
- * How long jobs have waited. The key of a job has the real time of the store at which the job
- * became due, so the clock of its producer does not matter.
+ * Measures how long jobs waited before they started. A job's key records when it became due in the
+ * store's real time, so the result does not depend on the producer's clock.
  */
 import { positionOfRunning, timeOfStamp } from "../../../../store/operations/queue-keys.ts";
 import { realTimeMin } from "../../../../store/operations/time.ts";
@@ -8,14 +8,17 @@ import type { Host } from "../../host.ts";
 import type { QueueKeys } from "../jobs.ts";
 import type { TakenJob } from "./taken-job.ts";
 
-/** The jobs that start within this time share one request for the time of the store. */
+/**
+ * How long the clock offset is cached. Jobs that start within this time share one request for the
+ * store's time.
+ */
 const offsetAgeMsMax = 1000;
 
 /** @internal */
 export class WaitingTimes {
   readonly #host: Host;
   readonly #keys: QueueKeys;
-  /** Real time of the store minus the time of day of this machine; null if the request failed. */
+  /** The store's real time minus this machine's wall-clock time, or null if the request failed. */
   #offsetMs: Promise<number | null> = Promise.resolve(null);
   #readAt = Number.NEGATIVE_INFINITY;
 
@@ -24,11 +27,15 @@ export class WaitingTimes {
     this.#keys = keys;
   }
 
-  /** Call it when the job starts. Does not reject. */
+  /**
+   * Returns the milliseconds that a job has waited. Call this when the job starts. It never
+   * rejects.
+   */
   async of({ original, record }: TakenJob): Promise<number> {
     const now = this.#host.unixMs();
     const due = timeOfStamp(positionOfRunning(this.#keys, original.key).stamp);
-    // Below feature level 3, and in a full store, the key does not have that time.
+    // Below feature level 3, or in a full store, the key does not hold a real time. Fall back to
+    // when the job was added.
     const offsetMs = due >= realTimeMin ? await this.#offsetAt(now) : null;
     const dueAt = offsetMs === null ? (record.addedAt ?? now) : due - offsetMs;
     return Math.max(0, Math.round(now - dueAt));

@@ -1,47 +1,56 @@
 /**
- * The state of a worker, and its invariants. worker-steps.ts changes the state, and worker.ts does
- * the I/O. A job moves only to the right, and can end in any state from `running` on:
+ * A worker's state and its invariants. worker-steps.ts changes the state, and worker.ts performs
+ * the I/O.
  *
- *    prefetched ─┬─ running ─ (committing) ─ (waiting-for-space)
- *                └─ returning
+ * A job only moves from left to right in this diagram, and can leave the worker from any state
+ * except `prefetched`:
+ *
+ *     prefetched ─┬─ running ─ (committing) ─ (waiting-for-space)
+ *                 └─ returning
  */
 import { assert, must } from "../../../../base/assert.ts";
 import type { Signal } from "../jobs.ts";
 import { Prefetch } from "./prefetch.ts";
 
-/** @internal What the decisions of a worker need to know about a job. */
+/** @internal The properties of a job that the worker's decisions depend on. */
 export type JobFacts = {
   readonly id: string;
-  /** The revision at which the worker has taken the job. */
+  /** The revision at which the worker claimed the job. */
   readonly revision: number;
-  /** How often a lease of the job has expired. */
+  /** The number of times the job's lease has expired. */
   readonly expiries: number;
-  /** That has happened so often that the job may be the cause. */
+  /** True if the lease has expired so often that the job itself may be crashing its workers. */
   readonly isSuspect: boolean;
 };
 
-/** @internal Times are those of the local clock. */
+/** @internal The state of a job inside a worker. Times are on the local clock. */
 export type JobState =
-  /** The job waits for a free place in this worker. Its lease is not renewed. */
+  /** The job is waiting for a free slot in this worker. Its lease is not being renewed. */
   | { readonly kind: "prefetched"; readonly arrivedAt: number }
-  /** The handler runs, or may run again after a conflict. */
+  /** The handler is running, or may run again after a conflict. */
   | { readonly kind: "running"; readonly startedAt: number }
-  /** The handler has returned, and the completion is on its way. */
+  /** The handler has returned, and the completion is being committed. */
   | { readonly kind: "committing" }
-  /** A full store has refused the completion. */
+  /** The completion was rejected because the store is full, and will be retried. */
   | { readonly kind: "waiting-for-space" }
-  /** The job goes back to the queue. Its handler has not begun. */
+  /** The job is being requeued. Its handler never started. */
   | { readonly kind: "returning" };
 
 /** @internal */
 export type SeenSignal = { readonly signal: Signal; readonly revision: number };
 
-/** @internal A request for jobs that has no reply yet. */
+/** @internal A request for jobs that is still awaiting its reply. */
 export type PendingTake = {
   readonly sentAt: number;
-  /** A signal about a job can arrive before the reply that brings the job. */
+  /**
+   * The signals received while the request was pending. They may concern jobs that arrive in the
+   * reply.
+   */
   readonly signals: SeenSignal[];
-  /** Jobs were returned during the request. The reply has later jobs, which must not overtake them. */
+  /**
+   * True if jobs were requeued while the request was pending. The jobs in the reply come later in
+   * the queue and must not overtake them.
+   */
   isOutdated: boolean;
 };
 
@@ -51,12 +60,17 @@ export type WorkerState<Job extends JobFacts> = {
   readonly prefetch: Prefetch;
   phase: "working" | "stopping" | "stopped";
   take: PendingTake | null;
-  /** All jobs that the worker has. Only `setJobState` changes the map and its two indexes. */
+  /**
+   * All jobs that the worker holds. Only `setJobState` may change this map, `counts` and `line`.
+   */
   readonly jobs: Map<Job, JobState>;
   readonly counts: Record<JobState["kind"], number>;
-  /** The prefetched jobs, in the order of the queue. */
+  /** The prefetched jobs, in queue order. */
   readonly line: Job[];
-  /** A worker has one suspect at a time, so that a crash counts against no other suspect. */
+  /**
+   * The suspect job that the worker holds, if any. It holds only one at a time, so that a crash
+   * caused by one suspect does not count against another.
+   */
   suspect: Job | null;
 };
 
@@ -92,7 +106,7 @@ const nextStates: Record<KindOrAbsent, readonly KindOrAbsent[]> = {
   returning: ["absent"],
 };
 
-/** @internal `next` null: the job leaves the worker. */
+/** @internal Moves a job to the state `next`, or removes it from the worker if `next` is null. */
 export function setJobState<Job extends JobFacts>(
   { jobs, counts, line }: WorkerState<Job>,
   job: Job,
@@ -116,14 +130,20 @@ export function setJobState<Job extends JobFacts>(
 export const stateOf = <Job extends JobFacts>(state: WorkerState<Job>, job: Job): JobState =>
   must(state.jobs.get(job), "the worker has the job");
 
-/** @internal The jobs that count for the concurrency. */
+/** @internal Returns the number of jobs that count toward the concurrency limit. */
 export const busyCount = ({ counts }: WorkerState<JobFacts>): number => counts.running;
 
-/** @internal The jobs that end without more space in the store. */
+/**
+ * @internal Returns the number of jobs that the worker holds, excluding those that are waiting for
+ * space in the store.
+ */
 export const activeCount = ({ jobs, counts }: WorkerState<JobFacts>): number =>
   jobs.size - counts["waiting-for-space"];
 
-/** @internal Runs after every step, in production too, and takes constant time. */
+/**
+ * @internal Asserts the worker's invariants in constant time. It runs after every step, even in
+ * production.
+ */
 export function checkInvariants(state: WorkerState<JobFacts>): void {
   const { counts, line, suspect, phase } = state;
   const busy = busyCount(state);
