@@ -1,18 +1,22 @@
 /**
- * The journal writer. Collects records and writes them with one append and one sync at a time (group commit). It does
- * not access the disk: it returns effects, and the caller reports the completion of each sync.
+ * The writer of the journal, a node's write-ahead log. It collects records into batches and writes
+ * each batch with one append and one sync (group commit). It never touches the disk itself. Instead
+ * it returns effects, and the caller reports when each sync completes.
  *
- * `position` counts the records, and `durable` counts those that are synced. After adding a record, the caller notes
- * `position`. When `durable` reaches that value, the record may be acknowledged.
+ * `position` counts the records added, and `durable` counts those that have been synced. After
+ * adding a record, the caller remembers `position`, and may acknowledge the record once `durable`
+ * reaches that value.
  *
- * During a sync, new records are added to the next batch. Each batch begins with a batch header that records how far the file
- * was durable (record.ts). After a crash, an invalid record before that offset is damage, not a torn write.
+ * Records added during a sync go into the next batch. Each batch begins with a header that says how
+ * much of the file was already durable (record.ts). After a crash, an invalid record before that
+ * offset is known to be damage rather than a torn write.
  *
- * Batches are appended to the active file (segment). When it is full, a rotation closes it and starts a new one.
+ * Batches are appended to the active segment. When that file is full, a rotation closes it and
+ * starts a new one.
  *
- * A sync that changes the size of a file also commits the file system's own journal. So the active
- * file is extended in advance with zeros, which later batches replace. The zeros are cut off before
- * a rotation and at an orderly stop.
+ * A sync that changes a file's size must also commit the file system's own journal, which is slow.
+ * The active segment is therefore padded ahead of time with zeros that later batches overwrite. The
+ * zeros are truncated before a rotation and on a graceful shutdown.
  */
 import { assert } from "../base/assert.ts";
 import { type LogIndex, logIndex, maxIndex, type NodeId } from "../base/ids.ts";
@@ -43,49 +47,61 @@ import {
 import { extensionAlignment } from "./record-reader.ts";
 
 declare const position: unique symbol;
-/** Number of records added since the journal was opened, without headers. */
+/** The number of records added since the journal was opened, not counting headers. */
 export type JournalPosition = number & { readonly [position]: true };
 
-/** The position after opening. All earlier records are durable. */
+/** The position right after the journal is opened. All earlier records are durable. */
 const startPosition = 0 as JournalPosition;
 
 export const journalLimits = { segmentBytesMin: 4096, segmentBytesMax: 2 ** 40 } as const;
 export const segmentBytesDefault = 64 * 2 ** 20;
 
-/** How far the active file is extended at a time, on a file system where that gains something. */
+/**
+ * How many zero bytes to add to the active segment at a time, on file systems where padding speeds
+ * up syncs.
+ */
 export const extensionBytesDefault = 256 * 2 ** 10;
-/** A larger batch does not extend the file: writing its bytes twice costs more than it saves. */
+/**
+ * Larger batches do not trigger padding. At that size, writing every byte twice (first as a zero)
+ * costs more than it saves.
+ */
 const extendingBatchBytesMax = 16 * 2 ** 10;
 
-/** A segment is closed when it has reached either size. */
+/** Limits on a segment's size. The segment is closed when it reaches either one. */
 export type SegmentLimit = { readonly entries: number; readonly bytes: number };
 
-/** Write position in the active file. */
+/** The write position in the active segment. */
 export type ActiveSegmentState = {
-  /** Counts the files of the journal, from 1. */
+  /** The segment's sequence number in the journal, starting at 1. */
   readonly segment: number;
-  /** Number in the name of the last closed file (file-names.ts); 0 if no file was closed. */
+  /** The number in the last closed segment's file name (file-names.ts), or 0 if there is none. */
   readonly lastClosedNumber: number;
-  /** Index of the first entry that the active file can contain. */
+  /** Index of the first entry that the active segment can contain. */
   readonly firstIndex: LogIndex;
-  /** Offset after the last record. */
+  /** Byte offset just past the last record. */
   end: number;
-  /** Checksum of the last record. The checksum of the next record continues from it. */
+  /** Checksum of the last record, which seeds the next record's checksum. */
   previousChecksum: number;
-  /** Checksum of the file's first record. A batch header has a second checksum that continues from it. */
+  /**
+   * Checksum of the segment header. It seeds the second checksum that every batch header carries.
+   */
   readonly headerChecksum: number;
 };
 
 /**
- * Durable end of a journal. The location file stores this value. It never decreases, so a shorter journal is a
- * restored backup (copy-detection.ts).
+ * The durable end of a journal, as stored in the location file. It never moves backward, so a
+ * journal that ends earlier must have been restored from a backup or lost writes
+ * (copy-detection.ts).
  */
 export type JournalEnd = Pick<ActiveSegmentState, "segment"> & { readonly bytes: number };
 
-/** A closed file, and the last index of the log when the file was closed. */
+/** A closed segment's file name, and the last log index at the time it was closed. */
 export type ClosedSegment = { readonly name: string; readonly lastIndex: LogIndex };
 
-/** A sync in progress. It makes the journal durable up to `position`, which is byte `end` of the active file. */
+/**
+ * A sync in progress. When it completes, the journal is durable up to `position`, which corresponds
+ * to byte `end` of the active segment.
+ */
 type Sync = {
   readonly operationId: number;
   readonly position: JournalPosition;
@@ -96,28 +112,36 @@ const noEffects: readonly DiskEffect[] = [];
 
 export class Journal {
   readonly identity: JournalIdentity;
-  /** If set, segments can be closed before they have `segmentBytesMax`. */
+  /** Optional limits that close a segment before it reaches `segmentBytesMax`. */
   segmentLimit: SegmentLimit | null = null;
   readonly #file: string;
-  /** How often the journal has been opened. Every header stores this number. */
+  /** The number of times the journal has been opened. It is stored in every header. */
   readonly #openCount: number;
   readonly #segmentBytesMax: number;
   readonly #extensionBytes: number;
-  /** Size to which the active file was last extended, or 0. A full disk may have refused that. */
+  /**
+   * The size to which the active segment was last padded with zeros, or 0. The file can be smaller
+   * if the disk was full.
+   */
   #extendedSize = 0;
   readonly #batch = new WriteBatch();
-  /** The state (term, vote, last entry, …) that a restart would read if the current batch were on disk. */
+  /**
+   * The state (term, vote, last entry and so on) that a restart would read if the current batch
+   * were on disk.
+   */
   #recorded: JournalState;
-  /** The same state without the current batch. */
+  /** The state as written to the file so far, which is `#recorded` without the current batch. */
   #written: JournalState;
   #activeSegment: ActiveSegmentState;
-  /** Oldest first. */
+  /** The closed segments that are still on disk, oldest first. */
   readonly #closedSegments: ClosedSegment[];
   #bytesWritten = 0;
-  /** All bytes of the active file before this offset are durable. */
+  /** All bytes of the active segment before this offset are durable. */
   #durableOffset: number;
   #durableJournalEnd: JournalEnd;
-  /** Lowest log index that the current batch adds or replaces; infinite if there is no such index. */
+  /**
+   * The lowest log index that the current batch adds or overwrites, or infinity if there is none.
+   */
   #lowestIndex: number = Number.POSITIVE_INFINITY;
   #recordedCount = 0;
   #durablePosition: JournalPosition = startPosition;
@@ -128,7 +152,7 @@ export class Journal {
   constructor(parts: {
     readonly identity: JournalIdentity;
     readonly segmentBytesMax: number;
-    /** Default: the active file is not extended. */
+    /** How many zero bytes to add to the active segment at a time. By default, it is not padded. */
     readonly extensionBytes?: number | undefined;
     readonly state: JournalState;
     readonly activeSegment: ActiveSegmentState;
@@ -150,8 +174,8 @@ export class Journal {
     this.#durableOffset = parts.activeSegment.end;
     this.#durableJournalEnd = {
       segment: parts.activeSegment.segment,
-      // Opening a journal appends a trailer. If that trailer is damaged, a restart truncates it as a torn write, so it
-      // does not count.
+      // Exclude the trailer that was appended on opening. If it gets damaged, a restart truncates
+      // it as a torn write, and that must not look like lost data.
       bytes: parts.activeSegment.end - batchHeaderRecordBytes,
     };
   }
@@ -160,12 +184,15 @@ export class Journal {
     return this.#recordedCount as JournalPosition;
   }
 
-  /** All records before this position are durable. */
+  /** The position up to which all records are durable. */
   get durable(): JournalPosition {
     return this.#durablePosition;
   }
 
-  /** During a rotation, this stays in the closed file until the first sync of the new file has completed. */
+  /**
+   * The durable end of the journal. After a rotation, it points into the closed segment until the
+   * new segment's first sync completes.
+   */
   get end(): JournalEnd {
     return this.#durableJournalEnd;
   }
@@ -175,20 +202,20 @@ export class Journal {
     return this.#bytesWritten;
   }
 
-  /** Whether the active file ends with a trailer (see `writeTrailer`). */
+  /** Whether the active segment ends with a trailer (see `writeTrailer`). */
   get hasTrailer(): boolean {
     return this.#hasTrailer;
   }
 
-  /** Returns a new unique id for a sync or a read. */
+  /** Returns a new unique ID for a sync or a read. */
   nextOperationId(): number {
     this.#operationId += 1;
     return this.#operationId;
   }
 
   /**
-   * Records an entry. It replaces the entry with the same index and all later ones. If its term is new, call
-   * `recordState` first.
+   * Records an entry, overwriting any entry at the same index and all later ones. If the entry's
+   * term is new, call `recordState` first.
    */
   recordEntry(entry: Entry): void {
     assertConsistent(this.#recorded.applyEntry(entry));
@@ -204,8 +231,9 @@ export class Journal {
   }
 
   /**
-   * Records the incarnation of a node, and replaces an earlier record of that node. The replica calls this when it first
-   * hears from a peer, and for itself once all peers have stored its incarnation (replica/identity-handshake.ts).
+   * Records a node's incarnation, replacing any earlier record for that node. The replica calls
+   * this when it first hears from a peer. It also calls this with its own ID once all peers have
+   * stored its incarnation (replica/identity-handshake.ts).
    */
   recordPeer(node: NodeId, incarnation: number): void {
     this.#recorded.applyPeer(node, incarnation);
@@ -214,8 +242,9 @@ export class Journal {
   }
 
   /**
-   * Records that a restart begins with this snapshot. Its file must be durable under its final name. `log` is
-   * "discarded" if the log does not contain the snapshot's last entry; the log then restarts after that entry.
+   * Records that the node will restart from this snapshot. The snapshot file must already be
+   * durable under its final name. Pass `log: "discarded"` if the log does not contain the
+   * snapshot's last entry. The log then restarts after that entry.
    */
   recordSnapshot(
     id: SnapshotId,
@@ -224,16 +253,18 @@ export class Journal {
     const record = { kind: "snapshot", id, ...options } as const;
     assertConsistent(this.#recorded.applySnapshot(record));
     this.#batch.addSnapshot(record);
-    // The discarded entries are still in the file and may conflict with the snapshot. So the header of this batch must
-    // not mark any more of them as committed.
+    // The discarded entries are still in the file and may conflict with the snapshot, so this
+    // batch's header must not mark any more of them as committed.
     if (options.log === "discarded") this.#lowestIndex = 1;
     this.#recordedCount += 1;
   }
 
   /**
-   * Returns the oldest closed file if it contains no entry after `base`, otherwise null. The caller removes the files
-   * one by one, so that a crash leaves no gap. The snapshot that contains their entries must be durable, and so must
-   * its record in the journal.
+   * Hands over the oldest closed segment for removal and returns its name, if it contains no
+   * entries after `base`. Otherwise returns null.
+   *
+   * The caller must remove segments one at a time, so that a crash cannot leave a gap. The snapshot
+   * that covers their entries must be durable first, and so must its record in the journal.
    */
   takeObsoleteSegment(base: LogIndex): string | null {
     const [oldest] = this.#closedSegments;
@@ -243,8 +274,9 @@ export class Journal {
   }
 
   /**
-   * Returns the effects that write the current batch and start a sync. Returns no effects if the batch is empty or a
-   * sync is in progress. The caller performs the effects in order before it calls flush or writeTrailer again.
+   * Returns the effects that write the current batch and start a sync, or no effects if the batch
+   * is empty or a sync is in progress. The caller must perform them in order before calling `flush`
+   * or `writeTrailer` again.
    */
   flush(known: { readonly commitIndex: LogIndex }): readonly DiskEffect[] {
     if (this.#batch.isEmpty || this.#sync !== null) return noEffects;
@@ -267,14 +299,14 @@ export class Journal {
   }
 
   /**
-   * Whether the id belongs to the journal's sync in progress. Syncs of snapshot files get their ids from the journal
-   * too.
+   * Returns true if the ID belongs to the journal's pending sync. Callers need this because syncs
+   * of snapshot files also get their IDs from the journal.
    */
   isOwnSync(operationId: number): boolean {
     return this.#sync?.operationId === operationId;
   }
 
-  /** Called when the sync has completed successfully. Returns the durable position. */
+  /** Reports that the pending sync succeeded. Returns the new durable position. */
   onSynced(operationId: number): JournalPosition {
     const sync = this.#sync;
     assert(sync !== null, "a sync is in progress");
@@ -287,9 +319,9 @@ export class Journal {
   }
 
   /**
-   * Writes a trailer to an idle journal: a batch header without a batch. It proves that all records before it were
-   * durable, so a later invalid byte in them is recognized as damage. No acknowledgement depends on the trailer, so it
-   * is not synced.
+   * Returns the effect that appends a trailer to an idle journal. A trailer is a batch header
+   * without a batch. It proves that all earlier records were durable, so that any corruption in
+   * them is later recognized as damage. It is not synced, because no acknowledgment depends on it.
    */
   writeTrailer(known: { readonly commitIndex: LogIndex }): readonly DiskEffect[] {
     if (this.#hasTrailer || this.#sync !== null || !this.#batch.isEmpty) return noEffects;
@@ -297,7 +329,10 @@ export class Journal {
     return [this.#append(new Uint8Array(batchHeaderRecordBytes), known.commitIndex)];
   }
 
-  /** Returns the effects that end the active file at its last record. No sync may be running. */
+  /**
+   * Returns the effects that truncate the zero padding after the active segment's last record. Must
+   * not be called while a sync is in progress.
+   */
   cutZeros(): readonly DiskEffect[] {
     assert(this.#sync === null, "the file is not truncated during a sync");
     const { end } = this.#activeSegment;
@@ -312,7 +347,10 @@ export class Journal {
     return this.#extensionBytes > 0 && batchBytes <= extendingBatchBytesMax;
   }
 
-  /** The zeros follow a batch that has grown the file, so one sync commits the size for both. */
+  /**
+   * Returns the effect that pads the active segment with zeros. It follows a batch that has already
+   * grown the file, so a single sync commits the new size for both.
+   */
   #extend(): DiskEffect {
     const { end } = this.#activeSegment;
     const wanted = Math.min(end + this.#extensionBytes, this.#segmentBytesMax);
@@ -320,11 +358,15 @@ export class Journal {
     return { kind: "extend", file: this.#file, end, size: this.#extendedSize };
   }
 
-  /** `bytes` begins with free space for the batch header. Fills in that header and the checksums, and returns the write. */
+  /**
+   * Fills in a batch's header and checksums, and returns the effect that appends it. `bytes` must
+   * begin with space reserved for the header.
+   */
   #append(bytes: Uint8Array, commitIndex: LogIndex): DiskEffect {
     const { end, headerChecksum, previousChecksum } = this.#activeSegment;
     const written = this.#written;
-    // The header describes the records before this batch, so its commit index excludes entries that the batch adds or replaces.
+    // The header describes the state before this batch, so its commit index must not cover entries
+    // that the batch adds or overwrites.
     const committedInFile = Math.min(commitIndex, written.last.index, this.#lowestIndex - 1);
     const knownCommitIndex = maxIndex(written.commitIndex, logIndex(committedInFile));
     assertConsistent(written.applyCommit(knownCommitIndex));
@@ -373,7 +415,8 @@ export class Journal {
       headerChecksum: readChecksum(header, 0),
     };
     this.#durableOffset = header.length;
-    // `overwrittenCount` is per file, so only the current batch counts in the new file.
+    // `overwrittenCount` is per segment, so only the current batch's overwrites carry over to the
+    // new one.
     this.#recorded.overwrittenCount -= this.#written.overwrittenCount;
     this.#written.overwrittenCount = 0;
     return {
@@ -392,16 +435,19 @@ function assertConsistent(inconsistency: Inconsistency | null): void {
 }
 
 const initialBytes = 1 << 16;
-/** A batch buffer that has grown beyond this size is not reused, so that one large batch does not hold memory forever. */
+/**
+ * A batch buffer that grows beyond this size is not reused, so that one large batch does not tie up
+ * memory forever.
+ */
 const keptBytesMax = 1 << 23;
 
 /**
- * Collects the records of the next write while the previous write is synced. A batch begins with space for a batch
- * header. The checksums are computed when the batch is written: each continues from the previous one, and the batch
- * header is not known earlier.
+ * Collects the records for the next write while the previous write is being synced. Each batch
+ * starts with space reserved for its header. Checksums are computed only when the batch is written,
+ * because they form a chain that starts at the batch header, which is not known until then.
  *
- * Two buffers are used alternately, so returned bytes stay valid while the next batch is collected, and no memory is
- * allocated per record.
+ * The class alternates between two buffers, so the bytes it returns stay valid while the next batch
+ * is collected, and adding a record allocates no memory.
  */
 export class WriteBatch {
   #bytes = new Uint8Array(initialBytes);
@@ -434,7 +480,10 @@ export class WriteBatch {
     writeSnapshotRecord(this.#bytes, at, record);
   }
 
-  /** Returns the batch and starts a new one. The caller writes the batch header and the checksums. */
+  /**
+   * Returns the batch's bytes and starts a new batch. The caller fills in the batch header and the
+   * checksums.
+   */
   drain(): Uint8Array {
     assert(!this.isEmpty, "the batch is not empty");
     const drained = this.#bytes.subarray(0, this.#used);

@@ -1,9 +1,11 @@
 /**
- * Keeps the location file (copy-detection.ts) close to the durable end of a running node's journal. If the disk later loses synced
- * writes, they can look like the zeros that extend the file, and only the location file shows that something is missing.
+ * Keeps the location file (copy-detection.ts) up to date with the durable end of a running node's
+ * journal. If the disk later loses synced writes, the lost range can look just like the file's zero
+ * padding, and only the location file shows that data is missing.
  *
- * No write of a client waits for this: the recorder has its own syncs, which run in the background. It has a timer only while
- * the location file is out of date, so it does not wake an idle node.
+ * Client writes never wait for the recorder, which runs its own syncs in the background. It sets a
+ * timer only while the location file is out of date, so it never wakes an idle node. It cycles
+ * through these states:
  *
  *   current ──▶ waiting ──▶ syncing-file ──▶ syncing-folder ──▶ current
  */
@@ -15,29 +17,43 @@ import { type Disk, DiskError, type SyncCompleted } from "./disk.ts";
 import type { Journal, JournalEnd } from "./journal.ts";
 
 export const locationTiming = {
-  /** The journal is idle if it has not grown for this time. It then also has its trailer. */
+  /**
+   * The journal counts as idle once it has not grown for this long. By then it also has its
+   * trailer.
+   */
   idleMs: 200,
-  /** Minimum time between two updates. Otherwise each of a slow series of writes would cause one. */
+  /**
+   * Minimum time between updates. Without it, a slow trickle of writes would trigger an update
+   * after every write.
+   */
   intervalMsMin: 1000,
-  /** A journal that keeps growing is recorded after this time. */
+  /** Maximum time to postpone an update while the journal keeps growing. */
   delayMsMax: 3000,
 } as const;
 
-/** The journal numbers its operations from 1, so the two can share a disk. */
+/**
+ * The operation ID of the recorder's syncs. The journal's IDs start at 1, so the recorder and the
+ * journal can share a disk.
+ */
 export const locationOperationId = 0;
 
 type State =
-  /** The location file has the end `#attempted`, unless that update has failed. */
+  /**
+   * No update is pending. The location file contains `#attempted`, unless the last update failed.
+   */
   | { readonly kind: "current" }
   | { readonly kind: "waiting"; readonly cancelTimer: () => void }
   | { readonly kind: "syncing-file" | "syncing-folder"; readonly update: LocationUpdate };
 
 type LocationRecorderOptions = {
-  /** Its sync completions with `locationOperationId` must be passed to `onSynced`. */
+  /**
+   * The disk to write to. The caller must forward sync completions that carry `locationOperationId`
+   * to `onSynced`.
+   */
   readonly disk: Disk;
   readonly clock: Pick<Clock, "now" | "scheduleAt">;
   readonly node: NodeId;
-  /** Its current end must be in the location file already. */
+  /** The journal to track. Its current end must already be in the location file. */
   readonly journal: Pick<Journal, "end">;
   readonly warn: (message: string) => void;
 };
@@ -45,10 +61,13 @@ type LocationRecorderOptions = {
 export class LocationRecorder {
   readonly #options: LocationRecorderOptions;
   #state: State = { kind: "current" };
-  /** The end in the latest update. `Journal.end` returns a new object after each sync. */
+  /**
+   * The journal end used in the latest update. It can be compared by identity, because
+   * `Journal.end` returns a new object after each sync.
+   */
   #attempted: JournalEnd;
   #attemptedAt: Millis = distantPast;
-  /** Whether the latest update has failed. The next one is tried when the journal grows, or when the node stops. */
+  /** Whether the latest update failed. It is retried when the journal grows or the node stops. */
   #hasFailed = false;
   #isStopped = false;
 
@@ -61,7 +80,7 @@ export class LocationRecorder {
     return this.#state.kind === "syncing-file" || this.#state.kind === "syncing-folder";
   }
 
-  /** Called after each turn of the replica. */
+  /** Schedules an update if the journal has grown. Call this after each replica turn. */
   onTurn(): void {
     const { journal, clock } = this.#options;
     if (this.#state.kind !== "current" || journal.end === this.#attempted || this.#isStopped)
@@ -76,7 +95,7 @@ export class LocationRecorder {
       switch (state.kind) {
         case "current":
         case "waiting":
-          // `recordNow` has replaced the update that this sync belongs to.
+          // This can only be a late completion from an update that `recordNow` has superseded.
           return assert(this.#isStopped, "a sync of the location file is in progress");
         case "syncing-file":
           if (outcome.kind === "failed") throw outcome.error;
@@ -96,7 +115,7 @@ export class LocationRecorder {
     this.onTurn();
   }
 
-  /** Starts no further update. One that is in progress continues. */
+  /** Stops scheduling updates. An update that is already in progress continues. */
   stop(): void {
     this.#isStopped = true;
     if (this.#state.kind !== "waiting") return;
@@ -104,7 +123,7 @@ export class LocationRecorder {
     this.#state = { kind: "current" };
   }
 
-  /** Stops, and records the final end of the journal before it returns. */
+  /** Stops the recorder and synchronously records the journal's final end. */
   recordNow(): void {
     this.stop();
     const { disk, node, journal } = this.#options;
@@ -114,7 +133,7 @@ export class LocationRecorder {
     this.#attempt(() => writeLocation(disk, node, journal.end));
   }
 
-  /** Waits until the journal is idle, or until `deadline`. */
+  /** Begins an update once the journal is idle, or at `deadline` at the latest. */
   #wait(deadline: Millis): void {
     const { clock, journal } = this.#options;
     const { end } = journal;
@@ -138,7 +157,10 @@ export class LocationRecorder {
     });
   }
 
-  /** After a failure, the previous location file is still valid, so the node continues. */
+  /**
+   * Runs one step of an update. A disk error only causes a warning, because the previous location
+   * file is still valid.
+   */
   #attempt(step: () => void): void {
     try {
       step();

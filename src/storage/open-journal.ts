@@ -1,7 +1,10 @@
 /**
- * Opens a node's journal. Creates it if it does not exist, completes a rotation that a crash interrupted, and truncates
- * a torn write. Fails if the journal is damaged or belongs to another node or cluster. Nothing is changed before all
- * files have been verified. Bytes other than zeros are truncated only after a copy of them is durable.
+ * Opens a node's journal. This creates the journal if it does not exist, completes a rotation that
+ * a crash interrupted, and truncates a torn write. It fails if the journal is damaged or belongs to
+ * another node or cluster.
+ *
+ * Nothing is changed until all files have been verified. Except for zero padding, bytes are
+ * truncated only after a backup of them is durable.
  */
 
 import { assert, must } from "../base/assert.ts";
@@ -67,20 +70,23 @@ import { loadSnapshotInSteps } from "./snapshot.ts";
 export type JournalOpenOptions<Content = unknown> = {
   readonly disk: Disk;
   readonly node: NodeId;
-  /** Expected cluster id; 0 if unknown. */
+  /** The expected cluster ID, or 0 if it is unknown. */
   readonly cluster: number;
-  /** Values for a new journal. An existing journal keeps its own. */
+  /** Initial values for a new journal. Ignored if the journal already exists. */
   readonly create: { readonly incarnation: number; readonly configuration: Configuration };
   readonly segmentBytesMax?: number;
-  /** How far the active file is extended with zeros at a time. Default: it is not extended. */
+  /** How many zero bytes to add to the active segment at a time. By default, it is not padded. */
   readonly extensionBytes?: number | undefined;
-  /** Loads the active snapshot. */
+  /** Loads the state from the active snapshot. */
   readonly restore: Restore<Content>;
-  /** Default: all entries of the files are returned. */
+  /**
+   * How to apply committed entries while opening. By default, none are applied, and all entries in
+   * the files are returned.
+   */
   readonly replay?: ReplayOptions<Content>;
 };
 
-/** A torn write that was truncated, and the backup of its bytes. */
+/** Describes a torn write that was truncated, and where its bytes were backed up. */
 type TruncatedTail = {
   readonly file: string;
   readonly offset: number;
@@ -88,24 +94,30 @@ type TruncatedTail = {
   readonly savedAs: string;
 };
 
-/** Contents of a journal after opening. All of it is durable. */
+/** The contents of a journal after it has been opened. Everything in it is durable. */
 export type RecoveredJournal<Content = unknown> = {
   readonly origin: "created" | "opened";
   readonly identity: JournalIdentity;
-  /** How often the journal has been opened, including this time. */
+  /** The number of times the journal has been opened, including this time. */
   readonly openCount: number;
   readonly hardState: HardState;
-  /** The active snapshot. Unless entries were replayed, it ends at or after `base`, and is null only if the log is complete. */
+  /**
+   * The active snapshot. Unless entries were replayed, it ends at or after `base`, and it is null
+   * only if `entries` is the complete log.
+   */
   readonly snapshot: RecoveredSnapshot<Content> | null;
-  /** The state at `base` or at a later entry, if that is later than the snapshot. The content of the snapshot was used for it. */
+  /**
+   * The state after replaying committed entries on top of the snapshot, as of `base` or a later
+   * entry. Absent if nothing was replayed. It is built from the snapshot's `content`.
+   */
   readonly replayed?: Readonly<ReplayedState<Content>>;
-  /** The entry before the first one in `entries`. */
+  /** The entry immediately before `entries[0]`. */
   readonly base: EntryId;
   readonly entries: readonly Entry[];
   /** The configuration at `base`. */
   readonly configuration: Configuration;
   readonly peers: ReadonlyMap<NodeId, number>;
-  /** Lower bound of the commit index. */
+  /** A lower bound on the commit index. */
   readonly commitIndex: EntryId["index"];
   readonly truncatedTail: TruncatedTail | null;
   readonly segmentCount: number;
@@ -114,7 +126,7 @@ export type RecoveredJournal<Content = unknown> = {
 export type RecoveredSnapshot<Content = unknown> = {
   readonly id: SnapshotId;
   readonly metadata: SnapshotMetadata & Pick<SnapshotHeader, "level">;
-  /** The state in the snapshot. */
+  /** The state loaded from the snapshot. */
   readonly content: Content;
 };
 
@@ -123,12 +135,15 @@ export type OpenedJournal<Content = unknown> = {
   readonly recovered: RecoveredJournal<Content>;
 };
 
-/** Throws an OperatorError if the journal cannot be opened. */
+/** Opens or creates the journal. Throws an `OperatorError` if it cannot be opened. */
 export const openJournal = <Content>(
   options: JournalOpenOptions<Content>,
 ): OpenedJournal<Content> => runAllSteps(openJournalInSteps(options));
 
-/** Like `openJournal`. It pauses only while it reads, so the caller can give up after any step. */
+/**
+ * Like `openJournal`, but runs in steps. It yields only while reading, so the caller can safely
+ * abandon it after any step.
+ */
 export function* openJournalInSteps<Content>(
   options: JournalOpenOptions<Content>,
 ): Steps<OpenedJournal<Content>> {
@@ -189,7 +204,8 @@ function* openExisting<Content>(
   let replayed: ReplayedState<Content> | null = null;
   const { replay } = options;
   const snapshotIndex = snapshot?.metadata.last.index ?? noIndex;
-  // The snapshot is known only at the end of the files. If the scan has dropped entries after it, they are read again.
+  // The active snapshot is not known until the scan reaches the end. If the scan dropped entries
+  // that come after the snapshot, read them again and apply them this time.
   if (
     replay !== undefined &&
     must(scan.log, "a valid journal has a log").base.index > snapshotIndex
@@ -258,7 +274,10 @@ function beginReplay<Content>(
   return { content, applied: snapshot?.metadata.last.index ?? noIndex, level, bytes: 0 };
 }
 
-/** Keeps the entries that `replay` allows. */
+/**
+ * Scans the journal, keeping only as many entries in memory as `replay` allows. `onDrop` is called
+ * before an older entry is dropped, and can return false to keep it.
+ */
 function* scanKeeping(
   { replay }: JournalOpenOptions,
   { files }: SegmentFiles,
@@ -276,7 +295,10 @@ function* scanKeeping(
 
 type LogStart = Pick<RecoveredJournal, "base" | "entries" | "configuration">;
 
-/** Returns the known part of the log: from the first file on, or from the snapshot on. */
+/**
+ * Returns the usable part of the log. It starts at the scanned log's base if the configuration
+ * there is known, and otherwise no earlier than the snapshot.
+ */
 function findLogStart(scan: ScanResult, snapshot: RecoveredSnapshot | null): LogStart {
   const { log, baseConfiguration: configuration } = scan;
   const { base, entries } = must(log, "a valid journal has a log");
@@ -285,7 +307,8 @@ function findLogStart(scan: ScanResult, snapshot: RecoveredSnapshot | null): Log
     return { base: { index: base.index, term: baseTerm }, entries, configuration };
   }
   const { metadata } = must(snapshot, "a snapshot covers an unknown base");
-  // If later entries were dropped, they did not change the configuration: otherwise it would be known.
+  // The snapshot's configuration is still correct even if entries after it were dropped. Had one of
+  // them changed the configuration, the scan would have reported it.
   const last =
     base.index > metadata.last.index
       ? { index: base.index, term: must(base.term, "a dropped entry has a term") }
@@ -294,7 +317,10 @@ function findLogStart(scan: ScanResult, snapshot: RecoveredSnapshot | null): Log
   return { base: last, entries: known, configuration: metadata.configuration };
 }
 
-/** Throws if the snapshot file is missing or differs from its record. */
+/**
+ * Loads the active snapshot. Throws if its file is missing or does not match the journal's record
+ * of it.
+ */
 function* loadRequiredSnapshot<Content>(
   { disk, node, restore }: JournalOpenOptions<Content>,
   id: SnapshotId,
@@ -303,7 +329,7 @@ function* loadRequiredSnapshot<Content>(
   if (!disk.list().includes(name))
     throw unreadableSnapshotError(describeJournal(disk, node), name, missingSnapshot);
   let loaded = yield* loadSnapshotInSteps(fileSource(disk, name), id, restore);
-  // One wrong read must not start a repair.
+  // Try again with confirmed reads, so that a single bad read does not trigger a repair.
   if (loaded.kind !== "loaded")
     loaded = yield* loadSnapshotInSteps(confirmedSource(disk, name), id, restore);
   if (loaded.kind === "loaded") return { id, metadata: loaded.header, content: loaded.content };
@@ -313,8 +339,9 @@ function* loadRequiredSnapshot<Content>(
 const missingSnapshot = { kind: "invalid", offset: 0, reason: "missing" } as const;
 
 /**
- * The only member commits an entry when its own disk has it, and receives no snapshots. So a snapshot after the end of its log proves
- * that the disk has lost writes, and is their only copy.
+ * Throws if the only member of a cluster has a snapshot beyond the end of its log. Such a node
+ * commits an entry only once its own disk has it, and never receives snapshots. So the snapshot
+ * proves that the disk has lost writes, and it is the only remaining copy of them.
  */
 function checkNoSnapshotAfterEnd(disk: Disk, node: NodeId, state: JournalState): void {
   if (memberIds(state.configuration).join() !== `${node}`) return;
@@ -323,7 +350,10 @@ function checkNoSnapshotAfterEnd(disk: Disk, node: NodeId, state: JournalState):
   throw snapshotAfterEndError({ folder: disk.folder, node }, { name, lastIndex: state.last.index });
 }
 
-/** Removes snapshots that are not active: older ones, and new ones whose record was not written. */
+/**
+ * Removes all snapshots except the active one: older snapshots, and newer ones that were never
+ * recorded in the journal.
+ */
 function removeUnusedSnapshots(disk: Disk, node: NodeId, current: SnapshotId | null): void {
   const kept = current === null ? null : snapshotName(node, current.last.index);
   const others = snapshotNames(node, disk.list()).filter((name) => name !== kept);
@@ -332,7 +362,10 @@ function removeUnusedSnapshots(disk: Disk, node: NodeId, current: SnapshotId | n
   disk.syncFolder();
 }
 
-/** The last entry of a closed file is in the header of the next file. */
+/**
+ * Lists the closed segments. Each segment's last index is taken from the header of the next
+ * segment.
+ */
 function listClosedSegments(
   files: readonly SegmentFile[],
   scan: ScanResult,
@@ -344,7 +377,10 @@ function listClosedSegments(
   });
 }
 
-/** Throws if the files belong to another node or cluster, or have a problem other than a torn write. */
+/**
+ * Returns the first segment header. Throws if the files belong to another node or cluster, or have
+ * any problem other than a torn write.
+ */
 function validateFiles(options: JournalOpenOptions, scan: ScanResult): SegmentHeader {
   const { disk, node, cluster } = options;
   const { first, problem } = scan;
@@ -367,12 +403,15 @@ function validateFiles(options: JournalOpenOptions, scan: ScanResult): SegmentHe
   return must(first, "a valid journal begins with a header");
 }
 
-/** Completes an interrupted rotation or removes its new file. All file names are durable afterwards. */
+/**
+ * Completes an interrupted rotation, or undoes it by removing its new file. All file names are
+ * durable afterward.
+ */
 function finishInterruptedRotation(disk: Disk, node: NodeId, found: SegmentFiles): void {
   const { files, temporary } = found;
   if (temporary !== null) {
-    // The previous process may have exited before it synced its last rename. Without this sync, a power cut could keep
-    // the next rename and lose that one.
+    // The previous process may have exited before syncing its last rename. Without this sync, a
+    // power failure could lose that rename but keep ours.
     disk.syncFolder();
     if (files.some((file) => file.name === temporary))
       disk.rename(temporary, activeSegmentName(node));
@@ -381,7 +420,10 @@ function finishInterruptedRotation(disk: Disk, node: NodeId, found: SegmentFiles
   disk.syncFolder();
 }
 
-/** Backs up the bytes before they are truncated. After a crash before confirmDurable(), the next start repeats this. */
+/**
+ * Backs up a torn write before it is truncated. If the node crashes before `confirmDurable`, the
+ * next start repeats this step.
+ */
 function backUpTornWrite(disk: Disk, node: NodeId, offset: number): TruncatedTail {
   const file = activeSegmentName(node);
   const source = confirmedSource(disk, file);
@@ -390,7 +432,10 @@ function backUpTornWrite(disk: Disk, node: NodeId, offset: number): TruncatedTai
   return { file, offset, bytes: bytes.length, savedAs };
 }
 
-/** Never overwrites an earlier backup. Does not store the same bytes twice. */
+/**
+ * Durably saves the bytes in a backup file and returns its name. Never overwrites an earlier
+ * backup, but reuses one that has the same contents.
+ */
 function backUpBytes(
   disk: Disk,
   node: NodeId,
@@ -409,7 +454,10 @@ function backUpBytes(
   return name;
 }
 
-/** If the disk is full, removes the incomplete backup, so that repeated starts do not use more and more space. */
+/**
+ * Creates a backup file. If that fails, for example on a full disk, removes the partial file, so
+ * that repeated starts do not use up more and more space.
+ */
 function writeBackup(disk: Disk, name: string, bytes: Uint8Array): void {
   try {
     disk.create(name, bytes);
@@ -423,9 +471,9 @@ const hasSameBytes = (disk: Disk, name: string, bytes: Uint8Array): boolean =>
   disk.size(name) === bytes.length && bytesEqual(readConfirmed(disk, name), bytes);
 
 /**
- * Truncates what follows the records that were read: a torn write, or zeros. Syncs the records,
- * because the previous process may have crashed before its last sync. Then appends a batch header
- * that records them as durable.
+ * Prepares the active segment for writing. First truncates whatever follows the last valid record
+ * (a torn write or zero padding). Then syncs the records, because the previous process may have
+ * crashed before its last sync. Finally appends a batch header that marks them as durable.
  */
 function confirmDurable(
   disk: Disk,
@@ -441,7 +489,8 @@ function confirmDurable(
   const header = must(scan.headers.at(-1), "the active file has a header");
   const file = activeSegmentName(node);
   if (disk.size(file) > position.offset) disk.truncate(file, position.offset);
-  // If the last sync of the previous process failed, another sync could succeed without writing the bytes.
+  // Rewrite the bytes that are not proven durable. If the previous process's last sync failed, a
+  // new sync alone could succeed without writing them.
   const unprovenFrom = Math.min(scan.durableOffset, position.offset);
   disk.rewriteTail(file, unprovenFrom, readConfirmed(disk, file, unprovenFrom));
   disk.sync(file);

@@ -1,12 +1,14 @@
 /**
- * A log with missing entries: the readable part of a damaged journal while the rest is fetched (docs/internals/file-format.md, "Repair").
+ * A log with missing entries. It holds the readable part of a damaged journal while the rest is
+ * being fetched (docs/internals/file-format.md, "Repair").
  *
  *     base         known entries                         last
  *     (3, t1)      4 t1   5 t1    -      -     8 t2      (9, t2), only index and term are known
  *                                 `----gap----´   `nextKnown of the gap
  *
- * `nextKnown` is the first entry after a gap whose index and term are known. By Log Matching (paper 5.3), every log that
- * contains this entry has the same entries before it. So any such log can fill the gap, and no other log can.
+ * `nextKnown` is the first entry after a gap whose index and term are known. By the Log Matching
+ * Property (Raft paper §5.3), all logs that contain this entry have the same entries before it. So
+ * any such log can fill the gap, and no other log can.
  */
 import { assert, must } from "../base/assert.ts";
 import {
@@ -21,13 +23,22 @@ import {
 import { type TermRange, termRangesMax } from "../raft/log.ts";
 import type { Entry, EntryId } from "../raft/types.ts";
 
-/** Each missing entry takes memory, and a wrong header can state any number of entries. */
+/**
+ * Maximum number of missing entries. Each one uses memory, and a corrupt header could claim any
+ * number of them.
+ */
 export const gapEntriesMax = 2 ** 24;
 
-/** `term` is null if it is unknown. Then a snapshot must cover the entry. */
+/**
+ * The entry just before the log. `term` is null if it is unknown, in which case a snapshot must
+ * cover the entry.
+ */
 type PartialBase = { readonly index: LogIndex; readonly term: Term | null };
 
-/** The entries from `from` to `to` are missing. `to` is the index of `nextKnown` or the one before it. */
+/**
+ * A range of missing entries, `from` through `to` inclusive. `nextKnown` is at index `to + 1`, or
+ * at `to` if the gap reaches the end of the log.
+ */
 type Gap = {
   readonly previous: PartialBase;
   readonly from: LogIndex;
@@ -37,7 +48,7 @@ type Gap = {
 
 type GapEnd = Pick<Gap, "to" | "nextKnown"> & { ranges: readonly TermRange[] | null };
 
-/** What the records before and after a damaged range show about it. */
+/** The facts about a damaged range that can be inferred from the records before and after it. */
 export type DamageBounds = {
   readonly termBefore: Term;
   readonly termAfter: Term;
@@ -47,12 +58,15 @@ export type DamageBounds = {
 export class PartialLog {
   base: PartialBase;
   last: EntryId;
-  /** Lower bound of the commit index. */
+  /** A lower bound on the commit index. */
   commitIndex: LogIndex;
   #slots: (Entry | null)[] = [];
-  /** No entry before this index is missing. */
+  /** Where the search for the first gap starts. No entry before this index is missing. */
   #searchFrom: LogIndex;
-  /** Cached end of the first gap. A large gap is filled from its beginning in many steps. */
+  /**
+   * The end of the first gap. It is cached because a large gap is filled from the front in many
+   * steps.
+   */
   #firstGapEnd: GapEnd | null = null;
 
   constructor(base: EntryId, commitIndex: LogIndex) {
@@ -98,7 +112,10 @@ export class PartialLog {
     };
   }
 
-  /** Terms of known entries after the first gap. Another log may have gaps too, so it needs several to compare. */
+  /**
+   * The index ranges and terms of known entries after the first gap. A peer needs several to
+   * compare against, because its own log may have gaps too.
+   */
   get knownEntries(): readonly TermRange[] {
     if (this.gap === null) return [];
     const end = must(this.#firstGapEnd, "a gap has an end");
@@ -126,7 +143,7 @@ export class PartialLog {
     return this.#slots.filter((entry) => entry === null).length;
   }
 
-  /** All entries. No entry may be missing. */
+  /** All entries. The log must not have any gaps. */
   get entries(): readonly Entry[] {
     return this.#slots.map((entry) => must(entry, "the log has no gap"));
   }
@@ -137,9 +154,9 @@ export class PartialLog {
     return this.#slots.slice(0, count).map((entry) => must(entry, "the gap begins later"));
   }
 
-  // Updates from the journal.
+  // Updates made while reading the journal.
 
-  /** Appends an entry. It replaces the entry with the same index and all later ones. */
+  /** Appends an entry, overwriting any entry at the same index and all later ones. */
   append(entry: Entry): void {
     assert(entry.index <= indexAfter(this.last.index), "the entry is at most one after the last");
     if (entry.index <= this.base.index) {
@@ -152,7 +169,10 @@ export class PartialLog {
     this.#invalidateGap(entry.index);
   }
 
-  /** Removes the oldest entries, as long as `canDrop` returns true. No entry may be missing. */
+  /**
+   * Removes the oldest entries for as long as `canDrop` returns true. The log must not have any
+   * gaps.
+   */
   dropOldest(canDrop: (entry: Entry) => boolean): void {
     let count = 0;
     while (count < this.#slots.length && canDrop(must(this.#slots[count], "the log has no gap")))
@@ -163,13 +183,16 @@ export class PartialLog {
   }
 
   /**
-   * Continues after a damaged range. `last` is the last entry after it. Entries before the range may have been replaced
-   * inside it. They are kept if
-   *   - no entry was replaced, according to the count in the next batch header; or
-   *   - they were committed before; or
-   *   - the log contains `last` (Log Matching); or
-   *   - the last entry before the range has the term that is still current after it. Then only the leader of that term
-   *     has appended entries in the range, and it never replaces its own entries (Leader Append-Only).
+   * Resumes the log after a damaged range. `last` is the log's last entry at the end of that range.
+   * Entries from before the range may have been overwritten inside it, so they are kept only if one
+   * of these holds:
+   *
+   * - The count in the next batch header shows that no entry was overwritten.
+   * - They were already committed.
+   * - The log contains `last` (Log Matching).
+   * - The last entry before the range has the term that is still current after it. In that case
+   *   only that term's leader appended entries in the range, and a leader never overwrites its own
+   *   entries (Leader Append-Only).
    */
   resumeAfterDamage(last: EntryId, bounds: DamageBounds): void {
     const containsLast = this.termAt(last.index) === last.term;
@@ -188,7 +211,10 @@ export class PartialLog {
     this.#invalidateGap(indexAfter(this.base.index));
   }
 
-  /** Adds entries that were read inside a damaged range. Only valid if no entry was replaced in that range. */
+  /**
+   * Fills in entries that could be read inside a damaged range. This is only valid if no entry was
+   * overwritten in that range.
+   */
   addRecovered(entries: readonly Entry[]): void {
     this.#firstGapEnd = null;
     for (const entry of entries) {
@@ -207,9 +233,12 @@ export class PartialLog {
     this.#searchFrom = indexAfter(base.index);
   }
 
-  // Updates from other nodes.
+  // Updates based on responses from other nodes.
 
-  /** Fills the gap with entries of a log that contains `nextKnown`. Returns false if the entries do not fit. */
+  /**
+   * Fills the gap with entries from a log that contains `nextKnown`. Returns false if their indexes
+   * or terms do not fit the gap.
+   */
   fillGap({ from, to, nextKnown, previous }: Gap, entries: readonly Entry[]): boolean {
     const [first] = entries;
     if (first === undefined || first.index < from) return false;
@@ -228,8 +257,9 @@ export class PartialLog {
   }
 
   /**
-   * `committedEntry` is committed, but this log has a different entry at its index. That entry and all later ones can
-   * never be committed. Keeps the committed part of this log and marks the rest up to `committedEntry` as missing.
+   * Handles the discovery that `committedEntry` is committed while this log has a different entry
+   * at that index. Our entry and all later ones can never be committed. Keeps the committed prefix
+   * of this log, and marks the rest up to `committedEntry` as missing.
    */
   truncateConflict(committedEntry: EntryId): void {
     assert(committedEntry.index > this.commitIndex, "committed entries are equal in all logs");
@@ -242,16 +272,22 @@ export class PartialLog {
     this.#invalidateGap(indexAfter(this.base.index));
   }
 
-  /** Discards all entries. The log does not continue the committed log before the base, so none of them can be committed. */
+  /**
+   * Discards all entries after the base. Call this when they do not follow on from the committed
+   * log, which means that none of them can be committed.
+   */
   truncateToBase(): void {
     const { index, term } = this.base;
     this.resetTo({ index, term: must(term, "the term of a compared base is known") });
   }
 
   /**
-   * Restarts the log after `end`, the last entry of a snapshot. Later entries are kept if they can follow `end`: the log
-   * has no different entry there, and terms do not decrease. If the entry at `end` is missing, it is not known whether
-   * the next entry follows it. Then the next entry is marked as missing too, so that both are compared when it is fetched.
+   * Restarts the log after `end`, the last entry of a snapshot. Later entries are kept if they can
+   * follow `end`, meaning that the log has no conflicting entry at that index and terms do not
+   * decrease.
+   *
+   * If the entry at `end` is missing, we cannot tell whether the next entry really follows it. The
+   * next entry is then marked as missing too, so that fetching it compares the two logs.
    */
   rebaseOnSnapshot(end: EntryId): void {
     if (end.index >= this.last.index) return this.resetTo(end);

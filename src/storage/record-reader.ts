@@ -1,6 +1,7 @@
 /**
- * Reads a journal file record by record and verifies the chain of checksums. Stops at the end of the file or at the
- * first invalid record. Reading can continue later from that position, so a file that is being written can be followed.
+ * Reads a journal file record by record, verifying the checksum chain. The reader stops at the end
+ * of the file or at the first invalid record. Reading can resume from that position later, which
+ * makes it possible to follow a file that is still being written.
  */
 import { readU32 } from "../base/little-endian.ts";
 import type { Disk } from "./disk.ts";
@@ -24,10 +25,10 @@ import {
   type SegmentHeader,
 } from "./record.ts";
 
-/** A file with the size that it had when the source was created. */
+/** Read access to a file. `size` is the file's size at the time the source was created. */
 export type ByteSource = {
   readonly size: number;
-  /** Returns `length` bytes from `offset`, or fewer at the end of the file. */
+  /** Returns `length` bytes starting at `offset`, or fewer at the end of the file. */
   readonly read: (offset: number, length: number) => Uint8Array;
 };
 
@@ -38,7 +39,7 @@ export const fileSource = (disk: Disk, name: string): ByteSource => ({
 
 export type JournalRecord = SegmentHeader | BodyRecord;
 
-/** A record with its position in the file. `length` includes frame and padding. */
+/** A record and its position in the file. `length` includes the frame and padding. */
 export type LocatedRecord = {
   readonly kind: "record";
   readonly offset: number;
@@ -47,12 +48,15 @@ export type LocatedRecord = {
 };
 
 export type BadRecordReason =
-  /** The file ends inside the record. */
+  /** The file ends in the middle of the record. */
   | "truncated"
-  /** Kind 0: bytes that were never written. */
+  /** The record kind is 0, which indicates bytes that were never written. */
   | "no-record"
   | "checksum"
-  /** The checksum matches: a newer release wrote the record, or there is a bug. */
+  /**
+   * The kind is unknown even though the checksum matches. Either a newer release wrote the record,
+   * or there is a bug.
+   */
   | "unknown-kind"
   | "unknown-version"
   | "malformed";
@@ -68,7 +72,10 @@ type ReadResult = LocatedRecord | BadRecord | { readonly kind: "end"; readonly o
 export type ReadPosition = {
   readonly offset: number;
   readonly previousChecksum: number;
-  /** Checksum of the file's header record, which may be damaged; 0 before it was read. */
+  /**
+   * The checksum stored in the file's header record, even if that record is damaged. It is 0 until
+   * the header has been read.
+   */
   readonly headerChecksum: number;
 };
 
@@ -81,7 +88,7 @@ export class RecordReader {
   #offset: number;
   #previousChecksum: number;
   #headerChecksum: number;
-  /** The loaded part of the file. It begins at `windowAt`. */
+  /** The part of the file that is currently in memory. It starts at file offset `#windowAt`. */
   #window: Uint8Array = new Uint8Array(0);
   #windowAt = 0;
 
@@ -99,7 +106,9 @@ export class RecordReader {
     return { offset, previousChecksum, headerChecksum };
   }
 
-  /** Returns the next record. After "bad" or "end", returns the same result again. */
+  /**
+   * Returns the next record. After a "bad" or "end" result, further calls return the same result.
+   */
   next(): ReadResult {
     const offset = this.#offset;
     if (offset === this.#source.size) return { kind: "end", offset };
@@ -158,7 +167,10 @@ export class RecordReader {
     return { kind: "bad", offset: this.#offset, reason };
   }
 
-  /** Loads `length` bytes from the offset. Returns false if the file is shorter. */
+  /**
+   * Makes sure that `length` bytes from the current offset are in memory. Returns false if the file
+   * is too short.
+   */
   #ensureLoaded(length: number): boolean {
     const offset = this.#offset;
     const windowAt = this.#windowAt;
@@ -172,7 +184,7 @@ export class RecordReader {
   }
 }
 
-/** Returns the header of a segment, or null if it is invalid. Reads nothing else. */
+/** Reads only the header of a segment. Returns null if it is invalid. */
 export function readFirstHeader(
   source: ByteSource,
 ): (LocatedRecord & { readonly record: SegmentHeader }) | null {
@@ -191,12 +203,13 @@ const isKnownKind = (kind: number): boolean =>
   kind === recordKinds.peer ||
   kind === recordKinds.snapshot;
 
-/** The size of an active file that was extended with zeros is a multiple of this. */
+/** The size of a zero-padded active segment is always a multiple of this. */
 export const extensionAlignment = 4096;
 
 /**
- * Returns where the zeros of an extended file begin, at the earliest at `from`. A file of another
- * size was not extended. Zeros at its end are lost bytes, so the result is its size.
+ * Returns the offset where a file's zero padding begins, but no less than `from`. If the size is
+ * not a multiple of `extensionAlignment`, the file was never padded and any trailing zeros are lost
+ * data, so this returns the file's size.
  */
 export function findStartOfZeros(source: ByteSource, from: number): number {
   if (source.size % extensionAlignment !== 0) return source.size;
@@ -210,14 +223,15 @@ export function findStartOfZeros(source: ByteSource, from: number): number {
   return from;
 }
 
-// Distinguishing a torn write from damage. Both begin with an invalid record. Every write starts with a batch header that
-// records how far the file was durable. If a later batch header covers the invalid byte, the byte was durable before:
-// damage. Otherwise a crash interrupted the write, and no record in it was ever acknowledged.
+// The functions below tell a torn write from damage. Both show up as an invalid record. Every write
+// starts with a batch header that records how much of the file was durable. If a later batch header
+// covers the invalid byte, that byte was once durable, so this is damage. Otherwise a crash
+// interrupted the write, and none of its records were ever acknowledged.
 
 /**
- * Returns the first later batch header that proves that the byte at `offset` was durable, or null. Leftover bytes of an
- * earlier truncation at this offset cannot give a false proof: they were truncated because they contained no such
- * batch header.
+ * Returns the first later batch header that proves the byte at `bad.offset` was durable, or null if
+ * there is none. Stale bytes from an earlier truncation at this offset cannot give a false proof,
+ * because they were truncated precisely for containing no such header.
  */
 export function findDurabilityHeader(
   source: ByteSource,
@@ -228,7 +242,10 @@ export function findDurabilityHeader(
   return null;
 }
 
-/** Returns the first valid batch header after an invalid byte, or null. Reading can continue there. */
+/**
+ * Returns the first valid batch header after an invalid byte, or null if there is none. Reading can
+ * resume there.
+ */
 export function findNextBatchHeader(
   source: ByteSource,
   bad: Omit<ReadPosition, "previousChecksum">,
@@ -237,7 +254,10 @@ export function findNextBatchHeader(
   return null;
 }
 
-/** Finds all valid batch headers after an offset, whether or not the records between them are valid. */
+/**
+ * Yields every valid batch header after an offset, whether or not the records between them are
+ * valid.
+ */
 function* batchHeadersAfter(
   source: ByteSource,
   bad: Omit<ReadPosition, "previousChecksum">,

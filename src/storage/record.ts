@@ -1,72 +1,90 @@
 /**
- * The format of journal files: encodes and decodes their records, except for entries (protocol/entry.ts).
+ * The journal's file format. This module encodes and decodes all records except entries, which are
+ * in protocol/entry.ts.
  *
- * JOURNAL FILE, version 1. All integers are little-endian. A file is a sequence of records. The first one is a
- * header. Every record begins at a multiple of 8.
+ * JOURNAL FILE, version 1. A file is a sequence of records, the first of which is a header. Every
+ * record starts at a multiple of 8 bytes. All integers are little-endian.
  *
  * FRAME
- *    0  u32  checksum: CRC-32 of the rest of the record with its padding, continued from the checksum of the
- *            previous record. The first record of a file continues from the last record of the previous file.
+ *    0  u32  checksum: CRC-32 of the rest of the record including padding, seeded with the
+ *            previous record's checksum. The chain continues from one file to the next.
  *    4  u24  payload length
- *    7  u8   kind: 1 header, 2 batch header, 3 entry, 4 state, 5 peer, 6 snapshot. 7 and 8 are reserved.
+ *    7  u8   kind: 1 header, 2 batch header, 3 entry, 4 state, 5 peer, 6 snapshot.
+ *            7 and 8 are reserved.
  *    8       payload, padded with zeros to a multiple of 8
  *
- * HEADER (kind 1): identifies the journal and repeats the state that results from the files before it. So each file can be
- * read on its own, and old files can be removed. Version 1, or version 2 if there is an active snapshot.
+ * HEADER (kind 1) identifies the journal and repeats the state that results from all earlier files,
+ * so that each file can be read on its own and old files can be removed. The version is 2 if there
+ * is an active snapshot, and 1 otherwise.
  *    0  8 bytes  "RUSTBOAT"
- *    8  u16  format version. The bytes up to here and the frame are the same in all versions.
+ *    8  u16  format version. The frame and the bytes up to here are the same in all versions.
  *   10  u16  node
  *   12  u48  cluster
  *   18  u48  incarnation
- *   24  u48  segment number, from 1
- *   30  u32  checksum of the last record of the previous segment; 0 in the first
+ *   24  u48  segment number, starting at 1
+ *   30  u32  checksum of the previous segment's last record, 0 in the first segment
  *   34  u48  index of the last entry before this segment, 0 for none
  *   40  u48  term of that entry
- *   46  u48  current term     52  u16  the node's vote in it, 0 for none
+ *   46  u48  current term
+ *   52  u16  the node's vote in that term, 0 for none
  *   54  u48  commit index: all entries up to it are committed and precede this segment
  *   60  u48  open count (as in a batch header)
  *   66  u16  number of known peers
  *   68  u16  length of the current configuration
- *   70       only in version 2, the active snapshot as in its record: u48 index, u48 term,
- *            u48 length, u32 checksum
- *   70 (92)  per peer: u16 node, u48 incarnation, by ascending node
+ *   70       version 2 only: the active snapshot, as in a snapshot record (u48 index, u48 term,
+ *            u48 length, u32 checksum)
+ *   70 (92 in version 2)
+ *            for each peer, in ascending node order: u16 node, u48 incarnation
  *            then the configuration (protocol/entry.ts)
  *
- * A header is valid if its checksum, continued from the stored checksum of the previous segment, matches, magic and
- * node are valid, and peers and configuration fill it exactly. A header is durable before its file gets its final name.
+ * A header is valid if its checksum matches when seeded with the value at offset 30, its magic and
+ * node are valid, and the peers and configuration fill the payload exactly. A header is made
+ * durable before its file gets its final name.
  *
- * BATCH HEADER (kind 2): the first record of every write. It can be found and verified without the records before it.
+ * BATCH HEADER (kind 2) is the first record of every write. It can be found and verified without
+ * reading the records before it.
  *    0  4 bytes  "MARK"
- *    4  u32  CRC-32 of bytes 8..55, continued from the checksum of this file's header record. It is stored before
- *            the bytes that it covers. If it followed them, it would cancel out of the record's own CRC.
+ *    4  u32  CRC-32 of bytes 8..55, seeded with the checksum of this file's header record. It
+ *            precedes the bytes it covers; after them, it would cancel out of the record's CRC.
  *    8  u48  offset of this record in its file
- *   14  u48  durable offset: all bytes of this file before it were durable when this record was written
+ *   14  u48  durable offset: all earlier bytes of this file were durable when this was written
  *   20  u48  commit index: all entries up to it are committed and precede this record
- *   26  u48  open count: how often the journal has been opened, including this time
- *   32  u48  current term before this batch     38  u16  the node's vote in that term, 0 for none
- *   40  u48  index of the last entry before this batch, 0 for none     46  u48  term of that entry
- *   52  u32  overwritten count: how often an entry of this file has replaced earlier entries before this batch
- *            If records before a batch header are damaged, these fields still give the vote, the end of the log, and
- *            whether entries before the damage are still valid (scan.ts).
+ *   26  u48  open count: number of times the journal has been opened, including this time
+ *   32  u48  current term before this batch
+ *   38  u16  the node's vote in that term, 0 for none
+ *   40  u48  index of the last entry before this batch, 0 for none
+ *   46  u48  term of that entry
+ *   52  u32  overwritten count: number of times that an entry in this file has overwritten
+ *            earlier entries, before this batch
  *
- * ENTRY (kind 3): see protocol/entry.ts. An entry replaces the entry with the same index and all later entries.
+ * If the records before a batch header are damaged, its fields still reveal the vote, the end of
+ * the log, and whether the entries before the damage are still valid (scan.ts).
+ *
+ * ENTRY (kind 3) is described in protocol/entry.ts. An entry overwrites any entry at the same index
+ * and all later entries.
  *
  * STATE (kind 4)
- *    0  u48  term     6  u16  the node's vote in this term, 0 for none
+ *    0  u48  term
+ *    6  u16  the node's vote in this term, 0 for none
  *
- * PEER (kind 5): the first known incarnation of a peer. For the node itself: all peers have stored this incarnation.
- *    0  u16  node     2  u48  incarnation
+ * PEER (kind 5) stores the first known incarnation of a peer. A record for the node itself means
+ * that all peers have stored this incarnation.
+ *    0  u16  node
+ *    2  u48  incarnation
  *
- * SNAPSHOT (kind 6): the snapshot file node<n>.<index>.snap, which is durable, replaces the log up to its last
- * entry (snapshot.ts).
- *    0  u48  index of the last included entry     6  u48  term of that entry
- *   12  u48  length of the file     18  u32  checksum of its last block
- *   22  u8   log: 0 kept, the log contains that entry; 1 discarded, it does not, and restarts after the snapshot
+ * SNAPSHOT (kind 6) states that the file node<n>.<index>.snap is durable and replaces the log up to
+ * its last entry (snapshot.ts).
+ *    0  u48  index of the last included entry
+ *    6  u48  term of that entry
+ *   12  u48  length of the file
+ *   18  u32  checksum of its last block
+ *   22  u8   0: the log contains that entry and is kept
+ *            1: it does not, so it is discarded and restarts after the snapshot
  *   23  u8   0
- *   24       configuration at that entry (protocol/entry.ts)
+ *   24       configuration as of that entry (protocol/entry.ts)
  *
- * A record is valid if its checksum matches, its kind is known, and its payload has the format of that kind. Kind 0
- * is not used, so zeros are never a valid record.
+ * A record is valid if its checksum matches, its kind is known, and its payload is well formed for
+ * that kind. Kind 0 is unused, so a run of zeros is never a valid record.
  */
 import { assert } from "../base/assert.ts";
 import { fromBinaryString } from "../base/bytes.ts";
@@ -109,14 +127,18 @@ export type BatchHeader = {
   readonly durableOffset: number;
   readonly commitIndex: LogIndex;
   readonly openCount: number;
-  /** Term and vote before this batch. */
+  /** The term and vote before this batch. */
   readonly hardState: HardState;
   readonly last: EntryId;
-  /** How often entries of this file have replaced earlier ones before this batch. */
+  /**
+   * The number of times that earlier entries had been overwritten in this file before this batch.
+   */
   readonly overwrittenCount: number;
 };
 
-/** A snapshot was activated. `log` tells whether the entries after it were kept. */
+/**
+ * Records that a snapshot became the active one. `log` says whether the entries after it were kept.
+ */
 export type SnapshotRecord = {
   readonly kind: "snapshot";
   readonly id: SnapshotId;
@@ -124,7 +146,7 @@ export type SnapshotRecord = {
   readonly configuration: Configuration;
 };
 
-/** A record after the header of a file. */
+/** Any record other than the segment header. */
 export type BodyRecord =
   | BatchHeader
   | SnapshotRecord
@@ -133,18 +155,21 @@ export type BodyRecord =
   | { readonly kind: "peer"; readonly node: NodeId; readonly incarnation: number };
 
 const batchHeaderPayloadBytes = 56;
-/** "MARK", and its offset in the record. */
+/**
+ * The batch header's magic number, "MARK" in ASCII. `batchHeaderMagicAt` is its offset in the
+ * record.
+ */
 export const batchHeaderMagic = 0x4b52414d;
 export const batchHeaderMagicAt = frameBytes;
 const batchHeaderChecksumAt = 4;
 const batchHeaderFieldsAt = 8;
 const statePayloadBytes = 8;
 const peerPayloadBytes = 8;
-/** Length of a SnapshotId in a snapshot record and in a segment header. */
+/** Encoded size of a `SnapshotId`, in both snapshot records and segment headers. */
 const snapshotIdBytes = 22;
 const snapshotHeaderBytes = 24;
 
-/** Length of a record with frame and padding. */
+/** Returns a record's total size, including its frame and padding. */
 export const recordBytes = (payloadBytes: number): number =>
   (frameBytes + payloadBytes + recordAlignment - 1) & ~(recordAlignment - 1);
 
@@ -155,10 +180,13 @@ export const peerRecordBytes = recordBytes(peerPayloadBytes);
 export const payloadBytesAt = (bytes: Uint8Array, at: number): number =>
   readU32(bytes, at + 4) & payloadBytesMax;
 
-/** The stored checksum of the record at `at`. */
+/** Returns the checksum stored in the record at `at`. */
 export const readChecksum = (bytes: Uint8Array, at: number): number => readU32(bytes, at);
 
-/** Writes the frame without its checksum, and the padding. The payload belongs at `at + frameBytes`. */
+/**
+ * Writes a record's frame and padding, but not its checksum. The caller writes the payload at
+ * `at + frameBytes`.
+ */
 export function writeFrame(
   target: Uint8Array,
   at: number,
@@ -180,7 +208,7 @@ export const computeChecksum = (
   previousChecksum: number,
 ): number => crc32OfRange({ bytes, from: at + 4, to: end }, previousChecksum);
 
-/** Writes the checksums of all records in `bytes` and returns the last one. */
+/** Fills in the checksums of all records in `bytes`, and returns the last checksum. */
 export function writeChecksums(bytes: Uint8Array, previousChecksum: number): number {
   let last = previousChecksum;
   let at = 0;
@@ -194,7 +222,10 @@ export function writeChecksums(bytes: Uint8Array, previousChecksum: number): num
   return last;
 }
 
-/** Writes a batch header without the checksum of its frame. `headerChecksum` is that of the file's header record. */
+/**
+ * Writes a batch header, except for the checksum in its frame. `headerChecksum` is the checksum of
+ * the segment header.
+ */
 export function writeBatchHeader(
   target: Uint8Array,
   at: number,
@@ -220,8 +251,9 @@ export function writeBatchHeader(
 }
 
 /**
- * Returns the batch header whose record begins at `at` (`offset` in the file), or null. Ignores the frame, so that
- * batch headers can be found after a damaged record.
+ * Decodes the batch header at `at` in `bytes`, which corresponds to `position.offset` in the file.
+ * Returns null if there is no valid header there. The frame is ignored, so that batch headers can
+ * still be found after a damaged record.
  */
 export function readBatchHeader(
   bytes: Uint8Array,
@@ -281,7 +313,8 @@ export function writeSnapshotRecord(target: Uint8Array, at: number, record: Snap
   writeSnapshotId(target, payload, record.id);
   target[payload + snapshotIdBytes] = record.log === "kept" ? 0 : 1;
   target[payload + snapshotIdBytes + 1] = 0;
-  // Exclude the bytes after the payload: they belong to the next records of the batch.
+  // Limit the view to this payload, because the bytes after it belong to the next records in the
+  // batch.
   const fields = target.subarray(payload + snapshotHeaderBytes, payload + payloadBytes);
   writeConfiguration(record.configuration, fields, 0);
 }
@@ -309,7 +342,7 @@ function writeSnapshotId(target: Uint8Array, at: number, id: SnapshotId): void {
   writeU32(target, at + 18, id.checksum);
 }
 
-/** Returns null if the index is 0: no snapshot. */
+/** Decodes a snapshot ID. Returns null if the index is 0, which means there is no snapshot. */
 function readSnapshotId(bytes: Uint8Array, at: number): SnapshotId | null {
   const index = readU48(bytes, at);
   if (index === 0) return null;
@@ -317,7 +350,10 @@ function readSnapshotId(bytes: Uint8Array, at: number): SnapshotId | null {
   return { last, bytes: readU48(bytes, at + 12), checksum: readU32(bytes, at + 18) };
 }
 
-/** Decodes the payload in [payload, end), or returns null if it is malformed. */
+/**
+ * Decodes the record payload in [payload, end). Returns null if it is malformed or its kind is
+ * unknown.
+ */
 export function readBodyRecord(
   bytes: Uint8Array,
   kind: number,
@@ -354,7 +390,9 @@ export function readBodyRecord(
   }
 }
 
-/** Term and vote, 8 bytes: the payload of a state record and a part of headers. */
+/**
+ * Writes the term and vote as 8 bytes. State records and both kinds of header use this encoding.
+ */
 function writeHardState(target: Uint8Array, at: number, state: HardState): void {
   writeU48(target, at, state.term);
   writeU16(target, at + 6, state.votedFor ?? 0);
@@ -366,7 +404,10 @@ function readHardState(bytes: Uint8Array, at: number): HardState {
   return { term: current, votedFor: voted === 0 ? null : nodeId(voted) };
 }
 
-/** A peer and its incarnation, 8 bytes: the payload of a peer record and a part of segment headers. */
+/**
+ * Writes a peer's ID and incarnation as 8 bytes. Peer records and segment headers use this
+ * encoding.
+ */
 function writePeerFields(
   target: Uint8Array,
   at: number,
@@ -376,10 +417,16 @@ function writePeerFields(
   writeU48(target, at + 2, peer.incarnation);
 }
 
-/** A header uses the lowest version that can express it, so that older programs can read it. */
+/**
+ * The segment format versions. A header is written with the lowest version that can represent it,
+ * so that older releases can read it.
+ */
 export const segmentVersions = { withoutSnapshot: 1, withSnapshot: 2 } as const;
 
-/** The owner of a journal. Cluster and incarnation are below 2^48; 0 means unknown. */
+/**
+ * Identifies the node that owns a journal. `cluster` and `incarnation` are less than 2^48, and 0
+ * means unknown.
+ */
 export type JournalIdentity = {
   readonly cluster: number;
   readonly node: NodeId;
@@ -403,7 +450,7 @@ export type SegmentHeader = {
   readonly configuration: Configuration;
 };
 
-/** Why a record with a valid checksum is not a valid header. */
+/** The reason why a record with a valid checksum is not a valid segment header. */
 type InvalidHeaderReason = "not-a-header" | "unknown-version";
 
 const magic = fromBinaryString("RUSTBOAT");
@@ -446,14 +493,20 @@ export function encodeSegmentHeader(header: Omit<SegmentHeader, "kind" | "versio
   return record;
 }
 
-/** Reads the stored checksum of the previous segment from a possible header. Returns null if the record is too short. */
+/**
+ * Reads the previous segment's checksum from a record that may be a segment header. Returns null if
+ * the record is too short to be one.
+ */
 export const readPreviousChecksum = (
   bytes: Uint8Array,
   payload: number,
   end: number,
 ): number | null => (end - payload < snapshotAt ? null : readU32(bytes, payload + chainAt));
 
-/** Decodes the header in [payloadAt, end). The checksum of the record was already verified. */
+/**
+ * Decodes the segment header in [payloadAt, end). The caller must have verified the record's
+ * checksum.
+ */
 export function readSegmentHeader(
   bytes: Uint8Array,
   payloadAt: number,

@@ -1,30 +1,46 @@
 /**
- * Applies the committed entries of a journal while it is opened, so that the first turn of its server is short. The log after a snapshot can be as large as the state, so it must not be in
- * memory at once.
+ * Applies a journal's committed entries while the journal is being opened, so that the server's
+ * first turn stays short. The log after a snapshot can be as large as the state itself, so it is
+ * never held in memory all at once.
  */
 import { assert } from "../base/assert.ts";
 import { type FeatureLevel, indexAfter, type LogIndex } from "../base/ids.ts";
 import type { Entry } from "../raft/types.ts";
 
 export type ReplayOptions<Content> = {
-  /** Size of the newest entries, which are returned. Older ones are dropped after they were applied. */
+  /**
+   * How many bytes of the newest entries to keep in memory and return. Older entries are dropped
+   * once they have been applied.
+   */
   readonly logBytesMax: number;
-  /** Returns the state to which entries are applied: that of the snapshot, or a new one. */
+  /**
+   * Returns the state to apply entries to: the snapshot's state, or an empty state if there is no
+   * snapshot.
+   */
   begin(snapshot: Content | null, level: FeatureLevel): Content;
-  /** Returns false, and changes nothing, if the entry is unknown. This entry and all later ones are returned then. */
+  /**
+   * Applies one entry. If the entry is not recognized, returns false without changing anything.
+   * Replay then stops, and that entry and all later ones stay in the returned log.
+   */
   apply(content: Content, entry: Entry): boolean;
 };
 
-/** The state after the entry `applied`, which is later than the snapshot. */
+/**
+ * The state that results from replaying the log on top of the snapshot, up to and including index
+ * `applied`.
+ */
 export type ReplayedState<Content> = {
   readonly content: Content;
   applied: LogIndex;
   level: FeatureLevel;
-  /** Size of the entries that were applied and are not returned. */
+  /** Total size of the entries that were applied and then dropped from memory. */
   bytes: number;
 };
 
-/** Returns false if the entry must stay in the log. */
+/**
+ * Applies an entry unless it has already been applied. Returns false if it cannot be applied, in
+ * which case it must stay in the log.
+ */
 export function replayEntry<Content>(
   options: ReplayOptions<Content>,
   state: ReplayedState<Content>,

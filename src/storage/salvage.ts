@@ -1,6 +1,7 @@
 /**
- * Opens a journal. If it is damaged, finds out which entries are missing, so that the node can fetch them from other nodes
- * (docs/internals/file-format.md, "Repair"). Does not change a damaged journal.
+ * Opens a journal or, if it is damaged, works out which entries are missing, so that the node can
+ * fetch them from other nodes (docs/internals/file-format.md, "Repair"). A damaged journal is never
+ * modified here.
  */
 
 import { assert } from "../base/assert.ts";
@@ -31,10 +32,13 @@ import { loadSnapshot } from "./snapshot.ts";
 
 export type OpenOrSalvageResult<Content = unknown> =
   | ({ readonly kind: "opened" } & OpenedJournal<Content>)
-  /** `error` is the error of openJournal. */
+  /** The journal is damaged. `error` is the error that opening it produced. */
   | { readonly kind: "damaged"; readonly salvage: SalvagedJournal; readonly error: OperatorError };
 
-/** Throws an OperatorError if the journal can be neither opened nor repaired. */
+/**
+ * Opens the journal, or salvages its readable parts if it is damaged. Throws an `OperatorError` if
+ * it can be neither opened nor repaired.
+ */
 export const openOrSalvage = <Content>(
   options: JournalOpenOptions<Content>,
 ): OpenOrSalvageResult<Content> => runAllSteps(openOrSalvageInSteps(options));
@@ -68,11 +72,11 @@ export type SalvagedJournal<Content = unknown> = {
   readonly openCount: number;
   readonly state: JournalState;
   readonly log: PartialLog;
-  /** The newest valid snapshot; null if there is none. */
+  /** The newest valid snapshot, or null if there is none. */
   readonly snapshot: RecoveredSnapshot<Content> | null;
   /** The configuration at the base of the log. */
   readonly configuration: Configuration;
-  /** All other nodes that occur in any configuration. */
+  /** Every other node that appears in any of the journal's configurations. */
   readonly otherMembers: readonly NodeId[];
   readonly damages: readonly DamagedRange[];
   readonly damagedSnapshots: readonly string[];
@@ -82,7 +86,7 @@ export type SalvageResult<Content> =
   | { readonly kind: "salvaged"; readonly salvage: SalvagedJournal<Content> }
   | { readonly kind: "unrecoverable"; readonly reason: UnrecoverableReason };
 
-/** Reads all usable records of a damaged journal. */
+/** Reads all usable records from a damaged journal, along with its newest valid snapshot. */
 export function salvageJournal<Content>(
   disk: Disk,
   owner: { readonly node: NodeId; readonly cluster: number },
@@ -106,7 +110,7 @@ export function salvageJournal<Content>(
   };
 }
 
-/** Like salvageJournal, without a snapshot. */
+/** Like `salvageJournal`, but reads only the segments and ignores snapshots. */
 export function salvageSegments(
   files: readonly SegmentFile[],
   { node, cluster }: { readonly node: NodeId; readonly cluster: number },
@@ -159,8 +163,8 @@ const allMembers = (configurations: readonly Configuration[]): readonly NodeId[]
   [...new Set(configurations.flatMap(memberIds))].sort((a, b) => a - b);
 
 /**
- * Finds the newest valid snapshot, even if no readable record refers to it. A snapshot contains only committed entries and
- * is complete before it gets this name.
+ * Finds the newest valid snapshot, even if no readable record refers to it. That is safe because a
+ * snapshot contains only committed entries and gets its final name only once it is complete.
  */
 function findNewestSnapshot<Content>(
   disk: Disk,
@@ -183,16 +187,16 @@ function findNewestSnapshot<Content>(
   return { snapshot: null, damagedSnapshots };
 }
 
-/** A snapshot from another node. */
+/** A snapshot fetched from another node. */
 export type FetchedSnapshot = Pick<NonNullable<SalvagedJournal["snapshot"]>, "id" | "metadata"> & {
   readonly bytes: readonly Uint8Array[];
 };
 
-/** Returns the contents of the repaired journal. No entry may be missing. */
+/** Returns the contents of the repaired journal. All gaps in the log must have been filled. */
 export function planRepairedJournal(
   salvage: SalvagedJournal,
   fetchedData: {
-    /** Peers from the journal, and peers that were discovered during the repair. */
+    /** The peers recorded in the journal, plus any that were discovered during the repair. */
     readonly peers: ReadonlyMap<NodeId, number>;
     readonly fetched: FetchedSnapshot | null;
   },
@@ -202,7 +206,8 @@ export function planRepairedJournal(
   const { base, last, commitIndex } = log;
   const { term } = state.hardState;
   assert(base.term !== null, "the entry before the log is known");
-  // A fetched entry can have a higher term than this node has seen. The node has not voted in that term.
+  // A fetched entry can have a higher term than this node has seen. The node adopts that term, in
+  // which it cannot have voted.
   const hardState = last.term > term ? { term: last.term, votedFor: null } : state.hardState;
   return {
     identity,
@@ -220,7 +225,10 @@ export function planRepairedJournal(
   };
 }
 
-/** Returns whether a snapshot must be fetched because no local snapshot covers the entries before the log. */
+/**
+ * Returns true if a snapshot must be fetched, because no local snapshot covers the entries before
+ * the start of the log.
+ */
 export const needsSnapshot = (salvaged: {
   readonly log: Pick<PartialLog, "base">;
   readonly snapshot: { readonly id: SnapshotId } | null;
