@@ -1,34 +1,38 @@
 /**
- * The HTTP server, or that for etcd clients, as a child process of a node or of `cluster up`. If it crashes, it is started again. It ends when its parent does.
+ * Runs the HTTP or etcd gateway as a child process of a node or of `cluster up`. The child is
+ * restarted if it crashes, and exits when its parent does.
  */
 import { errorMessage } from "../base/error.ts";
 import { describeExit, exitOf, spawnProgram } from "../platform/child-process.ts";
 import { stopTiming } from "./stop-timing.ts";
 
 const timing = {
-  /** Pause before a restart. Doubles with every crash, up to the maximum. */
+  /** Initial delay before a restart. It doubles with every crash, up to `restartMsMax`. */
   restartMsMin: 200,
   restartMsMax: 30_000,
-  /** After this time without a crash, the pause is the shortest again. */
+  /** The restart delay is reset once the process has run for this long without crashing. */
   stableMs: 60_000,
-  /** After this time without a message, the process counts as down. */
+  /** The process is considered down if it sends no message for this long. */
   silentMs: 5000,
 } as const;
 
-/** A problem is part of the status of a node. */
+/** Maximum length of a problem description, which is included in the node's status. */
 const problemCharactersMax = 300;
 
 export const gatewayNames = { gateway: "HTTP", etcd: "etcd's API" } as const;
 
 type GatewayProcessOptions = {
   readonly command: keyof typeof gatewayNames;
-  /** Flags of `cluster gateway` or `cluster etcd`. */
+  /** The flags to pass to `cluster gateway` or `cluster etcd`. */
   readonly flags: readonly string[];
-  /** null: the output goes to stderr. */
+  /** The log file for the child's output, or null to use stderr. */
   readonly logPath: string | null;
-  /** The server accepts connections. */
+  /** Called when the server starts accepting connections. */
   readonly onListening: (port: number) => void;
-  /** The process cannot be started, or has ended although it was not stopped. It is started again after `restartMs`. */
+  /**
+   * Called when the process fails to start or exits unexpectedly. It will be restarted after
+   * `restartMs`.
+   */
   readonly onFailed?: (reason: string, restartMs: number) => void;
 };
 
@@ -38,9 +42,14 @@ export class GatewayProcess {
   #restart: ReturnType<typeof setTimeout> | undefined;
   #pauseMs: number = timing.restartMsMin;
   #isStopped = false;
-  /** When the running process has last said that it listens; null: never. */
+  /**
+   * The time at which the current process last reported that it is listening, or null if it has not
+   * done so yet.
+   */
   #heardAt: number | null = null;
-  /** Its own report, or why the previous process has ended. */
+  /**
+   * The problem that the current process reported, or the reason that the previous process exited.
+   */
   #problem: string | null = null;
 
   constructor(options: GatewayProcessOptions) {
@@ -48,12 +57,12 @@ export class GatewayProcess {
     this.#start();
   }
 
-  /** Whether the first process has neither listened nor failed. */
+  /** True until the first process has either started listening or failed. */
   get isStarting(): boolean {
     return this.#heardAt === null && this.#problem === null;
   }
 
-  /** Why clients cannot use the server; null if they can. */
+  /** A message that explains why clients cannot use the server, or null if it is working. */
   get problem(): string | null {
     const isSilent = this.#heardAt !== null && performance.now() - this.#heardAt > timing.silentMs;
     const own = isSilent ? "its process does not respond" : this.#problem;
@@ -101,7 +110,10 @@ export class GatewayProcess {
     this.#pauseMs = Math.min(2 * this.#pauseMs, timing.restartMsMax);
   }
 
-  /** Resolves when the server has finished its open calls and ended, at the latest after `stopTiming.killMs`. */
+  /**
+   * Stops the process gracefully, letting its open calls finish, and resolves when it has exited.
+   * Kills it after `stopTiming.killMs`.
+   */
   async stop(): Promise<void> {
     this.#end("SIGTERM");
     const timer = setTimeout(() => this.kill(), stopTiming.killMs).unref();
@@ -120,10 +132,16 @@ export class GatewayProcess {
   }
 }
 
-/** Sent to the parent twice a second while the server accepts connections, or once without a port if it cannot start. */
+/**
+ * The status that a gateway sends to its parent process: twice a second while it accepts
+ * connections, or once with a null port if it cannot start.
+ */
 export type GatewayMessage = { readonly port: number | null; readonly problem: string | null };
 
-/** From `cluster up` to its nodes, which report the problems of the shared gateways as their own. */
+/**
+ * A message from `cluster up` to its nodes with the problems of the shared gateways, which the
+ * nodes then report as their own.
+ */
 export type GatewayProblems = { readonly kind: "gateways"; readonly problems: readonly string[] };
 
 export const isGatewayProblems = (message: unknown): message is GatewayProblems =>

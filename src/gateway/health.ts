@@ -1,8 +1,11 @@
-/** The responses of `/livez` and `/readyz`, in the form that Kubernetes and etcd use. */
+/** Builds the responses for `/livez` and `/readyz`, in the format that Kubernetes and etcd use. */
 import type { FeedMessage } from "../client/status/cluster-activity.ts";
 import { reportHealth } from "../client/status/health-checks.ts";
 
-/** Returns 200 if all checks of all nodes pass, otherwise 503 with the list. */
+/**
+ * Returns status 200 if all checks pass on all nodes. Otherwise returns 503 with the list of
+ * checks.
+ */
 export function healthResponse(
   path: "/livez" | "/readyz",
   messages: readonly FeedMessage[],

@@ -1,12 +1,14 @@
 /**
- * `/client`: carries the datagrams between a client and the nodes in WebSocket messages, for clients that cannot use UDP. The
- * datagrams stay encrypted between client and node, so the gateway cannot read or change them, and a client needs no other key.
+ * Implements `/client`, which relays datagrams over a WebSocket for clients that cannot use UDP.
+ * The datagrams stay encrypted end to end between client and node, so the gateway cannot read or
+ * modify them, and the client needs no additional key.
  *
- * FRAMES. First, the gateway sends one text message: `{"nodes":["10.0.0.1:7101",…],"datagramBytesMax":1200}`. After it, each binary
- * message is one datagram: u8 length of an address, the address of the node as text, the datagram.
+ * The gateway first sends one text message:
+ * `{"nodes":["10.0.0.1:7101",…],"datagramBytesMax":1200}`. After that, each binary message carries
+ * one datagram: a u8 address length, the node's address as text, and the datagram itself.
  *
- * Like a network, the relay loses datagrams rather than keep them: if a client reads slowly, those for it are dropped, and the
- * nodes send again what matters.
+ * Like a network, the relay drops datagrams instead of buffering them without limit. If a client
+ * reads too slowly, datagrams for it are dropped, and the nodes retransmit whatever matters.
  */
 import type { Server, ServerWebSocket, WebSocketHandler } from "bun";
 import { type Address, formatAddress } from "../base/address.ts";
@@ -20,19 +22,25 @@ import { stopTiming } from "./stop-timing.ts";
 
 const limits = {
   clientsMax: 4096,
-  /** Bytes that wait for a slow client. Further datagrams are dropped. */
+  /** Maximum number of bytes buffered for a slow client. Further datagrams are dropped. */
   waitingBytesMax: 256 << 10,
-  /** A frame contains one datagram and an address. */
+  /** Maximum size of a WebSocket message, which holds one datagram and an address. */
   frameBytesMax: 66_000,
   membersMs: 2000,
-  /** A relay that stops waits at most this long for a pause in the datagrams. */
+  /** Maximum time that a relay waits for a pause in traffic when it shuts down. */
   drainMs: 1000,
 } as const;
 
-/** Each client has its own socket, because the nodes distinguish clients by their addresses. */
+/**
+ * The state of one WebSocket client. Each client has its own UDP socket, because nodes tell clients
+ * apart by address.
+ */
 export type RelayedClient = {
   readonly udp: Network;
-  /** For the numeric address of a node, the name that the client used last. The client expects responses from that name. */
+  /**
+   * Maps a node's numeric address to the name that the client last used for it. The client expects
+   * responses to come from that name.
+   */
   readonly names: Map<string, string>;
   webSocket: ServerWebSocket<RelayedClient> | null;
 };
@@ -40,15 +48,18 @@ export type RelayedClient = {
 type RelayOptions = {
   readonly nodes: readonly NodeAddress[];
   readonly datagramBytesMax: number;
-  /** Default: UDP. */
+  /** Opens the socket for a client. Defaults to a real UDP socket. */
   readonly openSocket?: ClientMachine["openSocket"];
-  /** Asks the cluster for its members. */
+  /** Fetches the cluster's current members. */
   readonly findMembers: () => Promise<readonly NodeAddress[]>;
 };
 
 export class Relay {
   readonly #options: RelayOptions;
-  /** Numeric addresses of the members by their names. Datagrams are sent nowhere else. */
+  /**
+   * Maps each member's name to its numeric address. Datagrams are only ever sent to these
+   * addresses.
+   */
   readonly #addresses = new Map<string, Address>();
   #refreshedAt = Number.NEGATIVE_INFINITY;
   readonly #webSockets = new Set<ServerWebSocket<RelayedClient>>();
@@ -57,13 +68,17 @@ export class Relay {
   constructor(options: RelayOptions) {
     this.#options = options;
     for (const node of options.nodes) {
-      // Clients accept no port 0. An embedded node without a port answers at every address.
+      // Clients reject port 0, so substitute port 1. An embedded node without a port responds at
+      // any address.
       const address = { ...node.address, port: node.address.port || 1 };
       this.#addresses.set(formatAddress(address), address);
     }
   }
 
-  /** `address` is the name of a member, or the numeric address that this name has now. */
+  /**
+   * Returns a member's numeric address, given either its name or that same numeric address. Returns
+   * undefined for non-members.
+   */
   #findMember(address: string): Address | undefined {
     const addresses = this.#addresses;
     return (
@@ -71,7 +86,10 @@ export class Relay {
     );
   }
 
-  /** Members can be added and can move. */
+  /**
+   * Refreshes the member addresses, at most once per `membersMs`, because members can be added or
+   * can move.
+   */
   async #refreshMembers(): Promise<void> {
     if (performance.now() - this.#refreshedAt < limits.membersMs) return;
     this.#refreshedAt = performance.now();
@@ -81,7 +99,10 @@ export class Relay {
     }
   }
 
-  /** Current members are added again at each refresh, so only former addresses are evicted. */
+  /**
+   * Adds an address, evicting the least recently added one if the map is full. Every refresh adds
+   * the current members again, so only outdated addresses are evicted.
+   */
   #addAddress(name: string, numeric: Address): void {
     const addresses = this.#addresses;
     if (!addresses.has(name) && addresses.size >= clientLimits.nodesMax)
@@ -90,7 +111,7 @@ export class Relay {
     addresses.set(name, numeric);
   }
 
-  /** Returns a response if the request cannot become a WebSocket. */
+  /** Upgrades the request to a WebSocket. Returns an error response if that is not possible. */
   async accept(request: Request, server: Server<RelayedClient>): Promise<Response | undefined> {
     if (this.#webSockets.size >= limits.clientsMax)
       return new Response("too many clients\n", { status: 503 });
@@ -101,7 +122,8 @@ export class Relay {
     const udp = await openSocket(localAddressFor(this.#options), {
       onDatagram: (from, bytes) => {
         const source = formatAddress(from);
-        // A node may respond from another address of its machine. The client knows it by its channel.
+        // Only the port has to match, because a node may respond from another of its machine's
+        // addresses. The client identifies the node by its encrypted channel.
         const mayBeNode =
           names.has(source) || this.#addresses.values().some(({ port }) => port === from.port);
         if (mayBeNode) client.webSocket?.send(encodeFrame(names.get(source) ?? source, bytes));
@@ -113,8 +135,9 @@ export class Relay {
   }
 
   /**
-   * Closes the WebSockets. The relay cannot see which requests are open, so it waits for a pause. A client repeats the rest through
-   * the next gateway, and its session applies them once.
+   * Closes the WebSockets gracefully. The relay cannot see which requests are pending, so it waits
+   * for a pause in traffic. Clients retry unanswered requests through another gateway, and their
+   * sessions ensure that each is applied only once.
    */
   async drain(): Promise<void> {
     const deadline = performance.now() + limits.drainMs;
@@ -133,7 +156,8 @@ export class Relay {
       this.#webSockets.add(webSocket);
       webSocket.data.webSocket = webSocket;
       const { datagramBytesMax } = this.#options;
-      // A client may be unable to resolve the host names of the members.
+      // Send numeric addresses, because the client may not be able to resolve the members' host
+      // names.
       const nodes = [...new Set(this.#addresses.values().map(formatAddress))];
       const greeting: Greeting = { nodes, datagramBytesMax };
       webSocket.send(JSON.stringify(greeting));

@@ -1,20 +1,26 @@
 /**
- * The HTTP server of a node or a cluster: health checks, metrics, the live page and what the page uses. It is a normal client of
- * the cluster and a separate process, so neither its load nor a crash disturbs a node.
+ * The HTTP server of a node or a cluster. It serves health checks, metrics, the web UI and the
+ * endpoints that the web UI uses. It is an ordinary client of the cluster and runs in a separate
+ * process, so its load or a crash cannot affect a node.
  *
- *    GET  /                  the page
- *    GET  /livez, /readyz    health checks; `?verbose` lists them
- *    GET  /metrics           for Prometheus
- *    GET  /status            the status of all nodes as JSON
- *    GET  /session           what the sender of the request may do
- *    GET  /feed              the activity of all nodes, one JSON object per line, as long as the connection is open
- *    GET  /client            a WebSocket with the datagrams of a client (relay.ts)
- *    POST /request           an operation on the store, encoded as in requests (store/operations/encoding.ts)
- *    POST /control           kill, partition and so on, as JSON (ControlAction)
+ * ```
+ *    GET  /                the web UI
+ *    GET  /livez, /readyz  health checks; `?verbose` lists them
+ *    GET  /metrics         Prometheus metrics
+ *    GET  /status          the status of all nodes, as JSON
+ *    GET  /session         the caller's permissions
+ *    GET  /feed            a stream of all nodes' activity, one JSON object per line
+ *    GET  /client          a WebSocket that relays a client's datagrams (relay.ts)
+ *    POST /request         a store operation in its wire encoding (store/operations/encoding.ts)
+ *    POST /control         kill, partition and other actions, as JSON (ControlAction)
+ * ```
  *
- * The page and the health checks need no key, and on loopback also /metrics and /status, which contain no data of the store but
- * the names of queues. The nodes check the key of a WebSocket client. All other requests need a key (access.ts). On a network, a server without a certificate
- * only answers health checks. HEAD is answered as GET, without the body.
+ * The web UI and the health checks need no key. On loopback, neither do /metrics and /status, which
+ * contain no stored data other than queue names. The key of a WebSocket client is checked by the
+ * nodes. All other requests need a key (access.ts).
+ *
+ * A server that listens on a network without a certificate only answers health checks. HEAD is
+ * handled like GET, but without the body.
  */
 
 import { readFileSync } from "node:fs";
@@ -61,25 +67,35 @@ import { stopTiming } from "./stop-timing.ts";
 
 export type GatewayOptions = {
   readonly listen: Address;
-  /** null: no encryption, only on loopback. */
+  /**
+   * The TLS certificate, or null for plain HTTP. Outside loopback, plain HTTP only serves health
+   * checks.
+   */
   readonly tls: Certificates | null;
-  /** The nodes of the cluster, with numeric hosts. */
+  /** The cluster's nodes, with their hosts resolved to IP addresses. */
   readonly nodes: readonly NodeAddress[];
-  /** The node beside this server, to which health checks and metrics refer. null: all nodes. */
+  /**
+   * The node that this server belongs to, which its health checks and metrics describe. If null,
+   * they cover all nodes.
+   */
   readonly ownNode: NodeAddress | null;
   readonly clusterId: number;
   readonly keys: RoleKeys;
-  /** If false, the keys are the published ones of clusters without a secret. */
+  /**
+   * Whether the cluster has a secret. If it does not, `keys` are the publicly known default keys.
+   */
   readonly hasSecret: boolean;
-  /** The origins of other sites whose pages may use `/client`, and of reverse proxies. */
+  /**
+   * The origins of other sites whose pages may use `/client`, and the origins of reverse proxies.
+   */
   readonly origins: readonly string[];
-  /** Requests may begin with this path, such as "/boat". "": none. */
+  /** An optional path prefix that requests may use, such as "/boat". Empty for no prefix. */
   readonly path: string;
   readonly token: string | null;
   readonly datagramBytesMax: number;
-  /** The way to the nodes. Default: UDP. */
+  /** The transport used to reach the nodes. Defaults to UDP. */
   readonly machine?: ClientMachine | undefined;
-  /** Executes an action of the operator. Throws an OperatorError if it is not possible. */
+  /** Executes an operator's action. Throws an OperatorError if the action is not possible. */
   readonly control: (action: ControlAction, members: readonly NodeAddress[]) => Promise<void>;
   /** Whether `control` can start and stop nodes. */
   readonly controlsProcesses: boolean;
@@ -88,10 +104,13 @@ export type GatewayOptions = {
 const limits = {
   responseMs: 1000,
   requestMs: 5000,
-  /** Time between two questions of the feed to a node. */
+  /** Interval at which a feed polls each node. */
   feedMs: 500,
   feedsMax: 32,
-  /** A feed whose reader is slower skips questions, so it needs no memory. The nodes keep the events. */
+  /**
+   * Maximum number of bytes buffered for a feed. Above it, the feed skips polls to bound its
+   * memory, and the events stay on the nodes.
+   */
   feedWaitingBytesMax: 1 << 20,
   bodyBytesMax: 2 * storeLimits.valueBytesMax,
 } as const;
@@ -99,22 +118,30 @@ const limits = {
 export class Gateway {
   readonly #options: GatewayOptions;
   readonly #isLocal: boolean;
-  /** Whether no other machine can read what this server receives and sends, and requests can have a key. */
+  /**
+   * Whether it is safe to accept keys: the server is either on loopback, or uses TLS and the
+   * cluster has a secret.
+   */
   readonly #isPrivate: boolean;
   readonly #observer: ClusterObserver;
   readonly #relay: Relay;
   readonly #queueMetrics: QueueMetrics;
   readonly #page = readPage();
   readonly #hostNames: readonly string[];
-  /** The first server listens. The other servers have earlier certificates, and finish their requests. */
+  /**
+   * The first server is the one that is listening. The others have older certificates and are only
+   * finishing their requests.
+   */
   #servers: readonly Server<RelayedClient>[];
   #tls: Certificates | null;
-  /** Its client also finds the members for all other parts of the server. */
+  /**
+   * The connection to the cluster. It also discovers the members for all other parts of the server.
+   */
   readonly #connection: Promise<{
     readonly cluster: Connection<Client>;
     readonly members: Members;
   }>;
-  /** The functions that end the open feeds. */
+  /** The open feeds, each represented by a function that closes it. */
   readonly #feeds = new Set<() => void>();
   #lastRequestAt = Number.NEGATIVE_INFINITY;
   #isStopping = false;
@@ -139,7 +166,8 @@ export class Gateway {
     this.#tls = tls;
     this.#servers = [this.#listen(listen.port, tls)];
     const { clusterId: cluster, keys, datagramBytesMax } = options;
-    // With `namedNodes`, the client resolves the host names of the members that it learns.
+    // Passing `namedNodes` makes the client resolve the host names of the members that it
+    // discovers.
     const namedNodes = nodes.map(({ address }) => address);
     this.#connection = Client.open({
       nodes,
@@ -164,12 +192,13 @@ export class Gateway {
       port,
       ...(tls === null ? {} : { tls: { cert: tls.certificate, key: tls.key } }),
       maxRequestBodySize: limits.bodyBytesMax,
-      // The feed sends something at least every second.
+      // Feeds never hit this timeout, because they send something at least once a second.
       idleTimeout: 30,
       fetch: async (request, server) => {
         this.#lastRequestAt = performance.now();
         const response = await this.#respond(request, server);
-        // Bun adds the type of a text only when it sends the body.
+        // Set the default content type explicitly, because Bun only adds it when it sends a body,
+        // and so not for HEAD.
         if (response?.headers.has("content-type") === false)
           response.headers.set("content-type", "text/plain;charset=utf-8");
         if (this.#isStopping || server !== this.#servers[0])
@@ -181,7 +210,10 @@ export class Gateway {
     });
   }
 
-  /** For new connections. A server of Bun keeps its certificate, so a new server takes over the port. */
+  /**
+   * Uses these certificates for new connections. A Bun server cannot change its certificate, so a
+   * new server takes over the port.
+   */
   useCertificates(certificates: Certificates): void {
     const { port } = this;
     const [previous, ...earlier] = this.#servers;
@@ -208,14 +240,18 @@ export class Gateway {
     return this.#servers[0]!.port ?? this.#options.listen.port;
   }
 
-  /** Refuses new connections, and waits for the open requests, at most `stopTiming.drainMs`. Then stops. */
+  /**
+   * Shuts down gracefully: rejects new connections, waits up to `stopTiming.drainMs` for open
+   * requests to finish, and then stops.
+   */
   async drain(): Promise<void> {
     const startedAt = performance.now();
     this.#isStopping = true;
     void this.#servers[0]!.stop();
     for (const end of this.#feeds) end();
     await this.#relay.drain();
-    // A client that sends one request after the other is idle only for a moment.
+    // Allow a grace period, because a client that sends back-to-back requests looks idle between
+    // them.
     const isInUse = (): boolean =>
       this.#servers.some(({ pendingRequests }) => pendingRequests > 0) ||
       performance.now() - Math.min(this.#lastRequestAt, startedAt) < stopTiming.graceMs;
@@ -247,7 +283,8 @@ export class Gateway {
     const { origins, path } = this.#options;
     const host = request.headers.get("host");
     const origin = request.headers.get("origin");
-    // Health checks in HTTP/1.0 have no host. Requests of browsers always have one.
+    // A missing Host header is allowed, because HTTP/1.0 health checks omit it and browsers always
+    // send it.
     if (host !== null && !isOwnHost(host, this.#isLocal, this.#hostNames))
       return errorResponse(
         421,
@@ -257,7 +294,8 @@ export class Gateway {
     const pathname = `${whole}/`.startsWith(`${path}/`) ? whole.slice(path.length) || "/" : whole;
     const isHead = request.method === "HEAD";
     const route = `${isHead ? "GET" : request.method} ${pathname}`;
-    // A browser sends a key only for the page of this server, also if a proxy has replaced the host.
+    // A browser only sends the Authorization header from this server's own web UI. So a listed
+    // origin with that header is accepted even if a proxy has rewritten the Host header.
     const isPermittedSite =
       route === "GET /client"
         ? isClientOrigin(origin, { ...this.#options, isLocal: this.#isLocal })
@@ -320,7 +358,10 @@ export class Gateway {
     }
   }
 
-  /** Feeds do not share an observer, because each one begins with the oldest events that the nodes still have. */
+  /**
+   * Opens an activity feed. Each feed has its own observer, because it starts with the oldest
+   * events that the nodes still have.
+   */
   #feed(closed: AbortSignal, nodes: readonly NodeAddress[]): Response {
     if (this.#feeds.size >= limits.feedsMax) return errorResponse(503, "too many pages are open");
     let end = (): void => undefined;
@@ -343,7 +384,8 @@ export class Gateway {
           };
           this.#feeds.add(end);
           const onMessage = (message: FeedMessage): void => {
-            // The node has more events, also older than the present.
+            // A full response means that the node has a backlog of events, so poll again
+            // immediately.
             if (message.activity?.events.length === activityLimits.eventsMax) setTimeout(ask);
             if (observer !== undefined)
               controller.enqueue(encodeUtf8(`${JSON.stringify(message)}\n`));
@@ -377,7 +419,7 @@ export class Gateway {
     const consistency = query.has("stale") ? "stale" : "linearizable";
     const outcome = await cluster.send({ operation, consistency }, limits.requestMs);
     if (outcome.kind === "committed") {
-      // Programs that were written for an earlier release cannot decode them.
+      // Key times are opt-in, because clients written for an earlier release cannot decode them.
       const reply = query.has("times") ? outcome.reply : replyWithoutTimes(outcome.reply);
       return new Response(replySchema.encode(reply), { headers: binary });
     }
@@ -406,16 +448,19 @@ export const neededRoles: ReadonlyMap<string, "none" | "none-on-loopback" | "rea
     ["GET /readyz", "none"],
     ["GET /metrics", "none-on-loopback"],
     ["GET /status", "none-on-loopback"],
-    // The nodes check the key.
+    // The nodes check the WebSocket client's key themselves.
     ["GET /client", "none"],
     ["GET /session", "reader"],
     ["GET /feed", "reader"],
-    // Writes need the key of a client.
+    // Writes additionally need a client key, which `#execute` checks.
     ["POST /request", "reader"],
     ["POST /control", "operator"],
   ]);
 
-/** The page loads nothing from other hosts, and no other page can contain it. */
+/**
+ * Response headers for the web UI. They prevent it from loading anything from other hosts and from
+ * being embedded in another page.
+ */
 const pageHeaders = {
   "content-type": "text/html; charset=utf-8",
   "content-security-policy":
@@ -430,7 +475,11 @@ const feedHeaders = {
   ...unbufferedHeaders,
 };
 
-/** This server would answer with its own key. So a named key uses the WebSocket, where the nodes check it. */
+/**
+ * Returns the error message for a request without a valid key. Named keys are not accepted here,
+ * because the server would run the request with its own key. They must use the WebSocket, where the
+ * nodes check them.
+ */
 function explainMissingKey(route: string, role: HttpRole, headers: Headers): string {
   const isNamed = /^Bearer +(named|child):/i.test(headers.get("authorization") ?? "");
   const needs = `${route} needs a key: Authorization: Bearer ${role}:…`;
@@ -455,8 +504,8 @@ function statusJson(messages: readonly FeedMessage[]): object {
 }
 
 /**
- * The page that the gateway serves. scripts/build/pages.ts builds it from the folder page/, and the executable contains it. A gateway that runs
- * from source reads it from dist/.
+ * Path of the web UI's HTML file, which scripts/build/pages.ts builds from the page/ folder. The
+ * standalone executable embeds it, and a gateway that runs from source reads it from dist/.
  */
 const pageFile = join(
   import.meta.dir,

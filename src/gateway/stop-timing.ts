@@ -1,10 +1,18 @@
-/** How long a gateway that stops in order waits. Together with the stop of a node, this is less than the 10 s of `docker stop`. */
+/**
+ * Timeouts for a gateway's graceful shutdown. Together with stopping a node, they stay below the
+ * 10 s that `docker stop` allows.
+ */
 export const stopTiming = {
-  /** After this time, watches and other calls without an end are ended, and idle connections are closed. */
+  /**
+   * After this time, watches and other open-ended calls are canceled, and idle connections are
+   * closed.
+   */
   graceMs: 250,
-  /** After this time, all calls are ended. As in etcd, it is the timeout of a request. */
+  /**
+   * After this time, all remaining calls are canceled. As in etcd, it equals the request timeout.
+   */
   drainMs: 7000,
-  /** After this time, the parent kills the process. */
+  /** After this time, the parent process kills the gateway. */
   killMs: 8000,
   pollMs: 10,
 } as const;

@@ -1,4 +1,7 @@
-/** Counts the calls of each method, their results and durations, under the names of etcd's gRPC metrics. As there, JSON calls count too. */
+/**
+ * Tracks call counts, status codes and durations per method, using the names of etcd's gRPC
+ * metrics. As in etcd, calls to the JSON API are included.
+ */
 
 import { histogramLines, sampleLine } from "../../client/status/metrics.ts";
 import { DurationCounter } from "../../replica/counters.ts";
@@ -8,12 +11,12 @@ import { type Method, methodsByGrpcPath } from "./services.ts";
 type MethodCounters = {
   readonly labels: Readonly<Record<string, string>>;
   started: number;
-  /** By the number of the code; 0 is success. */
+  /** Number of completed calls, indexed by gRPC status code. Index 0 is success. */
   readonly handled: number[];
   readonly durations: DurationCounter;
 };
 
-/** As gRPC in Go spells them. */
+/** The label for each status code, spelled as in grpc-go. */
 const codeLabels: readonly (readonly [label: string, code: number])[] = [
   ["OK", 0],
   ...Object.entries(grpcCodes).map(([name, { code }]): [string, number] => [
@@ -45,7 +48,7 @@ export class CallCounters {
     if (counters !== undefined) counters.started += 1;
   }
 
-  /** `code`: null for success. */
+  /** Records a completed call. `code` is null if the call succeeded. */
   onEnded(method: Method, code: GrpcCode | null, durationMs: number): void {
     const counters = this.#byMethod.get(method);
     if (counters === undefined) return;
@@ -53,7 +56,10 @@ export class CallCounters {
     counters.durations.add(durationMs);
   }
 
-  /** Counters are listed from 0 on, because Prometheus does not count the first value of a series. */
+  /**
+   * Formats the metrics for Prometheus. Counters are included even when they are 0, because
+   * Prometheus would otherwise miss their first increase.
+   */
   format(): string {
     const all = [...this.#byMethod.values()];
     const started = "grpc_server_started_total";

@@ -1,4 +1,7 @@
-/** The calls that a server has begun and not ended, over gRPC or JSON: their deadlines, and their end when the server stops. */
+/**
+ * Tracks the gRPC and JSON calls in progress, enforces their deadlines, and ends them when the
+ * server shuts down.
+ */
 import { CallCounters } from "./call-counters.ts";
 import { EtcdError, etcdError, type GrpcCode, toEtcdError } from "./errors.ts";
 import { type Call, type Method, methodsByGrpcPath } from "./services.ts";
@@ -10,21 +13,24 @@ const withManyRequests = methodsAt(
   "/etcdserverpb.Watch/Watch",
   "/etcdserverpb.Lease/LeaseKeepAlive",
 );
-/** They continue after the last request of the client. */
+/** Methods that keep streaming indefinitely after the client's last request. */
 const endless = methodsAt(
   "/etcdserverpb.Watch/Watch",
   "/v3electionpb.Election/Observe",
   "/grpc.health.v1.Health/Watch",
 );
-/** They wait for another client, with a key in the queue of a lock. */
+/** Methods that put a key in a lock's queue and then wait for other clients. */
 const queued = methodsAt("/v3lockpb.Lock/Lock", "/v3electionpb.Election/Campaign");
 
 export const hasManyRequests = (method: Method): boolean => withManyRequests.has(method);
 
 const timing = {
-  /** A call with less time left is not begun: its response would be too late. */
+  /**
+   * A call with less time than this until its deadline is rejected, because the response would
+   * arrive too late.
+   */
   remainingMsMin: 0.1,
-  /** Time between two searches for calls whose deadline has passed. */
+  /** Minimum and maximum interval between scans for calls that have missed their deadline. */
   searchMsMin: 10,
   searchMsMax: 60_000,
 } as const;
@@ -32,7 +38,10 @@ const timing = {
 const units = "HMSmun";
 const unitMs = [3_600_000, 60_000, 1000, 1, 1e-3, 1e-6] as const;
 
-/** Returns the deadline for a `grpc-timeout` such as "250m", on the clock of `performance.now`; null if it is malformed. */
+/**
+ * Converts a `grpc-timeout` value such as "250m" to a deadline on the `performance.now` clock.
+ * Returns null if the value is malformed.
+ */
 export function parseDeadline(timeout: string): number | null {
   const digits = timeout.length - 1;
   const ms = digits < 1 || digits > 8 ? undefined : unitMs[units.indexOf(timeout[digits]!)];
@@ -56,9 +65,12 @@ export abstract class OpenCall {
   readonly method: Method;
   readonly call: Call;
   readonly deadline: number;
-  /** "some": the client may send more. */
+  /** Which of the client's requests have arrived. "some" means that more may follow. */
   requests: "none" | "some" | "all" = "none";
-  /** Set by `OpenCalls`: when the call has begun, and its place in the list; -1: it is not open. */
+  /**
+   * The call's start time. `place` is its index in `OpenCalls`, or -1 if it is not open.
+   * `OpenCalls` sets both fields.
+   */
   startedAt = 0;
   place = -1;
   hasEnded = false;
@@ -77,27 +89,39 @@ export abstract class OpenCall {
     if (reason !== null) this.call.cancel(reason);
   }
 
-  /** Ends the response, also if the client does not read it. The method learns nothing. */
+  /**
+   * Ends the response with an error, even if the client is not reading. The method's handler is not
+   * notified.
+   */
   interrupt(error: EtcdError): void {
     this.sendStatus(error);
   }
 
-  /** Only the first status of a call is sent. */
+  /** Sends the call's final status. Implementations ignore every status after the first. */
   protected abstract sendStatus(error: EtcdError | null): void;
 }
 
 export type CallStart = Pick<OpenCall, "method" | "call" | "deadline">;
 
-/** Call it before the first request is passed to the method. */
+/**
+ * Throws if the call's deadline has passed or is about to. Call this before passing the first
+ * request to the method.
+ */
 export function checkDeadline({ deadline }: OpenCall): void {
   if (deadline !== noDeadline && deadline - performance.now() < timing.remainingMsMin)
     throw deadlineError();
 }
 
-/** One timer serves all deadlines, because most clients send one with every call. */
+/**
+ * The calls in progress. They share a single timer for their deadlines, because most clients set a
+ * deadline on every call.
+ */
 export class OpenCalls {
   readonly counters = new CallCounters(hasManyRequests);
-  /** In no order. A set would have to hash every call. */
+  /**
+   * The open calls, in no particular order. This is an array because a `Set` would have to hash
+   * every call.
+   */
   readonly #calls: OpenCall[] = [];
   #timer: ReturnType<typeof setTimeout> | undefined;
   #searchAt = noDeadline;
@@ -113,7 +137,7 @@ export class OpenCalls {
     if (open.deadline < this.#searchAt) this.#scheduleSearch(open.deadline);
   }
 
-  /** The method has ended. `code`: null for success. */
+  /** Removes a finished call and records its result. `code` is null if the call succeeded. */
   remove(open: OpenCall, code: GrpcCode | null): void {
     if (open.place < 0) return;
     const last = this.#calls.pop()!;
@@ -123,23 +147,30 @@ export class OpenCalls {
     this.counters.onEnded(open.method, code, performance.now() - open.startedAt);
   }
 
-  /** The client has left. A queued call stays open until it has deleted its key. */
+  /**
+   * Cancels a call's work, for example because the client disconnected. A Lock or Campaign call
+   * stays open until it has deleted its key.
+   */
   cancel(open: OpenCall, reason?: EtcdError): void {
     if (!isQueued(open)) this.remove(open, reason?.code ?? "cancelled");
     open.call.cancel(reason);
   }
 
-  /** Ends the call with the error, and cancels its work. */
+  /** Sends the error to the client and cancels the call's work. */
   abort(open: OpenCall, error: EtcdError): void {
     open.interrupt(error);
     this.cancel(open, error);
   }
 
-  /** Ends the calls that would not end by themselves, with an error after which clients try another server. */
+  /**
+   * Ends the calls that would otherwise run indefinitely, with an error that makes clients try
+   * another server.
+   */
   stopWaiting(): void {
     for (const open of [...this.#calls]) {
       const { method, call, requests } = open;
-      // It responds after it has deleted its key. Otherwise it could delete the key of the client's next attempt.
+      // A Lock or Campaign call must delete its key before it responds. Otherwise it could delete
+      // the key that the client's retry has created.
       if (isQueued(open)) call.cancel(etcdError("stopped"));
       else if (endless.has(method) || (hasManyRequests(method) && requests !== "all"))
         this.abort(open, etcdError("stopped"));

@@ -1,9 +1,12 @@
-/** The errors of etcd's API. Clients recognise them by their code and text. */
+/** The errors of the etcd API. Clients identify them by their code and exact message. */
 
 import type { RequestFailure } from "../../client/failure.ts";
 import { DecodeError, NestingError } from "./grpc/protobuf.ts";
 
-/** https://grpc.github.io/grpc/core/md_doc_statuscodes.html, and the HTTP status of the JSON API. */
+/**
+ * The gRPC status codes, each with the HTTP status that the JSON API uses for it. See
+ * https://grpc.github.io/grpc/core/md_doc_statuscodes.html.
+ */
 export const grpcCodes = {
   cancelled: { code: 1, http: 408 },
   unknown: { code: 2, http: 500 },
@@ -71,19 +74,22 @@ export class EtcdError extends Error {
   }
 }
 
-/** The cluster does not have the feature level of a request. */
+/** Thrown when a request needs a higher feature level than the cluster has. */
 export class LevelTooLowError extends EtcdError {
   readonly details = { code: "level-too-low" };
 }
 
-/** The node has refused the caller: its credentials, or its rights. */
+/** Thrown when a node rejects the caller because of invalid credentials or missing permissions. */
 export class DeniedError extends EtcdError {
   constructor(name: EtcdErrorName) {
     const { code, message } = etcdError(name);
     super(code, message);
   }
 
-  /** As Go prints it. Clients compare the reason of a cancelled watch with this text. */
+  /**
+   * The error formatted as Go prints it. Clients compare a canceled watch's reason with this exact
+   * string.
+   */
   get cancelReason(): string {
     const code = this.code[0]!.toUpperCase() + this.code.slice(1);
     return `rpc error: code = ${code} desc = ${this.message}`;
@@ -94,7 +100,7 @@ export type EtcdErrorName = keyof typeof texts;
 
 export const toEtcdError = (error: Error): EtcdError => {
   if (error instanceof EtcdError) return error;
-  // Only transactions contain themselves, and each level counts as an operation.
+  // Transactions are the only recursive messages, and each nesting level counts as an operation.
   if (error instanceof NestingError) return etcdError("tooManyOperations");
   const isMalformed = error instanceof DecodeError;
   return new EtcdError(isMalformed ? "invalidArgument" : "internal", error.message);
@@ -105,7 +111,7 @@ export function etcdError(name: EtcdErrorName): EtcdError {
   return new EtcdError(code, `etcdserver: ${text}`);
 }
 
-/** The errors that etcd has for the failures of requests. */
+/** Maps our request failures to the equivalent etcd errors. */
 const failureNames: Readonly<Partial<Record<RequestFailure["kind"], EtcdErrorName>>> = {
   invalid: "requestTooLarge",
   "not-permitted": "permissionDenied",

@@ -1,4 +1,7 @@
-/** What the gateway does in several requests if the cluster has feature level 1, whose store lacks the operation. */
+/**
+ * Fallbacks for clusters at feature level 1. Where that level lacks an operation, the gateway
+ * emulates it with several requests.
+ */
 
 import { emptyBytes } from "../../base/bytes.ts";
 import type { NodeStatus } from "../../client/status/node-status.ts";
@@ -33,14 +36,20 @@ type Transaction = Extract<Operation, { readonly kind: "txn" }>;
 const requestUnbounded = (store: EtcdStore, operation: Operation): Promise<Reply | null> =>
   store.connection.using("unbounded-writes", () => store.request(operation));
 
-/** At level 1, the reply can be "range-too-large". */
+/**
+ * Deletes a range in a single request. At level 1, the size of a delete is limited, so the reply
+ * can be "range-too-large".
+ */
 export const deleteAtOnce = async (
   store: EtcdStore,
   operation: Extract<Operation, { kind: "delete-range" }>,
 ): Promise<Reply> =>
   (await requestUnbounded(store, { ...operation, isUnbounded: true })) ?? store.request(operation);
 
-/** Returns null if the transaction is too large for the level of the cluster. */
+/**
+ * Sends a transaction, falling back to the size-limited form at level 1. Returns null if it is too
+ * large for the cluster's feature level.
+ */
 export async function sendTransaction(
   store: EtcdStore,
   translate: (isUnbounded: boolean) => Transaction,
@@ -54,14 +63,20 @@ export async function sendTransaction(
   return null;
 }
 
-/** A node of an old release has no users. */
+/**
+ * Returns the answer to a user query. If the node's release does not support users, answers as if
+ * there were none.
+ */
 export const orWithoutUsers = async (
   answer: Promise<UserAnswer>,
   query: UserQuery,
 ): Promise<UserAnswer> =>
   (await ifSupported(answer)) ?? answerUserQuery(new UserTable(), query, null);
 
-/** Level 1 has no users, so every change fails, except "disable-auth": that returns null. */
+/**
+ * Returns the answer to a user change. Level 1 does not support users, so there it throws
+ * "unimplemented", except for "disable-auth", which returns null.
+ */
 export async function orUnimplemented(
   answer: Promise<UserAnswer>,
   change: UserChange,
@@ -75,14 +90,20 @@ export async function orUnimplemented(
 export const namesClientUrls = ({ supportedLevel }: NodeStatus): boolean =>
   supportedLevel > firstLevel;
 
-/** Throws if the caller may not list the keys of the lease. The first release has no rights. */
+/**
+ * Throws if the caller may not list the lease's keys. The first release has no permissions, so the
+ * check always passes there.
+ */
 export async function checkLeaseRight(store: EtcdStore, lease: LeaseId): Promise<void> {
   await ifSupported(store.request({ kind: "lease-keys", lease, after: "" }));
 }
 
 const always: Compare = { kind: "and", operands: [] };
 
-/** An operation that fails with `reason`, which no other operation of the gateway causes. */
+/**
+ * Returns an operation that always fails with `reason`. No other gateway operation can fail with
+ * that reason, so the caller can recognize it in the reply.
+ */
 function failWith(
   reason: "not-an-integer" | "out-of-range",
   expiry: KeyExpiry | null,
@@ -128,8 +149,9 @@ function withoutUpdates(
 }
 
 /**
- * Reads the values and leases that the transaction keeps, and writes them again if they have not changed. Returns null if it is
- * too large for this level.
+ * Runs a transaction at level 1, where a put cannot keep a key's existing value or lease. The
+ * existing values and leases are read first and then written back explicitly, with a retry if they
+ * changed in between. Returns null if the transaction is too large for this level.
  */
 async function transactAtFirstLevel(
   store: EtcdStore,
@@ -166,7 +188,10 @@ async function transactAtFirstLevel(
   }
 }
 
-/** Nodes of the first release know the lease only as a field of each key. */
+/**
+ * Returns the keys attached to a lease. Nodes of the first release cannot look keys up by lease, so
+ * the fallback scans all keys.
+ */
 export async function keysOfLease(store: EtcdStore, lease: LeaseId): Promise<readonly string[]> {
   const listed = await ifSupported(listKeysOfLease(store, lease));
   if (listed !== null) return listed;

@@ -1,4 +1,4 @@
-/** The same methods as JSON over HTTP/1.1, and `GET /version`. */
+/** Serves the etcd API as JSON over HTTP/1.1, along with `GET /version`. */
 
 import type { IncomingMessage, ServerResponse } from "node:http";
 import { type EtcdSite, isEtcdRequestPermitted, unbufferedHeaders } from "../access.ts";
@@ -66,7 +66,11 @@ export async function serveJson(
   }
 }
 
-/** A watch and a keep-alive take any number of requests, each when it has arrived. Other methods take the first one, as in etcd. */
+/**
+ * Reads JSON requests from the body and passes them to the method. Watch and LeaseKeepAlive handle
+ * any number of requests, each as soon as it arrives. Other methods use only the first request, as
+ * in etcd.
+ */
 async function readRequests(
   body: AsyncIterable<Uint8Array>,
   services: EtcdServices,
@@ -81,7 +85,7 @@ async function readRequests(
     for (const json of all) {
       if (writer.requests === "none") checkDeadline(writer);
       const message = method.request.messageFromJson(json);
-      // etcd passes the request on to its gRPC server.
+      // etcd forwards JSON requests to its gRPC server, so the gRPC size limit applies here too.
       if (values.lastBytes > 1 << 20) checkMessageLength(method.request.encode(message).length);
       writer.requests = "some";
       receive(message);
@@ -92,7 +96,8 @@ async function readRequests(
     try {
       if (isReading()) receiveAll(values.read(chunk));
     } catch (error) {
-      // The rest of the body is read, too. Otherwise a client that is still sending would not get the error.
+      // Keep reading the rest of the body. Otherwise a client that is still sending would never
+      // receive the error.
       writer.fail(error as Error);
     }
   }
@@ -111,7 +116,7 @@ function reply(response: ServerResponse, status: number, json: unknown): void {
 const jsonHeaders = { "content-type": "application/json" };
 const streamHeaders = { ...jsonHeaders, ...unbufferedHeaders };
 
-/** Methods with many responses send one JSON object per line. */
+/** Writes a call's responses as JSON. Streaming methods send one object per line. */
 class JsonWriter extends OpenCall implements ResponseWriter<unknown> {
   readonly #response: ServerResponse;
 
@@ -127,7 +132,10 @@ class JsonWriter extends OpenCall implements ResponseWriter<unknown> {
       await this.#drained();
   }
 
-  /** The lists of consecutive pieces with the same field are joined. */
+  /**
+   * Streams the pieces as a single JSON object. If consecutive pieces contain the same repeated
+   * field, their arrays are concatenated.
+   */
   async sendInPieces(_: number, pieces: Iterable<Uint8Array>): Promise<void> {
     const { response } = this.method;
     let last = { name: "", end: "" };

@@ -1,18 +1,24 @@
-/** Splits the body of a request to the JSON API into its messages, as it arrives, and limits their size and depth. */
+/**
+ * Splits the body of a JSON API request into messages as it arrives, and limits their size and
+ * nesting depth.
+ */
 import { concat, decodeUtf8 } from "../../base/bytes.ts";
 import { etcdError } from "./errors.ts";
 import { DecodeError, depthMax, NestingError } from "./grpc/protobuf.ts";
 
-/** The largest request in base64. */
+/** Maximum size of one JSON message, enough for the largest request with its data in base64. */
 const valueBytesMax = 3 << 20;
-/** A repeated field adds a level. */
+/**
+ * Maximum JSON nesting depth. It is twice the message depth, because each repeated field adds an
+ * array level.
+ */
 const jsonDepthMax = 2 * depthMax;
 
 const quote = 0x22;
 const backslash = 0x5c;
 
 export class JsonValueReader {
-  /** The length of the value that was returned last. */
+  /** The size in bytes of the most recently returned value. */
   lastBytes = 0;
   #parts: Uint8Array[] = [];
   #bytes = 0;
@@ -20,7 +26,9 @@ export class JsonValueReader {
   #isInString = false;
   #isEscaped = false;
 
-  /** Yields the objects and arrays that end in the chunk. */
+  /**
+   * Consumes a chunk of the body, and yields the top-level objects and arrays that it completes.
+   */
   *read(chunk: Uint8Array): Generator<unknown> {
     for (let from = 0; from < chunk.length; ) {
       const end = this.#findEnd(chunk, from);
@@ -34,7 +42,10 @@ export class JsonValueReader {
     }
   }
 
-  /** Returns the value that the body ends with, if it is no object or array. Throws if the last value is incomplete. */
+  /**
+   * Ends the input. Returns a trailing value that is not an object or array, if there is one.
+   * Throws if the last value is incomplete.
+   */
   finish(): readonly unknown[] {
     const rest = this.#take();
     return rest.trim() === "" ? [] : [parse(rest)];
@@ -63,7 +74,10 @@ export class JsonValueReader {
   }
 }
 
-/** The id of a lease can have more digits than a number holds. Fields of 64 bits also take them as a string. */
+/**
+ * A `JSON.parse` reviver that keeps large integers as strings, which 64-bit fields also accept. A
+ * lease ID can have more digits than a JavaScript number can represent.
+ */
 const keepDigits = (
   _name: string,
   value: unknown,

@@ -1,4 +1,4 @@
-/** etcd's Maintenance service. */
+/** Implements etcd's Maintenance service. */
 
 import { ExportLines } from "../../backup/export-format.ts";
 import { BackupSource, CompactedError } from "../../backup/source.ts";
@@ -17,14 +17,22 @@ import type { SnapshotResponse, statusResponse } from "./messages.ts";
 import type { EtcdStore } from "./store.ts";
 import type { ResponseWriter } from "./watches/watches.ts";
 
-/** Clients choose the functions that they use by this version of etcd. */
+/**
+ * The etcd version that the gateway reports. Clients use it to decide which features are available.
+ */
 export const etcdVersion = "3.7.4";
-/** The version of the stored data, and the lowest version in a cluster. */
+/**
+ * The version reported as etcd's storage version and cluster version (the lowest version among the
+ * members).
+ */
 export const etcdClusterVersion = "3.7.0";
 
 type Alarm = { readonly memberID: number; readonly alarm: "NOSPACE" };
 
-/** NOSPACE for the members that set the quota, while the store is nearly full and has no room for the largest value. */
+/**
+ * Returns a NOSPACE alarm for each member that determines the quota, if the store is nearly full
+ * and a value of the maximum size would not fit.
+ */
 function spaceAlarms(statuses: readonly NodeStatus[]): Alarm[] {
   const space = clusterSpace(statuses);
   if (space === null || !space.isEnforced || !space.isNearlyFull) return [];
@@ -33,7 +41,10 @@ function spaceAlarms(statuses: readonly NodeStatus[]): Alarm[] {
   return ids.map((memberID) => ({ memberID, alarm: "NOSPACE" }));
 }
 
-/** The other nodes are asked only if `own` shows an alarm, or cannot show one: they say who sets the quota. */
+/**
+ * Returns the active alarms. The other nodes are queried to find out which members determine the
+ * quota, but only if `own` indicates an alarm or has no space information.
+ */
 export async function readAlarms(
   own: NodeStatus,
   observe: () => Promise<readonly FeedMessage[]>,
@@ -48,7 +59,8 @@ export function describeStatus(
   alarms: readonly Alarm[],
 ): MessageOf<typeof statusResponse> {
   const { revision, term: raftTerm, leader, commit, applied, snapshotBytes } = status;
-  // etcdctl divides by the size. Nodes of release 0.1.0 report only that of their snapshot.
+  // The size must not be 0, because etcdctl divides by it. Nodes of release 0.1.0 only report the
+  // size of their snapshot.
   const dbSize = Math.max(1, status.space?.usedBytes ?? snapshotBytes);
   return {
     header: { ...store.header(revision ?? 0), raftTerm },
@@ -72,21 +84,29 @@ export function describeStatus(
 
 // Snapshots
 
-/** As in etcd. Clients limit the size of a message. */
+/**
+ * Maximum size of a snapshot chunk, as in etcd. It is small because clients limit the message size.
+ */
 const blobBytesMax = 32 << 10;
 
-/** A file of etcd consists of sectors and a SHA-256. etcdctl checks only that the size fits, so empty lines take the place of both. */
+/**
+ * An etcd snapshot file consists of whole sectors followed by a SHA-256. etcdctl only checks that
+ * the file size matches this layout, so the export is padded to such a size with empty lines.
+ */
 const sectorBytes = 512;
 const checksumBytes = 32;
 const paddingAfter = (bytes: number): string =>
   "\n".repeat(sectorBytes - (bytes % sectorBytes) + checksumBytes);
 
-/** Each call holds a temporary file of the size of the store. */
+/** Limits on Snapshot calls. Each call holds a temporary file as large as the store. */
 export const snapshotCallLimits = { callsMax: 4, stallMsMax: 60_000 } as const;
 
 type SnapshotWriter = Pick<ResponseWriter<SnapshotResponse>, "send">;
 
-/** `etcdctl snapshot save`: sends the keys at one revision, in the format that `client import` reads. */
+/**
+ * Handles `etcdctl snapshot save` by sending all keys at one revision, in the format that
+ * `client import` reads.
+ */
 export async function sendSnapshot(
   store: EtcdStore,
   writer: SnapshotWriter,
@@ -132,7 +152,8 @@ async function sendExport(
   const cluster = store.header().clusterId;
   const lines = new ExportLines();
   let totalBytes = 0;
-  // The size is not known in advance. Some clients stop reading when `remainingBytes` is 0.
+  // The total size is not known in advance. `remainingBytes` is 1 until the last chunk, because
+  // some clients stop reading when it is 0.
   const send = async (revision: number, blob: Uint8Array, remainingBytes = 1): Promise<void> => {
     const header = store.header(revision);
     await writer.send({ header, remainingBytes, blob, version: etcdClusterVersion });

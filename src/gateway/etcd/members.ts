@@ -1,8 +1,10 @@
 /**
- * The member as which a server answers, and the list of members. The server of a node answers as that node. One for a whole
- * cluster answers as the leader.
+ * Determines which member this gateway presents itself as, and builds the member list. A gateway
+ * that belongs to a node presents itself as that node. A gateway for a whole cluster presents
+ * itself as the leader.
  *
- * Clients replace their endpoints by the client URLs of the voters, so the list must contain the server that they have asked.
+ * Clients replace their endpoints with the voters' client URLs, so the list must include the
+ * gateway that the client is talking to.
  */
 
 import {
@@ -22,18 +24,21 @@ import type { Member } from "./messages.ts";
 import type { EtcdStore } from "./store.ts";
 
 export type ServerIdentity = {
-  /** The node that the server belongs to; null: it serves a whole cluster. */
+  /** The node that this gateway belongs to, or null if it serves a whole cluster. */
   readonly node: NodeAddress | null;
-  /** From `--etcd-advertise`; empty without the flag. */
+  /** The client URLs from `--etcd-advertise`. Empty if the flag is not set. */
   readonly urls: readonly string[];
 };
 
-/** How long a server waits for a status. A busy node must not look dead, and a dead one must not delay the others' answers. */
+/**
+ * Timeouts for status requests. The gateway's own node gets longer, so that it does not look dead
+ * when it is busy. Other nodes get less, so that a dead one does not delay the response.
+ */
 const responseMs = { own: 3000, other: 1000 } as const;
 
 const aliveCheckMs = 1000;
 
-/** Concurrent callers share one request to each node. */
+/** Reads the status of the cluster's members. Concurrent callers share one request per node. */
 export class MemberView {
   readonly identity: ServerIdentity;
   readonly #store: EtcdStore;
@@ -48,7 +53,9 @@ export class MemberView {
     store.memberId = (identity.node ?? nodes()[0])?.id ?? 0;
   }
 
-  /** The status of the member as which the server answers. It needs no quorum. */
+  /**
+   * Returns the status of the member that this gateway presents itself as. Does not need a quorum.
+   */
   async own(): Promise<NodeStatus> {
     const { node } = this.identity;
     const status = await (node === null ? this.leading() : this.#ask(node.address, responseMs.own));
@@ -65,7 +72,10 @@ export class MemberView {
     );
   }
 
-  /** For callers that check repeatedly. They share one check per interval. */
+  /**
+   * Like `isAlive`, but waits for the next periodic check, so that all polling callers share one
+   * check per interval.
+   */
   isAliveLater(): Promise<boolean> {
     this.#laterCheck ??= new Promise((resolve) => setTimeout(resolve, aliveCheckMs).unref())
       .then(() => this.isAlive())
@@ -75,7 +85,9 @@ export class MemberView {
     return this.#laterCheck;
   }
 
-  /** The status of the leader, or of the node that is nearest to it. */
+  /**
+   * Returns the leader's status, or the status of the most up-to-date node if no leader responds.
+   */
   async leading(): Promise<NodeStatus> {
     const asked = this.#askAll();
     const leaders = asked.map(async (one) => {
@@ -89,16 +101,20 @@ export class MemberView {
     return best;
   }
 
-  /** As in etcd, only a linearizable list needs a quorum. `askedUrl`: see `listMembers`. */
+  /**
+   * Returns the member list. As in etcd, only a linearizable request needs a quorum. For
+   * `askedUrl`, see `listMembers`.
+   */
   async list(askedUrl: string, isLinearizable: boolean): Promise<readonly Member[]> {
     if (isLinearizable) await this.#store.currentRevision();
     const { node, urls } = this.identity;
     const own = await this.own().catch((error) => (node === null ? Promise.reject(error) : null));
-    // A node that repairs its journal or waits to join names no members.
+    // A node that is repairing its journal or waiting to join reports no members.
     const isSufficient =
       own !== null && (node === null || (!isLinearizable && memberIds(own).length > 0));
     const status = isSufficient ? own : await this.leading();
-    // A node of an earlier release names no URLs, and the own node may have heard an announcement first.
+    // Merge the URLs from several nodes, because nodes of older releases report none, and our own
+    // node may be the first to hear of a new URL.
     const isInformed = own !== null && namesClientUrls(own);
     const sources = isInformed ? [status, own] : await Promise.all(this.#askAll());
     const clientUrls = new Map(sources.flatMap((source) => [...(source?.clientUrls ?? [])]));
@@ -133,17 +149,20 @@ export const memberIds = ({ members: { voters, outgoing, learners } }: NodeStatu
   [...new Set([...voters, ...outgoing, ...learners])].sort((a, b) => a - b);
 
 type ListingServer = {
-  /** The member as which it answers. */
+  /** The ID of the member that the gateway presents itself as. */
   readonly id: number;
-  /** Whether it belongs to that node. */
+  /** Whether the gateway belongs to that node, as opposed to serving the whole cluster. */
   readonly isNode: boolean;
   readonly urls: ServerIdentity["urls"];
 };
 
 /**
- * Each member has the URLs that it has announced; a member without a server has none. `askedUrl` is the address at which
- * the client has asked, such as "http://127.0.0.1:2379". It can be that of a proxy or a forwarded port, and the only one
- * that the client reaches. So it is listed too, unless the operator has named the URLs of the server.
+ * Builds the member list. Each member is listed with the client URLs that it has announced, or with
+ * none if it has no gateway.
+ *
+ * `askedUrl` is the address that the client connected to, such as "http://127.0.0.1:2379". It may
+ * be a proxy or a forwarded port, and the only address that the client can reach. It is therefore
+ * listed too, unless the operator has configured the gateway's URLs explicitly.
  */
 export function listMembers(
   status: NodeStatus,
@@ -165,7 +184,8 @@ export function listMembers(
   });
   const own = members.find(({ ID }) => ID === server.id);
   const voters = members.filter(({ isLearner }) => !isLearner);
-  // Clients ignore the URLs of learners, and must not be left without one.
+  // Clients ignore the URLs of learners, so list the gateway's URL under a voter if they would
+  // otherwise have none.
   const isOwnUsable =
     own?.isLearner === false || (server.isNode && voters.some((one) => one.clientURLs.length > 0));
   const holder = (isOwnUsable ? own : undefined) ?? voters[0];
@@ -174,7 +194,7 @@ export function listMembers(
   if (server.urls.length > 0)
     holder.clientURLs.push(...server.urls.filter((url) => !listed.includes(url)));
   else if (asked !== null && !listed.includes(formatUrl(asked))) {
-    // On loopback, the same port is the same server under another name.
+    // On loopback, a URL with the same port is this gateway under a different host name.
     const isSameServer = (url: string): boolean =>
       server.isNode && isLoopback(asked.host) && parseUrl(url)?.port === asked.port;
     const others = holder.clientURLs.filter((url) => holder !== own || !isSameServer(url));
@@ -185,7 +205,10 @@ export function listMembers(
 
 type Url = Address & { readonly scheme: string };
 
-/** Returns null if the text names no host: some gRPC clients send another text as the authority. */
+/**
+ * Parses a client URL. Returns null if it has no valid host, since some gRPC clients send an
+ * arbitrary string as the authority.
+ */
 function parseUrl(url: string): Url | null {
   const [, scheme = "", authority = ""] = /^(https?):\/\/([\w.:[\]-]+)$/.exec(url) ?? [];
   const address =

@@ -1,4 +1,6 @@
-/** The messages of etcd's v3 API: https://etcd.io/docs/v3.6/dev-guide/api_reference_v3. */
+/**
+ * The protobuf messages of the etcd v3 API: https://etcd.io/docs/v3.6/dev-guide/api_reference_v3.
+ */
 
 import {
   binaryString,
@@ -63,7 +65,10 @@ export const rangeResponse = message({
   count: field(4, int64),
 });
 export type RangeResponse = MessageOf<typeof rangeResponse>;
-/** The only field is a `rangeResponse`, which is encoded already. */
+/**
+ * A RangeStream response. Its only field is a `rangeResponse`, declared as bytes because it is
+ * already encoded.
+ */
 export const encodedRangeStreamResponse = message({ encodedResponse: field(1, bytes) });
 
 export const putRequest = message({
@@ -100,7 +105,7 @@ export const compare = message({
 });
 export type Compare = MessageOf<typeof compare>;
 
-/** One of the fields is not null. */
+/** One operation in a transaction. Exactly one field is non-null in a valid request. */
 export type RequestOp = {
   readonly requestRange: RangeRequest | null;
   readonly requestPut: PutRequest | null;
@@ -148,7 +153,7 @@ export const txnResponse: Message<TxnResponse> = message({
 });
 
 export const compactionRequest = message({ revision: field(1, int64), physical: field(2, bool) });
-/** The response to requests that have no other result. */
+/** A response that contains only a header. */
 export const headerResponse = message(withHeader);
 
 // Watches

@@ -1,6 +1,7 @@
 /**
- * What probes and monitors ask on etcd's client port: `/health`, `/livez`, `/readyz` and `/metrics`, with etcd's checks, query
- * parameters and texts. They concern the member as which the server answers (members.ts).
+ * Serves `/health`, `/livez`, `/readyz` and `/metrics` on the etcd client port, with the same
+ * checks, query parameters and messages as etcd. The results describe the member that this gateway
+ * presents itself as (members.ts).
  */
 import type { IncomingMessage, ServerResponse } from "node:http";
 import { errorMessage } from "../../base/error.ts";
@@ -14,13 +15,23 @@ import type { EtcdServices } from "./services.ts";
 type ProbedServices = Pick<EtcdServices, "store" | "view" | "observe" | "findKeyProblem">;
 type Answer = { readonly status: number; readonly body: string; readonly type?: string };
 
-/** Returns the problem, or null. A check also fails if it throws, or if the node does not respond. */
+/**
+ * A health check. It returns a description of the problem, or null if it passes. It also fails if
+ * it throws or the node does not respond.
+ */
 type Check = (own: NodeStatus, services: ProbedServices) => Promise<string | null>;
 
-/** A node responds to requests for its status in the same loop as to reads. */
+/**
+ * Always passes once the node has returned its status, because the node serves reads in the same
+ * loop as status requests.
+ */
 const serializableRead: Check = async () => null;
 
-/** The server could read through another node, so it first checks its own. During a restore, it can read the revision, but no key. */
+/**
+ * Checks that a linearizable read works. The gateway's own node is checked first, because the read
+ * could succeed through another node. The restore mark is checked explicitly, because during a
+ * restore the revision is readable but keys are not.
+ */
 const linearizableRead: Check = async (own, services) =>
   readinessProblem(own, ["disk", "disk-space", "leader", "applied"]) ??
   (typeof own.identity?.restoreMark === "string"
@@ -34,7 +45,8 @@ const checksByPath = new Map<string, ReadonlyMap<string, Check>>([
   [
     "/readyz",
     new Map<string, Check>([
-      // A node whose store differs from the leader's stops.
+      // Only the journal needs checking, because a node stops if its store diverges from the
+      // leader's.
       ["data_corruption", async (own) => readinessProblem(own, ["journal"])],
       ["serializable_read", serializableRead],
       ["linearizable_read", linearizableRead],
@@ -47,7 +59,10 @@ const checksByPath = new Map<string, ReadonlyMap<string, Check>>([
   ],
 ]);
 
-/** Returns false, and sends nothing, if the request is for another path. */
+/**
+ * Responds to a health or metrics request. Returns false without sending anything if the path is
+ * not one of these endpoints.
+ */
 export function serveProbe(
   request: Pick<IncomingMessage, "url" | "method">,
   response: ServerResponse,
@@ -111,7 +126,7 @@ async function checkHealth(services: ProbedServices, query: URLSearchParams): Pr
   return reason === "" ? { status: 200, body, type } : { status: 503, body: `${body}\n`, type };
 }
 
-/** Returns "" if there is no problem. */
+/** Returns the reason for `/health` to fail, or "" if the member is healthy. */
 async function findHealthProblem(
   services: ProbedServices,
   query: URLSearchParams,
@@ -126,7 +141,10 @@ async function findHealthProblem(
   return problem === null ? "" : `RANGE ERROR:${problem}`;
 }
 
-/** Fails if the node does not respond, so that Prometheus reports the member as down. */
+/**
+ * Builds the `/metrics` response. Throws if the node does not respond, so that Prometheus reports
+ * the member as down.
+ */
 async function readMetrics(
   { view, observe }: ProbedServices,
   counters: CallCounters,
@@ -145,6 +163,6 @@ async function readMetrics(
   return { status: 200, body, type: metricsContentType };
 }
 
-/** A metric that has its value in a label. */
+/** Formats an info metric: a gauge that is always 1 and carries its information in a label. */
 const describe = (label: string, value: string, help: string): string =>
   `# HELP etcd_${label} ${help}\n# TYPE etcd_${label} gauge\netcd_${label}{${label}="${value}"} 1\n`;

@@ -1,15 +1,18 @@
 /**
- * Sends requests together under load. Each datagram and each entry of the journal costs the nodes far more than one more request in it,
- * and the requests of many etcd clients arrive one after the other. While there are many in flight, new ones wait for the next response.
- * After a large batch, they wait for a fixed time instead: fewer batches also mean fewer writes to the connections of the clients.
+ * Batches requests under load. Each datagram and journal entry costs the nodes far more than an
+ * extra request inside it, but requests from many etcd clients arrive one at a time.
+ *
+ * While many requests are in flight, new ones are held until the next response arrives. After a
+ * large batch, they are held for a fixed time instead, because fewer batches also mean fewer writes
+ * to the client connections.
  */
 
 const limits = {
-  /** Up to this number in flight, a request does not wait. */
+  /** Requests are normally sent immediately while fewer than this many are in flight. */
   inFlightMax: 8,
-  /** A request waits at most this long. */
+  /** Maximum time that a request is held. */
   waitMs: 3,
-  /** A batch with this many requests is large. */
+  /** A batch with at least this many requests counts as large. */
   largeCount: 64,
   waitAfterLargeMs: 1,
 } as const;
@@ -18,7 +21,7 @@ export class RequestBatches {
   #inFlight = 0;
   #waiting = 0;
   #wasLastBatchLarge = false;
-  /** Resolved when the requests that wait may be sent. */
+  /** Resolves when the held requests may be sent. */
   #nextBatch: PromiseWithResolvers<void> | null = null;
   #timer: ReturnType<typeof setTimeout> | undefined;
 
@@ -53,15 +56,21 @@ export class RequestBatches {
   }
 }
 
-/** Callers that ask for the same read while it is in flight share the next one. So each gets a state from after its call. */
+/**
+ * Coalesces identical reads. Callers that arrive while a read is in flight share the next read
+ * instead of the current one, so that no caller sees a state from before its call.
+ */
 export class SharedReads {
-  /** The read in flight, and the one that begins after it. */
+  /** For each ID, the read in flight and the read that is queued after it. */
   readonly #reads = new Map<
     string,
     { readonly running: Promise<unknown>; next?: Promise<unknown> }
   >();
 
-  /** All calls with one id must pass the same read. */
+  /**
+   * Runs `read`, or shares a run with other callers. All calls with the same `id` must pass an
+   * equivalent `read`.
+   */
   read<Result>(id: string, read: () => Promise<Result>): Promise<Result> {
     const begin = (): Promise<Result> => {
       const running = read().finally(() => {

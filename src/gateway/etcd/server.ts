@@ -1,4 +1,4 @@
-/** Serves etcd's API on one port: gRPC over HTTP/2, and JSON over HTTP/1.1. */
+/** Serves the etcd API on a single port, both as gRPC over HTTP/2 and as JSON over HTTP/1.1. */
 
 import http from "node:http";
 import net from "node:net";
@@ -30,23 +30,28 @@ import { WatchGuard } from "./watches/watch-guard.ts";
 export type EtcdServerOptions = {
   readonly listen: Address;
   readonly tls: Certificates | null;
-  /** Further names under which the JSON API is asked. */
+  /** Additional host names under which the JSON API may be accessed. */
   readonly hostNames?: readonly string[];
   readonly target: ClientTarget;
-  /** Interval of the progress notifications of watches. */
+  /** Interval between progress notifications for watches. */
   readonly progressMs?: number | undefined;
   readonly identity: ServerIdentity;
-  /** Called when the server begins to refuse all clients. */
+  /**
+   * Called when a problem with the gateway's key starts causing all client requests to be rejected.
+   */
   readonly warn?: (problem: string) => void;
-  /** `members`: those that the server has learned. */
+  /**
+   * Fetches the status of the nodes. `members` are the members that the gateway currently knows
+   * about.
+   */
   readonly observe: (members: readonly NodeAddress[]) => Promise<readonly FeedMessage[]>;
   readonly control: (action: ControlAction, members: readonly NodeAddress[]) => Promise<void>;
 };
 
-/** After this time without data, the kernel checks whether the machine of a client still responds. */
+/** Idle time after which the kernel starts sending TCP keep-alive probes to a client. */
 const keepAliveMs = 30_000;
 
-/** Time for the headers of a request over HTTP/1.1. */
+/** Timeout for receiving the headers of an HTTP/1.1 request. */
 const headersMs = 60_000;
 
 export class EtcdServer {
@@ -54,9 +59,12 @@ export class EtcdServer {
   readonly #client: Client;
   readonly #server: net.Server;
   readonly #calls = new OpenCalls();
-  /** null: HTTP/1.1, or nothing has arrived yet. */
+  /**
+   * The open sockets and their HTTP/2 connections. The value is null if the socket uses HTTP/1.1 or
+   * has not sent anything yet.
+   */
   readonly #sockets = new Map<net.Socket, Http2Connection | null>();
-  /** The responses over HTTP/1.1 that are not sent completely, and their sockets. */
+  /** The HTTP/1.1 responses that are still in progress, with their sockets. */
   readonly #responses = new Map<http.ServerResponse, net.Socket>();
   readonly #stopped = Promise.withResolvers<void>();
   #isStopping = false;
@@ -70,7 +78,7 @@ export class EtcdServer {
     const scheme = hasCertificate ? "https" : "http";
     const isLocal = isLoopback(options.listen.host);
     const site = { isLocal, hasCertificate, names: options.hostNames ?? [] };
-    // The body of a watch has no end.
+    // The request timeout is disabled because the body of a watch request never ends.
     const json = http.createServer(
       { requestTimeout: 0, headersTimeout: headersMs },
       (request, response) => {
@@ -86,7 +94,7 @@ export class EtcdServer {
       socket.on("error", () => socket.destroy());
       socket.on("close", () => this.#sockets.delete(socket));
       socket.once("data", (first: Uint8Array) => {
-        // HTTP/2 begins with "PRI".
+        // The HTTP/2 connection preface starts with "PRI".
         if (first[0] === 0x50 && first[1] === 0x52) {
           const connection = serveGrpc(socket, { callers, calls, scheme }, commonNameOf(socket));
           this.#sockets.set(socket, connection);
@@ -105,7 +113,8 @@ export class EtcdServer {
         : tls.createServer(
             {
               ...secureContextOf(options.tls),
-              // gRPC clients offer only HTTP/2. Others get JSON.
+              // HTTP/1.1 is preferred, so that ordinary clients get the JSON API. gRPC clients
+              // offer only HTTP/2.
               ALPNProtocols: ["http/1.1", "h2"],
               ...(options.tls.clientCa === null
                 ? {}
@@ -115,7 +124,7 @@ export class EtcdServer {
           );
   }
 
-  /** Rejects if the address is in use. */
+  /** Starts a server. Rejects if the address is already in use. */
   static async listen(options: EtcdServerOptions): Promise<EtcdServer> {
     const { target, listen } = options;
     const client = await Client.open(target);
@@ -124,7 +133,7 @@ export class EtcdServer {
     const control = (action: ControlAction) => options.control(action, members.known);
     const store = new EtcdStore(client, target.cluster);
     const view = new MemberView(store, () => members.known, options.identity);
-    // The headers of responses name the cluster and the member.
+    // Learn the cluster ID and member ID up front, because every response header includes them.
     await view.own().catch(() => undefined);
     const services = {
       progressMs: options.progressMs,
@@ -161,12 +170,15 @@ export class EtcdServer {
     return (this.#server.address() as net.AddressInfo).port;
   }
 
-  /** For new connections. */
+  /** Uses these certificates for new connections. Existing connections are unaffected. */
   useCertificates(certificates: Certificates): void {
     (this.#server as tls.Server).setSecureContext(secureContextOf(certificates));
   }
 
-  /** Refuses new connections and calls, and waits for the open calls, at most `stopTiming.drainMs`. Then stops. */
+  /**
+   * Shuts down gracefully: rejects new connections and calls, waits up to `stopTiming.drainMs` for
+   * open calls to finish, and then stops.
+   */
   async drain(): Promise<void> {
     const startedAt = performance.now();
     this.#isStopping = true;
@@ -183,7 +195,7 @@ export class EtcdServer {
       await Bun.sleep(stopTiming.pollMs);
     }
     this.#calls.close();
-    // The last frames are written in the next turn.
+    // Wait for the next event loop iteration, in which the last frames are flushed.
     await new Promise(setImmediate);
     this.stop();
   }
@@ -194,7 +206,7 @@ export class EtcdServer {
       if (connection === null && !busy.has(socket)) socket.destroySoon();
   }
 
-  /** Ends all connections at once. */
+  /** Stops the server and closes all connections immediately. */
   stop(): void {
     this.#server.close();
     for (const socket of this.#sockets.keys()) socket.destroy();
@@ -216,7 +228,10 @@ const secureContextOf = ({
   ...(clientCa === null ? {} : { ca: clientCa }),
 });
 
-/** HTTP/1.1 has no GOAWAY. A client that has not seen this header may send a request while the connection is closed. */
+/**
+ * Tells the client that the connection closes after this response. HTTP/1.1 has no GOAWAY, so
+ * without this header the client might send another request while the connection is closing.
+ */
 function closeAfter(response: http.ServerResponse): void {
   if (!response.headersSent) response.setHeader("connection", "close");
 }

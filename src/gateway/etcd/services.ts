@@ -1,4 +1,4 @@
-/** The methods of etcd's API, by their gRPC path and their path in the JSON API. */
+/** The methods of the etcd API, indexed by gRPC path and by JSON API path. */
 
 import { emptyBytes } from "../../base/bytes.ts";
 import { isNodeId } from "../../base/ids.ts";
@@ -24,26 +24,31 @@ import * as m from "./messages.ts";
 import type { WatchGuard } from "./watches/watch-guard.ts";
 import { type ResponseWriter, WatchSession, type WatchSource } from "./watches/watches.ts";
 
-/** The dependencies of the methods. `store` has the rights of the caller (callers.ts). */
+/**
+ * The dependencies of the method handlers. `store` acts with the caller's permissions (callers.ts).
+ */
 export type EtcdServices = WatchSource & {
   readonly guard: WatchGuard;
   readonly tokens: Tokens;
   readonly passwords: Passwords;
   readonly view: MemberView;
-  /** Asks the nodes for their status. */
+  /** Fetches the status of the nodes. */
   readonly observe: () => Promise<readonly FeedMessage[]>;
-  /** Why the key of the server makes it refuse all clients; otherwise null. */
+  /**
+   * Returns a message if the gateway's key causes all client requests to be rejected, and null
+   * otherwise.
+   */
   readonly findKeyProblem: () => Promise<string | null>;
   readonly control: (action: ControlAction) => Promise<void>;
 };
 
-/** One call of a client. */
+/** The context of one client call, including its cancellation state. */
 export class Call {
-  /** The address at which the client has asked, such as "http://127.0.0.1:2379". */
+  /** The address that the client connected to, such as "http://127.0.0.1:2379". */
   readonly url: string;
-  /** The client wants an error if the cluster has no leader. */
+  /** Whether the client asked for the call to fail if the cluster has no leader. */
   readonly requiresLeader: boolean;
-  /** Most calls do not need one. */
+  /** Created lazily, because most calls never use `signal`. */
   #cancelled: AbortController | null = null;
   #cancelReason: EtcdError | null = null;
 
@@ -52,14 +57,20 @@ export class Call {
     this.requiresLeader = requiresLeader;
   }
 
-  /** Aborted, with `cancelReason`, when the client leaves, its deadline passes, or the server ends the call. */
+  /**
+   * A signal that is aborted with `cancelReason` when the client disconnects, the deadline passes,
+   * or the server ends the call.
+   */
   get signal(): AbortSignal {
     this.#cancelled ??= new AbortController();
     if (this.#cancelReason !== null) this.#cancelled.abort(this.#cancelReason);
     return this.#cancelled.signal;
   }
 
-  /** null: the client waits. Cheaper than `signal`. */
+  /**
+   * The reason that the call was canceled, or null if it is still active. Checking this is cheaper
+   * than using `signal`.
+   */
   get cancelReason(): EtcdError | null {
     return this.#cancelReason;
   }
@@ -74,7 +85,10 @@ export type Method<Request = unknown, Response = unknown> = {
   readonly request: Message<Request>;
   readonly response: Message<Response>;
   readonly hasManyResponses: boolean;
-  /** `finish`: the client sends no more requests. */
+  /**
+   * Starts a call. The transport then calls `receive` for each request, and `finish` when the
+   * client has finished sending.
+   */
   open(
     services: EtcdServices,
     call: Call,
@@ -82,7 +96,7 @@ export type Method<Request = unknown, Response = unknown> = {
   ): { receive(request: Request): void; finish(): void };
 };
 
-/** A method with any number of requests and responses. */
+/** Defines a streaming method, which can have any number of requests and responses. */
 const streaming = <Request, Response>(
   request: Message<Request>,
   response: Message<Response>,
@@ -95,7 +109,7 @@ async function readHash(services: EtcdServices): Promise<{ header: m.Header; has
   return { header: services.store.header(revision ?? 0), hash };
 }
 
-/** Ends the call when the work has ended, with its error if it fails. */
+/** Ends the call once `work` settles, passing on its error if it fails. */
 function endAfter(work: Promise<void>, writer: Pick<ResponseWriter<unknown>, "end">): void {
   work.then(
     () => writer.end(null),
@@ -103,7 +117,7 @@ function endAfter(work: Promise<void>, writer: Pick<ResponseWriter<unknown>, "en
   );
 }
 
-/** A method with one request and one response. */
+/** Defines a method with one request and one response. */
 const unary = <Request, Response>(
   request: Message<Request>,
   response: Message<Response>,
@@ -121,7 +135,7 @@ const unary = <Request, Response>(
   }),
 });
 
-/** A method with one request that writes its response itself. */
+/** Defines a method with one request whose handler writes the response directly. */
 const sending = <Request, Response>(
   request: Message<Request>,
   response: Message<Response>,
@@ -141,7 +155,7 @@ const sending = <Request, Response>(
   }),
 });
 
-/** A method that only reports success. */
+/** Defines a method whose response contains only a header. */
 const command = <Request>(
   request: Message<Request>,
   execute: (services: EtcdServices, request: Request) => Promise<m.Header | undefined>,
@@ -152,8 +166,9 @@ const command = <Request>(
   });
 
 /**
- * For a method that sends no request of its own on behalf of the caller, or that begins its work before. If authentication is
- * enabled, only a user, or only root, may call it.
+ * Restricts a method to authenticated users, or to root, while authentication is enabled. This is
+ * needed for methods that send no request on the caller's behalf, or that start working before they
+ * send one.
  */
 const onlyFor = (needed: "user" | "root", method: Method): Method => ({
   ...method,
@@ -172,7 +187,7 @@ const onlyFor = (needed: "user" | "root", method: Method): Method => ({
   },
 });
 
-/** A method that changes the users or roles. */
+/** Defines a method that changes users or roles. */
 const userChange = <Request>(
   request: Message<Request>,
   toChange: (
@@ -186,10 +201,13 @@ const userChange = <Request>(
     return { header: store.header() };
   });
 
-/** A method that has nothing to do here. */
+/** A method that succeeds without doing anything. */
 const ignored = command(m.emptyMessage, async () => undefined);
 
-/** Changes of members need the secret of the cluster. */
+/**
+ * Creates the error for membership changes. They require the cluster secret, so etcd clients cannot
+ * make them.
+ */
 const membersFixed = () => new EtcdError("unimplemented", "etcd clients cannot change the members");
 const memberChange = command(m.memberRequest, async (services, { ID }) => {
   needMember(await services.view.leading(), ID);
@@ -231,7 +249,10 @@ const snapshot = streaming(m.emptyMessage, m.snapshotResponse, ({ store }, { sig
   finish: () => endAfter(sendSnapshot(store, writer, { signal }), writer),
 }));
 
-/** Each with its path below `/v3/` in the JSON API; null: only gRPC. */
+/**
+ * All methods by service and name, each with its JSON API path under `/v3/`. The path is null for
+ * gRPC-only methods.
+ */
 const services: Readonly<
   Record<string, Readonly<Record<string, readonly [jsonPath: string | null, Method]>>>
 > = {
@@ -329,7 +350,7 @@ const services: Readonly<
         return { header: store.header(), alarms };
       }),
     ],
-    // The journal is compacted without requests.
+    // Defragment does nothing, because the journal is compacted automatically.
     Defragment: ["maintenance/defragment", onlyFor("root", ignored)],
     Hash: ["maintenance/hash", onlyFor("root", unary(m.emptyMessage, m.hashResponse, readHash))],
     HashKV: [
@@ -508,7 +529,7 @@ const all = Object.entries(services).flatMap(([service, methods]) =>
   Object.entries(methods).map(([name, [jsonPath, method]]) => ({
     grpcPath: `/${service}/${name}`,
     jsonPath,
-    // A copy, because methods with the same behaviour are counted separately.
+    // Metrics are keyed by method object, so methods that share a handler each need their own copy.
     method: { ...method },
   })),
 );

@@ -1,4 +1,7 @@
-/** The cluster as the store of etcd's API. Every request is that of a normal client with a session, so a retry is applied once. */
+/**
+ * Adapts the cluster for use as the store behind the etcd API. All requests go through a normal
+ * client with a session, so a retried write is applied only once.
+ */
 
 import { emptyBytes } from "../../base/bytes.ts";
 import { addMs, maxRevision, noRevision, type Revision } from "../../base/ids.ts";
@@ -35,12 +38,15 @@ import { toEtcdLease } from "./leases/lease-ids.ts";
 import type { Header, KeyValue } from "./messages.ts";
 import { RequestBatches, SharedReads } from "./request-batches.ts";
 
-/** etcd's default request timeout: 5 s, and two election timeouts of 1 s. */
+/** The request timeout. It matches etcd's default of 5 s plus two election timeouts of 1 s each. */
 const requestMs = 7000;
 const recentMs = 100;
 const renewalsInFlightMax = 8;
 
-/** Nodes of every release answer it with the current and the compacted revision. No version is before the first revision. */
+/**
+ * A read that returns the current and the compacted revision on nodes of every release. It returns
+ * no data, because no version precedes the first revision.
+ */
 export const readRevisions: Operation = {
   kind: "history",
   key: "\0",
@@ -49,23 +55,29 @@ export const readRevisions: Operation = {
 };
 
 export type Listed = {
-  /** The revision that the list shows. */
+  /** The revision at which the keys were read. */
   readonly revision: Revision;
   readonly items: readonly KeyVersion[];
-  /** Whether there are more keys than the limit. */
+  /** Whether the range has more keys than the limit allowed. */
   readonly hasMore: boolean;
 };
 
 type ListOptions = {
-  /** 0: the current one. */
+  /** The revision to read, or 0 for the current revision. */
   readonly revision?: number;
   readonly limit?: number | undefined;
   readonly includeValues?: boolean;
-  /** Also accept the state of a node that is behind, but not behind a response of this server: as a member of etcd. */
+  /**
+   * Allow reading from a lagging node. As with an etcd member, the result is never older than a
+   * response that this gateway has already sent.
+   */
   readonly isStale?: boolean;
 };
 
-/** The list must begin again, at the leader. */
+/**
+ * Thrown when a list must be restarted at the leader, because its revision was compacted or the
+ * node is too far behind.
+ */
 export class OutdatedList extends Error {}
 
 type PageReader = <Paged extends ListOperation | CountOperation>(
@@ -73,8 +85,9 @@ type PageReader = <Paged extends ListOperation | CountOperation>(
 ) => Promise<Extract<Reply, { kind: Paged extends ListOperation ? "listed" : "counted" }>>;
 
 /**
- * How many keys follow the pages that clients have read last. Each page reports that number, and a node needs time for it if very
- * many keys have changed since the revision, or if it is of the first release.
+ * Caches the number of keys that remain after recently read pages. Every page of a Range response
+ * must report that count, and computing it is slow if many keys have changed since the revision or
+ * the node runs the first release.
  */
 class RemainingKeys {
   static readonly #limits = { countsMax: 256, keyBytesMax: 4096 } as const;
@@ -92,21 +105,24 @@ class RemainingKeys {
   }
 }
 
-/** The client of etcd for which requests are sent. */
+/** The etcd client on whose behalf requests are sent. */
 export type StoreCaller = {
-  /** See store/access/user-table.ts. */
+  /** The caller's identity as it is sent to the nodes (see store/access/user-table.ts). */
   readonly onBehalfOf: string;
-  /** The error if the node knows no such user. */
+  /** The error to return if the node does not recognize the user. */
   readonly unknown: EtcdErrorName;
 };
 
-/** What the stores of all callers share. It contains no value, and no name of a key that a caller has not read itself. */
+/**
+ * State shared by the `EtcdStore` instances of all callers. It never exposes a value, or a key name
+ * that the caller has not read itself.
+ */
 class Shared {
   readonly reads = new RequestBatches();
   readonly writes = new RequestBatches();
   readonly writesBeforeCompaction = new Set<Promise<unknown>>();
   remainingKeys = new RemainingKeys();
-  /** The highest revision and term in a response so far. */
+  /** The highest revision and Raft term seen in any reply so far. */
   revision = noRevision;
   term = 0;
   compacted = noRevision;
@@ -123,19 +139,25 @@ class Shared {
   }
 }
 
-/** The server has one instance with its own rights, and one for each caller (`onBehalfOf`). */
+/**
+ * Sends requests to the cluster for the etcd API. The gateway has one instance with its own
+ * permissions, and one for each caller (see `onBehalfOf`).
+ */
 export class EtcdStore {
   readonly #client: Client;
   readonly #shared: Shared;
   readonly #sharedGets = new Map<string, Promise<Reply>>();
-  /** The store with the rights of the server. */
+  /** The instance that acts with the gateway's own permissions. */
   readonly own: EtcdStore;
-  /** null: this is `own`. */
+  /** The caller that this instance acts for, or null if this instance is `own`. */
   readonly caller: StoreCaller | null;
-  /** Of `own`: in the headers of responses. `MemberView` keeps both up to date. */
+  /**
+   * The cluster ID and member ID for response headers. Only the values on `own` are used, and
+   * `MemberView` keeps them up to date.
+   */
   clusterId: number;
   memberId = 0;
-  /** Of `own`: the calls of `sendSnapshot` that have not ended. */
+  /** Number of `sendSnapshot` calls in progress. Only the value on `own` is used. */
   snapshotCalls = 0;
   ranges: RangeResources;
   readonly lockReads = new SharedReads();
@@ -158,7 +180,7 @@ export class EtcdStore {
     this.ranges = of?.own.ranges ?? new RangeResources();
   }
 
-  /** The nodes check its requests against the rights of the caller. */
+  /** Returns an instance whose requests the nodes check against the caller's permissions. */
   onBehalfOf(caller: StoreCaller): EtcdStore {
     return new EtcdStore(this.#client, this.clusterId, { own: this.own, caller });
   }
@@ -167,23 +189,29 @@ export class EtcdStore {
     return this.#shared.remainingKeys;
   }
 
-  /** A response without its own revision gets the last revision known to this server. */
+  /**
+   * Returns a response header. `revision` defaults to the latest revision that this gateway has
+   * seen.
+   */
   header(revision: number = this.#shared.revision): Header {
     const { clusterId, memberId } = this.own;
     return { clusterId, memberId, revision, raftTerm: this.#shared.term };
   }
 
-  /** For requests to single nodes. */
+  /** The underlying client, for requests to individual nodes. */
   get nodes(): Client {
     return this.#client;
   }
 
-  /** The highest revision in a response so far. */
+  /** The highest revision seen in any reply so far. */
   get revision(): Revision {
     return this.#shared.revision;
   }
 
-  /** Throws an EtcdError if the request has no reply, or if the store is full. */
+  /**
+   * Sends an operation and returns the store's reply. Throws an EtcdError if the request fails or
+   * the store is full.
+   */
   async request(operation: Operation, isStale = false, pin?: StorePin): Promise<Reply> {
     const consistency = isStale && isReadOperation(operation) ? "stale" : "linearizable";
     const deadline = addMs(this.#client.now, requestMs);
@@ -196,13 +224,17 @@ export class EtcdStore {
       this.#shared.compacted = maxRevision(this.#shared.compacted, reply.revision);
     if ("revision" in reply && reply.kind !== "revision-unavailable" && reply.kind !== "found")
       this.#shared.revision = maxRevision(this.#shared.revision, reply.revision);
-    // Every header has a revision, also that of the first response. A stale read must not need a quorum for it.
+    // Every response header needs a revision, so fetch one if none is known yet. For a stale read,
+    // this must not require a quorum.
     else if (this.#shared.revision === noRevision)
       await (consistency === "stale" ? this.own.request(readRevisions, true) : this.revisions());
     return reply;
   }
 
-  /** Resolves with the TTL in milliseconds when the renewal is committed; 0: the lease does not exist. The renewals of one turn of the event loop share a request. */
+  /**
+   * Renews a lease. Once the renewal is committed, resolves with the TTL in milliseconds, or 0 if
+   * the lease does not exist. Renewals made in the same event loop iteration share one request.
+   */
   async renewLease(lease: LeaseId): Promise<number> {
     const deadline = addMs(this.#client.now, requestMs);
     const result = await new Promise<RenewalResult>((onResult) => {
@@ -216,7 +248,7 @@ export class EtcdStore {
   }
 
   #send(request: Request): Promise<RequestResult> {
-    // Separate, because a read does not wait for a disk.
+    // Reads and writes are batched separately, because reads do not have to wait for the disk.
     const batches = isReadOperation(request.operation) ? this.#shared.reads : this.#shared.writes;
     const { operation, deadline, retryOf, consistency, pin } = request;
     const onBehalfOf = this.caller?.onBehalfOf;
@@ -238,7 +270,10 @@ export class EtcdStore {
     return new DeniedError((kind === "unknown" && this.caller?.unknown) || "permissionDenied");
   }
 
-  /** Reads a key at a past revision. All watches of a key ask for the same previous value at once, so they share the request. */
+  /**
+   * Reads a key at a past revision. Concurrent identical reads share one request, because all
+   * watches of a key ask for the same previous value at the same time.
+   */
   sharedGet(operation: GetOperation): Promise<Reply> {
     const id = `${operation.revision} ${operation.key}`;
     const reply =
@@ -248,18 +283,26 @@ export class EtcdStore {
     return reply;
   }
 
-  /** For a write that reads a past revision after it is applied. `waitForWrites` waits until it has ended. */
+  /**
+   * Makes `waitForWrites` wait for this write. Use it for writes that read a past revision after
+   * they are applied, which a compaction would break.
+   */
   delayCompaction<Response>(write: Promise<Response>): Promise<Response> {
     this.#shared.writesBeforeCompaction.add(write);
     return write.finally(() => this.#shared.writesBeforeCompaction.delete(write));
   }
 
-  /** Call this before a compaction. Later writes get later revisions, so they are not awaited. */
+  /**
+   * Waits for the writes registered with `delayCompaction`. Call this before compacting. Writes
+   * that start later get higher revisions, so they are not awaited.
+   */
   async waitForWrites(): Promise<void> {
     await Promise.allSettled(this.#shared.writesBeforeCompaction);
   }
 
-  /** Returns the keys of the range at one revision, also if they need several pages. */
+  /**
+   * Returns the keys in the range at a single revision, even if reading them takes several pages.
+   */
   async list(
     range: KeyRange,
     {
@@ -288,7 +331,10 @@ export class EtcdStore {
     }
   }
 
-  /** Returns the function that reads the pages of one list or count. `revision`: the one that the client has asked for. */
+  /**
+   * Returns a function that reads the pages of one list or count. `revision` is the revision that
+   * the client asked for, or 0 for the current one.
+   */
   pageReader({
     revision,
     isStale,
@@ -302,7 +348,8 @@ export class EtcdStore {
     return async (operation) => {
       const reply = await this.request(operation, isStale, pin);
       if (reply.kind === "revision-unavailable") {
-        // Without a revision: that of the first page was compacted before the next one.
+        // If the client gave no revision, the first page's revision has since been compacted, so
+        // the list must restart. A stale read also restarts, at the leader.
         throw isStale || revision === 0 ? new OutdatedList() : await this.revisionError(revision);
       }
       if (reply.kind !== "listed" && reply.kind !== "counted") throw unexpected(reply);
@@ -312,7 +359,7 @@ export class EtcdStore {
     };
   }
 
-  /** Why a revision cannot be read. */
+  /** Returns the error for an unreadable revision, which is either in the future or compacted. */
   async revisionError(revision: number): Promise<EtcdError> {
     return etcdError(revision > (await this.currentRevision()) ? "futureRevision" : "compacted");
   }
@@ -321,7 +368,7 @@ export class EtcdStore {
     return (await this.revisions()).current;
   }
 
-  /** The current revision, and the lowest one that can be read. */
+  /** Returns the current revision and the oldest revision that can still be read. */
   async revisions(): Promise<{ readonly current: Revision; readonly compacted: Revision }> {
     const reply = await this.own.request(readRevisions);
     if (reply.kind !== "history") throw unexpected(reply);
@@ -329,7 +376,10 @@ export class EtcdStore {
     return { current: reply.revision, compacted: reply.compacted };
   }
 
-  /** Like `currentRevision`, but it can miss what was written in the last moment. Calls in quick succession share a read. */
+  /**
+   * Like `currentRevision`, but briefly cached, so that calls in quick succession share one read.
+   * The result may miss the most recent writes.
+   */
   recentRevision(): Promise<Revision> {
     const { now } = this.#client;
     if (this.#shared.recent === null || now >= this.#shared.recent.until) {
@@ -343,23 +393,27 @@ export class EtcdStore {
     return this.#shared.recent.revision;
   }
 
-  /** Earlier revisions than this one are known to be compacted. */
+  /** All revisions below this one are known to be compacted. */
   get compacted(): Revision {
     return this.#shared.compacted;
   }
 }
 
-/** An empty range, which needs no right. */
+/** An empty range, which any caller is permitted to read. */
 export const noKeys: KeyRange = { prefix: "", from: "\0", to: "\0" };
 
 export const unexpected = (reply: Reply): Error => new Error(`unexpected reply: ${reply.kind}`);
 
-/** The fields of a request that select keys. An empty range end selects one key, "\0" all keys from the first one on. */
+/**
+ * The request fields that select keys. An empty `rangeEnd` selects just `key`, and "\0" selects all
+ * keys from `key` onward.
+ */
 export type Keys = { readonly key: string; readonly rangeEnd: string };
 
 export function toKeyRange({ key, rangeEnd }: Keys): KeyRange {
   const to = rangeEnd === "" ? `${key}\0` : rangeEnd === "\0" ? "" : rangeEnd;
-  // Nothing is stored after the last key of this length.
+  // `from` is null if `key` sorts after every key that the store can hold, in which case the range
+  // is empty.
   const from = toBound(key);
   const end = toBound(to);
   if (from === null) return noKeys;
@@ -367,8 +421,9 @@ export function toKeyRange({ key, rangeEnd }: Keys): KeyRange {
 }
 
 /**
- * Returns a bound that the store accepts and that separates its keys in the same way: for a longer one, the next key of the maximum length.
- * Returns null if no such key can exist.
+ * Converts a range bound into an equivalent one that the store accepts. A bound that exceeds the
+ * maximum key length is rounded up to the next key within that length. Returns null if there is no
+ * such key.
  */
 function toBound(key: string): string | null {
   if (key.length <= storeLimits.keyBytesMax) return key;

@@ -1,6 +1,9 @@
 /**
- * Gives each call the store of its caller. The server only says who the caller claims to be: the nodes decide whether that matters,
- * and what it may do. So renewals, reads of lock queues and everything else that a store combines stay with one caller.
+ * Selects the `EtcdStore` for each call based on its credentials. The gateway only passes on who
+ * the caller claims to be. The nodes decide whether that matters and what the caller may do.
+ *
+ * Each caller has its own `EtcdStore`, so lease renewals, lock queue reads and other combined
+ * requests are never shared between callers.
  */
 import type { Socket } from "node:net";
 import type { TLSSocket } from "node:tls";
@@ -10,13 +13,16 @@ import { isUserName } from "../../../store/operations/user-commands.ts";
 import type { EtcdErrorName } from "../errors.ts";
 import type { EtcdServices } from "../services.ts";
 
-/** A token and a certificate for each user. */
+/** Maximum number of cached callers. It allows one token and one certificate per user. */
 const knownMax = 2 * accessLimits.principalsMax;
 
 export class Callers {
   readonly #own: EtcdServices;
   readonly #anonymous: EtcdServices;
-  /** As in etcd, a token that is not valid does no harm while authentication is disabled. */
+  /**
+   * Services for callers with an invalid token. As in etcd, an invalid token is ignored while
+   * authentication is disabled.
+   */
   readonly #withInvalidToken: EtcdServices;
   readonly #known = new Map<string, EtcdServices>();
 
@@ -26,7 +32,10 @@ export class Callers {
     this.#withInvalidToken = this.#create(anonymousCaller, "invalidToken");
   }
 
-  /** A token precedes the common name of a certificate, which is "" if there is none. */
+  /**
+   * Returns the services for the caller with these credentials. A token takes precedence over the
+   * client certificate's common name, which is "" if there is no certificate.
+   */
   servicesOf(token: string | null, commonName: string): EtcdServices {
     if (token === null)
       return commonName === ""
@@ -52,7 +61,10 @@ export class Callers {
 
 const commonNames = new WeakMap<Socket, string>();
 
-/** That of the client's certificate, if the server has verified one; otherwise "". Of several, Go takes the last. */
+/**
+ * Returns the common name of the client's verified certificate, or "" if there is none. If the
+ * certificate has several common names, the last one is used, as in Go.
+ */
 export function commonNameOf(connection: Socket): string {
   const socket = connection as TLSSocket;
   if (socket.authorized !== true) return "";

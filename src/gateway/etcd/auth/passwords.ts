@@ -1,4 +1,7 @@
-/** Hashes and checks passwords with bcrypt, as etcd does. That takes about 50 ms on another thread, so only a few run at a time. */
+/**
+ * Hashes and verifies passwords with bcrypt, like etcd. Each operation takes about 50 ms on another
+ * thread, so only a few run concurrently.
+ */
 import { encodeUtf8 } from "../../../base/bytes.ts";
 import { EtcdError, etcdError } from "../errors.ts";
 import { Semaphore } from "../keys/range-buffers.ts";
@@ -7,20 +10,28 @@ import { type Caller, throwIfCancelled } from "../keys/range-source.ts";
 export const passwordLimits = {
   runningMax: 2,
   waitingMax: 1000,
-  /** The limit of bcrypt. */
+  /** The maximum password length that bcrypt supports. */
   bytesMax: 72,
-  /** etcd's default, and the highest one in a hash that a client has made. Each step doubles the time. */
+  /**
+   * The bcrypt cost of new hashes, which is etcd's default. `costMax` is the highest cost accepted
+   * in a hash supplied by a client. Each increment doubles the hashing time.
+   */
   cost: 10,
   costMax: 14,
 } as const;
 
-/** The fields of a request that sets a password. `hashedPassword` is a hash of bcrypt, in base64. */
+/**
+ * The fields of a request that sets a password. `hashedPassword` is a base64-encoded bcrypt hash.
+ */
 export type NewPassword = { readonly password: string; readonly hashedPassword: string };
 
 export class Passwords {
   readonly #semaphore = new Semaphore(passwordLimits.runningMax);
 
-  /** Returns "" for an empty password, which matches nothing. */
+  /**
+   * Returns the bcrypt hash to store. If both fields are empty, returns "", which never matches any
+   * password.
+   */
   async hash({ password, hashedPassword }: NewPassword, caller: Caller): Promise<string> {
     if (password === "") return hashedPassword === "" ? "" : decodeHash(hashedPassword);
     if (encodeUtf8(password).length > passwordLimits.bytesMax)
@@ -33,7 +44,7 @@ export class Passwords {
 
   async matches(password: string, hash: string, caller: Caller): Promise<boolean> {
     if (password === "" || hash === "") return false;
-    // As in Go. Bun would hash a longer one first.
+    // Truncate to 72 bytes, as Go does. Bun would instead pre-hash a longer password.
     const bytes = encodeUtf8(password).subarray(0, passwordLimits.bytesMax);
     return this.#runLimited(caller, () => Bun.password.verify(bytes, hash).catch(() => false));
   }

@@ -1,4 +1,7 @@
-/** Whether the key of a server lets it serve. While authentication is enabled, only an operator key may act for etcd's users. */
+/**
+ * Checks that the gateway's own key allows it to serve clients. While authentication is enabled,
+ * only an operator key may act on behalf of etcd users.
+ */
 import { addMs } from "../../../base/ids.ts";
 import { explainDenial } from "../../../client/denial.ts";
 import type { Client, ClientTarget } from "../../../connection/client.ts";
@@ -13,7 +16,10 @@ const requestMs = 2000;
 const needsOperatorKey =
   "authentication is enabled, and the key of this server cannot act for users, so it refuses all of them: restart it with an operator key (`rusty-boat cluster client-secret --role operator`)";
 
-/** Returns why the server refuses all clients. null: it does not, or the cluster does not answer. */
+/**
+ * Returns a message if the gateway's key causes all client requests to be rejected. Returns null if
+ * the key is fine or the cluster does not respond.
+ */
 export async function findKeyProblem({ client, target }: KeyHolder): Promise<string | null> {
   if (target.keys.of("operator").length > 0) return null;
   const result = await client.request({
@@ -33,7 +39,10 @@ export async function findKeyProblem({ client, target }: KeyHolder): Promise<str
 
 const checkMs = 5000;
 
-/** Calls `warn` when a problem begins, also if it exists already. Returns a function that stops the checks. */
+/**
+ * Checks the key immediately and then periodically, and calls `warn` once for each new problem.
+ * Returns a function that stops the checks.
+ */
 export function watchServerKey(services: KeyHolder, warn: (problem: string) => void): () => void {
   let last: string | null = null;
   const check = async (): Promise<void> => {

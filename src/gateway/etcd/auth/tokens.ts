@@ -1,7 +1,12 @@
 /**
- * The tokens of etcd's Auth API: `CALLER.ISSUED.MAC`, with the etcd caller (store/access/user-table.ts) in base64url and the time of day in
- * seconds. The MAC is from the operator key, so every gateway of the cluster can verify it, and neither the log nor a backup is enough
- * to make one. The node checks the digest in the caller, so a token ends with its password.
+ * Issues and verifies the tokens of etcd's Auth API.
+ *
+ * A token has the form `CALLER.ISSUED.MAC`. CALLER identifies the etcd user
+ * (store/access/user-table.ts) in base64url, and ISSUED is a Unix time in seconds.
+ *
+ * The MAC uses the operator key, so every gateway of the cluster can verify a token, but access to
+ * the log or a backup is not enough to forge one. CALLER includes a password digest that the node
+ * checks, so changing the password invalidates the token.
  */
 import { encodeUtf8, toHex } from "../../../base/bytes.ts";
 import {
@@ -12,9 +17,15 @@ import {
 } from "../../../protocol/encryption.ts";
 
 export const tokenLimits = {
-  /** After it was issued, and at one gateway after its last use there. */
+  /**
+   * How long a token stays valid after it is issued. Each use extends this period on the gateway
+   * where the token was used.
+   */
   validMs: 60 * 60 * 1000,
-  /** A token in use is verified again after this time, because the secret can be replaced. */
+  /**
+   * How long a successful verification is cached. It is kept short because the cluster secret can
+   * be replaced.
+   */
   verifiedMs: 1000,
   knownMax: 50_000,
 } as const;
@@ -26,7 +37,7 @@ const macOf = ({ bytes }: RoleKey, body: string): string =>
 export class Tokens {
   readonly #keys: RoleKeys;
   readonly #unixMs: () => number;
-  /** The one that was verified last comes last. */
+  /** Cache of verified tokens, ordered from least to most recently verified. */
   readonly #known = new Map<string, { readonly caller: string; readonly verifiedAt: number }>();
 
   constructor(keys: RoleKeys, unixMs: () => number) {
@@ -43,7 +54,9 @@ export class Tokens {
     return `${body}.${macOf(this.#keys.of("operator")[0]!, body)}`;
   }
 
-  /** Returns the etcd caller, or null if the token is forged or has expired. */
+  /**
+   * Returns the caller that the token identifies, or null if the token is forged or has expired.
+   */
   verify(token: string): string | null {
     const now = this.#unixMs();
     const known = this.#known.get(token);

@@ -1,4 +1,7 @@
-/** Sends the operations on users and roles (store/operations/user-commands.ts), and turns their refusals into etcd's errors. */
+/**
+ * Sends user and role operations (store/operations/user-commands.ts) to the cluster, and converts
+ * rejections to etcd errors.
+ */
 
 import { accessLimits } from "../../../store/operations/access-commands.ts";
 import type { Operation } from "../../../store/operations/command.ts";
@@ -64,10 +67,16 @@ export async function queryUsers<Query extends UserQuery>(
 
 export type AuthStatus = Extract<UserAnswer, { kind: "status" }>;
 
-/** Maximum size of the range bounds in one query. A single range may exceed it. */
+/**
+ * Maximum total size of the range bounds in one query. A query with a single range may exceed it.
+ */
 const queryBytesMax = 64 << 10;
 
-/** Asks the leader whether the caller may read the ranges. The state is that of the first query. Throws if the caller is not valid. */
+/**
+ * Asks the leader for the auth status and whether the caller may read each range. If the ranges
+ * need several queries, the status comes from the first. Throws if the caller's credentials are
+ * invalid.
+ */
 export async function readStatus(
   store: EtcdStore,
   ranges: readonly KeyInterval[] = [],
@@ -90,8 +99,9 @@ export async function readStatus(
 }
 
 /**
- * Throws unless authentication is disabled, or the caller is a user, or root. Without a leader, the state of any node decides, so
- * that the members can be examined.
+ * If authentication is enabled, throws unless the caller is a valid user or root, as `needed`
+ * demands. Without a leader, the check uses any node's local state, so that operators can still
+ * inspect the members.
  */
 export async function checkCaller(store: EtcdStore, needed: "user" | "root"): Promise<void> {
   if (store.caller === null) return;

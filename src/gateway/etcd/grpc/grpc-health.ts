@@ -1,6 +1,7 @@
 /**
- * gRPC's health service: https://github.com/grpc/grpc/blob/master/doc/health-checking.md. As in etcd, it knows only the
- * service "", which is serving also without a quorum.
+ * The gRPC health service: https://github.com/grpc/grpc/blob/master/doc/health-checking.md.
+ *
+ * As in etcd, the only known service name is "", and it reports SERVING even without a quorum.
  */
 import { EtcdError } from "../errors.ts";
 import type { MemberView } from "../members.ts";
@@ -12,7 +13,7 @@ export const healthResponse = message({
   status: field(1, enumeration("UNKNOWN", "SERVING", "NOT_SERVING", "SERVICE_UNKNOWN")),
 });
 type HealthResponse = MessageOf<typeof healthResponse>;
-/** A map is encoded as a list of pairs. */
+/** The response to List. Protobuf encodes the `statuses` map as repeated key-value pairs. */
 export const healthListResponse = message({
   statuses: repeated(1, message({ key: field(1, text), value: field(2, healthResponse) })),
 });
@@ -26,7 +27,7 @@ export async function checkService(view: MemberView, service: string): Promise<H
   return responseFor(await view.isAlive());
 }
 
-/** Sends the status, and then each change, until `signal` is aborted. */
+/** Sends the current status and then every status change, until `signal` is aborted. */
 export async function watchService(
   view: MemberView,
   service: string,

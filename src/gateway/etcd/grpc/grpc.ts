@@ -1,7 +1,11 @@
 /**
- * gRPC on HTTP/2. Each message is preceded by u8 1 if it is compressed, and by its u32 length. The status follows the last one, as
- * trailers. Responses are not compressed. Malformed calls get the codes and texts of gRPC in Go, which etcd uses.
+ * The server side of gRPC over HTTP/2:
  * https://github.com/grpc/grpc/blob/master/doc/PROTOCOL-HTTP2.md
+ *
+ * Each message is prefixed with a u8 that is 1 if the message is compressed, and a u32 length. The
+ * status is sent as trailers after the last message. Responses are never compressed.
+ *
+ * Malformed calls get the same codes and error messages as in grpc-go, which etcd uses.
  */
 import type { Duplex } from "node:stream";
 import { gunzipSync } from "node:zlib";
@@ -31,18 +35,18 @@ import {
 } from "./http2.ts";
 import { NestingError } from "./protobuf.ts";
 
-/** As in etcd: the largest request, and room for what surrounds it. */
+/** Maximum size of a received message. As in etcd, it fits the largest request plus overhead. */
 const messageBytesMax = 2 << 20;
 const prefixBytes = 5;
 
 export type GrpcServerOptions = {
   readonly callers: Pick<Callers, "servicesOf">;
   readonly calls: OpenCalls;
-  /** That of the addresses in `member list`. */
+  /** The URL scheme of the client addresses that `member list` reports. */
   readonly scheme: "http" | "https";
 };
 
-/** Serves the calls of one connection. */
+/** Serves gRPC calls on one connection. */
 export const serveGrpc = (
   socket: Duplex,
   server: GrpcServerOptions,
@@ -105,7 +109,7 @@ const isGrpcType = (type: string): boolean =>
 
 const internal = (text: string): EtcdError => new EtcdError("internal", text);
 
-/** Ends the stream before a call begins. */
+/** Rejects a stream with an error, without starting a call. */
 function refuse(stream: Http2Stream, httpStatus: number, error: EtcdError): StreamHandler {
   const headers = { ...headerFields, ":status": `${httpStatus}`, ...acceptedEncodings };
   stream.end(concat([encodeHeaders(headers), encodeStatus(error)]));
@@ -121,7 +125,10 @@ function serveCall(
   calls.add(writer);
   const { receive, finish } = method.open(services, call, writer);
   const hasOneRequest = !method.hasManyResponses || !hasManyRequests(method);
-  /** A method with one response ignores what follows its request. */
+  /**
+   * Returns whether to read more requests. A unary method ignores everything after its first
+   * request.
+   */
   const isReading = (): boolean =>
     !writer.hasEnded && (method.hasManyResponses || writer.requests === "none");
   const onMessage = (message: Uint8Array): void => {
@@ -174,12 +181,18 @@ function decodeRequest(method: Method, message: Uint8Array): unknown {
   }
 }
 
-/** Collects the messages of a stream. The parts of a large one are joined once. */
+/**
+ * Reassembles gRPC messages from a stream's data. The chunks of a large message are concatenated
+ * only once, when all of them have arrived.
+ */
 class MessageReader {
   readonly #encoding: "identity" | "gzip";
   #parts: Uint8Array[] = [];
   #bytes = 0;
-  /** The next message, or its prefix, is complete at this number of bytes. */
+  /**
+   * Number of buffered bytes needed to complete the next message, or its prefix if the length is
+   * not known yet.
+   */
   #neededBytes = prefixBytes;
 
   constructor(encoding: "identity" | "gzip") {
@@ -196,7 +209,7 @@ class MessageReader {
     this.#bytes += bytes.length;
   }
 
-  /** Returns null if no message is complete. */
+  /** Returns the next message, or null if it has not fully arrived. */
   next(): Uint8Array | null {
     if (this.#bytes < this.#neededBytes) return null;
     if (this.#parts.length > 1) this.#parts = [concat(this.#parts)];
@@ -258,7 +271,8 @@ class GrpcWriter extends OpenCall implements ResponseWriter<unknown> {
     this.#stream.send(prefix);
     for (const piece of pieces) {
       if (this.hasEnded || this.call.cancelReason !== null) return;
-      // Frames are written at the end of a turn, and only then can the socket refuse more.
+      // Yield to the event loop. Frames are only flushed at the end of an iteration, so the socket
+      // cannot signal backpressure before then.
       if (this.#stream.send(piece)) await new Promise(setImmediate);
       else await this.#stream.drained();
     }
@@ -266,11 +280,15 @@ class GrpcWriter extends OpenCall implements ResponseWriter<unknown> {
 
   override interrupt(error: EtcdError): void {
     this.sendStatus(error);
-    // The status would wait behind the data.
+    // Reset a stream that is blocked by flow control, because the status would be stuck behind the
+    // unsent data.
     if (error.code === "deadlineExceeded") this.#stream.resetIfWaiting();
   }
 
-  /** A call without a response has one block of headers ("Trailers-Only"). Clients apply their retry policy only then. */
+  /**
+   * Sends the final status. If no response was sent, the headers and status go into a single block
+   * ("Trailers-Only"), because clients apply their retry policy only in that case.
+   */
   protected sendStatus(error: EtcdError | null): void {
     if (this.hasEnded) return;
     this.hasEnded = true;
@@ -279,7 +297,10 @@ class GrpcWriter extends OpenCall implements ResponseWriter<unknown> {
   }
 }
 
-/** The text may quote a request, and the headers must fit into one frame. */
+/**
+ * Maximum length of a status message. The message may quote the request, and the headers must fit
+ * into one frame.
+ */
 const statusTextCharactersMax = 1000;
 
 function encodeStatus({ code, message }: EtcdError): Uint8Array {

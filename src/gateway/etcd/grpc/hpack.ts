@@ -1,11 +1,14 @@
-/** HPACK, the compression of headers in HTTP/2 (RFC 7541). The encoder does not compress. */
+/**
+ * HPACK, the header compression of HTTP/2 (RFC 7541). The encoder writes plain literals and does
+ * not compress.
+ */
 import { toBinaryString } from "../../../base/bytes.ts";
 
 export class HpackError extends Error {}
 
 export type Header = readonly [name: string, value: string];
 
-/** RFC 7541, appendix A. */
+/** The static table from RFC 7541, appendix A. */
 const staticTable: readonly Header[] = (
   ":authority|:method=GET|:method=POST|:path=/|:path=/index.html|:scheme=http|:scheme=https|:status=200|:status=204|" +
   ":status=206|:status=304|:status=400|:status=404|:status=500|accept-charset|accept-encoding=gzip, deflate|" +
@@ -21,21 +24,24 @@ const staticTable: readonly Header[] = (
     return [name, value];
   });
 
-/** Default of SETTINGS_HEADER_TABLE_SIZE. */
+/** Maximum size of the dynamic table, which is the default of SETTINGS_HEADER_TABLE_SIZE. */
 const tableBytesMax = 4096;
-/** Size of an entry besides its name and value. */
+/** The overhead counted for each table entry, in addition to its name and value. */
 const entryBytes = 32;
 
-/** Decodes the headers of one connection, in the order in which they arrive. */
+/**
+ * Decodes the header blocks of one connection. The blocks must be decoded in the order in which
+ * they arrive.
+ */
 export class HeaderDecoder {
-  /** The newest entry first. */
+  /** The dynamic table, newest entry first. */
   readonly #table: Header[] = [];
   #tableBytes = 0;
   #tableBytesMax = tableBytesMax;
   #block: Uint8Array = new Uint8Array(0);
   #at = 0;
 
-  /** Throws an HpackError if the block is malformed. */
+  /** Decodes one header block. Throws an HpackError if it is malformed. */
   decode(block: Uint8Array): readonly Header[] {
     this.#block = block;
     this.#at = 0;
@@ -57,7 +63,10 @@ export class HeaderDecoder {
     return entry;
   }
 
-  /** The name is an index, or 0 and a text. */
+  /**
+   * Reads a literal header field. The name is given either as a table index, or as 0 followed by a
+   * string.
+   */
   #readLiteral(prefixBits: number): Header {
     const index = this.#readInteger(prefixBits);
     const name = index === 0 ? this.#readText() : this.#entryAt(index)[0];
@@ -81,7 +90,7 @@ export class HeaderDecoder {
     while (this.#tableBytes > this.#tableBytesMax) this.#tableBytes -= sizeOf(this.#table.pop()!);
   }
 
-  /** RFC 7541, section 5.1. */
+  /** Reads a prefixed integer (RFC 7541, section 5.1). */
   #readInteger(prefixBits: number): number {
     const prefixMax = (1 << prefixBits) - 1;
     let value = this.#readByte() & prefixMax;
@@ -113,12 +122,16 @@ export class HeaderDecoder {
   }
 }
 
-/** The size of a decoded header, in the table and for the limit of a request. */
+/**
+ * Returns the size of a decoded header, as counted toward the table size and the request's header
+ * limit.
+ */
 export const sizeOf = (header: Header): number => header[0].length + header[1].length + entryBytes;
 
 /**
- * RFC 7541, appendix B: the length of the code of each byte, as a letter; `a` is 5 bits. Codes of the same length are consecutive, in the
- * order of the bytes, so the lengths determine them.
+ * The length of each byte's Huffman code (RFC 7541, appendix B), written as a letter: `a` is 5
+ * bits, `b` is 6, and so on. Codes of the same length are assigned consecutively in byte order, so
+ * the lengths are enough to rebuild the codes.
  */
 const codeLengths =
   "isxxxxxxxtzxxzxxxxxxxxzxxxxxxxxxbffhibdgffdgdbbbaaabbbbbbbcdkbhf" +
@@ -126,7 +139,7 @@ const codeLengths =
   "prpprrrsrssssststtrstssssqrsrsstrqprrssqsrrtqrssqqrqsrssprrrsrrs" +
   "vvporsruvvvwwvtuoqvwwvwtqqvvxwwwptpqrqqsrruuttvsvwvvwwwwwxwwwwwv";
 
-/** Bytes by length and code: `2 ** length + code`. */
+/** Maps each Huffman code to its character. The key is `2 ** length + code`. */
 const huffmanCodes: ReadonlyMap<number, string> = (() => {
   const codes = new Map<number, string>();
   let code = 0;
@@ -143,7 +156,7 @@ const huffmanCodes: ReadonlyMap<number, string> = (() => {
 
 function decodeHuffman(bytes: Uint8Array): string {
   let text = "";
-  /** The bits of the current code, after a 1. */
+  /** The bits of the current code so far, preceded by a 1 bit that marks their length. */
   let prefixed = 1;
   for (const byte of bytes) {
     for (let bit = 7; bit >= 0; bit--) {
@@ -155,7 +168,7 @@ function decodeHuffman(bytes: Uint8Array): string {
     }
     if (prefixed >= 2 ** 31) throw new HpackError("a text has an invalid code");
   }
-  // The rest is less than a byte of ones.
+  // Any leftover bits are padding, which must be all ones and shorter than a byte.
   if (prefixed >= 0x100 || (prefixed & (prefixed + 1)) !== 0)
     throw new HpackError("a text has invalid padding");
   return text;

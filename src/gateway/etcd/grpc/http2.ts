@@ -1,8 +1,9 @@
 /**
- * The server side of HTTP/2 (RFC 9113), as far as gRPC needs it. `node:http2` would do the same; it took more than half of the gateway's
- * time (docs/performance.md). The frames of one turn of the event loop are written together.
+ * The server side of HTTP/2 (RFC 9113), limited to what gRPC needs. `node:http2` could do the job,
+ * but in measurements it took more than half of the gateway's time. All frames produced in one
+ * event loop iteration are written together.
  *
- * FRAME: u24 length of the payload, u8 type, u8 flags, u32 stream, payload.
+ * Frame layout: u24 payload length, u8 type, u8 flags, u32 stream ID, payload.
  */
 import type { Duplex } from "node:stream";
 import { concat, emptyBytes, encodeUtf8, sliceForReading } from "../../../base/bytes.ts";
@@ -48,19 +49,29 @@ const frameBytesMax = 1 << 14;
 const defaultWindow = 65_535;
 const windowMax = 2 ** 31 - 1;
 const limits = {
-  /** How much a client may send before the server has read it, in a stream and in all of them. */
+  /** The flow-control window that clients get, both per stream and for the whole connection. */
   windowBytes: 4 << 20,
-  /** Of one request, decoded. A byte can refer to a header of 4 KiB. */
+  /**
+   * Maximum size of a request's decoded headers. The decoded size needs its own limit, because one
+   * encoded byte can refer to a 4 KiB header.
+   */
   headerBytesMax: 64 << 10,
-  /** Beyond this, encoded headers end the connection. Below, they end only their stream. */
+  /**
+   * Maximum size of an encoded header block. A larger block closes the connection, whereas
+   * exceeding `headerBytesMax` only resets the stream.
+   */
   headerBlockBytesMax: 256 << 10,
   streamsMax: 10_000,
   /**
-   * The answer to a ping waits this long. To estimate the bandwidth, gRPC in Go sends a ping after each response, unless the previous
-   * one is unanswered. Prompt answers would double the number of its writes.
+   * Delay before acknowledging a ping. To estimate bandwidth, grpc-go sends a ping after each
+   * response unless its previous ping is still unanswered. Acknowledging immediately would double
+   * its number of writes.
    */
   pingDelayMs: 50,
-  /** A connection that ends in order waits this long for the answer to its ping, and for the client to close it. */
+  /**
+   * During a graceful shutdown, how long to wait for the client to acknowledge our ping. `lingerMs`
+   * is how long to then wait for it to close the connection.
+   */
   goAwayPingMs: 1000,
   lingerMs: 250,
 } as const;
@@ -89,12 +100,15 @@ type OpenBlock = {
   bytes: number;
 };
 
-/** What a stream reports. */
+/** Callbacks for the events of one stream. */
 export type StreamHandler = {
   onData(bytes: Uint8Array): void;
-  /** The client sends nothing more. */
+  /** Called when the client has finished sending. */
   onEnd(): void;
-  /** The client does not want the rest, or the connection was lost. Not called after `end`. */
+  /**
+   * Called when the stream is reset or the connection is lost. Not called once the stream has ended
+   * normally.
+   */
   onCancel(): void;
 };
 
@@ -107,20 +121,29 @@ export class Http2Connection {
   #hasPreface = false;
   #lastStream = 0;
   #validHeaders: Headers = [];
-  /** A block of headers whose continuation has not arrived. */
+  /** A header block that is still waiting for CONTINUATION frames. */
   #openBlock: OpenBlock | null = null;
-  /** A window of all streams has changed. They continue once, after all frames that have arrived. */
+  /**
+   * Set when the connection window or the initial stream window has changed. The streams are then
+   * resumed once, after all received frames have been processed.
+   */
   #hasNewWindow = false;
   #unacknowledgedBytes = 0;
   #output: Frame[] = [];
   #isFlushScheduled = false;
   #hasDelayedPing = false;
-  /** "announced": the client knows that the connection ends. "draining": it knows which streams are served. */
+  /**
+   * Progress of a graceful shutdown. It is "announced" after the first GOAWAY, and "draining" after
+   * the second, which names the last stream that will be served.
+   */
   #phase: "open" | "announced" | "draining" = "open";
-  /** Later streams are ignored. */
+  /** Streams with a higher ID than this are ignored. */
   #lastServedStream = windowMax;
   #isClosed = false;
-  /** What the client has added to the initial window, less what was sent. */
+  /**
+   * The client's window updates minus the bytes sent, so that the send window is
+   * `defaultWindow + credit`.
+   */
   credit = 0;
   initialStreamWindow = defaultWindow;
 
@@ -147,12 +170,12 @@ export class Http2Connection {
     socket.on("close", () => this.#close());
   }
 
-  /** How much the client accepts. */
+  /** Number of bytes that connection-level flow control currently allows us to send. */
   get window(): number {
     return defaultWindow + this.credit;
   }
 
-  /** Whether the socket has sent nearly everything. */
+  /** False while the socket's write buffer is full. */
   get canWrite(): boolean {
     return !this.#socket.writableNeedDrain;
   }
@@ -169,7 +192,10 @@ export class Http2Connection {
     setImmediate(() => this.#flush());
   }
 
-  /** Delays one answer at a time, so that a client cannot make the server collect them. */
+  /**
+   * Acknowledges a ping. Only one acknowledgment is delayed at a time, so that a client cannot make
+   * them pile up.
+   */
   #answerPing(payload: Uint8Array): void {
     const answer = () => this.writeFrame(frameTypes.ping, flags.acknowledged, 0, payload);
     if (this.#hasDelayedPing) return answer();
@@ -186,8 +212,11 @@ export class Http2Connection {
   }
 
   /**
-   * Ends the connection after its streams (RFC 9113, section 6.8). The first GOAWAY stops the client from opening streams. Those that
-   * are on their way arrive before the answer to the ping, and are served. The client may repeat any that the second one excludes.
+   * Shuts the connection down gracefully, letting its streams finish (RFC 9113, section 6.8).
+   *
+   * The first GOAWAY tells the client to stop opening streams, and is followed by a ping. Streams
+   * that were already in flight arrive before the ping's acknowledgment and are served. The second
+   * GOAWAY names the last served stream, and the client may safely retry any later ones.
    */
   drain(): void {
     if (this.#phase !== "open") return;
@@ -229,11 +258,15 @@ export class Http2Connection {
     this.#isFlushScheduled = false;
     if (this.#isClosed) return;
     if (this.#phase === "draining" && this.#streams.size === 0) return this.#end(output);
-    // A client that does not read is not read either, because every request would need more memory.
+    // Stop reading from a client that is not reading its responses, because each new request would
+    // use more memory.
     if (output.length > 0 && !this.#socket.write(encodeFrames(output))) this.#socket.pause();
   }
 
-  /** Reads on for a moment: unread bytes would make the kernel reset the connection, and the client could lose the last responses. */
+  /**
+   * Writes the last frames and closes the socket. It keeps reading briefly, because unread data
+   * would make the kernel reset the connection, and the client could lose the last responses.
+   */
   #end(output: readonly Frame[]): void {
     const socket = this.#socket;
     this.#isClosed = true;
@@ -251,7 +284,10 @@ export class Http2Connection {
     this.#socket.destroy();
   }
 
-  /** The connection itself receives what arrives after its creation. */
+  /**
+   * Processes incoming bytes. The connection subscribes to the socket itself, so callers only need
+   * this for data that was read before the connection was created.
+   */
   receive(bytes: Uint8Array): void {
     if (this.#isClosed) return;
     this.#received =
@@ -270,7 +306,7 @@ export class Http2Connection {
     }
   }
 
-  /** Tells the client why the connection ends. */
+  /** Sends a GOAWAY with the error and closes the connection. */
   #fail(code: number, { message }: Error): void {
     if (this.#isClosed) return;
     this.#writeGoAway(Math.min(this.#lastStream, this.#lastServedStream), code, message);
@@ -355,7 +391,8 @@ export class Http2Connection {
       this.#unacknowledgedBytes = 0;
     }
     const stream = this.#streams.get(id);
-    // The client would take a reset for a failure, and not repeat the request.
+    // Ignore streams beyond the GOAWAY limit. The client would treat a reset as a failure and would
+    // not retry the request.
     if (id > this.#lastServedStream) return;
     if (stream === undefined) return this.reset(id, errors.streamClosed);
     if (stream.hasClientEnded) return stream.reset(errors.streamClosed);
@@ -386,12 +423,13 @@ export class Http2Connection {
   }
 
   #onBlock(id: number, frameFlags: number, block: Uint8Array): void {
-    // Also the headers of refused streams change the table.
+    // Always decode the block, because even the headers of a rejected stream update the HPACK
+    // table.
     const headers = this.#headers.decode(block);
     const hasEnded = (frameFlags & flags.endStream) !== 0;
     const open = this.#streams.get(id);
     if (open !== undefined) {
-      // Trailers of the client.
+      // A second header block on an open stream must be the client's trailers.
       if (!hasEnded || open.hasClientEnded)
         throw new Http2Error(errors.protocol, "headers arrived twice");
       return open.receiveEnd();
@@ -458,10 +496,13 @@ export class Http2Stream {
   readonly #id: number;
   handler: StreamHandler | null = null;
   hasClientEnded = false;
-  /** As that of the connection. So a new initial window changes no stream. */
+  /**
+   * The client's window updates minus the bytes sent. It is relative to the initial window, so
+   * changing that setting does not require updating each stream.
+   */
   credit = 0;
   #unacknowledgedBytes = 0;
-  /** Data that waits for the window, and after it the trailers. */
+  /** Data waiting for flow-control capacity. The trailers are sent after it. */
   #waiting: Uint8Array[] = [];
   #trailers: Uint8Array | null = null;
   #onDrained: (() => void)[] = [];
@@ -473,12 +514,15 @@ export class Http2Stream {
     this.#id = id;
   }
 
-  /** How much the client accepts. */
+  /** Number of bytes that stream-level flow control currently allows us to send. */
   get window(): number {
     return this.#connection.initialStreamWindow + this.credit;
   }
 
-  /** Returns by how much to enlarge the window of the client. */
+  /**
+   * Passes received data to the handler. Returns the increment to send in a WINDOW_UPDATE, or 0 if
+   * no update is needed yet.
+   */
   receive(data: Uint8Array, frameBytes: number): number {
     this.handler?.onData(data);
     this.#unacknowledgedBytes += frameBytes;
@@ -497,14 +541,20 @@ export class Http2Stream {
     return this.#hasHeaders;
   }
 
-  /** `headers` is encoded (hpack.ts). */
+  /**
+   * Sends the response headers, unless they were already sent. `headers` must be HPACK-encoded
+   * (hpack.ts).
+   */
   sendHeaders(headers: Uint8Array): void {
     if (this.#isClosed || this.#hasHeaders) return;
     this.#hasHeaders = true;
     this.#connection.writeFrame(frameTypes.headers, flags.endHeaders, this.#id, headers);
   }
 
-  /** Returns false if the client does not accept more at the moment (`drained`). */
+  /**
+   * Queues data for sending. Returns false if the caller should wait for `drained` before sending
+   * more.
+   */
   send(data: Uint8Array): boolean {
     if (this.#isClosed) return true;
     this.#waiting.push(data);
@@ -512,18 +562,24 @@ export class Http2Stream {
     return this.#waiting.length === 0 && this.#connection.canWrite;
   }
 
-  /** Resolves when the client accepts more, or has gone. */
+  /** Resolves when more data can be sent or the stream has closed. */
   drained(): Promise<void> {
     return new Promise((resolve) => this.#onDrained.push(resolve));
   }
 
-  /** Ends the stream after the data. `trailers` is encoded (hpack.ts). */
+  /**
+   * Sends the trailers and ends the stream once all queued data is sent. `trailers` must be
+   * HPACK-encoded (hpack.ts).
+   */
   end(trailers: Uint8Array): void {
     this.#trailers = trailers;
     this.continue();
   }
 
-  /** Sends as much of the waiting data as the client accepts. */
+  /**
+   * Sends as much of the queued data as flow control allows, followed by the trailers if the stream
+   * has ended.
+   */
   continue(): void {
     if (this.#isClosed) return;
     const connection = this.#connection;
@@ -542,14 +598,15 @@ export class Http2Stream {
     if (this.#trailers === null) return;
     const endFlags = flags.endHeaders | flags.endStream;
     connection.writeFrame(frameTypes.headers, endFlags, this.#id, this.#trailers);
-    // The client has not finished, but what it sends is not read any more (RFC 9113, section 8.1).
+    // The response is complete, so tell a client that is still sending to stop (RFC 9113, section
+    // 8.1).
     if (!this.hasClientEnded) connection.reset(this.#id, errors.none);
     this.#isClosed = true;
     this.#wake();
     connection.remove(this.#id);
   }
 
-  /** Drops the data that the client has not accepted yet, if there is any, and with it the stream. */
+  /** Resets the stream if it has data that is blocked by flow control, discarding that data. */
   resetIfWaiting(): void {
     if (this.#waiting.length > 0) this.reset(errors.cancel);
   }
@@ -561,7 +618,7 @@ export class Http2Stream {
     this.#connection.remove(this.#id);
   }
 
-  /** The client does not read the stream any more. */
+  /** Closes the stream locally, discards its queued data, and notifies the handler. */
   cancel(): void {
     if (this.#isClosed) return;
     this.#isClosed = true;
@@ -578,7 +635,7 @@ export class Http2Stream {
   }
 }
 
-/** Each has a bit in a set of those that a request contains. */
+/** The valid request pseudo-headers, each with its bit in a mask of the headers seen so far. */
 const pseudoHeaders: ReadonlyMap<string, number> = new Map([
   [":method", 1],
   [":scheme", 2],
@@ -586,7 +643,7 @@ const pseudoHeaders: ReadonlyMap<string, number> = new Map([
   [":authority", 8],
 ]);
 const requiredPseudoHeaders = 1 | 2 | 4;
-/** They concern one connection, so HTTP/2 does not permit them. */
+/** Connection-specific headers, which HTTP/2 forbids. */
 const connectionHeaders: ReadonlySet<string> = new Set([
   "connection",
   "keep-alive",
@@ -601,11 +658,16 @@ function decodedBytes(headers: Headers): number {
   return bytes;
 }
 
-/** RFC 9113, section 8.2 and 8.3. `earlier`: those of a valid request. Most headers are the same entries of the table again. */
+/**
+ * Validates a request's headers (RFC 9113, sections 8.2 and 8.3). `earlier` are the headers of a
+ * previous valid request. Most requests start with the same HPACK table entries, which do not need
+ * to be checked again.
+ */
 function areRequestHeaders(headers: Headers, earlier: Headers): boolean {
   let from = 0;
   while (from < headers.length && headers[from] === earlier[from]) from += 1;
-  // After a regular header, all pseudo-headers have been checked.
+  // If the shared prefix includes a regular header, it also includes all pseudo-headers, which are
+  // therefore valid.
   let hasRegular = from > 0 && headers[from - 1]![0][0] !== ":";
   let seen = hasRegular ? requiredPseudoHeaders : 0;
   for (let at = hasRegular ? from : 0; at < headers.length; at++) {

@@ -1,19 +1,28 @@
 /**
- * Protocol Buffers: messages are declared as values, from which their types and the JSON mapping follow. `protobufjs` compiles the
- * binary encoding of a message at its first use.
+ * Protocol Buffers support. Messages are declared as values, and their TypeScript types and JSON
+ * mapping are derived from the declarations. `protobufjs` compiles each message's binary codec on
+ * first use.
  *
+ * ```
  *     const point = message({ x: field(1, int64), label: field(2, text) });
  *     type Point = MessageOf<typeof point>;    // { x: number; label: string }
+ * ```
  *
- * Differences to generated code: 64-bit integers are numbers, so those beyond 2^53 are rounded (except for lease-ids.ts), and unknown fields are dropped.
- * https://protobuf.dev/programming-guides/encoding, https://protobuf.dev/programming-guides/json
+ * Unlike in generated code, unknown fields are dropped, and 64-bit integers are plain numbers, so
+ * values beyond 2^53 are rounded. lease-ids.ts has an exact type for IDs.
+ *
+ * See https://protobuf.dev/programming-guides/encoding and
+ * https://protobuf.dev/programming-guides/json.
  */
 import protobuf from "protobufjs/light.js";
 import { emptyBytes, fromBinaryString, toBinaryString } from "../../../base/bytes.ts";
 
 export class DecodeError extends Error {}
 
-/** Messages in messages. A transaction of 128 nested ones is valid, and each takes two levels. */
+/**
+ * Maximum nesting depth of messages. Transactions can validly nest 128 deep, and each one takes two
+ * levels.
+ */
 export const depthMax = 300;
 
 export class NestingError extends DecodeError {
@@ -22,18 +31,21 @@ export class NestingError extends DecodeError {
   }
 }
 
-/** "Wire" is the form in which `protobufjs` takes and returns a value. */
+/**
+ * Describes how to convert values of one field type. "Wire" refers to the representation that
+ * `protobufjs` accepts and returns.
+ */
 export type FieldType<Value> = {
-  /** The type in a .proto file. */
+  /** The type's name in a .proto file. */
   readonly protoType: string;
-  /** The value of a field that is not sent. */
+  /** The default value, used when the field is absent. */
   readonly missing: Value;
   isMissing(value: Value): boolean;
   fromWire(wire: unknown): Value;
-  /** Null if `protobufjs` takes the value as it is. */
+  /** Converts a value for `protobufjs`. Null if no conversion is needed. */
   toWire: ((value: never) => unknown) | null;
   toJson(value: Value): unknown;
-  /** Throws a DecodeError. */
+  /** Converts a JSON value. Throws a DecodeError if it is invalid. */
   fromJson(json: unknown): Value;
 };
 
@@ -48,12 +60,15 @@ type ValueOf<F> = F extends Field<infer Value> ? Value : never;
 
 export type Message<Value> = FieldType<Value | null> & {
   decode(bytes: Uint8Array): Value;
-  /** The message begins after `prefixBytes` bytes, which the caller must overwrite. */
+  /** Encodes a message, reserving `prefixBytes` bytes in front of it for the caller to fill in. */
   encode(value: Value, prefixBytes?: number): Uint8Array;
-  /** Field names are those of the .proto file. Missing fields are left out. */
+  /**
+   * Converts a message to JSON, using the field names of the .proto file. Fields with their default
+   * value are omitted.
+   */
   messageToJson(value: Value): unknown;
   messageFromJson(json: unknown): Value;
-  /** Returns the message with these fields. */
+  /** Creates a message with the given fields, and default values for all others. */
   create(fields: Partial<Value>): Value;
 };
 
@@ -71,7 +86,7 @@ export const repeated = <Value>(
 ): Field<readonly NonNullable<Value>[]> =>
   ({ number, type, isRepeated: true }) as unknown as Field<readonly NonNullable<Value>[]>;
 
-/** A field whose type is declared later. */
+/** Declares a field whose type is resolved lazily, so that messages can be recursive. */
 export const recursiveField = <Value>(
   number: number,
   declare: () => FieldType<Value>,
@@ -85,12 +100,18 @@ export const recursiveField = <Value>(
 
 protobuf.Reader.recursionLimit = protobuf.util.recursionLimit = depthMax;
 
-/** All messages. `protobufjs` finds the type of a field by its name in here. */
+/** The registry of all messages, in which `protobufjs` looks up field types by name. */
 const schema = new protobuf.Root();
-/** One for each message. They are added to `schema` at the first use, because a message can contain itself. */
+/**
+ * A deferred declaration for each message. They are added to `schema` on first use, because
+ * messages can be recursive.
+ */
 const declarations: (() => protobuf.Type)[] = [];
 
-/** Returns copies of bytes: a value may live longer than the buffer of the connection, and a view of a small array is slow to create. */
+/**
+ * A reader that copies `bytes` fields instead of returning views. A value may outlive the
+ * connection's buffer, and creating a view of a small array is slow.
+ */
 class Reader extends protobuf.Reader {
   override discardUnknown = false;
 
@@ -99,17 +120,20 @@ class Reader extends protobuf.Reader {
   }
 }
 
-/** A larger buffer is not kept. */
+/** The shared writer releases its buffer if it has grown beyond this size. */
 const keptBytesMax = 1 << 20;
 
 class Writer extends protobuf.Writer {
-  /** Also after an error in the middle of a message. */
+  /** Resets the writer, even if an error left it in the middle of a message. */
   clear(): void {
     if (this.buf.length > keptBytesMax) this.buf = new Uint8Array(Writer.initialBufferSize);
     while (this.pos > 0) this.reset();
   }
 
-  /** Also takes a binary string, so that the keys of a large response need not be converted first. */
+  /**
+   * Writes a `bytes` field. It also accepts a binary string, so that the keys of a large response
+   * do not have to be converted first.
+   */
   override bytes(value: Uint8Array | string): protobuf.Writer {
     if (typeof value !== "string") return super.bytes(value);
     return /[\x80-\xff]/.test(value) ? super.bytes(fromBinaryString(value)) : super.string(value);
@@ -118,7 +142,7 @@ class Writer extends protobuf.Writer {
 
 const writer = new Writer();
 
-// Types of fields
+// Field types
 
 export const int64: FieldType<number> = {
   protoType: "int64",
@@ -150,7 +174,10 @@ export const bool: FieldType<boolean> = {
   },
 };
 
-/** Padding is optional. `Buffer.from` would drop a single character at the end. */
+/**
+ * Validates base64, with optional padding. The length is checked because `Buffer.from` would
+ * silently drop a lone trailing character.
+ */
 const isBase64 = (json: string): boolean =>
   /^[\w+/-]*={0,2}$/.test(json) &&
   (json.endsWith("=") ? json.length % 4 === 0 : json.length % 4 !== 1);
@@ -173,7 +200,7 @@ export const bytes: FieldType<Uint8Array> = {
   fromJson: fromBase64,
 };
 
-/** Bytes as a binary string (base/bytes.ts). */
+/** A `bytes` field that is represented as a binary string (base/bytes.ts). */
 export const binaryString: FieldType<string> = {
   protoType: "bytes",
   missing: "",
@@ -195,7 +222,7 @@ export const text: FieldType<string> = {
   },
 };
 
-/** The names are those of the numbers from 0. Another number is read as null. */
+/** Declares an enum whose names are numbered from 0. An unknown number decodes to null. */
 export const enumeration = <Name extends string>(
   ...names: readonly Name[]
 ): FieldType<Name | null> => ({
@@ -207,14 +234,14 @@ export const enumeration = <Name extends string>(
   toJson: (value) => value,
   fromJson: (json) => {
     if (typeof json === "number") return names[json] ?? null;
-    // As in etcd, an unknown name is ignored.
+    // As in etcd, an unknown name is treated as the default value.
     return names.find((one) => one === json) ?? names[0]!;
   },
 });
 
 /**
- * As a field, a message is null if it is missing. In the .proto file, the names of its fields are in snake case, or as they are
- * declared here.
+ * Declares a message. When it is used as a field of another message, it is null if absent. `names`
+ * says whether the .proto file spells the field names in snake case or exactly as declared.
  */
 export function message<F extends Fields>(
   fields: F,
@@ -231,7 +258,10 @@ export function message<F extends Fields>(
     ]),
   );
   let emptyMessage: Value | undefined;
-  /** Not before the first use, because a message can contain itself. */
+  /**
+   * Returns the message with all default values. It is built lazily, because messages can be
+   * recursive.
+   */
   const empty = (): Value => {
     emptyMessage ??= Object.fromEntries(
       entries.map(([name, { type, isRepeated }]) => [name, isRepeated ? [] : type.missing]),
@@ -326,7 +356,8 @@ function compileMessage(name: string, entries: Entries, empty: Values): Compiled
   return {
     type,
     fromWire(wire) {
-      // `protobufjs` takes a field that was sent with another type for an unknown one.
+      // `protobufjs` treats a known field with the wrong wire type as an unknown field, but it
+      // should be an error.
       for (const unknown of (wire["$unknowns"] ?? []) as Uint8Array[]) {
         if (new protobuf.Reader(unknown).uint32() >>> 3 in type.fieldsById)
           throw new DecodeError("a field has another type");

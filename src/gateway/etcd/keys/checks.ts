@@ -1,4 +1,7 @@
-/** Checks the requests of etcd's KV service, in etcd's order, so that an invalid request gets the same error. */
+/**
+ * Validates KV service requests. The checks run in the same order as in etcd, so that an invalid
+ * request gets the same error.
+ */
 
 import type { KeyRange } from "../../../store/operations/command.ts";
 import { isInRange } from "../../../store/operations/command.ts";
@@ -7,7 +10,10 @@ import type { Message } from "../grpc/protobuf.ts";
 import type { PutRequest, RangeRequest, RequestOp, TxnRequest } from "../messages.ts";
 import { type Keys, toKeyRange } from "../store.ts";
 
-/** Comparisons or operations in a branch of a transaction, together with those around it. */
+/**
+ * Maximum number of comparisons, or of operations per branch, in a transaction. For a nested
+ * transaction, those of the enclosing transactions count too.
+ */
 export const operationsMax = 128;
 
 export function checkKey(key: string): void {
@@ -25,10 +31,16 @@ export function checkPut({ key, value, lease, ignoreValue, ignoreLease }: PutReq
   if (ignoreLease && lease !== 0) throw etcdError("leaseProvided");
 }
 
-/** etcd's `--max-request-bytes`, less what it adds to a request for its log. */
+/**
+ * Maximum size of a write request: etcd's default `--max-request-bytes`, minus the overhead that
+ * etcd adds for its log.
+ */
 const writeBytesMax = (3 << 19) - 17;
 
-/** `contentBytes`: about the size of the keys and values. Only a request near the limit is encoded. */
+/**
+ * Throws if a write request is too large. `contentBytes` is the approximate size of its keys and
+ * values, which avoids encoding the request unless it is near the limit.
+ */
 export function checkSize<Request>(
   type: Message<Request>,
   request: Request,
@@ -38,7 +50,10 @@ export function checkSize<Request>(
     throw etcdError("requestTooLarge");
 }
 
-/** With 32 bytes for each part. */
+/**
+ * Estimates the size of a transaction as its keys and values, plus 32 bytes per comparison and
+ * operation.
+ */
 export const contentBytesOf = ({ compare, success, failure }: TxnRequest): number =>
   compare.reduce((sum, one) => sum + 32 + keyBytes(one) + one.value.length, 0) +
   [...success, ...failure].reduce((sum, one) => sum + 32 + operationBytes(one), 0);
@@ -74,7 +89,10 @@ export function checkTxn({ compare, success, failure }: TxnRequest, max: number)
 
 type Writes = { readonly puts: readonly string[]; readonly deletes: readonly KeyRange[] };
 
-/** Returns the keys that the operations write. Throws if one of them is written twice, or written and deleted. */
+/**
+ * Returns the keys and ranges that the operations write. Throws if a key is put twice, or both put
+ * and deleted.
+ */
 export function checkWrites(operations: readonly RequestOp[]): Writes {
   const puts = new Set<string>();
   const deletes: KeyRange[] = [];

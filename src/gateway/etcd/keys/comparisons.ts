@@ -1,4 +1,4 @@
-/** Translates a comparison of etcd's Txn to a condition of the store. */
+/** Translates a comparison in an etcd Txn into a store condition. */
 import { unreachable } from "../../../base/assert.ts";
 import { idLimits, isUint48 } from "../../../base/ids.ts";
 import { type Compare as Condition, storeLimits } from "../../../store/operations/command.ts";
@@ -22,14 +22,16 @@ export function toCondition(compare: Compare): Condition {
   const relation = relations[result];
   const withNumber = (field: NumberCondition["field"], operand: number): NumberCondition => {
     if (isUint48(operand)) return { kind: "number", field, keys, relation, operand };
-    // The store has no such number, so the result is the same for all keys: `x > -1` holds, as does `x < uint48Max`.
+    // The operand is outside the store's range, so every key gives the same result. Use an
+    // equivalent comparison that is in range: `x > -1` becomes `x < uint48Max`.
     const outside = operand < 0 ? mirrored[relation] : relation;
     return { kind: "number", field, keys, relation: outside, operand: idLimits.uint48Max };
   };
   switch (target) {
     case "VALUE": {
       const condition = { kind: "value", keys, relation, value: compare.value } as const;
-      // Without a key, no comparison with a value is true. In the store, only this one is.
+      // In etcd, every value comparison is false if the key is missing. In the store, "!=" would be
+      // true, so it also has to check that the key exists.
       return relation === "!="
         ? { kind: "and", operands: [{ kind: "exists", keys }, condition] }
         : condition;

@@ -1,7 +1,13 @@
-/** Asks the store to keep its history for a time, until it has agreed. That needs a leader, and feature level 2. */
+/**
+ * Asks the store to retain its history for `keptHistoryMs`, and retries until that succeeds. The
+ * request needs a leader and feature level 2.
+ */
 import type { EtcdStore } from "../store.ts";
 
-/** Every five minutes, Kubernetes compacts the revisions that are older than five minutes. */
+/**
+ * How long to retain history. It suits Kubernetes, which every five minutes compacts the revisions
+ * that are more than five minutes old.
+ */
 export const keptHistoryMs = 10 * 60 * 1000;
 
 const retryMs = { min: 100, max: 10_000 } as const;
@@ -16,7 +22,7 @@ export class HistoryKeeper {
     this.#ask(retryMs.min);
   }
 
-  /** The new store does not know of the request. */
+  /** Sends the request again, because a new store does not inherit the setting. */
   onStoreReplaced(): void {
     this.#ask(retryMs.min);
   }

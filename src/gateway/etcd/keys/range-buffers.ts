@@ -1,19 +1,25 @@
 /**
- * Bounds the memory that large ranges take. A response of gRPC begins with its length, and must show one revision however slow the
- * client is. So it is collected completely before it is sent: in memory that all ranges share, and beyond that in a temporary file.
+ * Bounds the memory used by large Range requests.
+ *
+ * A gRPC response starts with its length, and it must reflect a single revision no matter how
+ * slowly the client reads. So the whole response is buffered before it is sent. All ranges share
+ * one memory budget, and spill to temporary files when it is used up.
  */
 import { Spool, TemporaryFileError } from "../../../backup/spool.ts";
 import { EtcdError } from "../errors.ts";
 
 export const rangeLimits = {
-  /** For all ranges together. */
+  /** The memory budget for all ranges together. `fileBytesMax` is the same for temporary files. */
   memoryBytesMax: 64 << 20,
   fileBytesMax: 8 * 2 ** 30,
-  /** Ranges of more than one page that are read at a time. */
+  /** Maximum number of multi-page ranges that are read concurrently. */
   readersMax: 8,
-  /** Pages in flight. A node answers about one large page in a turn, and the others would be refused until they time out. */
+  /**
+   * Maximum number of page requests in flight. A node serves about one large page per replica turn,
+   * so further requests would keep being rejected until they time out.
+   */
   pagesMax: 64,
-  /** What one range sorts in memory. */
+  /** Maximum amount of data that one range sorts in memory. */
   sortBytesMax: 16 << 20,
 } as const;
 
@@ -21,7 +27,7 @@ export type RangeLimits = { readonly [Name in keyof typeof rangeLimits]: number 
 
 const writeBufferBytes = 64 << 10;
 
-/** Limits how many tasks run at a time. Waiting tasks begin in the order of their calls. */
+/** Limits how many tasks run concurrently. Waiting tasks start in FIFO order. */
 export class Semaphore {
   readonly #waiting: (() => void)[] = [];
   #free: number;
@@ -34,7 +40,10 @@ export class Semaphore {
     return this.#waiting.length;
   }
 
-  /** Returns false at the limit. Otherwise call `end` afterwards. */
+  /**
+   * Acquires a slot without waiting. Returns false if none is free. Otherwise the caller must call
+   * `end` when it is done.
+   */
   tryBegin(): boolean {
     if (this.#free === 0) return false;
     this.#free -= 1;
@@ -52,7 +61,7 @@ export class Semaphore {
   }
 }
 
-/** What the ranges of a server share. */
+/** The limits and resource usage shared by all Range requests on a server. */
 export class RangeResources {
   readonly limits: RangeLimits;
   readonly readers: Semaphore;
@@ -67,7 +76,7 @@ export class RangeResources {
   }
 }
 
-/** Returns the bytes of one `add`. */
+/** A handle that returns the bytes stored by one `RangeBuffer.add` call. */
 export type Piece = () => Uint8Array;
 
 export class RangeBuffer implements Disposable {
@@ -116,7 +125,10 @@ export class RangeBuffer implements Disposable {
   }
 }
 
-/** A separate function, so that the closure does not keep the bytes in memory. */
+/**
+ * Creates a piece that reads from the spool. This is a separate function so that the closure does
+ * not keep the original bytes in memory.
+ */
 const spooledPiece =
   (spool: Spool, offset: number, length: number): Piece =>
   () =>

@@ -1,4 +1,7 @@
-/** The orders of a range. One that does not fit into memory is sorted in runs, which are then merged. */
+/**
+ * Sorts the results of a Range request. Results that do not fit into memory are sorted in runs,
+ * which are then merged.
+ */
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { must } from "../../../base/assert.ts";
 import { emptyBytes } from "../../../base/bytes.ts";
@@ -19,7 +22,7 @@ const orders: Readonly<Record<Exclude<RangeRequest["sortTarget"], null>, Order>>
   VALUE: (a, b) => Buffer.compare(a.value ?? emptyBytes, b.value ?? emptyBytes),
 };
 
-/** null: the ascending order of the keys. */
+/** Returns the comparator for the requested sort order, or null for ascending key order. */
 export function orderOf({ sortTarget, sortOrder }: RangeRequest): Order | null {
   if (sortTarget === null || (sortTarget === "KEY" && sortOrder !== "DESCEND")) return null;
   const order = orders[sortTarget];
@@ -27,11 +30,13 @@ export function orderOf({ sortTarget, sortOrder }: RangeRequest): Order | null {
 }
 
 const versions = array(keyVersion, Number.POSITIVE_INFINITY);
-/** A merge holds one piece of each run. */
+/**
+ * Size of the pieces that a sorted run is stored in. A merge holds one piece of each run in memory.
+ */
 const pieceBytes = 64 << 10;
 const sizeOf = ({ key, value }: KeyVersion): number => 150 + key.length + (value?.length ?? 0);
 
-/** Yields at least the first `limit` items in the order. Equal ones keep their order. */
+/** Sorts the items and yields at least the first `limit` of them. The sort is stable. */
 export async function* sortPages(
   pages: Pages,
   { order, limit, shared }: { order: Order; limit: number; shared: RangeResources },

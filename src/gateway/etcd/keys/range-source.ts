@@ -1,4 +1,4 @@
-/** Reads the keys of a range at one revision, page by page, and their number. */
+/** Reads and counts the keys of a range at a single revision, page by page. */
 
 import { setImmediate as nextTurn } from "node:timers/promises";
 import type { KeyCopy } from "../../../backup/key-copy.ts";
@@ -16,7 +16,7 @@ import type { EtcdError } from "../errors.ts";
 import { type EtcdStore, OutdatedList } from "../store.ts";
 import type { Pages } from "./range-order.ts";
 
-/** The reading stops when the caller has a reason. */
+/** The call on whose behalf a range is read. Reading stops once `cancelReason` is set. */
 export type Caller = { readonly cancelReason: EtcdError | null };
 
 export function throwIfCancelled({ cancelReason }: Caller): void {
@@ -25,7 +25,7 @@ export function throwIfCancelled({ cancelReason }: Caller): void {
 
 export type SourceOptions = {
   readonly range: KeyRange;
-  /** 0: the current one. */
+  /** The revision to read, or 0 for the current revision. */
   readonly revision: Revision;
   readonly isStale: boolean;
   readonly includeValues: boolean;
@@ -34,18 +34,24 @@ export type SourceOptions = {
   readonly caller: Caller;
 };
 
-/** Both methods throw `OutdatedList` if the revision is compacted meanwhile, unless the request has named it. */
+/**
+ * A source for the keys of a range. Both methods throw `OutdatedList` if the revision is compacted
+ * during the read, unless the client asked for that specific revision.
+ */
 export type RangeSource = {
-  /** Whether `pages` begin with the last key. */
+  /** Whether `pages` yields the keys in descending order. */
   readonly isReversed: boolean;
   pages(): Pages;
-  /** All keys of the range, at the revision of the pages that were read before. */
+  /** Counts all keys in the range, at the same revision as the pages that were already read. */
   count(): Promise<Count>;
 };
 
 type Count = { readonly keys: number; readonly revision: Revision };
 
-/** Pages from a node. `onFurtherPage` is called before each page but the first one, and can throw. */
+/**
+ * Returns a source that lists pages from a node. `onFurtherPage` is called before every page except
+ * the first, and may throw to stop the read.
+ */
 export function listedSource(
   store: EtcdStore,
   { range, revision, isStale, includeValues, keysMax, isReversed, caller }: SourceOptions,
@@ -65,7 +71,8 @@ export function listedSource(
   };
   let isListing = false;
   const countAt = (at: Revision): Promise<Count> => {
-    // Only after a page, or with one: a count alone must notice that its revision is compacted.
+    // Use the cached count only if pages are being listed too. A count-only request has to reach a
+    // node to find out whether its revision has been compacted.
     const keys = isListing ? store.remainingKeys.get(range, at) : undefined;
     if (keys !== undefined) return Promise.resolve({ keys, revision: at });
     return countPages({ count: read, list: read }, range, at);
@@ -76,7 +83,8 @@ export function listedSource(
     isReversed,
     async *pages() {
       isListing = true;
-      // In the same message as the first page, so a node nearly always answers both at one revision.
+      // Send the count in the same message as the first page request, so that the node almost
+      // always answers both at the same revision.
       if (Number.isFinite(keysMax)) early = countAt(revision).catch(() => null);
       const first = { ...listAllKeys, ...range, includeValues, revision };
       for await (const page of readAhead(readPagesInOrder(read, first, { keysMax, isReversed }))) {
@@ -100,21 +108,28 @@ export function listedSource(
   };
 }
 
-/** From the second page on, the node reads the next page while the caller handles one. Most callers need only the first. */
+/**
+ * Prefetches the next page while the caller processes the current one. Prefetching only starts with
+ * the second page, because most callers need just the first.
+ */
 async function* readAhead(pages: AsyncGenerator<Page, void>): AsyncGenerator<Page, void> {
   const first = await pages.next();
   if (first.done) return;
   yield first.value;
   for (let next = await pages.next(); !next.done; ) {
     const following = pages.next();
-    // The client sends the request in its next turn. If the caller stops, the result does not matter.
+    // Yield to the event loop so that the client can send the prefetch request. If the caller stops
+    // early, its result is ignored.
     await Promise.race([following, nextTurn().then(() => nextTurn())]);
     yield next.value;
     next = await following;
   }
 }
 
-/** For a range that takes longer to list than the history lasts: a copy as for a backup, which needs no history. */
+/**
+ * Returns a source that copies the range the way a backup does, which does not depend on history.
+ * It is used for ranges whose revision gets compacted before a listing can finish.
+ */
 export async function copiedSource(
   store: EtcdStore,
   { range, keysMax, isReversed, caller }: SourceOptions,

@@ -1,4 +1,7 @@
-/** Range and RangeStream of etcd's KV service: reads keys, and filters, sorts and limits them as etcd does. */
+/**
+ * Implements Range and RangeStream of etcd's KV service. Keys are filtered, sorted and limited
+ * exactly as in etcd.
+ */
 
 import { emptyBytes } from "../../../base/bytes.ts";
 import { idLimits, noRevision, type Revision } from "../../../base/ids.ts";
@@ -25,26 +28,31 @@ import {
   throwIfCancelled,
 } from "./range-source.ts";
 
-/** After so many lists were compacted, the range is copied. */
+/** After this many listings have failed because of compaction, the range is copied instead. */
 const listAttemptsMax = 2;
-/** As in etcd. It leaves room for the header and the last page. */
+/**
+ * Maximum size of a response: etcd's limit of 2 GiB, minus space for the header and the last page.
+ */
 const responseBytesMax = 2 ** 31 - (8 << 20);
 
-/** A response whose keys begin with those in `pieces`, which are encoded responses, and end with those in `last`. */
+/**
+ * A buffered Range response. `pieces` are encoded partial responses that hold the earlier keys, and
+ * `last` holds the remaining keys and all other fields.
+ */
 type Collected = {
   readonly pieces: readonly Piece[];
   readonly last: RangeResponse;
   readonly buffer: RangeBuffer;
 };
 
-/** What the ranges of one call can have in memory together. */
+/** The memory budget shared by all ranges in one call. */
 export class RangeAllowance {
   bytesLeft = 64 << 20;
 
   constructor(readonly caller: Caller = { cancelReason: null }) {}
 }
 
-/** Returns the whole response in memory. */
+/** Executes a Range request and returns the whole response in memory. */
 export async function range(
   store: EtcdStore,
   request: RangeRequest,
@@ -80,7 +88,10 @@ export async function sendRange(
   await sendUnlessStalled(all, (read) => writer.sendInPieces!(bytes, read));
 }
 
-/** A client that takes nothing of a response for this long loses it, so that its memory and its file are free for others. */
+/**
+ * A response is aborted if the client reads nothing for this long, to free its memory and temporary
+ * file for other requests.
+ */
 const stalledMs = 5 * 60 * 1000;
 
 async function sendUnlessStalled(
@@ -108,7 +119,10 @@ async function sendUnlessStalled(
   }
 }
 
-/** For large ranges. etcd supports only the order of the keys there. The last response has the header and the count. */
+/**
+ * Handles RangeStream, which sends a large range as several responses. As in etcd, only key order
+ * is supported. The last response carries the header and the count.
+ */
 export async function sendRangeStream(
   store: EtcdStore,
   request: RangeRequest,
@@ -133,7 +147,7 @@ export async function sendRangeStream(
   });
 }
 
-/** The most frequent request, without the cost of pages. */
+/** Reads a single key. This is the most common request, so it bypasses the paging logic. */
 async function readKey(store: EtcdStore, request: RangeRequest): Promise<RangeResponse> {
   checkRange(request);
   const { prefix, from, to } = toKeyRange(request);
@@ -154,7 +168,9 @@ async function readKey(store: EtcdStore, request: RangeRequest): Promise<RangeRe
   return rangeResponse(request, store.header(revision), { items, count: items.length });
 }
 
-/** Too many large ranges are being read. */
+/**
+ * Thrown when too many large ranges are being read, so that this one has to wait and start over.
+ */
 class MustWait extends Error {}
 
 async function collect(
@@ -166,7 +182,8 @@ async function collect(
   let options = toSourceOptions(request, caller);
   let isReader = false;
   let hasEnded = false;
-  // A range that waits for the semaphore holds no page.
+  // If no reader slot is free, abandon the attempt, so that the range holds no pages in memory
+  // while it waits.
   const onFurtherPage = (): void => {
     isReader ||= !hasEnded && store.ranges.readers.tryBegin();
     if (!isReader || hasEnded) throw new MustWait();
@@ -251,7 +268,10 @@ async function collectFrom(
   }
 }
 
-/** The keys that pass the filters, in the requested order: at least the first `limit`. */
+/**
+ * Yields the keys that pass the revision filters, in the requested order. Keys after the first
+ * `limit` may be omitted.
+ */
 function selectedPages(
   store: EtcdStore,
   request: RangeRequest,
@@ -268,7 +288,10 @@ function selectedPages(
     : sortPages(filtered(), { order, limit, shared: store.ranges });
 }
 
-/** If the order of the keys decides which ones are returned, etcd reads one more than the limit before it sorts them. */
+/**
+ * Returns how many keys to read before sorting. When key order determines which keys are returned,
+ * etcd reads only `limit + 1` keys. Otherwise it reads all of them.
+ */
 function readLimit(request: RangeRequest): number {
   const { limit } = request;
   return limit > 0 && isInKeyOrder(request) && !hasRevisionFilters(request)
@@ -288,7 +311,10 @@ const hasRevisionFilters = (request: RangeRequest): boolean =>
 export const needsValues = ({ keysOnly, countOnly, sortTarget }: RangeRequest): boolean =>
   !countOnly && (!keysOnly || sortTarget === "VALUE");
 
-/** `items` are in the order of their keys, `count` is the number of keys in the range. */
+/**
+ * Builds a Range response from keys that have already been read. `items` must be in key order, and
+ * `count` is the total number of keys in the range.
+ */
 export function rangeResponse(
   request: RangeRequest,
   header: Header,
@@ -308,7 +334,10 @@ const toKeyValues = (request: RangeRequest, items: readonly KeyVersion[]): reado
     ? items.map((item) => withoutValue(toKeyValue(item), request))
     : items.map(toKeyValue);
 
-/** etcd reads the lease together with the value. */
+/**
+ * Strips the value for a `keys_only` response. etcd reads the lease together with the value, so it
+ * reports the lease only if it had to sort by value.
+ */
 const withoutValue = (kv: KeyValue, { sortTarget }: RangeRequest): KeyValue => ({
   ...kv,
   value: emptyBytes,

@@ -1,4 +1,4 @@
-/** Txn of etcd's KV service. */
+/** Implements Txn of etcd's KV service. */
 import { assert } from "../../../base/assert.ts";
 import type { KeyRange, TxnRefusal } from "../../../store/operations/command.ts";
 import { readStatus } from "../auth/user-requests.ts";
@@ -27,7 +27,8 @@ export async function transact(
   checkTxn(request, operationsMax);
   checkWrites(request.success);
   checkWrites(request.failure);
-  // etcd answers a transaction of ranges without its log.
+  // A transaction that only contains ranges bypasses etcd's log, so the write size limit does not
+  // apply to it.
   if ([...request.success, ...request.failure].some(({ requestRange }) => requestRange === null))
     checkSize(txnRequest, request, contentBytesOf(request));
   const response = await executeTransaction(store, request, caller);
@@ -35,7 +36,10 @@ export async function transact(
   return response;
 }
 
-/** For a request that was checked. Returns null if it is too large for the feature level of the cluster. */
+/**
+ * Executes a transaction that has already been validated. Returns null if it is too large for the
+ * cluster's feature level.
+ */
 export const executeTransaction = (
   store: EtcdStore,
   request: TxnRequest,
@@ -49,7 +53,8 @@ async function execute(
   allowance: RangeAllowance,
 ): Promise<TxnResponse | null> {
   const later = store.caller === null ? [] : rangesReadLater(request);
-  // The transaction does not name these ranges, and a refusal after it would be too late.
+  // These ranges are read separately after the transaction. Check permissions up front, because by
+  // then the writes would already be applied.
   if (later.length > 0 && (await readStatus(store, later)).mayRead.includes(false))
     throw new DeniedError("permissionDenied");
   const past = await readPast(store, request, allowance);
@@ -76,7 +81,7 @@ function refusalError(reason: TxnRefusal, past: PastRanges): EtcdError {
   return [...past.values()].find((response) => response instanceof EtcdError)!;
 }
 
-/** All operations of the transaction and of those in it. */
+/** Returns all operations in both branches, including those of nested transactions. */
 const allOperations = ({ success, failure }: TxnRequest): readonly RequestOp[] =>
   [...success, ...failure].flatMap((operation) => [
     operation,
@@ -102,7 +107,8 @@ async function readPast(
   for (const { requestRange } of allOperations(request)) {
     if (requestRange === null || requestRange.revision <= 0) continue;
     const response = await range(store, requestRange, allowance).catch((error) => {
-      // An operation that is not executed may fail.
+      // Defer the error, because it only matters if the transaction takes the branch with this
+      // range.
       if (error instanceof EtcdError && error.code === "outOfRange") return error;
       throw error;
     });

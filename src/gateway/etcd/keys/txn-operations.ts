@@ -1,4 +1,7 @@
-/** Translates etcd's Txn to one transaction of the store. A write with `prev_kv` becomes two operations: a list, and the write. */
+/**
+ * Translates an etcd Txn into a single store transaction. A write with `prev_kv` becomes two
+ * operations: a list followed by the write.
+ */
 import { assert } from "../../../base/assert.ts";
 import {
   firstLevelLimits,
@@ -23,12 +26,15 @@ import { needsValues } from "./ranges.ts";
 
 export type Transaction = Extract<TxnOperation, { kind: "txn" }>;
 
-/** The response to each range at a revision, or its error. These do not depend on the transaction, and are read before it. */
+/**
+ * The response or error for each range that reads a specific revision. Such ranges do not depend on
+ * the transaction, so they are read before it runs.
+ */
 export type PastRanges = ReadonlyMap<RangeRequest, RangeResponse | EtcdError>;
 
 export type Translation = {
   readonly past: PastRanges;
-  /** False at feature level 1. */
+  /** Whether the transaction is sent without the size limits of feature level 1. */
   readonly isUnbounded: boolean;
 };
 
@@ -53,8 +59,11 @@ const toNested = (
 });
 
 /**
- * Whether the keys are read after the transaction. A list repeats its key, so a long one could make the request too large. At level 1,
- * a session could not cache the previous values of many writes, and their retries would have unknown outcomes.
+ * Returns whether the keys are read after the transaction instead of inside it.
+ *
+ * Long keys are read afterward, because the list operation repeats the key and could make the
+ * request too large. At level 1, the previous values for `prev_kv` are read afterward, because a
+ * session could not cache them for many writes, and retries would have unknown outcomes.
  */
 export const isReadLater = (keys: Keys | RangeRequest, { isUnbounded }: Translation): boolean =>
   isUnbounded ? isLong(keys) : !("limit" in keys);
@@ -76,7 +85,8 @@ function toOperations(
   if (requestRange !== null) {
     const past = translation.past.get(requestRange);
     if (past instanceof EtcdError) return [{ kind: "abort" }];
-    // For a range that was read before, the transaction tells only the present revision.
+    // If the range was read in advance, list nothing. The operation is then only needed to report
+    // the current revision.
     return [list(past === undefined ? requestRange : null, needsValues(requestRange))];
   }
   if (requestPut !== null) {

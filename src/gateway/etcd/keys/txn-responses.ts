@@ -1,4 +1,7 @@
-/** Translates the reply to a transaction (txn-operations.ts) to etcd's response, and reads what the reply had no room for. */
+/**
+ * Translates the store's reply to a transaction (txn-operations.ts) into an etcd response. Keys
+ * that did not fit into the reply are fetched with additional reads.
+ */
 import { assert, must } from "../../../base/assert.ts";
 import { previousRevision, type Revision } from "../../../base/ids.ts";
 import type {
@@ -36,12 +39,15 @@ export class TxnResponder {
   readonly #store: EtcdStore;
   readonly #translation: Translation;
   readonly #allowance: RangeAllowance;
-  /** What the operations so far have changed. */
+  /** The keys written by the operations processed so far. */
   readonly #written: KeyRange[] = [];
-  /** The writes that may follow. */
+  /** The write operations that have not been processed yet, with the keys they would write. */
   readonly #laterWrites = new Map<RequestOp, KeyRange>();
 
-  /** `operations`: all of the transaction, and of those in it. */
+  /**
+   * `parts.operations` must include all operations in both branches, including those of nested
+   * transactions.
+   */
   constructor(
     store: EtcdStore,
     parts: {
@@ -121,7 +127,12 @@ export class TxnResponder {
     return (await this.#rangeOf(allOf(keys), expect(reply, "listed"), isLater)).kvs;
   }
 
-  /** The keys as the list has seen them: with the changes of the operations before it. A transaction changes each key once. */
+  /**
+   * Returns the keys as the list operation saw them, which includes earlier writes in the
+   * transaction but not later ones. If the reply is incomplete, that state is rebuilt from the
+   * revisions before and after the transaction, which works because a transaction changes each key
+   * at most once.
+   */
   async #rangeOf(request: RangeRequest, reply: Listed, isLater: boolean): Promise<RangeResponse> {
     const { revision, items, continueAfter } = reply;
     if (continueAfter === null && !isLater)
@@ -132,7 +143,8 @@ export class TxnResponder {
       );
     const keys = toKeyRange(request);
     const isTouched = (other: KeyRange): boolean => overlap(keys, other);
-    // Before the first change, the revision of a list is the one before the transaction.
+    // If nothing has been written yet, `revision` is the revision before the transaction. If no
+    // later write touches the range, the final state is the right one.
     if (this.#written.length === 0 || !this.#laterWrites.values().some(isTouched))
       return read(request, revision);
     const before = previousRevision(revision);
@@ -157,7 +169,10 @@ const toKeyVersion = ({ key, value, version, ...rest }: KeyValue): KeyVersion =>
   created: rest.createRevision as Revision,
 });
 
-/** The transaction was applied, so the error of a later read must not say that it was not. */
+/**
+ * Rethrows the error of a follow-up read. The transaction has already been applied, so the error
+ * must not suggest otherwise.
+ */
 function asApplied(error: unknown): never {
   if (!(error instanceof EtcdError) || error.code !== "resourceExhausted")
     throw etcdError("timeout");

@@ -1,4 +1,4 @@
-/** Put, DeleteRange and Compact of etcd's KV service. */
+/** Implements Put, DeleteRange and Compact of etcd's KV service. */
 
 import { isUint48, revision as toRevision } from "../../../base/ids.ts";
 import { deleteInParts } from "../../../connection/pages.ts";
@@ -69,7 +69,8 @@ export async function deleteRange(
         : { ...request, key: operation.from, rangeEnd: operation.to || "\0" };
       const response = await executeAlone(store, { requestDeleteRange: part }, caller);
       if (response !== null) return response.responseDeleteRange;
-      // A part that is refused twice has not grown since it was listed.
+      // A first rejection can mean that the part grew after it was listed. A second one means that
+      // it is simply too large.
       if (refused === operation.to) throw etcdError("requestTooLarge");
       refused = operation.to;
       return null;
@@ -80,7 +81,8 @@ export async function deleteRange(
     return { header: store.header(reply.revision), deleted: reply.keys, prevKvs: [] };
   };
   const list = store.pageReader({ revision: 0, isStale: false })<ListOperation>;
-  // Only level 1 needs several parts. Each one gets its own revision.
+  // Only feature level 1 needs to delete in several parts, and each part then gets its own
+  // revision.
   const parts = await Array.fromAsync(deleteInParts({ remove, list }, range));
   const deleted = parts.reduce((sum, part) => sum + part.deleted, 0);
   return { header: parts.at(-1)!.header, deleted, prevKvs: parts.flatMap((part) => part.prevKvs) };
@@ -92,7 +94,7 @@ export async function compact(
   revision: number,
 ): Promise<Header> {
   const { compacted, current } = await store.revisions();
-  // Nothing is compacted at the revision of the empty store.
+  // A compacted revision of 1 is the initial state, and means that no compaction has happened yet.
   const isRepeated = revision <= compacted && compacted > 1;
   if (revision < 0 || isRepeated) throw etcdError("compacted");
   if (!isUint48(revision)) throw etcdError("futureRevision");

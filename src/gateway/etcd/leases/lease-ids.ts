@@ -1,4 +1,7 @@
-/** The ids of leases in etcd's API: signed integers of 64 bits, which a client may choose (store/operations/lease-tags.ts). */
+/**
+ * Converts between the store's lease IDs and etcd's, which are signed 64-bit integers that clients
+ * may choose themselves (store/operations/lease-tags.ts).
+ */
 import protobuf from "protobufjs/light.js";
 import { isUint48 } from "../../../base/ids.ts";
 import {
@@ -8,7 +11,10 @@ import {
 } from "../../../store/operations/lease-tags.ts";
 import { DecodeError, type FieldType, int64 } from "../grpc/protobuf.ts";
 
-/** A number from 0 to 2^48 - 1, otherwise a bigint. So equal ids are `===`. */
+/**
+ * An etcd lease ID. IDs from 0 to 2^48 - 1 are always numbers and all others are bigints, so IDs
+ * can be compared with `===`.
+ */
 export type EtcdLeaseId = number | bigint;
 
 export const toStoreLease = (id: EtcdLeaseId): TaggedLease =>
@@ -19,7 +25,7 @@ export const toEtcdLease = (lease: TaggedLease): EtcdLeaseId =>
 
 const narrow = (id: bigint): EtcdLeaseId => (isUint48(Number(id)) ? Number(id) : id);
 
-/** Also for the ids of watches. */
+/** An `int64` field type that keeps all 64 bits. It is used for lease IDs and watch IDs. */
 export const exactInt64: FieldType<EtcdLeaseId> = {
   ...int64,
   isMissing: (value) => value === 0,

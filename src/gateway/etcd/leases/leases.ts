@@ -1,4 +1,4 @@
-/** etcd's Lease service. TTLs are in seconds. */
+/** Implements etcd's Lease service. TTLs are in seconds. */
 
 import { type LeaseId, type ListedLease, storeLimits } from "../../../store/operations/command.ts";
 import { etcdError } from "../errors.ts";
@@ -14,7 +14,7 @@ import { type EtcdStore, unexpected } from "../store.ts";
 import type { ResponseWriter } from "../watches/watches.ts";
 import { type EtcdLeaseId, toEtcdLease, toStoreLease } from "./lease-ids.ts";
 
-/** etcd's shortest TTL with its default settings. */
+/** The minimum TTL in seconds, matching etcd with its default settings. */
 const ttlMin = 2;
 const ttlMax = storeLimits.leaseMsMax / 1000;
 
@@ -46,18 +46,25 @@ export async function revokeLease(store: EtcdStore, ID: EtcdLeaseId): Promise<He
 
 type KeepAliveResponse = MessageOf<typeof leaseKeepAliveResponse>;
 
-/** A TTL of 0 means that the lease does not exist. */
+/** Renews a lease. The response has a TTL of 0 if the lease does not exist. */
 export async function keepAlive(store: EtcdStore, ID: EtcdLeaseId): Promise<KeepAliveResponse> {
-  // As in etcd, the revision is not later than the renewal: the lease can be revoked at the next one.
+  // As in etcd, report a revision from before the renewal, because the lease could already be
+  // revoked at the next revision.
   const { revision } = store;
   const ttlMs = await store.renewLease(toStoreLease(ID).lease);
   return { header: store.header(revision || undefined), ID, TTL: Math.ceil(ttlMs / 1000) };
 }
 
-/** Maximum unanswered requests per stream. Go's client repeats a request after half a second. */
+/**
+ * Maximum number of unanswered requests per stream. The Go client resends an unanswered request
+ * after half a second.
+ */
 const unansweredMax = 2 * storeLimits.leasesMax;
 
-/** One keep-alive stream. Its renewals do not wait for each other; the responses have the order of the requests. */
+/**
+ * Handles one LeaseKeepAlive stream. Renewals run concurrently, but responses are sent in request
+ * order.
+ */
 export function openKeepAlive(
   store: EtcdStore,
   writer: ResponseWriter<KeepAliveResponse>,
@@ -85,7 +92,7 @@ export function openKeepAlive(
   };
 }
 
-/** A TTL of -1 means that the lease does not exist. */
+/** Handles LeaseTimeToLive. The response has a TTL of -1 if the lease does not exist. */
 export async function timeToLive(
   store: EtcdStore,
   { ID, keys }: { readonly ID: EtcdLeaseId; readonly keys: boolean },
@@ -95,7 +102,8 @@ export async function timeToLive(
   const { now, items } = id > 0 ? await listLeases(store, id - 1, 1) : noLeases;
   const [lease] = items;
   if (lease?.lease !== id) {
-    // The list omits the leases of other users. As in etcd, the question for their keys is refused.
+    // The list omits other users' leases. As in etcd, asking for the keys of such a lease must fail
+    // with a permission error.
     if (keys && id > 0 && store.caller !== null) await checkLeaseRight(store, id);
     return { header, ID, TTL: -1, grantedTTL: 0, keys: [] };
   }

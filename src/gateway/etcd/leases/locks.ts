@@ -1,6 +1,7 @@
 /**
- * etcd's Lock and Election services. Each waiting client has a key `NAME/LEASE`. The client with the oldest key holds the lock, or
- * leads. etcd's client libraries use the same keys, so both can compete for one lock.
+ * Implements etcd's Lock and Election services. Each waiting client creates a key `NAME/LEASE`, and
+ * the client with the oldest key holds the lock or is the leader. etcd's client libraries use the
+ * same keys, so they can compete for the same lock as users of these services.
  */
 import { nextRevision, type Revision, revision as toRevision } from "../../../base/ids.ts";
 import type { KeyVersion } from "../../../store/operations/command.ts";
@@ -26,17 +27,20 @@ import type { ResponseWriter, WatchSource } from "../watches/watches.ts";
 import type { EtcdLeaseId } from "./lease-ids.ts";
 import { grantLease } from "./leases.ts";
 
-/** TTL of the lease for a request without one, in seconds. */
+/** TTL in seconds of the lease that is created if the request does not supply one. */
 const defaultTtl = 60;
 
 type Waiter = {
   readonly name: string;
-  /** 0: a new one. */
+  /** The lease to attach the waiter's key to, or 0 to create a new lease. */
   readonly lease: EtcdLeaseId;
   readonly value: Uint8Array;
 };
 
-/** Resolves when the waiter holds the lock. If the caller gives up before, the key is deleted. */
+/**
+ * Joins the lock's queue and resolves once the waiter holds the lock. If the call is canceled
+ * first, the key that it created is deleted.
+ */
 export async function acquire(
   { store, feed }: { readonly store: EtcdStore; readonly feed: ChangeFeed },
   { name, lease: requestedLease, value }: Waiter,
@@ -60,11 +64,12 @@ export async function acquire(
       const place = queue.findIndex((waiter) => waiter.key === key);
       if (place < 0) throw new EtcdError("unknown", "etcdserver: session is expired");
       if (place === 0) return { header: store.header(revision), leader };
-      // A release wakes one waiter, not all of them.
+      // Watch only the predecessor's key and our own, so that a release wakes just one waiter.
       await waitForDeletion(feed, [queue[place - 1]!.key, key], revision, signal);
     }
   } catch (error) {
-    // An earlier call with this lease may hold the lock already. If the key cannot be deleted, it ends with its lease.
+    // Delete the key only if this call created it, because an earlier call with the same lease may
+    // hold the lock. If the delete fails, the key expires with its lease.
     if (existing === undefined) await resign(store, leader).catch(() => undefined);
     throw error;
   }
@@ -72,7 +77,7 @@ export async function acquire(
 
 const queueOf = (name: string): Keys => ({ key: `${name}/`, rangeEnd: `${name}0` });
 
-/** The oldest waiter comes first. Waiters that arrive together share a list. */
+/** Reads a lock's queue, oldest waiter first. Concurrent callers share one read. */
 const readQueue = (store: EtcdStore, name: string) =>
   store.lockReads.read(`queue ${name}`, async () => {
     const { revision, items } = await store.list(toKeyRange(queueOf(name)), {
@@ -81,7 +86,10 @@ const readQueue = (store: EtcdStore, name: string) =>
     return { revision, queue: items.toSorted((a, b) => a.created - b.created) };
   });
 
-/** Yields the changes of the keys after the revision. Ends if the caller gives up, or if changes were compacted. */
+/**
+ * Yields the changes to `keys` after `revision`. Stops if `signal` is aborted or the changes have
+ * been compacted.
+ */
 async function* changesAfter(
   feed: ChangeFeed,
   keys: Keys,
@@ -105,7 +113,10 @@ async function* changesAfter(
   }
 }
 
-/** Resolves when one of the keys may have been deleted after the revision, or the caller gives up. */
+/**
+ * Resolves when any of the keys may have been deleted after `revision`, or when `signal` is
+ * aborted.
+ */
 async function waitForDeletion(
   feed: ChangeFeed,
   keys: readonly string[],
@@ -121,7 +132,10 @@ async function waitForDeletion(
   await Promise.race(deletions).finally(() => done.abort());
 }
 
-/** Executes a branch, depending on whether the key was created at the revision; 0: it does not exist. */
+/**
+ * Runs `success` if the key was created at revision `rev`, and `failure` otherwise. A `rev` of 0
+ * tests that the key does not exist.
+ */
 const ifCreatedAt = (
   store: EtcdStore,
   { key, rev }: Pick<LeaderKey, "key" | "rev">,
@@ -153,7 +167,7 @@ export async function resign(store: EtcdStore, leader: LeaderKey): Promise<Heade
   return (await ifCreatedAt(store, leader, { success, failure: [] })).header!;
 }
 
-/** Returns the key of the leader, or null. */
+/** Returns the key of the election's leader. `kv` is null if there is no leader. */
 export async function findLeader(
   store: EtcdStore,
   name: string,
@@ -165,7 +179,10 @@ export async function findLeader(
   return { header: header!, kv: kvs[0] ?? null };
 }
 
-/** Sends the key of each new leader, and each value that it proclaims, until the caller gives up. */
+/**
+ * Handles Observe: sends each new leader's key and every value that the leader proclaims, until
+ * `signal` is aborted.
+ */
 export async function observeLeader(
   { store, feed, guard }: WatchSource,
   name: string,
@@ -175,7 +192,7 @@ export async function observeLeader(
   const admit = async () => guard?.admit(store, toKeyRange(queueOf(name)));
   const permit = await feed.repeat(admit, () => !signal.aborted);
   if (permit instanceof DeniedError) throw permit;
-  // The end of the call aborts the signal.
+  // If permission is revoked, ending the call also aborts `signal`, which stops the loop below.
   using _ = permit?.hold((error) => writer.end(error));
   let sent: KeyValue | null = null;
   const send = async (header: Header, kv: KeyValue): Promise<void> => {

@@ -1,7 +1,9 @@
 /**
- * The changes of the store for the watches, locks and elections of all etcd clients. Each consumer has a reader with a position of its
- * own, which is one of the shared watches of the client (client/watches/watches.ts). So a node sends only the changes that a consumer needs,
- * and a consumer that is slow delays no other one.
+ * Delivers the store's changes to the watches, locks and elections of all etcd clients.
+ *
+ * Each consumer has a reader with its own position, backed by one of the client's shared watches
+ * (client/watches/watches.ts). Nodes therefore send only the changes that some consumer needs, and
+ * a slow consumer does not delay the others.
  */
 import { addMs, maxRevision, nextRevision, noRevision, type Revision } from "../../../base/ids.ts";
 import type { Client } from "../../../connection/client.ts";
@@ -14,20 +16,31 @@ import { EtcdError, etcdError } from "../errors.ts";
 import { readRevisions } from "../store.ts";
 
 const limits = {
-  /** Longest time between two questions to the nodes about the progress of readers. */
+  /**
+   * Maximum interval between progress requests to the nodes while waiting for readers to catch up.
+   */
   pollMsMax: 100,
   retryMs: 100,
-  /** A compaction waits this long for readers that are behind. */
+  /** How long a compaction waits for lagging readers. */
   compactionWaitMs: 1000,
-  /** Interval and timeout of the checks for a leader, and how many in a row must fail. */
+  /**
+   * Interval and timeout of the leader check. The leader counts as lost after `leaderChecksMax`
+   * consecutive failures.
+   */
   leaderCheckMs: 1000,
   leaderChecksMax: 2,
 } as const;
 
 export type FeedUpdate =
-  /** All changes of the range since the last update and before `next`: whole revisions, at least one. */
+  /**
+   * All changes in the range since the last update and before revision `next`. They cover one or
+   * more complete revisions.
+   */
   | { readonly kind: "changes"; readonly changes: readonly KeyVersion[]; readonly next: Revision }
-  /** The reader has ended. `first`: the first revision whose changes are known. */
+  /**
+   * The reader was closed because changes that it needs were compacted. `first` is the oldest
+   * revision whose changes are still available.
+   */
   | { readonly kind: "compacted"; readonly first: Revision }
   | { readonly kind: "closed" };
 
@@ -36,7 +49,10 @@ type KeptRevision = { readonly revision: Revision; readonly changes: readonly Ke
 export class ChangeFeed {
   readonly client: Client;
   readonly readers = new Set<FeedReader>();
-  /** The changes at the revision of the last compaction here. A watch of etcd can start there, but the store forgets them. */
+  /**
+   * The changes at the revision of the last compaction made through this gateway. etcd allows a
+   * watch to start at that revision, but the store discards its changes.
+   */
   kept: KeptRevision = { revision: noRevision, changes: [] };
   readonly #leaderListeners = new Set<() => void>();
   #isCheckingLeader = false;
@@ -48,12 +64,18 @@ export class ChangeFeed {
     });
   }
 
-  /** Reads the changes from a revision on, which is at most the one after the current one. Close the reader afterwards. */
+  /**
+   * Opens a reader for the changes starting at `from`, which must not exceed the current revision
+   * plus one. The caller must close the reader.
+   */
   open(range: KeyRange, from: Revision): FeedReader {
     return new FeedReader(this, range, from);
   }
 
-  /** Resolves when the readers have handled all changes up to the revision, or have ended; with false after `timeoutMs`. */
+  /**
+   * Waits until each reader has handled all changes up to `revision` or has been closed. Returns
+   * false if `timeoutMs` passes first.
+   */
   async waitFor(
     readers: Iterable<FeedReader>,
     revision: Revision,
@@ -70,7 +92,11 @@ export class ChangeFeed {
     }
   }
 
-  /** A compaction must not take changes or their previous values away from readers that are up to date. */
+  /**
+   * Prepares for a compaction by saving the changes at `revision` and waiting for the readers to
+   * pass it. Readers that are up to date must not lose changes or previous values to the
+   * compaction.
+   */
   async prepareCompaction(revision: Revision): Promise<void> {
     if (revision === noRevision) return;
     const stream = this.client.watch({
@@ -87,14 +113,20 @@ export class ChangeFeed {
       this.kept = { revision, changes: update.events.filter((one) => one.revision === revision) };
   }
 
-  /** Calls `listener` when the cluster has had no leader for some seconds. Returns a function that ends this. */
+  /**
+   * Calls `listener` when the cluster has had no leader for a few seconds. Returns a function that
+   * removes the listener.
+   */
   onLeaderLost(listener: () => void): () => void {
     this.#leaderListeners.add(listener);
     if (!this.#isCheckingLeader) void this.#checkLeader();
     return () => this.#leaderListeners.delete(listener);
   }
 
-  /** Repeats a read while the cluster has no leader or is busy, as long as its result is wanted. */
+  /**
+   * Retries a read while the cluster is busy or has no leader, for as long as `isWanted` returns
+   * true.
+   */
   async repeat<Result>(read: () => Promise<Result>, isWanted: () => boolean): Promise<Result> {
     for (;;) {
       try {
@@ -113,7 +145,10 @@ export class ChangeFeed {
     for (const reader of this.readers) reader.close();
   }
 
-  /** Readers are also silent while they wait behind other readers, or after a pause of this process. So only failed reads count. */
+  /**
+   * Polls for a leader while there are listeners. Only failed reads count as a lost leader, because
+   * readers also go silent while they wait behind other readers or after this process was paused.
+   */
   async #checkLeader(): Promise<void> {
     this.#isCheckingLeader = true;
     for (let failures = 0; this.#leaderListeners.size > 0; ) {
@@ -144,11 +179,17 @@ export class FeedReader implements Disposable {
   readonly #feed: ChangeFeed;
   readonly #range: KeyRange;
   #stream: WatchStream;
-  /** `next` of the last update. */
+  /** The first revision that has not been received from the stream yet. */
   #next: Revision;
-  /** While the consumer handles an update: the first revision that it has not handled. */
+  /**
+   * The first revision that the consumer has not handled yet. Null unless the consumer is in the
+   * middle of an update.
+   */
   #handling: Revision | null = null;
-  /** The consumer does not need earlier changes, so their compaction does not end the reader. */
+  /**
+   * The first revision that the consumer needs. Compacting earlier changes does not close the
+   * reader.
+   */
   neededFrom = noRevision;
 
   constructor(feed: ChangeFeed, range: KeyRange, from: Revision) {
@@ -176,22 +217,29 @@ export class FeedReader implements Disposable {
     this.#stream.askForProgress();
   }
 
-  /** The consumer has handled a part of the last update: the changes before this revision. */
+  /**
+   * Records that the consumer has handled the changes of the current update that come before
+   * `next`.
+   */
   onHandled(next: Revision): void {
     this.#handling = next;
   }
 
-  /** Call it when the last update is handled. Throws if no node serves the reader any more. */
+  /**
+   * Waits for the next update. Call this only after the previous update has been handled. Throws if
+   * no node serves the reader anymore.
+   */
   async read(): Promise<FeedUpdate> {
     this.#handling = null;
     for (;;) {
       const update = await this.#stream.next(Number.POSITIVE_INFINITY);
       if (this.isClosed || update.kind === "closed") return { kind: "closed" };
       if (update.kind === "refused") throw etcdError("tooManyRequests");
-      // After any other error, a client of etcd would continue at its revision. After this error,
-      // it lists the keys again.
-      // Some clients continue at the revision in the error instead. A revision of the old store
-      // would make them skip changes of the new store.
+      // The store was replaced, so report a compaction, which makes etcd clients list the keys
+      // again. After any other error they would resume at their old revision.
+      //
+      // Some clients resume at the revision in the error instead. It must not be a revision of the
+      // old store, or they would skip changes in the new one.
       if (update.kind === "replaced" && update.by.kind === "other-store") {
         this.close();
         return { kind: "compacted", first: nextRevision(noRevision) };
@@ -227,7 +275,10 @@ export class FeedReader implements Disposable {
     this.close();
   }
 
-  /** The needed changes from `next` to before `first`; null if they are lost. */
+  /**
+   * Returns the changes that the consumer needs from the compacted revisions between `next`
+   * (inclusive) and `first` (exclusive), or null if they are lost.
+   */
   #compactedChanges({
     next,
     first,
@@ -238,16 +289,20 @@ export class FeedReader implements Disposable {
     return needed === revision && first === nextRevision(revision) ? changes : null;
   }
 
-  /** A follower learns of a commit only with the leader's next message. */
+  /**
+   * Opens the watch at the leader, because a follower only learns of a commit with the leader's
+   * next message.
+   */
   #watch(): WatchStream {
     return this.#feed.client.watch({ ...filterOf(this.#range), from: this.#next, atLeader: true });
   }
 }
 
-/** Selects at least the keys of the range. */
+/** Returns a prefix filter that matches all keys in the range, and possibly more. */
 function filterOf({ from, to }: KeyRange): KeyFilter {
   if (to === `${from}\0`) return { prefix: from, isExact: true };
-  // The last key before `to` can begin with the predecessor of its last character, as in the range of a prefix.
+  // `to` is exclusive, so decrement its last character before looking for the common prefix. For
+  // example, the range from "foo" to "fop" has the prefix "foo".
   const last = to.slice(0, -1) + String.fromCharCode(Math.max(0, to.charCodeAt(to.length - 1) - 1));
   const lengthMax = to === "" ? 0 : from.length;
   let length = 0;

@@ -1,7 +1,10 @@
 /**
- * Ends the watches whose callers may no longer read them. The change feed has the rights of the server, because all callers share
- * it. So the leader is asked for a permit when a watch begins, and again when the users or roles have changed. A watch sends
- * nothing on a permit that was not confirmed within the last second.
+ * Cancels watches whose caller has lost permission to read the watched keys.
+ *
+ * All callers share the change feed, so it runs with the gateway's own permissions. Each watch
+ * therefore gets a permit from the leader when it starts, and the permit is checked again whenever
+ * users or roles change. A watch sends nothing unless its permit was confirmed within the last
+ * second.
  */
 import { addMs } from "../../../base/ids.ts";
 import type { KeyInterval } from "../../../store/operations/rights.ts";
@@ -10,28 +13,39 @@ import { DeniedError } from "../errors.ts";
 import type { EtcdStore } from "../store.ts";
 
 export const permitTiming = {
-  /** Between two questions to the leader, while there are watches. */
+  /** Interval between checks with the leader while any permits are held. */
   checkMs: 300,
   validMs: 900,
-  /** For this time after an answer that authentication is disabled, a resumed watch is created at once. Its changes wait for a question. */
+  /**
+   * For this long after the leader reports that authentication is disabled, resumed watches are
+   * created without asking it again. Their changes are still held until the next check.
+   */
   recentMs: 100,
 } as const;
 
 export type Permit = {
-  /** Whether changes that have arrived may be sent now. Otherwise wait for `confirm`. */
+  /**
+   * Whether the permit is fresh enough to send changes now. If it is not, wait for `confirm` first.
+   */
   readonly isCurrent: boolean;
-  /** Resolves when it was confirmed or has ended, or `isWanted` is false. */
+  /** Resolves when the permit has been confirmed or revoked, or when `isWanted` returns false. */
   confirm(isWanted: () => boolean): Promise<void>;
-  /** Keeps it confirmed until the result is disposed. */
+  /**
+   * Keeps rechecking the permit until the result is disposed. Calls `onDenied` if the caller loses
+   * permission.
+   */
   hold(onDenied: (error: DeniedError) => void): Disposable;
 };
 
 type Checked = {
   readonly store: EtcdStore;
   readonly range: KeyInterval;
-  /** `UserTable.revision` when the caller had the right; null: authentication was disabled. */
+  /**
+   * The `UserTable.revision` at which the caller was found to have permission, or null if
+   * authentication was disabled.
+   */
   revision: number | null;
-  /** When the last question that confirmed it was sent. */
+  /** The time at which the last successful check was sent. */
   checkedAt: number;
 };
 
@@ -43,19 +57,26 @@ const revisionOf = ({ isEnabled, revision }: AuthStatus): number | null =>
 export class WatchGuard {
   readonly #store: EtcdStore;
   readonly #held = new Map<Checked, (error: DeniedError) => void>();
-  /** Resolved at the end of the next check. null: none is planned. */
+  /** Resolves when the next periodic check has finished. Null if no check is scheduled. */
   #nextCheck: Promise<void> | null = null;
-  /** The check for permits that were never confirmed. Resolves with whether it has succeeded. */
+  /**
+   * An immediate check for permits that have never been confirmed. Resolves with whether it
+   * succeeded.
+   */
   #urgentCheck: Promise<boolean> | null = null;
   #disabledUntil = never;
   #isClosed = false;
 
-  /** `store`: with the rights of the server. */
+  /** `store` must act with the gateway's own permissions. */
   constructor(store: EtcdStore) {
     this.#store = store;
   }
 
-  /** `store`: that of the caller. `isResumed`: Go's client resumes its watches one after the other, so they must not each wait for the leader. */
+  /**
+   * Returns a permit if the caller behind `store` may read `range`, and an error otherwise.
+   * `isResumed` allows a fast path, because the Go client resumes its watches one at a time and
+   * should not wait for the leader on each.
+   */
   async admit(
     store: EtcdStore,
     range: KeyInterval,
@@ -87,7 +108,8 @@ export class WatchGuard {
         return checked.checkedAt >= oldestValid();
       },
       confirm: async (isWanted) => {
-        // Not later than now, so that slow checks do not hold the changes back for ever.
+        // Compute the threshold only once, so that slow checks cannot hold back the changes
+        // forever.
         const needed = oldestValid();
         while (checked.checkedAt < needed && this.#held.has(checked) && isWanted())
           if (checked.checkedAt > never || !(await this.#checkNow())) await this.#nextCheck;
@@ -105,7 +127,7 @@ export class WatchGuard {
     await new Promise<void>((resolve) =>
       clock.scheduleAt(addMs(clock.now(), permitTiming.checkMs), resolve),
     );
-    // Without a leader, the permits are not confirmed.
+    // The check fails if there is no leader, and the permits then simply stay unconfirmed.
     if (this.#held.size > 0 && !this.#isClosed) await this.#check().catch(() => undefined);
     this.#nextCheck = this.#held.size > 0 ? this.#checkLater() : null;
   }
@@ -121,7 +143,8 @@ export class WatchGuard {
 
   async #check(): Promise<void> {
     const askedAt = this.#now;
-    // The answer says nothing about a permit that is given while it is on its way.
+    // Capture the permits first, because the answer does not cover permits granted while the
+    // request is in flight.
     const asked = [...this.#held.keys()];
     const revision = revisionOf(await readStatus(this.#store));
     const outdated: Checked[] = [];

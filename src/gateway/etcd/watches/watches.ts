@@ -1,4 +1,7 @@
-/** etcd's Watch service. A stream carries any number of watches, each of which sends its changes in order and once. */
+/**
+ * Implements etcd's Watch service. A stream carries any number of watches, and each watch delivers
+ * its changes in order, exactly once.
+ */
 
 import {
   addMs,
@@ -28,47 +31,62 @@ import { type EtcdStore, toKeyRange, toKeyValue } from "../store.ts";
 import type { ChangeFeed, FeedReader } from "./change-feed.ts";
 import type { Permit, WatchGuard } from "./watch-guard.ts";
 
-/** The id in responses that do not concern one watch. */
+/** The watch ID in responses that do not refer to a specific watch. */
 const noWatch = -1;
 
 const limits = {
-  /** A response has about this much, because clients limit the size of a message. Only a fragment ends inside a revision. */
+  /**
+   * Approximate limits on the size of a response, needed because clients limit the message size. A
+   * revision is only split across responses if the client has enabled fragments.
+   */
   responseEvents: 1000,
   responseBytes: 1 << 20,
-  /** Requests of a client that wait for those before them. */
+  /** Maximum number of requests on a stream that are queued behind earlier requests. */
   waitingRequestsMax: watcherLimits.filtersMax,
-  /** For a progress response, the watches of a stream wait for each other this long. */
+  /**
+   * How long a progress response waits for all watches on the stream to reach the same revision.
+   */
   holdMsMax: 1000,
 } as const;
 
-/** As in etcd: a watch with `progress_notify` sends its revision after this time without a change. */
+/**
+ * As in etcd, a watch with `progress_notify` reports its revision after this long without changes.
+ */
 const progressMsDefault = 600_000;
 
-/** How the responses of a stream reach the client. */
+/** Sends a call's responses to the client, over either gRPC or JSON. */
 export type ResponseWriter<Response> = {
-  /** Resolves when the client can receive more. */
+  /** Sends a response, and resolves when the client is ready for more. */
   send(response: Response): Promise<void>;
-  /** Sends one response of this length. Each piece is an encoded response with a part of its fields, or of a repeated one. */
+  /**
+   * Sends one large response with a total length of `bytes`. Each piece is an encoded response that
+   * holds some of the fields, or some elements of a repeated field.
+   */
   sendInPieces?(bytes: number, pieces: Iterable<Uint8Array>): Promise<void>;
-  /** Ends the stream, with an error unless it is null. */
+  /** Ends the stream with the given error, or successfully if it is null. */
   end(error: Error | null): void;
 };
 
 export type WatchSource = {
   readonly store: EtcdStore;
   readonly feed: ChangeFeed;
-  /** Missing: the watches have the rights of the server. */
+  /**
+   * Checks the caller's permissions. If omitted, watches run with the gateway's own permissions.
+   */
   readonly guard?: WatchGuard;
   readonly progressMs?: number | undefined;
 };
 
-/** The responses of one stream, in order. Each is encoded only when the client can receive it. */
+/**
+ * The ordered queue of responses on one stream. Each response is encoded only when the client is
+ * ready to receive it.
+ */
 class Responses {
   readonly #writer: ResponseWriter<WatchResponse>;
   #last: Promise<void> = Promise.resolve();
-  /** No events of a later revision were sent. */
+  /** An upper bound on the revisions of all events sent so far. */
   revision = noRevision;
-  /** Set while such events must wait. */
+  /** While this is set, events with a revision above `revision` must wait for it. */
   hold: PromiseWithResolvers<void> | null = null;
   isClosed = false;
 
@@ -88,14 +106,17 @@ type PatientRead = <Result>(read: () => Promise<Result>) => Promise<Result>;
 
 type WatchId = WatchCreateRequest["watchId"];
 
-/** One stream of a client. */
+/** One Watch stream from a client, with all the watches on it. */
 export class WatchSession {
   readonly #source: WatchSource;
   readonly #writer: ResponseWriter<WatchResponse>;
   readonly #responses: Responses;
   readonly #watches = new Map<WatchId, Watch>();
   #nextId = 0;
-  /** Requests take effect in their order. Their reads do not wait for each other. */
+  /**
+   * The tail of the request chain. Requests take effect in order, but the reads that they need run
+   * concurrently.
+   */
   #last: Promise<void> = Promise.resolve();
   #waitingRequests = 0;
   #isReporting = false;
@@ -146,8 +167,10 @@ export class WatchSession {
   };
 
   /**
-   * A watch without a start must not miss or repeat a change. One with a start needs the revision only for its header, and Go's
-   * client resumes its watches one after the other.
+   * Returns the revision at which a watch is created. A watch without a start revision needs the
+   * exact current revision, so that it neither misses nor repeats a change. For other watches a
+   * cached revision is enough, which matters because the Go client resumes its watches one at a
+   * time.
    */
   #revisionFor({ startRevision }: WatchCreateRequest): Promise<Revision> {
     const { store } = this.#source;
@@ -162,7 +185,10 @@ export class WatchSession {
     return this.#read(() => guard.admit(store, rangeOf(request), request.startRevision !== 0));
   }
 
-  /** Repeats a read until the cluster answers. Go's client would give up all watches of a stream that ends with "no leader". */
+  /**
+   * Retries a read until the cluster responds. The Go client would abandon all watches on a stream
+   * that ends with "no leader".
+   */
   readonly #read: PatientRead = (read) =>
     this.#source.feed.repeat(read, () => !this.#responses.isClosed);
 
@@ -191,7 +217,8 @@ export class WatchSession {
       read: this.#read,
       responses: this.#responses,
     });
-    // As in etcd, the id stays in use until the client cancels the watch, even if the watch has ended before.
+    // As in etcd, the ID stays in use until the client cancels the watch, even if the watch has
+    // already ended.
     this.#watches.set(id, watch);
     watch.run().catch(this.#fail);
     return sent;
@@ -223,7 +250,10 @@ export class WatchSession {
     return [...this.#watches.values()].filter(({ reader }) => !reader.isClosed);
   }
 
-  /** Requests that arrive while one is answered share the next response. */
+  /**
+   * Answers a progress request. Requests that arrive while one is being answered share the next
+   * response.
+   */
   async #reportProgress(): Promise<void> {
     this.#isProgressRequested = true;
     if (this.#isReporting) return;
@@ -236,8 +266,11 @@ export class WatchSession {
   }
 
   /**
-   * Announces a revision up to which all watches have sent all changes, and none a later one: after a lost connection, clients
-   * continue all of them there. As in etcd, there is no response if there is no watch, if one starts later, or if one falls behind.
+   * Sends a progress response with a revision such that every watch has sent all changes up to it
+   * and none after it. Clients resume all their watches from that revision after reconnecting.
+   *
+   * As in etcd, nothing is sent if there are no watches, or if any watch starts at a later revision
+   * or is lagging.
    */
   async #sendCommonRevision(): Promise<void> {
     const { store, feed } = this.#source;
@@ -245,7 +278,8 @@ export class WatchSession {
     const readers = (): readonly FeedReader[] => this.#openWatches.map(({ reader }) => reader);
     const current = await this.#read(() => store.currentRevision());
     await feed.waitFor(readers(), current);
-    // Under constant writes, the watches are never at the same revision unless those that are ahead wait.
+    // Hold back the watches that are ahead. Under constant writes, they would otherwise never all
+    // be at the same revision.
     const revision = maxRevision(responses.revision, current);
     const hold = Promise.withResolvers<void>();
     responses.revision = revision;
@@ -267,7 +301,10 @@ export class WatchSession {
     });
   }
 
-  /** Sends their revision to the watches that have asked for it, and had no changes since the last time. */
+  /**
+   * Sends a progress notification to each watch that asked for them and has had no changes since
+   * the last interval.
+   */
   async #notify(): Promise<void> {
     const { store, feed } = this.#source;
     const idle = this.#openWatches.filter((watch) => watch.isNotificationDue());
@@ -286,7 +323,10 @@ const rangeOf = (request: WatchCreateRequest): KeyRange =>
 
 type WatchOptions = {
   readonly id: WatchId;
-  /** A revision that the store has had. For a watch without a start, the current one. */
+  /**
+   * A revision that the store has reached. For a watch without a start revision, it is the exact
+   * current revision.
+   */
   readonly createdAt: Revision;
   readonly permit: Permit | null;
   readonly read: PatientRead;
@@ -318,7 +358,9 @@ class Watch {
       : null;
   }
 
-  /** Whether the watch has started at the revision, and has sent all changes up to it. */
+  /**
+   * Returns whether the watch started at or before `revision` and has sent all changes up to it.
+   */
   canReport(revision: Revision): boolean {
     const start = this.#request.startRevision || this.#options.createdAt;
     return start <= revision && revision < this.reader.position;
@@ -339,9 +381,10 @@ class Watch {
     await responses.send({ header: this.#store.header(revision), watchId: id });
   }
 
-  /** Resolves when the watch has ended. Rejects if the stream cannot continue. */
+  /** Sends changes until the watch ends. Rejects if the whole stream has to fail. */
   async run(): Promise<void> {
-    // A node that is behind would still serve it.
+    // Check for a known compaction here, because a lagging node would still serve the compacted
+    // revision.
     if (this.#first < this.#store.compacted) return this.#endAsCompacted(this.#store.compacted);
     const { permit } = this.#options;
     using _ = permit?.hold((error) => this.#endAsDenied(error));
@@ -349,7 +392,8 @@ class Watch {
       const update = await this.reader.read();
       if (update.kind === "closed") return;
       if (update.kind === "compacted") {
-        // A client may try again at the revision of this response, so it must be a later one.
+        // A client may retry at the reported revision, so it must be higher than the watch's start
+        // revision.
         const compacted = previousRevision(update.first);
         return this.#endAsCompacted(compacted > this.#first ? compacted : update.first);
       }
@@ -387,7 +431,10 @@ class Watch {
     return events.filter(({ type }) => !filters.includes(type === "PUT" ? "NOPUT" : "NODELETE"));
   }
 
-  /** `events`: all before the revision `next`. */
+  /**
+   * Sends the events in as many responses as needed. `events` must contain all pending events
+   * before revision `next`.
+   */
   async #send(events: readonly Event[], next: Revision): Promise<void> {
     const { id: watchId, responses } = this.#options;
     const revisionAt = (at: number): Revision => toRevision(events[at]?.kv?.modRevision ?? next);
@@ -410,7 +457,8 @@ class Watch {
       const header = this.#store.header(revision);
       const whole = events.slice(begin, end);
       const parts = this.#request.fragment ? toFragments(whole) : [whole];
-      // All fragments are queued at once, because a client joins those that follow each other.
+      // Queue all fragments together, because clients expect the fragments of a response to be
+      // consecutive.
       const sent = parts.map((part, at) =>
         responses.send({ header, watchId, events: part, fragment: at < parts.length - 1 }),
       );
