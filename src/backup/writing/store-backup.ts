@@ -558,7 +558,10 @@ const without = ({ files, access }: Catalog, removed: ReadonlySet<BackupFile>): 
 const sizeOf = (pages: readonly QueuedPage[]): number =>
   pages.flatMap(({ parts }) => parts).reduce((sum, { length }) => sum + length, 0);
 
-/** The first pages, up to a gap or until they have `bytesMin`. */
+/**
+ * Returns the leading pages of the queue to write as one file. It stops at a gap in the revisions,
+ * or once the pages total `bytesMin`.
+ */
 function takeFile(queue: readonly QueuedPage[], bytesMin: number): readonly QueuedPage[] {
   let count = 1;
   let bytes = sizeOf([queue[0]!]);
