@@ -16,18 +16,18 @@
  *     {"end":"rusty-boat","checksum":"1a2b3c4d","keys":2}
  * ```
  *
- * The first line also contains `"cluster"` if any keys have leases, `"etcdAuth":true` if the etcd
- * API requires a password, and `"leadMs"` if one of the store's clocks was ever wrong (see
- * source.ts).
+ * The first line also contains `"cluster"` if any keys have leases. `client export` adds
+ * `"etcdAuth":true` if the etcd API requires a password, and `"leadMs"` if the store has a clock
+ * offset because a clock was wrong (see source.ts).
  *
  * A file without the first and last lines is also valid. Keys can be in any order, and empty lines
  * and unknown fields are ignored. A value can also be a number, boolean, array or object, in which
  * case its JSON text is stored.
  *
  * The checksum is a sum of CRC-32s: one for each key with its value and lease, and one for the
- * revision and cluster in the first line. It therefore covers the data that an import uses, and
- * stays valid if the keys are sorted or the lines are reformatted. Release 0.2.0 does not know
- * about `expiresAt`, so that field is covered by a separate sum, `expiryChecksum`.
+ * revision and cluster in the first line. It therefore stays valid if the keys are sorted or the
+ * lines are reformatted. Release 0.2.0 does not know about `expiresAt`, so that field is covered by
+ * a separate sum, `expiryChecksum`.
  */
 import { bytesJson, emptyBytes, encodeUtf8, keyJson, toBinaryString } from "../base/bytes.ts";
 import { crc32, crc32OfText } from "../base/checksum.ts";
