@@ -1,4 +1,7 @@
-/** Bun's own modules, for code that also runs on Node.js, where an import of them fails. Each function returns null there. */
+/**
+ * Loads Bun's built-in modules for code that must also run on Node.js, where importing them would
+ * fail. On Node.js, every function here returns null.
+ */
 
 const load = (name: string): unknown =>
   process.versions.bun === undefined ? null : process.getBuiltinModule(name);

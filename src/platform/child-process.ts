@@ -1,16 +1,15 @@
 /**
- * Child processes. `spawnProgram` starts this program again.
+ * Starts and signals child processes. `spawnProgram` starts another instance of this program.
+ * `startChildProcess` runs a command that inherits our standard streams, and an orphan reaper stops
+ * that command if this process is killed.
  *
- * `startChildProcess` runs a command with the standard streams of this process. An orphan reaper
- * stops the command if this process is killed.
+ * If stdin is a terminal, the command shares our process group so that it can use the terminal, and
+ * the terminal sends Ctrl-C to both processes. To stop such a command, we look up its descendants
+ * in the process table. Otherwise the command runs in its own session, and we signal its process
+ * group.
  *
- * If stdin is a terminal, the command shares our process group, so that it can use the terminal.
- * The terminal then sends Ctrl-C to both. To stop the command, its descendants are looked up in the
- * process table. Otherwise the command gets a session of its own, and signals are sent to its
- * process group.
- *
- * A shell ends at once on SIGTERM, while its child process may need longer. So if a signal has ended the
- * command, it counts as running until its descendants have ended, too.
+ * A shell exits immediately on SIGTERM, but its children may take longer. A command that was
+ * terminated by a signal therefore counts as running until its descendants have exited too.
  */
 import { closeSync, openSync, readdirSync, readFileSync } from "node:fs";
 import { constants } from "node:os";
@@ -20,13 +19,15 @@ import { exportKeptInputs, importKeptInputs, readPipe } from "./input-file.ts";
 import { jitEnvironment } from "./jit-tiers.ts";
 import { type OrphanReaper, startOrphanReaper } from "./orphan-reaper.ts";
 
-/** These signals ask a process to end. */
+/** Signals that ask a process to terminate. */
 export const terminationSignals = ["SIGINT", "SIGTERM", "SIGHUP", "SIGQUIT"] as const;
-/** The signals that a supervisor passes on to its command. */
+/** Signals that a supervising process forwards to the command it runs. */
 export const forwardedSignals = [...terminationSignals, "SIGUSR1", "SIGUSR2"] as const;
 export type ForwardedSignal = (typeof forwardedSignals)[number];
 
-/** How a process ended. Exactly one field is not null. */
+/**
+ * How a process exited: with an exit code or by a signal. Exactly one of the fields is non-null.
+ */
 export type ProcessExit = { readonly code: number | null; readonly signal: string | null };
 
 export type ChildProcessSignal = ForwardedSignal | "SIGKILL" | "SIGCONT" | "SIGSTOP";
@@ -38,10 +39,10 @@ export type ChildProcess = {
 };
 
 type ChildProcessOptions = {
-  /** Program and arguments. At least one element. */
+  /** The program followed by its arguments. Must not be empty. */
   readonly argv: readonly string[];
   readonly environment: Readonly<Record<string, string>>;
-  /** Time between SIGTERM and SIGKILL if the orphan reaper stops the command. */
+  /** How long the orphan reaper waits between SIGTERM and SIGKILL when it stops the command. */
   readonly gracePeriodMs: number;
   readonly group: ProcessGroup;
   readonly stdin: "inherit" | "ignore";
@@ -52,19 +53,22 @@ export type ProcessGroup = "own-group" | "shared-group";
 /** The terminal sends these signals to its whole foreground process group. */
 const terminalSignals: readonly string[] = ["SIGINT", "SIGQUIT"];
 /**
- * These signals have an application-specific meaning, and the default action ends a process. They
- * are sent only to the command itself.
+ * Signals whose meaning is defined by the application. They are sent only to the command itself,
+ * because by default they would terminate its descendants.
  */
 const applicationSignals: readonly string[] = ["SIGUSR1", "SIGUSR2"];
-/** These signals are also sent to the descendants of the command. */
+/** Signals that are sent to the command's descendants as well as to the command. */
 const treeSignals: readonly string[] = ["SIGTERM", "SIGHUP", "SIGKILL"];
 
-/** These signals also reach descendants that have left the group of the command, such as the command of an inner lock. */
+/**
+ * Signals that are also sent to descendants that have left the command's process group, such as a
+ * command run under a nested lock.
+ */
 const enforcedSignals: readonly string[] = ["SIGKILL", "SIGSTOP", "SIGCONT"];
-/** Interval at which the descendants of an ended command are looked up. */
+/** Interval for checking whether the descendants of a terminated command are still running. */
 const pollMs = 50;
 
-/** Starts the command. Throws an OperatorError if that fails. */
+/** Starts the command. Throws an OperatorError if it cannot be started. */
 export function startChildProcess(options: ChildProcessOptions): ChildProcess {
   const hasOwnGroup = options.group === "own-group" && process.platform !== "win32";
   const reaper = startOrphanReaper(options.gracePeriodMs);
@@ -86,36 +90,40 @@ export function startChildProcess(options: ChildProcessOptions): ChildProcess {
       return;
     }
     if (hasOwnGroup && !applicationSignals.includes(name)) {
-      // Before the signal, because the descendants of an ended process cannot be found.
+      // List the descendants before sending the signal, because they cannot be traced once their
+      // parent has exited.
       const descendants = tree.listDescendants();
       send(-child.pid, name);
       if (enforcedSignals.includes(name)) for (const pid of descendants) send(pid, name);
       return;
     }
-    // Suspend the command first, so that it cannot start new processes between the lookup and the
-    // signal.
+    // Suspend the command first, so that it cannot spawn new processes between listing its
+    // descendants and signaling them.
     if (!hasOwnGroup && name === "SIGKILL" && !hasEnded) send(child.pid, "SIGSTOP");
     if (treeSignals.includes(name)) for (const pid of tree.listDescendants()) send(pid, name);
-    // After the exit, the pid may belong to another process. And the terminal has already sent its
-    // signals.
+    // Skip the signal if the command has exited, because its PID may have been reused, or if the
+    // terminal has already delivered the signal.
     if (hasEnded || (!hasOwnGroup && terminalSignals.includes(name))) return;
     send(child.pid, name);
   };
   return { signal, ended };
 }
 
-/** How a process has ended. */
+/** Returns the exit code or the terminating signal of a process that has exited. */
 export const exitOf = ({ exitCode, signalCode }: Bun.Subprocess): ProcessExit =>
   signalCode === null
     ? { code: exitCode, signal: null }
     : { code: null, signal: String(signalCode) };
 
-/** Windows has no signals, and the console gives Ctrl-C to all its processes. A process can only be ended at once. */
+/**
+ * Forcibly kills a process and its descendants. Windows has no signals with which to request a
+ * graceful stop, and the console already delivers Ctrl-C to all of its processes.
+ */
 function killTreeOnWindows(child: Bun.Subprocess): void {
   try {
     Bun.spawnSync(["taskkill", "/pid", `${child.pid}`, "/t", "/f"]);
   } catch {
-    // Without that program, no descendants are found.
+    // If `taskkill` is not available, only the child itself is killed.
   }
   child.kill("SIGKILL");
 }
@@ -124,7 +132,7 @@ function send(target: number, name: ChildProcessSignal): void {
   try {
     process.kill(target, name);
   } catch {
-    // The process has just ended; `ended` reports how.
+    // The process has already exited. The `ended` promise reports its exit status.
   }
 }
 
@@ -144,7 +152,8 @@ function spawn(options: ChildProcessOptions, isDetached: boolean, reaper: Orphan
 }
 
 /**
- * Uses the exit codes of shells: 127 if the command does not exist, 126 if it cannot be executed.
+ * Returns the error for a command that failed to start. The exit code follows the shell convention:
+ * 127 if the command does not exist, 126 if it cannot be executed.
  */
 export function cannotStartError(name: string, error: unknown): OperatorError {
   const isMissing = errorCode(error) === "ENOENT";
@@ -163,7 +172,10 @@ export function cannotStartError(name: string, error: unknown): OperatorError {
   });
 }
 
-/** Returns the exit code that a shell would report: 128 plus the signal number after a signal. */
+/**
+ * Returns the exit code that a shell would report. For a process that was terminated by a signal,
+ * that is 128 plus the signal number.
+ */
 export const shellExitCode = ({ code, signal }: ProcessExit): number =>
   signal === null
     ? (code ?? 1)
@@ -172,14 +184,14 @@ export const shellExitCode = ({ code, signal }: ProcessExit): number =>
 type ProcessRow = { readonly pid: number; readonly parent: number; readonly startTime: string };
 
 /**
- * Finds the descendants of a process in the process table.
- * The start time of a process detects a reused pid.
+ * Finds the descendants of a process in the process table. It compares start times to detect reused
+ * PIDs.
  */
 class ProcessTree {
   readonly #root: number;
   /**
-   * Descendants found so far, with their start times. If the parent of a process has ended, nothing
-   * else shows where the process came from.
+   * Start times of the descendants found so far, by PID. They must be remembered because once a
+   * process's parent has exited, the process table no longer shows its ancestry.
    */
   readonly #known = new Map<number, string>();
 
@@ -187,7 +199,7 @@ class ProcessTree {
     this.#root = root;
   }
 
-  /** Whether descendants that `listDescendants` has found still run. */
+  /** Returns true if any descendant found by an earlier `listDescendants` call is still running. */
   hasRunningDescendants(): boolean {
     return this.#known.size > 0 && this.listDescendants().length > 0;
   }
@@ -210,7 +222,10 @@ class ProcessTree {
   }
 }
 
-/** Does not contain zombies: they have ended, and may never be reaped in a container. */
+/**
+ * Lists the running processes. Zombies are left out, because they have already exited and in a
+ * container may never be reaped.
+ */
 function processTable(): readonly ProcessRow[] {
   if (process.platform === "win32") return [];
   return process.platform === "linux" ? readProc() : readPs();
@@ -220,14 +235,14 @@ function readProc(): readonly ProcessRow[] {
   const pids = readdirSync("/proc").filter((name) => /^\d+$/.test(name));
   return pids.flatMap((name) => {
     try {
-      // The fields after the process name, which may contain any character: state, parent, …, start
-      // time (20th).
+      // The process name can contain any character, so parse only what follows it. The state is the
+      // first of those fields, the parent PID the second and the start time the 20th.
       const text = readFileSync(`/proc/${name}/stat`, "latin1");
       const fields = text.slice(text.lastIndexOf(")") + 2).split(" ");
       if (fields[0] === "Z") return [];
       return [{ pid: Number(name), parent: Number(fields[1]), startTime: fields[19] ?? "" }];
     } catch {
-      // The process has ended in the meantime.
+      // The process exited after we listed /proc.
       return [];
     }
   });
@@ -250,26 +265,33 @@ function readPs(): readonly ProcessRow[] {
   }
 }
 
-/** `exit 6`, `SIGKILL`. */
+/** Formats an exit status for messages, for example `exit 6` or `SIGKILL`. */
 export const describeExit = ({ code, signal }: ProcessExit): string =>
   signal ?? `exit ${code ?? "unknown"}`;
 
-/** Tells a child process that its stdin carries what its parent has read from pipes (input-file.ts). */
+/**
+ * Environment variable that tells a child process that its stdin carries the inputs that its parent
+ * read from pipes (see input-file.ts).
+ */
 const keptInputsVariable = "RUSTY_BOAT_INPUTS_ON_STDIN";
 
-/** Call it at the start of the program, before any flag's file is read. */
+/**
+ * Reads the piped inputs that the parent process forwarded on stdin, if any. Call it at startup,
+ * before reading any file that a flag names.
+ */
 export function receiveKeptInputs(): void {
   if (process.env[keptInputsVariable] === undefined) return;
   importKeptInputs(JSON.parse(Buffer.from(readPipe(0)).toString()));
 }
 
-/** The command that starts this program, without arguments. */
+/** Returns the command line that starts this program, without any arguments. */
 const ownCommandLine = (): readonly string[] =>
   Bun.isStandaloneExecutable ? [process.execPath] : [process.execPath, Bun.main];
 
 /**
- * Starts this program in a new session, so that Ctrl-C and SIGHUP of this terminal do not reach it. Its output is
- * appended to the file; null: it goes to stderr.
+ * Starts another instance of this program in a new session, so that it does not receive this
+ * terminal's Ctrl-C or SIGHUP. Its output is appended to `logPath`, or goes to stderr if `logPath`
+ * is null.
  */
 export function spawnProgram(
   args: readonly string[],
@@ -280,7 +302,8 @@ export function spawnProgram(
   if (logPath !== null) inheritOwner(logPath);
   const inputs = exportKeptInputs("process");
   const hasInputs = inputs.length > 0;
-  // Child processes get all their options as flags.
+  // Do not pass on `RUSTY_BOAT_*` variables, because the child receives all of its options as
+  // flags.
   const variables = Object.entries({ ...jitEnvironment, ...process.env }).filter(
     ([name]) => !name.startsWith("RUSTY_BOAT_"),
   );

@@ -1,4 +1,7 @@
-/** `Promise.withResolvers` and a pause, for code that also runs on Node.js 20. */
+/**
+ * Promise helpers for code that must also run on Node.js 20: a substitute for
+ * `Promise.withResolvers`, and `sleep`.
+ */
 import { must } from "../base/assert.ts";
 
 export type Deferred<T> = {

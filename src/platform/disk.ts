@@ -1,9 +1,9 @@
 /**
- * Implements `Disk` (storage/disk.ts) on the real file system, for one folder. Files that are appended to stay open;
- * all other operations open and close the file. Other processes, such as `inspect`, can read data that has been written
- * but not yet synced.
+ * Implements `Disk` (storage/disk.ts) for one folder on the real file system. Files that are
+ * appended to stay open, and all other operations open and close the file each time. Other
+ * processes, such as `inspect`, can read data that has been written but not yet synced.
  *
- * Files contain all keys and values, so only their owner may read them (0600).
+ * The files contain all keys and values, so only their owner may read them (mode 0600).
  */
 import {
   type BigIntStats,
@@ -42,16 +42,22 @@ import { createFolders, inheritOwner } from "./file-owner.ts";
 import { garbageCollector } from "./garbage-collector.ts";
 
 const fileMode = 0o600;
-/** Zeros are written page by page. Linux caches a larger write as one unit, which syncs slower. */
+/**
+ * One page of zeros. Files are zero-filled a page at a time, because Linux caches a larger write as
+ * a single unit, which is slower to sync.
+ */
 const zeroPage = new Uint8Array(4096);
-/** Windows cannot open folders; NTFS journals file names itself. */
+/**
+ * Windows cannot open a folder to sync it. It does not need to, because NTFS journals changes to
+ * file names.
+ */
 const canSyncFolders = process.platform !== "win32";
 
 export class FileDisk implements Disk {
   readonly folder: string;
   readonly #onSynced: (synced: SyncCompleted) => void;
   readonly #appendDescriptors = new Map<string, number>();
-  /** The inode of each open file at the first call of `isInPlace`. */
+  /** The inode of each open file, as recorded by the first `isInPlace` call for that file. */
   readonly #inodes = new Map<
     string,
     { readonly path: string; readonly dev: bigint; readonly ino: bigint }
@@ -66,8 +72,8 @@ export class FileDisk implements Disk {
   #lastClose = Promise.resolve();
 
   /**
-   * Creates the folder if it does not exist. `onSynced` is called when a sync has finished: before
-   * startSync returns if the sync ran in the event loop, otherwise later.
+   * Creates the folder if it does not exist. `onSynced` is called whenever a sync finishes. If the
+   * sync ran inline, that happens before `startSync` returns.
    */
   constructor(
     folder: string,
@@ -96,7 +102,10 @@ export class FileDisk implements Disk {
     return { inode: file.ino, birthTime: keepsBirthTimes(path, file) ? file.birthtimeNs : 0n };
   }
 
-  /** Whether the name still refers to the file that `append` writes to. It keeps that file open. */
+  /**
+   * Returns true if `name` still refers to the file that `append` writes to, meaning that it has
+   * not been deleted or replaced. As a side effect, the file is opened and kept open.
+   */
   isInPlace(name: string): boolean {
     try {
       this.#descriptor(name);
@@ -106,13 +115,14 @@ export class FileDisk implements Disk {
       if (known === undefined) this.#inodes.set(name, { path, dev, ino });
       return known === undefined || (known.dev === dev && known.ino === ino);
     } catch (error) {
-      // Other errors say nothing about the file.
+      // Only a "missing" error proves that the file is gone.
       return codeOf(errorCode(error) ?? "") !== "missing";
     }
   }
 
   read(name: string, offset: number, length: number): Uint8Array {
-    // A node that starts reads all its files before any timer runs.
+    // Report the read to the garbage collector, because a starting node reads all of its files
+    // before the collector's timer can run.
     garbageCollector.onTraffic(length);
     return withDiskErrors("read", name, () => readBytes(this.#path(name), offset, length));
   }
@@ -140,7 +150,10 @@ export class FileDisk implements Disk {
     garbageCollector.onTraffic(bytes.length);
   }
 
-  /** Writes real zeros: in a hole or after `fallocate`, each new block would change metadata. */
+  /**
+   * Extends the file to `size` by writing actual zeros. With a sparse file or `fallocate`, the
+   * first write to each block would still change the file's metadata.
+   */
   extend(name: string, size: number): void {
     withDiskErrors("extend", name, () => {
       const descriptor = this.#descriptor(name);
@@ -184,7 +197,8 @@ export class FileDisk implements Disk {
       this.#fsyncPolicy.record(performance.now() - startedAt, bytes);
       this.#onSynced({ kind: "synced", operationId, outcome });
     };
-    // A sync can wait for other work of the file system, such as writing a snapshot or freeing an old one (40 ms).
+    // A sync can be held up by other file system work, such as writing a snapshot or freeing an old
+    // one (40 ms), so it should block the event loop only if the disk is otherwise idle.
     const isIdle = this.#syncsInProgress + this.#removalsInProgress + this.#unsynced.size === 0;
     if (this.#fsyncPolicy.isAlwaysInline)
       return onDone(this.#flushNow(descriptor, syncNow(descriptor)));
@@ -211,7 +225,10 @@ export class FileDisk implements Disk {
     });
   }
 
-  /** Follows a sync that has ended with `syncError`. Returns the first error, or null. */
+  /**
+   * Flushes the drive's cache after a sync, unless that sync failed with `syncError`. Returns the
+   * error from the sync or the flush, or null if both succeeded.
+   */
   #flushNow(descriptor: number, syncError: unknown): unknown {
     try {
       if (syncError === null) this.#driveFlush?.now(descriptor);
@@ -232,7 +249,10 @@ export class FileDisk implements Disk {
     });
   }
 
-  /** After `close`, the result of a sync is not reported. */
+  /**
+   * Handles the completion of a sync in the thread pool. After `close`, the result is not reported,
+   * and the last sync to finish closes the files.
+   */
   #onThreadSynced(report: () => void): void {
     this.#syncsInProgress -= 1;
     if (!this.#isClosing) return report();
@@ -250,11 +270,14 @@ export class FileDisk implements Disk {
   }
 
   /**
-   * The system frees a file when its last descriptor is closed, which takes about 1 ms per MiB. So the file stays open while its
-   * name is removed, and the thread pool closes it: one file at a time, because syncs need the same threads.
+   * Deletes a file without blocking the event loop. The kernel frees a file's blocks when its last
+   * descriptor is closed, which takes about 1 ms per MiB. So we hold the file open while unlinking
+   * it, and close it in the thread pool. Files are closed one at a time, because syncs need the
+   * same threads.
    */
   remove(name: string): void {
-    // Windows keeps the name of an open file, and refuses to create another one with it.
+    // Do not hold the file open on Windows, where its name would stay in use and could not be given
+    // to a new file.
     const descriptor = process.platform === "win32" ? null : tryOpen(this.#path(name));
     try {
       withDiskErrors("remove", name, () => unlinkSync(this.#path(name)));
@@ -277,8 +300,8 @@ export class FileDisk implements Disk {
   }
 
   /**
-   * Closes all files when the syncs in progress have finished. `onSynced` is not called for these syncs. No other
-   * method may be called afterwards.
+   * Closes all files once the syncs in progress have finished. `onSynced` is not called for those
+   * syncs. No other method may be called afterwards.
    */
   close(): void {
     this.#isClosing = true;
@@ -289,7 +312,10 @@ export class FileDisk implements Disk {
     return join(this.folder, name);
   }
 
-  /** Returns the descriptor for appending and keeps it open. */
+  /**
+   * Returns the descriptor used for appending to the file. The file is opened on first use and
+   * stays open.
+   */
   #descriptor(name: string): number {
     const open = this.#appendDescriptors.get(name);
     if (open !== undefined) return open;
@@ -311,16 +337,16 @@ export class FileDisk implements Disk {
   }
 }
 
-/** An open file. It stays readable after it is renamed. */
+/** A file opened for reading. It stays readable even if it is renamed. */
 export type OpenFile = {
   readonly path: string;
   readonly inode: number;
-  /** The file with its current size. */
+  /** Returns a reader for the file, with the size that the file has at the time of the call. */
   readonly source: () => ByteSource;
   readonly close: () => void;
 };
 
-/** Opens any file for `inspect`. Throws a DiskError. */
+/** Opens a file at any path for the `inspect` command. Throws a DiskError on failure. */
 export function openFile(path: string): OpenFile {
   const descriptor = withDiskErrors("read", path, () => openSync(path, constants.O_RDONLY));
   return {
@@ -335,7 +361,10 @@ export function openFile(path: string): OpenFile {
   };
 }
 
-/** Returns this range of a file, or less at the end of the file. Throws system errors, not DiskError. */
+/**
+ * Reads `length` bytes at `offset`, or fewer if the file ends first. Throws system errors, not
+ * DiskError.
+ */
 export const readBytes = (path: string, offset: number, length: number): Uint8Array =>
   withFile(path, constants.O_RDONLY, (descriptor) => readAll(descriptor, offset, length));
 
@@ -349,9 +378,13 @@ function withFile<T>(path: string, flags: number, use: (descriptor: number) => T
 }
 
 /**
- * Without `statx`, the runtimes report the time of the last change as the creation time. A new file has equal times too, so the
- * folders above it on its file system decide. Windows gives a new file the creation time of an earlier one with its name, and
- * does not reuse the ids of files.
+ * Returns true if the creation time reported for this file can be used to identify it.
+ *
+ * Without `statx`, the runtimes report the change time (ctime) as the creation time. The two are
+ * also equal for a new file, so in that case we check its parent folders on the same file system.
+ *
+ * On Windows the result is always false, because a new file inherits the creation time of an
+ * earlier file with the same name. The file ID is enough there, because it is not reused.
  */
 function keepsBirthTimes(path: string, file: BigIntStats): boolean {
   if (process.platform === "win32") return false;
@@ -373,7 +406,10 @@ function tryOpen(path: string): number | null {
   }
 }
 
-/** Ignores errors: nothing was written through the descriptor. */
+/**
+ * Closes a descriptor in the thread pool. Errors are ignored, because nothing was written through
+ * it.
+ */
 const closeInThread = (descriptor: number): Promise<void> =>
   new Promise((resolve) => close(descriptor, () => resolve()));
 
@@ -389,7 +425,7 @@ function readAll(descriptor: number, offset: number, length: number): Uint8Array
   return count === bytes.length ? bytes : bytes.slice(0, count);
 }
 
-/** Returns the error, or null on success. */
+/** Calls fdatasync synchronously. Returns the error, or null on success. */
 function syncNow(descriptor: number): unknown {
   try {
     fdatasyncSync(descriptor);
@@ -411,7 +447,7 @@ function outcomeOf(sync: {
   return syncSucceeded;
 }
 
-/** Calls `run` and converts system errors to DiskError. Other errors are passed on unchanged. */
+/** Calls `run` and converts system errors to DiskError. Other errors are rethrown unchanged. */
 export function withDiskErrors<T>(operation: DiskOperation, file: string, run: () => T): T {
   try {
     return run();
@@ -451,21 +487,25 @@ function codeOf(code: string): DiskErrorCode {
 }
 
 export const fsyncLimits = {
-  /** A sync of more bytes always runs in the thread pool. */
+  /** A sync of more than this many bytes runs in the thread pool, however fast the disk is. */
   bytesMax: 1 << 18,
   /**
-   * Syncs run in the event loop only if this share of them takes at most `fastMs`. A busy processor prolongs most syncs of a fast disk,
-   * and the thread pool would make it busier.
+   * Syncs run inline only if at least `fastShareMin` of them finish within `fastMs`. The required
+   * share is low because a busy CPU slows down most syncs even on a fast disk, and using the thread
+   * pool would only add to the load.
    */
   fastMs: 1,
   fastShareMin: 1 / 8,
-  /** And only up to this average duration. */
+  /** Syncs run inline only while their average duration is at most this long. */
   averageMsMax: 5,
-  /** A sync that takes at least this long is slow, and moves the following syncs to the thread pool. */
+  /**
+   * A sync that takes at least this long counts as slow and moves subsequent syncs to the thread
+   * pool.
+   */
   slowMs: 30,
   /**
-   * Number of consecutive syncs below `slowMs` before syncs run in the event loop: after the start, and after a slow
-   * sync.
+   * Number of consecutive syncs faster than `slowMs` that are required before syncs run inline. One
+   * count applies at startup, the other after a slow sync.
    */
   fastSyncsNeeded: { atFirst: 32, afterSlowSync: 1000 },
   /** Weight of the newest sync in the moving averages. */
@@ -473,18 +513,21 @@ export const fsyncLimits = {
 } as const;
 
 /**
- * Decides whether fdatasync runs in the event loop (`inline`) or in the thread pool.
+ * Decides whether fdatasync runs on the event loop (`inline`) or in the thread pool.
  *
- * On a fast disk, fdatasync takes about as long as a switch to a worker thread and back, and the
- * node can do little else meanwhile. On a slow disk it must not block the event loop, because
- * heartbeats are due. So it runs inline only after a series of short syncs, and only for few bytes.
- * One slow sync switches back to the thread pool. A disk that stalls can block the event loop once; for the
- * other nodes this looks like a paused node.
+ * On a fast disk, fdatasync takes about as long as switching to a worker thread and back, and the
+ * node has little else to do while it waits. On a slow disk it must not block the event loop, which
+ * has to keep sending heartbeats. So syncs run inline only after a series of fast ones, and only if
+ * they are small. A single slow sync switches back to the thread pool. A disk that stalls can
+ * therefore block the event loop once, and to the other nodes this looks like a paused process.
  *
- * On macOS, the slow flush of the drive's cache (drive-flush.ts) follows each sync, so none runs inline.
+ * There are three special cases:
  *
- * An embedded node shares the thread pool with its application, whose work can fill it for seconds. So its journal's syncs run inline.
- * A sync that nothing waits for, such as that of the location file, never does.
+ * - On macOS, each sync is followed by a slow flush of the drive's cache (drive-flush.ts), so syncs
+ *   use the thread pool.
+ * - An embedded node shares the thread pool with its application, which can keep the pool busy for
+ *   seconds, so its journal syncs always run inline.
+ * - A sync that nothing waits for, such as the location file's, never runs inline.
  */
 export class FsyncPolicy {
   readonly isAlwaysInline: boolean;
@@ -498,7 +541,7 @@ export class FsyncPolicy {
     this.isAlwaysInline = isAlwaysInline;
   }
 
-  /** Returns how to sync this number of bytes. */
+  /** Returns where a sync of `bytes` bytes should run. */
   modeFor(bytes: number): "inline" | "thread-pool" {
     if (this.#isNeverInline || bytes > fsyncLimits.bytesMax) return "thread-pool";
     const { fastShareMin, averageMsMax } = fsyncLimits;
@@ -506,7 +549,9 @@ export class FsyncPolicy {
     return isFast && this.#fastSyncsLeft === 0 ? "inline" : "thread-pool";
   }
 
-  /** Records the duration of a sync, including the switches to the thread pool and back. */
+  /**
+   * Records how long a sync took, including any time spent switching to the thread pool and back.
+   */
   record(ms: number, bytes: number): void {
     if (bytes > fsyncLimits.bytesMax) return;
     const { fastMs, smoothing } = fsyncLimits;
@@ -518,8 +563,8 @@ export class FsyncPolicy {
 }
 
 /**
- * Creates the folder and its missing parents. A new folder survives a power failure only if its parent has been synced
- * too. Throws system errors, not DiskError.
+ * Creates the folder and any missing parents. It also syncs the parent of each new folder, because
+ * otherwise the folder might not survive a power failure. Throws system errors, not DiskError.
  */
 function createFolder(folder: string): void {
   const missing = createFolders(folder);
@@ -543,8 +588,9 @@ export function createDataFolder(folder: string): void {
 }
 
 /**
- * Syncs the parent of an existing data folder, because the process that created the folder may have ended before it did
- * so. A parent that may not be read, or whose file system has no sync, such as a read-only root, is assumed to be durable.
+ * Syncs the parent of an existing data folder, in case the process that created the folder died
+ * before doing so. If the parent is not readable or its file system does not support syncing (a
+ * read-only root, for example), it is assumed to be durable.
  */
 function syncParentIfPossible(path: string): void {
   try {
@@ -559,7 +605,7 @@ function syncFolder(path: string): void {
   if (canSyncFolders) withFile(path, constants.O_RDONLY, syncFully);
 }
 
-/** Names in a folder. Empty if the folder does not exist. */
+/** Returns the names of the entries in a folder, or an empty array if the folder does not exist. */
 export function listFolder(folder: string): readonly string[] {
   try {
     return readdirSync(folder);

@@ -1,19 +1,26 @@
 /**
- * On macOS, fsync leaves the data in the cache of the drive. `fcntl(F_FULLFSYNC)` flushes it, which takes tens of
- * milliseconds. Bun has no such call for its thread pool, so a worker thread makes it.
+ * Flushes the drive's write cache on macOS, where fsync leaves data in that cache. The flush uses
+ * `fcntl(F_FULLFSYNC)` and takes tens of milliseconds. Bun cannot make this call in its thread
+ * pool, so asynchronous flushes run in a worker thread.
  */
 import { getSystemErrorName } from "node:util";
 import { must } from "../base/assert.ts";
 import { type Ffi, loadFfi } from "./bun-modules.ts";
 
 export type DriveFlush = {
-  /** Throws a system error. */
+  /** Flushes synchronously. Throws a system error on failure. */
   now(descriptor: number): void;
-  /** Calls `onDone` with a system error, or null. The descriptor must stay open until then. */
+  /**
+   * Flushes in the background, then calls `onDone` with a system error, or with null on success.
+   * The descriptor must stay open until then.
+   */
   start(descriptor: number, onDone: (error: unknown) => void): void;
 };
 
-/** The C library, its function that returns the address of `errno`, and the command of `fcntl`. */
+/**
+ * Describes the native flush call: the C library to load, the name of its function that returns the
+ * address of `errno`, and the `fcntl` command number.
+ */
 export type FlushCall = {
   readonly library: string;
   readonly errnoFunction: string;
@@ -26,12 +33,15 @@ const darwinCall: FlushCall = {
   command: 51,
 };
 
-/** A file system without the command, such as a network share, can do no more than fsync. */
+/**
+ * Errors that mean the file system does not support the flush, as on a network share. They are
+ * ignored, because fsync is the best that such a file system offers.
+ */
 const unsupportedCodes = ["ENOTSUP", "EINVAL", "ENOTTY"];
 
 /**
- * Returns a function that makes the call and returns `errno`, or 0. The worker gets this function as text, so it must
- * not refer to anything outside.
+ * Returns a function that flushes a descriptor and returns `errno`, or 0 on success. `openCall` is
+ * passed to the worker as source text, so it must not refer to anything outside its own body.
  */
 function openCall(
   ffi: Ffi,
@@ -62,7 +72,7 @@ export class FcntlFlush implements DriveFlush {
   readonly #call: FlushCall;
   #flush: ((descriptor: number) => number) | null = null;
   #worker: Worker | null = null;
-  /** In the order in which the worker answers. */
+  /** Callbacks of the pending flushes, in the order in which the worker will reply. */
   readonly #waiting: ((error: unknown) => void)[] = [];
 
   constructor(call: FlushCall) {
@@ -101,6 +111,9 @@ export class FcntlFlush implements DriveFlush {
   }
 }
 
-/** null: fsync flushes the drive itself. That of Node.js does so on macOS too. */
+/**
+ * The drive flush for this platform, or null if fsync already flushes the drive's cache. Node.js's
+ * fsync does so even on macOS.
+ */
 export const systemDriveFlush: DriveFlush | null =
   process.platform === "darwin" && loadFfi() !== null ? new FcntlFlush(darwinCall) : null;

@@ -1,11 +1,12 @@
 /**
- * Event loop around a core without I/O: a replica, a client or a watch. A turn gives the core the time
- * and what has arrived, and performs what the core returns.
+ * Drives a core that does no I/O itself: a replica, a client or a watch. In each turn, the core
+ * receives the current time and the inputs that have arrived, and the effects that it returns are
+ * carried out.
  */
 import type { Clock } from "../base/clock.ts";
 import { distantPast, type Millis, noDeadline } from "../base/ids.ts";
 
-/** See `dropEarlyTimer`. */
+/** Minimum time between two timer cancellations by `dropEarlyTimer`. */
 const timerMsMin = 20;
 
 export class EventLoop {
@@ -18,7 +19,10 @@ export class EventLoop {
   #cancelTimer: (() => void) | null = null;
   readonly #run = () => this.run();
 
-  /** `turn` returns the time of the next turn, in case no input arrives before. */
+  /**
+   * `turn` runs one turn and returns the time at which the next turn should run if no input arrives
+   * first.
+   */
   constructor(clock: Clock, turn: (now: Millis) => Millis) {
     this.#clock = clock;
     this.#turn = turn;
@@ -32,7 +36,10 @@ export class EventLoop {
     return this.#isScheduled;
   }
 
-  /** Runs one turn for everything that has arrived by then. */
+  /**
+   * Schedules a turn, unless one is already scheduled. That single turn handles all inputs that
+   * arrive before it runs.
+   */
   schedule(): void {
     if (this.#isScheduled || this.#isStopped) return;
     this.#isScheduled = true;
@@ -50,8 +57,12 @@ export class EventLoop {
   }
 
   /**
-   * For a deadline that each input postpones: with rare inputs, each would be followed by an empty turn. With frequent ones, the timer
-   * stays for a while. The turn must return `time`.
+   * Cancels the timer if it would fire before `time`. Call it from a turn, which must then return
+   * `time` so that the timer is set again.
+   *
+   * This helps with a deadline that every input postpones. If inputs are rare, the outdated timer
+   * would cause an empty turn after each of them. If they are frequent, the timer is reset at most
+   * once per `timerMsMin`.
    */
   dropEarlyTimer(now: Millis, time: Millis): void {
     if (time <= this.#timerAt || now - this.#timerSetAt < timerMsMin) return;
@@ -60,7 +71,10 @@ export class EventLoop {
     this.#timerSetAt = now;
   }
 
-  /** The timer is only replaced if the new time is earlier: an early turn does no harm. */
+  /**
+   * Ensures that a turn runs no later than `time`. A timer that fires earlier is left in place,
+   * because an early turn is harmless.
+   */
   wakeAt(time: Millis): void {
     if (this.#timerAt <= time || this.#isStopped) return;
     this.#cancelTimer?.();

@@ -1,7 +1,13 @@
-/** Complete reads and writes of an open file. One system call may transfer only some of the bytes. Both throw system errors. */
+/**
+ * Helpers that read or write a whole buffer, since a single system call may transfer only part of
+ * it. Both functions throw system errors.
+ */
 import { readSync, writeSync } from "node:fs";
 
-/** Fills `bytes` from `offset` of the file. Returns their number, which is lower only at the end of the file. */
+/**
+ * Fills `bytes` from the file, starting at `offset`. Returns the number of bytes read, which is
+ * less than `bytes.length` only at the end of the file.
+ */
 export function readFully(descriptor: number, bytes: Uint8Array, offset: number): number {
   let done = 0;
   while (done < bytes.length) {
@@ -12,7 +18,10 @@ export function readFully(descriptor: number, bytes: Uint8Array, offset: number)
   return done;
 }
 
-/** Writes `bytes` at `offset` of the file. After an error, `progress` has the number of bytes that were written. */
+/**
+ * Writes all of `bytes` to the file at `offset`. If it throws, `progress.bytes` is the number of
+ * bytes written before the error.
+ */
 export function writeFully(
   descriptor: number,
   bytes: Uint8Array,

@@ -1,7 +1,9 @@
 /**
- * Decides who owns what this program creates. Its files are private (0600), so a file that root created in the folder of an
- * application would lock that application out. Therefore root passes each new file, folder and socket on to the owner of the
- * folder around it. For every other user, and on Windows, nothing changes.
+ * Sets the owner of files that this program creates while running as root.
+ *
+ * Our files are private (mode 0600), so a file that root creates in an application's folder would
+ * lock the application out. Root therefore gives each new file, folder and socket to the owner of
+ * the enclosing folder. For other users, and on Windows, ownership is left alone.
  */
 import { existsSync, lchownSync, lstatSync, mkdirSync, readdirSync, statSync } from "node:fs";
 import { dirname, join, resolve } from "node:path";
@@ -11,12 +13,19 @@ type Owner = { readonly uid: number; readonly gid: number };
 
 const rootUid = 0;
 const modes = { sticky: 0o1000, writableByOthers: 0o022, anyForOthers: 0o077 } as const;
-/** The entries of a folder that are examined for an owner. A backup can have many thousands. */
+/**
+ * Maximum number of folder entries to examine when looking for an owner. A backup folder can
+ * contain many thousands.
+ */
 const entriesMax = 32;
 
 /**
- * Call it right after `path` is created, and before a rename publishes it. With `replaced`, the new file gets the owner
- * of that file. Never throws a system error: some file systems have no owners, and a container can forbid root to change them.
+ * When running as root, gives `path` to the owner of its folder, or to the owner of the file
+ * `replaced` if that exists. Call it right after creating `path`, and before renaming it into
+ * place.
+ *
+ * System errors are ignored, because some file systems have no owners and a container can forbid
+ * root to change them.
  */
 export function inheritOwner(
   path: string,
@@ -27,7 +36,8 @@ export function inheritOwner(
     const isReplacement = replaced !== undefined && existsSync(replaced);
     const owner = isReplacement ? lstatSync(replaced) : ownerOfFolder(dirname(path));
     if (owner === null || owner.uid === rootUid) return;
-    // The owner of the folder can put a link to any file at this name. The target of a link must keep its owner.
+    // The folder's owner could have replaced `path` with a link to an arbitrary file, so never
+    // change the owner of a link.
     const created = lstatSync(path);
     const isLink = created.isSymbolicLink() || (!created.isDirectory() && created.nlink > 1);
     if (created.uid === rootUid && !isLink) lchownSync(path, owner.uid, owner.gid);
@@ -36,12 +46,16 @@ export function inheritOwner(
   }
 }
 
-/** Returns null for a folder that all users share, such as `/tmp`. */
+/**
+ * Returns the user who should own new files in `folder`. Returns null if the folder is shared by
+ * all users, like `/tmp`, or if the user cannot be determined.
+ */
 function ownerOfFolder(folder: string): Owner | null {
   const stats = statSync(folder);
   if ((stats.mode & modes.sticky) !== 0) return null;
   if (stats.uid !== rootUid || (stats.mode & modes.writableByOthers) === 0) return stats;
-  // A volume often belongs to root, and the application writes it as a member of its group. Its private files then show its user.
+  // A volume often belongs to root, and the application writes to it through group permissions. In
+  // that case, the application's private files reveal which user it runs as.
   for (const name of readdirSync(folder).slice(0, entriesMax)) {
     const entry = lstatSync(join(folder, name), { throwIfNoEntry: false });
     if (entry?.isFile() && entry.uid !== rootUid && (entry.mode & modes.anyForOthers) === 0)
@@ -50,10 +64,13 @@ function ownerOfFolder(folder: string): Owner | null {
   return null;
 }
 
-/** Creates a private folder and its missing parents. Returns those that were missing, the outermost first. Throws system errors. */
+/**
+ * Creates a private folder and any missing parents. Returns the folders that it created, outermost
+ * first. Throws system errors.
+ */
 export function createFolders(folder: string): readonly string[] {
   const path = resolve(folder);
-  // Not the result of `mkdirSync`, which is another form of the path on Windows.
+  // The return value of `mkdirSync` is not used, because on Windows it spells the path differently.
   const missing = missingFolders(path);
   mkdirSync(path, { recursive: true, mode: 0o700 });
   for (const created of missing) inheritOwner(created);

@@ -1,22 +1,30 @@
 /**
- * Reads the files that flags and options name, such as secrets and certificates. They are read
- * several times: to validate them, to follow their changes, and by child processes and threads.
- * A pipe can be read only once, and a path such as /dev/stdin or /dev/fd/63 means something else in
- * each process. So this module keeps the contents of these inputs in memory, and hands them on.
+ * Reads files named by flags and options, such as secrets and certificates.
+ *
+ * These files are read several times: for validation, to pick up changes, and by child processes
+ * and threads. But a pipe can be read only once, and a path such as /dev/stdin or /dev/fd/63 refers
+ * to something different in each process. This module therefore keeps the contents of such inputs
+ * in memory and passes them on to children.
  */
 import { closeSync, openSync, readFileSync, readSync, statSync } from "node:fs";
 import { resolve } from "node:path";
 import { errorCode } from "../base/error.ts";
 
 type KeptInput = {
-  /** Identifies the pipe, because descriptor numbers are reused. null: read by the parent process. */
+  /**
+   * The pipe's inode, which identifies it even if its descriptor number is reused. Null if the
+   * input was received from the parent.
+   */
   readonly inode: number | null;
   readonly bytes: Uint8Array;
-  /** False for a regular file behind a descriptor, which is kept only for child processes. */
+  /**
+   * True if the contents cannot change. False for a regular file behind a descriptor, which is
+   * reread each time and kept only to pass it to child processes.
+   */
   readonly isFinal: boolean;
 };
 
-/** What a child process or a thread gets. It can be sent as JSON. */
+/** The in-memory inputs in a JSON-serializable form, for passing to a child process or thread. */
 export type KeptInputs = readonly {
   readonly path: string;
   readonly base64: string;
@@ -26,7 +34,10 @@ export type KeptInputs = readonly {
 const pipeBytesMax = 16 << 20;
 const emptyPipePauseMs = 5;
 
-/** The bundles of the CommonJS package each have a copy of this module, and must share the map. */
+/**
+ * Each bundle of the CommonJS package contains its own copy of this module, so the map is stored in
+ * a global that they all share.
+ */
 const shared = globalThis as Record<symbol, Map<string, KeptInput> | undefined>;
 const keptKey = Symbol.for("rusty-boat.kept-inputs");
 shared[keptKey] ??= new Map();
@@ -41,8 +52,8 @@ function descriptorOf(path: string): number | null {
 const exportedPrefix = "pipe:";
 
 /**
- * The name under which an input may be stored or sent to other processes. If the path refers to a
- * descriptor, the name works only in this process and its children, and not as a path.
+ * Returns a name for the input that can be stored or sent to other processes. If `path` refers to a
+ * descriptor, the name is not a valid path, and only this process and its children can resolve it.
  */
 export function exportedName(path: string): string {
   if (descriptorOf(path) === null) return path;
@@ -55,26 +66,35 @@ export const isExportedPipe = (name: string): boolean => name.startsWith(`${expo
 const pathOf = (name: string): string =>
   isExportedPipe(name) ? name.slice(exportedPrefix.length) : resolve(name);
 
-/** Whether the name is from `exportedName` in an unrelated process. */
+/**
+ * Returns true if `name` refers to a pipe that an unrelated process exported with `exportedName`,
+ * so that this process cannot read it.
+ */
 export const isForeignPipe = (name: string): boolean =>
   isExportedPipe(name) && !kept.has(pathOf(name));
 
-/** Whether the input has been read, and cannot change any more. */
+/** Returns true if the input has been read and its contents can no longer change. */
 export const isFinalInput = (name: string): boolean => finalBytesOf(pathOf(name)) !== null;
 
-/** Whether the input has been read from a pipe or a descriptor, so no file can replace it. */
+/**
+ * Returns true if the input comes from a pipe or a descriptor, so it cannot be updated by replacing
+ * a file.
+ */
 export const isPipedInput = (name: string): boolean =>
   isFinalInput(name) || descriptorOf(pathOf(name)) !== null;
 
 function finalBytesOf(path: string): Uint8Array | null {
   const input = kept.get(path);
   if (input?.isFinal !== true) return null;
-  // A named pipe is often deleted after its use.
+  // A named pipe is often deleted after use, so the kept contents remain valid if the path is gone.
   const inode = input.inode === null ? null : statSync(path, { throwIfNoEntry: false })?.ino;
   return (inode ?? input.inode) === input.inode ? input.bytes : null;
 }
 
-/** null if the permissions do not matter, because the input has been read or has no name. */
+/**
+ * Returns the input's size and mode. Returns null if its permissions are irrelevant, because its
+ * contents are already in memory or it has no name in the file system.
+ */
 export function statInputFile(
   name: string,
 ): { readonly size: number; readonly mode: number } | null {
@@ -95,15 +115,17 @@ export function readInputFile(name: string): Uint8Array {
     return readFileSync(path);
   }
   const bytes = stats.isFile() ? readFileSync(path) : readPipe(descriptor ?? path);
-  // Only Linux opens the file behind a descriptor anew. Other systems share its position.
+  // Only on Linux does opening a descriptor's path reopen the file. Other systems share the
+  // descriptor's position, so the file can be read only once.
   const isFinal = !stats.isFile() || process.platform !== "linux";
   kept.set(path, { inode: stats.ino, bytes, isFinal });
   return bytes;
 }
 
 /**
- * A descriptor is read directly. Its path cannot be opened if it is a socket, as Node.js passes to
- * child processes, or a pipe of another user, as in a container.
+ * Reads a pipe to its end, given its descriptor or path. A descriptor is read directly instead of
+ * through its path. The path cannot be opened if it refers to a socket (which Node.js passes to
+ * child processes) or to another user's pipe (as in a container).
  */
 export function readPipe(source: number | string): Uint8Array {
   const descriptor = typeof source === "number" ? source : openSync(source, "r");
@@ -127,14 +149,17 @@ function readChunk(descriptor: number): Uint8Array {
     try {
       return buffer.slice(0, readSync(descriptor, buffer));
     } catch (error) {
-      // An inherited descriptor can be non-blocking.
+      // An inherited descriptor may be non-blocking, so wait and retry on EAGAIN.
       if (errorCode(error) !== "EAGAIN") throw error;
       Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, emptyPipePauseMs);
     }
   }
 }
 
-/** For large inputs that are read once. See `readPipe` for why a descriptor is not opened again. */
+/**
+ * Streams a large input that is read only once. See `readPipe` for why a descriptor is not
+ * reopened.
+ */
 export function streamInputFile(path: string): AsyncIterable<Uint8Array> {
   const descriptor = descriptorOf(resolve(path));
   const isPipe =
@@ -142,7 +167,11 @@ export function streamInputFile(path: string): AsyncIterable<Uint8Array> {
   return (isPipe ? Bun.file(descriptor) : Bun.file(path)).stream();
 }
 
-/** A thread shares the descriptors of its process, so it can follow a regular file behind one. */
+/**
+ * Returns the in-memory inputs to pass to a child process or thread. A child process treats all of
+ * them as final. A thread shares our descriptors, so it can still see changes to a regular file
+ * behind one.
+ */
 export const exportKeptInputs = (receiver: "process" | "thread"): KeptInputs =>
   Array.from(kept, ([path, { bytes, isFinal }]) => ({
     path,

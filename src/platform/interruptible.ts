@@ -1,9 +1,12 @@
 /**
- * Waits for work that a long-lived promise can interrupt. With `Promise.race`, that promise would keep the result of every
- * race in memory until it settles.
+ * Lets a long-lived promise interrupt the wait for other work. `Promise.race` would leak memory
+ * here, because the long-lived promise would retain the result of every race until it settles.
  */
 
-/** Returns a function that settles like the work, or resolves with the interruption if that is earlier. One call at a time. */
+/**
+ * Returns a function that races `work` against `interruption` and settles with whichever finishes
+ * first. Only one call may be pending at a time.
+ */
 export function interruptibleBy<Reason extends string>(interruption: Promise<Reason>) {
   let received: Reason | null = null;
   let interrupt: ((reason: Reason) => void) | null = null;

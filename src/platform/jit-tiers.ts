@@ -1,44 +1,52 @@
 /**
- * When the JIT compiler of a node compiles a function. A put calls about 800 functions a few times
- * each, so the lower tiers pay off early, and the top tier only under sustained load
- * (docs/performance.md). Bun reads these options only from its environment, at its start.
+ * Tunes the thresholds at which a node's JIT compiler compiles a function. A put calls about 800
+ * functions a few times each, so the lower tiers pay off early, while the top tier pays off only
+ * under sustained load (see docs/performance.md). Bun reads these options only at startup, and only
+ * from environment variables.
  */
 import { readdirSync, readFileSync, readlinkSync, statSync } from "node:fs";
 import { type Ffi, loadFfi } from "./bun-modules.ts";
 import { linuxExec } from "./libc.ts";
 
-/** JavaScriptCore's defaults are 500, 1000 and 64000. */
+/**
+ * The JIT thresholds, as environment variables. JavaScriptCore's defaults are 500, 1000 and 64000.
+ */
 export const jitEnvironment: Readonly<Record<string, string>> = {
   BUN_JSC_thresholdForJITAfterWarmUp: "100",
   BUN_JSC_thresholdForOptimizeAfterWarmUp: "250",
   BUN_JSC_thresholdForFTLOptimizeAfterWarmUp: "400000",
 };
 
-/** F_SETFD of `fcntl`. */
+/** The `fcntl` command F_SETFD. */
 const setDescriptorFlags = 2;
-/** AT_EXECFN of `getauxval`: the path that was passed to `execve`, with its links unresolved. */
+/**
+ * The `getauxval` entry AT_EXECFN: the path that was passed to `execve`, with symlinks unresolved.
+ */
 const executedPathEntry = 31;
 const pointerBytes = 8;
 
 /**
- * On Linux, executes this program again with the options that its environment lacks. Call it before
- * any file is opened. If it returns, the process continues with the options that it has.
+ * On Linux, re-executes this program with any JIT options that are missing from its environment.
+ * Call it before opening any file. If it returns, the process continues with its current options.
  */
 export function restartWithJitOptions(): void {
   const missing = Object.entries(jitEnvironment).filter(([name]) => !(name in process.env));
-  // The channel to a parent process would not be opened again.
+  // Do not re-execute if there is an IPC channel to a parent process, because it would not be
+  // reopened.
   if (missing.length === 0 || !Bun.isStandaloneExecutable || process.send !== undefined) return;
   const libc = linuxExec();
   const ffi = loadFfi();
   if (libc === null || ffi === null) return;
   const cString = (text: string): Buffer => Buffer.from(`${text}\0`);
   try {
-    // Linux names a process after this path. `process.execPath` would name it after a link's target.
+    // Linux derives the process name from the executed path. With `process.execPath`, a process
+    // started through a symlink would be named after the link's target.
     const path = String(libc.getauxval(executedPathEntry));
     const commandLine = readFileSync("/proc/self/cmdline");
     if (!isRunningExecutable(path) || !hasArguments(commandLine, process.argv.slice(2))) return;
     const argv = toArgv(ffi, commandLine);
-    // `process.execve` would close inherited descriptors, such as that of `--secret-file /dev/fd/9`.
+    // Clear close-on-exec and call `execv` directly. `process.execve` would close inherited
+    // descriptors, such as the one in `--secret-file /dev/fd/9`.
     for (const descriptor of readdirSync("/proc/self/fd").filter(isInherited))
       libc.fcntl(Number(descriptor), setDescriptorFlags, 0);
     if (missing.every(([name, value]) => libc.setenv(cString(name), cString(value), 1) === 0))
@@ -48,7 +56,10 @@ export function restartWithJitOptions(): void {
   }
 }
 
-/** False if an upgrade has just replaced the file, or if a loader or an emulator runs it. */
+/**
+ * Returns true if `path` is the executable that is currently running. It is not if an upgrade has
+ * just replaced the file, or if the program runs under a loader or an emulator.
+ */
 function isRunningExecutable(path: string): boolean {
   const named = statSync(path, { bigint: true });
   const running = statSync("/proc/self/exe", { bigint: true });
@@ -56,15 +67,19 @@ function isRunningExecutable(path: string): boolean {
 }
 
 /**
- * Whether the contents of /proc/self/cmdline are a program name and exactly these arguments.
- * Emulators such as Rosetta add their own words, which a second start would take for arguments.
+ * Returns true if `commandLine`, the contents of /proc/self/cmdline, is a program name followed by
+ * exactly the expected arguments. Emulators such as Rosetta insert extra words, which the
+ * re-executed program would mistake for arguments.
  */
 export function hasArguments(commandLine: Buffer, expected: readonly string[]): boolean {
   const afterName = commandLine.subarray(commandLine.indexOf(0) + 1);
   return afterName.toString() === expected.map((word) => `${word}\0`).join("");
 }
 
-/** The pointers and their words share one buffer, so the garbage collector keeps both. */
+/**
+ * Builds a C `argv` array from NUL-terminated words. The pointers and the strings share one buffer,
+ * so that the garbage collector cannot free the strings while the array is in use.
+ */
 function toArgv(ffi: Ffi, words: Buffer): Buffer {
   const starts = [...words.keys()].filter((at) => at === 0 || words[at - 1] === 0);
   const tableBytes = pointerBytes * (starts.length + 1);
@@ -79,7 +94,7 @@ function isInherited(descriptor: string): boolean {
   try {
     return !readlinkSync(`/proc/self/fd/${descriptor}`).startsWith("anon_inode:");
   } catch {
-    // The descriptor with which the folder was listed.
+    // This was the descriptor used to list /proc/self/fd, which has since been closed.
     return false;
   }
 }

@@ -1,6 +1,7 @@
 /**
- * C library functions that Bun does not offer: the size of a socket's receive buffer, `flock`, `execv`, and the exact error of
- * `connect`. If the library cannot be loaded, as on Node.js, callers use a fallback.
+ * Bindings to C library functions for things that Bun does not offer: sizing a socket's receive
+ * buffer, `flock`, `execv`, and getting the exact error from `connect`. If the library cannot be
+ * loaded, as on Node.js, callers use a fallback.
  */
 import { type Ffi, loadFfi } from "./bun-modules.ts";
 
@@ -33,7 +34,7 @@ export function libc(): Libc | null {
   return loaded;
 }
 
-/** A socket of Windows is a handle of 64 bits. */
+/** On Windows, a socket is a 64-bit handle instead of an `int`. */
 const winsockSignatures = {
   setsockopt: { args: ["i64", i32, i32, ptr, u32], returns: i32 },
   getsockopt: { args: ["i64", i32, i32, ptr, ptr], returns: i32 },
@@ -41,7 +42,7 @@ const winsockSignatures = {
 
 let loadedWinsock: ReturnType<typeof load<typeof winsockSignatures>> | undefined;
 
-/** The socket functions of Windows, or null. */
+/** Returns the Winsock functions, or null if they cannot be loaded. */
 export function winsock() {
   loadedWinsock ??= load(winsockSignatures, ["ws2_32.dll"]);
   return loadedWinsock;
@@ -52,7 +53,7 @@ function load<Wanted extends Signatures>(wanted: Wanted, names = candidates[proc
     try {
       return loadFfi()?.dlopen(name, wanted).symbols ?? null;
     } catch {
-      // Not this C library: try the next name.
+      // This system does not have a library with that name, so try the next one.
     }
   }
   return null;
@@ -65,7 +66,11 @@ const execSignatures = {
   execv: { args: [ptr, ptr], returns: i32 },
 } as const;
 
-/** Returns null except on Linux: macOS passes the variadic argument of `fcntl` differently. */
+/**
+ * Returns the functions needed to re-execute this program, or null on systems other than Linux.
+ * These signatures would not work on macOS, which passes the variadic argument of `fcntl`
+ * differently.
+ */
 export const linuxExec = (): ReturnType<typeof load<typeof execSignatures>> =>
   process.platform === "linux" ? load(execSignatures) : null;
 
@@ -76,12 +81,16 @@ const linuxSocketSignatures = {
   __errno_location: { args: [], returns: ptr },
 } as const;
 
-/** AF_UNIX; SOCK_DGRAM with SOCK_CLOEXEC; ENOENT and ECONNREFUSED. */
+/**
+ * Linux constants, in order: AF_UNIX, `SOCK_DGRAM | SOCK_CLOEXEC`, and the errors ENOENT and
+ * ECONNREFUSED.
+ */
 const linux = { unixFamily: 1, datagramType: 2 | 0x80000, unboundErrors: [2, 111] };
 
 /**
- * Whether a process has the stream socket at `path`, even if its queue is full: the kernel refuses a datagram socket for its
- * type only then. Returns null except on Bun on Linux.
+ * Returns true if a process has bound the Unix stream socket at `path`, even if its accept queue is
+ * full. The test connects a datagram socket, which fails with a wrong-type error only if the stream
+ * socket is bound. Returns null unless running on Bun on Linux.
  */
 export function isUnixSocketBound(path: string): boolean | null {
   const ffi = process.platform === "linux" ? loadFfi() : null;

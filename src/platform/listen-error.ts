@@ -1,4 +1,4 @@
-/** The error of a UDP socket that cannot be bound. */
+/** Builds the error that is reported when a UDP socket cannot be bound. */
 import { type Address, formatAddress } from "../base/address.ts";
 import { errorCode, errorMessage, exitCodes, OperatorError } from "../base/error.ts";
 

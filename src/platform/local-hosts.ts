@@ -1,8 +1,14 @@
-/** The addresses that stand for this machine. A machine can lack IPv4, or IPv6. */
+/**
+ * Helpers for addresses that refer to this machine. They allow for machines without IPv4 or without
+ * IPv6.
+ */
 import { networkInterfaces } from "node:os";
 import { isLoopback, isWildcard } from "../base/address.ts";
 
-/** Empty if the system does not tell, as in some sandboxes. */
+/**
+ * Returns this machine's IP addresses, or an empty array if they cannot be listed, as in some
+ * sandboxes.
+ */
 function ownAddresses(): readonly string[] {
   try {
     return Object.values(networkInterfaces()).flatMap((all = []) =>
@@ -13,11 +19,17 @@ function ownAddresses(): readonly string[] {
   }
 }
 
-/** What `localhost` means. */
+/**
+ * Returns the address that `localhost` stands for: `127.0.0.1`, or `::1` if the machine has only
+ * IPv6 loopback.
+ */
 export const loopbackHost = (own = ownAddresses()): string =>
   own.includes("::1") && !own.includes("127.0.0.1") ? "::1" : "127.0.0.1";
 
-/** The host to bind a socket to. `::` means both families, so it is `0.0.0.0` on a machine without IPv6. */
+/**
+ * Returns the address to bind a socket to for `host`. `::` means both IPv4 and IPv6, so it becomes
+ * `0.0.0.0` on a machine without IPv6.
+ */
 export function hostToBind(host: string, own?: readonly string[]): string {
   if (host === "localhost") return loopbackHost(own);
   if (host !== "::") return host;
@@ -25,19 +37,25 @@ export function hostToBind(host: string, own?: readonly string[]): string {
   return addresses.length === 0 || addresses.some((one) => one.includes(":")) ? host : "0.0.0.0";
 }
 
-/** Whether a socket on this host has the family of a numeric address. That of a name is unknown. */
+/**
+ * Returns true if a socket bound to `listenHost` supports the address family of the numeric
+ * `address`. Also returns true if `listenHost` is a host name, whose family is unknown.
+ */
 export function canSendTo(listenHost: string, address: string): boolean {
   const isNumeric = /^[\d.]+$|:/.test(listenHost);
   return !isNumeric || listenHost === "::" || listenHost.includes(":") === address.includes(":");
 }
 
-/** Where a process of this machine reaches a socket that listens on this host. */
+/** Returns the address at which a local process can reach a socket that listens on `host`. */
 export function hostToReach(host: string, own?: readonly string[]): string {
   if (!isWildcard(host)) return host;
   return host === "::" ? loopbackHost(own) : "127.0.0.1";
 }
 
-/** Whether a socket that is bound to `boundHost` receives what is sent to `host`. Both are numeric. */
+/**
+ * Returns true if a socket bound to `boundHost` receives datagrams sent to `host`. Both must be
+ * numeric addresses.
+ */
 export function receivesAt(boundHost: string, host: string, own?: readonly string[]): boolean {
   if (!isWildcard(boundHost)) return boundHost === host;
   return canSendTo(boundHost, host) && (isLoopback(host) || (own ?? ownAddresses()).includes(host));

@@ -1,7 +1,7 @@
-/** `#crc32` in browsers. */
+/** The browser implementation of the `#crc32` import. */
 import type { Crc32 } from "../../base/bun-crc32.ts";
 
-/** CRC-32 (IEEE) of one more byte, for each value of the lowest byte. */
+/** Lookup table for computing CRC-32 (IEEE) one byte at a time. */
 const table = Uint32Array.from({ length: 256 }, (_, byte) => {
   let value = byte;
   for (let bit = 0; bit < 8; bit++) value = value & 1 ? (value >>> 1) ^ 0xedb88320 : value >>> 1;

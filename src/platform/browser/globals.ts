@@ -1,4 +1,7 @@
-/** Replaces the globals `Buffer` and `setImmediate` in the browser, as far as the client, the replica and the simulator use them. */
+/**
+ * Browser replacements for the globals `Buffer` and `setImmediate`. They cover only the parts that
+ * the client, the replica and the simulator use.
+ */
 
 function latin1Slice(this: Uint8Array, from: number, to: number): string {
   let text = "";
@@ -19,7 +22,10 @@ function compare(one: Uint8Array, other: Uint8Array): number {
 
 export const Buffer = { prototype: { latin1Slice, copy }, compare };
 
-/** Browsers delay `setTimeout` by 4 ms if it is nested, and by a second or more in a hidden tab. They do not delay messages. */
+/**
+ * Runs `callback` in a later task. It uses a `MessageChannel` because browsers delay nested
+ * `setTimeout` calls by 4 ms, and by a second or more in a hidden tab, but do not delay messages.
+ */
 export function setImmediate(callback: () => void): void {
   const { port1, port2 } = new MessageChannel();
   port1.addEventListener("message", () => {

@@ -1,6 +1,6 @@
 /**
- * Replaces the module "node:crypto" in the browser: the functions that the client uses. The ciphers of Web Crypto cannot take their
- * place, because they are asynchronous and the channels are not.
+ * Browser replacements for the `node:crypto` functions that the client uses. Web Crypto is not an
+ * option, because its ciphers are asynchronous and our encrypted channels are synchronous.
  */
 import { gcm } from "@noble/ciphers/aes.js";
 import { hkdf } from "@noble/hashes/hkdf.js";
@@ -31,7 +31,10 @@ export const hkdfSync = (
 
 export const createSecretKey = (key: Uint8Array): Uint8Array => key;
 
-/** `update` takes the whole plaintext. A second call would use the nonce again. */
+/**
+ * Creates a cipher for a single message. Pass the whole plaintext to one `update` call, because a
+ * second call would reuse the nonce.
+ */
 export function createCipheriv(_: "aes-256-gcm", key: Uint8Array, nonce: Uint8Array) {
   let tag = emptyBytes;
   return {
@@ -46,7 +49,10 @@ export function createCipheriv(_: "aes-256-gcm", key: Uint8Array, nonce: Uint8Ar
   };
 }
 
-/** `update` takes the whole ciphertext. As in Node.js, a wrong tag is reported by `final`. */
+/**
+ * Creates a decipher for a single message. Pass the whole ciphertext to one `update` call. As in
+ * Node.js, `final` throws if the authentication tag is wrong.
+ */
 export function createDecipheriv(_: "aes-256-gcm", key: Uint8Array, nonce: Uint8Array) {
   let tag = emptyBytes;
   let plaintext: Uint8Array | null = null;

@@ -1,24 +1,26 @@
-/** Replaces the functions that the client imports and that a browser does not have. */
+/** Stubs for functions that the client imports but browsers do not provide. */
 
 const unavailable = (what: string) => (): Promise<never> =>
   Promise.reject(new Error(`${what} is not available in a browser`));
 
-/** #udp-socket */
+/** Stub for the `#udp-socket` import. Always rejects. */
 export const openUdpSocket: typeof import("../udp-socket.ts").openUdpSocket = unavailable("UDP");
 
-/** node:dns/promises */
+/** Stub for `lookup` in `node:dns/promises`. Always rejects. */
 export const lookup = unavailable("DNS");
 
-/** node:events. A browser does not limit the number of listeners. */
+/**
+ * Stub for `node:events`. It does nothing, because browsers do not limit the number of listeners.
+ */
 export const setMaxListeners = (): void => {};
 
-/** node:diagnostics_channel */
+/** Stub for `node:diagnostics_channel`. The returned channel never has subscribers. */
 export function tracingChannel() {
   const channel = { hasSubscribers: false };
   const tracePromise = <T>(call: () => Promise<T>): Promise<T> => call();
   return { start: channel, asyncEnd: channel, error: channel, tracePromise };
 }
 
-/** node:os */
+/** Stub for `hostname` in `node:os`. */
 export const hostname = (): string => "browser";
 export const networkInterfaces = (): Record<string, never> => ({});

@@ -1,11 +1,17 @@
 /**
- * The locks of the executable: one process per journal, and one supervisor per data folder. A journal has the socket lock, which
- * embedded nodes take too (journal-lock.ts). Earlier releases see only an exclusive SQLite transaction on `node1.lock.sqlite`, so
- * the executable holds that as well. The kernel releases both when the process ends, even after a crash, so a stale lock cannot
- * block a node. The hidden file `.node1.pid` names the holder for error messages. Earlier releases
- * use `node1.lock` for that, so this one does too if that file exists.
+ * The locks that the executable takes to ensure one process per journal and one supervisor per data
+ * folder.
  *
- * Lock files are never removed: otherwise two processes could lock two different files with the same name.
+ * A journal is protected by a socket lock, which embedded nodes also use (journal-lock.ts). Earlier
+ * releases recognize only an exclusive SQLite transaction on `node1.lock.sqlite`, so the executable
+ * holds that as well. The kernel releases both locks when the process exits, even after a crash, so
+ * a stale lock cannot block a node.
+ *
+ * The hidden file `.node1.pid` contains the holder's PID for error messages. Earlier releases write
+ * the PID to `node1.lock`, so we use that file instead if it exists.
+ *
+ * Lock files are never removed, because two processes could then lock different files with the same
+ * name.
  */
 import { Database, SQLiteError } from "bun:sqlite";
 import { closeSync, existsSync, openSync, readFileSync, writeFileSync } from "node:fs";
@@ -31,7 +37,9 @@ import {
   type LockResult,
 } from "./socket-lock.ts";
 
-/** Locks the journal of this node. Throws an OperatorError that names the current holder. */
+/**
+ * Locks a node's journal. If it is already locked, throws an OperatorError that names the holder.
+ */
 export async function lockJournal(folder: string, node: NodeId): Promise<FileLock> {
   const database = lockUnlessSealed(folder, node);
   try {
@@ -52,7 +60,10 @@ export async function lockJournal(folder: string, node: NodeId): Promise<FileLoc
   }
 }
 
-/** null: the journal is sealed, so no earlier release can use it. */
+/**
+ * Takes the journal's SQLite lock. Returns null if the journal is sealed, in which case no earlier
+ * release can use it and the lock is not needed.
+ */
 function lockUnlessSealed(folder: string, node: NodeId): FileLock | null {
   try {
     return acquireLock(folder, `node${node}`, (pid) =>
@@ -64,7 +75,10 @@ function lockUnlessSealed(folder: string, node: NodeId): FileLock | null {
   }
 }
 
-/** An embedded node seals a journal before it uses it. So with the database, no node runs on another machine either. */
+/**
+ * Takes the journal's socket lock. An embedded node seals a journal before using it, so if we hold
+ * the SQLite lock (`hasDatabase`), no node can be running on another machine either.
+ */
 async function lockSocket(
   folder: string,
   node: NodeId,
@@ -76,20 +90,25 @@ async function lockSocket(
     return await acquireSocketLock(folder, name, options);
   } catch (error) {
     if (!hasDatabase) throw error;
-    // The file system is full. An embedded node cannot get its lock there.
+    // The file system is full, so an embedded node cannot take the lock either. Continue without
+    // the socket lock, unless another process already holds it.
     return (await findHolder(folder, name, options)) ?? { kind: "acquired", release: () => {} };
   }
 }
 
-/** Two supervisors of one data folder would each start some of the nodes. */
+/**
+ * Takes the supervisor lock for a data folder. Without it, two supervisors would each start some of
+ * the nodes.
+ */
 export const lockSupervisor = (folder: string): FileLock =>
   acquireLock(folder, "cluster", (holder) => clusterLockedError(folder, holder));
 
 const exclusiveWithoutWaiting = 2 | 4;
 
 /**
- * The first release locks `node1.lock` itself, with `flock`, and does not see the other locks.
- * Locks the journals of these nodes in its way. Creates no file. Without the C library, that release uses SQLite too.
+ * Locks the journals of these nodes the way the first release does, with `flock` on `node1.lock`,
+ * because that release does not see the other locks. Never creates a file. If the C library is
+ * unavailable, nothing needs to be locked, because the first release then uses SQLite too.
  */
 export function flockJournals(folder: string, nodes: readonly NodeId[]): FileLock {
   const descriptors: number[] = [];
@@ -117,7 +136,10 @@ export function flockJournals(folder: string, nodes: readonly NodeId[]): FileLoc
   }
 }
 
-/** Keeps locked databases reachable: garbage collection would close them and release the lock. */
+/**
+ * Keeps locked databases reachable, because garbage collection would close them and release their
+ * locks.
+ */
 const heldDatabases = new Set<Database>();
 
 function acquireLock(
@@ -140,13 +162,16 @@ function acquireLock(
   };
 }
 
-/** null: another process holds the lock. */
+/**
+ * Opens the database and starts an exclusive transaction. Returns null if another process holds the
+ * lock.
+ */
 function lockDatabase(path: string): Database | null {
   let database: Database | undefined;
   try {
     database = new Database(path, { create: true });
     inheritOwner(path);
-    // The transaction writes nothing, so it needs no second file.
+    // The transaction never writes, so it does not need a rollback journal on disk.
     database.run("PRAGMA journal_mode = MEMORY");
     database.run("BEGIN EXCLUSIVE");
     return database;
@@ -157,7 +182,10 @@ function lockDatabase(path: string): Database | null {
   }
 }
 
-/** The lock also works if the pid cannot be written, for example because the disk is full. */
+/**
+ * Records the lock holder's PID. Failures, such as a full disk, are ignored because the lock works
+ * without the PID.
+ */
 function writeHolder(path: string, holder: string): void {
   try {
     writeFileSync(path, holder, { mode: 0o600 });
@@ -167,7 +195,7 @@ function writeHolder(path: string, holder: string): void {
   }
 }
 
-/** null: the holder has not written its pid yet. */
+/** Returns the lock holder's PID, or null if the holder has not written it yet. */
 function readHolder(path: string): number | null {
   try {
     return Number(/^(\d+)\n/.exec(readFileSync(path, "utf8"))?.[1] ?? 0) || null;

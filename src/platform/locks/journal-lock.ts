@@ -1,9 +1,10 @@
 /**
- * The lock of a journal that embedded nodes and the executable share (socket-lock.ts), and the seal that keeps earlier
- * releases out.
+ * The journal lock that is shared by embedded nodes and the executable (see socket-lock.ts), and
+ * the seal that keeps earlier releases out of a journal.
  *
- * Those releases lock `node1.lock.sqlite` with SQLite, and see no other lock. The executable takes that lock too
- * (file-lock.ts). An embedded node cannot, so it seals the journal: it puts a text in the place of that file, which SQLite refuses to open.
+ * Earlier releases lock `node1.lock.sqlite` with SQLite and do not see any other lock. The
+ * executable takes that lock too (file-lock.ts), but an embedded node cannot. Instead it seals the
+ * journal by replacing that database with a text file, which SQLite refuses to open.
  */
 import { linkSync, renameSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -12,7 +13,10 @@ import type { NodeId } from "../../base/ids.ts";
 import { inheritOwner } from "../file-owner.ts";
 import type { LockHolder } from "./socket-lock.ts";
 
-/** Hidden, so that `cp node*` does not meet a socket. */
+/**
+ * Returns the name of a journal's socket lock. It starts with a dot so that `cp node*` does not try
+ * to copy a socket.
+ */
 export const socketLockName = (node: NodeId): string => `.node${node}.lock`;
 
 export const databasePath = (folder: string, node: NodeId): string =>
@@ -21,13 +25,18 @@ export const databasePath = (folder: string, node: NodeId): string =>
 const sealText =
   "An embedded node has used this journal. This file keeps out releases that do not see its lock.\n";
 
-/** The database of the lock is always empty. It is not read, because closing it would release the locks of this process. */
+/**
+ * Returns true if the lock database has been replaced by the seal. The size is enough to tell,
+ * because a real lock database is always empty. The file must not be opened, because closing it
+ * would release this process's locks on it.
+ */
 export const isSealed = (folder: string, node: NodeId): boolean =>
   statSync(databasePath(folder, node), { throwIfNoEntry: false })?.size === sealText.length;
 
 /**
- * Call it with the socket lock. Without `replaces`, it returns false if the database exists, because an earlier release may
- * hold it. Throws system errors.
+ * Seals the journal. The caller must hold the socket lock. If the lock database exists and
+ * `replaces` is false, returns false without sealing, because an earlier release may have locked
+ * it. Throws system errors.
  */
 export function seal(
   folder: string,
@@ -38,11 +47,13 @@ export function seal(
   const temporary = `${path}.new`;
   try {
     rmSync(temporary, { force: true });
-    // Complete before it has its name: SQLite accepts an empty file.
+    // Write the whole seal under a temporary name first, because SQLite would accept an empty file
+    // as a database.
     writeFileSync(temporary, sealText, { mode: 0o600, flush: true });
     inheritOwner(temporary);
     if (replaces) {
-      // With this file of a process that was killed, SQLite would empty the database.
+      // If a killed process left a rollback journal behind, SQLite would apply it and empty the
+      // seal.
       rmSync(`${path}-journal`, { force: true });
       renameSync(temporary, path);
     } else linkSync(temporary, path);
@@ -92,7 +103,10 @@ export function nodeLockedError(
 
 export const useOtherFolder = "use another folder: --data FOLDER";
 
-/** For a sealed journal. If its holder is killed, another process of the application takes over. */
+/**
+ * Returns the error for a locked journal that is sealed, and so belongs to an application. It does
+ * not suggest killing the holder, because another process of the application would take over.
+ */
 export function applicationLockedError(
   folder: string,
   node: NodeId,

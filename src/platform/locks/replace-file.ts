@@ -1,10 +1,13 @@
-/** Gives a file the name of another one, which other processes read. */
+/** Replaces a file that other processes may be reading. */
 import { renameSync } from "node:fs";
 import { errorCode } from "../../base/error.ts";
 
 const retry = { attemptsMax: 100, pauseMs: 10 } as const;
 
-/** Windows refuses to replace a file while a reader or a virus scanner has it open, so this waits up to a second. Throws system errors. */
+/**
+ * Renames `from` over `to`. Windows cannot replace a file while a reader or virus scanner has it
+ * open, so there the rename is retried for up to a second. Throws system errors.
+ */
 export function replaceFile({ from, to }: { readonly from: string; readonly to: string }): void {
   for (let attempt = 1; ; attempt++) {
     try {

@@ -1,20 +1,25 @@
 /**
- * A lock without native code, which the kernel releases when its holder ends: a listening Unix socket in a folder. A
- * connection to it succeeds while the holder lives, also from another container, and is refused after a crash or a reboot.
+ * A lock that needs no native code and that the kernel releases when its holder exits. The lock is
+ * a folder that contains a listening Unix socket. Connecting to the socket succeeds while the
+ * holder is alive, even from another container, and is refused after a crash or reboot.
  *
- *   .node1.lock/4711-9f3a61c2-5be07d14a3c9   the holder's socket: its pid, the boot id of its kernel, and a random number
+ *   .node1.lock/4711-9f3a61c2-5be07d14a3c9   the holder's socket: PID, boot ID, random number
  *
- * A process listens in a private folder, and renames that folder to the name of the lock. This succeeds only while the lock's
- * folder is empty or missing, so one of several processes wins. Any process may remove a socket that refuses connections: its name
- * is never used again, so it cannot be that of a later holder. The pid is only for error messages.
+ * To acquire the lock, a process listens on a socket in a private folder, then renames that folder
+ * to the lock's name. The rename succeeds only if the lock folder is empty or missing, so only one
+ * contender wins. Any process may remove a socket that refuses connections: socket names are never
+ * reused, so it cannot belong to a later holder. The PID in a socket's name is used only for error
+ * messages.
  *
- * `fs.cp` and the like fail on a socket, and scripts copy the folders of the executable. So a holder that the SQLite lock protects as well
- * has a plain file instead, which identifies its process (process-identity.ts). Among such holders, that lock decides.
+ * Scripts copy the executable's data folders, and tools such as `fs.cp` fail on sockets. So a
+ * holder that also has the SQLite lock creates a regular file instead of a socket. The file
+ * identifies its process (process-identity.ts). Between two such holders, the SQLite lock decides.
  *
- * macOS also refuses a connection if the queue of a suspended holder is full. So a holder there has the folder of the lock open with
- * `O_EXLOCK` as well, which the kernel releases in the same way.
+ * macOS also refuses connections when the accept queue of a suspended holder is full. A holder on
+ * macOS therefore also opens the lock folder with `O_EXLOCK`, which the kernel likewise releases on
+ * exit.
  *
- * On Windows the lock is a named pipe, whose name only one process can have.
+ * On Windows the lock is a named pipe, because only one process can own a given pipe name.
  */
 
 import { createHash, randomBytes } from "node:crypto";
@@ -47,9 +52,12 @@ export type FileLock = { readonly release: () => void };
 
 export type LockHolder =
   | { readonly kind: "running"; readonly pid: number | null }
-  /** The holder is on another machine, or an executable in another container. Nothing here tells whether it still runs. */
+  /**
+   * The holder is on another machine, or is an executable in another container, so we cannot tell
+   * whether it is still running.
+   */
   | { readonly kind: "elsewhere" }
-  /** This user may not connect to the socket. */
+  /** The current user does not have permission to connect to the lock's socket. */
   | { readonly kind: "other-user" };
 
 export type LockResult = ({ readonly kind: "acquired" } & FileLock) | LockHolder;
@@ -57,15 +65,18 @@ export type LockResult = ({ readonly kind: "acquired" } & FileLock) | LockHolder
 export type LockOptions = {
   /** Whether a process on another machine may hold the lock. */
   readonly isShared: boolean;
-  /** This process holds the SQLite lock of the journal (file-lock.ts). */
+  /** True if this process holds the journal's SQLite lock (see file-lock.ts). */
   readonly hasDatabase?: boolean;
-  /** Gets the connections to the socket. Default: they are closed. */
+  /** Handles connections to the lock's socket. By default they are closed immediately. */
   readonly onConnection?: ((socket: Socket) => void) | undefined;
 };
 
 const holderName = /^(\d+)-(\w+)-\w+$/;
 
-/** Throws system errors, for example if the file system has no sockets. */
+/**
+ * Tries to acquire the lock `name` in `folder`, and returns the current holder if it is taken.
+ * Throws system errors, for example if the file system does not support sockets.
+ */
 export async function acquireSocketLock(
   folder: string,
   name: string,
@@ -97,7 +108,10 @@ export async function acquireSocketLock(
   }
 }
 
-/** Returns null if the lock is free. Removes the sockets of holders that have ended. */
+/**
+ * Returns the lock's current holder, or null if the lock is free. Removes any sockets left behind
+ * by holders that have exited.
+ */
 export async function findHolder(
   folder: string,
   name: string,
@@ -106,7 +120,8 @@ export async function findHolder(
   try {
     for (const socket of readdirSync(join(folder, name))) {
       const [, pid, boot] = holderName.exec(socket) ?? [];
-      // Any other file was left by a program such as a file manager.
+      // A file whose name does not match was left by some other program, such as a file manager,
+      // and is removed below.
       const path = join(folder, name, socket);
       if (pid !== undefined && lstatSync(path, { throwIfNoEntry: false })?.isFile() === true) {
         const isOver = hasDatabase || boot !== bootId();
@@ -130,8 +145,15 @@ export async function findHolder(
 }
 
 /**
- * Connects to the holder of a lock. "no-socket": it has a plain file. "busy": it has not accepted earlier connections, or none before
- * `signal`. Only `acquireSocketLock` decides who holds the lock. Throws system errors, for example for another user.
+ * Connects to the holder of a lock. Instead of a socket, it can return:
+ *
+ * - "free" if nothing is listening. This is only a hint, because only `acquireSocketLock` decides
+ *   who holds the lock.
+ * - "no-socket" if the holder uses a regular file instead of a socket.
+ * - "busy" if the holder has not accepted earlier connections, or does not accept this one before
+ *   `signal` aborts.
+ *
+ * Throws system errors, for example if the lock belongs to another user.
  */
 export async function connectToHolder(
   folder: string,
@@ -146,14 +168,15 @@ export async function connectToHolder(
     return await withShortPath(folder, join(name, socket), (path) => connectTo(path, signal));
   } catch (error) {
     const code = errorCode(error) ?? "";
-    // A pipe has four waiting instances. If all are in use, libuv waits 30 s for one, and other runtimes fail at once.
+    // A Windows named pipe has four instances waiting for connections. If all are in use, libuv
+    // waits 30 s for one, and other runtimes fail immediately.
     if (["EAGAIN", "EBUSY", "ETIMEDOUT"].includes(code)) return "busy";
     if (["ENOENT", "ECONNREFUSED", "ECONNRESET", "EPIPE"].includes(code)) return "free";
     throw error;
   }
 }
 
-/** Returns false if `to` is a folder that is not empty. */
+/** Renames a folder. Returns false if `to` is a non-empty folder. */
 function tryRename(from: string, to: string): boolean {
   try {
     renameSync(from, to);
@@ -169,23 +192,29 @@ function release(server: Server | null, folder: string, socket: string): void {
     unlinkSync(join(folder, socket));
     rmdirSync(folder);
   } catch {
-    // The next holder has the folder already, or will remove the socket.
+    // The next holder has already taken over the folder, or will remove our socket when it does.
   }
   closeServer(server);
 }
 
-/** O_SHLOCK and O_EXLOCK of macOS, with O_NONBLOCK: `open` also takes the lock of `flock`. */
+/**
+ * The macOS flags O_SHLOCK and O_EXLOCK, each combined with O_NONBLOCK. They make `open` take an
+ * `flock` lock on the file.
+ */
 const lockingFlags = { shared: 0x10 | 0x4, exclusive: 0x20 | 0x4 } as const;
 
 const heldFolders = new Map<Server, number>();
 
-/** Until `closeServer`. */
+/**
+ * On macOS, takes an exclusive `flock` lock on the folder and holds it until `closeServer` is
+ * called.
+ */
 function holdFolder(path: string, server: Server): void {
   try {
     if (process.platform === "darwin")
       heldFolders.set(server, openSync(path, lockingFlags.exclusive));
   } catch {
-    // The file system has no such locks.
+    // The file system does not support `flock`.
   }
 }
 
@@ -206,16 +235,18 @@ function closeServer(server: Server | null): void {
   heldFolders.delete(server);
 }
 
-/** Keeps the servers reachable: garbage collection could close them. */
+/** Keeps the listening servers reachable, because garbage collection could otherwise close them. */
 const servers = new Set<Server>();
 
 function listen(path: string, { onConnection }: LockOptions): Promise<Server> {
   return new Promise((onListening, onFailed) => {
     const server = createServer(onConnection ?? ((connection) => connection.destroy()));
-    // Later errors, such as too many open files, do not end the lock.
+    // The handler stays attached so that later errors, such as too many open files, are ignored and
+    // do not release the lock.
     server.on("error", onFailed);
     server.on("close", () => servers.delete(server));
-    // Without `exclusive`, the socket of a worker of `node:cluster` would belong to the primary.
+    // Without `exclusive`, a socket opened by a `node:cluster` worker would belong to the primary
+    // process.
     server.listen({ path, exclusive: true }, () => {
       servers.add(server.unref());
       onListening(server);
@@ -242,7 +273,8 @@ async function isListening(path: string): Promise<boolean> {
     return true;
   } catch (error) {
     const code = errorCode(error);
-    // The queue of a suspended holder fills up. Bun reports that as a refusal.
+    // A suspended holder still has the lock, but its accept queue fills up. Bun reports a full
+    // queue as ECONNREFUSED, so that error needs a second check.
     if (code === "EAGAIN" || code === "ECONNRESET") return true;
     if (code === "ECONNREFUSED") return isUnixSocketBound(path) ?? false;
     if (code === "ENOENT" || code === "ENOTSOCK") return false;
@@ -250,10 +282,13 @@ async function isListening(path: string): Promise<boolean> {
   }
 }
 
-/** The address of a socket has room for 103 bytes on macOS and 107 on Linux. Node.js silently cuts a longer one. */
+/**
+ * Maximum length of a Unix socket path. The limit is 103 bytes on macOS and 107 on Linux, and
+ * Node.js silently truncates longer paths.
+ */
 const pathBytesMax = 103;
 
-/** Calls `use` with a path for `name` in `folder` that fits into the address of a socket. */
+/** Calls `use` with a path to `name` in `folder` that is short enough for a Unix socket address. */
 async function withShortPath<T>(
   folder: string,
   name: string,
@@ -270,7 +305,10 @@ async function withShortPath<T>(
   return use(join(link, name)).finally(() => rmSync(link, { force: true }));
 }
 
-/** The same in all containers of a machine, until it restarts. */
+/**
+ * Returns the start of the kernel's boot ID, or "0" if it is unavailable. The ID is the same in all
+ * containers on a machine, and changes on reboot.
+ */
 function bootId(): string {
   try {
     return readFileSync("/proc/sys/kernel/random/boot_id", "latin1").slice(0, 8);
@@ -279,7 +317,9 @@ function bootId(): string {
   }
 }
 
-/** The numbers by which Linux names file systems that several machines can mount. */
+/**
+ * Linux `statfs` magic numbers of file systems that several machines can mount at the same time.
+ */
 const sharedFileSystems: Readonly<Record<string, number>> = {
   nfs: 0x6969,
   smb: 0x517b,
@@ -311,7 +351,7 @@ async function acquirePipe(
   name: string,
   options: LockOptions,
 ): Promise<LockResult> {
-  // Wine lets several processes listen on one pipe.
+  // Check for a holder first, because Wine lets several processes listen on the same pipe.
   const signal = AbortSignal.timeout(pipeProbeMs);
   const holder = await connectTo(pipeName(folder, name), signal).catch(() => null);
   holder?.destroy();

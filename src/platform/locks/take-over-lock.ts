@@ -1,6 +1,7 @@
 /**
- * The guest of a shared folder that has this lock starts the next node, so the others need not
- * load one. It protects no file: only the lock of the journal decides who runs the node.
+ * The takeover lock selects which of the processes that share a data folder starts the next node,
+ * so that the others do not have to load one. It is only an optimization. The journal lock alone
+ * decides which process runs the node.
  */
 import type { NodeId } from "../../base/ids.ts";
 import { acquireSocketLock, type FileLock, findHolder, type LockHolder } from "./socket-lock.ts";
@@ -9,14 +10,20 @@ const nameOf = (node: NodeId): string => `.node${node}.next`;
 const options = { isShared: false } as const;
 const noLock: FileLock = { release: () => {} };
 
-/** Returns null if another guest has the lock. If the lock does not work, each guest gets it. */
+/**
+ * Takes the takeover lock. Returns null if another process holds it. If locking does not work at
+ * all, every caller succeeds.
+ */
 export async function lockTakeOver(folder: string, node: NodeId): Promise<FileLock | null> {
   const result = await acquireSocketLock(folder, nameOf(node), options).catch(() => null);
   if (result?.kind === "running") return null;
   return result?.kind === "acquired" ? result : noLock;
 }
 
-/** The guest that is about to start the node, or null. */
+/**
+ * Returns the process that holds the takeover lock and is about to start the node, or null if there
+ * is none.
+ */
 export async function findTakeOver(folder: string, node: NodeId): Promise<LockHolder | null> {
   const holder = await findHolder(folder, nameOf(node), options).catch(() => null);
   return holder?.kind === "running" ? holder : null;
