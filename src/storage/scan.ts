@@ -1,10 +1,12 @@
 /**
- * Reads a node's journal files in order and computes the resulting state and log. Does not change them. Opening a journal,
- * `inspect` and the repair use the same scanner, so they always report the same damage.
+ * Reads a node's journal files in order, without modifying them, and computes the resulting state
+ * and log. Opening a journal, `inspect` and repair all use this scanner, so they always report the
+ * same damage.
  *
- * A normal scan stops at the first problem. With `policy: "salvage"`, it continues after a damaged range at the next valid
- * batch header or segment header. Both contain the term, the vote and the last entry at that point, so only entries can be
- * missing. PartialLog records which ones.
+ * A normal scan stops at the first problem. With `policy: "salvage"`, the scan skips a damaged
+ * range and resumes at the next valid batch header or segment header. Both kinds of header contain
+ * the term, vote and last entry at that point, so only entries can be lost. `PartialLog` tracks
+ * which entries are missing.
  */
 import { must, unreachable } from "../base/assert.ts";
 import type { LogIndex } from "../base/ids.ts";
@@ -36,13 +38,13 @@ import { type RecordProblem, type SegmentFile, SegmentReader } from "./segment-r
 
 export type { SegmentFile };
 
-/** The first invalid record, at `offset` in `file`. All records before it are valid. */
+/** Describes the first invalid record, at `offset` in `file`. All records before it are valid. */
 export type JournalProblem = { readonly file: string; readonly offset: number } & ProblemDetails;
 
 type ProblemDetails =
   | RecordProblem
   | { readonly kind: "inconsistent"; readonly inconsistency: Inconsistency }
-  /** The file is intact, but it does not continue the previous one. */
+  /** The segment is intact, but does not follow on from the previous segment. */
   | { readonly kind: "segment-order"; readonly reason: SegmentOrderProblem };
 
 export type SegmentOrderProblem =
@@ -51,7 +53,7 @@ export type SegmentOrderProblem =
   | "chain-broken"
   | "header-mismatch";
 
-/** A range that is not readable. `bytes` is 0 if its length is unknown. */
+/** An unreadable byte range in a file. `bytes` is 0 if the length is unknown. */
 export type DamagedRange = {
   readonly file: string;
   readonly offset: number;
@@ -59,40 +61,56 @@ export type DamagedRange = {
 };
 
 export type ScanResult = {
-  /** Header of the first file, or null if it is not readable. */
+  /** The first segment's header, or null if it is unreadable. */
   readonly first: SegmentHeader | null;
-  /** State after the last valid record; null if `first` is null. */
+  /** The state after the last valid record, or null if `first` is null. */
   readonly state: JournalState | null;
-  /** Headers of all files that were read, in order. */
+  /** The headers of all segments that were read, in order. */
   readonly headers: readonly SegmentHeader[];
-  /** Null if `first` is null or if `keep` is "nothing". Has gaps only after damage. */
+  /**
+   * The log entries, with gaps only where there was damage. Null if `first` is null or `keep` is
+   * "nothing".
+   */
   readonly log: PartialLog | null;
   /**
-   * The configuration at the base of the log. Null if it is unknown: the first file begins after entries that were replaced
-   * later by entries of this file. Then a snapshot contains the log up to here.
+   * The configuration at the base of the log, or null if it is unknown. It is unknown if an entry
+   * overwrote entries from before the first remaining segment, which moves the base back past that
+   * segment's header. A snapshot then covers the log up to that point.
    */
   readonly baseConfiguration: Configuration | null;
   readonly segment: number;
   readonly openCount: number;
   readonly recordCount: number;
-  /** All bytes of the last file before this offset were durable, according to its header and batch headers. */
+  /** The offset up to which the last segment's headers prove that it was durable. */
   readonly durableOffset: number;
-  /** Position after the last valid record. */
+  /** The position just past the last valid record. */
   readonly end: { readonly file: string; readonly position: ReadPosition } | null;
-  /** The problem at which the scan stopped. */
+  /** The problem that stopped the scan, or null if there was none. */
   readonly problem: JournalProblem | null;
   readonly damages: readonly DamagedRange[];
-  /** The configurations in segment headers and before damaged ranges. */
+  /**
+   * The configurations found in segment headers, plus those in effect just before each damaged
+   * range.
+   */
   readonly configurations: readonly Configuration[];
 };
 
 export type ScanOptions = {
-  /** "first-segment": the files must begin with the first segment, or with one that a snapshot covers. */
+  /**
+   * Where the files may begin. "first-segment" requires them to begin with segment 1, unless a
+   * snapshot covers the missing segments.
+   */
   readonly from: "first-segment" | "any-segment";
   readonly keep: "entries" | "nothing";
-  /** "salvage" requires `keep: "entries"`. Default: "strict". */
+  /**
+   * Whether to stop at damage ("strict", the default) or skip over it ("salvage"). "salvage"
+   * requires `keep: "entries"`.
+   */
   readonly policy?: "strict" | "salvage";
-  /** Keeps only about `bytesMax` of the committed entries. Older ones are dropped in order, unless `onDrop` returns false. */
+  /**
+   * Limits the entries kept in memory to about `bytesMax`. Older committed entries are dropped,
+   * oldest first, unless `onDrop` returns false.
+   */
   readonly limit?: { readonly bytesMax: number; readonly onDrop: (entry: Entry) => boolean };
 };
 
@@ -104,7 +122,9 @@ export function scanJournal(files: readonly SegmentFile[], options: ScanOptions)
 type ScannedRecord<File> = { readonly file: File; readonly located: LocatedRecord };
 type ScannerOptions = ScanOptions & { readonly yieldsRecords: boolean };
 
-/** `scanJournal` that can yield each valid record as soon as it is read. */
+/**
+ * Like `scanJournal`, but with `yieldsRecords` set, yields each valid record as soon as it is read.
+ */
 export function* scanRecords<File extends SegmentFile>(
   files: readonly File[],
   options: ScannerOptions,
@@ -112,7 +132,8 @@ export function* scanRecords<File extends SegmentFile>(
   const scanner = new JournalScanner(options);
   let problem: JournalProblem | null = null;
   for (const file of files) {
-    // A salvage decides what to keep from bytes that have no valid checksum.
+    // Salvage uses confirmed reads, because it decides what to keep based on bytes that no checksum
+    // verifies.
     const source = options.policy === "salvage" ? (file.confirmed ?? file.source) : file.source;
     const found = yield* scanner.readFile(source === file.source ? file : { ...file, source });
     if (found === null) continue;
@@ -124,7 +145,10 @@ export function* scanRecords<File extends SegmentFile>(
   return { ...result, problem: findMissingBeginning(files, result, options) ?? problem };
 }
 
-/** The first segments may be missing only if a snapshot covers them. */
+/**
+ * Returns a problem if the journal's first segments are missing and no snapshot covers them, and
+ * null otherwise.
+ */
 function findMissingBeginning(
   files: readonly SegmentFile[],
   { first, state, baseConfiguration }: ScanResult,
@@ -139,18 +163,21 @@ function findMissingBeginning(
 
 type SegmentProblem = { readonly offset: number } & ProblemDetails;
 
-/** State at a batch header or segment header. */
+/** The state recorded in a batch header or segment header. */
 type KnownState = Pick<HeaderFields, "hardState" | "commitIndex"> &
   Partial<HeaderFields> & {
     readonly last: HeaderFields["previous"];
-    /** Only in batch headers. A segment header starts at 0. */
+    /** Present only in batch headers. The count restarts at 0 with each segment header. */
     readonly overwrittenCount?: number;
   };
 
-/** Differs from every valid count. */
+/** Stands for an unknown `overwrittenCount`. It never equals a real count. */
 const unknownCount = -1;
 
-/** About this much of the log is dropped at a time. `onDrop` may apply it, and the caller gets no record meanwhile. */
+/**
+ * Roughly the most log data to drop at a time. This bounds the pause between yielded records,
+ * because `onDrop` may apply each dropped entry.
+ */
 const droppedBytesMax = 256 << 10;
 
 class JournalScanner {
@@ -162,13 +189,16 @@ class JournalScanner {
   #log: PartialLog | null = null;
   #baseConfiguration: Configuration | null = null;
   #end: ScanResult["end"] = null;
-  /** Checksum from which the next segment header must continue; null if the end of the previous file is damaged. */
+  /**
+   * The checksum that the next segment header must chain from, or null if the end of the previous
+   * segment is damaged.
+   */
   #previousChecksum: number | null = 0;
   #segment = 0;
   #openCount = 0;
   #durableOffset = 0;
   #recordCount = 0;
-  /** Size of the entries in `#log`, and of those that they have replaced. */
+  /** Total size of the entries in `#log`, including any entries that they overwrote. */
   #logBytes = 0;
 
   constructor(options: ScannerOptions) {
@@ -215,7 +245,9 @@ class JournalScanner {
     }
   }
 
-  /** Returns the first problem, or null at the end of the file. */
+  /**
+   * Reads and applies records. Returns the first problem, or null on reaching the end of the file.
+   */
   *#readRecords<File extends SegmentFile>(
     file: File,
     reader: SegmentReader,
@@ -272,7 +304,10 @@ class JournalScanner {
     return null;
   }
 
-  /** The entry at `commitIndex` stays, because a server needs the term and the time of its last applied entry. */
+  /**
+   * Drops the oldest committed entries if the log is over its size limit. The entry at
+   * `commitIndex` is kept, because a server needs the term and time of its last applied entry.
+   */
   #limitLog(commitIndex: LogIndex): void {
     const { limit } = this.#options;
     if (
@@ -311,7 +346,7 @@ class JournalScanner {
     const problem = { kind: "segment-order", reason } as const;
     if (this.#options.policy !== "salvage" || reason === "other-identity") return problem;
     if (reason === "header-mismatch") {
-      // If all records before the header are valid, this is not damage but a bug.
+      // If no damage precedes the header, a mismatch is a bug and cannot be salvaged.
       if (this.#damages.length === 0) return problem;
     } else if (this.#previousChecksum !== null) {
       this.#damages.push({ file: file.name, offset: 0, bytes: 0 });
@@ -327,15 +362,23 @@ class JournalScanner {
     return isHeaderConsistent(header, state) ? null : "header-mismatch";
   }
 
-  /** The state comes from the previous files and the next batch header. */
+  /**
+   * Handles an unreadable segment header. The state is rebuilt from the previous segments and the
+   * next batch header instead.
+   */
   #onHeaderLost(): void {
     this.#segment += 1;
-    // Batch headers count replaced entries from the segment header on. Without that header it is not known whether a
-    // file before it is missing, in which entries were replaced.
+    // Batch headers only count overwrites since the start of their segment. Without the segment
+    // header, we cannot rule out that a preceding segment is missing and that entries were
+    // overwritten there.
     if (this.#state !== null) this.#state.overwrittenCount = unknownCount;
   }
 
-  /** The header of the next file shows the state at the end of a closed file. After the last file there is none. */
+  /**
+   * Skips the rest of a damaged closed segment, which is safe because the next segment's header
+   * records the state at its end. The active segment has no successor, so for it this returns
+   * `problem`.
+   */
   #skipRest(file: SegmentFile, problem: SegmentProblem): SegmentProblem | null {
     if (file.role === "active") return problem;
     const { offset } = problem;
@@ -344,7 +387,10 @@ class JournalScanner {
     return null;
   }
 
-  /** Skips the records from `bad` to the next batch header. */
+  /**
+   * Skips from `bad` to the next batch header, recovering any readable entries in between if that
+   * is safe.
+   */
   #skipDamage(file: SegmentFile, bad: ReadPosition, next: BatchHeader): ProblemDetails | null {
     const { offset } = bad;
     this.#damages.push({ file: file.name, offset, bytes: next.offset - offset });
@@ -356,7 +402,7 @@ class JournalScanner {
     return null;
   }
 
-  /** Continues with the state in a header after a damaged range. */
+  /** Resumes after a damaged range, using the state recorded in the header that follows it. */
   #resumeFrom(known: KnownState): ProblemDetails | null {
     const state = must(this.#state, "the state before the damage is known");
     const log = must(this.#log, "a salvage keeps the entries");
@@ -385,7 +431,7 @@ const inconsistent = (inconsistency: Inconsistency | null): ProblemDetails | nul
 const identitiesEqual = (a: JournalIdentity, b: JournalIdentity): boolean =>
   a.cluster === b.cluster && a.node === b.node && a.incarnation === b.incarnation;
 
-/** Returns whether a header matches the state after the previous files. */
+/** Returns true if a segment header matches the state at the end of the previous segments. */
 function isHeaderConsistent(header: SegmentHeader, state: JournalState): boolean {
   const { previous, hardState, commitIndex, snapshot } = state.headerFields();
   return (
@@ -400,9 +446,12 @@ function isHeaderConsistent(header: SegmentHeader, state: JournalState): boolean
 }
 
 /**
- * Returns the batch header at which reading continues, or null. If the damage ends in the frame of a trailer, the trailer is
- * found, but the checksum of the next batch header does not match. Then reading continues at that one, whose frame can be
- * damaged too. Otherwise the last batch, possibly with a vote, would look like a torn write.
+ * Returns the batch header at which to resume reading after damage, or null if there is none.
+ *
+ * If the damage ends inside a trailer's frame, the trailer is still found, but the batch header
+ * right after it fails its chained checksum. Reading then resumes at that second header, whose own
+ * frame may be damaged too. Otherwise the last batch, which may contain a vote, would be mistaken
+ * for a torn write.
  */
 function findHeaderAfterDamage(file: SegmentFile, bad: ReadPosition): BatchHeader | null {
   let header = findNextBatchHeader(file.source, bad);
@@ -416,8 +465,9 @@ function findHeaderAfterDamage(file: SegmentFile, bad: ReadPosition): BatchHeade
 }
 
 /**
- * Returns a reader that continues after a batch header, with the checksum from its frame. If that frame is damaged, the
- * checksum is recomputed from the previous record. Otherwise the intact record after it would be lost.
+ * Returns a reader positioned after a batch header, seeded with the checksum in that header's
+ * frame. If the header is itself the damaged record, its checksum is recomputed from the previous
+ * record, so that the intact record after it is not lost.
  */
 function readerAfter(
   { source }: SegmentFile,
@@ -442,8 +492,9 @@ function readerAfter(
 }
 
 /**
- * Returns the entries that are readable between an invalid record and `end`, the next batch header. After a damaged record,
- * reading continues if its length and checksum are intact: only then the next record has a valid checksum.
+ * Returns the entries that can still be read between an invalid record and `end`, the offset of the
+ * next batch header. Reading continues past a damaged record as long as its length and checksum
+ * fields are intact, because they are needed to locate and verify the next record.
  */
 function readEntriesInDamagedRange(
   source: ByteSource,
@@ -463,13 +514,16 @@ function readEntriesInDamagedRange(
       headerChecksum: bad.headerChecksum,
     });
     offset = readValidRecords(reader, end, entries);
-    // The length or the checksum is damaged, so the next record cannot be found.
+    // No valid record follows, so the length or checksum field is damaged and we cannot continue.
     if (offset === next) break;
   }
   return entries;
 }
 
-/** Returns the offset after the last valid record. */
+/**
+ * Reads records up to `end` or the first invalid one, and adds their entries to `entries`. Returns
+ * the offset just past the last valid record.
+ */
 function readValidRecords(reader: RecordReader, end: number, entries: Entry[]): number {
   while (reader.position.offset < end) {
     const next = reader.next();
@@ -479,15 +533,16 @@ function readValidRecords(reader: RecordReader, end: number, entries: Entry[]): 
   return reader.position.offset;
 }
 
-/** End of the readable part of a file. When the file has grown, reading can continue from `position`. */
+/** The end of a segment's readable part. If the file grows, reading can resume from `position`. */
 export type SegmentEnd = {
   readonly position: ReadPosition;
   readonly problem: JournalProblem | null;
 };
 
 /**
- * Returns the records of one file from `position` on. To follow a growing file, call it again with a new source and the
- * position where the last call ended. A "torn-write" problem can be a write in progress.
+ * Yields the records of one segment, starting at `position`. To follow a growing file, call this
+ * again with a fresh source and the position where the last call ended. On such a file, a
+ * "torn-write" problem may just be a write in progress.
  */
 export function* readSegment(
   file: SegmentFile,

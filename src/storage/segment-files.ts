@@ -1,4 +1,4 @@
-/** Finds the files of a node's journal in its folder. */
+/** Locates the segment files of a node's journal in its data folder. */
 
 import type { NodeId } from "../base/ids.ts";
 import { confirmedSource } from "./confirmed-reads.ts";
@@ -15,37 +15,47 @@ import { fileSource, readFirstHeader } from "./record-reader.ts";
 import type { SegmentFile } from "./segment-reader.ts";
 
 export type SegmentFiles = {
-  /** In log order, the active one last. Empty if there is no journal. */
+  /** The segments in log order, with the active one last. Empty if there is no journal. */
   readonly files: readonly SegmentFile[];
-  /** An unfinished new file. If it is also in `files`, it has to be renamed to the active file. */
+  /**
+   * The name of a temporary segment left behind by a crash, or null. If it also appears in `files`,
+   * it must be renamed to become the active segment.
+   */
   readonly temporary: string | null;
 };
 
 /**
- * Finds the files of a node's journal. After a crash there can be one more file, `node1.log.new`:
- *   with an active file, or alone              it was never used and is removed
- *   with closed files but no active file       a rotation lacks its last step: this is the active file
+ * Finds the segments of a node's journal. A crash can leave an extra file, `node1.log.new`:
  *
- * Throws an OperatorError if the active file is missing and a crash cannot be the reason.
+ * - If there is an active segment, or there are no segments at all, the file was never used and
+ *   should be removed.
+ * - If there are closed segments but no active one, a rotation was interrupted before its last
+ *   step, and this file is the active segment.
+ *
+ * Throws an `OperatorError` if the active segment is missing in a way that a crash cannot explain.
  */
 export function findSegmentFiles(disk: Disk, node: NodeId): SegmentFiles {
   const found = findRemainingSegments(disk, node);
   if (found.files.at(-1)?.role === "active") return found;
   const hasClosedSegments = found.files.length > 0;
-  // A new journal would remove the snapshot, which may be all that is left of the store.
+  // If a snapshot exists, the folder must not count as empty. Creating a new journal would delete
+  // the snapshot, which may be all that is left of the store.
   if (!hasClosedSegments && completeSnapshotNames(node, disk.list()).length === 0) return found;
   const location = describeJournal(disk, node);
   throw activeSegmentMissingError(location, activeSegmentName(node), { hasClosedSegments });
 }
 
-/** What an error says about a journal. It reads the last file, so call it only after a failure. */
+/**
+ * Returns the details about a journal that error messages need. This reads the whole last segment,
+ * so call it only after a failure.
+ */
 export const describeJournal = (disk: Disk, node: NodeId): JournalLocation => ({
   folder: disk.folder,
   node,
   isAlone: isOnlyMember(findRemainingSegments(disk, node).files),
 });
 
-/** Like `findSegmentFiles`, but the active file may be missing. */
+/** Like `findSegmentFiles`, but tolerates a missing active segment. */
 export function findRemainingSegments(disk: Disk, node: NodeId): SegmentFiles {
   const names = disk.list();
   const temporary = names.includes(temporarySegmentName(node)) ? temporarySegmentName(node) : null;
@@ -63,7 +73,7 @@ export function findRemainingSegments(disk: Disk, node: NodeId): SegmentFiles {
   return { files: closed, temporary };
 }
 
-/** The caller must have locked the journal. */
+/** Opens a segment for both plain and confirmed reads. The caller must hold the journal's lock. */
 export const openSegmentFile = (
   disk: Disk,
   name: string,
@@ -75,6 +85,6 @@ export const openSegmentFile = (
   confirmed: confirmedSource(disk, name),
 });
 
-/** Returns 0 if the header is not readable. */
+/** Returns the segment number in a file's header, or 0 if the header is unreadable. */
 const segmentNumber = (disk: Disk, name: string): number =>
   readFirstHeader(confirmedSource(disk, name))?.record.segment ?? 0;

@@ -1,6 +1,6 @@
 /**
- * Reads the records of one segment, and decides what an invalid record means: the end of the log, a torn write, or damage.
- * Opening a journal, `inspect` and the repair all use it.
+ * Reads the records of one segment, and decides whether an invalid record means the end of the log,
+ * a torn write, or damage. Opening a journal, `inspect` and repair all use this reader.
  */
 import { type BatchHeader, frameBytes } from "./record.ts";
 import {
@@ -13,40 +13,52 @@ import {
   RecordReader,
 } from "./record-reader.ts";
 
-/** A closed file is durable up to its end. The active file can end with zeros, or in a write. */
+/**
+ * A segment to read. A closed segment is durable up to its end. The active segment may end in zero
+ * padding or in an incomplete write.
+ */
 export type SegmentFile = {
   readonly name: string;
   readonly role: "closed" | "active";
   readonly source: ByteSource;
-  /** The same file with confirmed reads (confirmed-reads.ts). `inspect` has none, because a node may be writing. */
+  /**
+   * The same file with confirmed reads (confirmed-reads.ts). `inspect` omits this, because a node
+   * may be writing to the file.
+   */
   readonly confirmed?: ByteSource;
 };
 
 export type RecordProblem =
-  /** The last write was interrupted. It was never acknowledged, so it can be truncated. */
+  /** The last write was interrupted. It was never acknowledged, so it is safe to truncate. */
   | { readonly kind: "torn-write"; readonly reason: BadRecordReason }
-  /** The record was durable and is invalid now. */
+  /** The record was once durable but has since become invalid. */
   | {
       readonly kind: "damaged";
       readonly reason: BadRecordReason;
       readonly proof: DurabilityProof;
-      /** Whether it looks like the hole in a copy of a running node's log: zeros, and later records after them. */
+      /**
+       * True if the damage is a run of zeros followed by later records, which is typical of a copy
+       * made while the node was running.
+       */
       readonly isHole: boolean;
     }
-  /** The record is intact, but this version cannot decode it. */
+  /** The record is intact, but this release cannot decode it. */
   | { readonly kind: "incompatible"; readonly reason: BadRecordReason };
 
-/** Why an invalid record must have been durable. */
+/** The evidence that an invalid record was once durable. */
 type DurabilityProof =
   | { readonly kind: "batch-header"; readonly batchHeader: BatchHeader }
-  /** The file was synced before it was closed. */
+  /** The record is in a closed segment, which was synced before it was closed. */
   | { readonly kind: "closed" }
-  /** A header is durable before its file gets its final name. */
+  /** The record is the segment header, which was synced before the file got its final name. */
   | { readonly kind: "header" };
 
 export type SegmentStep =
   | LocatedRecord
-  /** The file ends here, or has only the zeros of its extension left. This is the only result that needs no report. */
+  /**
+   * The file ends here, or only zero padding remains. This is the only way for a segment to end
+   * that is not a problem.
+   */
   | { readonly kind: "end-of-log" }
   | RecordProblem;
 
@@ -61,7 +73,7 @@ export class SegmentReader {
     this.#records = new RecordReader(file.source, position);
   }
 
-  /** The position after the last valid record. */
+  /** The position just past the last valid record. */
   get position(): ReadPosition {
     return this.#records.position;
   }
@@ -79,8 +91,9 @@ export class SegmentReader {
     if (role === "active" && offset > 0 && findStartOfZeros(source, offset) === offset)
       return endOfLog;
     const proof = findDurabilityProof({ role, source }, position);
-    // The first read may have been wrong. Or a running node has replaced the zeros since, and
-    // written the proof too. So the record is read again, after the proof.
+    // Read the record again now that we have looked for a proof. The first read may have returned
+    // bad data, or a running node may since have overwritten the zeros and written the batch header
+    // that we found as proof.
     this.#records = new RecordReader(source, position);
     const again = this.#records.next();
     if (again.kind === "record") return again;
@@ -105,16 +118,24 @@ function findDurabilityProof(
   return batchHeader === null ? null : { kind: "batch-header", batchHeader };
 }
 
-/** Programs that copy files read multiples of this size. */
+/** Programs that copy files read them in multiples of this size. */
 const copyBlockBytes = 512;
-/** Longer than any run of zeros in the fixed fields of a record. */
+/**
+ * The shortest run of zeros that counts as a hole. It is longer than any run of zeros in a record's
+ * fixed fields.
+ */
 const holeBytesMin = 64;
-/** Only a small batch extends the file, so a hole begins near the first invalid record. */
+/**
+ * How far past the first invalid record to look for a hole. Only small batches trigger zero
+ * padding, so a hole starts close to that record.
+ */
 const holeSearchBytes = 1 << 20;
 
 /**
- * A copying program reads the zeros after the last record, and later continues after records that have replaced them. So the hole
- * ends at one of its blocks. It begins at a record, or inside one if the node was writing at that time.
+ * Returns true if the range contains the kind of hole that copying a running node's journal leaves.
+ * The copying program reads the zero padding after the last record, and by its next read the node
+ * has written past that point. The hole therefore ends on one of the program's block boundaries. It
+ * starts at a record boundary, or inside a record if the node was in the middle of a write.
  */
 function hasHole(
   source: ByteSource,

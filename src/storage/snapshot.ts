@@ -1,31 +1,37 @@
 /**
- * Snapshot files: the state after one log entry (dissertation 5.1).
+ * Encodes and decodes snapshot files, which hold the state as of one log entry (Raft dissertation
+ * 5.1).
  *
- * SNAPSHOT FILE, version 2 at feature level 1, version 3 from level 2 on.
- * All integers are little-endian; u48 is an integer below 2^48. A file is a sequence of blocks.
- * Each block begins at a multiple of 8 and has the same frame as a journal record (record.ts):
- *    0  u32  CRC-32 of the rest of the block with its padding, continued from the checksum of the previous block; the
- *            first one continues from 0
- *    4  u24  payload length     7  u8  kind: 1 header, 2 end, from 16 on: sections
+ * SNAPSHOT FILE, version 2 at feature level 1, and version 3 at later levels. All integers are
+ * little-endian, and u48 is an integer below 2^48. A file is a sequence of blocks. Each block
+ * starts at a multiple of 8 bytes and has the same frame as a journal record (record.ts):
+ *    0  u32  CRC-32 of the rest of the block including padding, seeded with the previous block's
+ *            checksum, or with 0 for the first block
+ *    4  u24  payload length
+ *    7  u8   kind: 1 header, 2 end, 16 and above sections
  *    8       payload, padded with zeros to a multiple of 8
  *
  * HEADER (kind 1), the first block
  *    0  8 bytes  "RUSTSNAP"
  *    8  u16  format version. The bytes up to here are the same in all versions.
  *   10  u48  cluster
- *   16  u48  index of the last included entry     22  u48  term of that entry
+ *   16  u48  index of the last included entry
+ *   22  u48  term of that entry
  *   28  u48  cluster time of that entry
- *   34       only in version 3: u16 feature level at that entry, from 2
- *   34 (36)  configuration at that entry (protocol/entry.ts)
+ *   34  u16  version 3 only: feature level as of that entry, at least 2
+ *   34 (36 in version 3)
+ *            configuration as of that entry (protocol/entry.ts)
  *
- * SECTIONS (kinds from 16 on): the blocks of the state machine (for the store: store/snapshot-sections.ts).
+ * SECTIONS (kinds 16 and above) are the state machine's own blocks. The store defines its sections
+ * in store/snapshot-sections.ts.
  *
  * END (kind 2), the last block
  *    0  u48  number of blocks before it
  *
- * Valid if all checksums match, the first block is a header, the last one is an end with the correct count, and no bytes
- * follow it. The checksum of the end covers the complete file and is a part of the SnapshotId. A snapshot does not
- * contain a node id: servers with equal state write equal bytes.
+ * A file is valid if all checksums match, the first block is a header, and the last block is an end
+ * block with the correct count and no bytes after it. The end block's checksum covers the whole
+ * file and is part of the `SnapshotId`. A snapshot contains no node ID, so servers with the same
+ * state write identical bytes.
  */
 
 import { assert, must } from "../base/assert.ts";
@@ -49,12 +55,15 @@ import {
 } from "./record.ts";
 import type { ByteSource } from "./record-reader.ts";
 
-/** A file has the lowest version that can express it, so that older releases can read it. */
+/**
+ * The snapshot format versions. A file is written with the lowest version that can represent it, so
+ * that older releases can read it.
+ */
 export const snapshotVersions = { firstLevel: 2, withLevel: 3 } as const;
 
 export type SnapshotHeader = SnapshotMetadata & {
   readonly cluster: number;
-  /** Absent at level 1. */
+  /** The feature level as of the snapshot's last entry. Absent at level 1. */
   readonly level?: FeatureLevel;
 };
 
@@ -65,9 +74,9 @@ const configurationOffset = (hasLevel: boolean): number => (hasLevel ? levelAt +
 const endPayloadBytes = 6;
 
 /**
- * Encodes the blocks of one file in order. Returned bytes are views of one buffer that is reused after drain(). So a
- * snapshot produces little garbage, and garbage collection does not pause the server for longer than a slice of the
- * snapshot takes.
+ * Encodes the blocks of one snapshot file, in order. The returned bytes are views into a single
+ * buffer that is reused after `drain()`. Writing a snapshot therefore creates little garbage, and
+ * garbage collection does not pause the server for longer than writing one slice does.
  */
 export class SnapshotEncoder {
   readonly #last: SnapshotHeader["last"];
@@ -77,7 +86,7 @@ export class SnapshotEncoder {
   #buffer = new Uint8Array(1 << 17);
   #used = 0;
 
-  /** Encodes the header. */
+  /** Starts a snapshot by encoding its header block. */
   constructor(header: SnapshotHeader) {
     this.#last = header.last;
     const { level = firstLevel } = header;
@@ -95,7 +104,7 @@ export class SnapshotEncoder {
     this.#writeBlock(blockKinds.header, payload);
   }
 
-  /** Ignores an empty block. */
+  /** Encodes one section block and returns its bytes. An empty block is skipped. */
   section({ kind, bytes }: SectionBlock): Uint8Array {
     assert(kind >= sectionKindMin, "the kind of a section is not reserved");
     if (bytes.length === 0) return emptyBytes;
@@ -108,7 +117,7 @@ export class SnapshotEncoder {
     return this.#writeBlock(blockKinds.end, payload);
   }
 
-  /** Only valid after end(). */
+  /** Returns the snapshot's ID. It is valid only after `end()` has been called. */
   id(): SnapshotId {
     const { index, term: lastTerm } = this.#last;
     return {
@@ -118,7 +127,9 @@ export class SnapshotEncoder {
     };
   }
 
-  /** Returns the blocks since the last call. They are valid until the next block is encoded. */
+  /**
+   * Returns the bytes encoded since the last call. They stay valid until the next block is encoded.
+   */
   drain(): Uint8Array {
     const written = this.#buffer.subarray(0, this.#used);
     this.#used = 0;
@@ -147,7 +158,10 @@ export class SnapshotEncoder {
   }
 }
 
-/** Encodes a complete snapshot at once. A running server writes it in slices (replica/snapshots/writer.ts). */
+/**
+ * Encodes a whole snapshot in one go. A running server writes its snapshots in slices instead
+ * (replica/snapshots/writer.ts).
+ */
 export function encodeSnapshot(
   header: SnapshotHeader,
   sections: SectionReader,
@@ -166,17 +180,23 @@ export type SnapshotPart = { readonly offset: number; readonly length: number } 
 
 type SnapshotFormatProblem =
   | "checksum"
-  /** The checksum matches: a newer release wrote the file, or there is a bug. */
+  /**
+   * The version is unknown even though the checksum matches. Either a newer release wrote the file,
+   * or there is a bug.
+   */
   | "unknown-version"
   | "malformed"
-  /** There are bytes after the end. */
+  /** There are extra bytes after the end block. */
   | "trailing-data";
 
-/** Decodes a snapshot from consecutive chunks. An incomplete block is kept until the next chunk. */
+/**
+ * Decodes a snapshot from consecutive chunks. An incomplete block is buffered until the next chunk
+ * arrives.
+ */
 export class SnapshotDecoder {
-  /** The problem at `offset`. Decoding stops there. */
+  /** The problem that stopped decoding at `offset`, or null if there has been none. */
   problem: SnapshotFormatProblem | null = null;
-  /** End of the last valid block. */
+  /** File offset just past the last valid block. */
   offset = 0;
   #remainder: Uint8Array = emptyBytes;
   #previousChecksum = 0;
@@ -188,11 +208,15 @@ export class SnapshotDecoder {
     return this.#isEnded && this.problem === null;
   }
 
-  /** Returns the blocks that are complete now. They are views of `bytes` and valid until the next call. */
+  /**
+   * Adds the next chunk and returns the blocks that it completes. They may be views into `bytes`,
+   * and stay valid until the next call.
+   */
   push(bytes: Uint8Array): readonly SnapshotPart[] {
     const parts: SnapshotPart[] = [];
     let rest = bytes;
-    // Only the block that spans two chunks is copied. Its frame may be incomplete too, which takes a second round.
+    // Copy only the block that spans two chunks. If even its frame is incomplete, this takes two
+    // iterations: one to learn the length, and one to complete the block.
     while (this.#remainder.length > 0 && rest.length > 0 && this.problem === null) {
       const remainder = this.#remainder;
       const length =
@@ -206,7 +230,7 @@ export class SnapshotDecoder {
     return parts;
   }
 
-  /** Adds the complete blocks to `parts`, and keeps what follows them. */
+  /** Adds the complete blocks in `data` to `parts`, and buffers the remaining bytes. */
   #readBlocks(data: Uint8Array, parts: SnapshotPart[]): void {
     let at = 0;
     while (this.problem === null && at + frameBytes <= data.length) {
@@ -273,7 +297,7 @@ function readHeader(payload: Uint8Array): SnapshotHeader | "unknown-version" | n
   if (payload.length < configurationAt) return null;
   const level = hasLevel ? readU16(payload, levelAt) : firstLevel;
   if (hasLevel && level <= firstLevel) return null;
-  // The sections of a later level may have other layouts.
+  // A later feature level may lay out its sections differently, so this release cannot read them.
   if (level > latestLevel) return "unknown-version";
   const configuration = readConfiguration(payload, configurationAt, payload.length);
   const last = { index: logIndex(readU48(payload, 16)), term: term(readU48(payload, 22)) };
@@ -292,10 +316,10 @@ export const snapshotIdsEqual = (a: SnapshotId, b: SnapshotId): boolean =>
 export type SnapshotProblem =
   | SnapshotFormatProblem
   | "missing"
-  /** The file ends before the last block. */
+  /** The file ends before its end block. */
   | "truncated"
   | "unknown-section"
-  /** The snapshot is valid, but it is not the expected one. */
+  /** The snapshot is valid, but is not the one that was expected. */
   | "id-mismatch";
 
 export type LoadedSnapshot<Content> =
@@ -315,13 +339,18 @@ export type SnapshotLoadFailure = {
 
 const chunkBytes = 1 << 20;
 
-/** Gets the bytes of each section and their offset in the file, before they are loaded. */
+/** Called with each section's bytes and their file offset, before the section is loaded. */
 type SectionObserver = (bytes: Uint8Array, offset: number) => void;
 
-/** For a loader that only verifies the frames and checksums of a snapshot. */
+/**
+ * A `Restore` that discards all sections. Use it to verify only a snapshot's frames and checksums.
+ */
 export const skipSections: Restore<true> = () => ({ add: () => "added", finish: () => true });
 
-/** Restores the state from the chunks of a snapshot file. It is returned only if the complete file is valid. */
+/**
+ * Restores the state from the chunks of a snapshot file. The state is returned only if the whole
+ * file is valid.
+ */
 export class SnapshotLoader<Content> {
   readonly #decoder = new SnapshotDecoder();
   readonly #restore: Restore<Content>;
@@ -336,12 +365,15 @@ export class SnapshotLoader<Content> {
     this.#onSection = onSection;
   }
 
-  /** Whether the file has a valid header, but of a later release. */
+  /** Whether loading failed because the header is intact but was written by a later release. */
   get isOfLaterRelease(): boolean {
     return this.#failure?.reason === "unknown-version";
   }
 
-  /** Adds the next chunk. Returns false if the snapshot is invalid. Does not keep `bytes`. */
+  /**
+   * Adds the next chunk. Returns false if the snapshot is invalid. Does not keep a reference to
+   * `bytes`.
+   */
   push(bytes: Uint8Array): boolean {
     for (const part of this.#decoder.push(bytes)) {
       if (this.#failure === null) this.#addPart(part);
@@ -351,7 +383,10 @@ export class SnapshotLoader<Content> {
     return this.#failure === null;
   }
 
-  /** Call this after the last chunk. `id` is the expected snapshot; null accepts any. */
+  /**
+   * Returns the loaded snapshot or the reason for failure. Call this after the last chunk. `id` is
+   * the expected snapshot, or null to accept any.
+   */
   finish(id: SnapshotId | null): LoadedSnapshot<Content> {
     const header = this.#header;
     const { offset } = this.#decoder;
