@@ -1,7 +1,9 @@
 /**
- * Builds today's store from one of format 1. Keys keep their revisions, and the revision of the store is the last log
- * index, so all later revisions are higher than any that format 1 has returned. Format 1 has no history: the store is
- * compacted at its revision, and each key looks as if its last write had created it.
+ * Converts a format 1 store to the current store.
+ *
+ * Keys keep their revisions. The store's revision becomes the last log index, so every later
+ * revision is higher than any that format 1 returned. Because format 1 has no history, the new
+ * store is compacted at that revision, and each key appears to have been created by its last write.
  */
 import { assert, must } from "../base/assert.ts";
 import { type LogIndex, type Millis, revision } from "../base/ids.ts";
@@ -12,7 +14,10 @@ import { noLease, type Reply } from "../store/operations/command.ts";
 import { createStore, type Store } from "../store/store.ts";
 import type { Format1Store } from "./format1-store.ts";
 
-/** `index` and `time` are those of the last applied entry. */
+/**
+ * Builds a current store from a format 1 store. `index` and `time` come from the last applied
+ * entry.
+ */
 export function convertStore(
   old: Format1Store,
   { index, time }: { readonly index: LogIndex; readonly time: Millis },
@@ -36,7 +41,7 @@ export function convertStore(
     leaseByRevision.set(item.revision, item.lease);
   }
   keys.endRestore();
-  // In a snapshot of format 1, the reply to a put lacks the lease.
+  // Format 1 snapshots omit the lease from cached put replies, so look it up by the put's revision.
   const withLease = (reply: Reply): Reply =>
     reply.kind === "written"
       ? { ...reply, lease: leaseByRevision.get(reply.revision) ?? reply.lease }

@@ -1,14 +1,19 @@
 /**
- * Converts journals from format 1 to format 2, while their nodes are stopped.
+ * Converts journals from format 1 to format 2. The nodes must be stopped.
  *
- * Old entries cannot stay in a log, because they would get other revisions. So all of them become one snapshot,
- * `converted.snap`: the state after the most up-to-date log of a majority. Its node could have won the next election, and
- * would then have committed exactly these entries (paper 5.4.1). Every node gets a new journal that begins with this
- * snapshot. With the file, a node can do that alone and on another machine.
+ * Old entries cannot stay in the log, because replaying them would assign different revisions.
+ * Instead they are all folded into one snapshot, `converted.snap`, which holds the state at the end
+ * of the most up-to-date log among a majority. That log's node could have won the next election,
+ * and would then have committed exactly these entries (Raft paper §5.4.1). Every node gets a new
+ * journal that starts from this snapshot. Given the file, a node can convert itself, even on
+ * another machine.
  *
- * Two rules protect against an operator's mistakes. A node refuses a state that is older than its own log, so a majority
- * never drops an acknowledged write. And incarnations change as a function of the last entry, so nodes that were
- * converted with different states reject each other.
+ * Two rules guard against operator mistakes:
+ *
+ * - A node rejects a state that is older than its own log, so a majority never drops an
+ *   acknowledged write.
+ * - New incarnations are derived from the snapshot's last entry, so nodes that were converted from
+ *   different states reject each other.
  */
 
 import { must } from "../base/assert.ts";
@@ -57,11 +62,14 @@ import {
 
 export type ConversionOptions = {
   readonly disk: Disk;
-  /** The nodes whose journals have format 1. */
+  /** The nodes whose journals are in format 1. */
   readonly nodes: readonly NodeId[];
   /**
-   * "node": the only one of `nodes` is starting. "folder": copied journals do not count for the majority. "copies": they
-   * count, because an operator has collected them. A copied journal is never converted.
+   * The situation in which the conversion runs. A copied journal is never converted itself.
+   *
+   * - "node": a single node, the only one in `nodes`, is starting.
+   * - "folder": a whole folder is converted, and copied journals do not count toward the majority.
+   * - "copies": copied journals do count, because an operator collected them on purpose.
    */
   readonly scope: "node" | "folder" | "copies";
   readonly report: (text: string) => void;
@@ -78,7 +86,7 @@ type ClusterState = {
 
 type NodeJournal = Format1Journal & {
   readonly node: NodeId;
-  /** Why this journal is not converted; null: it is. */
+  /** The reason why this journal cannot be converted, or null if it can. */
   readonly problem: OperatorError | null;
 };
 
@@ -88,7 +96,10 @@ export type ConversionPlan = {
   readonly interrupted: readonly NodeId[];
 };
 
-/** Reads the journals and computes the state. Changes nothing. Throws an OperatorError if they cannot be converted. */
+/**
+ * Reads the journals and computes the converted state, without changing anything. Throws an
+ * `OperatorError` if the journals cannot be converted.
+ */
 export function planConversion(options: ConversionOptions): ConversionPlan {
   const { disk, nodes, scope, report } = options;
   const interrupted = nodes.filter((node) => isReplacementInterrupted(disk, node));
@@ -108,7 +119,8 @@ export function planConversion(options: ConversionOptions): ConversionPlan {
       throw mixedClustersError(disk.folder, `${convertedStateName} and the files of node ${node}`);
     if (!isAhead(journal, state.id.last)) return journal;
     const problem = outdatedStateError(disk.folder, { node, last: state.id.last });
-    // A local cluster can start without this node. In the other cases, the operator is about to use the state.
+    // A local cluster can start without this node. In the other scopes, fail now, because the
+    // outdated state is about to be used.
     if (scope === "folder") return { ...journal, problem };
     throw problem;
   });
@@ -134,7 +146,10 @@ function readJournal(disk: Disk, node: NodeId): NodeJournal {
 const isComplete = (candidate: Format1Journal["candidate"]): candidate is ReadableCandidate =>
   candidate.kind === "readable" && candidate.damaged === null;
 
-/** Of a damaged log, only the commit index is reliable. */
+/**
+ * Returns true if the journal's log is more up to date than `last`. For a damaged log, only the
+ * commit index is reliable enough to compare.
+ */
 const isAhead = ({ candidate, nodeState }: Format1Journal, last: EntryId): boolean =>
   isComplete(candidate)
     ? isLessUpToDate(last, candidate.last)
@@ -173,14 +188,18 @@ function computeState(options: ConversionOptions, journals: readonly NodeJournal
   return { header, ...encodeSnapshot(header, storeSections(store)), ...countsOf(store) };
 }
 
-/** Returns the most up-to-date complete log. Throws unless a majority of its voters would vote for it. */
+/**
+ * Returns the most up-to-date complete log. Throws unless a majority of its voters would have voted
+ * for its node.
+ */
 function selectLog(
   { disk, scope, nodes }: ConversionOptions,
   journals: readonly NodeJournal[],
 ): ReadableCandidate {
   const logs = journals.flatMap((journal) => {
     const { candidate } = journal;
-    // A node that has not received a configuration yet does not know the voters.
+    // Skip incomplete logs, and nodes that do not know the voters because they have not received a
+    // configuration yet.
     if (!isComplete(candidate) || candidate.configuration.voters.length === 0) return [];
     const mayBeOld = scope !== "copies" && isCopy(journal);
     return { ...candidate, hasLostEnd: candidate.hasLostEnd || mayBeOld };
@@ -198,7 +217,10 @@ function selectLog(
   );
 }
 
-/** A watcher gets the deletions of all keys of a lease in one message. Format 1 had no limit for their size. */
+/**
+ * Throws if a lease has too many keys to delete in one revision. A watcher receives all of a
+ * lease's deletions in a single message, and format 1 did not limit their total size.
+ */
 function checkLeases(folder: string, { leases }: Store): void {
   const { changeBytesMax: bytesMax, changeHeaderBytes } = firstLevelLimits;
   for (const { id, keys, keyBytes } of leases.byId.values()) {
@@ -207,7 +229,10 @@ function checkLeases(folder: string, { leases }: Store): void {
   }
 }
 
-/** The result is 1 or more, and different for different incarnations. */
+/**
+ * Derives a node's new incarnation from its old one and the snapshot's last entry. The result is at
+ * least 1, and distinct incarnations stay distinct.
+ */
 function convertIncarnation(incarnation: number, { index, term }: EntryId): number {
   const sum = BigInt(incarnation) + BigInt(index) + (BigInt(term) << 32n);
   return Number(sum % (2n ** 48n - 1n)) + 1;
@@ -215,20 +240,26 @@ function convertIncarnation(incarnation: number, { index, term }: EntryId): numb
 
 export type ConversionResult = {
   readonly converted: readonly NodeId[];
-  /** Journals that still have format 1. */
+  /** The journals that were left in format 1, and why. */
   readonly skipped: readonly { readonly node: NodeId; readonly problem: OperatorError }[];
-  /** Members that do not have a converted journal in this folder. They need `converted.snap`. */
+  /**
+   * Members that have no converted journal in this folder. They still need a copy of
+   * `converted.snap`.
+   */
   readonly remaining: readonly NodeId[];
   readonly state: (Pick<ClusterState, "keys" | "leases"> & { readonly last: EntryId }) | null;
 };
 
-/** `openOriginals` returns the folder for the original files. After a crash or a DiskError, plan and convert again. */
+/**
+ * Carries out a conversion plan. `openOriginals` opens the folder where the original files are
+ * kept. To resume after a crash or a `DiskError`, make a new plan and call this again.
+ */
 export function convert(
   { state, journals, interrupted }: ConversionPlan,
   { disk, report }: ConversionOptions,
   openOriginals: () => Disk,
 ): ConversionResult {
-  // The previous process may have exited before it synced its last rename.
+  // The previous process may have exited before syncing its last rename.
   disk.syncFolder();
   if (state !== null && !disk.list().includes(convertedStateName)) {
     const temporary = `${convertedStateName}.new`;
@@ -272,7 +303,8 @@ function newJournal(state: ClusterState, old: NodeState, isEmpty: boolean): NewJ
   const { last, configuration } = state.header;
   const { identity, hardState, segment, openCount } = old;
   const changed = (incarnation: number) => convertIncarnation(incarnation, last);
-  // A node asks to be added to the cluster only while its log is empty.
+  // A node that has yet to join keeps an empty log, because it asks to be added to the cluster only
+  // while its log is empty.
   const isJoining = isEmpty && !memberIds(configuration).includes(identity.node);
   return {
     identity: { ...identity, incarnation: changed(identity.incarnation) },

@@ -1,14 +1,14 @@
 /**
- * Finds out whether a journal has format 1. Its segments have the same version numbers as those of format 2, so the
- * evidence is, in this order:
+ * Detects whether a journal is in format 1. Segments have the same version numbers in both formats,
+ * so detection relies on other evidence, in this order:
  *
- *   1. the version of its newest snapshot
- *   2. the first entry that only one of the formats can decode (format1-commands.ts)
- *   3. the name of its location file
- *   4. the fields of `cluster.json`
+ * 1. The version of the journal's newest snapshot.
+ * 2. The first entry that only one of the formats can decode (format1-commands.ts).
+ * 3. The name of its location file.
+ * 4. The fields in `cluster.json`.
  *
- * A journal without any of these contains only registrations and plain puts. Both formats give it the same keys and
- * values, but format 2 gives them lower revisions.
+ * A journal with none of this evidence contains only session registrations and plain puts. Both
+ * formats yield the same keys and values for it, but format 2 assigns lower revisions.
  */
 
 import { decodeUtf8 } from "../base/bytes.ts";
@@ -37,7 +37,7 @@ import { readSnapshotVersion } from "./format1-snapshot.ts";
 
 export type DataFormat = 1 | 2;
 
-/** The files of a folder, read-only. */
+/** Read-only access to the files in a folder. */
 export type FolderFiles = {
   readonly names: readonly string[];
   readonly open: (name: string) => ByteSource;
@@ -48,12 +48,16 @@ export const filesOf = (disk: Disk): FolderFiles => ({
   open: (name) => fileSource(disk, name),
 });
 
-/** Nearly every start of a node has only a location file of format 2. It must not read the complete log twice. */
+/**
+ * How much of the log a quick check reads. Nearly every node start finds only a format 2 location
+ * file, and must not pay for reading the whole log twice.
+ */
 const quickCheckBytesMax = 1 << 16;
 
 /**
- * Returns null if there is no evidence. A journal has format 1 until its conversion is complete. "quick" reads only the
- * beginning of a log that has always had the location file of format 2.
+ * Returns the format of a node's journal, or null if there is no evidence either way. A journal
+ * counts as format 1 until its conversion is complete. With "quick", only the start of the log is
+ * read if the journal has a format 2 location file and no format 1 location file.
  */
 export function detectFormat(
   files: FolderFiles,
@@ -75,22 +79,27 @@ export function detectFormat(
     const { size, read } = open(segments[0]!);
     return formatOfCommands([{ size: Math.min(size, quickCheckBytesMax), read }]) ?? 2;
   }
-  // The other nodes had format 1, and a converted journal has no old location file.
+  // `converted.snap` shows that the cluster was in format 1. Converting a journal removes its old
+  // location file, so a journal that still has one has not been converted.
   const isLeftOver = old !== null && names.includes(convertedStateName);
   const format =
     formatOfCommands(openEach(segments, open)) ?? (isLeftOver ? 1 : formatOfLocation(old, current));
   return format ?? (hasFormat1ClusterFile(files) ? 1 : null);
 }
 
-/** Whether the journal has commands, but there is no evidence of their format. */
+/** Returns true if the journal contains commands but there is no evidence of their format. */
 export const isFormatUnknown = (files: FolderFiles, node: NodeId): boolean =>
   detectFormat(files, node, "complete") === null && hasEntry(files, node, "command");
 
-/** Whether the journal has a feature level above 1. A release without levels refuses it then. */
+/**
+ * Returns true if the journal's feature level is above 1. Releases that predate feature levels
+ * reject such a journal.
+ */
 export function hasRaisedLevel(files: FolderFiles, node: NodeId): boolean {
   const { names, open } = files;
   const snapshots = snapshotNames(node, names).filter((name) => parseSnapshotName(name) !== null);
-  // After a crash, it is not known here which of several snapshots is active.
+  // A crash can leave several snapshots, and we cannot tell here which one is active, so all of
+  // them must have a level.
   const hasLevel = (name: string): boolean =>
     (readSnapshotVersion(open(name)) ?? 0) >= snapshotVersions.withLevel;
   return (snapshots.length > 0 && snapshots.every(hasLevel)) || hasEntry(files, node, "level");
@@ -115,7 +124,7 @@ export function hasFormat1ClusterFile({ names, open }: FolderFiles): boolean {
   try {
     return /"founders"\s*:/.test(decodeTextFile(bytes));
   } catch {
-    // A damaged file is no evidence.
+    // A damaged file does not count as evidence.
     return false;
   }
 }
@@ -123,18 +132,24 @@ export function hasFormat1ClusterFile({ names, open }: FolderFiles): boolean {
 export const isFormat1 = (disk: Disk, node: NodeId): boolean =>
   detectFormat(filesOf(disk), node, "complete") === 1;
 
-/** Like `acceptCopy`. The new location file has the format of the journal, so that it is no false evidence. */
+/**
+ * Like `acceptCopy`, but writes the new location file in the journal's own format, so that it does
+ * not mislead format detection later.
+ */
 export const acceptCopyOfAnyFormat = (disk: Disk, node: NodeId): boolean =>
   acceptCopy(disk, node, isFormat1(disk, node) ? format1Location : undefined);
 
-/** The nodes that have a journal among these files, sorted. */
+/** Returns the sorted IDs of the nodes that have a journal among these files. */
 export function nodesInFolder(names: readonly string[]): readonly NodeId[] {
   const pattern = /^node(\d+)\.(\d{15}\.log|log(\.repaired|\.converted)?)$/;
   const ids = names.map((name) => Number(pattern.exec(name)?.[1])).filter(isNodeId);
   return [...new Set(ids)].sort((a, b) => a - b);
 }
 
-/** A complete repaired journal replaces the others. */
+/**
+ * Returns the names of a node's segments in log order. A complete repaired journal supersedes all
+ * other segments.
+ */
 function segmentNames(node: NodeId, names: readonly string[]): readonly string[] {
   const repaired = repairedSegmentName(node, "complete");
   if (names.includes(repaired)) return [repaired];
@@ -142,7 +157,7 @@ function segmentNames(node: NodeId, names: readonly string[]): readonly string[]
   return [...closedSegmentNames(node, names), ...active];
 }
 
-/** Reads each segment up to its first invalid record. */
+/** Yields the entries in each segment, up to that segment's first invalid record. */
 function* entriesIn(segments: Iterable<ByteSource>): Generator<Entry> {
   for (const source of segments) {
     const reader = new RecordReader(source);
@@ -153,7 +168,10 @@ function* entriesIn(segments: Iterable<ByteSource>): Generator<Entry> {
   }
 }
 
-/** Returns null if all commands are the same in both formats. */
+/**
+ * Infers the format from the entries in the segments. Returns null if no entry distinguishes the
+ * two formats.
+ */
 export function formatOfCommands(segments: Iterable<ByteSource>): DataFormat | null {
   for (const entry of entriesIn(segments)) {
     if (entry.kind === "noop" || entry.kind === "configuration") continue;
@@ -166,14 +184,21 @@ export function formatOfCommands(segments: Iterable<ByteSource>): DataFormat | n
   return null;
 }
 
-/** A journal can have both kinds of location file. It has format 2 only if a node has written to it as such. */
+/**
+ * Infers the format from the ends recorded in the format 1 (`old`) and format 2 (`current`)
+ * location files. If both exist, the journal is in format 2 only if it has grown since the old one
+ * was written.
+ */
 function formatOfLocation(old: JournalEnd | null, current: JournalEnd | null): DataFormat | null {
   if (old === null) return current === null ? null : 2;
   if (current === null) return 1;
   return (current.segment - old.segment || current.bytes - old.bytes) > 0 ? 2 : 1;
 }
 
-/** The end in the newest location file of one kind; null if there is no such file. */
+/**
+ * Returns the journal end recorded in the newest location file whose name contains `word`, or null
+ * if there is no such file.
+ */
 export function recordedEnd(
   { names, open }: FolderFiles,
   node: NodeId,

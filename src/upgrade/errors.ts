@@ -1,4 +1,4 @@
-/** Errors of the conversion from format 1. */
+/** Errors that can occur when converting from format 1. */
 import { exitCodes, OperatorError, type OperatorErrorDetails } from "../base/error.ts";
 import type { NodeId } from "../base/ids.ts";
 import type { Configuration, EntryId } from "../raft/types.ts";
@@ -20,7 +20,10 @@ export const formatNodes = (nodes: readonly NodeId[]): string =>
 const votersOf = ({ voters, outgoing }: Configuration): readonly NodeId[] =>
   [...new Set([...voters, ...outgoing])].sort((a, b) => a - b);
 
-/** A node has read only its own journal. `isShared`: the folder contains those of other nodes too. */
+/**
+ * Creates the error for a starting node that cannot convert from its own journal alone. `isShared`
+ * is true if the folder also contains other nodes' journals.
+ */
 export const cannotConvertAloneError = (
   folder: string,
   { node, isShared }: { readonly node: NodeId; readonly isShared: boolean },
@@ -138,7 +141,7 @@ export const interruptedConversionError = (folder: string, node: NodeId): Operat
     suggestions: [{ purpose: "complete it", command: "cluster convert" }],
   });
 
-/** Converts errors of the disk into errors for the operator. */
+/** Runs `act`, and converts any `DiskError` into an `OperatorError`. */
 export function withConversionErrors<T>(folder: string, act: () => T): T {
   try {
     return act();

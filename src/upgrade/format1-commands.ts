@@ -1,22 +1,44 @@
 /**
- * Decodes the commands and replies of format 1. Both are flat MessagePack arrays; keys and values are binary. A revision
- * is a log index. The results have today's types, so that `inspect` prints them like all others.
+ * Decodes format 1 commands and replies. Both are flat MessagePack arrays, with keys and values as
+ * binary. In format 1, a revision is a log index. The results use the current types, so that
+ * `inspect` can print them like any others.
  *
- * COMMAND     0, nonce: register     1, session, sequence, acknowledged, OPERATION…: request     2, lease…: expire
- * OPERATION    1, key, value: put             2, key, value: put if absent      3, key, value, revision: put if revision
- *              4, key: delete                 5, key, expected, value: cas      6, key: get
- *              7, prefix, after, limit, values: list                            8: noop
- *              9, CONDITION…, count, OPERATION…, count, OPERATION…: txn         10, key, sign, amount: incr
- *             11, prefix, from, to, after, limit, values, moment, index: list of a range
- *             13, key, value, TTL, if, revision: put with a TTL; `if`: 0 always, 1 absent, 2 revision
- *             14, key, value, lease, if, revision: put with a lease
- *             15, TTL: lease-grant     16, lease: lease-revoke     17, lease: lease-keep-alive     18, after, limit: leases
- * CONDITION   0, key: exists     1, key, relation, revision     2, key, relation, value     3, CONDITION…: not
- *             4, count, CONDITION…: and     5, count, CONDITION…: or
- * REPLY       see `readReply`. A snapshot contains only replies to writes.
+ * COMMAND
+ *   register      0, nonce
+ *   request       1, session, sequence, acknowledged, OPERATION…
+ *   expire        2, lease…
  *
- * A registration and a plain put have the same bytes in format 2. All other commands of format 2 contain an inner array,
- * so no bytes have a different meaning in the two formats.
+ * OPERATION
+ *   put                1, key, value
+ *   put if absent      2, key, value
+ *   put if revision    3, key, value, revision
+ *   delete             4, key
+ *   cas                5, key, expected, value
+ *   get                6, key
+ *   list               7, prefix, after, limit, values
+ *   noop               8
+ *   txn                9, CONDITION…, count, OPERATION…, count, OPERATION…
+ *   incr              10, key, sign, amount
+ *   list a range      11, prefix, from, to, after, limit, values, moment, index
+ *   put with a TTL    13, key, value, TTL, if, revision      (if: 0 always, 1 absent, 2 revision)
+ *   put with a lease  14, key, value, lease, if, revision
+ *   lease-grant       15, TTL
+ *   lease-revoke      16, lease
+ *   lease-keep-alive  17, lease
+ *   leases            18, after, limit
+ *
+ * CONDITION
+ *   exists        0, key
+ *   revision      1, key, relation, revision
+ *   value         2, key, relation, value
+ *   not           3, CONDITION…
+ *   and           4, count, CONDITION…
+ *   or            5, count, CONDITION…
+ *
+ * For replies, see `readReply`. Snapshots contain only replies to writes.
+ *
+ * A registration and a plain put are encoded identically in format 2. Every other format 2 command
+ * contains a nested array, so no byte sequence means different things in the two formats.
  */
 import { toBinaryString } from "../base/bytes.ts";
 import { isUint48, noRevision, type Revision, revision } from "../base/ids.ts";
@@ -38,7 +60,7 @@ export const format1Limits = {
   keyBytesMax: 1024,
   valueBytesMax: 1 << 20,
   compareDepthMax: 8,
-  /** Bytes of the values that one transaction reads. */
+  /** Maximum total size of the values that one transaction reads. */
   txnReplyBytesMax: 1 << 20,
   sessionsMax: 10_000,
   sessionWindow: 1024,
@@ -47,15 +69,21 @@ export const format1Limits = {
   leaseKeysMax: 10_000,
 } as const;
 
-/** Returns null if the bytes are malformed. Never throws. */
+/** Decodes a format 1 command. Returns null if the bytes are malformed, and never throws. */
 export const decodeFormat1Command = (bytes: Uint8Array): StoreCommand | null =>
   decodeFields(bytes, readCommand);
 
-/** `current` is the revision for replies that have one today and had none in format 1. */
+/**
+ * Decodes a format 1 reply, or returns null if it is malformed. `current` fills in the revision for
+ * replies that have one in format 2 but had none in format 1.
+ */
 export const decodeFormat1Reply = (bytes: Uint8Array, current: Revision): Reply | null =>
   decodeFields(bytes, (fields) => readReply(fields, current));
 
-/** One object, because a stack trace is expensive and never shown. */
+/**
+ * A single shared error object, because capturing a stack trace is expensive and this one is never
+ * shown.
+ */
 const malformed = new Error("the fields are malformed");
 
 function decodeFields<T>(bytes: Uint8Array, read: (fields: Fields) => T): T | null {
@@ -71,7 +99,10 @@ function decodeFields<T>(bytes: Uint8Array, read: (fields: Fields) => T): T | nu
   }
 }
 
-/** Reads the elements of an array in order. Each method throws `malformed` if the next one has another type. */
+/**
+ * Reads the elements of an array in order. Each method throws `malformed` if the next element has
+ * the wrong type or is out of range.
+ */
 class Fields {
   readonly #array: readonly unknown[];
   #at = 0;
@@ -94,7 +125,7 @@ class Fields {
     return revision(this.number());
   }
 
-  /** Two elements: 1 if negative, and the amount. */
+  /** Reads a signed integer from two elements: the sign (1 if negative) and the magnitude. */
   signed(): number {
     const sign = this.oneOf([1, -1]);
     const amount = this.#array[this.#at++];
@@ -114,7 +145,7 @@ class Fields {
     return field;
   }
 
-  /** A prefix or the bound of a range: it can be empty. */
+  /** Reads a prefix or a range bound. Unlike a key, it may be empty. */
   bound(): string {
     return toBinaryString(this.value(format1Limits.keyBytesMax));
   }
@@ -125,7 +156,7 @@ class Fields {
     return key;
   }
 
-  /** A count, and as many items. */
+  /** Reads a count, followed by that many items. */
   counted<T>(read: () => T): T[] {
     const items: T[] = [];
     for (let count = this.number(); count > 0; count--) items.push(read());
@@ -225,7 +256,7 @@ function readList(fields: Fields, isRange: boolean): Operation {
     includeValues: fields.oneOf([false, true]),
   } as const;
   if (!isRange) return { ...list, revision: noRevision };
-  // The index is 0 unless the moment is "at".
+  // The `moment` field can be ignored, because the index that follows is 0 unless `moment` is "at".
   fields.oneOf(["now", "hold", "at"]);
   return { ...list, revision: fields.revision() };
 }
@@ -320,7 +351,10 @@ function readTxnReply(fields: Fields, code: number): TxnOperationReply {
   }
 }
 
-/** A reply of format 1 has no lease, and nothing about the earlier writes of the key. */
+/**
+ * Builds a "found" reply. Format 1 replies carry no lease and no information about the key's
+ * earlier writes, so those fields get defaults.
+ */
 export const foundReply = (written: Revision, value: Uint8Array): TxnOperationReply => ({
   kind: "found",
   revision: written,

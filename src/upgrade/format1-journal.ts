@@ -1,4 +1,4 @@
-/** Reads a journal of format 1 and computes the state after its last entry. Changes nothing. */
+/** Reads a format 1 journal, without modifying it, and computes the state after its last entry. */
 
 import { must } from "../base/assert.ts";
 import { logIndex, maxIndex, millis, type NodeId, term } from "../base/ids.ts";
@@ -31,13 +31,13 @@ import { convertedJournalName, format1Location } from "./format1-files.ts";
 import { type Format1Snapshot, loadFormat1Snapshot } from "./format1-snapshot.ts";
 import { applyFormat1Command, createFormat1Store } from "./format1-store.ts";
 
-/** What a converted journal takes over from the old one. */
+/** The state that a converted journal inherits from the old journal. */
 export type NodeState = Pick<SalvagedJournal, "identity" | "segment" | "openCount"> &
   Pick<SalvagedJournal["state"], "hardState" | "peers" | "commitIndex">;
 
 export type Format1Journal = {
   readonly candidate: JournalCandidate;
-  /** null: too much of the journal is damaged. */
+  /** The node's state, or null if the journal is too damaged to read. */
   readonly nodeState: NodeState | null;
 };
 
@@ -50,7 +50,9 @@ function segmentFiles(disk: Disk, node: NodeId): readonly SegmentFile[] {
   return findSegmentFiles(disk, node).files;
 }
 
-/** Like `salvageJournal`. The log begins after the newest valid snapshot. */
+/**
+ * Like `salvageJournal`, but for format 1. The returned log starts after the newest valid snapshot.
+ */
 function salvage(disk: Disk, node: NodeId) {
   const result = salvageSegments(segmentFiles(disk, node), { node, cluster: 0 });
   if (result.kind === "unrecoverable") return result;
@@ -75,7 +77,10 @@ function loadNewestSnapshot(
   return null;
 }
 
-/** The result contains neither entries nor keys, so that the journals of all nodes need not fit into memory together. */
+/**
+ * Reads a summary of a format 1 journal. The result omits the entries and keys, so that the
+ * journals of all nodes do not have to fit in memory at the same time.
+ */
 export function readFormat1Journal(disk: Disk, node: NodeId): Format1Journal {
   const result = salvage(disk, node);
   if (result.kind === "unrecoverable")
@@ -96,7 +101,10 @@ export type ConvertedState = { readonly metadata: SnapshotMetadata; readonly sto
 
 const entriesPerReport = 100_000;
 
-/** Applies all readable entries of a readable journal, also those that are not known to be committed. */
+/**
+ * Applies all entries up to the first gap, including those that are not known to be committed, and
+ * returns the converted state. The journal must be salvageable.
+ */
 export function replayFormat1Journal(
   disk: Disk,
   node: NodeId,
@@ -117,7 +125,8 @@ export function replayFormat1Journal(
       throw undecodableCommandError(joinPath(disk.folder, activeSegmentName(node)), entry.index);
     applyFormat1Command(old, entry, command);
   }
-  // A snapshot needs an entry. An empty log is equivalent to the no-op of the first leader.
+  // A snapshot must have a last entry. Treat an empty log as if it contained only the first
+  // leader's no-op.
   const end = entries.at(-1) ?? snapshot?.header.last ?? { index: logIndex(1), term: term(1) };
   const time = entries.at(-1)?.time ?? snapshot?.header.time ?? millis(0);
   return {
@@ -127,7 +136,10 @@ export function replayFormat1Journal(
   };
 }
 
-/** Like `planRecoveredJournal`. All old entries are in the snapshot of the new journal. */
+/**
+ * Like `planRecoveredJournal`, but for format 1. All old entries are folded into the new journal's
+ * snapshot.
+ */
 export function planRecoveredFormat1Journal(
   disk: Disk,
   node: NodeId,

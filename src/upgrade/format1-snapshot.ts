@@ -1,13 +1,18 @@
 /**
- * Reads snapshots of format 1. Frame, header and end are those of storage/snapshot.ts, with version 1. The sections
- * are, in this order:
+ * Reads format 1 snapshots. The frame, header and end block are the same as in storage/snapshot.ts,
+ * but with version 1. The sections appear in this order:
  *
- * KEYS (kind 16)       u16 length of the key, u32 length of the value, u48 revision, key, value
- * SESSIONS (kind 17)   u8 1, u48 id, u48 time of the last use, u48 acknowledged: a session, the least recently used first
- *                      u8 2, u48 sequence, u32 length, reply (format1-commands.ts): a reply of the previous session
- * LEASES (kind 18)     u8 1, u48 cluster time of the last command
- *                      u8 2, u48 id, u8 origin (0 grant, 1 put), u48 TTL, u48 deadline: a lease
- *                      u8 3, u48 lease, u16 length, key: a key of that lease
+ * KEYS (kind 16)
+ *   key        u16 key length, u32 value length, u48 revision, key, value
+ *
+ * SESSIONS (kind 17), least recently used first, each followed by its replies
+ *   session    u8 1, u48 id, u48 time of last use, u48 acknowledged
+ *   reply      u8 2, u48 sequence, u32 length, reply (format1-commands.ts)
+ *
+ * LEASES (kind 18)
+ *   time       u8 1, u48 cluster time of the last command
+ *   lease      u8 2, u48 id, u8 origin (0 grant, 1 put), u48 TTL, u48 deadline
+ *   lease key  u8 3, u48 lease, u16 length, key
  */
 import { toBinaryString } from "../base/bytes.ts";
 import { logIndex, millis, revision, term } from "../base/ids.ts";
@@ -64,7 +69,10 @@ function readBlock(
   return { kind: bytes[7]!, payload, length, checksum };
 }
 
-/** The version of any snapshot file; null if its first block is not a valid header. */
+/**
+ * Returns the version of a snapshot file in any format, or null if its first block is not a valid
+ * header.
+ */
 export function readSnapshotVersion(source: ByteSource): number | null {
   const block = readBlock(source, { offset: 0, checksum: 0 });
   if (typeof block === "string" || block.kind !== 1) return null;
@@ -80,7 +88,10 @@ const invalid = (offset: number, reason: SnapshotProblem): SnapshotLoadFailure =
   reason,
 });
 
-/** Yields the blocks in order. The last item is the end or a problem. */
+/**
+ * Yields the blocks of a format 1 snapshot in order. The last item is either the end block or a
+ * failure.
+ */
 export function* readFormat1Blocks(
   source: ByteSource,
 ): Generator<SnapshotPart | SnapshotLoadFailure> {
@@ -116,7 +127,7 @@ function readHeader(payload: Uint8Array): Header | null {
   };
 }
 
-/** `expected` null accepts any snapshot. */
+/** Loads a format 1 snapshot. `expected` is the ID that it must have, or null to accept any. */
 export function loadFormat1Snapshot(
   source: ByteSource,
   expected: SnapshotId | null,
@@ -137,7 +148,10 @@ export function loadFormat1Snapshot(
   return invalid(0, "malformed");
 }
 
-/** The methods for items return the end of the item at `at`, or null if it is malformed. */
+/**
+ * Loads section blocks into a format 1 store. Each `#read…` method parses the item at `at` and
+ * returns its end offset, or null if the item is malformed.
+ */
 class SectionReader {
   readonly header: Header;
   readonly store = createFormat1Store();
@@ -147,7 +161,7 @@ class SectionReader {
     this.header = header;
   }
 
-  /** Returns false if the block is malformed. */
+  /** Loads one section block. Returns false if it is malformed. */
   add({ kind, bytes }: { readonly kind: number; readonly bytes: Uint8Array }): boolean {
     let at: number | null = 0;
     while (at !== null && at < bytes.length) {
@@ -190,7 +204,7 @@ class SectionReader {
 
   #readLeaseItem(bytes: Uint8Array, at: number): number | null {
     const { keys, leases } = this.store;
-    // The header has a time that is at least as late.
+    // Skip the cluster time item, because the header's time is at least as recent.
     if (bytes[at] === 1) return at + 7;
     if (bytes[at] === 2 && at + 20 <= bytes.length) {
       leases.set(readU48(bytes, at + 1), {

@@ -1,8 +1,9 @@
 /**
- * The state machine of format 1. The revision of a key is the log index of its last write, and the id of a lease is the
- * index of the entry that created it. Conditions in old logs refer to these numbers.
+ * The format 1 state machine. A key's revision is the log index of its last write, and a lease's ID
+ * is the index of the entry that created it. Conditions in old logs refer to these numbers.
  *
- * These rules must never change. So they do not use those of today's store, even where both are equal.
+ * These rules must never change, so this file does not reuse the current store's logic, even where
+ * the two behave the same.
  */
 import { assert, must, unreachable } from "../base/assert.ts";
 import { bytesEqual, encodeUtf8, toBinaryString } from "../base/bytes.ts";
@@ -26,7 +27,7 @@ import { foundReply, format1Limits as limits } from "./format1-commands.ts";
 type Item = { readonly value: Uint8Array; readonly revision: Revision; readonly lease: LeaseId };
 
 type Lease = {
-  /** A lease that a put has created ends with its last key. */
+  /** How the lease was created. A lease created by a put is removed along with its last key. */
   readonly origin: "grant" | "put";
   readonly ttlMs: number;
   deadline: Millis;
@@ -41,9 +42,9 @@ export type Format1Session = {
 
 export type Format1Store = {
   readonly keys: Map<string, Item>;
-  /** In the order of their ids. */
+  /** The leases, in ascending ID order. */
   readonly leases: Map<LeaseId, Lease>;
-  /** The least recently used session first. */
+  /** The sessions, least recently used first. */
   readonly sessions: Map<SessionId, Format1Session>;
 };
 
@@ -53,10 +54,13 @@ export const createFormat1Store = (): Format1Store => ({
   sessions: new Map(),
 });
 
-/** The entry that is applied: its index as a revision, and its cluster time. */
+/** The entry being applied: its log index, which serves as the revision, and its cluster time. */
 type Position = { readonly revision: Revision; readonly time: Millis };
 
-/** Returns null for a list of keys or leases: it changes nothing, and its reply is not stored. */
+/**
+ * Applies a command and returns its reply. Returns null for a request that lists keys or leases,
+ * because a list changes nothing and its reply is not cached.
+ */
 export function applyFormat1Command(
   store: Format1Store,
   { index, time }: Pick<Entry, "index" | "time">,
@@ -83,7 +87,7 @@ export function applyFormat1Command(
     case "client-urls":
     case "store-id":
     case "time":
-    case "quota": // Format 1 cannot encode them.
+    case "quota": // Format 1 has none of these.
       return null;
     default:
       return unreachable(command);
@@ -168,7 +172,10 @@ function applyWrite(store: Format1Store, position: Position, operation: Operatio
   }
 }
 
-/** Unlike today, an unknown lease is reported before a failed condition. */
+/**
+ * Applies a put. Unlike the current store, format 1 reports an unknown lease ahead of a failed
+ * condition.
+ */
 function applyPut(
   store: Format1Store,
   position: Position,
@@ -191,7 +198,9 @@ function applyPut(
   return { kind: "written", revision, lease };
 }
 
-/** Writes or deletes a key, and moves it to its new lease. */
+/**
+ * Writes a key, or deletes it if `item` is undefined, and updates which lease it is attached to.
+ */
 function setItem({ keys, leases }: Format1Store, key: string, item: Item | undefined): void {
   const previous = keys.get(key)?.lease ?? noLease;
   if (item === undefined) keys.delete(key);
@@ -204,7 +213,10 @@ function setItem({ keys, leases }: Format1Store, key: string, item: Item | undef
   if (left?.origin === "put" && left.keys.size === 0) leases.delete(previous);
 }
 
-/** Returns false if the limit is reached. */
+/**
+ * Creates a lease whose ID is the current revision. Returns false if the lease limit has been
+ * reached.
+ */
 function createLease(
   { leases }: Format1Store,
   { revision, time }: Position,
@@ -215,7 +227,7 @@ function createLease(
   return true;
 }
 
-/** Returns the number of deleted keys. */
+/** Removes a lease and deletes its keys. Returns the number of keys deleted. */
 function endLease(store: Format1Store, id: LeaseId): number {
   const { keys } = must(store.leases.get(id), "the lease exists");
   for (const key of keys) store.keys.delete(key);
@@ -231,7 +243,7 @@ function increment(item: Item | undefined, by: number): number | "not-an-integer
   return Number.isSafeInteger(sum) ? sum : "out-of-range";
 }
 
-/** A counter keeps its lease. */
+/** Returns the item for an incremented counter, which keeps its previous lease. */
 const counterItem = (previous: Item | undefined, value: number, written: Revision): Item => ({
   value: encodeUtf8(String(value)),
   revision: written,
@@ -244,7 +256,7 @@ function applyTransaction(
   { compare, success, failure }: Extract<Operation, { kind: "txn" }>,
 ): Reply {
   const branch = isTrue(store, compare) ? "then" : "else";
-  /** The changes so far; undefined: deleted. */
+  /** The transaction's pending writes. An undefined value marks a deleted key. */
   const writes = new Map<string, Item | undefined>();
   const execute = (operation: TxnOperation) => {
     assert("key" in operation, "the operation exists in transactions of format 1");
@@ -282,7 +294,10 @@ function applyTransaction(
   return { kind: "transacted", revision, branch, replies };
 }
 
-/** A missing key has revision 0. For its value, only `!=` is true. */
+/**
+ * Evaluates a transaction's condition. A missing key has revision 0, and comparing its value is
+ * true only for `!=`.
+ */
 function isTrue(store: Format1Store, compare: Compare): boolean {
   if (compare.kind === "not") return !isTrue(store, compare.operand);
   if (compare.kind === "and") return compare.operands.every((one) => isTrue(store, one));

@@ -1,8 +1,8 @@
 /**
- * Replaces the files of a node by a journal of format 2. The originals are copied to another folder first.
+ * Replaces a node's files with a format 2 journal, after copying the originals to another folder.
  *
- * After a crash before the new journal is called `node1.log.converted`, the old one is unchanged. After a later crash,
- * `finishReplacement` does the remaining steps.
+ * A crash before the new journal is renamed to `node1.log.converted` leaves the old journal
+ * unchanged. After a later crash, `finishReplacement` performs the remaining steps.
  */
 
 import { assert } from "../base/assert.ts";
@@ -33,7 +33,7 @@ export type NewJournal = Pick<
   SegmentHeader,
   "identity" | "segment" | "openCount" | "hardState" | "peers"
 > & {
-  /** null: the log is empty. */
+  /** The snapshot that the new journal starts from, or null if its log is empty. */
   readonly snapshot: {
     readonly id: SnapshotId;
     readonly configuration: Configuration;
@@ -68,14 +68,18 @@ export function replaceJournal(
 export const isReplacementInterrupted = (disk: Disk, node: NodeId): boolean =>
   disk.list().includes(convertedJournalName(node, "complete"));
 
-/** Each step is durable before the next one begins, and is skipped if it is done. */
+/**
+ * Removes the old files and moves the converted journal into place. This is safe to rerun after a
+ * crash, because each step is durable before the next begins, and completed steps are skipped.
+ */
 export function finishReplacement(disk: Disk, node: NodeId): void {
   const complete = convertedJournalName(node, "complete");
   const first = readFirstHeader(confirmedSource(disk, complete));
   assert(first !== null, "the new journal was synced before it got its name");
   const { segment, snapshot } = first.record;
   if (locationFileNumbers(node, disk.list(), format1Location.word).length > 0) {
-    // The folder may have been copied since the crash. The new location file must not declare it the original.
+    // The folder may have been copied since a crash interrupted the conversion. Check first, so
+    // that the new location file does not mark a copy as the original.
     checkNotCopied(disk, node, format1Location);
     recordLocation(disk, node, { segment, bytes: first.length });
     removeAll(disk, locationNames(node, disk.list()));
@@ -121,11 +125,12 @@ function copyOriginals(
     ...snapshotNames(node, names),
     ...locationNames(node, names),
   ];
-  // The files of an earlier attempt may be incomplete, and the node may have run since.
+  // Discard the copies from any earlier attempt. They may be incomplete, and the node may have run
+  // since then.
   for (const name of filesOfNode(to.list())) to.remove(name);
   for (const name of filesOfNode(from.list()))
     writeSynced(to, name, chunksOf(confirmedSource(from, name)));
-  // `cluster up` rewrites this file after the conversion.
+  // Keep the original `cluster.json` too, because `cluster up` rewrites it after the conversion.
   if (hasFormat1ClusterFile(filesOf(from)))
     writeSynced(to, clusterFileName, chunksOf(confirmedSource(from, clusterFileName)));
   to.syncFolder();
@@ -137,7 +142,10 @@ function* chunksOf({ size, read }: ByteSource): Generator<Uint8Array> {
   for (let at = 0; at < size; at += chunkBytes) yield read(at, chunkBytes);
 }
 
-/** Replaces a file that exists. The name is durable after a sync of the folder. */
+/**
+ * Writes and syncs a file, replacing any existing one. Its name is durable only after the folder is
+ * synced.
+ */
 export function writeSynced(disk: Disk, name: string, chunks: Iterable<Uint8Array>): void {
   if (disk.list().includes(name)) removeAll(disk, [name]);
   disk.create(name, emptyBytes);
