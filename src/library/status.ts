@@ -1,39 +1,51 @@
-/** The status of a cluster, as the users of the library see it. */
+/** Implements `Boat.status` and defines its public result types. */
 
 import { formatAddress } from "../base/address.ts";
 import type { ClientTarget } from "../connection/client.ts";
 import { queryCluster } from "../connection/node-client.ts";
 
-/** A node as it reports itself. The other fields are null if it does not answer. */
+/**
+ * The status that a node reports about itself. If the node does not respond, `role` and `applied`
+ * are null and `error` gives the reason.
+ */
 export type NodeStatus = {
   readonly id: number | null;
   readonly address: string;
   readonly role: string | null;
-  /** The last log entry that its store contains. */
+  /** The index of the last log entry that the node has applied to its store. */
   readonly applied: number | null;
-  /** Why there is no status. */
+  /** The reason why the node's status is unavailable, or null if the node responded. */
   readonly error: string | null;
 };
 
-/** The backup of an embedded node. */
+/** The status of an embedded node's backup. */
 export type BackupStatus = {
-  /** Age of the latest moment that the target can restore. Infinite while none is known. */
+  /**
+   * The age in milliseconds of the newest state that can be restored from the backup target.
+   * Infinity until such a state is known.
+   */
   readonly lagMs: number;
-  /** The revision of that moment. */
+  /** The revision of the newest state that can be restored. */
   readonly revision: number;
-  /** What fails now. Only the instance whose node leads knows it. */
+  /**
+   * The backup's current error, or null if there is none. Only the application instance whose node
+   * is the leader reports errors.
+   */
   readonly error: string | null;
 };
 
-/** What `status` returns. */
+/** The result of `status`. */
 export type ClusterStatus = {
-  /** The id of the leader; null if no node that answers is the leader. */
+  /** The leader's node ID, or null if none of the responding nodes is the leader. */
   readonly leader: number | null;
   readonly term: number;
-  /** Whether the cluster accepts writes. "unknown": too few nodes answer. */
+  /**
+   * Whether the cluster has a quorum and can accept writes. "unknown" if too few nodes responded to
+   * tell.
+   */
   readonly quorum: "yes" | "no" | "unknown";
   readonly nodes: readonly NodeStatus[];
-  /** Only for a client that `open` has returned with the option `backup`. */
+  /** The status of the backup. Present only for a client from `open` with the `backup` option. */
   readonly backup?: BackupStatus;
 };
 

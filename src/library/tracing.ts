@@ -1,50 +1,64 @@
 /**
- * The tracing channels of node:diagnostics_channel: `rusty-boat:call`, `rusty-boat:add` and
- * `rusty-boat:run`. Their messages have the attribute names of OpenTelemetry.
+ * Publishes to the node:diagnostics_channel tracing channels `rusty-boat:call`, `rusty-boat:add`
+ * and `rusty-boat:run`. The messages use OpenTelemetry attribute names.
  */
 import { tracingChannel } from "node:diagnostics_channel";
 import type { Operation } from "../store/operations/command.ts";
 import { decodeKey } from "./entry.ts";
 import { BoatError } from "./errors.ts";
 
-/** What the messages of all tracing channels have. The runtime adds `result` or `error`. */
+/**
+ * The fields shared by the messages on all tracing channels. The runtime adds `result` or `error`.
+ */
 export type TracingMessage<Attributes> = {
-  /** `error.type` is added after a failure: the code of a BoatError, or the name of another error. */
+  /**
+   * The OpenTelemetry attributes. After a failure, `error.type` is set to the code of a BoatError,
+   * or to the name of any other error.
+   */
   readonly attributes: Attributes & { "error.type"?: string };
-  /** A subscriber can set it at `start`, to run the call or the handler in a separate context. */
+  /**
+   * A subscriber can set this in its `start` handler to run the call or job handler in an async
+   * context of its choice.
+   */
   within?: <T>(work: () => T) => T;
 };
 
-/** The message of a call. */
+/** The message published on `rusty-boat:call`. */
 export type CallMessage = TracingMessage<{
   readonly "db.system.name": "rusty-boat";
-  /** The operation: `put`, `incr`, `lease-grant`. */
+  /** The operation name, such as `put`, `incr` or `lease-grant`. */
   readonly "db.operation.name": string;
-  /** The operation and the key, prefix or name: `put config/color`. */
+  /** The operation followed by its key, prefix or name, such as `put config/color`. */
   readonly "db.query.text": string;
 }>;
 
-/** The headers of W3C Trace Context, as a job stores them. Each has at most 512 characters. */
+/** The W3C Trace Context headers that are stored with a job. Each is limited to 512 characters. */
 export type JobTrace = {
   readonly traceparent: string;
   readonly tracestate?: string | undefined;
-  /** The run links to this trace, and does not continue it. */
+  /** True if the job's run should link to this trace instead of continuing it. */
   readonly isLinked?: boolean | undefined;
 };
 
-/** The message on `rusty-boat:add` and `rusty-boat:run`. */
+/** The message published on `rusty-boat:add` and `rusty-boat:run`. */
 export type JobMessage = TracingMessage<{
   readonly "messaging.system": "rusty-boat";
-  /** "send" for `add` and `addMany`, "create" for `tx.add` and `repeat`, "process" for a run. */
+  /**
+   * "send" for `add` and `addMany`, "create" for `tx.add` and `repeat`, and "process" for a job
+   * run.
+   */
   readonly "messaging.operation.name": "send" | "create" | "process";
   readonly "messaging.operation.type": "send" | "create" | "process";
-  /** The queue. */
+  /** The queue name. */
   readonly "messaging.destination.name": string;
   readonly "messaging.message.id"?: string;
   readonly "messaging.batch.message_count"?: number;
   readonly "rusty_boat.job.attempt"?: number;
 }> & {
-  /** A subscriber of `rusty-boat:add` sets it at `start`. The runs of the job get it. */
+  /**
+   * The job's trace context. A subscriber to `rusty-boat:add` sets it in its `start` handler, and
+   * it is passed to `rusty-boat:run` each time the job runs.
+   */
   trace?: JobTrace | undefined;
 };
 
@@ -63,7 +77,7 @@ export class Channel<Own extends Message> {
     return start.hasSubscribers || asyncEnd.hasSubscribers || error.hasSubscribers;
   }
 
-  /** Publishes `start` and calls `call` before it returns. */
+  /** Traces `call` on this channel. It publishes `start` and invokes `call` synchronously. */
   publish<T>(message: Own, call: () => Promise<T>): Promise<T> {
     const described = async (): Promise<T> => {
       try {
@@ -77,17 +91,20 @@ export class Channel<Own extends Message> {
   }
 }
 
-/** `_OTHER` is the fallback of OpenTelemetry. */
+/** Returns the `error.type` attribute for an error. `_OTHER` is OpenTelemetry's fallback value. */
 const errorTypeOf = (error: unknown): string =>
   error instanceof BoatError ? error.code : error instanceof Error ? error.name : "_OTHER";
 
-/** @internal Calls `work` in the context that a subscriber has chosen. */
+/** @internal Runs `work` in the context that a subscriber provided, if any. */
 export const within = <T>(message: Message | null, work: () => T): T =>
   message?.within === undefined ? work() : message.within(work);
 
 const calls = new Channel<CallMessage>("call");
 
-/** @internal The names of the command line: `put`, `delete`, `list`. */
+/**
+ * @internal Returns an operation's name and its key or prefix, for tracing. The names match those
+ * in the CLI, such as `put`, `delete` and `list`.
+ */
 export const describeOperation = (operation: Operation) => ({
   name: operation.kind.replace(/-range$/, ""),
   subject: decodeKey(

@@ -1,11 +1,14 @@
 /**
- * Fairness between processes. A slow transaction that has lost to quicker ones reserves what it reads, and their commits require that
- * what they write is not reserved. Like latches, reservations only decide who goes first: a lost one costs a conflict, no more.
+ * Reservations keep slow transactions from being starved by other processes. A transaction that
+ * keeps losing to faster ones reserves the keys that it reads, and other transactions only commit
+ * if the keys that they write are not reserved. Like latches, reservations only affect who goes
+ * first: losing one costs a conflict, but never correctness.
  *
- * A reservation is the only entry of a lock, so rights, backups and the lists of locks treat it as one:
+ * A reservation is stored as the only entry of a lock, so access rights, backups and lock listings
+ * treat it as a lock. A "folder" here is a key prefix that ends in "/".
  *
- *    lock/KEY/:transact/000000000000       one key
- *    lock/FOLDER:transacts/000000000000    all keys whose last "/" ends FOLDER
+ *     lock/KEY/:transact/000000000000       reserves one key
+ *     lock/FOLDER:transacts/000000000000    reserves all keys directly in FOLDER
  */
 
 import type { CallOptions } from "../calls.ts";
@@ -14,15 +17,27 @@ import { markAbsolute } from "../namespace.ts";
 import type { TxnCondition } from "../transaction.ts";
 import { type Host, sleep } from "./host.ts";
 
-/** Of a transaction with more keys, only the folders count. */
+/**
+ * The maximum number of keys that are reserved or checked individually. A transaction with more
+ * keys uses only their folders.
+ */
 const keysMax = 32;
 const foldersMax = 64;
-/** The key of its reservation has at most 1,024 bytes. */
+/**
+ * The longest key or folder name that can be reserved. This keeps the reservation's key within
+ * 1,024 bytes.
+ */
 const nameLengthMax = 300;
-/** A process that dies with a reservation stops the others for at most this time. A longer run reserves nothing. */
+/**
+ * The maximum TTL of a reservation, and thus the longest that a dead process can block others. A
+ * transaction that takes longer than this reserves nothing.
+ */
 const ttlMsMax = 60_000;
 
-/** @internal The key of a reservation, and the key or folder that it is for. */
+/**
+ * @internal Something that can be reserved. `name` is the key or folder, and `key` is where its
+ * reservation is stored.
+ */
 export type Reservable = { readonly key: string; readonly name: string };
 
 const folderOf = (key: string): string => key.slice(0, key.lastIndexOf("/") + 1);
@@ -32,7 +47,11 @@ const reservable = (name: string, kind: "/:transact" | ":transacts"): Reservable
   name,
 });
 
-/** All calls share the request for the prefixes, so it has the client's timeout and not the caller's. */
+/**
+ * Returns the client's writable prefixes, or an empty list if the caller's timeout expires first.
+ * The underlying request is shared by all calls, so it uses the client's timeout rather than the
+ * caller's.
+ */
 async function writablePrefixesWithin(
   host: Host,
   { signal, timeoutMs }: CallOptions,
@@ -42,7 +61,10 @@ async function writablePrefixesWithin(
   return (await sleep(host, timeoutMs, { signal, until })) ? until : [];
 }
 
-/** The keys come last. What the key of the client may not write is left out. */
+/**
+ * Returns the reservations for the folders of `inFolders`, followed by those for `keys`. Names that
+ * the client is not allowed to write are omitted.
+ */
 async function reservablesOf(
   host: Host,
   { keys, inFolders }: Readonly<Record<"keys" | "inFolders", readonly string[]>>,
@@ -60,14 +82,17 @@ async function reservablesOf(
   ];
 }
 
-/** @internal The reservations that keep these keys of the whole store from being written. */
+/** @internal Returns the reservations that would block a write to these absolute keys. */
 export const reservablesOfWrites = (
   host: Host,
   keys: readonly string[],
   limits: CallOptions = {},
 ): Promise<Reservable[]> => reservablesOf(host, { keys, inFolders: keys }, limits);
 
-/** @internal What a transaction reserves that has read these keys, and has listed ranges with the keys `listed`. */
+/**
+ * @internal Returns the keys and folders to reserve, given a transaction's reads. `keys` were read
+ * individually, and `listed` are keys in ranges that it listed.
+ */
 export const reservablesOfReads = (
   host: Host,
   { keys, listed }: Readonly<Record<"keys" | "listed", readonly string[]>>,
@@ -83,13 +108,20 @@ export const reservablesOfReads = (
 export const notReserved = ({ key }: Reservable): TxnCondition =>
   markAbsolute({ key, revision: 0 });
 
-/** @internal The limits of the next request, which throws if the call has ended; and `onWait`, for the time until that happens. */
+/**
+ * @internal Controls how long a caller waits for reservations. `options` returns the options for
+ * the next request, and throws once the call has timed out or been aborted. `onWait` receives the
+ * name being waited for, so that a timeout error can mention it.
+ */
 export type Patience = {
   readonly options: () => CallOptions;
   readonly onWait: (name: string) => void;
 };
 
-/** @internal Waits until the reservations that exist now have ended. Returns whether there was one. */
+/**
+ * @internal Waits until any existing reservations on these names are released or expire. Returns
+ * whether there were any.
+ */
 export async function awaitReservations(
   host: Host,
   reservables: readonly Reservable[],
@@ -102,13 +134,15 @@ export async function awaitReservations(
     onWait(reservables[at]!.name);
     const { key, revision } = entry;
     const watch = root.watch({ key, after: revision });
-    // Also an error of the watch ends the wait: the commit finds out whether the reservation has ended.
+    // A watch error also ends the wait. That is safe because the commit checks the reservation
+    // again.
     const ended = watch.next().catch(() => undefined);
     try {
       for (;;) {
         const { signal, timeoutMs = host.timeoutMs } = options();
         if (await host.wait(sleep(host, timeoutMs, { signal, until: ended }))) break;
-        // A watch waits in silence for a cluster that does not answer.
+        // Read the key as well, because a watch would wait silently forever if the cluster were
+        // unreachable.
         if ((await root.get(key, options()))?.revision !== revision) break;
       }
     } finally {
@@ -118,7 +152,11 @@ export async function awaitReservations(
   return entries.some((entry) => entry !== null);
 }
 
-/** @internal Waits for the reservations of others. Returns the function that ends the new ones; null if the cluster has no room for them. */
+/**
+ * @internal Reserves the keys and folders, waiting for other processes' reservations if necessary.
+ * Returns a function that releases them, or null if they could not be reserved, for example because
+ * the store is full.
+ */
 export async function reserve(
   host: Host,
   { reservables, runMs }: { readonly reservables: readonly Reservable[]; readonly runMs: number },
@@ -133,7 +171,8 @@ export async function reserve(
   for (;;) {
     const options = patience.options();
     const result = await host.root.txn(all, options).catch((error: unknown) => {
-      // A full store, or feature level 1. If the cluster does not answer, the next read says so.
+      // Continue without a reservation if the store is full or at feature level 1. If the cluster
+      // is unreachable, the next read reports that.
       if (error instanceof BoatError) return null;
       throw error;
     });
@@ -143,7 +182,7 @@ export async function reserve(
         if: reservables.map(({ key }) => ({ key, revision: result.revision })),
         do: reservables.map(({ key }) => ({ delete: key })),
       };
-      // What is not released ends with its TTL.
+      // Errors are ignored, because a reservation that is not released expires after its TTL.
       return () => host.root.txn(release, { timeoutMs: releaseMs }).then(ignore, ignore);
     }
     await awaitReservations(host, reservables, patience);

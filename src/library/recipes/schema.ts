@@ -1,15 +1,18 @@
-/** Values that are validated by a Standard Schema (standardschema.dev), the interface that Zod, Valibot and ArkType share. */
+/**
+ * Validates values with a Standard Schema (standardschema.dev), the interface shared by Zod,
+ * Valibot and ArkType.
+ */
 import { errorMessage } from "../../base/error.ts";
 import { dated, type Entry, timesOf } from "../entry.ts";
 import { BoatError, shorten } from "../errors.ts";
 
-/** What a schema has found wrong with a value. */
+/** A validation error reported by a schema. */
 export type SchemaIssue = {
   readonly message: string;
   readonly path?: readonly (PropertyKey | { readonly key: PropertyKey })[] | undefined;
 };
 
-/** The result of a schema's validation. */
+/** The result of validating a value: either the parsed value or a list of issues. */
 export type SchemaResult<T> =
   | { readonly value: T; readonly issues?: undefined }
   | { readonly issues: readonly SchemaIssue[] };
@@ -21,11 +24,14 @@ export type StandardSchema<T> = {
   };
 };
 
-/** An entry of a mirror. */
+/** An entry in a mirror, with its parsed `value`. */
 export type TypedEntry<T> = Entry & {
-  /** The value as JSON, or else as text; with a schema, its output. Throws a BoatError (`invalid-value`) if there are `issues`. */
+  /**
+   * The value parsed as JSON, or as text if it is not JSON. If the mirror has a schema, this is the
+   * schema's output, and accessing it throws a BoatError (`invalid-value`) if there are `issues`.
+   */
   readonly value: T;
-  /** Why the schema has rejected the value; null if it has not. */
+  /** The schema's validation errors, or null if the value is valid or there is no schema. */
   readonly issues: readonly SchemaIssue[] | null;
 };
 
@@ -47,11 +53,15 @@ export async function toTypedEntry<T>(
   };
   const issues = result?.issues ?? null;
   const typed = dated({ key, revision, ...timesOf(entry), bytes, text, json, issues }, entry);
-  // Not enumerable, so that an invalid entry can be copied and printed.
+  // The getter is non-enumerable so that an invalid entry can be copied and printed without
+  // throwing.
   return Object.defineProperty(typed, "value", { get: value }) as TypedEntry<T>;
 }
 
-/** `put` stores a string as it is. So the value `42` can be a number or a text, and the schema decides. */
+/**
+ * Returns the possible interpretations of a value, with JSON first. `put` stores strings without
+ * quotes, so a stored `42` could be a number or a string, and the schema decides which.
+ */
 function readingsOf(entry: Entry): readonly unknown[] {
   try {
     return [entry.json(), entry.text()];

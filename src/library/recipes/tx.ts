@@ -1,4 +1,7 @@
-/** One run of a function of `transact`: reads at one revision (read-set.ts), and collects the writes. */
+/**
+ * `Tx`, which represents one attempt of a `transact` callback. It performs all reads at one
+ * revision (read-set.ts) and buffers the writes.
+ */
 
 import { noRevision } from "../../base/ids.ts";
 import { isInRange, storeLimits } from "../../store/operations/command.ts";
@@ -36,26 +39,39 @@ type Write =
   | { readonly delete: string }
   | { readonly increment: string; readonly by: number; readonly ttlMs?: number };
 
-/** @internal What a run needs of the call that it belongs to. */
+/** @internal The context that a `transact` call provides to each of its attempts. */
 export type TxContext = {
-  /** The limits of the next read. Throws if the call has ended. */
+  /**
+   * Returns the signal and timeout for the next read. Throws if the call has timed out or been
+   * aborted.
+   */
   readonly options: () => CallOptions;
   readonly beforeReads: () => Promise<void>;
   readonly expiredReads: ExpiredReads;
-  /** Operations that the commit needs besides the writes. */
+  /** The number of steps that the commit needs in addition to the callback's writes. */
   readonly reservedSteps: number;
 };
 
-/** @internal The name of a latch begins with one of these prefixes. */
+/** @internal The prefixes that distinguish key latches from range latches. */
 export const latchKinds = { key: "key ", range: "range " } as const;
 
 const nextMicrotask = Promise.resolve();
-/** Each read is a comparison of the commit. The "and" around them counts as one more. */
+/**
+ * The maximum number of reads in a transaction that writes. Each read becomes a comparison in the
+ * commit, and the enclosing "and" counts as one more.
+ */
 const comparedReadsMax = storeLimits.compareNodesMax - 1;
 
-/** The reads and writes of a transaction. Reads show one revision, and the writes before them. Nothing is written before the function returns. */
+/**
+ * The handle for reading and writing inside a transaction. All reads see the same store revision,
+ * plus the transaction's own earlier writes. Writes are buffered, and committed together after the
+ * callback returns.
+ */
 export class Tx {
-  /** @internal The revision of the reads has been compacted, or shows this key after its TTL. */
+  /**
+   * @internal Set if the attempt must be repeated, either because its read revision was compacted
+   * (`key` is null) or because that revision still contains the expired `key`.
+   */
   outdated: { readonly key: string | null } | null = null;
   /** @internal */
   hasEnded = false;
@@ -65,11 +81,14 @@ export class Tx {
   readonly jobs: TxJobs;
   readonly #host: Host;
   readonly #context: TxContext;
-  /** Resolves when the first read has chosen it; to 0 if that has failed. */
+  /**
+   * Resolves to the revision of the first read, or to 0 if that read failed. Null before the first
+   * read.
+   */
   #revision: Promise<number> | null = null;
   readonly #writes = new Map<string, Write>();
   #jobSteps = 0;
-  /** Of the keys and values of all writes. */
+  /** The total size of the keys and values in all writes. */
   #bytes = 0;
   readonly #pending = new PendingReads();
 
@@ -87,13 +106,16 @@ export class Tx {
     this.jobs = new TxJobs(host, { reserve, find: (keys, id) => this.#findJob(keys, id) });
   }
 
-  /** Returns the key and its value, or null. The revision of a key that this transaction has written is 0. */
+  /**
+   * Reads a key. Returns its entry, or null if the key does not exist. If this transaction has
+   * written the key, the entry's `revision` is 0.
+   */
   get(key: string): Promise<Entry | null> {
     const refusal = this.#pending.add({ call: "get", keys: [key] });
     if (refusal !== null) return refusal;
     const write = this.#writes.get(key);
     if (!this.#pending.isCrowded) return this.#get(key, write);
-    // A closure takes a fraction of the memory of a read that has begun.
+    // Defer the read, because a closure needs far less memory than a read in progress.
     return nextMicrotask.then(() => this.#pending.refusal ?? this.#get(key, write));
   }
 
@@ -112,7 +134,10 @@ export class Tx {
     }
   }
 
-  /** Returns the entries of a range, or its first `limit` ones. A key that is added to them or deleted before the commit is a conflict. */
+  /**
+   * Returns the entries in a range, or only the first `limit` of them. If a key among them is
+   * added, changed or deleted before the commit, the transaction has a conflict and runs again.
+   */
   list(range: Range = {}, options: { readonly limit?: number } = {}): Promise<Entry[]> {
     const read = { call: "list", keys: [range?.prefix, range?.from, range?.to] } as const;
     return (
@@ -130,7 +155,8 @@ export class Tx {
       [...this.#writes].filter(([key]) => isInRange(encoded, encodeKey(key))),
     );
     let stored = await this.#read(range, limit + written.size);
-    // A key that is not UTF-8 cannot be the end of a range.
+    // A key that is not valid UTF-8 cannot serve as the end of the recorded range, so read the
+    // whole range instead.
     if (stored.hasMore && isInexact(stored.at(-1)!)) stored = await this.#read(range, Infinity);
     this.reads.addRange(range, stored);
     if (this.#stepCount > 0) this.#checkComparisons("tx.list");
@@ -145,7 +171,7 @@ export class Tx {
     return sorted.slice(0, limit).map(({ entry }) => entry);
   }
 
-  /** Writes a key at the commit. */
+  /** Writes a key when the transaction commits. */
   put(
     key: string,
     value: Value | number | boolean | null,
@@ -160,7 +186,7 @@ export class Tx {
     this.#write(key, { put: key, value: bytes, ...options }, call);
   }
 
-  /** Deletes a key at the commit. */
+  /** Deletes a key when the transaction commits. */
   delete(key: string): void {
     this.#checkRuns("delete");
     checkedKey(key, { call: "tx.delete", name: "key" });
@@ -168,8 +194,9 @@ export class Tx {
   }
 
   /**
-   * Adds `by` to a number at the commit, as `boat.increment` does. It does not read the key, so a change of the key is no conflict,
-   * unless the transaction also reads it.
+   * Adds `by` to a counter when the transaction commits, like `boat.increment`. It does not read
+   * the key, so concurrent changes to the key cause no conflict unless the transaction also reads
+   * it.
    */
   increment(key: string, by = 1, options: Pick<IncrementOptions, "ttlMs"> = {}): void {
     const call = "tx.increment";
@@ -189,18 +216,20 @@ export class Tx {
     this.#write(key, write, call);
   }
 
-  /** Adds a job to a queue at the commit. Returns its id. */
+  /** Adds a job to a queue when the transaction commits. Returns the job's ID. */
   add<Data>(queue: QueueOf<Data>, data: NoInfer<Data>, options: TxJobOptions = {}): string {
     this.#checkRuns("add");
     return this.jobs.add(queue, data, options);
   }
 
   /**
-   * Cancels a job at the commit, as `queue.cancel` does. Returns whether it is waiting, delayed or running; if that changes before the commit,
-   * it is a conflict. Needs feature level 3.
+   * Cancels a job when the transaction commits, like `queue.cancel`. Returns whether the job is
+   * waiting, delayed or running. If that changes before the commit, the transaction has a conflict
+   * and runs again. Requires feature level 3.
    */
   cancel(queue: QueueOf<never>, id: string): Promise<boolean> {
-    // Not async: if the caller does not await the result, its error ends the run, not the process.
+    // This method is deliberately not async. If the caller does not await the result, its error
+    // then fails the transaction instead of crashing the process as an unhandled rejection.
     try {
       this.#checkRuns("cancel");
       return this.#pending.refusal ?? this.jobs.cancel(queue, id);
@@ -209,7 +238,10 @@ export class Tx {
     }
   }
 
-  /** @internal Rejects if a read was above a limit, also if the function has not awaited it. */
+  /**
+   * @internal A rejected promise if any read exceeded a limit, even one that the callback did not
+   * await. Otherwise null.
+   */
   get refusal(): Promise<never> | null {
     return this.#pending.refusal;
   }
@@ -248,7 +280,10 @@ export class Tx {
     return [...this.#writes.values(), ...this.jobs.steps()];
   }
 
-  /** @internal Throws the error of a commit. The store names a refused increment only by its position, so this looks for the key. */
+  /**
+   * @internal Rethrows the error of a failed commit. The store identifies a rejected increment only
+   * by its position, so this first tries to find the key and throw an error that names it.
+   */
   async explainRefusal(error: unknown, options: () => CallOptions): Promise<never> {
     if (!(error instanceof BoatError && incrementErrors.some((code) => code === error.code)))
       throw error;
@@ -260,12 +295,15 @@ export class Tx {
     throw error;
   }
 
-  /** @internal With the prefix of the namespace. */
+  /** @internal Returns the written keys, including their namespace prefix. */
   writtenKeys(): string[] {
     return Array.from(this.#writes.keys(), (key) => this.#host.prefix + key);
   }
 
-  /** @internal Names for latches: of all that was read, or only of what this transaction also changes. */
+  /**
+   * @internal Returns the latch names for the keys and ranges that were read. With "written", it
+   * returns only those that this transaction also writes.
+   */
   readNames(which: "all" | "written"): string[] {
     const { prefix } = this.#host;
     const keys = [...this.reads.keys.keys()];
@@ -288,7 +326,10 @@ export class Tx {
     this.#writes.set(key, write);
   }
 
-  /** The commit would refuse the writes too, but only after the function has filled the memory with them. */
+  /**
+   * Counts new writes toward the transaction's size limits, and throws if they exceed one. The
+   * commit would reject them too, but only after the callback had filled memory with them.
+   */
   #grow({ steps, bytes }: Readonly<Record<"steps" | "bytes", number>>, call: string): void {
     const { txnOperationsMax, requestBytesMax } = storeLimits;
     const stepsMax = txnOperationsMax - this.#context.reservedSteps;
@@ -304,7 +345,8 @@ export class Tx {
     if (this.#pending.refusal !== null) return this.#pending.refusal;
     const read = (at: number): Promise<Listed> =>
       this.#pending.refusal ?? calls.list(range, { ...this.#context.options(), limit, at });
-    // A read waits for the one before it only until the revision is chosen.
+    // Later reads wait only until the first read has determined the revision, and then run
+    // concurrently.
     const before = this.#revision ?? this.#context.beforeReads().then(() => 0);
     const listed = before.then(read);
     this.#revision = before.then(
@@ -315,7 +357,8 @@ export class Tx {
           () => 0,
         ),
     );
-    // `listed` reports an error of `beforeReads`. There may be no later read to handle this copy.
+    // Avoid an unhandled rejection if no later read awaits this promise. `listed` still reports any
+    // error from `beforeReads`.
     this.#revision.catch(() => undefined);
     const entries = await this.#atRevision(listed);
     if ((await before) === 0) return entries;
@@ -348,7 +391,7 @@ export class Tx {
   }
 }
 
-/** The entry that a read shows after the write. */
+/** Returns the entry that a read should see once the buffered write is applied to `stored`. */
 function afterWrite(write: Write, stored: Entry | null): Entry | null {
   if ("delete" in write) return null;
   const [key, value] =
@@ -370,7 +413,10 @@ function sumOf(key: string, value: Uint8Array | null, by: number): Uint8Array {
   throw error;
 }
 
-/** A lower bound of its keys and values: a character has at least one byte. */
+/**
+ * Returns a lower bound for the size of a step's keys and values, counting each character as one
+ * byte.
+ */
 const bytesOf = (step: AnyTxnStep): number =>
   Object.values(step).reduce<number>(
     (sum, field) =>

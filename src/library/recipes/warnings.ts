@@ -1,8 +1,13 @@
-/** Warnings of the recipes. They are process warnings, so the runtime's flags can silence them. */
+/**
+ * Emits the library's warnings. They are process warnings, so the runtime's flags can silence them.
+ */
 import type { Clock } from "../../base/clock.ts";
 import { toSafeMessage } from "../../base/safe-message.ts";
 
-/** @internal `detail` is printed below the text. A browser has only its console. */
+/**
+ * @internal Emits a process warning, or logs to the console in a browser. `more` is printed below
+ * the message.
+ */
 export function warn(code: string, message: string, more?: string): void {
   const text = toSafeMessage(message);
   const detail = more && toSafeMessage(more);
@@ -14,7 +19,10 @@ export function warn(code: string, message: string, more?: string): void {
 const printed = new Set<string>();
 const printedMax = 1000;
 
-/** @internal For a mistake in a program, which each call would repeat. */
+/**
+ * @internal Emits a warning only the first time that its text occurs. Use it for programming
+ * mistakes that every call would repeat.
+ */
 export function warnOnce(code: string, text: string): void {
   if (printed.has(text) || printed.size >= printedMax) return;
   printed.add(text);
@@ -23,7 +31,7 @@ export function warnOnce(code: string, text: string): void {
 
 const burst = { warnings: 10, ms: 60_000 };
 
-/** @internal Like `warn`, for at most ten warnings of a code in a minute. */
+/** @internal Returns a rate-limited `warn` that emits at most ten warnings per code per minute. */
 export function limitedWarnings(clock: Clock): typeof warn {
   const bursts = new Map<string, { readonly since: number; count: number }>();
   return (code, text, detail) => {
