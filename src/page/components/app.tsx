@@ -1,4 +1,7 @@
-/** The nodes at work: the view "Cluster" of a real cluster, and the whole page of the simulator. */
+/**
+ * Dashboard that shows the nodes and their activity. It is the "Cluster" view for a real cluster,
+ * and the entire UI for the simulator.
+ */
 import type { ComponentChildren } from "preact";
 import { type Diagnosis, diagnoseCluster } from "../../client/status/diagnosis.ts";
 import type { ClusterView } from "../model/cluster-view.ts";
@@ -50,7 +53,10 @@ export function App(props: {
   );
 }
 
-/** Earlier messages show whether a disk is slow now or was slow once. */
+/**
+ * How far back the diagnosis looks for earlier status messages. Comparing with them tells a disk
+ * that is slow now from one that was slow in the past.
+ */
 const comparedMs = 5000;
 
 function diagnosisAt(recording: Recording, { at, leader }: ClusterView): Diagnosis {
@@ -60,7 +66,8 @@ function diagnosisAt(recording: Recording, { at, leader }: ClusterView): Diagnos
     return { state: "broken", text: "Waiting for the first answer of a node." };
   if (at < recording.start)
     return { state: "broken", text: "The nodes do not remember this moment any more." };
-  // The nodes remember what happened before the page was opened, but not the state of their links and disks.
+  // // This time is before the web UI was opened. The nodes keep a history of events, but not of
+  // the state of their links and disks, so only the leader is known.
   return leader === null
     ? { state: "broken", text: "No leader." }
     : { state: "well", text: `Node ${leader.id} leads.` };
@@ -74,7 +81,7 @@ export function diagnose(cluster: ClusterView): Diagnosis {
 
 const stateNames = { well: "Healthy", degraded: "Degraded", broken: "Unavailable" } as const;
 
-/** Each state has a colour, a shape and a word. */
+/** Badge for the cluster's health. Each state has its own color, shape and label. */
 export function StateBadge({ state }: Pick<Diagnosis, "state">) {
   return (
     <span class="badge" data-state={state}>
@@ -83,7 +90,10 @@ export function StateBadge({ state }: Pick<Diagnosis, "state">) {
   );
 }
 
-/** Who leads, why there is no leader, or which node needs attention. */
+/**
+ * Heading that names the leader, explains why there is no leader, or points to a node that needs
+ * attention.
+ */
 function Headline() {
   const { text, state } = diagnose(view.value);
   return (
@@ -94,7 +104,7 @@ function Headline() {
   );
 }
 
-/** The command line that does the same as the last control. */
+/** Shows the CLI command that is equivalent to the user's most recent action. */
 function Command() {
   const { value } = lastCommand;
   return (

@@ -1,4 +1,7 @@
-/** Writes per second and latency over time. Vertical lines are new leaders. A click shows that moment. */
+/**
+ * Charts of write throughput and latency over time. Vertical lines mark leader elections. Clicking
+ * a chart jumps to that time.
+ */
 import { useEffect, useRef } from "preact/hooks";
 import uPlot from "uplot";
 import { type Durations, durationBucketsMs } from "../../protocol/activity.ts";
@@ -13,7 +16,8 @@ type Line = { readonly label: string; readonly color: string; readonly dash?: nu
 
 export function Charts() {
   const end = currentSource().now();
-  // Drawing takes more time than everything else on the page.
+  // Drawing the charts is the most expensive work in the web UI, so the end time is rounded down to
+  // redraw them only once per `refreshMs`.
   const rates = ratesOf(currentSource().recording, {
     start: shownStart.value,
     end: Math.floor(end / refreshMs) * refreshMs,
@@ -50,10 +54,13 @@ export function Charts() {
   );
 }
 
-/** Of the present theme. */
+/** Cache of the current theme's colors, by CSS custom property name. */
 const colors = new Map<string, string>();
 
-/** The canvas needs the colour itself, not the name of a property that depends on the theme. */
+/**
+ * Resolves a CSS custom property to its color in the current theme. A canvas cannot use CSS
+ * variables directly.
+ */
 function colorOf(element: HTMLElement, property: string): string {
   const known = colors.get(property);
   if (known !== undefined) return known;
@@ -64,7 +71,10 @@ function colorOf(element: HTMLElement, property: string): string {
   return color;
 }
 
-/** Wide enough for the longest number. `labels` is null before the first drawing. */
+/**
+ * Returns an axis width in pixels that fits the longest label. `labels` is null before the chart is
+ * first drawn.
+ */
 const axisWidth = (labels: readonly string[] | null): number =>
   Math.max(44, ...(labels ?? []).map((label) => 12 + 7 * `${label ?? ""}`.length));
 
@@ -73,7 +83,10 @@ export function Chart(props: {
   readonly times: readonly number[];
   readonly series: readonly (readonly (number | null)[])[];
   readonly lines: readonly Line[];
-  /** Default: the lines of new leaders, and the click that shows a moment. */
+  /**
+   * uPlot hooks. The default hooks draw a line at each leader election and jump to the time that
+   * the user clicks.
+   */
   readonly hooks?: uPlot.Hooks.Arrays;
 }) {
   const { times, series, lines, label } = props;
@@ -178,16 +191,16 @@ const showOnClick = (plot: uPlot): void =>
 type Rates = {
   readonly times: readonly number[];
   readonly writesPerSecond: readonly number[];
-  /** null: nothing was measured in this interval. */
+  /** Median latency in each interval, or null for an interval without measurements. */
   readonly medianMs: readonly (number | null)[];
   readonly slowMs: readonly (number | null)[];
 };
 
 const intervalsMax = 120;
-/** The nodes report latencies twice a second. */
+/** Shortest interval between two points on a chart. Nodes only report latencies twice a second. */
 const intervalMsMin = 1000;
 
-/** Writes per second and latencies over time, from the samples of the recording. */
+/** Computes write throughput and latency over time from the samples in the recording. */
 function ratesOf(
   recording: Recording,
   { start, end }: { readonly start: number; readonly end: number },
@@ -212,7 +225,10 @@ function ratesOf(
   };
 }
 
-/** The durations that all nodes have measured in this time, by bucket. */
+/**
+ * Returns a histogram of the commit latencies measured between `from` and `to`, summed over all
+ * nodes.
+ */
 function commitsBetween(recording: Recording, from: number, to: number): readonly number[] {
   const sum = new Array<number>(durationBucketsMs.length + 1).fill(0);
   for (const { messages } of recording.tracks.values()) {
@@ -229,7 +245,10 @@ function commitsBetween(recording: Recording, from: number, to: number): readonl
 
 const total = ({ counts }: Durations): number => counts.reduce((sum, count) => sum + count, 0);
 
-/** Upper bound of the bucket that contains the percentile. */
+/**
+ * Returns the upper bound of the histogram bucket that contains the percentile, or null if the
+ * histogram is empty.
+ */
 function percentile(counts: readonly number[], share: number): number | null {
   const all = counts.reduce((sum, count) => sum + count, 0);
   if (all === 0) return null;

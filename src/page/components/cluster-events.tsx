@@ -1,4 +1,4 @@
-/** What happened, the newest first. Each line leads to its moment. */
+/** The list of cluster events, newest first. Clicking an event's timestamp jumps to that time. */
 import { useRef } from "preact/hooks";
 import { formatMs, formatNodes, formatTime, upperFirst } from "../format.ts";
 import {
@@ -19,7 +19,10 @@ const partNames: Readonly<Record<ElectionPart["name"], string>> = {
   commit: "first commit",
 };
 
-/** While the pointer is over the list, no line moves. */
+/**
+ * Hook that freezes `value` while the pointer hovers over an element, so that rows do not move
+ * under the pointer.
+ */
 function useStill<Value>(value: Value) {
   const shown = useRef(value);
   const isHeld = useRef(false);
@@ -69,7 +72,7 @@ function Line({ event: { at, kind, text, election } }: { readonly event: Cluster
   );
 }
 
-/** Why an election took as long as it did. */
+/** Explains an election and breaks its duration down into phases. */
 function Reason({ election }: { readonly election: Election }) {
   const { parts, totalMs, voters, losers, previous, isTransfer, winner } = election;
   const silence = parts.find(({ name }) => name === "silence");
@@ -112,17 +115,23 @@ function Reason({ election }: { readonly election: Election }) {
 
 const describePart = ({ name, ms }: ElectionPart): string => `${partNames[name]} ${formatMs(ms)}`;
 
-/** What happened, as a list for people: elections with their reasons, nodes that stopped, replaced entries, and controls. */
+/**
+ * One row in the event list: an election with its explanation, a node that stopped responding, a
+ * node's report (such as replaced log entries), or a user action.
+ */
 type ClusterEventItem = {
   readonly at: number;
   readonly id: string;
-  /** `note`: what was done to the cluster from outside. */
+  /** Type of event. A `note` is an action applied to the cluster from outside. */
   readonly kind: "election" | "node" | "report" | "note";
   readonly text: string;
   readonly election: Election | null;
 };
 
-/** Other reports are part of an election, or only concern the operator of one node. */
+/**
+ * Codes of the node reports that appear in the list. Other reports are either covered by an
+ * election's row or only matter to the operator of a single node.
+ */
 const shownReports: readonly string[] = [
   "stepped-down",
   "quorum-lost",
@@ -138,7 +147,7 @@ const shownReports: readonly string[] = [
 
 const countMax = 100;
 
-/** The newest first. */
+/** Returns the most recent events up to time `at`, newest first. */
 function clusterEventsUntil(
   { recording, notes }: Pick<ClusterSource, "recording" | "notes">,
   elected: readonly Leadership[],
@@ -165,7 +174,10 @@ const plain = (kind: ClusterEventItem["kind"], at: number, text: string): Cluste
   election: null,
 });
 
-/** A node whose process was stopped or started by a control reacts within this time. */
+/**
+ * If a node goes down or comes back within this time after a user action on that node, the change
+ * is attributed to the action and is not listed separately.
+ */
 const reactionMsMax = 5000;
 
 function addNodes(found: ClusterEventItem[], recording: Recording, notes: readonly Note[]): void {
@@ -188,6 +200,6 @@ function addNodes(found: ClusterEventItem[], recording: Recording, notes: readon
   }
 }
 
-/** Logs say `n3`, the page says `node 3`. */
+/** Rewrites node names from the log style (`n3`) to the web UI style (`node 3`). */
 const readable = (text: string): string =>
   text.replaceAll(/\bn(\d+)\b/g, "node $1").replace(/^node/, "Node");

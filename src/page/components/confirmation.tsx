@@ -1,13 +1,16 @@
-/** The question before an action that costs the quorum or deletes data. Enter and Escape both cancel it. */
+/**
+ * Confirmation dialog for actions that would lose the quorum or delete data. Both Enter and Escape
+ * cancel the action.
+ */
 import { signal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
 import { useLayoutEffect, useRef } from "preact/hooks";
 
 export type Question = {
   readonly title: ComponentChildren;
-  /** What follows from the action. */
+  /** Explanation of the action's consequences. */
   readonly text: ComponentChildren;
-  /** The label of the button that confirms. */
+  /** Label of the confirm button. */
   readonly action: string;
 };
 

@@ -1,4 +1,7 @@
-/** One write on its way: request, append, each disk, commit, answer, with times. */
+/**
+ * Timeline of a single write: the request, the append, each node's disk write, the commit and the
+ * response.
+ */
 import { progressLimits } from "../../replica/activity-recorder.ts";
 import { formatMs, formatNodes, upperFirst } from "../format.ts";
 import { majorityOf } from "../model/cluster-view.ts";
@@ -8,7 +11,11 @@ import type { Recording } from "../model/recording.ts";
 import { currentSource, selectedIndex, view } from "../state.ts";
 import { Name } from "./stored-text.tsx";
 
-/** The newest put that a majority of the nodes has applied, or the newest entry whose steps busy nodes record. */
+/**
+ * Returns the log index to show when none is selected: the newest put that a majority of nodes has
+ * applied. Busy nodes only record timings for a sample of entries, so under load it returns the
+ * newest sampled index.
+ */
 function newestComplete(recording: Recording): number {
   const { nodes, at } = view.value;
   const applied = nodes.map((node) => node.applied).sort((a, b) => b - a);

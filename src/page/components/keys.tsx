@@ -1,4 +1,7 @@
-/** The first keys at the chosen time, beside the logs that have written them. */
+/**
+ * Panel that lists the first keys in the store at the selected time. It appears alongside the node
+ * logs that wrote them.
+ */
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
 import { noRevision } from "../../base/ids.ts";
@@ -12,13 +15,16 @@ import { Name, ValuePreview } from "./stored-text.tsx";
 
 const shownMax = 20;
 
-/** `linkTo`: a link to the whole value and its editor. Without it, this panel can delete a key. */
+/**
+ * `linkTo` renders a link to a key's full value and editor. If it is omitted, the panel offers a
+ * delete button instead.
+ */
 type Props = { readonly linkTo?: (name: string) => ComponentChildren };
 
 export function Keys({ linkTo }: Props) {
   const [prefix, setPrefix] = useState("");
   const [selected, setSelected] = useState<string | null>(null);
-  // The current one, or that of the chosen time.
+  // Read the current revision, unless the user has selected a time in the past.
   const revision =
     chosenTime.value === null
       ? noRevision
@@ -80,7 +86,7 @@ export function Keys({ linkTo }: Props) {
   );
 }
 
-/** Versions of one key, and the way of its last write. */
+/** Shows a key's recent versions, with a button that opens the timeline of its last write. */
 function History({ name, link }: { readonly name: string; readonly link: ComponentChildren }) {
   const { value: history } = useLoaded(
     async (read) =>

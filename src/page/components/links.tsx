@@ -1,4 +1,7 @@
-/** The links between the nodes, one cell for each direction. A click cuts the link or restores it. */
+/**
+ * Matrix of the network links between nodes, with one cell per direction. Clicking a cell cuts or
+ * restores that link.
+ */
 import { linkState } from "../model/link-state.ts";
 import { currentSource, perform, view } from "../state.ts";
 import { performAsking } from "./risky-controls.ts";

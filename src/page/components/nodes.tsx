@@ -1,4 +1,7 @@
-/** The nodes with their logs side by side, aligned by log index, and what can be done to each node. */
+/**
+ * Panel with one row per node, showing its log and its control buttons. The logs are aligned by
+ * index.
+ */
 
 import { useEffect, useRef, useState } from "preact/hooks";
 import { statusOf } from "../../client/status/cluster-activity.ts";
@@ -27,7 +30,7 @@ const stageNames: Readonly<Record<Stage, string>> = {
 
 const cellPixels = 30;
 
-/** Number of cells that fit in the width of an element. */
+/** Hook that tracks how many log cells fit in an element's width. */
 function useCellCount() {
   const element = useRef<HTMLDivElement>(null);
   const [count, setCount] = useState(12);
@@ -88,7 +91,10 @@ export function Nodes() {
   );
 }
 
-/** The release of each node, and the feature level with what holds it back. Simulated nodes have no release. */
+/**
+ * Shows each node's release, the cluster's feature level, and anything that keeps the level from
+ * rising. Renders nothing for simulated nodes, which have no release.
+ */
 function Releases() {
   const messages = messagesAt(currentSource().recording, view.value.at);
   const statuses = messages.flatMap((message) => statusOf(message) ?? []);
@@ -133,7 +139,10 @@ function Legend() {
   );
 }
 
-/** The arrow keys move the selection, so the row is one stop of the Tab key. */
+/**
+ * Row of selectable log indexes. The whole row is a single tab stop, and the arrow keys move the
+ * selection within it.
+ */
 function IndexRow({ columns }: { readonly columns: readonly LogColumn[] }) {
   const selected = selectedIndex.value;
   const inRange = columns.some(
@@ -173,7 +182,10 @@ function IndexRow({ columns }: { readonly columns: readonly LogColumn[] }) {
   );
 }
 
-/** A long number is shown by its last digits, because its neighbours differ only in those. */
+/**
+ * Abbreviates a long number to its last `count` digits, since neighboring values differ only in
+ * those digits.
+ */
 const lastDigits = (value: number, count: number): string =>
   value < 10 ** (count + 1) ? `${value}` : `…${`${value}`.slice(-count)}`;
 
@@ -245,7 +257,10 @@ function noteOn({ error, role, votes, durable, commit }: NodeView): string {
   return behind > 1 ? `${formatNumber(behind)} entries behind` : "up to date";
 }
 
-/** A shape for each role, so that it does not depend on colour. */
+/**
+ * Icon with a distinct shape for each role, so that roles can be told apart without relying on
+ * color.
+ */
 function RoleIcon({ state }: { readonly state: string }) {
   return (
     <svg class="role-icon" viewBox="0 0 16 16" aria-hidden="true">
@@ -281,10 +296,14 @@ function NodeControls({ node }: { readonly node: NodeView }) {
   );
 }
 
-/** Each button stays in its place when its meaning changes. */
+/**
+ * Buttons that inject failures into a node. Opposite actions, such as Stop and Start, share one
+ * button so that the layout does not shift.
+ */
 function FailureControls({ node: { id, error } }: { readonly node: NodeView }) {
   const hasStopped = error === "stopped";
-  // A process that is paused does not respond, but still exists.
+  // A node that is unresponsive but not stopped is treated as paused, because its process still
+  // exists.
   const isPaused = error !== null && !hasStopped;
   const cuts = currentSource().cutLinks(view.value.at);
   const others = view.value.nodes.map((node) => node.id).filter((other) => other !== id);

@@ -1,4 +1,7 @@
-/** The controls that inject failures. On a real cluster, the page asks before one that costs the quorum, and before it kills the leader. */
+/**
+ * Runs the actions that inject failures. On a real cluster, the web UI asks for confirmation before
+ * killing the leader or doing anything that would lose the quorum.
+ */
 import { statusOf } from "../../client/status/cluster-activity.ts";
 import { mostUpToDate } from "../../client/status/cluster-status.ts";
 import { clusterAt, majorityOf } from "../model/cluster-view.ts";
@@ -8,7 +11,10 @@ import { type ClusterSource, type Control, cutsAfter, linkName } from "../model/
 import { perform, source } from "../state.ts";
 import { askFirst, type Question } from "./confirmation.tsx";
 
-/** About the present, also while the page shows an earlier time. */
+/**
+ * Returns the confirmation to show before running `control`, or null if it needs no confirmation.
+ * Always uses the cluster's current state, even while the UI shows an earlier time.
+ */
 function questionBefore(control: Control, cluster: ClusterSource): Question | null {
   const now = cluster.now();
   const { nodes, leader } = clusterAt(cluster.recording, now);
@@ -23,7 +29,7 @@ function questionBefore(control: Control, cluster: ClusterSource): Question | nu
   );
   const before = { voters, stopped, cuts: new Set(down) };
   const stops = control.kind === "kill" || control.kind === "stop" || control.kind === "pause";
-  // A local cluster has one partition at a time.
+  // A local cluster supports only one partition at a time, so new cuts replace the existing ones.
   const after = stops
     ? { ...before, stopped: [...stopped, control.node] }
     : { ...before, cuts: cutsAfter(control, { cuts: new Set(), nodes: ids }) };

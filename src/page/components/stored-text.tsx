@@ -1,4 +1,7 @@
-/** Names and values of the store on the page. They are always text nodes, and whatever is escaped or left out has a mark. */
+/**
+ * Components that display keys and values from the store. Stored data is always rendered as text
+ * nodes, never as HTML, and escaped or omitted parts are visibly marked.
+ */
 import { formatBytes } from "../../base/byte-size.ts";
 import type { Preview } from "../model/folders.ts";
 import {
@@ -26,7 +29,10 @@ export function Pieces({ pieces }: { readonly pieces: readonly Piece[] }) {
   );
 }
 
-/** A key, or a part of one. A long one keeps its end, in which neighbours differ. */
+/**
+ * Displays a key or part of a key. A long key is shortened in the middle, because adjacent keys
+ * tend to differ at the end.
+ */
 export function Name({
   name,
   bytesMax = 120,
@@ -48,7 +54,10 @@ export function Name({
   );
 }
 
-/** One line. If it is too long for its place, the style sheet ends it with an ellipsis. */
+/**
+ * Displays a one-line preview of a value. The stylesheet truncates it with an ellipsis if it does
+ * not fit.
+ */
 export function ValuePreview({ preview }: { readonly preview: Preview | null }) {
   if (preview === null) return <span class="preview note">not read yet</span>;
   const { start, bytes } = preview;
@@ -67,7 +76,7 @@ export function ValuePreview({ preview }: { readonly preview: Preview | null }) 
   );
 }
 
-/** A message of the program, with `commands` in it. */
+/** Displays a message, formatting the parts between backticks as code. */
 export function WithCommands({ text }: { readonly text: string }) {
   return (
     <>{text.split("`").map((part, at) => (at % 2 === 0 ? part : <code key={at}>{part}</code>))}</>

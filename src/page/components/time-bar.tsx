@@ -1,4 +1,7 @@
-/** The recorded time: who led when, a slider, and a link to the chosen moment. */
+/**
+ * Timeline of the recording. It shows which node was leader when, a slider to select a time, and a
+ * button that copies a link to that time.
+ */
 import { useState } from "preact/hooks";
 import { formatTime } from "../format.ts";
 import { isRunning, pause, showPresent, speed, step } from "../playback.ts";
@@ -56,7 +59,7 @@ export function TimeBar() {
   );
 }
 
-/** One bar for each leadership. Gaps are times without a leader. */
+/** Draws one bar for each leader's time in office. Gaps are periods without a leader. */
 function Leaders({ start, end }: { readonly start: number; readonly end: number }) {
   const position = (at: number): number => (100 * (Math.max(at, start) - start)) / (end - start);
   return (
@@ -84,7 +87,7 @@ function CopyLink() {
     const hash = currentSource().linkTo(viewTime.value);
     const address = new URL(hash, location.href).href;
     history.replaceState(null, "", address);
-    // Without permission for the clipboard, the address bar has the link.
+    // If clipboard access is denied, the user can still copy the link from the address bar.
     await navigator.clipboard?.writeText(address).catch(() => {});
     setIsCopied(true);
     setTimeout(() => setIsCopied(false), 2000);
@@ -103,7 +106,7 @@ const speeds = [
   { value: 0.01, name: "100 × slower" },
 ];
 
-/** Buttons that pause time, play it, or go from event to event. */
+/** Playback controls: pause, run, step to the previous or next event, and set the speed. */
 function Playback() {
   const toggle = (): void => {
     if (isRunning.value) pause();

@@ -1,4 +1,7 @@
-/** The page of a real cluster: its views, the state of the cluster, and the key in use. */
+/**
+ * Top-level layout of the web UI for a real cluster: navigation between views, the cluster's
+ * health, and the key that the user signed in with.
+ */
 import { useEffect } from "preact/hooks";
 import type { Diagnosis } from "../../client/status/diagnosis.ts";
 import { App, diagnose, StateBadge } from "../components/app.tsx";
@@ -22,7 +25,7 @@ const titles: Readonly<Record<Route["view"], string>> = {
   operation: "Operation",
 };
 
-/** A view opens where the user has left it. */
+/** Last route visited in each view, so that a view reopens where the user left it. */
 const lastPlaces = new Map<Route["view"], Route>();
 
 export function Console({ onSignOut }: { readonly onSignOut: () => void }) {
@@ -71,7 +74,9 @@ export function Console({ onSignOut }: { readonly onSignOut: () => void }) {
 
 const linkToKey = (name: string) => <Link to={routeToKey(name)}>Open the key</Link>;
 
-/** Returns null until the first node has answered. */
+/**
+ * Returns the cluster's current health, or null while still waiting for the first node to respond.
+ */
 function diagnoseNow(): Diagnosis | null {
   const { recording, now, problem } = currentSource();
   return recording.tracks.size === 0 && problem === null
@@ -91,7 +96,10 @@ function State() {
   );
 }
 
-/** It moves the view down, so it appears only if the trouble concerns that view. */
+/**
+ * Banner that reports a cluster problem. Since it pushes the content down, it appears only if the
+ * problem affects the current view.
+ */
 function Trouble({ view }: Pick<Route, "view">) {
   const { state = "well", text } = diagnoseNow() ?? {};
   if (state === "well" || (state === "degraded" && view !== "operation")) return null;
