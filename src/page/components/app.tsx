@@ -66,8 +66,8 @@ function diagnosisAt(recording: Recording, { at, leader }: ClusterView): Diagnos
     return { state: "broken", text: "Waiting for the first answer of a node." };
   if (at < recording.start)
     return { state: "broken", text: "The nodes do not remember this moment any more." };
-  // // This time is before the web UI was opened. The nodes keep a history of events, but not of
-  // the state of their links and disks, so only the leader is known.
+  // This time is before the web UI was opened. The nodes keep a history of events, but not of the
+  // state of their links and disks, so only the leader is known.
   return leader === null
     ? { state: "broken", text: "No leader." }
     : { state: "well", text: `Node ${leader.id} leads.` };

@@ -1,4 +1,7 @@
-/** The parts that all views of the console have: links, paging, states of a reading, messages and keyboard shortcuts. */
+/**
+ * Components and hooks shared by all views of the web UI: links, paging, loading and error states,
+ * notifications and keyboard shortcuts.
+ */
 import { signal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
@@ -31,10 +34,13 @@ export function Link(props: {
   );
 }
 
-/** A position in a list that is read forwards only. */
+/**
+ * The current page of a list that can only be read forward. `earlier` holds the start positions of
+ * the previous pages, so that the user can go back.
+ */
 export type Paging<Position> = { readonly from: Position; readonly earlier: readonly Position[] };
 
-/** Returns to the first page when the filter changes. */
+/** Hook that holds the paging state. It resets to the first page whenever `filter` changes. */
 export function usePaging(filter: string): [Paging<string>, (paging: Paging<string>) => void] {
   const first = { from: "", earlier: [], filter };
   const [chosen, setChosen] = useState<Paging<string> & { readonly filter: string }>(first);
@@ -70,7 +76,10 @@ export function Pager<Position>(props: {
   );
 }
 
-/** Nothing while the reading is current. */
+/**
+ * Shows a loading indicator or the error from a failed read. Renders nothing once the data has
+ * loaded successfully.
+ */
 export function ReadingState({ loaded }: { readonly loaded: Loaded<unknown> }) {
   const { value, error } = loaded;
   if (error === null) return value === null ? <p class="empty">Reading …</p> : null;
@@ -82,7 +91,7 @@ export function ReadingState({ loaded }: { readonly loaded: Loaded<unknown> }) {
   );
 }
 
-// Messages.
+// Notifications.
 
 const message = signal<{ readonly text: string; readonly isError: boolean } | null>(null);
 const messageMs = 5000;
@@ -96,7 +105,7 @@ export function report(text: string, { isError = false } = {}): void {
   }, messageMs);
 }
 
-/** The result of the last action. An error stays until it is closed. */
+/** Notification with the result of the user's last action. Errors stay visible until dismissed. */
 export function Message() {
   const { value } = message;
   const close = (): void => {
@@ -118,7 +127,10 @@ export function Message() {
   );
 }
 
-/** Runs one action at a time, and reports the text that it returns, or its error. */
+/**
+ * Hook that runs one action at a time and shows the message it returns, or the error it throws, as
+ * a notification.
+ */
 export function useAction() {
   const [isBusy, setIsBusy] = useState(false);
   const run = async (action: () => Promise<string | null>): Promise<void> => {
@@ -140,7 +152,10 @@ export function useAction() {
   return { isBusy, run };
 }
 
-/** Single keys, which count outside fields and dialogs. */
+/**
+ * Hook that registers single-key shortcuts. They are ignored while a form field or dialog has
+ * focus.
+ */
 export function useShortcuts(shortcuts: Readonly<Record<string, (() => void) | undefined>>): void {
   const current = useRef(shortcuts);
   current.current = shortcuts;

@@ -1,4 +1,6 @@
-/** The editor of a value. It saves only if the key still has the version with which the editing began. */
+/**
+ * Editor for a key's value. Saving succeeds only if the key has not changed since editing began.
+ */
 import { useEffect, useMemo, useState } from "preact/hooks";
 import { formatBytes } from "../../base/byte-size.ts";
 import { bytesEqual } from "../../base/bytes.ts";
@@ -20,10 +22,16 @@ import { replaceValue } from "./store.ts";
 import { TextField } from "./text-field.tsx";
 import { Difference } from "./value.tsx";
 
-/** `base` null: the key did not exist. */
+/**
+ * An edit in progress. `base` is the version that the edit started from, or null if the key did not
+ * exist.
+ */
 type Draft = Editable & { readonly base: StoredValue | null };
 
-/** Changes that are not saved, by key. They stay while the user looks at other keys; "" is that of a new key. */
+/**
+ * Unsaved edits by key name, kept while the user browses other keys. The draft of a new key is
+ * stored under the empty string.
+ */
 export const drafts = new Map<string, Draft>();
 
 addEventListener("beforeunload", (event) => {
@@ -37,7 +45,7 @@ const notationNotes: Readonly<Record<Notation, string>> = {
   hex: "Each pair of hexadecimal digits is one byte.",
 };
 
-/** The bytes of a draft, and what is wrong with them. */
+/** Converts a draft to bytes and validates the result. */
 function check(draft: Draft, wasJson: boolean) {
   const value = fromEditable(draft);
   return {
@@ -50,7 +58,10 @@ function check(draft: Draft, wasJson: boolean) {
 
 const typingPauseMs = 300;
 
-/** The check of a long text would delay each keystroke, so it waits for a pause. */
+/**
+ * Hook that returns the draft to validate. Validating a long text would slow down every keystroke,
+ * so long drafts are debounced until the user stops typing.
+ */
 function useSettled(draft: Draft): Draft {
   const [settled, setSettled] = useState(draft);
   useEffect(() => {
@@ -63,7 +74,7 @@ function useSettled(draft: Draft): Draft {
 export function Editor(props: {
   readonly name: string;
   readonly isNew?: boolean;
-  /** The newest version that the page knows. */
+  /** The latest version of the key that the web UI has read, or null if the key does not exist. */
   readonly current: StoredValue | null;
   readonly onClose: (isSaved: boolean) => void;
 }) {
@@ -110,7 +121,8 @@ export function Editor(props: {
       const revision = await replaceValue(name, value, over);
       if (revision === null && isNew)
         throw new Error("a key with this name exists: choose another name, or edit that key");
-      // The next reading brings the newer version, which the editor then shows.
+      // The key was changed concurrently. The next refresh loads the newer version, and the editor
+      // then shows the conflict.
       if (revision === null) return null;
       close(true);
       return `Saved at revision ${formatNumber(revision)}.`;

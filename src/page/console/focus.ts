@@ -1,17 +1,18 @@
 /**
- * A browser drops the focus when its control is removed or disabled, as by a save or a deletion. The keyboard would then begin
- * again at the top of the page. This keeps the focus near that control, in all views.
+ * Keeps keyboard focus near the last focused control, in every view. Browsers drop focus when a
+ * control is removed or disabled, for example after a save or delete, which would send keyboard
+ * users back to the top of the page.
  */
 
 export function keepFocus(page: HTMLElement): void {
-  /** The control that had the focus last, and its ancestors at that time. */
+  /** The last focused control, followed by the ancestors it had at the time. */
   let path: readonly HTMLElement[] = [];
   let wasDisabled = false;
   page.addEventListener("focusin", (event) => {
     path = event.composedPath().filter((target) => target instanceof HTMLElement);
     wasDisabled = false;
   });
-  // A click on a text drops the focus on purpose.
+  // Clicking outside the control drops focus deliberately, so it should not be restored.
   addEventListener("pointerdown", ({ target }) => {
     if (!path[0]?.contains(target as Node)) path = [];
   });
@@ -28,7 +29,10 @@ export function keepFocus(page: HTMLElement): void {
   }).observe(page, { subtree: true, childList: true, attributeFilter: ["disabled"] });
 }
 
-/** Not the next button, which can be that of a deletion. */
+/**
+ * Focuses the closest surviving section in `path`, or that section's primary button. It avoids
+ * simply focusing the next button, which could be a delete button.
+ */
 function focusNear(path: readonly HTMLElement[]): void {
   const area = path.find((element) => element.isConnected && element.matches("section, main"));
   if (area === undefined) return;

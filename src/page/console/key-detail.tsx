@@ -1,4 +1,4 @@
-/** One key: its whole value, its editor, and its history. */
+/** Detail panel for a single key, with its full value, an editor and its history. */
 import { useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 import { formatBytes } from "../../base/byte-size.ts";
 import { bytesEqual } from "../../base/bytes.ts";
@@ -42,7 +42,10 @@ import { Difference, kindOf, Value } from "./value.tsx";
 
 type KeyState = { readonly current: StoredValue | null; readonly remainingMs: number | null };
 
-/** Downloads the value only if it has changed. */
+/**
+ * Reads a key and its remaining TTL. The value is downloaded only if the key has changed since
+ * `previous`.
+ */
 async function readKey(read: Read, name: string, previous: KeyState | null): Promise<KeyState> {
   const known = previous?.current ?? null;
   const [listed] = known === null ? [] : (await listPage(read, { prefix: name, limit: 1 })).items;
@@ -183,7 +186,7 @@ function describeKey({ current, remainingMs }: KeyState, kind: string): string {
   return facts.join(" · ");
 }
 
-/** Both give the value as it is stored. */
+/** Copy and Download buttons. Both export the value exactly as stored, without formatting. */
 function Export({ name, value }: { readonly name: string; readonly value: Uint8Array }) {
   const text = useMemo(() => textOf(value), [value]);
   const copy = (): Promise<void> =>
@@ -225,7 +228,8 @@ export function NewKey({
 }) {
   const start = formatKey(folder);
   const [typed, setTyped] = useState(start);
-  // The bytes of the folder need not be text.
+  // The folder name may not be valid text, so keep its original bytes and only encode the part that
+  // the user typed after it.
   const name = typed.startsWith(start) ? folder + toKey(typed.slice(start.length)) : toKey(typed);
   const field = useRef<HTMLInputElement>(null);
   useLayoutEffect(() => field.current!.focus(), []);
@@ -255,12 +259,15 @@ export function NewKey({
   );
 }
 
-// History.
+// Key history.
 
 const versionsMax = 10;
 
 type HistoryPage = {
-  /** With `hasMore`, the last one only serves for the difference of the one before it. */
+  /**
+   * Versions of the key, newest first. If `hasMore` is true, the last item is not displayed and
+   * only serves as the base for the previous item's diff.
+   */
   readonly items: readonly HistoryItem[];
   readonly hasMore: boolean;
   readonly compacted: Revision;
@@ -272,7 +279,7 @@ async function readVersions(read: Read, key: string, before: Revision): Promise<
     "history",
   );
   if (page.items.length !== 1 || !page.hasMore) return page;
-  // A reply has room for only one large value.
+  // Only one large value fits in a reply, so the version to diff against needs a second request.
   const next = expectReply(
     await read({ kind: "history", key, before: page.items[0]!.revision, limit: 1 }),
     "history",
@@ -373,7 +380,9 @@ function History(props: {
   );
 }
 
-/** The store knows the author only for a named key. */
+/**
+ * Shows who wrote a version. The store records the author only for writes made with a named key.
+ */
 function Author({ version: { author, value } }: { readonly version: HistoryItem }) {
   if (author === undefined)
     return (

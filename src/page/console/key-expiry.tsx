@@ -1,4 +1,7 @@
-/** The expiry of a key: the form that sets or removes its TTL, and what a restored version gets. */
+/**
+ * Key expiry in the web UI: the form that sets or removes a TTL, and the choice of expiry when an
+ * old version is restored.
+ */
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { explainDuration, parseDuration } from "../../base/duration.ts";
 import {
@@ -87,7 +90,10 @@ export function TtlForm(props: {
   );
 }
 
-/** The expiry that a version had. If that has passed, asks whether the key may stay instead. */
+/**
+ * Returns the expiry to use when restoring `version`, normally its original lease or deadline. If
+ * that has already expired, asks the user whether to restore the key with no expiry (null).
+ */
 export async function expiryToRestore(
   version: KeyMetadata,
 ): Promise<KeyExpiry | null | "cancelled"> {
@@ -112,7 +118,10 @@ export async function expiryToRestore(
 export const hasSameExpiry = (a: KeyMetadata, b: KeyMetadata): boolean =>
   a.lease === b.lease || (a.expiresAt !== undefined && a.expiresAt === b.expiresAt);
 
-/** For a version in the history, if it has changed the expiry. */
+/**
+ * Describes how `version` changed the key's expiry, for display in the history. Returns an empty
+ * string if the expiry did not change.
+ */
 export function describeExpiryChange(
   version: KeyMetadata,
   earlier: KeyMetadata | undefined,

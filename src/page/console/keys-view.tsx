@@ -1,4 +1,6 @@
-/** The view "Keys": folders and search on one side, the chosen key on the other. */
+/**
+ * The "Keys" view, with a folder browser and search on one side and the selected key on the other.
+ */
 import { useEffect, useRef, useState } from "preact/hooks";
 import { formatBytes } from "../../base/byte-size.ts";
 import { errorMessage } from "../../base/error.ts";
@@ -21,16 +23,22 @@ import { Scope } from "./named-keys-view.tsx";
 import { navigate, type Route, route, routeTo } from "./route.ts";
 import { canWrite, liveCluster } from "./store.ts";
 
-/** The search begins after this pause in typing. */
+/** Debounce delay between the last keystroke and the start of a search. */
 const typingMs = 150;
 
 const folderRoute = (folder: string, find = ""): Route =>
   routeTo({ view: "keys", folder, find, name: isNarrow() ? "" : route.value.name });
 
-/** Whether the key takes the place of the list, as in console.css. */
+/**
+ * Returns true if the window is so narrow that the key's details replace the list. The breakpoint
+ * must match console.css.
+ */
 const isNarrow = (): boolean => matchMedia("(max-width: 899px)").matches;
 
-/** A text that begins with the folder is a whole name. */
+/**
+ * Returns the key prefix to list. The search text is relative to the folder, unless it already
+ * starts with the folder's name.
+ */
 const prefixOf = ({ folder, find }: Route): string =>
   find.startsWith(folder) ? find : folder + find;
 
@@ -153,7 +161,8 @@ function Listing({ place }: { readonly place: Route }) {
   );
   const { value: page, isCurrent } = loaded;
   const list = useRef<HTMLDivElement>(null);
-  // The row that had the focus is gone, so the keyboard continues in the new list.
+  // When a new list loads, the focused row disappears. Move focus into the new list so that
+  // keyboard navigation can continue.
   useEffect(() => {
     if (!isCurrent) return;
     list.current!.scrollTop = 0;
@@ -230,7 +239,7 @@ function NoKeys({ folder }: { readonly folder: string }) {
   );
 }
 
-/** `hasValues` false: the rows have only names. */
+/** List of folders and keys. If `hasValues` is false, the rows have no value previews. */
 function Rows(props: {
   readonly rows: readonly Row[];
   readonly folder: string;
@@ -274,12 +283,15 @@ function Rows(props: {
   );
 }
 
-/** The keys that have the text elsewhere in their name, and how many names the search has covered. */
+/**
+ * Lists the keys that contain the search text anywhere in their name, other than the prefix matches
+ * already shown. Also reports how many names have been searched so far.
+ */
 function Matches({ query }: { readonly query: SearchQuery }) {
   const [search, setSearch] = useState<Search>(newSearch);
   const [total, setTotal] = useState<number | null>(null);
   const [error, setError] = useState<string | null>(null);
-  /** null: the search stands still. */
+  /** Maximum number of names for the running search to scan, or null if no search is running. */
   const [namesMax, setNamesMax] = useState<number | null>(searchLimits.firstNames);
   useEffect(() => {
     if (namesMax === null) return;

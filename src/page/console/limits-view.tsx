@@ -1,4 +1,7 @@
-/** The panels of the view "Operation" that say what uses the cluster's room: the shared limits, and the sizes by prefix. */
+/**
+ * Panels in the "Operation" view that show what is using the cluster's capacity: usage of shared
+ * limits, and storage size by prefix.
+ */
 import { useState } from "preact/hooks";
 import { formatBytes } from "../../base/byte-size.ts";
 import { clusterLimits } from "../../client/status/limit-warnings.ts";
@@ -68,7 +71,10 @@ export function Limits({ statuses }: { readonly statuses: readonly NodeStatus[] 
 }
 
 const shownMax = 8;
-/** More keys are measured again only on request. */
+/**
+ * Sizes refresh automatically for prefixes with up to this many keys. Larger prefixes are measured
+ * again only when the user asks.
+ */
 const followedKeysMax = 10_000;
 
 const measure = (read: Read, prefix: string): Promise<PrefixSizes> =>

@@ -1,4 +1,4 @@
-/** The view "Locks and leases": who holds what, who waits, and when a lease ends. */
+/** The "Locks and leases" view, which shows lock holders, waiters and lease expiry times. */
 import { useState } from "preact/hooks";
 import { toBinaryString } from "../../base/bytes.ts";
 import { hasCode } from "../../library/errors.ts";
@@ -235,7 +235,10 @@ function Leases() {
   );
 }
 
-/** A named key needs the right to all keys of the lease. */
+/**
+ * Returns true if the signed-in user may revoke the lease. A named key needs write access to every
+ * key attached to the lease.
+ */
 async function mayRevoke(read: Read, lease: LeaseId): Promise<boolean> {
   const { self, permissions } = liveCluster();
   if (self.name === null || !permissions.writes) return permissions.writes;

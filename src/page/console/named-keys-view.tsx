@@ -1,4 +1,7 @@
-/** The named keys of the cluster, for an operator; for every other key, its own rights. */
+/**
+ * Panels for access keys. Operators see all of the cluster's named keys, while other users see only
+ * their own permissions.
+ */
 import { useEffect, useRef, useState } from "preact/hooks";
 import { formatBytes } from "../../base/byte-size.ts";
 import { formatInterval } from "../../client/denial.ts";
@@ -33,12 +36,16 @@ import { liveCluster, send } from "./store.ts";
 
 const shownMax = 20;
 
-/** `from`: the last name of the page before. */
+/**
+ * Reads one page of the named keys whose names start with `prefix`. `from` is the last name on the
+ * previous page, or empty for the first page.
+ */
 async function readNamedKeys(
   read: Read,
   { prefix, from }: { readonly prefix: string; readonly from: string },
 ) {
-  // The nodes list the names after a given name. Names of keys have only characters below "~".
+  // Nodes can only list the names after a given name, so build a name that sorts just before the
+  // prefix. This works because all characters in these names sort below "~".
   const before =
     prefix === ""
       ? ""
@@ -241,7 +248,10 @@ export function OwnKey() {
   );
 }
 
-/** Nothing if the key may read all keys. */
+/**
+ * Note that lists the prefixes the signed-in user can read. Renders nothing if the user can read
+ * all keys.
+ */
 export function Scope() {
   const { name, grants } = liveCluster().self;
   if (name === null || grants.some(({ from, to }) => from === "" && to === "")) return null;

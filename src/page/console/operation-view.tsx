@@ -1,4 +1,7 @@
-/** The view "Operation": the members, the room that is left, the last backup, and the named keys. */
+/**
+ * The "Operation" view, which shows cluster members, remaining capacity, the last backup and named
+ * keys.
+ */
 import { formatAddress } from "../../base/address.ts";
 import { formatBytes } from "../../base/byte-size.ts";
 import { type FeedMessage, statusOf } from "../../client/status/cluster-activity.ts";
@@ -111,7 +114,10 @@ function Members({ messages, statuses }: Reports) {
   );
 }
 
-/** The statuses are not of the same moment. */
+/**
+ * A node is shown as lagging only if it is at least this many entries behind. Node statuses are
+ * sampled at different times, so small differences are meaningless.
+ */
 const lagEntriesMin = 100;
 
 function MemberCells(props: {
@@ -143,7 +149,7 @@ function MemberCells(props: {
         {lag < lagEntriesMin ? "up to date" : `${formatNumber(lag)} entries behind`}
       </td>
       <td data-title="Room in memory">{room(memoryBytes, false)}</td>
-      {/* A node reports no more room on its disk than in its memory. */}
+      {/* A node caps its reported disk capacity at its memory capacity. */}
       <td data-title="Room on disk">{room(diskBytes, diskBytes >= memoryBytes)}</td>
     </>
   );
@@ -175,7 +181,10 @@ function Space({ statuses }: Pick<Reports, "statuses">) {
   );
 }
 
-/** The nodes know only what `cluster backup` has told them since they started (replica/backup-server.ts). */
+/**
+ * Panel that shows the most recent backup. Nodes only know about backups that `cluster backup` has
+ * reported to them since they started (see replica/backup-server.ts).
+ */
 function LastBackup({ messages, statuses }: Reports) {
   const [last] = statuses.flatMap(({ backup }) => backup ?? []).sort((a, b) => a.ageMs - b.ageMs);
   const later = Math.max(

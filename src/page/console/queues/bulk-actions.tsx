@@ -1,4 +1,7 @@
-/** The buttons that change all listed jobs, or those above an age. A deletion shows the count and asks first. */
+/**
+ * Buttons that retry, discard or cancel all listed jobs, or only jobs older than a given age.
+ * Actions that delete jobs first ask for confirmation and show how many jobs are affected.
+ */
 import { useState } from "preact/hooks";
 import { parseDuration } from "../../../base/duration.ts";
 import { changeJobs, countSelected } from "../../../library/recipes/queue/bulk-changes.ts";

@@ -1,4 +1,6 @@
-/** The groups of a queue with the largest backlogs, and their pauses. */
+/**
+ * Table of a queue's job groups with the largest backlogs, with buttons to pause and resume them.
+ */
 import { ifSupported } from "../../../connection/features.ts";
 import { setPaused } from "../../../library/recipes/queue/job-changes.ts";
 import { keysOfQueue } from "../../../library/recipes/queue/jobs.ts";

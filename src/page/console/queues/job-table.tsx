@@ -1,4 +1,7 @@
-/** The jobs of a queue in one state, or the one with an id, and what an operator can do with them. */
+/**
+ * Lists a queue's jobs in one state, or a single job looked up by ID, along with the actions
+ * available for each job.
+ */
 import { useState } from "preact/hooks";
 import { resolveJobs } from "../../../library/recipes/queue/bulk-changes.ts";
 import { cancelJob, rescheduleJob } from "../../../library/recipes/queue/job-changes.ts";
@@ -56,7 +59,7 @@ export function Jobs({
     [group],
   );
   const groupInfo = loadedGroup.isCurrent ? loadedGroup.value : null;
-  // The store does not count the completed jobs of a group.
+  // The store does not count completed jobs per group, so that count can be missing.
   const counts: Partial<Record<JobState, number>> =
     group === undefined ? summary : (groupInfo ?? {});
   const loaded = useLoaded<readonly JobInfo[] & { readonly next?: string }>(

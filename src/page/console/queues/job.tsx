@@ -1,4 +1,7 @@
-/** One job: its lines in a list, and all that the queue knows of it. Whatever a program has written stays text. */
+/**
+ * Components that display a job, either as a summary in a list or in full detail. Data written by
+ * applications is always rendered as plain text.
+ */
 import type { ComponentChildren } from "preact";
 import { useMemo } from "preact/hooks";
 import { encodeUtf8 } from "../../../base/bytes.ts";
@@ -14,7 +17,10 @@ const Text = ({ text }: { readonly text: unknown }) => (
   <Pieces pieces={textPieces(String(text), true)} />
 );
 
-/** Another program can have written anything into the key of a job. */
+/**
+ * Returns the job's errors, skipping malformed ones. Another application could have written
+ * arbitrary data to the job's key.
+ */
 const errorsOf = ({ errors }: JobInfo): JobInfo["errors"] =>
   Array.isArray(errors)
     ? errors.filter((error) => typeof error === "object" && error !== null)
@@ -87,7 +93,7 @@ const Labelled = ({ label, value }: { readonly label: string; readonly value: un
   </p>
 );
 
-/** A number from 0 to 100 counts as a percentage, as in BullMQ. */
+/** Displays a job's progress. As in BullMQ, a number from 0 to 100 is treated as a percentage. */
 function Progress({ value }: { readonly value: unknown }) {
   if (value === undefined) return null;
   if (typeof value !== "number" || value < 0 || value > 100)

@@ -1,4 +1,4 @@
-/** The limits of a queue, the form that changes them, and the space that the queue takes. */
+/** Panel that shows a queue's limits and storage use, with a form for changing the limits. */
 import { useState } from "preact/hooks";
 import { formatBytes } from "../../../base/byte-size.ts";
 import { formatDuration, parseDuration } from "../../../base/duration.ts";
@@ -74,7 +74,8 @@ function LimitsForm(props: {
   readonly onClose: () => void;
 }) {
   const { queue, onClose } = props;
-  // The summary is read again while the form is open, which must not reset what was typed.
+  // Keep the limits from the first render. The queue summary refreshes while the form is open, and
+  // that must not overwrite the user's input.
   const [{ rate, ...counts }] = useState(props.limits);
   const initial = { ...counts, jobs: rate?.jobs };
   const { isBusy, run } = useAction();

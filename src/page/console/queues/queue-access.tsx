@@ -1,4 +1,7 @@
-/** What the parts of the view "Queues" share: the calls of the library (library/recipes/queue/), which `client queue` uses too, and texts. */
+/**
+ * Helpers shared by the components of the "Queues" view: labels, and access to the library's queue
+ * functions (library/recipes/queue/), which the `client queue` command also uses.
+ */
 
 import { encodeUtf8 } from "../../../base/bytes.ts";
 import type { Committed } from "../../../connection/connection.ts";
@@ -29,7 +32,7 @@ export const canChange = (queue: string): boolean => canWrite(toKey(queueKeysOf(
 
 const histories = new WeakMap<object, CountHistory>();
 
-/** The history lasts as long as the sign-in. */
+/** Returns the history of job counts, which is kept until the user signs out. */
 export function countHistory(): CountHistory {
   if (!histories.has(liveCluster())) histories.set(liveCluster(), new CountHistory());
   return histories.get(liveCluster())!;
@@ -43,7 +46,7 @@ export async function readSummary(read: Read, queue: string): Promise<QueueSumma
 
 export const jsonBytes = (value: unknown): Uint8Array => encodeUtf8(JSON.stringify(value) ?? "");
 
-/** `5 min ago`, `in 3 days` */
+/** Displays a timestamp relative to now, such as `5 min ago` or `in 3 days`. */
 export function Moment({ at }: { readonly at: number }) {
   const ms = at - Date.now();
   return (
@@ -53,7 +56,7 @@ export function Moment({ at }: { readonly at: number }) {
   );
 }
 
-/** Why the queue starts no job. */
+/** Label that explains why a queue is not starting jobs, if something is blocking it. */
 export function QueueLabel({ summary }: { readonly summary: QueueSummary }) {
   const label = labelOfQueue(summary);
   return label === undefined ? null : <span class="queue-label">{label}</span>;
