@@ -1,18 +1,22 @@
 /**
- * Paces the large writes of a client while the leader refuses writes. A refused attempt has used the network and the memory
- * that the accepted writes need, or a follower that catches up. Without pacing, the retries would take most of both.
+ * Paces a client's large writes while the leader is rejecting writes as "busy".
+ *
+ * Even a rejected attempt consumes network bandwidth and memory, which are needed for the accepted
+ * writes and for followers that are catching up. Without pacing, retries would use up most of both.
  */
 import { addMs, distantPast, type Millis } from "../base/ids.ts";
 import { slowedWrites } from "../machine/slowdown.ts";
 import { commandBytes, type PendingRequest } from "./pending-requests.ts";
 import { clientTiming } from "./timing.ts";
 
-/** A node with the least memory has room for this much. */
+/** Limit on the paced bytes in flight. Even a node with the minimum memory can accept this much. */
 const inflightBytesMax = 2 << 20;
 
 export class BusyLeader {
   #busyAt: Millis = distantPast;
-  /** The large writes that were sent while the leader was busy. */
+  /**
+   * The large writes that were sent while the leader was busy and may still be awaiting a response.
+   */
   #inflight: PendingRequest[] = [];
   #slowedUntil: Millis = distantPast;
 
@@ -24,7 +28,11 @@ export class BusyLeader {
     return now < addMs(this.#busyAt, clientTiming.retryMsMax);
   }
 
-  /** Returns `now` if the write may be sent, and counts it. Otherwise returns when to ask again. `isSlowed`: by the leader's status. */
+  /**
+   * Decides whether a write may be sent yet. If so, counts it toward the pacing limits and returns
+   * `now`. Otherwise returns the time at which to check again. `isSlowed` is true if the leader's
+   * status reports that it is slowing writes down.
+   */
   pace(pending: PendingRequest, isSlowed: boolean, now: Millis): Millis {
     const bytes = commandBytes(pending);
     this.#inflight = this.#inflight.filter(

@@ -1,4 +1,4 @@
-/** Denials and rights in words. */
+/** Formats permission denials and key ranges as human-readable text. */
 import { unreachable } from "../base/assert.ts";
 import { fromBinaryString } from "../base/bytes.ts";
 import { formatSexp, stringOrBytes } from "../base/sexpr.ts";
@@ -6,10 +6,17 @@ import type { Denial } from "../store/operations/denial.ts";
 import type { KeyInterval } from "../store/operations/rights.ts";
 import { prefixOfInterval } from "../store/operations/rights.ts";
 
-/** `isOfChild`: the client has a child of the key that the denial names (own-key.ts). */
+/**
+ * A denial as this client sees it. `isOfChild` is set if the client is using a child key of the key
+ * named in the denial (see own-key.ts).
+ */
 export type OwnDenial = Denial & { readonly isOfChild?: true };
 
-/** Names the key and the right that it lacks. The parent of a child key can have that right, and can outlive the child. */
+/**
+ * Returns a message that names the denied key and the right it lacks. The message says when the key
+ * is a child key, because its parent may well have that right, or may still be valid after the
+ * child has expired.
+ */
 export function explainDenial(denial: OwnDenial): string {
   const named =
     denial.name === "" ? "the key of this client" : `the key ${JSON.stringify(denial.name)}`;
@@ -30,7 +37,8 @@ export function explainDenial(denial: OwnDenial): string {
     case "restore-ended":
       return "another command has finished or abandoned the restore meanwhile";
     case "role":
-      // Released nodes name a role for this, although any right to write is enough.
+      // Nodes of earlier releases report a required role for this action, although any write right
+      // is enough.
       if (denial.action === "create a lease")
         return `${key} has no right to create a lease: that needs the right to write some keys`;
       return `${key} has no right to ${denial.action}: that needs the role "${denial.needs}"`;
@@ -47,7 +55,8 @@ const quote = (key: string): string =>
 
 export function formatInterval(interval: KeyInterval): string {
   const { from, to } = interval;
-  // Both bounds of a long key were cut to the same text.
+  // The interval is a single key. The bounds are equal if the key was so long that both were
+  // truncated to the same string.
   if (to === `${from}\0` || (to === from && from !== "")) return quote(from);
   const prefix = prefixOfInterval(interval);
   if (prefix !== null) return prefix === "" ? "all keys" : `the keys below ${quote(prefix)}`;
