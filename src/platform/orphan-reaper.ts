@@ -1,30 +1,36 @@
 /**
- * Stops a command if this process is killed. The reaper is a small shell process in a session of
- * its own, so that it survives signals to our process group.
+ * The orphan reaper stops a command if this process is killed. It is a small shell script that runs
+ * in its own session, so it survives signals sent to our process group.
  */
 import { closeSync, writeSync } from "node:fs";
 
 export type OrphanReaper = {
-  /** A unique variable for the environment of a command that starts after the reaper. */
+  /**
+   * A unique environment variable to set for the command, which must be started after the reaper.
+   * The reaper can use it to find the command.
+   */
   readonly environment: Readonly<Record<string, string>>;
   /**
-   * Tells the reaper what to stop. `target`: a pid, whose descendants are stopped too, or a negative
-   * process group id.
+   * Tells the reaper what to stop. `target` is either a PID, whose descendants are stopped too, or
+   * a negated process group ID.
    */
   readonly watch: (target: number) => void;
-  /** Ends the reaper without stopping anything. Call it once, last. */
+  /** Makes the reaper exit without stopping anything. Call it exactly once, as the last call. */
   readonly disarm: () => void;
 };
 
 /**
- * The script reads two lines: the target, and a message that the target has ended. If the pipe
- * closes before the second line, this process was killed, and the script stops the target. If it
- * closes before the first line, this process was killed while it started the command. On Linux, the
- * script then finds the command by its environment. The arguments are the grace period in seconds
- * and the environment variable.
+ * The reaper's shell script. Its arguments are the grace period in seconds and the environment
+ * variable that marks the command.
  *
- * `find_descendants` finds the descendants in the process table, also those that have left the process group. `all` contains
- * "pid:start time" for each of them; the start time detects a reused pid.
+ * The script reads two lines from a pipe: first the target, then a notice that the target has
+ * exited. If the pipe closes before the second line, this process was killed, so the script stops
+ * the target. If it closes before the first line, this process was killed while starting the
+ * command. On Linux, the script then finds the command by its environment variable.
+ *
+ * `find_descendants` looks up the target's descendants in the process table, including any that
+ * have left the process group. It stores them in `all` as "pid:start time" pairs, so that a reused
+ * PID can be detected.
  */
 const script = `
 grace=$1 variable=$2
@@ -96,26 +102,30 @@ find_descendants
 signal_all KILL
 `;
 
-/** `gracePeriodMs`: time between SIGTERM and SIGKILL. Returns null if there is no shell. */
+/**
+ * Starts a reaper that waits `gracePeriodMs` between SIGTERM and SIGKILL. Returns null if no shell
+ * is available.
+ */
 export function startOrphanReaper(gracePeriodMs: number): OrphanReaper | null {
   const name = "RUSTY_BOAT_COMMAND_ID";
   const id = crypto.randomUUID();
   const grace = (gracePeriodMs / 1000).toFixed(3);
   try {
     const shell = Bun.spawn(["/bin/sh", "-c", script, "sh", grace, `${name}=${id}`], {
-      // With this kind of pipe, this process has to close its end itself.
+      // With "socket-fd", we are responsible for closing our end of the pipe.
       stdio: ["ignore", "ignore", "ignore", "socket-fd"],
       cwd: "/",
       detached: true,
     });
     shell.unref();
     const pipe = shell.stdio[3];
-    // Synchronous, because the command is unprotected until the reaper has read this line.
+    // The write is synchronous because the command is unprotected until the reaper knows its
+    // target.
     const writeLine = (line: string): void => {
       try {
         if (typeof pipe === "number") writeSync(pipe, `${line}\n`);
       } catch {
-        // The reaper has ended. The command continues without it.
+        // The reaper has exited, so the command continues without it.
       }
     };
     return {

@@ -1,11 +1,18 @@
-/** Tells whether a process of this machine still runs, although its pid can be used again. */
+/** Checks whether a local process is still running, in a way that is not fooled by PID reuse. */
 import { readFileSync, readlinkSync } from "node:fs";
 import { errorCode } from "../base/error.ts";
 
-/** The namespace of the pid and the start time, where Linux shows them. */
+/**
+ * Returns this process's identity: its PID namespace and its start time. Each part is empty if
+ * /proc does not provide it.
+ */
 export const ownIdentity = (): string => `${pidNamespace()} ${statOf("self")?.startedAt ?? ""}`;
 
-/** "hidden": the process is in another container. Without /proc, any process with this pid counts. */
+/**
+ * Returns the state of the process with this PID and `ownIdentity` value. "hidden" means that it is
+ * in another container, where we cannot see it. Without /proc, any process with this PID is assumed
+ * to be the same one.
+ */
 export function stateOfProcess(pid: number, identity: string): "running" | "ended" | "hidden" {
   const [namespace, startedAt] = identity.split(" ");
   if (namespace !== pidNamespace()) return "hidden";
@@ -32,7 +39,8 @@ function statOf(
 ): { readonly startedAt: string; readonly isZombie: boolean } | null {
   try {
     const text = readFileSync(`/proc/${pid}/stat`, "latin1");
-    // The third and the 22nd field. The second one is the name of the program, in parentheses.
+    // Field 2 is the program name in parentheses, so split only what follows it. The state is field
+    // 3 and the start time is field 22.
     const fields = text.slice(text.lastIndexOf(")") + 2).split(" ");
     return { startedAt: fields[19] ?? "", isZombie: fields[0] === "Z" };
   } catch {

@@ -1,6 +1,7 @@
 /**
- * Runs a replica: collects inputs, calls `handle`, sends the datagrams, and then performs the disk effects. Sending
- * comes first, so that followers write while the leader's own disk does. The driver makes no decisions.
+ * Runs a replica. In each turn, the driver passes the collected inputs to `handle`, sends the
+ * resulting datagrams, and then performs the disk effects. It sends first so that the followers
+ * write to their disks in parallel with the leader. The driver itself makes no decisions.
  */
 
 import type { Clock } from "../base/clock.ts";
@@ -13,7 +14,7 @@ import { DiskQueue } from "../storage/disk-queue.ts";
 import { EventLoop } from "./event-loop.ts";
 import { garbageCollector } from "./garbage-collector.ts";
 
-/** A replica, or a RepairingReplica while a damaged journal is repaired. */
+/** A replica, or a RepairingReplica while a damaged journal is being repaired. */
 type InputHandler = Pick<Replica, "handle"> & Partial<Pick<Replica, "canWaitForDisk">>;
 
 type ReplicaDriverOptions = {
@@ -22,22 +23,26 @@ type ReplicaDriverOptions = {
   readonly disk: Disk;
   readonly send: (datagrams: readonly DatagramToSend[]) => void;
   readonly log: (event: NodeEvent) => void;
-  /** If it throws, the replica stops without this turn. */
+  /** Called before each turn. If it throws, the turn does not run and the replica stops. */
   readonly beforeTurn?: (now: Millis, inputs: readonly ReplicaInput[]) => void;
   readonly afterTurn?: () => void;
   /**
-   * Called once when the replica stops: with an OperatorError, or with an unexpected error thrown
-   * by the replica. After that the driver sends nothing.
+   * Called once when the replica stops, with either an OperatorError or an unexpected error that
+   * the replica threw. The driver sends nothing afterwards.
    */
   readonly onStopped: (error: unknown) => void;
 };
 
 /**
- * The runtime reads a socket until it is empty. With this much input, a turn runs before that. Otherwise sender and
- * receiver of a snapshot would take turns with the whole window, instead of working at the same time.
+ * Amount of queued input that triggers a turn immediately. The runtime normally reads a socket
+ * until it is empty, so the sender and receiver of a snapshot would otherwise alternate, one whole
+ * window at a time, instead of working concurrently.
  */
 const inboxBytesMax = 1 << 20;
-/** The filters of watches are decoded into small objects, which take this many times their bytes. */
+/**
+ * Factor applied to the size of a `watch-filters` message, because it decodes into many small
+ * objects that take about this many times as much memory.
+ */
 const filtersWeight = 20;
 
 export class ReplicaDriver {
@@ -73,8 +78,8 @@ export class ReplicaDriver {
   }
 
   /**
-   * Tells the replica to complete its writes, and runs a turn at once. If everything is durable, that turn writes the
-   * journal's trailer.
+   * Tells the replica to finish its writes, and runs a turn immediately. If everything is already
+   * durable, that turn writes the journal's trailer.
    */
   prepareStop(): void {
     this.#inbox.push({ kind: "prepare-stop" });
@@ -111,14 +116,16 @@ export class ReplicaDriver {
     this.#performDiskEffects(now, effects.disk);
     this.#options.afterTurn?.();
     if (this.#inbox.length > 0) {
-      // The disk has answered at once. If this turn has sent something, the next one first reads the answers to that.
+      // A disk operation completed synchronously, so run a second turn right away. But if this turn
+      // sent datagrams, go through the event loop first so that the next turn also sees the
+      // replies.
       if (!isSecond && effects.datagrams.length === 0)
         return this.#turn(this.#options.clock.now(), true);
       this.#loop.schedule();
     }
-    // If `wakeAt` has passed, the replica has postponed work, such as applying entries, and the next turn is scheduled
-    // at once. If this turn had no inputs, the next turn is left to the timer, so that empty turns cannot form a busy
-    // loop.
+    // A `wakeAt` that has already passed means that the replica has postponed work, such as
+    // applying entries, so the next turn is scheduled immediately. If this turn had no inputs, the
+    // timer is used instead, so that empty turns cannot form a busy loop.
     if (effects.wakeAt > now || inputs.length === 0) {
       this.#loop.dropEarlyTimer(now, effects.wakeAt);
       return effects.wakeAt;
@@ -127,7 +134,10 @@ export class ReplicaDriver {
     return noDeadline;
   }
 
-  /** After a disk error, the remaining effects are not performed, and the replica stops in its next turn. */
+  /**
+   * Performs a turn's disk effects. After a disk error, the remaining effects are skipped and the
+   * replica stops in its next turn.
+   */
   #performDiskEffects(now: Millis, effects: readonly DiskEffect[]): void {
     this.#isPerformingEffects = true;
     try {

@@ -1,4 +1,4 @@
-/** Resolves host names, because sockets take numeric addresses only. */
+/** Resolves host names, because our sockets accept only numeric addresses. */
 
 import { lookup } from "node:dns/promises";
 import { type Address, isLoopback } from "../base/address.ts";
@@ -7,20 +7,29 @@ import { addMs, type Millis, noDeadline } from "../base/ids.ts";
 import { loopbackHost } from "./local-hosts.ts";
 import { systemClock } from "./system.ts";
 
-/** Returns the canonical form of an IPv6 address, as sockets report it. */
+/**
+ * Returns an IPv6 address in the canonical form that sockets report, or null if it cannot be
+ * parsed.
+ */
 function canonicalV6(host: string): string | null {
   const url = `http://[${host}]/`;
   return URL.canParse(url) ? new URL(url).hostname.slice(1, -1) : null;
 }
 
-/** The numeric form of a host that is no name; null if a lookup is necessary. */
+/**
+ * Returns the numeric address for an IP literal or `localhost`, or null if the host needs a DNS
+ * lookup.
+ */
 function numericHost(host: string): string | null {
   if (/^[\d.]+$/.test(host)) return host;
   if (host.includes(":")) return canonicalV6(host) ?? host;
   return isLoopback(host) ? loopbackHost() : null;
 }
 
-/** Returns the address with a numeric host, or null if the name cannot be resolved, or not within `timeoutMs`. */
+/**
+ * Returns the address with its host resolved to a numeric address. Returns null if the lookup fails
+ * or takes longer than `timeoutMs`.
+ */
 export async function resolveAddress(
   { host: name, port }: Address,
   timeoutMs?: number,
@@ -30,7 +39,7 @@ export async function resolveAddress(
   return host === undefined ? null : { host, port };
 }
 
-/** Returns all numeric addresses of a host; none if the name cannot be resolved. */
+/** Returns all numeric addresses of a host, or an empty array if the name cannot be resolved. */
 async function lookupHost(host: string): Promise<readonly string[]> {
   const numeric = numericHost(host);
   if (numeric !== null) return [numeric];
@@ -51,22 +60,27 @@ export function lookupHostWithin(host: string, timeoutMs: number): Promise<reado
 }
 
 type ResolvedHost = {
-  /** Those of the last successful lookup. */
+  /** The addresses from the last successful lookup. */
   addresses: readonly string[];
   usedAt: Millis;
   refreshAt: Millis;
   isFailing: boolean;
 };
 
-/** A name is looked up again after this time if it is still in use: its machine can get another address. */
+/**
+ * A name that is still in use is looked up again after this long, because its address can change.
+ */
 const refreshMs = 1000;
 
-/** Clients choose which hosts are looked up: they add members. */
+/**
+ * Limits for the host cache. It must be bounded because clients can cause arbitrary names to be
+ * looked up by adding members.
+ */
 const cacheLimits = { hostsMax: 256, unusedMs: 10_000 } as const;
 
 /**
- * The current addresses of host names, without waiting. A lookup runs in the background when a name is used. If it
- * fails, the last known addresses remain.
+ * A non-blocking cache of host name lookups. Using a name starts a background lookup if its entry
+ * is missing or stale. If the lookup fails, the last known addresses stay in use.
  */
 export class HostResolver {
   readonly #hosts = new Map<string, ResolvedHost>();
@@ -79,9 +93,12 @@ export class HostResolver {
     options: {
       readonly lookup?: typeof lookupHost;
       readonly clock?: Pick<Clock, "now">;
-      /** Called once when a name cannot be resolved, and again after it could be in between. */
+      /**
+       * Called when a lookup fails. It is not called again for the same name until a lookup has
+       * succeeded in between.
+       */
       readonly onFailure?: (host: string) => void;
-      /** Called when a name gets addresses, after it had none. */
+      /** Called when a name that had no addresses is resolved. */
       readonly onFirstAddresses?: (host: string, addresses: readonly string[]) => void;
     } = {},
   ) {
@@ -91,7 +108,10 @@ export class HostResolver {
     this.#onFirstAddresses = options.onFirstAddresses;
   }
 
-  /** Empty if the name has not been resolved yet, or if too many names are in use. */
+  /**
+   * Returns the cached addresses of `host`. The result is empty if the name has not been resolved
+   * yet, or if the cache is full.
+   */
   readonly addressesOf = (host: string): readonly string[] => {
     const known = this.#hosts.get(host) ?? this.#add(host);
     if (known === null) return [];

@@ -1,10 +1,13 @@
-/** How much memory and disk space this machine gives a process. */
+/** Determines how much memory and disk space are available to this process. */
 import { readFileSync, type StatsFs, statfsSync } from "node:fs";
 import { readdir, stat, statfs } from "node:fs/promises";
 import { totalmem } from "node:os";
 import { dirname, join } from "node:path";
 
-/** The lowest limit of the process's cgroup and its ancestors, otherwise the memory of the machine. Tests pass another `root`. */
+/**
+ * Returns the lowest memory limit of the process's cgroup and its ancestors, or the machine's total
+ * memory if that is lower. Tests pass a different `root`.
+ */
 export function memoryLimitBytes(root = "/"): number {
   const limits = readOrEmpty(join(root, "proc/self/cgroup"))
     .split("\n")
@@ -13,9 +16,11 @@ export function memoryLimitBytes(root = "/"): number {
       const isVersion2 = controllers === "";
       if (!isVersion2 && controllers?.split(",").includes("memory") !== true) return [];
       const mount = join(root, "sys/fs/cgroup", isVersion2 ? "" : "memory");
-      // Above `memory.high`, the kernel slows the process down until it misses its heartbeats.
+      // `memory.high` counts as a limit because above it, the kernel throttles the process until it
+      // misses heartbeats.
       const files = isVersion2 ? ["memory.max", "memory.high"] : ["memory.limit_in_bytes"];
-      // In a container, the mount can be the cgroup itself, whatever the path says.
+      // Check every ancestor up to the root, because in a container the process's own cgroup may be
+      // mounted at the root regardless of `path`.
       return withAncestors(path).flatMap((group) =>
         files.map((file) => Number(readOrEmpty(join(mount, group, file)))),
       );
@@ -35,18 +40,25 @@ function readOrEmpty(path: string): string {
 }
 
 export type FolderSpace = {
-  /** Infinite if the file system does not tell. */
+  /** Free space in bytes, or Infinity if the file system does not report it. */
   readonly freeBytes: number;
   readonly fileBytes: ReadonlyMap<string, number>;
 };
 
-/** Linux counts blocks of `frsize` bytes, which FUSE can set below `bsize`. Only newer runtimes report it. */
+/**
+ * Returns the free bytes from a `statfs` result, or Infinity if it reports no size. Linux counts
+ * blocks in units of `frsize`, which on FUSE can be smaller than `bsize`, but only newer runtimes
+ * report `frsize`.
+ */
 export const freeBytesOf = (
   space: Pick<StatsFs, "bavail" | "bsize" | "blocks"> & { readonly frsize?: number },
 ): number =>
   space.blocks === 0 ? Number.POSITIVE_INFINITY : space.bavail * (space.frsize || space.bsize);
 
-/** Like `measureFolder` for the free space alone, but it blocks. */
+/**
+ * Returns the free space in a folder, or Infinity if it is unknown. Unlike `measureFolder`, this
+ * call blocks.
+ */
 export function measureFreeBytes(folder: string): number {
   try {
     return freeBytesOf(statfsSync(folder));
@@ -55,12 +67,15 @@ export function measureFreeBytes(folder: string): number {
   }
 }
 
-/** Values of `statfs`. */
+/** File system magic numbers, as reported in the `type` field of `statfs`. */
 const fileSystemTypes = { ext4: 0xef53, xfs: 0x58465342, overlay: 0x794c7630 } as const;
 
 /**
- * overlayfs reports its own type, but the other fields are those of the file system below it. Btrfs reports no inodes there, and ZFS
- * its record size, by default 128 KiB, as the block size. Both copy on write.
+ * Returns true if the `statfs` result describes a file system that overwrites data in place.
+ *
+ * overlayfs reports its own type, but takes the other fields from the underlying file system. That
+ * is enough to recognize the copy-on-write ones: Btrfs reports zero inodes, and ZFS reports its
+ * record size (128 KiB by default) as the block size.
  */
 function isInPlaceFileSystem({
   type,
@@ -71,7 +86,7 @@ function isInPlaceFileSystem({
   return type === fileSystemTypes.ext4 || type === fileSystemTypes.xfs;
 }
 
-/** Whether the folder is known to be on a disk whose file system does not copy on write. */
+/** Returns true if the folder is known to be on a disk file system that is not copy-on-write. */
 export function overwritesInPlace(folder: string): boolean {
   try {
     return process.platform === "linux" && isInPlaceFileSystem(statfsSync(folder));
@@ -80,7 +95,10 @@ export function overwritesInPlace(folder: string): boolean {
   }
 }
 
-/** The free space in a folder, and the sizes of some of its files. It uses the thread pool, so a disk that hangs does not block the caller. */
+/**
+ * Returns the free space in a folder and the sizes of the selected files. It uses the thread pool,
+ * so a hung disk does not block the caller.
+ */
 export async function measureFolder(
   folder: string,
   selectFiles: (names: readonly string[]) => readonly string[],

@@ -1,6 +1,7 @@
 /**
- * Runs the executable from Node.js, for the command `rusty-boat` of an npm package. It is JavaScript because scripts/build/command.js
- * imports it in packages where nothing is built yet.
+ * Launches the executable from Node.js, on behalf of the npm package's `rusty-boat` command. This
+ * file is plain JavaScript because scripts/build/command.js imports it before anything has been
+ * built.
  */
 import { spawn } from "node:child_process";
 import { readFileSync } from "node:fs";
@@ -8,13 +9,16 @@ import { constants } from "node:os";
 
 export const executableName = process.platform === "win32" ? "rusty-boat.exe" : "rusty-boat";
 
-/** @returns {string} The platform of this machine, as in scripts/build/compile.ts. */
+/** @returns {string} This machine's platform name, in the form used by scripts/build/compile.ts. */
 export function currentPlatform() {
   const { platform, arch } = process;
   return `${platform}-${arch}${platform === "linux" && usesMusl() ? "-musl" : ""}`;
 }
 
-/** Minimal systems may lack `ldd`; these have glibc more often than musl. */
+/**
+ * Returns true if the system's C library is musl. Minimal systems may have no `ldd`, in which case
+ * glibc is the more likely one.
+ */
 function usesMusl() {
   try {
     return readFileSync("/usr/bin/ldd", "latin1").includes("musl");
@@ -24,14 +28,17 @@ function usesMusl() {
 }
 
 /**
- * Passes on the arguments and signals of this process, and exits as the executable does.
+ * Runs the executable with this process's arguments, forwards signals to it, and exits with its
+ * exit status.
  * @param {string} executable
  */
 export function runExecutable(executable) {
   const child = spawn(executable, process.argv.slice(2), { stdio: "inherit" });
   for (const signal of /** @type {const} */ (["SIGINT", "SIGTERM", "SIGHUP"])) {
-    // The executable stops its nodes before it exits. It ignores the second signal if a terminal has sent Ctrl-C to both processes.
-    // On Windows, the console gives it to both, and `kill` would end the executable at once.
+    // Forward the signal and keep waiting, because the executable stops its nodes before it exits.
+    // If a terminal sent Ctrl-C to both processes, the executable ignores the duplicate. Nothing is
+    // forwarded on Windows, where the console already notifies both processes and `kill` would
+    // terminate the executable immediately.
     process.on(signal, () => process.platform === "win32" || child.kill(signal));
   }
   child.on("error", ({ message }) => fail(`the executable cannot be started: ${message}`));

@@ -1,8 +1,12 @@
 /**
- * Reads and writes secret files. A line says what its holder may do (`peer:`, `operator:`, `client:` or `reader:`), followed
- * by 64 hex digits. `peer:` is the secret of the cluster, from which the other keys are derived (protocol/encryption.ts), so a
- * client cannot compute it. While the secret is replaced, the file has two lines, the new secret first. Running processes
- * follow the file, unless it is a pipe.
+ * Reads and writes secret files.
+ *
+ * Each line consists of a role (`peer:`, `operator:`, `client:` or `reader:`) and 64 hex digits.
+ * The `peer:` value is the cluster secret. The other keys are derived from it one-way
+ * (protocol/encryption.ts), so a client cannot compute the secret from its key.
+ *
+ * During a secret rotation the file has two lines, with the new secret first. Running processes
+ * pick up changes to the file, unless it is a pipe.
  */
 import { randomBytes } from "node:crypto";
 import { accessSync, constants, existsSync, rmSync, statSync, writeFileSync } from "node:fs";
@@ -32,7 +36,7 @@ import { formatSecret, parseSecret, parseSecrets } from "./secret-text.ts";
 const fileBytesMax = 4096;
 const secretBytes = 32;
 
-/** The secret for clients that need only this role. */
+/** Derives the key for a role from the cluster secret, for clients that need only that role. */
 export const deriveSecret = (secret: Uint8Array, role: Exclude<Role, "peer">): Secret => ({
   kind: role,
   bytes: deriveRoleKey(secret, role),
@@ -40,18 +44,21 @@ export const deriveSecret = (secret: Uint8Array, role: Exclude<Role, "peer">): S
 
 export const secretPath = (dataFolder: string): string => join(dataFolder, "secret");
 
-/** Returns the secret file that `cluster up` has created, or null if it does not exist. */
+/**
+ * Returns the path of the secret file that `cluster up` creates in the data folder, or null if it
+ * does not exist.
+ */
 export const findSecretFile = (dataFolder: string): string | null =>
   existsSync(secretPath(dataFolder)) ? secretPath(dataFolder) : null;
 
 export const createSecret = (): Secret => ({ kind: "peer", bytes: randomBytes(secretBytes) });
 
-/** Creates the file with a new secret unless it exists. */
+/** Creates the file with a new secret, unless it already exists. */
 export function ensureSecretFile(path: string): void {
   if (!existsSync(path)) writeSecrets(path, [createSecret()]);
 }
 
-/** Replaces the file at once, so that no process reads a part of it. */
+/** Writes the secret file atomically, so that no process can read a partial file. */
 export function writeSecrets(path: string, secrets: readonly Secret[]): void {
   const temporary = `${path}.new`;
   const text = secrets.map((secret) => `${formatSecret(secret)}\n`).join("");
@@ -71,7 +78,10 @@ export function writeSecrets(path: string, secrets: readonly Secret[]): void {
   }
 }
 
-/** Reads the secrets for a node. Rejects a client's file, because a node needs the keys of all roles. */
+/**
+ * Reads a node's secrets. Rejects a file with a client's key, because a node needs the keys of all
+ * roles.
+ */
 export const readPeerSecrets = (path: string): readonly Secret[] => readSecretsOf("peer", path);
 
 function readSecretsOf(expected: Secret["kind"], path: string): readonly Secret[] {
@@ -104,7 +114,11 @@ const otherKindError = (
     exitCode: exitCodes.usage,
   });
 
-/** The redirection is inside the parentheses, so that the mask applies to the file. `set -C` keeps an existing secret. */
+/**
+ * A suggestion with a shell command that creates a secret file. The redirection is inside the
+ * subshell so that the umask applies to the file, and `set -C` prevents overwriting an existing
+ * secret.
+ */
 export const createSecretAdvice =
   process.platform === "win32"
     ? `create a secret: node -e "fs.writeFileSync('secret', 'peer:' + require('crypto').randomBytes(32).toString('hex'), { flag: 'wx' })"`
@@ -124,7 +138,10 @@ export function readSecrets(path: string): readonly Secret[] {
   throw badSecretError(path, reason, createSecretAdvice);
 }
 
-/** Checks the secret of a cluster, and returns the name that other processes may be given for it. */
+/**
+ * Checks that the file contains a cluster secret, and returns a name for it that can be passed to
+ * other processes.
+ */
 export function exportSecretFile(path: string): string {
   readPeerSecrets(path);
   return exportedName(path);
@@ -140,8 +157,8 @@ const badSecretError = (path: string, reason: string, suggestion: string): Opera
   });
 
 /**
- * The keys that the file gives to its holder. When the file changes, they change. If the new file is not valid, the old keys
- * stay, and `onProblem` is called once.
+ * Returns the keys from a secret file, and reloads them whenever the file changes. If the changed
+ * file is invalid, the old keys stay in use and `onProblem` is called once.
  */
 export function followSecretFile(
   path: string,
@@ -171,7 +188,10 @@ export function followSecretFile(
   };
 }
 
-/** Changes with every change of the content or the permissions. If the file cannot be read, `readSecrets` reports the reason. */
+/**
+ * Returns a string that changes whenever the file's contents or permissions do. Errors are ignored
+ * here because `readSecrets` reports them.
+ */
 function versionOf(path: string): string {
   try {
     const { ino, ctimeMs } = statSync(path);
@@ -222,7 +242,10 @@ const keyAsPathError = (): OperatorError =>
     exitCode: exitCodes.environment,
   });
 
-/** Not if the file is mounted read-only, or belongs to another user. */
+/**
+ * Returns true if this process could `chmod` the file. It cannot if the file is on a read-only
+ * mount or belongs to another user.
+ */
 function canChangeMode(path: string): boolean {
   try {
     accessSync(path, constants.W_OK);

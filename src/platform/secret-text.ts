@@ -1,5 +1,6 @@
 /**
- * A secret or a key as text. Secret files, HTTP headers and `connect` use this form. KEY is 64 hex digits.
+ * The text form of a secret or key, as used in secret files, HTTP headers and `connect`. KEY is 64
+ * hex digits.
  *
  *    ROLE:KEY     named:NAME:ID:KEY     child:NAME:ID:RIGHTS:KEY
  */
@@ -30,11 +31,14 @@ export function parseSecret(text: string): Secret | null {
   return isValid && isKeyName(name) ? { kind: "named", bytes, keyInfo: { id, name, child } } : null;
 }
 
-/** Parses the content of a secret file, one secret per line. Returns null if it is not valid. */
+/**
+ * Parses the contents of a secret file, with one secret per line. Returns null if they are invalid.
+ */
 export function parseSecrets(text: string): readonly Secret[] | null {
   const lines = text.trim().split(/[\r\n]\s*/);
   const secrets = lines.map(parseSecret).filter((secret) => secret !== null);
-  // A handshake has room for one ticket.
+  // A named key cannot be mixed with a different kind of key or another name, because a handshake
+  // can identify only one named key.
   const isMixed =
     secrets.some(({ kind }) => kind === "named") && new Set(secrets.map(holderOf)).size > 1;
   const isValid = secrets.length === lines.length && lines.length <= acceptedSecretsMax;

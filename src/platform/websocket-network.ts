@@ -1,7 +1,8 @@
 /**
- * Datagrams through a WebSocket, for clients that cannot use UDP. The gateway of a cluster relays them (gateway/relay.ts describes
- * the frames). If a connection fails, does not open or becomes silent, the client connects to the next gateway. Until then,
- * datagrams are lost, as on any network.
+ * Tunnels datagrams through a WebSocket, for clients that cannot use UDP. A cluster's gateway
+ * relays them (gateway/relay.ts describes the frame format). If a connection fails, does not open
+ * or goes silent, the client connects to the next gateway. Datagrams may be lost in the meantime,
+ * as on any network.
  */
 
 import { type Address, formatAddress, parseAddress } from "../base/address.ts";
@@ -16,23 +17,30 @@ import { systemClock } from "./system.ts";
 import type { SocketEvents } from "./udp-socket.ts";
 
 const limits = {
-  /** Pause before the next attempt to connect. Doubles up to the maximum. */
+  /** Initial delay before reconnecting. It doubles up to `reconnectMsMax`. */
   reconnectMsMin: 50,
   reconnectMsMax: 2000,
-  /** Bytes that wait for a slow connection. Further datagrams are dropped. */
+  /** Maximum bytes buffered for a slow connection. Further datagrams are dropped. */
   waitingBytesMax: 1 << 20,
-  /** Datagrams that wait until a connection is open. Older ones are dropped. */
+  /**
+   * Maximum number of datagrams buffered until the connection opens. The oldest are dropped first.
+   */
   earlyFramesMax: 32,
-  /** Default time for the connection and the greeting. */
+  /** Default timeout for connecting and receiving the gateway's greeting. */
   greetingMs: 5000,
-  /** A connection fails if it does not open in this time, or if its datagrams get no response. Doubles up to the maximum. */
+  /**
+   * Initial timeout for a connection to open, or for its datagrams to get a response. It doubles up
+   * to `silentMsMax`.
+   */
   silentMsMin: 1500,
   silentMsMax: 6000,
 } as const;
 
-/** The first message of the gateway. */
+/** The first message that a gateway sends on a new connection. */
 export type Greeting = {
-  /** Addresses of the members. The client uses them only as names. */
+  /**
+   * The members' addresses. The client uses them only as names and never connects to them directly.
+   */
   readonly nodes: readonly string[];
   readonly datagramBytesMax: number;
 };
@@ -40,7 +48,9 @@ export type Greeting = {
 export const encodeFrame = (node: string, datagram: Uint8Array): Uint8Array<ArrayBuffer> =>
   concat([Uint8Array.of(node.length), encodeUtf8(node), datagram]) as Uint8Array<ArrayBuffer>;
 
-/** Returns null if the frame is malformed. */
+/**
+ * Splits a frame into the node's address and the datagram. Returns null if the frame is malformed.
+ */
 export function decodeFrame(
   frame: Uint8Array,
 ): { readonly node: string; readonly datagram: Uint8Array } | null {
@@ -50,8 +60,9 @@ export function decodeFrame(
 }
 
 /**
- * The URLs at which the WebSocket of a gateway, `wss://boat.example`, may be. A path is that below which a reverse proxy serves the
- * gateway, or that of the WebSocket itself.
+ * Returns the candidate WebSocket URLs for a gateway such as `wss://boat.example`, most likely
+ * first. If the URL has a path, that could be either the prefix under which a reverse proxy serves
+ * the gateway or the WebSocket's own path.
  */
 function clientUrls(gateway: string): readonly string[] {
   const url = new URL(gateway);
@@ -61,7 +72,7 @@ function clientUrls(gateway: string): readonly string[] {
   return pathname.endsWith("/client") ? [href] : [url.href, href];
 }
 
-/** Returns null if the text is not the greeting of a gateway. */
+/** Parses a gateway's greeting. Returns null if the text is not a valid greeting. */
 function parseGreeting(text: string): Greeting | null {
   try {
     const { nodes, datagramBytesMax } = JSON.parse(text) as Partial<Greeting>;
@@ -76,7 +87,7 @@ function parseGreeting(text: string): Greeting | null {
   }
 }
 
-/** What this file uses of the runtime. */
+/** The runtime facilities that this module needs: a clock and a way to open WebSockets. */
 export type WebSocketRuntime = {
   readonly clock: Clock;
   readonly open: (url: string) => WebSocket;
@@ -87,13 +98,17 @@ const thisRuntime: WebSocketRuntime = { clock: systemClock, open: (url) => new W
 type LinkEvents = {
   readonly onOpen?: () => void;
   readonly onMessage: (data: unknown) => void;
-  /** Called at most once, never synchronously, and not after `close`. */
+  /**
+   * Called at most once when the connection fails. It is never called synchronously or after
+   * `close`.
+   */
   readonly onFailed: (reason: string) => void;
 };
 
 /**
- * One WebSocket. Runtimes report a failure in different ways: by an exception, by `error`, by `close`, or by both events.
- * Node.js 22 sends no `close` if the connection is refused.
+ * Wraps one WebSocket and reports its failure in a uniform way. Depending on the runtime, a failure
+ * can surface as an exception, an `error` event, a `close` event or both events. For example,
+ * Node.js 22 emits no `close` if the connection is refused.
  */
 class Link {
   readonly #socket: WebSocket | null = null;
@@ -115,7 +130,10 @@ class Link {
       this.#socket.addEventListener(name, () => this.fail("no connection"));
   }
 
-  /** Returns false if the connection is not open. */
+  /**
+   * Sends a frame, or drops it if too much data is already buffered. Returns false if the
+   * connection is not open.
+   */
   send(frame: Uint8Array<ArrayBuffer>): boolean {
     const socket = this.#socket;
     if (socket === null || this.#isEnded || socket.readyState !== socket.OPEN) return false;
@@ -126,20 +144,24 @@ class Link {
   fail(reason: string): void {
     if (this.#isEnded) return;
     this.close();
-    // `close` waits for a response of the peer. Only Bun can end a connection without it.
+    // `close` waits for the peer to respond. Only Bun has `terminate`, which does not wait.
     (this.#socket as { terminate?: () => void } | null)?.terminate?.();
     this.#events.onFailed(reason);
   }
 
   close(): void {
     if (this.#isEnded) return;
-    // First, because Node.js sends `error` from within `close` if the connection is not open yet.
+    // Set the flag first, because Node.js emits `error` from inside `close` if the connection is
+    // not open yet.
     this.#isEnded = true;
     this.#socket?.close();
   }
 }
 
-/** Returns the first gateway that greets. If none does, throws an AggregateError with the reasons. */
+/**
+ * Connects to all gateways in parallel and returns the first one that sends a greeting. If none
+ * does, throws an AggregateError with the reasons.
+ */
 export async function readGreeting(
   gateways: readonly string[],
   options: Partial<WebSocketRuntime> & { readonly timeoutMs?: number | undefined } = {},
@@ -176,22 +198,34 @@ export async function readGreeting(
 
 export class WebSocketNetwork implements Network {
   readonly address: Address = { host: "websocket", port: 0 };
-  /** The likelier URL of each gateway, then the others. */
+  /** The URLs to try in turn: first each gateway's most likely URL, then the alternatives. */
   readonly #urls: readonly string[];
   readonly #events: SocketEvents;
   readonly #runtime: WebSocketRuntime;
   #link: Link;
-  /** Number of connections so far. Each goes to the next gateway. */
+  /** Number of connections opened so far. It selects the next URL to try. */
   #linkCount = 0;
-  /** Connections that have failed since the last datagram arrived. */
+  /** Number of failed connections since the last datagram arrived. */
   #failures = 0;
-  /** Calls of `send` since the last datagram arrived. One proves nothing, because some datagrams have no response. */
+  /**
+   * Number of `send` calls since the last datagram arrived. A single unanswered send does not
+   * indicate a failure, because some datagrams never get a response.
+   */
   #unansweredSends = 0;
-  /** When the connection fails unless it opens, or a datagram arrives. null: nothing is expected. */
+  /**
+   * Deadline for the connection to open or for a datagram to arrive. Null if we are not waiting for
+   * either.
+   */
   #failsAt: Millis | null = null;
-  /** Cancels the one timer: that for `#failsAt`, or the pause before the next connection. */
+  /**
+   * Cancels the current timer, which is either the `#failsAt` check or the delay before
+   * reconnecting.
+   */
   #cancelTimer: (() => void) | null = null;
-  /** Without them, the first request on each connection would wait for its retry. */
+  /**
+   * Frames buffered until the socket opens, so that the first request on a connection does not have
+   * to wait for a retry.
+   */
   #earlyFrames: Uint8Array<ArrayBuffer>[] = [];
 
   constructor(gateways: readonly string[], events: SocketEvents, runtime = thisRuntime) {
@@ -219,7 +253,8 @@ export class WebSocketNetwork implements Network {
   }
 
   #onMessage(data: unknown): void {
-    // In a test with jsdom, the buffer is no instance of the global `ArrayBuffer`.
+    // Avoid `instanceof` here, because under jsdom the buffer is not an instance of the global
+    // `ArrayBuffer`.
     const frame =
       typeof data === "string" ? null : decodeFrame(new Uint8Array(data as ArrayBuffer));
     const from = frame === null ? null : parseAddress(frame.node);
@@ -230,7 +265,7 @@ export class WebSocketNetwork implements Network {
     this.#events.onDatagram(from, frame.datagram);
   }
 
-  /** Each gateway is tried once before the times grow. */
+  /** Returns the current backoff. It grows only after every URL has been tried once more. */
   #backoffMs(min: number, max: number): number {
     return exponentialBackoff({ min, max }, Math.floor(this.#failures / this.#urls.length));
   }
@@ -238,7 +273,7 @@ export class WebSocketNetwork implements Network {
   #expectInput(): void {
     const { clock } = this.#runtime;
     this.#failsAt = addMs(clock.now(), this.#backoffMs(limits.silentMsMin, limits.silentMsMax));
-    // A running timer is not moved, so that a busy connection needs few timers.
+    // Leave a running timer in place, so that a busy connection does not constantly reset it.
     this.#cancelTimer ??= clock.scheduleAt(this.#failsAt, this.#checkSilence);
   }
 

@@ -1,9 +1,11 @@
 /**
- * The recent activity of a node: what happened on it, how far its log is, and the quality of its links. The gateway, the
- * page and `cluster doctor` request it from every node repeatedly, each time with the cursor of the last response.
+ * Messages that report a node's recent activity: its events, the progress of its log and the
+ * quality of its links. The gateway, the web UI and `cluster doctor` poll every node for this, each
+ * time passing the cursor from the previous response.
  *
- * All times are milliseconds of the node's monotonic clock. The response contains the node's current time, so that the
- * times of several nodes can be compared (client/status/cluster-activity.ts).
+ * All times are in milliseconds on the node's monotonic clock. A response includes the node's
+ * current time, so that times from different nodes can be compared (see
+ * client/status/cluster-activity.ts).
  */
 import type { Millis } from "../base/ids.ts";
 import { nodeEventCodes } from "../base/node-event.ts";
@@ -25,9 +27,12 @@ import {
 } from "./schema.ts";
 
 export const activityLimits = {
-  /** Events in one response. The next request gets the following ones. */
+  /** Maximum number of events per response. The next request returns any that remain. */
   eventsMax: 512,
-  /** Log entries in one response: the newest ones. No more follow after this size. */
+  /**
+   * Maximum number of log entries per response. The newest are chosen, and no more are added once
+   * their total size reaches `entryBytesMax`.
+   */
   entriesMax: 64,
   entryBytesMax: 256 << 10,
 } as const;
@@ -39,7 +44,7 @@ const number = new Schema<number>(
 const time = number as Schema<unknown> as Schema<Millis>;
 
 const activityEvent = union({
-  /** The role, term, vote or leader of the node has changed, or a candidate has received a vote. */
+  /** The node's role, term, vote or leader changed, or it received a vote as a candidate. */
   state: [
     0,
     {
@@ -48,45 +53,57 @@ const activityEvent = union({
       term,
       votedFor: nullable(node),
       leader: nullable(node),
-      /** Answers to the vote requests of this candidate, its own vote included. Empty in other roles. */
+      /**
+       * The responses to this candidate's vote requests, including its own vote. Empty in other
+       * roles.
+       */
       votes: array(struct({ node, granted: boolean }), Number.POSITIVE_INFINITY),
     },
   ],
   /**
-   * How far the log has got. An entry has been appended, written to disk and so on at the time of the first event whose
-   * index is at least that of the entry.
+   * The progress of the log. To find when an entry was appended, written to disk and so on, take
+   * the first event in which the corresponding index has reached that entry.
    *
-   * On the leader, an entry is received from the client and appended in the same turn, and the client is answered when
-   * the entry is applied. A busy node does not record every step, but always those of every 1,024th entry
-   * (`progressLimits` in replica/activity-recorder.ts).
+   * The leader receives an entry from the client and appends it in the same turn, and answers the
+   * client when the entry is applied. A busy node does not record every step, but it always records
+   * all steps of every 1,024th entry (see `progressLimits` in replica/activity-recorder.ts).
    */
   progress: [
     1,
     {
       at: time,
-      /** Last entry of the log. Decreases when entries are replaced. */
+      /** Index of the last log entry. It can decrease when conflicting entries are replaced. */
       last: index,
-      /** Last entry on this node's disk. */
+      /** Index of the last entry that is durable on this node's disk. */
       durable: index,
       commit: index,
       applied: index,
-      /** Only on the leader: the last entry sent to each follower, and the last one that the follower has on its disk. */
+      /**
+       * For each follower, the last entry sent to it and the last entry that it has on disk. Empty
+       * unless this node is the leader.
+       */
       followers: array(
         struct({ node, sent: index, acknowledged: index }),
         Number.POSITIVE_INFINITY,
       ),
     },
   ],
-  /** A line of the node's log. `code` is stable, the wording is not. */
+  /**
+   * A message that the node logged. `code` is stable across releases, but the wording of `text` is
+   * not.
+   */
   report: [
     2,
     {
       at: time,
       code: oneOf(nodeEventCodes),
       text,
-      /** Only for `conflict-truncated`: the removed entries. */
+      /** The range of removed entries for `conflict-truncated`. Null for other codes. */
       entries: nullable(struct({ from: index, to: index })),
-      /** Only for `campaign-started`: the time since the last message of a leader; null if this node has heard of no leader. */
+      /**
+       * For `campaign-started`, the time since the last message from a leader. Null for other
+       * codes, or if this node has never heard from a leader.
+       */
       silentMs: nullable(number),
     },
   ],
@@ -94,32 +111,41 @@ const activityEvent = union({
 export type ActivityEvent = ValueOf<typeof activityEvent>;
 
 /**
- * Upper bounds of the buckets of `Durations`: 0.05 ms to 6.6 s, two per power of two. Longer durations are in one more
- * bucket.
+ * Upper bounds of the `Durations` histogram buckets, from 0.05 ms to 6.6 s with two buckets per
+ * power of two. Longer durations go into an extra overflow bucket.
  */
 export const durationBucketsMs: readonly number[] = Array.from(
   { length: 35 },
   (_, at) => 0.05 * 2 ** (at / 2),
 );
 
-/** The number of durations in each bucket, and their sum. */
+/** A histogram of durations: the count in each bucket, and the sum of all durations. */
 const durations = struct({
   counts: array(uint, Number.POSITIVE_INFINITY),
   sumMs: number,
 });
 export type Durations = ValueOf<typeof durations>;
 
-/** The link from another node to this one. */
+/** Measurements of the network link from another node to this one. */
 const link = struct({
   from: node,
-  /** Time since the last datagram from the node; null if the node has sent none since this node started. */
+  /**
+   * Time since the last datagram from the other node. Null if nothing has arrived from it since
+   * this node started.
+   */
   silentMs: nullable(number),
-  /** To the node and back; null: not measured yet, or the node does not respond. */
+  /**
+   * Round-trip time to the other node. Null if it has not been measured yet or the node is not
+   * responding.
+   */
   roundTripMs: nullable(number),
-  /** Of the last probes that the node has sent: the number that should have arrived, and of those that did not. */
+  /**
+   * Number of recent link probes that should have arrived from the other node. `lostProbes` is how
+   * many of them did not.
+   */
   probes: uint,
   lostProbes: uint,
-  /** All round trip times since this node started. */
+  /** Histogram of all round-trip times since this node started. */
   roundTrips: durations,
 });
 export type LinkReport = ValueOf<typeof link>;
@@ -127,36 +153,45 @@ export type LinkReport = ValueOf<typeof link>;
 const recentEntry = struct({
   index,
   term,
-  /** `put`, `txn`, `register`, `noop`, `configuration`, … */
+  /** The kind of operation, such as `put`, `txn`, `register`, `noop` or `configuration`. */
   operation: text,
-  /** null: the operation has no key, or several. */
+  /** The operation's key. Null if it has no key or more than one. */
   key: nullable(byteString(Number.POSITIVE_INFINITY)),
 });
 export type RecentEntry = ValueOf<typeof recentEntry>;
 
 export const activityRequestSchema = struct({
   id: uint,
-  /** `next` of the last response; 0 at first. */
+  /** The event cursor: `next` from the previous response, or 0 in the first request. */
   after: uint,
-  /** The client has the entries up to this index. Without new ones, `entries` is empty. */
+  /**
+   * Index of the last log entry that the client already has. The response contains only later
+   * entries.
+   */
   entriesAfter: index,
 });
 export type ActivityRequest = ValueOf<typeof activityRequestSchema>;
 
 export const activitySchema = struct({
   id: uint,
-  /** When the node has started. If it has changed, the events of the new process begin after 0. */
+  /**
+   * The node's start time. If it differs from the previous response, the node has restarted and the
+   * client must reset its cursor to 0.
+   */
   startedAt: time,
   /** The node's current time. */
   now: time,
-  /** The status as in a status-response (parseNodeStatus). */
+  /** The node's status in the same format as a status-response. Parse it with `parseNodeStatus`. */
   status: text,
-  /** `after` of the next request. */
+  /** The cursor to pass as `after` in the next request. */
   next: uint,
   events: array(activityEvent, activityLimits.eventsMax),
   links: array(link, Number.POSITIVE_INFINITY),
   entries: array(recentEntry, activityLimits.entriesMax),
-  /** Since the node started. `commit`: from the arrival of a write to the answer, measured for some writes. */
+  /**
+   * Latency histograms since the node started. `commit` is the time from a write's arrival to its
+   * response, sampled for some writes.
+   */
   durations: struct({ sync: durations, commit: durations }),
 });
 export type NodeActivity = ValueOf<typeof activitySchema>;

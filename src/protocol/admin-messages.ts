@@ -1,7 +1,8 @@
 /**
- * Administration: membership changes, leadership transfer and upgrades. A request states the desired result, so it can be retried
- * until that result is reached. It also names the configuration or term that it expects (`expectedVersion`), so a late
- * duplicate has no effect.
+ * Messages for cluster administration: membership changes, leadership transfers and upgrades. A
+ * request states the desired result, so it can be retried until that result is reached. It also
+ * names the configuration or term that it expects (`expectedVersion`), so a delayed duplicate has
+ * no effect.
  */
 
 import { type Address, formatAddress, parseAddress } from "../base/address.ts";
@@ -32,7 +33,10 @@ const address = text.convert<Address>(formatAddress, (encoded) => {
   return parsed !== null && isEncodableHost(parsed.host) ? parsed : undefined;
 });
 
-/** Without an incarnation, a server could not be distinguished from the same server with a wiped disk. */
+/**
+ * A member with a known address and incarnation. The incarnation is required to distinguish a
+ * server from the same server after its disk was wiped.
+ */
 const member: Schema<MemberInfo> = struct({
   id: node,
   address: nullable(address),
@@ -60,7 +64,8 @@ const adminCommand = union({
     {
       changes: array(change, 64).where(({ length }) => length > 0),
       /**
-       * Log index of the configuration that is to be changed. If null, a "version-conflict" response supplies the index.
+       * Log index of the configuration to change. If it is null, the leader answers with a
+       * "version-conflict" that contains the current index.
        */
       expectedVersion: nullable(index),
     },
@@ -68,13 +73,16 @@ const adminCommand = union({
   transfer: [
     1,
     {
-      /** null: the most up-to-date voter. */
+      /** The node that should become leader, or null for the most up-to-date voter. */
       target: nullable(node),
-      /** Term of the leader that is to be replaced. If null, a "version-conflict" response supplies the term. */
+      /**
+       * Term of the leader to replace. If it is null, the leader answers with a "version-conflict"
+       * that contains the current term.
+       */
       expectedVersion: nullable(term),
     },
   ],
-  /** Raises the feature level of the cluster to at least this one. */
+  /** Raises the cluster's feature level to at least `level`. */
   upgrade: [2, { level }],
 });
 export type AdminCommand = ValueOf<typeof adminCommand>;
@@ -82,7 +90,10 @@ export type AdminCommand = ValueOf<typeof adminCommand>;
 export const adminRequestSchema = struct({ id: uint, command: adminCommand });
 export type AdminRequest = ValueOf<typeof adminRequestSchema>;
 
-/** Returns the id of an admin request whose command this release cannot decode, or null if the body has no id. */
+/**
+ * Extracts just the ID from an admin request, so that a command that this release cannot decode can
+ * still be answered. Returns null if the body has no ID.
+ */
 export const decodeAdminRequestId = (body: Uint8Array): number | null =>
   unpacker.begin(body) === null ? null : unpacker.uint48();
 
@@ -95,7 +106,7 @@ const pendingReason = oneOf({
   "would-lose-quorum": 5,
   /** The member has not responded at its new address yet. */
   "address-not-confirmed": 6,
-  /** Only for "upgrade": a member has not said yet which levels it supports. */
+  /** A member has not yet reported which feature levels it supports. Used only for "upgrade". */
   "level-not-confirmed": 7,
 });
 const adminRefusalReason = oneOf({
@@ -108,7 +119,7 @@ const adminRefusalReason = oneOf({
   "no-successor": 6,
   "local-address": 7,
   "not-permitted": 8,
-  /** A member, or a node that asks to become one, does not support the feature level. */
+  /** A member, or a node that is trying to join, does not support the required feature level. */
   "release-too-old": 9,
   /** The node cannot decode the command. */
   "unknown-request": 10,
@@ -117,14 +128,14 @@ export type AdminPendingReason = ValueOf<typeof pendingReason>;
 export type AdminRefusalReason = ValueOf<typeof adminRefusalReason>;
 
 const adminOutcome = union({
-  /** The requested state is reached and committed. */
+  /** The requested state has been reached and committed. */
   done: [0, {}],
-  /** Not done yet; the client retries. */
+  /** The request is not complete yet, and the client should retry. */
   pending: [1, { reason: pendingReason }],
   "not-leader": [2, { leader: nullable(node), address: nullable(addressText) }],
-  /** A retry does not help. */
+  /** The request was rejected, and retrying will not help. */
   refused: [3, { reason: adminRefusalReason }],
-  /** `expectedVersion` is null or outdated. The fields are the current values. */
+  /** `expectedVersion` was null or out of date. The fields contain the current values. */
   "version-conflict": [4, { configurationIndex: index, term }],
 });
 export type AdminOutcome = ValueOf<typeof adminOutcome>;

@@ -1,41 +1,51 @@
 /**
- * The messages with which a backup reads from one node: its snapshot file in chunks, and the changes of its state machine. Every
- * request names all that it wants, so requests can be repeated, and several can be in flight.
+ * Messages that a backup uses to read from a node: the node's snapshot file in chunks, and the
+ * changes to its state machine. Each request is self-contained, so requests can be retried and
+ * several can be in flight at once.
  */
 import { array, bytes, index, revision, struct, uint, union, type ValueOf } from "./schema.ts";
 
-/** Size of a chunk, except for the last one of a file. */
+/** Size of a snapshot chunk. The last chunk of a file may be shorter. */
 export const backupChunkBytes = 1 << 19;
 
 export const ttlQueryLeasesMax = 4096;
 
 const backupQuery = union({
-  /** Asks for a snapshot that contains this log entry. If the node has none, it takes one. */
+  /** Requests a snapshot that includes this log entry. The node takes one if it has none. */
   snapshot: [0, { index }],
-  /** `index` is that of the last entry in the snapshot. */
+  /**
+   * Requests the chunk at `offset` of a snapshot. The snapshot is identified by `index`, its last
+   * log index.
+   */
   chunk: [1, { index, offset: uint }],
-  /** The node returns the first of these revisions, as many as fit. `skip`: changes of the first one that have arrived before. */
+  /**
+   * Requests the changes in a range of revisions. The node returns as many as fit, starting at
+   * `from`. `skip` is the number of changes in that first revision that the client already has.
+   */
   changes: [2, { from: revision, to: revision, skip: uint }],
-  /** A backup has stored this revision, and with it every write that is older than `ageMs`. */
+  /** Reports that a backup has stored this revision, and with it every write older than `ageMs`. */
   stored: [3, { revision, ageMs: uint }],
-  /** Asks for the TTLs of leases that may have ended, in a page without changes. For nodes that support feature level 3. */
+  /**
+   * Requests the TTLs of leases, including ones that may have expired. The answer is a page of
+   * changes with no items. The node must support feature level 3.
+   */
   ttls: [4, { leases: array(uint, ttlQueryLeasesMax) }],
 });
 export type BackupQuery = ValueOf<typeof backupQuery>;
 
-/** The queries that the state machine answers. */
+/** The backup queries that are answered by the state machine. */
 export type ChangesQuery = Extract<BackupQuery, { kind: "changes" | "ttls" }>;
 
 export const isChangesQuery = (query: BackupQuery): query is ChangesQuery =>
   query.kind === "changes" || query.kind === "ttls";
 
 const backupAnswer = union({
-  /** The node does not have it yet. */
+  /** The node does not have the requested data yet. */
   pending: [0, {}],
-  /** The node does not have it any more. */
+  /** The node no longer has the requested data. */
   gone: [1, {}],
   snapshot: [2, { index, bytes: uint }],
-  /** A chunk, or changes as the state machine encodes them. */
+  /** A snapshot chunk, or a page of changes in the state machine's own encoding. */
   data: [3, { bytes: bytes(Number.POSITIVE_INFINITY) }],
   noted: [4, {}],
 });

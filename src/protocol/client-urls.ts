@@ -1,13 +1,16 @@
-/** The URLs at which the members serve clients of etcd. From feature level 2 on they are replicated, as etcd's are. */
+/**
+ * The URLs at which members serve the etcd API. From feature level 2 on, they are replicated
+ * through the log, as in etcd.
+ */
 import type { NodeId } from "../base/ids.ts";
 
-/** By ascending id. A member without a URL has no item. */
+/** Each member's client URLs, sorted by member ID. Members without any URL are omitted. */
 export type ClientUrls = readonly { readonly id: NodeId; readonly urls: readonly string[] }[];
 
-/** Those of one member fit into the smallest datagram. */
+/** Limits on one member's URLs, chosen so that they fit in the smallest datagram. */
 export const clientUrlLimits = { urlsMax: 16, bytesMax: 900 } as const;
 
-/** As in etcd: a scheme, a host and a port. */
+/** As in etcd, a client URL consists of a scheme, a host and a port. */
 const urlPattern = /^https?:\/\/(\[[0-9a-fA-F:.]+\]|[\w.-]+):\d{1,5}$/;
 
 export const areClientUrls = (urls: readonly string[]): boolean =>

@@ -1,11 +1,14 @@
 /**
- * Keys and ciphers of the channel layer (secure-channels.ts).
+ * Keys and ciphers for the encrypted channels (secure-channels.ts).
  *
- * KEY HIERARCHY. All keys are derived from the secret of the cluster:
- *    secret       32 random bytes that only nodes and operators have
- *    role key     HMAC-SHA-256(secret, label of the role): proves what its holder may do, and can be given out alone
- *    named key    for one program, with the rights that the cluster has recorded for it (named-keys.ts)
- *    channel keys HKDF-SHA-256(role key or named key) over the nonces and identities of both processes: one key per direction
+ * All keys are derived from the cluster secret:
+ *
+ *    secret        32 random bytes, known only to nodes and operators
+ *    role key      HMAC-SHA-256(secret, role label). It proves the holder's role, and can be
+ *                  handed out without revealing the secret.
+ *    named key     A key for one application, with rights that the cluster stores (named-keys.ts).
+ *    channel keys  HKDF-SHA-256(role key or named key) over both processes' nonces and
+ *                  identities. There is one key for each direction.
  */
 
 import {
@@ -23,18 +26,23 @@ import { readU32, readU48 } from "../base/little-endian.ts";
 import type { KeyInfo } from "../machine/access.ts";
 import { asUint8Array } from "./messagepack.ts";
 
-/** What the holder of a key may do. An operator may do all that a client may do, and a client all that a reader may do. */
+/**
+ * The roles that a key can grant. An operator can do everything that a client can, and a client
+ * everything that a reader can.
+ */
 export const roles = ["peer", "operator", "client", "reader"] as const;
 
 /**
- *    peer      takes part in consensus
- *    operator  changes members and transfers leadership
- *    client    reads and writes keys
- *    reader    reads and watches keys
+ * A role determines what the holder of a key may do:
+ *
+ * - `peer` takes part in consensus.
+ * - `operator` changes the membership and transfers leadership.
+ * - `client` reads and writes keys.
+ * - `reader` reads and watches keys.
  */
 export type Role = (typeof roles)[number];
 
-/** The secret of a cluster ("peer"), or a key that was derived from it. */
+/** The cluster secret (kind "peer"), or a key derived from it. */
 export type Secret = { readonly kind: Role; readonly bytes: Uint8Array } | NamedSecret;
 
 export type NamedSecret = {
@@ -45,18 +53,26 @@ export type NamedSecret = {
 
 export type RoleKey = {
   readonly bytes: Uint8Array;
-  /** Names the key in a handshake without revealing it. */
+  /** Identifies the key in a handshake without revealing it. */
   readonly id: number;
-  /** Only of a named key. */
+  /** Present only for named keys. */
   readonly keyInfo?: KeyInfo;
 };
 
-/** While the secret of a cluster is replaced, its processes accept the new one and the old one. */
+/**
+ * Maximum number of secrets that a process accepts at once: the old and the new one during a
+ * rotation.
+ */
 export const acceptedSecretsMax = 2;
 
-/** Nodes have keys of all roles, clients only of their role. */
+/**
+ * The keys that a process holds. A node has keys for all roles, and a client only for its own role.
+ */
 export type RoleKeys = {
-  /** The first key is preferred. The keys can change while the process runs. */
+  /**
+   * Returns the keys for a role, with the preferred key first. The result can change while the
+   * process runs.
+   */
   readonly of: (role: Secret["kind"]) => readonly RoleKey[];
 };
 
@@ -69,14 +85,17 @@ export function deriveRoleKey(secret: Uint8Array, role: Role): Uint8Array {
   return deriveSubkey(secret, encodeUtf8(`rusty-boat ${role} key, version 1`));
 }
 
-/** HMAC-SHA-256. The first part is a label that no other use of the key begins with. */
+/**
+ * Derives a key with HMAC-SHA-256. For domain separation, the first part must be a label that is
+ * not a prefix of any other input used with the same key.
+ */
 export function deriveSubkey(key: Uint8Array, ...parts: readonly Uint8Array[]): Uint8Array {
   const hmac = createHmac("sha256", key);
   for (const part of parts) hmac.update(part);
   return asUint8Array(hmac.digest());
 }
 
-/** All keys that the holder of the secrets has. */
+/** Returns all keys that can be derived from the given secrets. */
 export function keysOf(...secrets: readonly Secret[]): RoleKeys {
   const keysByRole = new Map(
     [...roles, "named" as const].map((role) => [
@@ -103,32 +122,40 @@ export const toRoleKey = (bytes: Uint8Array): RoleKey => ({
 export const formatKeyId = ({ id }: Pick<RoleKey, "id">): string =>
   id.toString(16).padStart(8, "0");
 
-/** For clusters without a secret. Everybody can compute these keys, so such nodes listen on loopback only. */
+/**
+ * The keys for clusters that have no secret. Anyone can compute them, so such nodes listen only on
+ * loopback.
+ */
 export const wellKnownKeys: RoleKeys = keysOf({
   kind: "peer",
   bytes: encodeUtf8("rusty-boat without a secret"),
 });
 
-/** The first 16 bytes of HMAC-SHA-256. */
+/** Returns the HMAC-SHA-256 of the parts, truncated to 16 bytes. */
 export function computeMac(key: Uint8Array, ...parts: readonly Uint8Array[]): Uint8Array {
   return deriveSubkey(key, ...parts).subarray(0, macBytes);
 }
 
-/** Compares in constant time. */
+/** Compares two MACs in constant time. */
 export const isSameMac = (one: Uint8Array, other: Uint8Array): boolean =>
   one.length === other.length && timingSafeEqual(one, other);
 
-/** A cipher starts faster with a KeyObject than with bytes. */
+/**
+ * A cipher key. It is a KeyObject because a cipher initializes faster from one than from raw bytes.
+ */
 export type CipherKey = KeyObject;
 
 export type ChannelKeys = {
-  /** Identifies the channel in the header of its datagrams. */
+  /** The channel ID, which appears in the header of each datagram on the channel. */
   readonly id: number;
   readonly toResponder: CipherKey;
   readonly toInitiator: CipherKey;
 };
 
-/** `transcript`: the nonces and identities of both processes. Every difference gives other keys. */
+/**
+ * Derives a channel's ID and keys. `transcript` contains both processes' nonces and identities, so
+ * any difference in those produces different keys.
+ */
 export function deriveChannelKeys(roleKey: Uint8Array, transcript: Uint8Array): ChannelKeys {
   const label = encodeUtf8("rusty-boat channel, version 1");
   const bytes = new Uint8Array(hkdfSync("sha256", roleKey, transcript, label, 70));
@@ -139,7 +166,10 @@ export function deriveChannelKeys(roleKey: Uint8Array, transcript: Uint8Array): 
   };
 }
 
-/** Returns ciphertext and tag. A nonce must not be used twice with the same key. */
+/**
+ * Encrypts with AES-256-GCM and returns the ciphertext and authentication tag. Never use a nonce
+ * twice with the same key.
+ */
 export function encrypt(
   key: CipherKey,
   nonce: Uint8Array,
@@ -153,7 +183,10 @@ export function encrypt(
 
 const decipherOptions = { authTagLength: cipherTagBytes } as const;
 
-/** Returns null if the key, the nonce or any byte is not the one of the sender. */
+/**
+ * Decrypts and authenticates a message. Returns null if the key or nonce is wrong, or if any byte
+ * was modified.
+ */
 export function decrypt(
   key: CipherKey,
   nonce: Uint8Array,

@@ -1,29 +1,37 @@
 /**
- * Encoding of a log entry, identical in datagrams and in the journal.
+ * Encodes and decodes log entries. The format is the same in datagrams and in the journal.
  *
- * ENTRY, version 1. All integers little-endian.
- *    0  u48  index, from 1
- *    6  u48  term, from 1
+ * ```
+ * ENTRY, version 1. All integers are little-endian.
+ *    0  u48  index, at least 1
+ *    6  u48  term, at least 1
  *   12  u48  cluster time in milliseconds
  *   18  u8   kind: 1 noop, 2 command, 3 configuration, 4 level
  *   19  u8   0
  *   20  u32  body length
- *   24       body: empty for a noop, the encoded command (command.ts), a CONFIGURATION, or the feature level as
- *            u16, from 2
+ *   24       body, depending on the kind: empty, an encoded command (command.ts), a
+ *            CONFIGURATION, or a feature level (u16, at least 2)
  *
  * CONFIGURATION
- *    0  u16  number of voters     2  u16  number of outgoing voters     4  u16  number of learners
- *    6  u16  ids of the voters, then of the outgoing voters, then of the learners
- *            then, to the end, one MEMBER for each member with a known address or incarnation, and for each former
- *            member with a known incarnation, by ascending id
+ *    0  u16  number of voters
+ *    2  u16  number of outgoing voters
+ *    4  u16  number of learners
+ *    6  u16  IDs of the voters, then the outgoing voters, then the learners
+ *            The rest is a MEMBER for each member whose address or incarnation is known, and
+ *            for each former member whose incarnation is known, sorted by ID.
  *
  * MEMBER
- *    0  u16  id     2  u48  incarnation, 0 if unknown     8  u16  port, 0 if the address is unknown
- *   10  u8   length of the host, 0 if the port is 0      11  host, ASCII
+ *    0  u16  ID
+ *    2  u48  incarnation, or 0 if unknown
+ *    8  u16  port, or 0 if the address is unknown
+ *   10  u8   length of the host, or 0 if the port is 0
+ *   11       host, in ASCII
+ * ```
  *
- * An entry is valid if index and term are 1 or more, the kind is known, byte 19 is 0, the body lies within the given
- * bytes and within the limit, and the body of a noop is empty. A configuration must fill its body exactly, with ids of
- * 1 or more that ascend within each list; the MEMBER of a former member has an incarnation and no address.
+ * An entry is valid if its index and term are at least 1, its kind is known, byte 19 is 0, and its
+ * body is within both the given bytes and the size limit. A noop must have an empty body. A
+ * configuration must fill its body exactly, and each ID list must be ascending with IDs of at
+ * least 1. A former member's MEMBER must have an incarnation and no address.
  */
 
 import { assert, unreachable } from "../base/assert.ts";
@@ -35,7 +43,7 @@ import { firstLevel } from "../machine/feature-level.ts";
 import type { Configuration, Entry, MemberInfo } from "../raft/types.ts";
 
 export const entryLimits = {
-  /** The largest command: 3 MiB of keys and values, and their headers. */
+  /** Size of the largest command: 3 MiB of keys and values, plus their headers. */
   bodyBytesMax: 9 << 19,
   firstLevelBytesMax: (1 << 20) + (1 << 16),
 } as const;
@@ -46,10 +54,13 @@ const configurationHeaderBytes = 6;
 const kindCodes = { noop: 1, command: 2, configuration: 3, level: 4 } as const;
 const levelBytes = 2;
 
-/** Encoded size of the entry. */
+/** Returns the entry's encoded size in bytes. */
 export const entryBytes = (entry: Entry): number => entryHeaderBytes + bodyBytes(entry);
 
-/** Writes the entry and returns the offset after it. `target` must have entryBytes(entry) bytes left. */
+/**
+ * Writes the entry and returns the offset after it. `target` must have `entryBytes(entry)` bytes
+ * available at `offset`.
+ */
 export function writeEntry(entry: Entry, target: Uint8Array, offset: number): number {
   const length = bodyBytes(entry);
   const next = offset + entryHeaderBytes + length;
@@ -75,7 +86,7 @@ export function writeEntry(entry: Entry, target: Uint8Array, offset: number): nu
   return next;
 }
 
-/** Returns the offset after a valid entry at `offset`. */
+/** Returns the offset just past the entry at `offset`, which must be valid. */
 export const entryEnd = (bytes: Uint8Array, offset: number): number =>
   offset + entryHeaderBytes + readU32(bytes, offset + 20);
 
@@ -119,7 +130,7 @@ export function readEntry(
 const copyOfRange = (bytes: Uint8Array, from: number, to: number): Uint8Array =>
   bytes.slice(from, to);
 
-/** Encoded size of the configuration. */
+/** Returns the configuration's encoded size in bytes. */
 export const configurationBytes = (configuration: Configuration): number =>
   configurationHeaderBytes +
   2 *
@@ -150,7 +161,10 @@ export function writeConfiguration(
   return writeMemberInfo(configuration.memberInfo ?? [], target, at);
 }
 
-/** Reads a configuration that must fill the bytes from `offset` to `end` exactly. Returns null if it is malformed. */
+/**
+ * Reads a configuration that must fill the bytes from `offset` to `end` exactly. Returns null if it
+ * is malformed.
+ */
 export function readConfiguration(
   bytes: Uint8Array,
   offset: number,
@@ -206,7 +220,9 @@ function readIds(bytes: Uint8Array, offset: number, end: number): NodeId[] | nul
 
 const memberHeaderBytes = 11;
 const hostBytesMax = 255;
-/** Hosts that parseAddress returns; IPv6 addresses are without brackets. */
+/**
+ * Matches a host as `parseAddress` returns it, which means that IPv6 addresses have no brackets.
+ */
 const hostPattern = /^[^\s[\]]+$/;
 
 function memberInfoBytes(members: readonly MemberInfo[]): number {
@@ -215,7 +231,10 @@ function memberInfoBytes(members: readonly MemberInfo[]): number {
   return bytes;
 }
 
-/** Addresses from an operator must be checked with this function before they go into the log. */
+/**
+ * Returns true if the host can be stored in a configuration entry. Addresses supplied by an
+ * operator must pass this check before they are written to the log.
+ */
 export const isEncodableHost = (host: string): boolean =>
   host.length <= hostBytesMax && /^[!-~]+$/.test(host) && hostPattern.test(host);
 
@@ -243,7 +262,10 @@ function writeMemberInfo(
   return at;
 }
 
-/** Reads member info that must fill the bytes from `offset` to `end` exactly. Returns null if it is malformed. */
+/**
+ * Reads member info that must fill the bytes from `offset` to `end` exactly. Returns null if it is
+ * malformed.
+ */
 function readMemberInfo(bytes: Uint8Array, offset: number, end: number): MemberInfo[] | null {
   const members: MemberInfo[] = [];
   let previousId = 0;

@@ -1,6 +1,7 @@
 /**
- * Several datagrams in one buffer, which saves system calls. Linux cuts such a buffer when it is sent (`UDP_SEGMENT`), and
- * joins datagrams of one sender that arrive together (`UDP_GRO`). All but the last have the same size.
+ * Handles buffers that contain several datagrams, which saves system calls. Linux splits such a
+ * buffer when sending it (`UDP_SEGMENT`), and joins datagrams that arrive together from one sender
+ * (`UDP_GRO`). All datagrams in a buffer except the last have the same size.
  */
 import { readU16, readU48 } from "../base/little-endian.ts";
 import { type OutgoingDatagram, segmentLimits } from "../base/network.ts";
@@ -8,7 +9,10 @@ import { datagramMagic, datagramVersion, streamCodes } from "./datagram.ts";
 import { handshakeBytesOf, unknownBytes } from "./handshake.ts";
 import { partLengthAt } from "./stream/bursts.ts";
 
-/** Adds a burst. If it continues the last one in memory and has the same size of datagrams, they become one buffer. */
+/**
+ * Appends a burst of datagrams to `outgoing`. If the burst directly follows the previous one in
+ * memory and has the same destination and datagram size, the two are merged into one buffer.
+ */
 export function addSegments(
   outgoing: OutgoingDatagram[],
   burst: Required<Pick<OutgoingDatagram, "to" | "bytes" | "segmentBytes">>,
@@ -37,23 +41,27 @@ export function addSegments(
 }
 
 /**
- * The size of the first datagram in a received buffer. The runtime does not pass on the size that the kernel reports. The
- * datagram of a burst states its length, and a handshake message has a fixed one. Any other one ends where the next begins: with magic, version, and either the id
- * of a channel, or the code of a handshake message that has the right length.
+ * Returns the size of the first datagram in a received buffer. The size has to be inferred, because
+ * the runtime does not pass on the value that the kernel reports.
+ *
+ * A stream datagram states its own length, and a handshake message has a fixed length. Any other
+ * datagram ends where the next one begins. We recognize that point by the magic and version,
+ * followed by either a known channel ID or a handshake code with the right length.
  */
 export function joinedDatagramBytes(
   bytes: Uint8Array,
   isChannelId: (id: number) => boolean,
 ): number {
   if (bytes[3] === streamCodes.stream) return partLengthAt(bytes, 0) ?? bytes.length;
-  // After an `open` comes a datagram of a channel that does not exist yet.
+  // Handshake messages must be split by their fixed length, because an `open` is followed by a
+  // datagram whose channel ID is not known yet.
   const fixedBytes = handshakeBytesOf(bytes[3] ?? 0);
   if (fixedBytes !== undefined)
     return beginsDatagram(bytes, fixedBytes) ? fixedBytes : bytes.length;
   const first = datagramMagic & 0xff;
   for (let at = bytes.indexOf(first, unknownBytes); at > 0; at = bytes.indexOf(first, at + 1)) {
     if (!beginsDatagram(bytes, at)) continue;
-    // The kernel joins no more than this.
+    // The kernel joins at most `countMax` datagrams, so the first one cannot be this short.
     if (at * segmentLimits.countMax < bytes.length) continue;
     const isHandshake = handshakeBytesOf(bytes[at + 3]!) === Math.min(at, bytes.length - at);
     if (isHandshake || isChannelId(readU48(bytes, at + 4))) return at;

@@ -1,6 +1,7 @@
 /**
- * The report that a node has committed entries which its leader lacks (replica/lost-commit-check.ts), in the status of a node
- * and in words. The node, `cluster status` and `cluster doctor` all use this text.
+ * Reports that a node has committed entries that its leader does not have (see
+ * replica/lost-commit-check.ts). This file defines the status field shown below, and the wording
+ * shared by the node, `cluster status` and `cluster doctor`.
  *
  *    (lost-commits (1 (leader 2) (commit 57)))
  */
@@ -14,15 +15,18 @@ import {
 } from "../base/sexpr.ts";
 
 export type LostCommits = {
-  /** The node that has the entries. */
+  /** The node that has the committed entries. */
   readonly node: number;
-  /** The leader that lacks them. */
+  /** The leader that is missing the entries. */
   readonly leader: number;
   /** The commit index of `node`. */
   readonly commit: number;
 };
 
-/** Returns the fields for a status: none if there is nothing to report. */
+/**
+ * Returns the `lost-commits` field for a node's status, or an empty array if there is nothing to
+ * report.
+ */
 export function lostCommitsToSexp(reports: readonly LostCommits[]): readonly SexpList[] {
   const rows = reports.map(({ node, leader, commit }) =>
     list(node, tagged("leader", leader), tagged("commit", commit)),
@@ -40,7 +44,10 @@ export function lostCommitsOfSexp(status: Sexp): readonly LostCommits[] {
   });
 }
 
-/** One report for each node that has such entries. Both that node and the leader can report it. */
+/**
+ * Merges the reports from several statuses into one per affected node. Duplicates occur because
+ * both that node and the leader can report the loss.
+ */
 export const combineLostCommits = (
   statuses: readonly { readonly lostCommits: readonly LostCommits[] }[],
 ): readonly LostCommits[] => {
@@ -48,7 +55,7 @@ export const combineLostCommits = (
   return [...new Map(reports.map((report) => [report.node, report])).values()];
 };
 
-/** A sentence without its capital letter and full stop. */
+/** Describes the loss in one sentence, without an initial capital or a final period. */
 export const explainLostCommits = ({ node, leader, commit }: LostCommits): string =>
   `acknowledged writes are lost: node ${node} has committed entries up to ${commit} that the log of node ${leader} lacks, and may have their only copy`;
 

@@ -1,13 +1,17 @@
 /**
- * How named keys are derived. MAC is HMAC-SHA-256; each use has a distinct label.
+ * Derives named keys and their child keys. MAC is HMAC-SHA-256, with a distinct label for each use.
  *
- *    id          MAC(seed, label), 16 bytes. The creator of a key chooses the seed at random, and forgets it.
- *    named key   MAC(peer key, label, id). Only nodes can compute it. They give it to an operator who shows the seed.
- *    digest      MAC(label, rights and expiry of a child key), 16 bytes
- *    child key   MAC(named key, label, digest). The holder of the named key computes it, without the cluster.
+ *    id         MAC(seed, label), 16 bytes. The key's creator picks a random seed and then
+ *               discards it.
+ *    named key  MAC(peer key, label, id). Only nodes can compute it. They give it to an operator
+ *               who presents the seed.
+ *    digest     MAC(label, rights and expiry of a child key), 16 bytes.
+ *    child key  MAC(named key, label, digest). The holder of the named key can compute it without
+ *               contacting the cluster.
  *
- * Id and digest are public: the log has the id, and a handshake has both (its *ticket*). Neither leads back to the seed. A node
- * derives the key from the ticket, so a handshake needs no replicated state. Rights are checked afterwards (replica/access-gate.ts).
+ * The ID and digest are public. The log contains the ID, and a handshake contains both, as
+ * its *ticket*. Neither reveals the seed. A node derives the key from the ticket, so a handshake
+ * needs no replicated state. Rights are checked afterwards (replica/access-gate.ts).
  */
 import { concat, encodeUtf8, fromHex, toHex } from "../base/bytes.ts";
 import type { IssuedKey, KeyInfo } from "../machine/access.ts";
@@ -15,7 +19,10 @@ import { computeMac, deriveSubkey, macBytes, type RoleKey, toRoleKey } from "./e
 
 export const namedKeyLimits = {
   nameBytesMax: 64,
-  /** The rights of a child key are part of its handshake, which must fit the smallest datagram. */
+  /**
+   * Maximum size of a child key's encoded rights. They are sent in the handshake, which must fit in
+   * the smallest datagram.
+   */
   childBytesMax: 768,
 } as const;
 
@@ -49,13 +56,16 @@ export const childDigest = (child: Uint8Array): Uint8Array => computeMac(labels.
 export const deriveChildKey = (namedKey: Uint8Array, child: Uint8Array): Uint8Array =>
   deriveSubkey(namedKey, labels.child, childDigest(child));
 
-/** The id, and the digest or zeros. */
+/**
+ * Returns the ticket that identifies a key in a handshake: the key's ID followed by its child
+ * digest, or by zeros if it is not a child key.
+ */
 export const ticketOf = ({ id, child }: KeyInfo): Uint8Array =>
   concat([fromHex(id)!, child === null ? new Uint8Array(macBytes) : childDigest(child)]);
 
 export const idInTicket = (ticket: Uint8Array): string => toHex(ticket.subarray(0, macBytes));
 
-/** The key that the sender of the ticket must have. */
+/** Derives the named key or child key that the sender of this ticket must hold. */
 export function keyOfTicket(peerKey: RoleKey, ticket: Uint8Array): RoleKey {
   const namedKey = deriveNamedKey(peerKey, idInTicket(ticket));
   const digest = ticket.subarray(macBytes);

@@ -1,19 +1,25 @@
 /**
- * What the process at the other end of a channel can decode, as its handshake has announced it
- * (handshake.ts). Code that only passes the value on does not change for a new feature.
+ * The decoding capabilities that the process at the other end of a channel announced in its
+ * handshake (handshake.ts). They are grouped in one object so that adding a feature does not affect
+ * code that only passes them along.
  */
 
 export type PeerFeatures = {
-  /** The process has announced no features, like the first releases, which decode less. */
+  /**
+   * True if the process announced no features. That identifies the first releases, which cannot
+   * decode everything that later ones can.
+   */
   readonly isFirstRelease: boolean;
-  /** The process is a client that decodes the times of keys. Releases up to 0.2.0 do not. */
+  /**
+   * True if the process is a client that can decode key timestamps. Releases up to 0.2.0 cannot.
+   */
   readonly knowsTimes: boolean;
 };
 
 export const firstReleaseFeatures: PeerFeatures = { isFirstRelease: true, knowsTimes: false };
 
-/** The features of a node, and of a process to which no channel is open. */
+/** The features assumed for a node, and for any process to which no channel is open. */
 export const basicFeatures: PeerFeatures = { isFirstRelease: false, knowsTimes: false };
 
-/** The features of a client of this release. */
+/** The features of a client running this release. */
 export const ownFeatures: PeerFeatures = { isFirstRelease: false, knowsTimes: true };

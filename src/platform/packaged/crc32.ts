@@ -1,4 +1,6 @@
-/** `#crc32` in the npm package. Bun does not load `node:zlib`. */
+/**
+ * The npm package's implementation of the `#crc32` import. On Bun, it avoids loading `node:zlib`.
+ */
 import type { Crc32 } from "../../base/bun-crc32.ts";
 
 export const computeCrc32: Crc32 =

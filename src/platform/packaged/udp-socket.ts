@@ -1,4 +1,8 @@
-/** `#udp-socket` in the npm package. On Bun, `node:dgram` loses the datagram that follows one to a closed port, so one dead node would cut off the others. */
+/**
+ * The npm package's implementation of the `#udp-socket` import. It avoids `node:dgram` on Bun,
+ * where a send to a closed port causes the next datagram to be lost, so that one dead node would
+ * cut off the others.
+ */
 import { openUdpSocket as openOnBun } from "../udp-socket.ts";
 
 export const openUdpSocket: typeof openOnBun = (listen, events) =>

@@ -1,37 +1,45 @@
 /**
- * Asks the kernel of another machine whether a process listens at a UDP port. Only a connected socket tells which address has
- * refused a datagram, and on Node.js and macOS only such a socket reports it at all. So each probe has its own for a moment.
+ * Checks whether a process is listening on a remote UDP port, by sending a datagram and waiting for
+ * the remote kernel to refuse it. Only a connected socket reveals which address refused a datagram,
+ * and on Node.js and macOS only a connected socket reports the refusal at all. So each probed
+ * address gets its own short-lived socket.
  */
 import type { Socket } from "node:dgram";
 import { type Address, formatAddress } from "../../base/address.ts";
 import { errorCode } from "../../base/error.ts";
 import { portProbeBytes } from "../../base/network.ts";
 
-/** The socket for an address waits this long for a refusal. Further probes of that address use it too. */
+/**
+ * How long a probe socket stays open to wait for a refusal. Further probes of the same address
+ * reuse it during that time.
+ */
 const waitMs = 500;
 
 export class PortProbes {
   readonly #onRefused: (address: Address) => void;
-  /** By address. */
+  /** The open probe sockets, by target address. */
   readonly #open = new Map<string, { readonly send: () => void; readonly close: () => void }>();
 
   constructor(onRefused: (address: Address) => void) {
     this.#onRefused = onRefused;
   }
 
-  /** The host must be numeric. Never throws: a probe that cannot be sent is like a lost one. */
+  /**
+   * Sends a probe to `to`, whose host must be numeric. Never throws, because a probe that cannot be
+   * sent is no different from a lost one.
+   */
   readonly probe = (to: Address): void => {
     try {
       const open = this.#open.get(formatAddress(to));
       if (open === undefined) this.#start(to);
       else open.send();
     } catch {
-      // No descriptor is free, or the socket is not connected yet.
+      // The process is out of file descriptors, or the socket is not connected yet.
     }
   };
 
   #start(to: Address): void {
-    // Most processes never probe, and need not load the module.
+    // The module is loaded lazily because most processes never send a probe.
     const { createSocket } = require("node:dgram") as typeof import("node:dgram");
     const socket: Socket = createSocket(to.host.includes(":") ? "udp6" : "udp4");
     const name = formatAddress(to);
@@ -46,7 +54,7 @@ export class PortProbes {
     const onError = (error: unknown): void => {
       if (error == null || isClosed) return;
       close();
-      // The second code is that of Windows.
+      // Windows reports a refused datagram as ECONNRESET.
       const code = errorCode(error);
       if (code === "ECONNREFUSED" || code === "ECONNRESET") this.#onRefused(to);
     };
@@ -56,7 +64,8 @@ export class PortProbes {
     this.#open.set(name, { send, close });
     socket.on("error", onError);
     socket.unref();
-    // Without `exclusive`, a worker of `node:cluster` would ask its primary for the socket.
+    // Without `exclusive`, a `node:cluster` worker would request the socket from the primary
+    // process.
     socket.bind({ port: 0, exclusive: true });
     socket.connect(to.port, to.host, (error?: unknown) =>
       error == null ? this.probe(to) : onError(error),

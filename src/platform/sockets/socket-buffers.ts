@@ -1,21 +1,25 @@
 /**
- * The size of the buffers of a UDP socket.
+ * Sizes the kernel buffers of a UDP socket, because the defaults are too small.
  *
- * The default receive buffer holds fewer than a hundred full datagrams, and the kernel silently drops the rest. In the send
- * buffer, datagrams wait for seconds if a host of the local network does not answer. One such host can fill the default size,
- * and then nothing is sent to any other host. On macOS, the default also refuses datagrams above 9,216 bytes.
+ * The default receive buffer holds fewer than a hundred full datagrams, and the kernel silently
+ * drops the rest. Datagrams for an unresponsive host on the local network stay in the send buffer
+ * for seconds. A single such host can fill a default-sized buffer, which blocks sends to all other
+ * hosts. On macOS, the default send buffer also rejects datagrams larger than 9,216 bytes.
  */
 
 export const bufferBytes = 4 << 20;
 
-/** Room for the largest datagram. */
+/** The smallest buffer size worth trying, which is just enough for the largest datagram. */
 const bufferBytesMin = 64 << 10;
 
 export type ReceiveBuffer =
   | { readonly kind: "enlarged"; readonly bytes: number }
   | { readonly kind: "default"; readonly reason: string };
 
-/** Linux reduces a size above its limit. macOS can refuse it, so smaller ones are tried. Returns whether `trySize` took one. */
+/**
+ * Calls `trySize` with smaller and smaller buffer sizes until one is accepted, and returns false if
+ * none is. Linux silently caps a size that exceeds its limit, but macOS may reject it.
+ */
 export function setLargestBuffer(trySize: (bytes: number) => boolean): boolean {
   for (let bytes = bufferBytes; bytes >= bufferBytesMin; bytes /= 2)
     if (trySize(bytes)) return true;

@@ -1,7 +1,11 @@
 /**
- * Options of a UDP socket that Linux has and Bun does not offer: the kernel or the device cuts a buffer into datagrams
- * and joins those that arrive, and a datagram can be sent that IP must not fragment. `RUSTY_BOAT_UDP_OFFLOAD=off` turns
- * the first two off, for drivers that get them wrong.
+ * Linux UDP socket options that Bun does not expose:
+ *
+ * - Segmentation offload: the kernel or network device splits one buffer into several datagrams.
+ * - Receive offload: datagrams that arrive together are joined into one buffer.
+ * - Sending a datagram that IP must not fragment.
+ *
+ * `RUSTY_BOAT_UDP_OFFLOAD=off` disables both offloads, for drivers that implement them incorrectly.
  */
 import { libc } from "../libc.ts";
 
@@ -11,7 +15,10 @@ const udpSegment: SocketOption = { level: 17, name: 103 };
 const udpGro: SocketOption = { level: 17, name: 104 };
 const ipMtuDiscover: SocketOption = { level: 0, name: 10 };
 const ipv6MtuDiscover: SocketOption = { level: 41, name: 23 };
-/** `want`, the default, fragments what is larger than the known MTU. `always` refuses it. */
+/**
+ * Values for IP_MTU_DISCOVER. With `want`, the default, a datagram larger than the known MTU is
+ * fragmented. With `always`, it is rejected.
+ */
 const mtuDiscovery = { want: 1, always: 2 } as const;
 
 export class UdpOffload {
@@ -25,7 +32,10 @@ export class UdpOffload {
     this.canSegment = process.env["RUSTY_BOAT_UDP_OFFLOAD"] !== "off" && set(udpSegment, 0);
   }
 
-  /** Returns null on other systems, and if the C library cannot be loaded. */
+  /**
+   * Returns the offload controls for a socket. Returns null on systems other than Linux, or if the
+   * C library cannot be loaded.
+   */
   static open(descriptor: number, { isIpv6 }: { readonly isIpv6: boolean }): UdpOffload | null {
     const library = process.platform === "linux" ? libc() : null;
     if (library === null || descriptor < 0) return null;
@@ -40,7 +50,10 @@ export class UdpOffload {
     if (this.canSegment) this.#set(udpGro, 1);
   }
 
-  /** The option is reset afterwards, because some kernels refuse even short datagrams with it. `send` must not throw. */
+  /**
+   * Calls `send` with segmentation offload enabled. The option is reset afterwards, because some
+   * kernels reject even short datagrams while it is set. `send` must not throw.
+   */
   withSegments<T>(segmentBytes: number, send: () => T): T {
     this.#set(udpSegment, segmentBytes);
     const result = send();
@@ -54,7 +67,10 @@ export class UdpOffload {
     this.#setMtuDiscovery(mtuDiscovery.want);
   }
 
-  /** An IPv6 socket can send to IPv4 addresses too. */
+  /**
+   * Sets the MTU discovery mode. An IPv6 socket needs both options, because it can also send to
+   * IPv4 addresses.
+   */
   #setMtuDiscovery(value: number): void {
     this.#set(ipMtuDiscover, value);
     if (this.#isIpv6) this.#set(ipv6MtuDiscover, value);
