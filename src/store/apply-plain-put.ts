@@ -1,4 +1,7 @@
-/** Applies a plain put (operations/plain-put.ts) from its encoded bytes, with the same results as on the general path. */
+/**
+ * Applies a plain put (operations/plain-put.ts) directly from its encoded bytes. The result is the
+ * same as on the general path.
+ */
 
 import type { Millis } from "../base/ids.ts";
 import { nextRevision } from "../base/ids.ts";
@@ -15,14 +18,20 @@ import { coversKeyBytes } from "./operations/rights.ts";
 import type { Store } from "./store.ts";
 import { markTime } from "./time/revision-times.ts";
 
-/** Two bytes of `queuesPrefix`, so that other keys need not be decoded. */
+/**
+ * The first and last byte of `queuesPrefix`. Checking these two bytes rules out most non-queue keys
+ * without decoding them.
+ */
 const queueInitial = queuesPrefix.charCodeAt(0);
 const slash = queuesPrefix.charCodeAt(queuesPrefix.length - 1);
 
 export const mayWritePlainPut = ({ rights }: Actor, put: EncodedPut): boolean =>
   coversKeyBytes(rights.write, { bytes: put.bytes, from: put.keyFrom, to: put.keyTo });
 
-/** Like `applyPlainPut`, for the holder of a named key. Returns null, and changes nothing, unless the put is permitted. */
+/**
+ * Like `applyPlainPut`, but for a put sent with a named key. If the put is not permitted, returns
+ * null and changes nothing.
+ */
 export function applyNamedPut(
   store: Store,
   time: Millis,
@@ -35,7 +44,10 @@ export function applyNamedPut(
   return applyPlainPut(store, time, put, actor);
 }
 
-/** Fast path of `applyCommand` for a plain put (no condition, TTL or lease). The result is the same. */
+/**
+ * Fast path of `applyCommand` for a plain put (no condition, TTL or lease). Both paths produce the
+ * same result.
+ */
 export function applyPlainPut(
   store: Store,
   time: Millis,
@@ -54,7 +66,10 @@ export function applyPlainPut(
   return reply;
 }
 
-/** The old value is looked up only if the store has no room for both. */
+/**
+ * Returns a rejection if the put does not fit the quota, or null if it does. The old value is
+ * looked up only if there is not enough space for both the old and the new value.
+ */
 function refusePlainPut(store: Store, put: EncodedPut): Reply | null {
   const bytes = itemBytes(put.keyTo - put.keyFrom, put.valueTo - put.valueFrom);
   if (refuseGrowth(store, bytes) === null) return null;
@@ -74,7 +89,7 @@ function writePlainPut(store: Store, put: EncodedPut): Reply {
     { revision, lease: noLease },
   );
   if (keys.size > size) store.keyLengths += keyTo - keyFrom;
-  // A put without a lease removes the key from the lease that it had.
+  // A put without a lease detaches the key from its previous lease.
   if (previousLease !== noLease) detachKey(store.leases, previousLease, decodePutKey(put));
   return { kind: "written", revision, lease: noLease };
 }

@@ -1,9 +1,10 @@
 /**
- * Which store this is. Clusters with the same members have the same cluster id, so each store gets a random id in its log, and a new
- * one when it is restored or recovered.
+ * Maintains the store's identity. Clusters with the same members have the same cluster ID, so each
+ * store gets a random ID through its log, and a new ID when it is restored or recovered.
  *
- * The ids of its sessions and leases differ from those of other stores, also for clients that know no store ids. Sessions are numbered
- * from the store's id. Lease ids must grow from one store to the next, so they follow the time of day, as after a jump (jump.ts).
+ * Session and lease IDs also differ between stores, which protects clients that are unaware of
+ * store IDs. Session IDs are offset by the store ID. Lease IDs must increase from one store to the
+ * next, so they are based on wall-clock time, as they are after a revision jump (jump.ts).
  */
 
 import { type LogIndex, maxRevision, noRevision, noStore, type Revision } from "../base/ids.ts";
@@ -37,7 +38,8 @@ export function applyStoreId(
   const unnamedUntil = isRecovery ? noRevision : keys.revision;
   setIdentity(store, { ...identity, id, parent: identity.id, unnamedUntil });
   leases.idOffset = Math.max(leases.idOffset, leasesAbove - index);
-  // The lost entries may contain their requests, so a retry must not be applied.
+  // A recovery drops all sessions. The lost log entries may have contained their requests, so a
+  // retry could be applied twice.
   if (isRecovery) removeSessions(store.sessions, { except: null });
 }
 
@@ -70,7 +72,7 @@ export function applyRestoreStep(
     setIdentity(store, { id, parent, unnamedUntil: noRevision, restoreMark });
     applyJump(store, context, { kind: "jump", revision, compactsAlways: true });
     for (const lease of leases.byId.values()) removeLease(leases, lease);
-    // The session of this request keeps its reply.
+    // The session that sent this request is kept, so that it can cache the reply.
     removeSessions(store.sessions, { except: store.sessions.lastUsedId });
   }
   return { kind: "identity", identity: store.identity };

@@ -1,7 +1,9 @@
 /**
- * The replicated table of principals (access-commands.ts). It contains nothing that is needed to use a key.
+ * The replicated table of principals (see access-commands.ts). The table holds nothing that would
+ * let a reader authenticate with a named key.
  *
- * ACCESS BLOCK of a snapshot: an array of `itemSchema`; first all authors in the order of their numbers, then the principals.
+ * In a snapshot, an ACCESS BLOCK is an array of `itemSchema`. All authors come first, ordered by
+ * author number, followed by the principals.
  */
 import { unreachable } from "../../base/assert.ts";
 import type { LogIndex } from "../../base/ids.ts";
@@ -20,23 +22,29 @@ import {
 import { type Rights, rightsOf } from "../operations/rights.ts";
 import { type UserRights, UserTable } from "./user-table.ts";
 
-/** A principal, or a child of a named key. */
+/** The identity that an operation runs as: a principal, or a child key of a named key. */
 export type Actor = Pick<PrincipalRecord, "name" | "grants"> & {
-  /** Log index of the entry that created the principal. A later one with the same name has another. */
+  /**
+   * Log index of the entry that created the principal. If the name is reused later, the new
+   * principal has a different serial.
+   */
   readonly serial: number;
   readonly rights: Rights;
-  /** Marks the sessions and the leases that it has created. */
+  /** Owner ID recorded on the sessions and leases that this actor creates. */
   readonly owner: string;
-  /** Marks the versions that it has written: its position in `AccessTable.authors`, from 1. */
+  /**
+   * Author number recorded on the key versions that this actor writes. It is a 1-based index into
+   * `AccessTable.authors`.
+   */
   readonly author: number;
   readonly expiresAt: number | null;
-  /** A child has that of its parent. */
+  /** Storage quota, or null if there is no quota. A child key shares its parent's quota. */
   readonly quota: KeyQuota | null;
-  /** Only for a user of etcd's API. */
+  /** The user's roles. Present only if the actor is a user of etcd's Auth API. */
   readonly user?: UserRights["user"];
 };
 
-/** Never changed, only replaced. */
+/** An entry of the access table. Entries are immutable, so an update replaces the whole object. */
 export type Principal = PrincipalRecord & Actor;
 
 export class AccessTable {
@@ -44,17 +52,26 @@ export class AccessTable {
   readonly bySerial = new Map<number, Principal>();
   readonly byKeyId = new Map<string, Principal>();
   readonly users = new UserTable();
-  /** Every name that a principal has had, because versions outlive their authors. */
+  /**
+   * The names of all past and present principals. Names are never removed, because a key version
+   * can outlive its author.
+   */
   readonly authors: string[] = [];
   readonly #authorNumbers = new Map<string, number>();
-  /** Of the store's keys. It tracks the ranges of the principals with a quota. */
+  /**
+   * Byte counts for ranges of the store's keys. The writable ranges of every principal that has a
+   * quota are tracked here.
+   */
   readonly sizes: RangeSizes;
 
   constructor(sizes = new RangeSizes()) {
     this.sizes = sizes;
   }
 
-  /** Adds the principal, or replaces the one with this name, serial and rights. */
+  /**
+   * Adds a principal or replaces an existing one. A replacement must have the same name, serial and
+   * rights.
+   */
   set({ name, grants, key, quotaBytes }: PrincipalRecord, serial: number): void {
     const rights = rightsOf(grants);
     const quota = quotaBytes === undefined ? null : { bytes: quotaBytes, intervals: rights.write };

@@ -1,4 +1,7 @@
-/** Finds the principal, or the child key, that a caller or the header of a command names. */
+/**
+ * Resolves a caller, or the author header of a command, to the principal or child key that it
+ * refers to.
+ */
 import { toBinaryString, toHex } from "../../base/bytes.ts";
 import type { Caller } from "../../machine/access.ts";
 import { childDigest } from "../../protocol/named-keys.ts";
@@ -13,14 +16,21 @@ import type { UserRights } from "./user-table.ts";
 
 export const isDenial = (found: Actor | Denial): found is Denial => "kind" in found;
 
-/** While authentication is disabled, the clients of etcd have the rights of their gateway. */
+/**
+ * Returns true if no principal's rights restrict the caller, so that only its role key matters.
+ * This includes etcd clients while authentication is disabled, because they then have the rights of
+ * their gateway.
+ */
 export const isUnrestricted = ({ users }: AccessTable, caller: Caller): boolean =>
   caller.role !== "named" &&
   (caller.onBehalfOf === undefined ||
     caller.onBehalfOf === restoringCaller ||
     (!users.isEnabled && isEtcdCaller(caller.onBehalfOf)));
 
-/** Returns null for a role key, which has no principal. `unixMs`: the time of day. */
+/**
+ * Returns the actor that a caller's requests run as, or a denial. Returns null for an unrestricted
+ * role key, which has no principal. `unixMs` is the wall-clock time used to check for expiry.
+ */
 export function actorOfCaller(
   table: AccessTable,
   caller: Caller,
@@ -38,13 +48,20 @@ export function actorOfCaller(
   return unlessExpired(actorOf(withRoles(table, table.byName.get(name)), name, null), unixMs);
 }
 
-/** The leader has checked the expiry. `apply` cannot, because the clocks of the servers differ. */
+/**
+ * Returns the actor named in a command's author header, or a denial. Expiry is not checked here,
+ * because the nodes' clocks differ and `apply` must be deterministic. The leader checked it before
+ * proposing the command.
+ */
 export const actorOfAuthor = (table: AccessTable, author: Author): Actor | Denial =>
   actorOf(withRoles(table, table.bySerial.get(author.serial)), author.name, author.child);
 
 const userActors = new WeakMap<UserRights, Principal>();
 
-/** The rights of a user are those that its roles have now. */
+/**
+ * If the principal is an etcd user, returns a copy with the current rights of the user's roles.
+ * Named keys are returned unchanged.
+ */
 function withRoles(
   { users }: AccessTable,
   principal: Principal | undefined,
@@ -60,7 +77,7 @@ function unlessExpired(actor: Actor | Denial, unixMs: number): Actor | Denial {
   return { kind: "expired", name: actor.name };
 }
 
-/** The children that were used last. It only saves decoding them again. */
+/** Recently used child keys, by parent. This is only a cache that avoids decoding them again. */
 const children = new WeakMap<Principal, Map<string, Actor | Denial>>();
 const childrenMax = 1024;
 
@@ -79,7 +96,10 @@ function actorOf(
   return actor;
 }
 
-/** A child with a right that its parent lacks has none. */
+/**
+ * Decodes a child key into an actor. If the child claims any right that its parent lacks, the whole
+ * key is denied.
+ */
 function decodeChild(parent: Principal, bytes: Uint8Array): Actor | Denial {
   const { name, serial, author, quota } = parent;
   const child = childSchema.decode(bytes);

@@ -1,10 +1,15 @@
 /**
- * What each operation needs. `authorize` is the one check of a principal's rights: for reads when they are answered, and for commands
- * before they are proposed and again when they are applied, so that a revocation takes effect at its position in the log.
+ * Defines the rights that each operation requires. `authorize` is the single place where a
+ * principal's rights are checked. Reads are checked when they are answered. Commands are checked
+ * before they are proposed and again when they are applied, so that a revocation takes effect at
+ * its position in the log.
  *
- * It does not depend on the keys in the store, so a refusal reveals nothing about them: a range must be covered as a whole, and both
- * branches of a transaction count. Only leases differ. A principal may use those that it has created, and others if it may write all their keys.
- * The TTL of a key (key-ttls.ts) has no creator.
+ * The check does not depend on which keys exist, so a denial reveals nothing about them. The rights
+ * must cover a range in full, and both branches of a transaction are checked.
+ *
+ * Leases are the one exception. A principal may use the leases that it created, and any other lease
+ * if it may write all of that lease's keys. The lease ID of a key's TTL (key-ttls.ts) has no
+ * creator.
  */
 
 import { unreachable } from "../../base/assert.ts";
@@ -28,11 +33,17 @@ type Check = {
   readonly actor: Actor;
   readonly isOnBehalf: boolean;
   readonly leases: Leases;
-  /** The leases of others that were found usable, so that a transaction looks at their keys once. */
+  /**
+   * Leases whose keys have already passed the check, so that a transaction scans each lease's keys
+   * only once.
+   */
   usable?: Set<LeaseId>;
 };
 
-/** Returns null if the operation is permitted. */
+/**
+ * Checks an operation against the actor's rights. Returns the denial, or null if the operation is
+ * permitted.
+ */
 export function authorize(check: Check, operation: Operation): Denial | null {
   const { actor } = check;
   switch (operation.kind) {
@@ -40,7 +51,7 @@ export function authorize(check: Check, operation: Operation): Denial | null {
     case "abort":
     case "identity":
     case "time":
-    // The list is filtered (`isLeaseVisible`).
+    // Any actor may list leases, because `isLeaseVisible` filters the result.
     case "leases":
       return null;
     case "get":
@@ -84,9 +95,10 @@ export function authorize(check: Check, operation: Operation): Denial | null {
         findDenial(operation.failure, (step) => authorize(check, step))
       );
     case "lease-grant":
-      // The operator answers for the ids that etcd's clients choose.
+      // etcd clients may choose their own lease IDs. The operator is responsible for those IDs.
       if (check.isOnBehalf) return null;
-      // With the id of a lease that has just expired, it could make the owner believe that it still holds a lock.
+      // A named key may not choose the lease ID. By reusing the ID of a lease that has just
+      // expired, it could make the previous owner believe that it still holds a lock.
       if (operation.lease !== noLease)
         return needsRole(actor, "choose the id of a lease", "client");
       return actor.rights.write.length > 0 ? null : needsRole(actor, "create a lease", "client");
@@ -121,7 +133,10 @@ type AccessOperation = Extract<Operation, { kind: "access" | "access-read" }>;
 const isForUsers = (operation: AccessOperation): boolean =>
   (operation.kind === "access" ? operation.change : operation.query).kind === "users";
 
-/** As in etcd, a user may read itself and its roles. Root may do everything but read the hashes of passwords. */
+/**
+ * Returns true if an etcd user may run this operation on users and roles. As in etcd, a user may
+ * read its own record and its own roles. Root may do everything except read password hashes.
+ */
 function mayManageUsers({ name, user }: Actor, operation: AccessOperation): boolean {
   if (user === undefined) return false;
   if (operation.kind === "access") return user.isRoot && isForUsers(operation);
@@ -170,13 +185,17 @@ function checkCompare(actor: Actor, compare: Compare): Denial | null {
   );
 }
 
-/** A lease that does not exist has its usual reply. */
+/**
+ * Returns a denial unless the actor may use the lease. A lease that does not exist passes the
+ * check, so that the operation returns its usual reply for a missing lease.
+ */
 function checkLease(check: Check, id: LeaseId): Denial | null {
   const { actor, leases } = check;
   if (!hasLease(leases, id) || actor.user?.isRoot === true || check.usable?.has(id)) return null;
   const lease = leases.byId.get(id);
   const isOwn = lease !== undefined && lease.owner === actor.owner;
-  // A user can lose the right to the keys of its lease.
+  // Owning the lease is enough only for a named key. An etcd user's roles can change, so the user
+  // may have lost access to the keys of its own lease.
   if (isOwn && actor.user === undefined) return null;
   if ((lease?.keys.size === 0 && !isOwn) || !coversKeys(actor, "write", keysOfLease(leases, id)))
     return { kind: "lease", name: actor.name, lease: id };
@@ -185,7 +204,10 @@ function checkLease(check: Check, id: LeaseId): Denial | null {
   return null;
 }
 
-/** Node.js 20 has no `some` for iterators, and a copy of the keys could be large. */
+/**
+ * Returns true if any key satisfies `isWanted`. Node.js 20 lacks `Iterator.prototype.some`, and
+ * copying the keys into an array could be expensive.
+ */
 function hasKey(keys: Iterable<string>, isWanted: (key: string) => boolean): boolean {
   for (const key of keys) if (isWanted(key)) return true;
   return false;
@@ -194,7 +216,10 @@ function hasKey(keys: Iterable<string>, isWanted: (key: string) => boolean): boo
 const coversKeys = ({ rights }: Actor, right: keyof Rights, keys: Iterable<string>): boolean =>
   !hasKey(keys, (key) => !covers(rights[right], keyInterval(key)));
 
-/** One readable key is enough, because the lease determines the TTL of that key. */
+/**
+ * Returns true if the actor may see the lease in a listing. Read access to any one of the lease's
+ * keys is enough, because the lease determines that key's TTL.
+ */
 export const isLeaseVisible = ({ owner, rights, user }: Actor, lease: Lease): boolean =>
   lease.owner === owner ||
   user?.isRoot === true ||

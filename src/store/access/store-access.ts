@@ -1,4 +1,7 @@
-/** The store's answers to the access gate of its replica (replica/access-gate.ts). */
+/**
+ * Implements the access checks that the replica's access gate (replica/access-gate.ts) delegates to
+ * the store.
+ */
 import type { Caller, MachineAccess, QueryContext } from "../../machine/access.ts";
 import { mayWritePlainPut } from "../apply-plain-put.ts";
 import type { AccessAnswer } from "../operations/access-commands.ts";
@@ -17,7 +20,7 @@ import { authorize, checkKeys, findDenial, operatorDenial } from "./permissions.
 
 export class StoreAccess implements MachineAccess<StoreCommand, ReadOperation, Reply> {
   readonly #store: Store;
-  /** The header for the commands of each holder of a named key. */
+  /** Cache of the encoded author header that is prepended to each named key's commands. */
   readonly #headers = new WeakMap<Actor, Uint8Array>();
 
   constructor(store: Store) {
@@ -45,12 +48,13 @@ export class StoreAccess implements MachineAccess<StoreCommand, ReadOperation, R
     decoded: StoreCommand | null,
   ): Uint8Array | Denial | "wait" {
     const isMarked = this.#store.identity.restoreMark !== null;
-    // A plain put is not decoded.
+    // `decoded` is null for a plain put, which always touches a key.
     if (
       isMarked !== isRestorer(caller) &&
       (decoded === null || (decoded.kind === "request" && needsKeys(decoded.operation)))
     )
-      // A late batch of a second restore must not bring back a key that a program has deleted.
+      // During a restore, other callers wait. After it, late batches from a second restorer are
+      // rejected, because they could bring back a key that an application has since deleted.
       return isMarked ? "wait" : { kind: "restore-ended", name: "" };
     const { access, leases } = this.#store;
     const actor = actorOfCaller(access, caller, unixMs);
@@ -107,21 +111,29 @@ export class StoreAccess implements MachineAccess<StoreCommand, ReadOperation, R
   }
 }
 
-/** A store that is half restored has a state that never existed. Programs would act on it, so all other callers wait until it is whole. */
+/**
+ * Returns true if the caller is running a restore. All other callers wait until the restore
+ * finishes, because a half-restored store is in a state that never existed, and applications would
+ * act on it.
+ */
 const isRestorer = (caller: Caller): boolean =>
   caller.role !== "named" && caller.onBehalfOf === restoringCaller;
 
-/** The holders of leases go on, and so does whatever shows or changes the state of the restore, or the rights. */
+/**
+ * Operations that remain available during a restore. They let clients keep their leases alive, and
+ * inspect or change the restore state and the access rights.
+ */
 const kindsWithoutKeys: ReadonlySet<Operation["kind"]> = new Set([
   ...(["noop", "identity", "restore-begin", "restore-end", "access", "access-read"] as const),
   ...(["time", "leases", "lease-keep-alive", "leases-keep-alive", "lease-revoke"] as const),
 ] as const);
 
 function needsKeys(operation: Operation): boolean {
-  // An empty range and an empty history only read the revision.
+  // Listing an empty range or an empty history only reads the current revision.
   if (operation.kind === "list") return operation.to === "" || operation.from < operation.to;
   if (operation.kind === "history") return operation.before !== 1;
-  // Clients of all releases read this key to confirm a leader. Until then they send no write, not even a renewal.
+  // Clients of every release read the key "\0" to confirm a leader. Until that read succeeds, they
+  // send no writes, not even lease renewals.
   if (operation.kind === "get") return operation.key !== "\0";
   return !kindsWithoutKeys.has(operation.kind);
 }

@@ -1,7 +1,9 @@
 /**
- * Changes, reads and stores the users and roles (user-table.ts), with etcd's rules in etcd's order.
+ * Updates, queries and serializes the etcd users and roles (user-table.ts). The checks are the same
+ * as etcd's and run in the same order.
  *
- * USERS BLOCK of a snapshot: an array of `itemSchema`; first the state, then each role before its permissions, then the users.
+ * In a snapshot, a USERS BLOCK is an array of `itemSchema`. The state comes first, then each role
+ * followed by its permissions, and then the users.
  */
 import { unreachable } from "../../base/assert.ts";
 import type { LogIndex } from "../../base/ids.ts";
@@ -23,7 +25,10 @@ import { type AccessTable, type Actor, encodeInBlocks } from "./access-table.ts"
 import { checkKeys } from "./permissions.ts";
 import { allKeysPermission, bytesOfPermissions, root, type UserTable } from "./user-table.ts";
 
-/** "kept": it succeeds, but does not count as a change. */
+/**
+ * The outcome of a change to users or roles. "kept" means that the request succeeds without
+ * incrementing the user table's revision.
+ */
 type Result = UserRefusal | "changed" | "kept";
 
 const refused = (refusal: UserRefusal): UserAnswer => ({ kind: "refused", refusal });
@@ -151,7 +156,10 @@ function grantPermission(users: UserTable, role: string, permission: Permission)
   return "changed";
 }
 
-/** The caller has checked the rights of `actor`. null: a role key. */
+/**
+ * Answers a query about users and roles. The caller must already have checked the rights of
+ * `actor`, which is null for a role key.
+ */
 export function answerUserQuery(
   users: UserTable,
   query: UserQuery,
@@ -225,7 +233,10 @@ export function serializeUsers(users: UserTable): Iterator<Uint8Array> {
   return encodeInBlocks(blockSchema, items);
 }
 
-/** The principals are loaded before. */
+/**
+ * Loads a snapshot block of users and roles, and returns false if it is invalid. The principals
+ * must already be loaded.
+ */
 export const deserializeUsers = (table: AccessTable, block: Uint8Array): boolean =>
   blockSchema.decode(block)?.every((item) => loadItem(table, item)) ?? false;
 
@@ -240,7 +251,7 @@ function loadItem({ users, byName }: AccessTable, item: Item): boolean {
       users.setRole(item.role, []);
       return true;
     case "permission": {
-      // No other code has this array yet.
+      // Mutating the readonly array is safe, because no other code has a reference to it yet.
       const permissions = users.roles.get(item.role) as Permission[] | undefined;
       permissions?.push(item.permission);
       users.permissionBytes += bytesOfPermissions([item.permission]);

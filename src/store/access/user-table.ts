@@ -1,31 +1,41 @@
 /**
- * The users and roles of etcd's Auth API. A user is a principal (access-table.ts) without a key, whose rights are those of its roles.
+ * The users and roles of etcd's Auth API. A user is a principal (access-table.ts) that has no key
+ * and gets its rights from its roles.
  *
- * A gateway sends each request of an etcd client on behalf of an *etcd caller*, also if it has no credentials. So the node decides
- * whether they are needed, and no gateway can miss that authentication was enabled. While it is disabled, the gateway's own rights count.
+ * A gateway sends every request from an etcd client on behalf of an *etcd caller*, even if the
+ * client has no credentials. The node therefore decides whether credentials are required, and a
+ * gateway cannot miss that authentication has been enabled. While authentication is disabled, the
+ * gateway's own rights apply.
+ *
+ * An etcd caller is a string in one of these forms:
  *
  *     /              no credentials
  *     //NAME         the common name of a certificate
- *     /DIGEST/NAME   a token. The digest changes with the password, and when authentication is disabled.
+ *     /DIGEST/NAME   a token
+ *
+ * The digest changes when the password changes and when authentication is disabled.
  */
 import { encodeUtf8, toHex } from "../../base/bytes.ts";
 import { computeMac } from "../../protocol/encryption.ts";
 import { type Grant, keyInterval, type Rights, rightsOf } from "../operations/rights.ts";
 import { type Permission, userLimits } from "../operations/user-commands.ts";
 
-/** The user, and the role, that may do everything. The role can be granted although it was not added. */
+/**
+ * Name of the user and of the role that have all permissions. The role can be granted even if it
+ * was never added.
+ */
 export const root = "root";
 
-/** Never changed, only replaced. */
+/** An etcd user. The object is immutable, so an update replaces it. */
 export type User = {
-  /** Sorted. */
+  /** Names of the user's roles, in sorted order. */
   readonly roles: readonly string[];
   readonly passwordHash: string | null;
   /** Log index of the entry that set the password. */
   readonly passwordIndex: number;
 };
 
-/** What follows from the roles of a user. */
+/** The effective rights of a user, computed from its roles. */
 export type UserRights = {
   readonly grants: readonly Grant[];
   readonly rights: Rights;
@@ -50,7 +60,10 @@ export class UserTable {
   /** Log index of the entry that last disabled authentication. */
   disabledIndex = 0;
   permissionBytes = 0;
-  /** Computed at the first use after a change, so that a change of a role takes no time for each of its users. */
+  /**
+   * Cache of each user's rights. It is filled lazily, so that changing a role does not cost time
+   * for every user who has that role.
+   */
   readonly #rights = new Map<string, UserRights>();
   readonly #digests = new Map<string, string>();
 
@@ -60,7 +73,7 @@ export class UserTable {
     this.#digests.clear();
   }
 
-  /** null: deletes the role. */
+  /** Sets the permissions of a role, or deletes the role if `permissions` is null. */
   setRole(role: string, permissions: readonly Permission[] | null): void {
     this.permissionBytes +=
       bytesOfPermissions(permissions ?? []) - bytesOfPermissions(this.roles.get(role) ?? []);
@@ -82,7 +95,10 @@ export class UserTable {
     return computed;
   }
 
-  /** For a user that exists. The salt in the hash makes it unpredictable. */
+  /**
+   * Returns the digest that the user's tokens must contain. The user must exist. The salt in the
+   * password hash makes the digest unpredictable.
+   */
   digestOf(name: string): string {
     const known = this.#digests.get(name);
     if (known !== undefined) return known;
@@ -93,7 +109,10 @@ export class UserTable {
     return digest;
   }
 
-  /** Returns the name of the user for whom an etcd caller stands, or null. */
+  /**
+   * Returns the name of the user that an etcd caller string identifies. Returns null if there is no
+   * such user or the token's digest does not match.
+   */
   nameOf(caller: string): string | null {
     const end = caller.indexOf("/", 1);
     const name = caller.slice(end + 1);

@@ -1,9 +1,12 @@
 /**
- * Keeps the quota of the store (machine/quota.ts) at what the members have room for, from feature level 2 on: the memory of
- * the smallest one, and the disks of a majority. A member whose disk is full falls behind, but one without memory would crash.
+ * Keeps the store's quota (machine/quota.ts) in line with the members' capacity, at feature level 2
+ * and above. The quota is limited by the member with the least memory, and by the disk space of a
+ * majority. The rules differ because a member with a full disk only falls behind, whereas a member
+ * that runs out of memory crashes.
  *
- * A silent member keeps its last memory size, because it must be able to start again. Its disk counts only for a while:
- * otherwise one stopped node could keep the whole cluster from growing.
+ * If a member stops reporting, its last memory size still applies, because the member must be able
+ * to restart. Its disk size applies only for a limited time. Otherwise, one stopped node could
+ * prevent the whole cluster from growing.
  */
 import { addMs, featureLevel, type NodeId } from "../../base/ids.ts";
 import { type Sexp, tagged } from "../../base/sexpr.ts";
@@ -17,10 +20,16 @@ import type { Store } from "../store.ts";
 
 export const diskSilenceMsMax = 10_000;
 
-/** Free space changes all the time. A change by less than this share of the quota causes no log entry. */
+/**
+ * Changes in disk capacity up to this fraction of the quota are not written to the log, because
+ * free disk space fluctuates constantly.
+ */
 const diskTolerance = 1 / 16;
 
-/** `ownCapacity` returns null if this server has no limit. */
+/**
+ * Creates the member fact that announces this node's capacity and, on the leader, proposes the
+ * quota. `ownCapacity` returns null if this node has no limit.
+ */
 export function capacityFact(
   host: FactHost<{ readonly store: Store }>,
   ownCapacity: () => Capacity | null,
@@ -36,7 +45,8 @@ export function capacityFact(
     beginRound: () => true,
     command(heard, now) {
       const current = host.machine()?.store.quota ?? null;
-      // A member that this process has not heard yet may be the one that has set the quota.
+      // If this process has not heard from a member yet, it assumes that the member's capacity
+      // equals the current quota, because that member may be the one that limits it.
       const unheard = current === null ? [] : [{ ...current, at: host.startedAt }];
       const reportsOf = (ids: readonly NodeId[]) =>
         ids.flatMap((id) => {
@@ -59,7 +69,13 @@ export function capacityFact(
       if (current !== null && isSimilar(current, quota)) return null;
       return encodeCommand({ kind: "quota", quota });
     },
-    /** `(space (used 100) (quota (memory 900) (disk 900)) (capacity (memory 1200) (disk 1200)))` */
+    /**
+     * Describes space usage for the node's status, for example:
+     *
+     * ```
+     * (space (used 100) (quota (memory 900) (disk 900)) (capacity (memory 1200) (disk 1200)))
+     * ```
+     */
     describe() {
       const capacity = ownCapacity();
       const store = host.machine()?.store;

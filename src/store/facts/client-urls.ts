@@ -1,6 +1,7 @@
 /**
- * Tells every member the URLs at which the members serve clients of etcd. From feature level 2 on, they are also in the log, so a
- * server that starts knows those of a stopped member. In a cluster without such URLs, nothing is sent or written.
+ * Distributes each member's etcd client URLs to all other members. At feature level 2 and above,
+ * the URLs are also written to the log, so that a starting node knows the URLs of members that are
+ * down. If no member has such URLs, nothing is sent or written.
  */
 import { featureLevel } from "../../base/ids.ts";
 import { list, tagged } from "../../base/sexpr.ts";
@@ -14,13 +15,13 @@ import type { Store } from "../store.ts";
 
 type Message = Extract<Announcement, { kind: "client-urls" }>;
 
-/** `urls`: those of this server. */
+/** Creates the member fact that announces `urls`, which are this node's etcd client URLs. */
 export function clientUrlsFact(
   host: FactHost<{ readonly store: Store }>,
   urls: readonly string[],
 ): Fact<Message> {
   const replicated = (): ClientUrls => host.machine()?.store.clientUrls ?? [];
-  // What this process has heard takes precedence over the log.
+  // URLs that a member has announced to this process take precedence over the URLs in the log.
   const known = (heard: Heard<Message>): ClientUrls =>
     host
       .members()
@@ -33,7 +34,7 @@ export function clientUrlsFact(
   return {
     kind: "client-urls",
     levels: { announced: firstLevel, proposed: featureLevel(2) },
-    // Clients must soon get a complete list.
+    // The fact is urgent because clients need a complete list of URLs quickly.
     isUrgent: true,
     announcement: (wantsAnswer) => ({ kind: "client-urls", urls, wantsAnswer }),
     beginRound: (heard) => known(heard).length > 0 || replicated().length > 0,
@@ -42,7 +43,10 @@ export function clientUrlsFact(
       if (format(members) === format(replicated())) return null;
       return encodeCommand({ kind: "client-urls", members });
     },
-    /** `(client-urls (1 "http://10.0.0.1:2379") …)` */
+    /**
+     * Lists each member's URLs for the node's status, for example
+     * `(client-urls (1 "http://10.0.0.1:2379") …)`.
+     */
     describe(heard) {
       const members = known(heard).map(({ id, urls }) => list(id, ...urls));
       return members.length === 0 ? [] : [tagged("client-urls", ...members)];

@@ -1,4 +1,7 @@
-/** How much of its shared limits the store uses (machine/shared-limits.ts). Nothing here is replicated. */
+/**
+ * Measures the store's usage against its shared limits (machine/shared-limits.ts). None of this
+ * state is replicated.
+ */
 
 import { decodeUtf8, fromBinaryString } from "../../base/bytes.ts";
 import { distantPast, type Millis } from "../../base/ids.ts";
@@ -24,7 +27,10 @@ import { groupOf, LargestPrefixes } from "../operations/sizes.ts";
 import { largestGroup, largestQueues } from "../queues/queries.ts";
 import type { Store } from "../store.ts";
 
-/** A client that ends leaves its session behind. Evicting such a session does no harm, so only recent ones count. */
+/**
+ * Only sessions used within this period count toward the reported usage. A client that exits leaves
+ * its session behind, and evicting such a session is harmless.
+ */
 const recentSessionMs = 60 * 60 * 1000;
 
 const shownPrefixBytesMax = 100;
@@ -34,7 +40,10 @@ const nameOfPrefix = (prefix: string): string =>
     ? 'the group of keys without "/"'
     : `prefix ${formatSexp(stringOrBytes(fromBinaryString(prefix.slice(0, shownPrefixBytesMax))))}`;
 
-/** A queue with less than this share of a named key's bytes is not what fills its quota. */
+/**
+ * A queue is blamed for filling a named key's quota only if it holds at least this fraction of the
+ * bytes in use.
+ */
 const fillingShareMin = 0.1;
 
 function describeLargestQueue(store: Store, within: Intervals): TopUser | null {
@@ -55,7 +64,9 @@ function describeLargestQueue(store: Store, within: Intervals): TopUser | null {
   };
 }
 
-/** Passes the keys below a prefix, one page with each call. */
+/**
+ * Finds the largest group of keys under a prefix. Each call to `advance` scans one page of keys.
+ */
 class PrefixSearch {
   readonly #prefix: string;
   #sizes: LargestPrefixes;
@@ -93,10 +104,13 @@ class PrefixSearch {
 export class StoreUses {
   readonly #allKeys = new PrefixSearch("");
   readonly #rateLimits = new PrefixSearch(rateLimitPrefix);
-  /** The store's time advances only with commands. `at` is when this server first saw `time`. */
+  /**
+   * The latest store time, and the local time at which this node first saw it. The store's time
+   * advances only with commands, so the current time is extrapolated from this pair.
+   */
   #seen = { time: distantPast, at: distantPast };
 
-  /** `capacity`: that of this server. */
+  /** Returns the current usage of each shared limit. `capacity` is this node's own capacity. */
   measure(store: Store, capacity: Capacity | null, now: Millis): readonly MeasuredUse[] {
     const { leases } = store;
     const nameOfLease = ({ owner, keys }: Lease): string => {
@@ -127,7 +141,8 @@ export class StoreUses {
     const uses: MeasuredUse[] = [
       { limit: "bytes", used, max, findTop: () => this.#allKeys.advance(store) },
     ];
-    // The quota follows the disks of a majority, so it says nothing about a smaller one.
+    // The quota reflects the disks of a majority, so a node with a smaller disk reports its disk
+    // usage separately.
     if (capacity !== null && scarceResource(capacity) === "disk" && capacity.diskBytes < 0.9 * max)
       uses.push({ limit: "disk", used, max: capacity.diskBytes, findTop: () => null });
     const rateLimitBytes = keys.sizes.bytesIn(rateLimitIntervals);
@@ -155,7 +170,10 @@ export class StoreUses {
   }
 }
 
-/** `owner`: see `Actor.owner`. A child counts for its parent. */
+/**
+ * Returns a display name for an `Actor.owner` value. A child key is reported under its parent's
+ * name.
+ */
 function nameOfOwner({ access }: Store, owner: string | undefined): string {
   if (owner === undefined) return "the group of clients without a named key";
   const principal = access.bySerial.get(Number.parseInt(owner, 10));

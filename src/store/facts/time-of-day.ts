@@ -1,11 +1,15 @@
 /**
- * Keeps the time of day of the store (time/clock.ts) at that of a majority of the voters, from feature level 3 on.
+ * Keeps the store's wall-clock time (time/clock.ts) in line with the clocks of a majority of the
+ * voters, at feature level 3 and above.
  *
- * The leader asks the others for their clocks. An answer gives an interval, because it was sent between the question and its
- * arrival. If a majority of the clocks is right, the true time is not before what a majority has reached, and not after what a
- * majority has not passed. The leader moves the time of the store into that range, by the shortest way. So one wrong clock moves nothing.
+ * The leader polls the other nodes' clocks. Each response yields an interval, because the clock was
+ * read at some point during the round trip. If a majority of the clocks are correct, the true time
+ * is no earlier than the latest time that a majority has reached, and no later than the earliest
+ * time that a majority has not passed. The leader moves the store's time into that range by the
+ * smallest possible step, so a single wrong clock has no effect.
  *
- * Cluster time loses time at an election and when the leader stalls. Requests wait until a "time" command has made up for that.
+ * Cluster time falls behind during an election and when the leader stalls. Requests wait until a
+ * "time" command has compensated for the lost time.
  */
 import { addMs, distantPast, type Millis, type NodeId, type Term } from "../../base/ids.ts";
 import { list, tagged } from "../../base/sexpr.ts";
@@ -19,29 +23,44 @@ import type { Store } from "../store.ts";
 import { setClock, timeOfDay } from "../time/clock.ts";
 
 export const clockLimits = {
-  /** A smaller difference between the store and the clocks causes no log entry, and is no jump of a clock. */
+  /**
+   * Differences up to this size between the store's time and the nodes' clocks are tolerated. They
+   * cause no log entry and do not count as a clock jump.
+   */
   driftMsMax: 100,
-  /** The same for the time that a stall of the leader has lost. */
+  /** If cluster time loses more than this during a leader stall, the leader logs a correction. */
   lostMsMax: 2,
-  /** The answer to an older question is ignored, unless requests wait for it. */
+  /**
+   * Responses to clock polls older than this are ignored, unless client requests are waiting for
+   * them.
+   */
   answerAgeMsMax: 2000,
-  /** While requests wait, the leader repeats its question at this interval. */
+  /** Interval at which the leader repeats its clock poll while client requests are waiting. */
   askMs: 50,
-  /** Requests wait this long for a further answer if the clocks differ by more than `skewMsMax`. */
+  /**
+   * Longest time that client requests wait for more clock responses when the clocks differ by more
+   * than `skewMsMax`.
+   */
   waitMsMax: 500,
   skewMsMax: 1000,
-  /** Later times of day (from the year 4199 on) count as this time, so that every deadline has 48 bits. */
+  /**
+   * Upper bound on wall-clock time (in the year 4199). Later times are clamped to it, so that every
+   * deadline fits in 48 bits.
+   */
   unixMsMax: 2 ** 46,
 } as const;
 
 type Message = Extract<Announcement, { kind: "clock" }>;
 
-/** By how much a clock is at least and at most ahead of the leader's. */
+/** Lower and upper bound on how far a clock is ahead of the leader's clock, in milliseconds. */
 type Skew = { readonly min: number; readonly max: number };
 
 const unbounded: Skew = { min: Number.NEGATIVE_INFINITY, max: Number.POSITIVE_INFINITY };
 
-/** What the leader has last put into the log. The offsets are to its monotonic clock. */
+/**
+ * The time that the leader last wrote to the log. The offsets are relative to the leader's
+ * monotonic clock.
+ */
 type LoggedTime = {
   readonly term: Term;
   readonly unixOffset: number;
@@ -49,21 +68,30 @@ type LoggedTime = {
   readonly doubtMs: number;
 };
 
-/** `ownClock` returns the time of day of this machine. */
+/**
+ * Creates the member fact that polls the nodes' clocks and proposes "time" commands. `ownClock`
+ * returns this machine's wall-clock time.
+ */
 export function timeOfDayFact(
   host: FactHost<{ readonly store: Store }>,
   ownClock: () => number,
 ): Fact<Message> {
   const readClock = (): number =>
     Math.min(Math.max(0, Math.floor(ownClock())), clockLimits.unixMsMax);
-  /** The term of the questions, and this machine's time of day minus its monotonic clock. */
+  /**
+   * The term in which this node is polling, and the offset of its wall clock from its monotonic
+   * clock.
+   */
   let own: { readonly term: Term; readonly offset: number } | null = null;
-  /** Earlier answers are from before an election, or before a jump of this machine's clock. */
+  /**
+   * Responses to polls sent before this time are ignored, because they predate an election or a
+   * jump of the local clock.
+   */
   let validFrom: Millis = distantPast;
   let askedAt: Millis = distantPast;
   let isWaiting = false;
   let logged: LoggedTime | null = null;
-  /** The last jump that this server has put into the log. */
+  /** The most recent clock jump that this node wrote to the log. */
   let jump: (ClockStep & { readonly at: Millis }) | null = null;
 
   function skewsOf(heard: Heard<Message>, now: Millis): Map<NodeId, Skew> {
@@ -74,16 +102,20 @@ export function timeOfDayFact(
     );
     for (const [id, { message, at }] of heard) {
       if (own === null || message.wantsAnswer || message.askedAt < oldest) continue;
-      // An answer with a later time was meant for an earlier process of this server.
+      // If the poll's timestamp is later than the response's arrival, the poll was sent before this
+      // node restarted.
       if (message.askedAt > at) continue;
       const ahead = message.unixMs - own.offset;
-      // Both clocks were rounded down.
+      // The interval is widened by 1 ms on each side because both clock readings were rounded down.
       skews.set(id, { min: ahead - at - 1, max: ahead - message.askedAt + 1 });
     }
     return skews;
   }
 
-  /** Returns the range of the true time, relative to this machine's clock; null while the leader waits for further answers. */
+  /**
+   * Returns the range that contains the true time, relative to the local clock. Returns null while
+   * the leader is waiting for more responses.
+   */
   function rangeOf(heard: Heard<Message>, now: Millis): Skew | null {
     const voters = host.voters();
     const skews = skewsOf(heard, now);
@@ -108,7 +140,8 @@ export function timeOfDayFact(
     }),
     answer: (question) => ({ ...question, unixMs: readClock(), wantsAnswer: false }),
     beginRound() {
-      // Below level 3, the leader has not asked.
+      // Below feature level 3 the leader sends no polls, so the wait for responses starts with the
+      // first poll.
       if (askedAt === distantPast) validFrom = host.now();
       askedAt = host.now();
       return host.leadership() !== null;
@@ -119,7 +152,8 @@ export function timeOfDayFact(
         if (term === undefined) return;
         const offset = readClock() - now;
         if (own?.term === term && Math.abs(offset - own.offset) <= clockLimits.driftMsMax) return;
-        // A clock that jumps all the time must not keep the requests waiting.
+        // The wait is not restarted within a term. Otherwise, a clock that keeps jumping would
+        // block requests forever.
         if (own?.term !== term || !isWaiting) {
           validFrom = now;
           askedAt = distantPast;
@@ -163,7 +197,8 @@ export function timeOfDayFact(
       const stepMs = Math.round(unixMs - current);
       const undoneMs = clock.setBackMs - setClock(clock, clusterTime, command).setBackMs;
       const isCorrection = undoneMs > clockLimits.skewMsMax;
-      // Any other step forward at the start of a term is the time without a leader.
+      // At the start of a term, a forward step that is not a correction just reflects the time
+      // spent without a leader.
       const isDowntime = last === null && stepMs > 0 && !isCorrection;
       if (Math.abs(stepMs) > clockLimits.skewMsMax && !isDowntime) {
         jump = { stepMs, isCorrection, at: now };
@@ -172,8 +207,9 @@ export function timeOfDayFact(
       return encodeCommand(command);
     },
     /**
-     * The last jump, its age, and 1 for a correction: `(clock-jump -3600000 5000 0)`. On the
-     * leader also by how many milliseconds each clock is ahead of the store's: `(clocks (1 0) (2 -3500))`.
+     * Describes the clocks for the node's status. `(clock-jump -3600000 5000 0)` gives the size of
+     * the last jump, its age, and 1 if it was a correction. The leader also reports how many
+     * milliseconds each node's clock is ahead of the store's: `(clocks (1 0) (2 -3500))`.
      */
     describe(heard) {
       const jumps =
@@ -199,8 +235,12 @@ export function timeOfDayFact(
 }
 
 /**
- * Every majority contains a right clock, so the true time is between the slowest and the fastest clock of each. The leader's own
- * clock has no error of measurement, and is preferred where it fits. Without a majority, the range is unbounded.
+ * Returns the range that contains the true time, or an unbounded range if fewer than a majority of
+ * the clocks are known.
+ *
+ * Every majority includes a correct clock, so the true time lies between the slowest and the
+ * fastest clock of each majority. The leader's own clock has no measurement error, so it is used in
+ * place of any reading that confirms it.
  */
 function majorityRange(skews: readonly Skew[], majority: number): Skew {
   if (skews.length < majority) return unbounded;
@@ -209,6 +249,9 @@ function majorityRange(skews: readonly Skew[], majority: number): Skew {
   return { min: ends("min")[skews.length - majority]!, max: ends("max")[majority - 1]! };
 }
 
-/** A slow answer would confirm a clock that is wrong by seconds. */
+/**
+ * Returns true if a reading agrees with the leader's own clock. The interval must also be narrow,
+ * because a slow response could otherwise confirm a clock that is off by seconds.
+ */
 const confirmsOwn = ({ min, max }: Skew): boolean =>
   min <= 0 && max >= 0 && max - min <= clockLimits.skewMsMax;

@@ -1,29 +1,34 @@
 /**
- * Hash of the store's contents: the sum of the hashes of all items (key, value and revision). It depends only on the
- * contents, not on their history, so replicas can compare it, and it can be updated in constant time when a key
- * changes. 32 bits are enough to detect errors; the hash does not protect against attacks.
+ * Hashes the store's contents as the sum of the hashes of all items (key, value and revision). The
+ * hash depends only on the current contents and not on their history, so replicas can compare it.
+ * It can be updated in constant time when a key changes.
+ *
+ * 32 bits are enough to detect errors. The hash does not protect against attacks.
  */
 import type { ByteRange } from "../../base/bytes.ts";
 import { crc32OfRange, crc32OfText } from "../../base/checksum.ts";
 import type { Revision } from "../../base/ids.ts";
 
-/** Finalized, so that the hash of an item differs from the checksum of key and value written one after the other. */
+/**
+ * Returns the hash of a key. The CRC is finalized so that an item's hash differs from the plain
+ * checksum of its key and value concatenated.
+ */
 export const hashKey = (key: string): number => finalizeHash(crc32OfText(key));
 
-/** `keyHash` is the result of `hashKey`. */
+/** Returns an item's contribution to the content hash. `keyHash` is the result of `hashKey`. */
 export function hashItem(keyHash: number, value: ByteRange, revision: Revision): number {
   const high = Math.floor(revision / 2 ** 32);
   return finalizeHash(crc32OfRange(value, keyHash) ^ Math.imul(revision, 0x9e3779b1) ^ high);
 }
 
-/** The share of a key in the hash of the TTLs (ttl-table.ts). */
+/** Returns one key's contribution to the hash of all TTLs (ttl-table.ts). */
 export const hashTtl = (lease: number, ttl: { deadline: number; ttlMs: number }): number =>
   mixNumber(mixNumber(mixNumber(0, lease), ttl.deadline), ttl.ttlMs);
 
 const mixNumber = (hash: number, number: number): number =>
   finalizeHash(hash ^ number ^ Math.imul(number / 2 ** 32, 0x9e3779b1));
 
-/** The finalizer of MurmurHash3: every input bit affects every output bit. */
+/** Applies the MurmurHash3 finalizer, so that every input bit affects every output bit. */
 function finalizeHash(bits: number): number {
   let h = bits ^ (bits >>> 16);
   h = Math.imul(h, 0x85ebca6b);

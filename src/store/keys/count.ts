@@ -1,19 +1,23 @@
 /**
- * Counts the keys of a range. The sorted keys tell how many exist now without passing them. For an earlier revision, the keys that
- * were created or deleted since then correct that number. If those changes are too many, the keys are passed in pages.
+ * Counts the keys in a range. The sorted key index provides the current count without a scan. For
+ * an earlier revision, that count is adjusted by the keys created or deleted since then. If there
+ * are too many such changes, the keys are scanned page by page instead.
  */
 import type { CountOperation, KeyRange, Reply } from "../operations/command.ts";
 import { isInRange } from "../operations/command.ts";
 import type { KeyTable } from "./key-table.ts";
 import { firstKey, type KeyView } from "./keyspace.ts";
 
-/** In the time for looking up one key, about this many changes that replace a value can be skipped. */
+/**
+ * Approximate number of overwrites in the history that can be skipped in the time it takes to look
+ * up one key.
+ */
 const changesPerKey = 32;
 
 export function countKeys(table: KeyTable, view: KeyView, operation: CountOperation): Reply {
   const { prefix, from, to, after } = operation;
   const range = { prefix, from: after !== "" && after >= from ? `${after}\0` : from, to };
-  // No byte of a key is as great as U+0100.
+  // Keys are binary strings, so U+0100 sorts after every byte that a key can contain.
   const last = `${prefix}\u0100`;
   const current = table.countBetween(firstKey(range), to !== "" && to < last ? to : last);
   const added = addedSince(table, view, range, Math.min(current, table.limits.countKeysMax));
@@ -21,7 +25,10 @@ export function countKeys(table: KeyTable, view: KeyView, operation: CountOperat
   return { kind: "counted", revision: view.revision, keys: current - added, continueAfter: null };
 }
 
-/** By how many keys the range has grown. Returns null if that takes longer than looking up `lookupsMax` keys. */
+/**
+ * Returns the net number of keys added to the range since the view's revision. Returns null if
+ * computing it would cost more than `lookupsMax` key lookups.
+ */
 function addedSince(
   table: KeyTable,
   { revision }: KeyView,

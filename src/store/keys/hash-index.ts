@@ -1,10 +1,13 @@
 /**
- * A hash table from keys to slab pointers, in arrays of integers. It does not store the keys: they are in the records.
+ * A hash table that maps keys to slab pointers, stored in integer arrays. The keys themselves are
+ * stored only in the slab records.
  *
- * The high bits of a key's hash select one of 256 shards. Each shard grows and shrinks by itself, so no write has to move all keys.
+ * The high bits of a key's hash select one of 256 shards. Each shard grows and shrinks
+ * independently, so no single write has to rehash all keys.
  *
- * BUCKET, two words: the hash of the key (`bucketHash`), and the slab pointer + 1; 0: the bucket is free. Collisions are
- * resolved by linear probing. At least half of the buckets of a shard are free.
+ * A BUCKET is two words: the key's hash (`bucketHash`), and the slab pointer plus 1, or 0 if the
+ * bucket is free. Collisions are resolved by linear probing. At least half of the buckets in a
+ * shard are always free.
  */
 import { assert } from "../../base/assert.ts";
 import type { ByteRange } from "../../base/bytes.ts";
@@ -12,9 +15,15 @@ import { noRecord, type SlabPointer } from "./slab-allocator.ts";
 
 const shardBits = 8;
 const shardOf = (hash: number): number => hash >>> (32 - shardBits);
-/** One free bucket. It is never written, because a shard grows before it gets its first key. */
+/**
+ * Shared initial shard with a single free bucket. It is never written, because a shard grows before
+ * its first key is inserted.
+ */
 const emptyShard = new Int32Array(2);
-/** A smaller shard does not shrink: otherwise, adding and removing a few keys would allocate each time. */
+/**
+ * Shards do not shrink below this many words. Otherwise, adding and removing a few keys would
+ * reallocate the shard every time.
+ */
 const shrunkWordsMin = 64;
 
 type HasKey = (record: SlabPointer, key: ByteRange) => boolean;
@@ -25,15 +34,19 @@ export class HashIndex {
   readonly #hasKey: HasKey;
   readonly #seed: number;
 
-  /** With a known seed, a client could choose keys that all collide. The replicated state does not depend on it. */
+  /**
+   * `seed` should be unpredictable, because a client that knows it could choose keys that all
+   * collide. The replicated state does not depend on the seed.
+   */
   constructor(hasKey: HasKey, seed = 0x811c9dc5) {
     this.#hasKey = hasKey;
     this.#seed = seed | 0;
   }
 
   /**
-   * FNV-1a, and then all bits are mixed. Without that, keys that are binary counters would fill all shards evenly, and all shards
-   * would grow in the same turn.
+   * Hashes a key with FNV-1a and then mixes the bits. Without the mixing, keys that are binary
+   * counters would fill all shards at exactly the same rate, and all shards would grow in the same
+   * replica turn.
    */
   bucketHash({ bytes, from, to }: ByteRange): number {
     let hash = this.#seed;
@@ -42,7 +55,7 @@ export class HashIndex {
     return hash ^ (hash >>> 13);
   }
 
-  /** Returns `noRecord` if the index does not have the key. */
+  /** Returns the key's record, or `noRecord` if the key is not in the index. */
   find(key: ByteRange, hash = this.bucketHash(key)): SlabPointer {
     const buckets = this.#shards[shardOf(hash)]!;
     for (let bucket = firstBucket(buckets, hash); ; bucket = nextBucket(buckets, bucket)) {
@@ -52,7 +65,10 @@ export class HashIndex {
     }
   }
 
-  /** Returns the first record with this hash, without reading it. If no key has this hash, returns `noRecord`. */
+  /**
+   * Returns the first record with this hash, without comparing its key. Returns `noRecord` if no
+   * key has this hash.
+   */
   firstCandidate(hash: number): SlabPointer {
     const buckets = this.#shards[shardOf(hash)]!;
     let bucket = firstBucket(buckets, hash);
@@ -72,7 +88,7 @@ export class HashIndex {
     }
   }
 
-  /** `previous` is the result of `find` for the key of `record`. */
+  /** Inserts or replaces a key's record. `previous` must be the result of `find` for that key. */
   set(hash: number, { previous, record }: { previous: SlabPointer; record: SlabPointer }): void {
     const shard = shardOf(hash);
     if (previous === noRecord) {
@@ -87,7 +103,10 @@ export class HashIndex {
     buckets[bucket + 1] = record + 1;
   }
 
-  /** Removes a result of `find`. Moves later colliding buckets back, because linear probing stops at the first free bucket. */
+  /**
+   * Removes a record returned by `find`. Later colliding entries are shifted back into the gap,
+   * because linear probing stops at the first free bucket.
+   */
   remove(hash: number, record: SlabPointer): void {
     this.#shardSizes[shardOf(hash)]! -= 1;
     const buckets = this.#shards[shardOf(hash)]!;
@@ -106,7 +125,7 @@ export class HashIndex {
       this.#shards[shardOf(hash)] = resized(buckets, buckets.length / 2);
   }
 
-  /** For tests. */
+  /** Total size of all shards in bytes. Used only by tests. */
   get allocatedBytes(): number {
     return this.#shards.reduce((sum, { byteLength }) => sum + byteLength, 0);
   }
@@ -117,7 +136,7 @@ const nextBucket = ({ length }: Int32Array, bucket: number): number => (bucket +
 const recordIn = (buckets: Int32Array, bucket: number): SlabPointer =>
   (buckets[bucket + 1]! - 1) | 0;
 
-/** Returns the bucket of `record`, or for `noRecord` the first free bucket. */
+/** Returns the bucket that holds `record`, or the first free bucket if `record` is `noRecord`. */
 function bucketWith(buckets: Int32Array, hash: number, record: SlabPointer): number {
   let bucket = firstBucket(buckets, hash);
   while (recordIn(buckets, bucket) !== record) {
