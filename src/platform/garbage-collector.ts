@@ -15,6 +15,11 @@ export const garbageLimits = {
   overheadShare: 1 / 16,
   /** If a collection has not brought the memory below the limit, the next one waits until it has grown by this much. */
   growthBytesMin: 8 << 20,
+  /**
+   * `growthBytesMin` and the two `unchecked` limits are meant for a process near its memory limit. They are multiplied by the
+   * unused memory in units of `unitBytes`, up to `factorMax`. Otherwise a busy node would always spend `timeShareMax` on collections.
+   */
+  slack: { unitBytes: 128 << 20, factorMax: 4 },
   /** Collections take at most this share of the time, unless the memory exceeds its limit by `urgentBytes`. */
   timeShareMax: 1 / 10,
   urgentBytes: 24 << 20,
@@ -70,9 +75,10 @@ export class GarbageCollector {
   #lowestBytes = 0;
   #trafficBytes = 0;
   #youngBytes = 0;
-  #trafficBytesMax: number;
-  /** Of a thread. */
-  #memoryBytesMax = Number.POSITIVE_INFINITY;
+  /** null until `setMemoryMax` is called. */
+  #memoryBytesMax: number | null = null;
+  /** The current factor of `garbageLimits.slack`. */
+  #slack = 1;
   #workBytes = 0;
   /** Traffic and work since the timer's last check. */
   #bytesSinceCheck = 0;
@@ -83,16 +89,12 @@ export class GarbageCollector {
 
   constructor(heap: Heap) {
     this.#heap = heap;
-    this.#trafficBytesMax =
-      heap.residentBytes === null ? Number.POSITIVE_INFINITY : garbageLimits.uncheckedBytesMax;
     this.#last = { endedAt: heap.now(), durationMs: 0 };
   }
 
   /** Tells how much memory the process may use. */
   setMemoryMax(bytes: number): void {
     this.#allowedBytes = Math.min(garbageLimits.ampleBytes, bytes / 4);
-    if (this.#heap.residentBytes !== null) return;
-    this.#trafficBytesMax = garbageLimits.threadTrafficShare * bytes;
     this.#memoryBytesMax = bytes;
   }
 
@@ -105,9 +107,11 @@ export class GarbageCollector {
     }
     const isThread = this.#heap.residentBytes === null;
     this.#trafficBytes += bytes;
-    if (this.#trafficBytes < this.#trafficBytesMax)
+    const bytesMax = isThread
+      ? garbageLimits.threadTrafficShare * this.#threadBytesMax
+      : garbageLimits.uncheckedBytesMax * this.#slack;
+    if (this.#trafficBytes < bytesMax)
       return isThread ? this.onWork(bytes) : this.#onActivity(bytes);
-    this.#trafficBytes = 0;
     if (isThread) this.#collectThread();
     else this.collectIfDue();
   }
@@ -118,12 +122,14 @@ export class GarbageCollector {
     const isThread = this.#heap.residentBytes === null;
     this.#workBytes += bytes;
     this.#onActivity(bytes);
-    const bytesMax = isThread ? threadCheckShare * this.#memoryBytesMax : uncheckedWorkBytesMax;
+    const bytesMax = isThread
+      ? threadCheckShare * this.#threadBytesMax
+      : uncheckedWorkBytesMax * this.#slack;
     if (this.#workBytes < bytesMax) return;
-    this.#workBytes = 0;
     if (!isThread) return void this.collectIfDue();
+    this.#workBytes = 0;
     const grownBytes = this.#heap.objectBytes() - this.#objectBytesAfterCollection;
-    if (grownBytes > threadGrowthShare * this.#memoryBytesMax) this.#collectThread();
+    if (grownBytes > threadGrowthShare * this.#threadBytesMax) this.#collectThread();
   }
 
   /** A turn has ended. A process leaves the check to its timer, because reading the resident size takes as long as a put. */
@@ -136,6 +142,10 @@ export class GarbageCollector {
   #onActivity(bytes: number): void {
     this.#bytesSinceCheck += bytes;
     if (this.#bytesSinceCheck >= garbageLimits.idleBytes.traffic) this.#checkSoon?.();
+  }
+
+  get #threadBytesMax(): number {
+    return this.#memoryBytesMax ?? Number.POSITIVE_INFINITY;
   }
 
   #collectThread(): void {
@@ -151,13 +161,16 @@ export class GarbageCollector {
     const { residentBytes } = this.#heap;
     if (residentBytes === null) return 0;
     const bytes = residentBytes();
+    this.#trafficBytes = 0;
+    this.#workBytes = 0;
+    this.#slack = slackFor((this.#memoryBytesMax ?? 0) - bytes);
     this.#lowestBytes = Math.min(this.#lowestBytes, bytes);
     const now = this.#heap.now();
     const sinceMs = now - this.#last.endedAt;
     if (bytes <= overheadBytes) return bytes;
     const bytesMax = Math.max(
       this.#liveBytes * (1 + overheadShare) + overheadBytes,
-      this.#lowestBytes + growthBytesMin,
+      this.#lowestBytes + growthBytesMin * this.#slack,
       this.#allowedBytes,
     );
     if (bytes <= bytesMax && sinceMs < intervalMs) return bytes;
@@ -189,6 +202,11 @@ export class GarbageCollector {
     };
     checkAfter(checkMs.steady, 0);
   }
+}
+
+function slackFor(unusedBytes: number): number {
+  const { unitBytes, factorMax } = garbageLimits.slack;
+  return Math.min(Math.max(1, unusedBytes / unitBytes), factorMax);
 }
 
 function collectOnBun(): number {

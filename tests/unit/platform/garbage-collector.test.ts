@@ -203,3 +203,46 @@ test("the timer slows down whenever the process is idle, and many small inputs w
     expect(timers.at(-1).ms).toBe(garbageLimits.checkMs.changing);
   }
 });
+
+test.each([
+  ["far below its limit", 4096, 32],
+  ["near its limit", 400, 8],
+  ["above its limit", 200, 8],
+])("a process %s (%d MiB) is collected after each %d MiB of growth", (_, limit, growth) => {
+  // The runtime's own memory exceeds `overheadBytes`, as it does under a load of jobs.
+  const { heap, run, collector } = processWith(100 * mib, 200 * mib);
+  collector.setMemoryMax(limit * mib);
+  const peakBytes = run(10 * (growth + 1), { ms: 100, bytes: mib });
+  expect(heap.collections).toBe(10);
+  expect(peakBytes).toBe((300 + growth + 1) * mib);
+});
+
+test.each([
+  [4096, 16],
+  [200, 64],
+])("with a limit of %d MiB, the resident size is read %d times for 64 units", (limit, expected) => {
+  let reads = 0;
+  const collector = new GarbageCollector({
+    ...{ now: () => 0, objectBytes: () => 0, collect: () => 0 },
+    residentBytes: () => 90 * mib + ++reads,
+  });
+  collector.setMemoryMax(limit * mib);
+  collector.collectIfDue();
+  for (let unit = 0; unit < 64; unit++) collector.onTraffic(garbageLimits.uncheckedBytesMax);
+  expect(reads).toBe(1 + expected);
+  for (let unit = 0; unit < 64; unit++) collector.onWork(garbageLimits.uncheckedWorkBytesMax);
+  expect(reads).toBe(1 + 2 * expected);
+});
+
+test("traffic does not read the resident size again if the timer has just read it", () => {
+  let reads = 0;
+  const collector = new GarbageCollector({
+    ...{ now: () => 0, objectBytes: () => 0, collect: () => 0 },
+    residentBytes: () => ++reads,
+  });
+  for (let check = 0; check < 10; check++) {
+    collector.onTraffic(garbageLimits.uncheckedBytesMax / 2);
+    collector.collectIfDue();
+  }
+  expect(reads).toBe(10);
+});
