@@ -1,6 +1,7 @@
 /**
- * Bounds the garbage of this process. By itself, the runtime lets the heap grow to twice its live size before it collects,
- * which would double the memory for a large store. And it does not look for garbage while the process is idle.
+ * Triggers garbage collections to limit how much garbage this process accumulates. Left alone, the
+ * runtime lets the heap grow to twice its live size before collecting, which would double the
+ * memory used by a large store. It also does not collect while the process is idle.
  */
 import { setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
@@ -9,57 +10,104 @@ import { must } from "../base/assert.ts";
 import { loadJsc } from "./bun-modules.ts";
 
 export const garbageLimits = {
-  /** Resident memory besides the live objects: the runtime, compiled code, and garbage. */
+  /**
+   * Resident memory allowed on top of the live objects, for the runtime, compiled code and garbage.
+   */
   overheadBytes: 96 << 20,
-  /** The same as a share of the live objects, so that a large heap is not scanned more often. */
+  /**
+   * Additional overhead allowed, as a fraction of the live size, so that a large heap is not
+   * scanned too often.
+   */
   overheadShare: 1 / 16,
-  /** If a collection has not brought the memory below the limit, the next one waits until it has grown by this much. */
+  /**
+   * If a collection leaves memory use above the limit, it must grow by this much before the next
+   * collection.
+   */
   growthBytesMin: 8 << 20,
   /**
-   * `growthBytesMin` and the two `unchecked` limits are meant for a process near its memory limit. They are multiplied by the
-   * unused memory in units of `unitBytes`, up to `factorMax`. Otherwise a busy node would always spend `timeShareMax` on collections.
+   * `growthBytesMin` and the two `unchecked` limits are meant for a process near its memory limit.
+   * They are multiplied by the unused memory in units of `unitBytes`, up to `factorMax`. Otherwise
+   * a busy node would always spend `timeShareMax` on collections.
    */
   slack: { unitBytes: 128 << 20, factorMax: 4 },
-  /** Collections take at most this share of the time, unless the memory exceeds its limit by `urgentBytes`. */
+  /**
+   * Maximum fraction of time spent on collections. It does not apply if memory use exceeds the
+   * limit by more than `urgentBytes`.
+   */
   timeShareMax: 1 / 10,
   urgentBytes: 24 << 20,
-  /** The memory is checked at the first interval while it changes, otherwise at the second. Without traffic, that grows to the third. */
+  /**
+   * Intervals between memory checks: `changing` while memory use is changing, and `steady`
+   * otherwise. Without traffic, the interval backs off to `idle`.
+   */
   checkMs: { changing: 20, steady: 200, idle: 3200 },
-  /** Between two checks, less than this is no change, and no traffic. */
+  /**
+   * Thresholds below which the memory change and the traffic between two checks are treated as
+   * zero.
+   */
   idleBytes: { change: 256 << 10, traffic: 16 << 10 },
-  /** A node with ample memory may grow to this size. With a small store, earlier collections would take 8 % of a leader's time. */
+  /**
+   * A node with plenty of memory may grow to this size before its growth triggers a collection.
+   * With a small store, collecting earlier would take 8% of a leader's time.
+   */
   ampleBytes: 256 << 20,
-  /** Objects can become garbage without any growth, so a large process is collected at this interval too. */
+  /**
+   * Interval at which a large process is collected even if it has not grown, because objects can
+   * become garbage without any growth.
+   */
   intervalMs: 15_000,
-  /** A large write is copied several times, and garbage can grow faster than the timer sees it. So it is also checked after this much traffic. */
+  /**
+   * Amount of traffic after which memory is checked without waiting for the timer. A large write is
+   * copied several times, so garbage can pile up between two timer checks.
+   */
   uncheckedBytesMax: 1 << 20,
-  /** Small keys cause more garbage, and no timer runs while a node applies a long log. So it is checked after this much work in one turn. */
+  /**
+   * Amount of work within one turn after which memory is checked. Small keys produce more garbage
+   * per byte, and no timer can run while a node applies a long log.
+   */
   uncheckedWorkBytesMax: 64 << 10,
   /**
-   * A process collects its young objects after this much traffic. That is cheap, and the next copies reuse their memory. After a
-   * full collection the system gets the memory back, and each page costs a fault when it is used again.
+   * Amount of traffic after which a process collects its young generation. This is cheap, and lets
+   * later copies reuse the memory. A full collection would return the memory to the operating
+   * system, and each page would then cost a page fault when it is used again.
    */
   youngBytesMax: 8 << 20,
-  /** With fewer live objects, the runtime does that often enough by itself. */
+  /**
+   * Live size below which we do not collect the young generation, because the runtime already does
+   * so often enough.
+   */
   youngLiveBytesMin: 128 << 20,
-  /** A thread is collected when its traffic has this share of its memory. */
+  /** A worker thread is collected when its traffic reaches this fraction of its memory limit. */
   threadTrafficShare: 1 / 64,
   /**
-   * Tiny keys cause a hundred times their size in garbage, and by itself the runtime lets that grow to the size of the store. So a
-   * thread is also collected when its objects have grown by this share of its memory.
+   * A worker thread is also collected when its heap has grown by this fraction of its memory limit.
+   * Tiny keys produce a hundred times their size in garbage, and the runtime would let that grow as
+   * large as the store.
    */
   threadGrowthShare: 1 / 64,
-  /** The objects are measured when traffic and work have this share. */
+  /**
+   * A worker thread's heap is measured whenever its traffic and work add up to this fraction of its
+   * memory limit.
+   */
   threadCheckShare: 1 / 16_384,
-  /** Each turn of a thread counts as this much work. A scan for watchers, or a count, causes garbage without any traffic. */
+  /**
+   * The amount of work, in bytes, that each turn counts as. Some turns produce garbage without any
+   * traffic, for example by scanning for watchers or counting keys.
+   */
   turnBytes: 2048,
 } as const;
 
 export type Heap = {
   readonly now: () => number;
-  /** null: this is a thread of an application, about which the resident size says nothing. */
+  /**
+   * Returns the resident set size. Null in a worker thread of an application, where the size of the
+   * whole process says nothing about the thread.
+   */
   readonly residentBytes: (() => number) | null;
-  /** The memory that this thread has for objects, with its garbage, and without the contents of arrays. */
+  /**
+   * Returns the size of this thread's object heap, including garbage but excluding the contents of
+   * array buffers.
+   */
   readonly objectBytes: () => number;
   /** Runs a full collection. Returns the size of the live objects. */
   readonly collect: () => number;
@@ -69,9 +117,12 @@ export type Heap = {
 export class GarbageCollector {
   readonly #heap: Heap;
   #liveBytes = 0;
-  /** Growth up to this resident size causes no collection. */
+  /** Resident size up to which growth does not trigger a collection. */
   #allowedBytes = 0;
-  /** The lowest resident size since the last collection. The system gets freed memory back with a delay. */
+  /**
+   * Lowest resident size since the last collection. It can drop some time after the collection,
+   * because freed memory is returned to the operating system with a delay.
+   */
   #lowestBytes = 0;
   #trafficBytes = 0;
   #youngBytes = 0;
@@ -80,9 +131,12 @@ export class GarbageCollector {
   /** The current factor of `garbageLimits.slack`. */
   #slack = 1;
   #workBytes = 0;
-  /** Traffic and work since the timer's last check. */
+  /** Bytes of traffic and work since the last timer check. */
   #bytesSinceCheck = 0;
-  /** Set while the timer has a long interval. */
+  /**
+   * Brings the next memory check forward. Non-null only while the timer has backed off to a long
+   * interval.
+   */
   #checkSoon: (() => void) | null = null;
   #objectBytesAfterCollection = 0;
   #last: { readonly endedAt: number; readonly durationMs: number };
@@ -92,13 +146,16 @@ export class GarbageCollector {
     this.#last = { endedAt: heap.now(), durationMs: 0 };
   }
 
-  /** Tells how much memory the process may use. */
+  /** Sets the amount of memory that the process or worker thread may use. */
   setMemoryMax(bytes: number): void {
     this.#allowedBytes = Math.min(garbageLimits.ampleBytes, bytes / 4);
     this.#memoryBytesMax = bytes;
   }
 
-  /** Bytes have come from or gone to the network or the disk. Their copies are most of the garbage. */
+  /**
+   * Records bytes transferred to or from the network or disk. Copies of these bytes make up most of
+   * the garbage.
+   */
   onTraffic(bytes: number): void {
     this.#youngBytes += bytes;
     if (this.#youngBytes >= garbageLimits.youngBytesMax) {
@@ -116,7 +173,10 @@ export class GarbageCollector {
     else this.collectIfDue();
   }
 
-  /** So many bytes are decoded or encoded. A node that starts, catches up or writes a snapshot does much of that without any traffic. */
+  /**
+   * Records bytes that were encoded or decoded. A node does a lot of this without any traffic when
+   * it starts, catches up or writes a snapshot.
+   */
   onWork(bytes: number): void {
     const { uncheckedWorkBytesMax, threadCheckShare, threadGrowthShare } = garbageLimits;
     const isThread = this.#heap.residentBytes === null;
@@ -132,7 +192,10 @@ export class GarbageCollector {
     if (grownBytes > threadGrowthShare * this.#threadBytesMax) this.#collectThread();
   }
 
-  /** A turn has ended. A process leaves the check to its timer, because reading the resident size takes as long as a put. */
+  /**
+   * Records the end of a turn. The main thread leaves the memory check to the timer, because
+   * reading the resident size costs as much as a put.
+   */
   onTurn(): void {
     if (this.#heap.residentBytes === null) return this.onWork(garbageLimits.turnBytes);
     this.#workBytes = 0;
@@ -154,7 +217,10 @@ export class GarbageCollector {
     this.#objectBytesAfterCollection = this.#heap.objectBytes();
   }
 
-  /** Long synchronous work calls this, because no timer runs meanwhile. Returns the resident size. */
+  /**
+   * Runs a collection if one is due, and returns the resident size (0 in a worker thread). Long
+   * synchronous work must call this, because it keeps the timer from running.
+   */
   collectIfDue(): number {
     const { overheadBytes, overheadShare, growthBytesMin, timeShareMax, intervalMs } =
       garbageLimits;
@@ -183,7 +249,10 @@ export class GarbageCollector {
     return this.#lowestBytes;
   }
 
-  /** Checks the memory until the process ends. The timer does not keep the process alive. */
+  /**
+   * Starts periodic memory checks, which continue until the process exits. The timer does not keep
+   * the process alive.
+   */
   start(): void {
     const { checkMs, idleBytes } = garbageLimits;
     const checkAfter = (ms: number, bytesBefore: number): void => {
@@ -214,7 +283,10 @@ function collectOnBun(): number {
   return must(loadJsc(), "the runtime is Bun").heapSize();
 }
 
-/** Collects the heap of this thread. V8 gives that function only to contexts that are created while a flag is set. */
+/**
+ * Returns a function that collects this thread's heap on Node.js. V8 exposes `gc` only in contexts
+ * that are created while `--expose-gc` is set.
+ */
 function collectorOnNode(): Heap["collect"] {
   let collect = (globalThis as { gc?: () => void }).gc;
   return () => {
@@ -237,11 +309,14 @@ export const garbageCollector = new GarbageCollector({
     isMainThread && process.versions.bun !== undefined ? () => Bun.gc(false) : undefined,
 });
 
-/** On Bun: frees the compiled code and the garbage of this thread's start, once, a second from now. */
+/**
+ * Schedules a one-time cleanup, one second from now, that frees the compiled code and garbage left
+ * over from this thread's startup. Does nothing except on Bun.
+ */
 export function freeStartupMemory(): void {
   if (process.versions.bun === undefined) return;
   setTimeout(() => {
-    // Deprecated, so a later Bun may lack it.
+    // `Bun.shrink` is deprecated, so a later version of Bun may not have it.
     Bun.shrink?.();
     Bun.gc(true);
   }, 1000).unref();
