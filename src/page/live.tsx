@@ -1,4 +1,4 @@
-/** The page of a real cluster, served by a node. */
+/** Entry point of the web UI for a real cluster, as served by a node. */
 import { signal } from "@preact/signals";
 import { render } from "preact";
 import { errorMessage } from "../base/error.ts";
@@ -14,18 +14,25 @@ import { chosenTime, revision, source } from "./state.ts";
 const keyName = "rusty-boat key";
 
 const access = signal<"opening" | "needs-key" | "open">("opening");
-/** Why the last key did not open the page. */
+/** The reason why the last sign-in failed or the session ended. It is shown on the sign-in form. */
 const refusal = signal<string | null>(null);
-/** The nodes answer one after the other, so their answers are shown together. */
+/**
+ * Bounds on the delay before re-rendering. Responses from the nodes arrive one by one, so the UI
+ * waits and renders them in a batch.
+ */
 const collectMs = { min: 100, max: 1000 } as const;
 /**
- * The page may run on the machine of the nodes. So the time between two updates is this many times as long as an update, which
- * takes longer on a busy machine.
+ * Ratio of the delay between renders to the duration of one render. The browser may share a machine
+ * with the nodes. Rendering takes longer when that machine is busy, so the UI backs off
+ * automatically.
  */
 const updatePeriods = 10;
 let waitMs: number = collectMs.min;
 let isWaiting = false;
-/** People run `cluster up` to watch the nodes. Everywhere else, they come for their keys. */
+/**
+ * The view to open if the URL does not name one. Users of `cluster up` want to watch the nodes, so
+ * they start in "Cluster". Everyone else starts in "Keys".
+ */
 let firstView: Route["view"] = "keys";
 
 function onUpdate(): void {
@@ -35,7 +42,8 @@ function onUpdate(): void {
     isWaiting = false;
     const startedAt = performance.now();
     revision.value += 1;
-    // The timer ends after the browser has drawn the page.
+    // A timeout set inside an animation frame fires after the browser has painted, so the
+    // measurement covers the whole render.
     requestAnimationFrame(() =>
       setTimeout(() => {
         const wantedMs = updatePeriods * (performance.now() - startedAt);
@@ -102,7 +110,10 @@ function Page() {
   return access.value === "needs-key" ? <KeyForm /> : <Console onSignOut={signOut} />;
 }
 
-/** Returns the key of the address. It does not stay there, because people copy addresses. */
+/**
+ * Applies the route and time in the URL, and returns the access key from the URL, if there is one.
+ * The key is removed from the address bar, because users copy and share URLs.
+ */
 function openAddress(): string | null {
   const parameters = new URLSearchParams(location.hash.slice(1));
   if (parameters.has("key")) {

@@ -1,4 +1,7 @@
-/** Keeps what a view shows current: reads it repeatedly, one reading at a time, and cancels the reading when the view changes. */
+/**
+ * Keeps a view's data up to date by polling. Only one load runs at a time, and it is canceled when
+ * the view changes.
+ */
 import { signal } from "@preact/signals";
 import { useEffect, useRef, useState } from "preact/hooks";
 import { errorMessage } from "../base/error.ts";
@@ -6,28 +9,39 @@ import { hasCode } from "../library/errors.ts";
 import type { Read } from "./model/reader.ts";
 import { source } from "./state.ts";
 
-/** Increases with each write of this page. All views then read again at once. */
+/**
+ * Counter of the writes made from this browser tab. Incrementing it makes all views reload their
+ * data immediately.
+ */
 export const ownWrites = signal(0);
 
 const timing = {
   pauseMsMin: 1000,
   pauseMsMax: 15_000,
-  /** The pause is this many times as long as the reading, so an open page costs the cluster little. */
+  /**
+   * Ratio of the polling delay to the duration of the last load. This keeps an open tab from
+   * putting much load on the cluster.
+   */
   pausePerReading: 10,
 } as const;
 
 export type Loaded<Value> = {
-  /** null: there has been no result yet. */
+  /** The most recent result, or null if no load has succeeded yet. */
   readonly value: Value | null;
-  /** Why the last reading has failed; `value` is then an earlier result. */
+  /**
+   * Error message if the last load failed. In that case, `value` is left over from an earlier load.
+   */
   readonly error: string | null;
-  /** True if retrying cannot help, because the key lacks a permission or the feature level is too low. */
+  /**
+   * True if retrying cannot help, because the user's key lacks a permission or the cluster's
+   * feature level is too low.
+   */
   readonly isRejected?: boolean;
-  /** False while `value` is that of earlier inputs. */
+  /** False while `value` still belongs to a previous set of inputs. */
   readonly isCurrent: boolean;
 };
 
-/** Its requests end with the signal. */
+/** Returns a read function whose requests are aborted when the `cancelled` signal fires. */
 export const readUntil =
   (cancelled: AbortSignal): Read =>
   async (operation) => {
@@ -35,7 +49,10 @@ export const readUntil =
     return source.value!.read(operation, cancelled);
   };
 
-/** `previous`: the last result for the same `inputs`. */
+/**
+ * Hook that calls `load` periodically, and immediately whenever `inputs` change. `load` receives
+ * the last result for the same `inputs` as `previous`.
+ */
 export function useLoaded<Value>(
   load: (read: Read, previous: Value | null) => Promise<Value>,
   inputs: readonly unknown[],
@@ -68,7 +85,8 @@ export function useLoaded<Value>(
         render({});
       }
       const pauseMs = timing.pausePerReading * (performance.now() - startedAt);
-      // A reading that has waited for a leader says nothing about its cost.
+      // If the load failed or had to wait for a leader, its duration does not reflect its cost, so
+      // retry after the minimum delay.
       const pauseMsMax =
         last.current.error === null && source.value?.isStale !== true
           ? timing.pauseMsMax

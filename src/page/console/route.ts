@@ -1,6 +1,8 @@
 /**
- * The place in the console, which is the part of the address after #: `#view=keys&folder=config/&name=config/color`. Names are
- * binary strings, and each byte is encoded on its own, so every key has a link.
+ * Routing for the web UI. The current route is stored in the URL fragment, for example
+ * `#view=keys&folder=config/&name=config/color`.
+ *
+ * Key names are binary strings and are percent-encoded byte by byte, so any key can be linked to.
  */
 import { signal } from "@preact/signals";
 import { parentOf } from "../model/folders.ts";
@@ -9,10 +11,13 @@ export const views = ["cluster", "keys", "locks", "operation", "queues"] as cons
 
 const fields = ["folder", "find", "from", "group", "name", "queue", "state"] as const;
 
-/** "" is the default of each field. */
+/** A location in the web UI. Each string field defaults to the empty string. */
 export type Route = Readonly<Record<(typeof fields)[number], string>> & {
   readonly view: (typeof views)[number];
-  /** `from` of the pages before this one. Only the browser's history has them. */
+  /**
+   * The `from` values of the previous pages in a list. They are stored in the browser's history
+   * state, not in the URL.
+   */
   readonly earlier: readonly string[];
 };
 
@@ -32,7 +37,10 @@ export const routeTo = (place: Partial<Route>): Route => ({
 export const routeToKey = (name: string): Route =>
   routeTo({ view: "keys", folder: parentOf(name), name });
 
-/** A key can be longer than an address. Its link then searches for its beginning. */
+/**
+ * Longest name to put in a URL. A key can be too long for a URL, so the link to a longer key
+ * searches for its first bytes instead.
+ */
 const linkedBytesMax = 1024;
 
 const encode = (name: string): string =>
@@ -49,7 +57,7 @@ export function formatRoute(place: Route): string {
   return `#view=${place.view}${parts.join("")}`;
 }
 
-/** `firstView` is that of an address that names none. */
+/** Parses a URL fragment into a route. `firstView` is used if the fragment does not name a view. */
 export function parseRoute(hash: string, firstView: Route["view"] = "cluster"): Route {
   const textOf = (field: string): string =>
     decode(new RegExp(`[#&]${field}=([^&]*)`).exec(hash)?.[1] ?? "");
@@ -59,7 +67,8 @@ export function parseRoute(hash: string, firstView: Route["view"] = "cluster"): 
       (textOf("at") === "" ? firstView : "cluster"),
     ...Object.fromEntries(fields.map((field) => [field, textOf(field)])),
   });
-  // The link of an earlier release to the failed jobs of a queue.
+  // Earlier releases linked to a queue's failed jobs through the "locks" view. Redirect those links
+  // to the "queues" view.
   const isOfFailedJobs = place.view === "locks" && place.queue !== "";
   return isOfFailedJobs ? { ...place, view: "queues", state: "failed" } : place;
 }

@@ -1,4 +1,7 @@
-/** The cluster of the console, and the writes of its views. A write never replaces a change that the user has not seen. */
+/**
+ * Gives the web UI's views access to the live cluster and performs their writes. Writes are
+ * conditional, so they never overwrite a change that the user has not seen.
+ */
 import { noRevision, type Revision } from "../../base/ids.ts";
 import { putKeepingLease } from "../../connection/older-levels.ts";
 import {
@@ -14,20 +17,30 @@ import type { LiveCluster } from "../live/live-cluster.ts";
 import { expectReply } from "../model/reader.ts";
 import { source } from "../state.ts";
 
-/** Unlike `currentSource`, it does not render a component again for each message of the nodes. */
+/**
+ * Returns the connected cluster. Unlike `currentSource`, calling this does not make a component
+ * re-render on every message from the nodes.
+ */
 export const liveCluster = (): LiveCluster => source.value as LiveCluster;
 
-/** Only decides which controls appear. The nodes check every write. */
+/**
+ * Returns true if the signed-in user may write `key`. This only determines which controls are
+ * shown. The nodes enforce permissions on every write.
+ */
 export const canWrite = (key: string): boolean =>
   covers(liveCluster().rights.write, keyInterval(key));
 
 export const send = async (operation: Operation): Promise<Reply> =>
   (await liveCluster().requests.send(operation, {})).reply;
 
-/** The version that the user has seen; null: the key did not exist. */
+/** The version of a key that the user last saw, or null if the key did not exist. */
 export type Seen = { readonly revision: Revision; readonly lease: LeaseId } | null;
 
-/** Returns the new revision, or null if the key has changed since. By default, the key keeps its lease. */
+/**
+ * Writes `value` if the key is still at the `seen` version. Returns the new revision, or null if
+ * the key has changed in the meantime. The key keeps its lease unless `changed` specifies a
+ * different expiry.
+ */
 export async function replaceValue(
   key: string,
   value: Uint8Array,
@@ -45,7 +58,10 @@ export async function replaceValue(
   return expectReply(reply, "written").revision;
 }
 
-/** Returns false if the key has changed since this revision. */
+/**
+ * Deletes the key if it is still at `revision`. Returns false if the key has changed in the
+ * meantime.
+ */
 export async function deleteVersion(key: string, revision: Revision): Promise<boolean> {
   const reply = await send({
     kind: "txn",

@@ -1,13 +1,16 @@
-/** The field of the editor. A browser lays out all of a text area, which takes seconds for 1 MiB, so it gets one part of a long text. */
+/**
+ * Text area for the value editor. Browsers lay out the entire contents of a text area, which takes
+ * seconds for 1 MiB, so a long text is shown one part at a time.
+ */
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { formatNumber } from "../format.ts";
 import { lineAt, type Part, partAround, partFrom, partLimits } from "../model/text-parts.ts";
 import { Pager } from "./controls.tsx";
 
 type Place = Part & {
-  /** The starts of the parts before this one. An edit of this part does not move them. */
+  /** Start offsets of the preceding parts. They stay valid when the current part is edited. */
   readonly earlier: readonly number[];
-  /** To select when the part is shown, as positions in the whole text. */
+  /** Range to select when this part is displayed, as offsets into the whole text. */
   readonly selection: Part | null;
 };
 
@@ -28,7 +31,8 @@ export function TextField(props: {
   const field = useRef<HTMLTextAreaElement>(null);
   useLayoutEffect(() => {
     if (selection === null) return;
-    // The field scrolls to the cursor when it gets the focus, but not to a selection.
+    // On focus, a text area scrolls to the caret but not to a selection. So place the caret and
+    // refocus first, then select the range.
     field.current!.setSelectionRange(selection.from - from, selection.from - from);
     field.current!.blur();
     field.current!.focus();
@@ -80,7 +84,8 @@ export function TextField(props: {
             placeholder="Find in all parts"
             onKeyDown={(event) => {
               if (event.key !== "Enter") return;
-              // Otherwise the key would replace what is found.
+              // Without this, the Enter keystroke would reach the text area and replace the
+              // selected match.
               event.preventDefault();
               find(event.currentTarget.value);
             }}
@@ -108,7 +113,7 @@ export function TextField(props: {
         onInput={({ currentTarget: { value, selectionEnd } }) => {
           const whole = replace(place, value);
           const cursor = from + selectionEnd;
-          // A drop can bring a long text, too.
+          // Drag and drop can also insert a long text, bypassing the paste handler.
           if (value.length > 3 * partLimits.characters) select(whole, { from: cursor, to: cursor });
           else setPlace({ ...place, to: from + value.length });
         }}

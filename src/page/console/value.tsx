@@ -1,4 +1,4 @@
-/** A whole value, and the difference between two. */
+/** Components that display a full value, or the diff between two values. */
 import type { ComponentChildren } from "preact";
 import { useMemo, useState } from "preact/hooks";
 import { formatBytes } from "../../base/byte-size.ts";
@@ -14,7 +14,10 @@ import {
   textPieces,
 } from "../model/value-text.ts";
 
-/** More of it makes the page slow, so it appears on request. */
+/**
+ * Limits on how much of a value or diff is rendered initially. Rendering more would slow down the
+ * UI, so the user has to ask for it.
+ */
 const limits = {
   characters: 50_000,
   dumpBytes: 4096,
@@ -96,7 +99,10 @@ export function Value({
   );
 }
 
-/** null: the key does not exist. */
+/**
+ * Displays a line diff between two values. A null value means that the key does not exist on that
+ * side.
+ */
 export function Difference({
   before,
   after,
@@ -121,7 +127,10 @@ export function Difference({
   );
 }
 
-/** If exactly one line has replaced another, returns the text of the other line. */
+/**
+ * If the line at `at` is part of a one-for-one line replacement, returns the text of the other line
+ * in the pair. Otherwise returns null.
+ */
 function counterpartOf(lines: readonly DifferenceLine[], at: number): string | null {
   const first = lines[at]!.kind === "removed" ? at : at - 1;
   const [before, removed, added, after] = [-1, 0, 1, 2].map((step) => lines[first + step]);
@@ -146,7 +155,7 @@ function Line({ line, other }: { readonly line: DifferenceLine; readonly other: 
   let tail = 0;
   while (head < shorter && text[head] === other[head]) head += 1;
   while (head + tail < shorter && text.at(-1 - tail) === other.at(-1 - tail)) tail += 1;
-  // Not between the halves of a surrogate pair.
+  // Avoid splitting a UTF-16 surrogate pair.
   if (/[\ud800-\udbff]/.test(text.charAt(head - 1))) head -= 1;
   if (/[\udc00-\udfff]/.test(text.charAt(text.length - tail))) tail -= 1;
   return (

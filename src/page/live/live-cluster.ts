@@ -1,4 +1,4 @@
-/** A real cluster, through the HTTP server of a node (gateway/server.ts). */
+/** Connects the web UI to a real cluster through a node's HTTP server (gateway/server.ts). */
 
 import { errorMessage } from "../../base/error.ts";
 import { noStore } from "../../base/ids.ts";
@@ -27,14 +27,20 @@ import { errorOf, headersFor, urlOf } from "./store-connection.ts";
 
 type Listeners = {
   readonly onUpdate: () => void;
-  /** The named key was revoked or has expired. */
+  /** Called when the named key that the user signed in with is revoked or expires. */
   readonly onEnded: (reason: string) => void;
 };
 
 const reconnectMs = 1000;
-/** With a named key: the time between two questions to the nodes, and for their answers. */
+/**
+ * Polling interval and response timeout for querying the nodes directly, which the UI does when the
+ * user signs in with a named key.
+ */
 const observing = { pauseMs: 500, responseMs: 2000 } as const;
-/** If a read gets no answer from a leader in this time, any node answers the reads of the next `staleMs`. */
+/**
+ * How long a read waits for the leader. After a timeout, the UI falls back to stale reads from any
+ * node for the next `staleMs`.
+ */
 const leaderMs = 2000;
 const staleMs = 3000;
 
@@ -43,22 +49,26 @@ export class LiveCluster implements ClusterSource {
   readonly writes = [];
   readonly notes: Note[] = [];
   readonly permissions: Permissions;
-  /** Why there are no news; null if there are. */
+  /** The reason why no updates are arriving from the cluster, or null if they are. */
   problem: string | null = null;
   readonly requests: Requests;
-  /** The key in use. */
+  /** Identity and permissions of the key that the user signed in with. */
   readonly self: Session["self"];
   readonly rights: Rights;
   isStale = false;
   #staleUntil = 0;
   #storeId = noStore;
   readonly #key: string;
-  /** For links to this page; null: a visitor needs a key. */
+  /**
+   * Access key to embed in shareable links, or null if visitors must sign in with their own key.
+   */
   readonly #linkKey: string | null;
   readonly #onUpdate: () => void;
-  /** The server's time minus the time of this page, from the messages that were delayed least. */
+  /**
+   * Server time minus `performance.now()`, estimated from the message with the lowest delay so far.
+   */
   #clockOffsetMs = Number.NEGATIVE_INFINITY;
-  /** Links that were cut through this page. */
+  /** History of the network links that were cut from this browser tab. */
   readonly #cuts: { readonly at: number; readonly links: ReadonlySet<string> }[] = [];
 
   constructor(session: Session, { onUpdate, onEnded }: Listeners) {
@@ -88,17 +98,22 @@ export class LiveCluster implements ClusterSource {
     const status = statusOf(message);
     const id = (status?.role === "leader" ? status.identity?.id : null) ?? noStore;
     this.#storeId ||= id;
-    // The revisions in all views, and in the recording, belong to the earlier store.
+    // The store has been replaced. The revisions in every view and in the recording refer to the
+    // old store, so reload the page.
     if (id !== noStore && id !== this.#storeId) location.reload();
   }
 
-  /** Asks the nodes with the key in use, so they leave out the names that it may not read. */
+  /**
+   * Polls the nodes directly with the user's named key, so that the nodes omit any key names that
+   * the user may not read.
+   */
   async #observe(
     { nodes, cluster, keys, machine }: ClientTarget,
     onEnded: Listeners["onEnded"],
   ): Promise<void> {
     const onMessage = (message: FeedMessage): void => {
-      // The node has more events, also older than the present.
+      // A full batch means that the node has more events waiting, so poll again immediately to
+      // catch up.
       if (message.activity?.events.length === activityLimits.eventsMax) setTimeout(ask);
       this.#add(message);
       this.#onUpdate();
@@ -134,7 +149,8 @@ export class LiveCluster implements ClusterSource {
       try {
         const response = await fetch(urlOf("feed"), { headers: headersFor(this.#key) });
         if (!response.ok || response.body === null) throw new Error(await errorOf(response));
-        // The feed begins with everything that the nodes remember.
+        // The feed starts by replaying all the history that the nodes have kept, so start a new
+        // recording.
         this.recording = new Recording();
         await this.#readLines(response.body);
         this.problem = "the connection has ended";
@@ -214,7 +230,10 @@ export class LiveCluster implements ClusterSource {
     `#at=${Math.round(at)}${this.#linkKey === null ? "" : `&key=${this.#linkKey}`}`;
 }
 
-/** The supervisor of a local cluster has one partition at a time (devcluster/control.ts). */
+/**
+ * Converts a control to an action for the local cluster's supervisor (devcluster/control.ts). The
+ * supervisor supports only one partition at a time, so restoring a single link heals all links.
+ */
 function toAction(control: Control): object {
   switch (control.kind) {
     case "cut":

@@ -1,6 +1,10 @@
 /**
- * What the key in use may do, and the page's way to the cluster with it. The gateway knows only role keys and the link of
- * `cluster up`. With a named key, the page uses nothing but the WebSocket, so all that it shows has passed the check of a node.
+ * Signs in to the web UI: determines what the user's key is allowed to do, and opens a connection
+ * to the cluster with it.
+ *
+ * The gateway only recognizes role keys and the key in the link that `cluster up` prints. With a
+ * named key, the UI uses only the WebSocket, so everything it displays has passed a node's
+ * permission check.
  */
 import { errorMessage } from "../../base/error.ts";
 import { otherSecretText } from "../../client/request.ts";
@@ -17,7 +21,10 @@ export type Session = Omit<PageSession, "role"> & {
   readonly key: string;
   readonly self: Omit<Self, "kind">;
   readonly requests: Requests;
-  /** Only for a named key: the page asks these nodes for their activity itself. */
+  /**
+   * The nodes that the UI polls directly for their activity. Null unless the user signed in with a
+   * named key.
+   */
   readonly nodes: ClientTarget | null;
 };
 
@@ -25,7 +32,10 @@ const notAccepted =
   "the cluster does not accept this key: it is incomplete, has ended, or is of another cluster";
 const selfMs = 5000;
 
-/** Throws an error with the reason if the cluster does not accept the key. */
+/**
+ * Signs in with `key`. Throws an error that explains the reason if the cluster does not accept the
+ * key.
+ */
 export async function openSession(key: string): Promise<Session> {
   if (!/^[!-~]+$/.test(key)) throw new Error("this is not a key: paste one line of a key file");
   return parseSecret(key)?.kind === "named" ? openNamed(key) : openRole(key);
@@ -60,7 +70,8 @@ async function openRole(key: string): Promise<Session> {
   const grants = prefixGrants(
     role === "reader" ? { read: [""], write: [] } : { read: [], write: [""] },
   );
-  // The link of `cluster up` is no key of the cluster, and some proxies pass on no WebSocket.
+  // Fall back to HTTP requests through the gateway if a direct connection fails. The key in a
+  // `cluster up` link is not a cluster key, and some proxies do not forward WebSockets.
   const requests = await connectToNodes(key).then(
     ({ calls }) => calls,
     (error) => (error instanceof BoatError ? throughGateway(key) : Promise.reject(error)),

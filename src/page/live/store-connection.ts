@@ -1,4 +1,7 @@
-/** The page's two ways to the store: as a client like any other, with its own channels through the WebSocket; or by asking the gateway. */
+/**
+ * The two ways in which the web UI reaches the store: as a regular client, with its own encrypted
+ * channels over a WebSocket, or through HTTP requests to the gateway.
+ */
 
 import { Client, type ClientTarget } from "../../connection/client.ts";
 import type { Committed } from "../../connection/connection.ts";
@@ -10,13 +13,19 @@ import { operationSchema, replySchema } from "../../store/operations/encoding.ts
 
 const timeoutMs = 10_000;
 
-/** Below the path of the page, which a reverse proxy may serve with or without a final slash. */
+/**
+ * Returns the URL of a server route, relative to the web UI's own path. A reverse proxy may serve
+ * that path with or without a trailing slash.
+ */
 export const urlOf = (route: string): string =>
   `${location.origin}${location.pathname.replace(/\/$/, "")}/${route}`;
 
 export const headersFor = (key: string) => ({ authorization: `Bearer ${key}` });
 
-/** `code` and `applied` are those of a request that has failed (client/failure.ts). */
+/**
+ * Body of an HTTP error response. `code` and `applied` describe a failed store request (see
+ * client/failure.ts).
+ */
 type ErrorBody = { readonly error: string; readonly code?: string; readonly applied?: string };
 
 const errorBodyOf = async (response: Response): Promise<ErrorBody> => ({
@@ -27,7 +36,10 @@ const errorBodyOf = async (response: Response): Promise<ErrorBody> => ({
 export const errorOf = async (response: Response): Promise<string> =>
   (await errorBodyOf(response)).error;
 
-/** Throws a BoatError if the text is no key of a cluster, or if the WebSocket does not open. */
+/**
+ * Connects to the nodes over a WebSocket. Throws a BoatError if `key` is not a cluster key or the
+ * WebSocket cannot be opened.
+ */
 export async function connectToNodes(
   key: string,
 ): Promise<{ readonly calls: Calls; readonly target: ClientTarget }> {

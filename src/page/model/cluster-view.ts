@@ -1,4 +1,4 @@
-/** The state of the cluster at one time, computed from a recording. */
+/** Computes the state of the cluster at a given time from a recording. */
 import {
   lastAt,
   type NodeTrack,
@@ -9,9 +9,15 @@ import {
 
 export type NodeView = {
   readonly id: number;
-  /** Why the node does not answer; null if it does. What follows is then its last known state. */
+  /**
+   * The reason why the node is not responding, or null if it is. For an unresponsive node, the
+   * remaining fields hold its last known state.
+   */
   readonly error: string | null;
-  /** False if nothing is known about the node at that time: it forgets its past with a restart. */
+  /**
+   * False if the recording has no data for the node at this time. A node loses its event history
+   * when it restarts.
+   */
   readonly isRecorded: boolean;
   readonly role: StateEvent["role"];
   readonly term: number;
@@ -28,7 +34,7 @@ export type NodeView = {
 export type ClusterView = {
   readonly at: number;
   readonly nodes: readonly NodeView[];
-  /** The answering leader with the highest term. */
+  /** The responsive leader with the highest term, or null if there is no such leader. */
   readonly leader: NodeView | null;
   readonly term: number;
 };

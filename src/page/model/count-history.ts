@@ -1,4 +1,7 @@
-/** The numbers of jobs that the page has read while it was open. The store keeps no such history. */
+/**
+ * History of each queue's job counts, sampled while the web UI is open. The store does not keep
+ * this history itself.
+ */
 
 export const chartedStates = ["waiting", "delayed", "running", "failed"] as const;
 
@@ -8,14 +11,17 @@ export type CountSample = Counts & { readonly at: number };
 export const historyLimits = { samplesMax: 600, queuesMax: 200 } as const;
 
 export class CountHistory {
-  /** The queue that was read last comes last. */
+  /** Samples by queue name, ordered from the least to the most recently updated queue. */
   readonly #samples = new Map<string, readonly CountSample[]>();
 
   of(queue: string): readonly CountSample[] {
     return this.#samples.get(queue) ?? [];
   }
 
-  /** A full history drops every second sample of its older half, so it still begins where it began. */
+  /**
+   * Adds a sample. When the history is full, every other sample in its older half is dropped, so it
+   * still covers the whole time span.
+   */
   add(queue: string, sample: CountSample): void {
     const { samplesMax, queuesMax } = historyLimits;
     const earlier = this.of(queue).filter(({ at }) => at < sample.at);

@@ -1,4 +1,7 @@
-/** One queue: its groups, jobs, limits, numbers over time, and schedules. */
+/**
+ * Detail view of a single queue: its groups, jobs, limits, schedules and a chart of job counts over
+ * time.
+ */
 
 import { formatDuration } from "../../../base/duration.ts";
 import { removeQueue } from "../../../library/recipes/queue/bulk-changes.ts";
@@ -64,7 +67,8 @@ export function QueueDetail({ name }: { readonly name: string }) {
     run(async () => {
       const calls = writingCalls();
       const keys = keysOfQueue(name);
-      // The numbers on the screen can be seconds old.
+      // Fetch fresh counts for the confirmation, because the ones on screen can be several seconds
+      // old.
       const counts = await summarizeQueue(calls, keys, {});
       const jobs = jobStates.reduce((sum, state) => sum + counts[state], 0);
       const title = (

@@ -1,4 +1,7 @@
-/** The view "Queues": all queues with their numbers of jobs, or one of them. */
+/**
+ * The "Queues" view, which shows either a list of all queues with their job counts or the details
+ * of one queue.
+ */
 import { jobStates } from "../../../library/recipes/queue/job-types.ts";
 import { pageOfQueues } from "../../../library/recipes/queue-names.ts";
 import { Name } from "../../components/stored-text.tsx";
