@@ -1,4 +1,4 @@
-/** The lines in which two values differ. */
+/** Computes a line diff between two values. */
 import { formatHex, indentJson, isJson, textOf } from "./value-text.ts";
 
 export type DifferenceLine =
@@ -6,12 +6,18 @@ export type DifferenceLine =
   | { readonly kind: "skipped"; readonly lines: number };
 
 const limits = {
-  /** Pairs of lines that are compared. Above that, all lines between the first and the last change count as changed. */
+  /**
+   * Maximum number of line pairs to compare. Beyond this limit, every line between the first and
+   * last change is treated as changed.
+   */
   pairsMax: 1 << 20,
   contextLines: 2,
 } as const;
 
-/** null: the key does not exist. JSON is compared with indentation, unless only its spaces have changed. */
+/**
+ * Returns the line diff between two values, where null means that the key does not exist. JSON is
+ * pretty-printed before the comparison, unless the values differ only in whitespace.
+ */
 export function differenceOf(
   before: Uint8Array | null,
   after: Uint8Array | null,
@@ -49,7 +55,7 @@ function compareLines(old: readonly string[], next: readonly string[]): readonly
   ];
 }
 
-/** By their longest common subsequence. */
+/** Diffs two lists of lines using their longest common subsequence. */
 function alignLines(a: readonly string[], b: readonly string[]): readonly Line[] {
   const width = b.length + 1;
   const lengths = new Uint16Array((a.length + 1) * width);
@@ -70,7 +76,10 @@ function alignLines(a: readonly string[], b: readonly string[]): readonly Line[]
   return lines;
 }
 
-/** Empty if no line has changed. */
+/**
+ * Collapses unchanged lines that are not near a change into "skipped" markers. Returns an empty
+ * list if nothing changed.
+ */
 function withoutDistantLines(lines: readonly Line[]): readonly DifferenceLine[] {
   if (lines.every(({ kind }) => kind === "same")) return [];
   const { contextLines } = limits;

@@ -1,24 +1,36 @@
 /**
- * The keys as folders. The store has no folders: a page of a folder lists a few names, and continues behind each subfolder that it
- * meets. So its cost depends on the rows that it shows, not on the keys below them.
+ * Presents the flat key space as folders.
+ *
+ * The store has no concept of folders. To read a page of a folder, this module lists a few keys at
+ * a time and skips past each subfolder that it finds. The cost therefore depends on the number of
+ * rows shown, not on the number of keys in the subfolders.
  */
 import type { KeyVersion } from "../../store/operations/command.ts";
 import { countKeys, listPage, type Read } from "./reader.ts";
 
 export const folderLimits = {
   rowsMax: 50,
-  /** Lists for one page. Each passes a subfolder, or a stretch of deleted keys. */
+  /**
+   * Maximum number of list requests per page. Each request skips a subfolder or a run of deleted
+   * keys.
+   */
   listsMax: 60,
-  /** Names in a list that follows a subfolder, because the next one is probably large too. */
+  /**
+   * Number of keys to request right after skipping a subfolder. It is small because the next entry
+   * is probably another large subfolder.
+   */
   probeNames: 8,
-  /** A slash after this many bytes begins no folder. */
+  /** A slash beyond this many bytes into a key is not treated as a folder separator. */
   folderBytesMax: 1000,
-  /** Values that one reading of a page downloads. The next reading continues. */
+  /**
+   * Budget for the value bytes downloaded in one refresh of a page. The next refresh fetches the
+   * remaining previews.
+   */
   valueBytesMax: 1 << 20,
   previewBytes: 160,
 } as const;
 
-/** The beginning of a value, and the size of all of it. */
+/** The first bytes of a value, and the value's total size. */
 export type Preview = { readonly start: Uint8Array; readonly bytes: number };
 
 export const previewOf = (value: Uint8Array): Preview => ({
@@ -29,29 +41,32 @@ export const previewOf = (value: Uint8Array): Preview => ({
 export type KeyRow = Pick<KeyVersion, "revision" | "lease"> & {
   readonly kind: "key";
   readonly name: string;
-  /** null: not read yet. */
+  /** The start of the key's value, or null if it has not been fetched yet. */
   readonly preview: Preview | null;
 };
 
 export type Row =
   | KeyRow
-  /** `keys` null: unknown. */
+  /** A subfolder. `keys` is the number of keys in it, or null if that is unknown. */
   | { readonly kind: "folder"; readonly name: string; readonly keys: number | null };
 
 export type FolderPage = {
   readonly rows: readonly Row[];
-  /** `from` of the next page; null: this is the last one. */
+  /** The `from` value for the next page, or null if this is the last page. */
   readonly next: string | null;
-  /** Keys with the prefix: all, and those of earlier pages. null: unknown. */
+  /**
+   * `total` counts all keys with the prefix, and `before` counts the keys on earlier pages. Each is
+   * null if unknown.
+   */
   readonly total: number | null;
   readonly before: number | null;
-  /** Of the store, when the reading began. */
+  /** The store's revision when the read of this page started. */
   readonly revision: number;
 };
 
 type Position = { readonly prefix: string; readonly from: string };
 
-/** The folder of a key or of a folder; "" is the top. */
+/** Returns the folder that contains a key or folder. The root folder is the empty string. */
 export const parentOf = (name: string): string =>
   name.slice(
     0,
@@ -63,7 +78,10 @@ function subfolderOf(key: string, prefix: string): string | null {
   return slash < 0 ? null : key.slice(0, slash + 1);
 }
 
-/** The first name after all keys of a folder: "0" follows "/". */
+/**
+ * Returns the first name that sorts after every key in `folder`. This works because "0" is the
+ * character after "/".
+ */
 export const endOfFolder = (folder: string): string => `${folder.slice(0, -1)}0`;
 
 export const keyRow = ({ key, revision, lease }: KeyVersion): KeyRow => ({
@@ -74,7 +92,10 @@ export const keyRow = ({ key, revision, lease }: KeyVersion): KeyRow => ({
   preview: null,
 });
 
-/** `previous`: the last reading of the same page. While the store does not change, one request confirms it. */
+/**
+ * Reads one page of a folder. `previous` is the last result for the same page. If the store has not
+ * changed since then, a single request confirms that and the rows are reused.
+ */
 export async function readFolder(
   read: Read,
   position: Position,
@@ -87,7 +108,7 @@ export async function readFolder(
   const { entries, next } = await listEntries(read, position);
   const toRow = async ({ folder, first }: Entry): Promise<Row> => {
     const keys = folder === null ? 1 : await countKeys(read, { prefix: folder });
-    // A folder with one key would only cost a click.
+    // Show a folder with a single key as that key, which saves the user a click.
     return folder === null || keys === 1 ? keyRow(first) : { kind: "folder", name: folder, keys };
   };
   const [total, before, rows] = await Promise.all([
@@ -98,7 +119,7 @@ export async function readFolder(
   return { rows: await addPreviews(read, rows, previous?.rows), next, total, before, revision };
 }
 
-/** A key, or a folder with its first key. */
+/** A folder together with its first key, or a plain key if `folder` is null. */
 type Entry = { readonly folder: string | null; readonly first: KeyVersion };
 
 async function listEntries(
@@ -126,7 +147,10 @@ async function listEntries(
   return { entries, next: rest.after || rest.from };
 }
 
-/** Reads the values of keys that follow each other with one list. Those in `known` are not read again. */
+/**
+ * Adds value previews to `rows`, fetching each run of consecutive keys with one list request.
+ * Previews in `known` are reused if they are still current.
+ */
 export async function addPreviews<Shown extends Row>(
   read: Read,
   rows: readonly Shown[],

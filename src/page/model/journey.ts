@@ -1,4 +1,7 @@
-/** The way of one log entry: when each node received it, had it on disk, and knew that it was committed. */
+/**
+ * Computes the timeline of one log entry: when each node received it, synced it to disk, and
+ * learned that it was committed.
+ */
 import type { ProgressEvent, Recording } from "./recording.ts";
 import type { ClientWrite } from "./source.ts";
 
@@ -20,15 +23,21 @@ export type Journey = {
   readonly start: number;
   readonly end: number;
   readonly nodes: readonly NodeSteps[];
-  /** False if the nodes were too busy to record each step of this entry (progressLimits in replica/activity-recorder.ts). */
+  /**
+   * False if the nodes were too busy to record every step for this entry (see `progressLimits` in
+   * replica/activity-recorder.ts).
+   */
   readonly isExact: boolean;
-  /** Nodes whose disks had the entry when the leader committed it. */
+  /** The nodes that had the entry on disk when the leader committed it. */
   readonly quorum: readonly number[];
 };
 
 type Step = "last" | "durable" | "commit" | "applied";
 
-/** Returns null if no node has recorded the entry. `at`: what has happened later is left out. */
+/**
+ * Returns the timeline of the entry at `index`, ignoring events after time `at`. Returns null if no
+ * node recorded the entry.
+ */
 export function journeyOf(
   recording: Recording,
   index: number,
@@ -86,9 +95,11 @@ export function journeyOf(
 }
 
 /**
- * The clocks of the nodes are compared with an error of some milliseconds, which could put an effect before its cause. So the times
- * of the followers are moved within the bounds that the leader's own clock gives. `confirmed`: the followers whose disks the leader
- * counted for the commit.
+ * Corrects follower timestamps for clock skew. Node clocks can only be aligned to within a few
+ * milliseconds, which could make an effect appear before its cause. Follower times are therefore
+ * clamped to bounds taken from the leader's own clock.
+ *
+ * `confirmed` lists the followers whose acknowledgements the leader counted toward the commit.
  */
 export function inCausalOrder(
   recorded: readonly NodeSteps[],
@@ -117,7 +128,10 @@ export function inCausalOrder(
   return { nodes, quorum: quorum.map(({ node }) => node) };
 }
 
-/** Searches from the end, because recent entries are looked at most. */
+/**
+ * Returns the first event later than `after` in which `step` reached `index`. Searches backward,
+ * because recent entries are viewed most often.
+ */
 function firstReaching(
   progress: readonly ProgressEvent[],
   step: Step,
@@ -126,6 +140,7 @@ function firstReaching(
   let first = progress.length;
   while (first > 0 && progress[first - 1]!.at > after && progress[first - 1]![step] >= index)
     first -= 1;
-  // An entry from before the recording has no known time.
+  // If the oldest event already includes the entry, it predates the recording and its time is
+  // unknown.
   return first === 0 ? null : (progress[first] ?? null);
 }

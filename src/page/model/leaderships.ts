@@ -1,16 +1,20 @@
-/** Who was the leader when, and why an election took as long as it did. */
+/**
+ * Works out from a recording which node was leader when, and how long each phase of an election
+ * took.
+ */
 import { lastAt, type Recording, type StateEvent } from "./recording.ts";
 
 export type Leadership = {
   readonly node: number;
   readonly term: number;
   readonly from: number;
-  /** null: the node still leads. */
+  /** The time when the node stopped being leader, or null if it is still the leader. */
   readonly to: number | null;
 };
 
 /**
- * All leaderships in order of their terms. A leader that has restarted since does not remember its leadership, but its followers do.
+ * Returns all leaderships, ordered by term. Followers' records are used too, because a former
+ * leader that has restarted has lost its own history.
  */
 export function leaderships(recording: Recording): readonly Leadership[] {
   const byTerm = new Map<number, Leadership>();
@@ -29,7 +33,10 @@ export function leaderships(recording: Recording): readonly Leadership[] {
   return [...byTerm.values()].sort((a, b) => a.term - b.term);
 }
 
-/** A part of the time between the last message of one leader and the first committed entry of the next. */
+/**
+ * One phase of the interval between the old leader's last message and the new leader's first
+ * committed entry.
+ */
 export type ElectionPart = {
   readonly name: "silence" | "failed" | "pre-vote" | "votes" | "commit";
   readonly ms: number;
@@ -38,18 +45,21 @@ export type ElectionPart = {
 export type Election = {
   readonly winner: Leadership;
   readonly previous: Leadership | null;
-  /** The previous leader has transferred its leadership to the winner. */
+  /** True if the previous leader transferred leadership to the winner. */
   readonly isTransfer: boolean;
-  /** Nodes that voted for the winner. */
+  /** The nodes that voted for the winner. */
   readonly voters: readonly number[];
   readonly parts: readonly ElectionPart[];
   readonly startedAt: number;
   readonly totalMs: number;
-  /** Other candidates between the two leaderships, whose elections failed. */
+  /** Candidates whose elections failed between the previous leadership and this one. */
   readonly losers: readonly { readonly node: number; readonly term: number }[];
 };
 
-/** Returns null if the winner has restarted since and does not remember the election. */
+/**
+ * Breaks down the election that `winner` won. Returns null if the winner has since restarted and
+ * lost its record of the election.
+ */
 export function explainElection(
   recording: Recording,
   winner: Leadership,
@@ -115,7 +125,10 @@ function losersBetween(recording: Recording, from: number, winner: Leadership) {
   return losers;
 }
 
-/** When the leader had committed its first entry. From then on, clients get answers. */
+/**
+ * Returns the time when the leader committed its first entry, which is when clients start getting
+ * responses again.
+ */
 function firstCommitAt(recording: Recording, { node, from, to }: Leadership): number | null {
   const progress = recording.tracks.get(node)!.progress;
   const first = lastAt(progress, from)?.last ?? 0;

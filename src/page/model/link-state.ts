@@ -1,4 +1,7 @@
-/** Whether a link between two nodes works in one direction, and whether the nodes have a quorum over such links. */
+/**
+ * Determines the state of a one-way network link between two nodes, and whether the working links
+ * are enough for a quorum.
+ */
 import { diagnosisLimits } from "../../client/status/diagnosis.ts";
 import { majorityOf } from "./cluster-view.ts";
 import { lastAt } from "./recording.ts";
@@ -7,7 +10,10 @@ import { type ClusterSource, linkName } from "./source.ts";
 export type LinkState = {
   readonly text: string;
   readonly about: string;
-  /** `cut`: by a control of this page. `down`: one of the nodes does not answer. */
+  /**
+   * Health of the link. `cut` means that the user cut it from the web UI. `down` means that one of
+   * the two nodes is not responding.
+   */
   readonly state: "well" | "lossy" | "unknown" | "cut" | "silent" | "down";
 };
 
@@ -46,7 +52,10 @@ export function linkState(
   };
 }
 
-/** Whether a running voter exchanges messages with a majority. `cuts`: by `linkName`. */
+/**
+ * Returns true if some running voter can exchange messages with a majority of the voters. `cuts`
+ * contains the broken links, named by `linkName`.
+ */
 export function hasQuorum(cluster: {
   readonly voters: readonly number[];
   readonly stopped: readonly number[];

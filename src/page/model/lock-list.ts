@@ -1,4 +1,7 @@
-/** Locks, elections and semaphores, from the keys of their waiters (client/locks/lock-queue.ts). */
+/**
+ * Lists locks, elections and semaphores by reading the keys in their wait queues (see
+ * client/locks/lock-queue.ts).
+ */
 import { nextRevision } from "../../base/ids.ts";
 import { isWaiterKey } from "../../client/locks/lock-queue.ts";
 import { type KeyVersion, type LeaseId, noLease } from "../../store/operations/command.ts";
@@ -13,23 +16,29 @@ export const lockLimits = {
 } as const;
 
 export type ListedLock = {
-  /** With its kind: `lock/deploy`. */
+  /** The lock's name including its type prefix, such as `lock/deploy`. */
   readonly name: string;
-  /** The first ones, in the order of the queue. `remainingMs`: of the lease. */
+  /**
+   * The first few entries of the wait queue, in order. `remainingMs` is the time left on the
+   * entry's lease.
+   */
   readonly entries: readonly (KeyVersion & { readonly remainingMs: number | null })[];
-  /** The named key of the first entry, if it has one. */
+  /** Name of the access key that wrote the first entry, if it was written with a named key. */
   readonly author?: string | undefined;
   readonly length: number;
-  /** False if the queue is too long to be read, so that its order and its holder are unknown. `entries` is then empty. */
+  /**
+   * False if the wait queue is too long to read. In that case its order and the lock holder are
+   * unknown, and `entries` is empty.
+   */
   readonly isComplete: boolean;
 };
 
-/** `next`: `from` of the next page. */
+/** One page of locks. `next` is the `from` value for the next page, or null on the last page. */
 export type LockPage = { readonly locks: readonly ListedLock[]; readonly next: string | null };
 
 const folderOf = (key: string): string => key.slice(0, key.lastIndexOf("/") + 1);
 
-/** Returns null if the lease has ended. */
+/** Returns the time left on a lease, or null if the lease does not exist or has expired. */
 export async function remainingMsOf(read: Read, lease: LeaseId): Promise<number | null> {
   if (lease === noLease) return null;
   const reply = await read({ kind: "leases", after: lease - 1, limit: 1 });
@@ -49,7 +58,8 @@ export async function readLocks(
   });
   const waiters = items.filter(({ key }) => isWaiterKey(folderOf(key), key));
   const queues = [...Map.groupBy(waiters, ({ key }) => folderOf(key))];
-  // The waiters of `lock/a` can stand before and after those of `lock/a/b`, so a page can have only some of them.
+  // The waiter keys of `lock/a` can sort both before and after the waiter keys of `lock/a/b`, so a
+  // page may contain only part of a lock's queue.
   const isWhole = (prefix: string): boolean =>
     prefix >= range.from && prefix.startsWith(range.prefix) && !continueAfter?.startsWith(prefix);
   const locks = queues.slice(0, locksMax).map(async ([prefix, listed]): Promise<ListedLock> => {
@@ -91,7 +101,7 @@ async function authorOf(read: Read, { key, revision }: KeyVersion): Promise<stri
   return expectReply(reply, "history").items[0]?.author;
 }
 
-/** Returns null if the queue is too long. */
+/** Reads all entries in a lock's wait queue. Returns null if the queue is too long. */
 async function readQueue(
   read: Read,
   range: Pick<KeyVersion, "revision"> & { readonly prefix: string },

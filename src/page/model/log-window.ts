@@ -1,11 +1,12 @@
 /**
- * The logs of all nodes side by side: a range of log indexes with the state of each entry on each node. While entries are
- * written faster than a person can read, a column stands for several entries.
+ * Computes the side-by-side view of all node logs: a range of log indexes, and the state of each
+ * entry on each node. When entries are written faster than a person can follow, each column
+ * represents several entries.
  */
 import type { ClusterView, NodeView } from "./cluster-view.ts";
 import { lastAt, type NodeTrack, type Recording } from "./recording.ts";
 
-/** How far an entry has got on a node. */
+/** The stages that a log entry passes through on a node, in order. */
 const stages = ["missing", "memory", "disk", "committed", "applied"] as const;
 export type Stage = (typeof stages)[number];
 
@@ -13,9 +14,12 @@ export type LogColumn = { readonly from: number; readonly to: number };
 
 export type LogCell = {
   readonly stage: Stage;
-  /** null: unknown. */
+  /** The entry's term, or null if it is unknown. */
   readonly term: number | null;
-  /** Term of the entry that was removed here shortly before, because it conflicted with the leader's log. */
+  /**
+   * Term of the entry that was recently removed from this index because it conflicted with the
+   * leader's log, if any.
+   */
   readonly removedTerm: number | null;
 };
 
@@ -34,7 +38,8 @@ function stageOf(node: NodeView, index: number): Stage {
 }
 
 /**
- * The columns move by half of their number when they are full, so that an entry stays in its place until then.
+ * Returns the index ranges of the visible columns. The window scrolls by half its width each time
+ * it fills up, so entries stay in place between those jumps.
  */
 export function logColumns(
   recording: Recording,
@@ -52,7 +57,10 @@ export function logColumns(
   }));
 }
 
-/** Number of entries for each column: a power of ten, 1 unless the cluster is busy. */
+/**
+ * Returns the number of entries per column. This is a power of ten, and is 1 unless the cluster is
+ * busy.
+ */
 export function columnSize(recording: Recording, at: number): number {
   const committed = (time: number) =>
     Math.max(0, ...recording.nodes.map(({ progress }) => lastAt(progress, time)?.commit ?? 0));

@@ -1,23 +1,32 @@
-/** Finds keys by a part of their name. The nodes have no index for that, so the page reads names, in steps of a stated size. */
+/**
+ * Substring search over key names. The nodes have no index for this, so the web UI scans the names
+ * itself, in steps of bounded size.
+ */
 import { storeLimits } from "../../store/operations/command.ts";
 import { formatKey } from "../format.ts";
 import { type KeyRow, keyRow } from "./folders.ts";
 import { listPage, type Read } from "./reader.ts";
 
 export const searchLimits = {
-  /** Names in the step that typing begins, and in each one that the user asks for. */
+  /**
+   * Number of names to scan in the first step, which starts as the user types. Each further step
+   * that the user requests scans `furtherNames`.
+   */
   firstNames: 5000,
   furtherNames: 100_000,
-  /** A step also ends after this many matches, and after this many bytes for each of its names. */
+  /**
+   * A step ends early after this many matches. It also ends once it has read `bytesPerName` bytes
+   * for each name that it may scan.
+   */
   matchesMax: 50,
   bytesPerName: 200,
 } as const;
 
 export type Search = {
   readonly matches: readonly KeyRow[];
-  /** Names that were read. */
+  /** Number of names scanned so far. */
   readonly names: number;
-  /** The last of them; null: all names of the folder were read. */
+  /** The last name scanned, or null once the whole folder has been scanned. */
   readonly after: string | null;
 };
 
@@ -26,14 +35,17 @@ export const newSearch: Search = { matches: [], names: 0, after: "" };
 export type SearchQuery = {
   readonly folder: string;
   readonly text: string;
-  /** Keys with this prefix are no matches, because the page lists them anyway. */
+  /** Keys with this prefix are excluded from the matches, because the UI already lists them. */
   readonly listed: string;
 };
 
 const folded = (key: string): string =>
   (/[\x80-\xff]/.test(key) ? formatKey(key) : key).toLowerCase();
 
-/** Continues a search, and yields its state after each list. Upper and lower case are the same. */
+/**
+ * Runs one step of a case-insensitive search, resuming from `step.from`. Yields the updated state
+ * after each list request.
+ */
 export async function* searchNames(
   read: Read,
   { folder, text, listed }: SearchQuery,

@@ -1,4 +1,7 @@
-/** How the views read the store: one operation at a time, with the reply that it should have. */
+/**
+ * Helpers that the views use to read from the store and check that each reply has the expected
+ * kind.
+ */
 import { countAtOnce } from "../../connection/older-levels.ts";
 import { replyError } from "../../library/errors.ts";
 import {
@@ -9,12 +12,15 @@ import {
   type Reply,
 } from "../../store/operations/command.ts";
 
-/** Throws if no node answers, or if the caller has cancelled its work. */
+/** Performs one read operation. Throws if no node responds or the caller has canceled the read. */
 export type Read = (operation: ReadOperation) => Promise<Reply>;
 
 export type ReplyOf<Kind extends Reply["kind"]> = Extract<Reply, { readonly kind: Kind }>;
 
-/** Throws the error of the library for any other reply. */
+/**
+ * Returns `reply` if it has one of the expected kinds. Otherwise throws the corresponding library
+ * error.
+ */
 export function expectReply<Kind extends Reply["kind"]>(
   reply: Reply,
   ...kinds: readonly Kind[]
@@ -28,6 +34,9 @@ export const listPage = async (
   fields: Partial<ListOperation>,
 ): Promise<ReplyOf<"listed">> => expectReply(await read({ ...listAllKeys, ...fields }), "listed");
 
-/** The nodes count without passing the keys. Returns null at feature level 1, at which they cannot. */
+/**
+ * Counts the keys in a range, which the nodes can do without scanning them. Returns null at feature
+ * level 1, which does not support this.
+ */
 export const countKeys = (read: Read, range: Partial<KeyRange>): Promise<number | null> =>
   countAtOnce(async (operation) => expectReply(await read(operation), "counted"), range);

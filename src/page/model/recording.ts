@@ -1,6 +1,7 @@
 /**
- * Everything that the page knows about a cluster: the events of all nodes in order of time. Every view is computed from the
- * recording and a time, so the present and the past are shown by the same code.
+ * Stores everything that the web UI knows about a cluster: the events of all nodes in time order.
+ * Each view is computed from the recording and a timestamp, so the same code displays both the
+ * present and the past.
  */
 import { type Revision, revision } from "../../base/ids.ts";
 import type { FeedMessage } from "../../client/status/cluster-activity.ts";
@@ -13,17 +14,28 @@ export type ReportEvent = Extract<ActivityEvent, { kind: "report" }>;
 
 type Timed = { readonly at: number };
 
-/** Whether a node answers, from this time on. */
+/**
+ * A change in a node's reachability. From time `at` onward, the node is responding if `error` is
+ * null.
+ */
 export type Availability = Timed & { readonly error: string | null };
 
-/** An entry that the node had in its log until `removedAt`. */
+/**
+ * An entry in a node's log. `removedAt` is the time when it was truncated, or null if it was not.
+ */
 export type EntryVersion = Omit<RecentEntry, "index"> & { removedAt: number | null };
 
 const limits = {
-  /** Events of one kind and node. Above that, the older half is dropped. */
+  /**
+   * Maximum number of events of one kind per node. When this is exceeded, the older half is
+   * dropped.
+   */
   eventsMax: 60_000,
   entriesMax: 20_000,
-  /** Time between two kept messages, if the node has no new role, term or leader. */
+  /**
+   * Minimum interval between stored messages. A message that changes the node's role, term, leader
+   * or reachability is always stored.
+   */
   messageMs: 250,
   messagesMax: 4000,
 } as const;
@@ -34,11 +46,17 @@ export class NodeTrack {
   readonly progress: ProgressEvent[] = [];
   readonly reports: ReportEvent[] = [];
   readonly availability: Availability[] = [];
-  /** Some of the messages, without events and entries: status, links and durations at that time. */
+  /**
+   * A sample of the node's messages, stripped of events and entries. Each holds the node's status,
+   * links and latencies at that time.
+   */
   readonly messages: FeedMessage[] = [];
-  /** By log index, the oldest version first. */
+  /** The entries that have occupied each log index, oldest first. */
   readonly entries = new Map<number, EntryVersion[]>();
-  /** The first and the last known entry of each term in the present log. All entries between them have the same term. */
+  /**
+   * For each term in the node's current log, the first and last index known to have that term.
+   * Every entry between those two indexes has the same term.
+   */
   readonly #terms: { readonly term: number; readonly from: number; to: number }[] = [];
 
   constructor(id: number) {
@@ -47,7 +65,8 @@ export class NodeTrack {
 
   add(message: FeedMessage): void {
     const { at, activity } = message;
-    // "silent for 1000 ms"
+    // Strip the duration from errors such as "silent for 1000 ms", so that a growing duration does
+    // not count as a change.
     const error = message.error?.replace(/ for .*/, "") ?? null;
     const isChanged = this.availability.at(-1)?.error !== error;
     if (isChanged) this.availability.push({ at, error });
@@ -75,7 +94,7 @@ export class NodeTrack {
     }
   }
 
-  /** null: unknown. */
+  /** Returns the term of the entry at `index`, or null if it is unknown. */
   termOf(index: number): number | null {
     return this.#terms.findLast(({ from, to }) => from <= index && index <= to)?.term ?? null;
   }
@@ -107,7 +126,7 @@ export class NodeTrack {
   }
 }
 
-/** The last event at or before this time. Events are sorted by time. */
+/** Returns the last event at or before `time`. `events` must be sorted by time. */
 export function lastAt<Event extends Timed>(
   events: readonly Event[],
   time: number,
@@ -115,14 +134,17 @@ export function lastAt<Event extends Timed>(
   return events[countUntil(events, time) - 1];
 }
 
-/** Number of events at or before this time. */
+/** Returns the number of events at or before `time`. */
 const countUntil = (events: readonly Timed[], time: number): number =>
   countWhile(events, ({ at }) => at <= time);
 
 const countBefore = (events: readonly Timed[], time: number): number =>
   countWhile(events, ({ at }) => at < time);
 
-/** `isEarly` is true for the first events and false for the others. */
+/**
+ * Counts the leading events that satisfy `isEarly`, using binary search. `isEarly` must be false
+ * for all events after those.
+ */
 function countWhile(events: readonly Timed[], isEarly: (event: Timed) => boolean): number {
   let from = 0;
   let to = events.length;
@@ -135,7 +157,7 @@ function countWhile(events: readonly Timed[], isEarly: (event: Timed) => boolean
 }
 
 export class Recording {
-  /** By node id. */
+  /** Each node's recorded history, by node ID. */
   readonly tracks = new Map<number, NodeTrack>();
   start = Number.POSITIVE_INFINITY;
   end = Number.NEGATIVE_INFINITY;
@@ -152,7 +174,10 @@ export class Recording {
     track.add(message);
   }
 
-  /** The newest log entry that changed this key; null if it is unknown. */
+  /**
+   * Returns the index of the newest recorded log entry that changed `key`, or null if no such entry
+   * was recorded.
+   */
   lastWriteOf(key: string): number | null {
     let newest: number | null = null;
     for (const { entries } of this.tracks.values())
@@ -161,7 +186,10 @@ export class Recording {
     return newest;
   }
 
-  /** The time of the next event of any node after this time, or of the previous one before it. */
+  /**
+   * Returns the time of the closest event on any node after `time`, or before `time` if `direction`
+   * is -1.
+   */
   nextEvent(time: number, direction: 1 | -1): number | null {
     let next: number | null = null;
     for (const { states, progress, reports, availability } of this.tracks.values()) {
@@ -179,11 +207,14 @@ export class Recording {
   }
 }
 
-/** The newest message of each node at this time. */
+/** Returns each node's latest message as of `time`. */
 export const messagesAt = (recording: Recording, time: number): readonly FeedMessage[] =>
   recording.nodes.flatMap(({ messages }) => lastAt(messages, time) ?? []);
 
-/** The revision of the newest store at this time; null if it is unknown. */
+/**
+ * Returns the highest store revision that any node had reported as of `time`, or null if it is
+ * unknown.
+ */
 export function revisionAt(recording: Recording, time: number): Revision | null {
   const revisions = messagesAt(recording, time).flatMap(
     ({ activity }) => (activity === null ? null : parseNodeStatus(activity.status)?.revision) ?? [],

@@ -1,4 +1,7 @@
-/** Where the page gets a cluster from: a real one through the gateway, or the simulator. */
+/**
+ * The interface between the web UI and the cluster it displays, which is either a real cluster
+ * behind the gateway or the simulator.
+ */
 import { shellQuote } from "../../base/data-flag.ts";
 import type { ReadOperation, Reply } from "../../store/operations/command.ts";
 import type { Recording } from "./recording.ts";
@@ -8,27 +11,35 @@ export type Control =
       readonly kind: "kill" | "stop" | "restart" | "pause" | "resume" | "transfer";
       readonly node: number;
     }
-  /** Separates each group from the others, or a single one from all other nodes. */
+  /**
+   * Partitions the groups from each other. If there is only one group, it is partitioned from all
+   * other nodes.
+   */
   | { readonly kind: "partition"; readonly groups: readonly (readonly number[])[] }
-  /** Loses what `from` sends to `to`. */
+  /**
+   * `cut` drops all messages that node `from` sends to node `to`, and `join` restores that link.
+   */
   | { readonly kind: "cut" | "join"; readonly from: number; readonly to: number }
   | { readonly kind: "heal" }
   | { readonly kind: "put"; readonly key: string; readonly value: string }
   | { readonly kind: "delete"; readonly key: string };
 
-/** A link in one direction, such as `1>2`. */
+/** Returns the name of a one-way link, such as `1>2`. */
 export const linkName = (from: number, to: number): string => `${from}>${to}`;
 
-/** A write as its client saw it. */
+/** A write as observed by the client that sent it. */
 export type ClientWrite = {
   readonly key: string;
   readonly sentAt: number;
   answeredAt: number | null;
-  /** null: unknown, or not committed. */
+  /** The write's log index, or null if the index is unknown or the write was not committed. */
   index: number | null;
 };
 
-/** `node`: the one that a control has stopped or started. */
+/**
+ * Record of an action applied to the cluster from outside. `node` is the node that the action
+ * targeted, if any.
+ */
 export type Note = { readonly at: number; readonly text: string; readonly node: number | null };
 
 export const noteOf = (at: number, control: Control): Note => ({
@@ -39,42 +50,51 @@ export const noteOf = (at: number, control: Control): Note => ({
 
 export type ClusterSource = {
   readonly recording: Recording;
-  /** The present, on the clock of the recording. */
+  /** Returns the current time on the recording's clock. */
   readonly now: () => number;
-  /** Links that a control has cut, at a time. */
+  /** Returns the links that were cut by user actions as of time `at`. */
   readonly cutLinks: (at: number) => ReadonlySet<string>;
-  /** Writes of known clients, the oldest first. Empty for a real cluster. */
+  /** Writes sent by simulated clients, oldest first. Empty for a real cluster. */
   readonly writes: readonly ClientWrite[];
   readonly permissions: Permissions;
-  /** Why the recording has no news; null if it has. */
+  /** The reason why the recording is not receiving updates, or null if it is. */
   readonly problem: string | null;
-  /** What was done to the cluster from outside, the oldest first: commands, or faults of a test. */
+  /**
+   * Actions applied to the cluster from outside, oldest first. These are user commands or faults
+   * injected by a test.
+   */
   readonly notes: readonly Note[];
-  /** Whether the last read was answered without a leader. */
+  /** True if the last read was served without a leader, so its result may be stale. */
   readonly isStale?: boolean;
-  /** Returns an error message, or null. */
+  /** Performs a user action. Resolves to an error message, or to null on success. */
   readonly control: (control: Control) => Promise<string | null>;
-  /** Throws if no node can answer. */
+  /** Performs a read operation. Throws if no node can serve it. */
   readonly read: (operation: ReadOperation, signal: AbortSignal) => Promise<Reply>;
-  /** Address of the page at this time. */
+  /** Returns a link that opens the web UI at time `at`. */
   readonly linkTo: (at: number) => string;
-  /** Only for a simulation: lets this much time pass, or less if that takes too long. */
+  /**
+   * Advances simulated time by `ms`, or by less if simulating that much would take too long.
+   * Undefined for a real cluster.
+   */
   readonly simulate?: (ms: number) => void;
-  /** Only for a simulation: lets time pass until a node records an event. */
+  /** Advances simulated time until a node records an event. Undefined for a real cluster. */
   readonly simulateNextEvent?: () => void;
 };
 
-/** Which controls the page shows. */
+/** The user's permissions, which determine the controls that the web UI shows. */
 export type Permissions = {
-  /** Changes keys. */
+  /** Whether the user may modify keys. */
   readonly writes: boolean;
-  /** Makes another node the leader. */
+  /** Whether the user may perform operator actions, such as transferring leadership. */
   readonly members: boolean;
-  /** Kills, pauses and separates nodes. */
+  /** Whether the user may kill, pause and partition nodes. */
   readonly processes: boolean;
 };
 
-/** The cut links after a control. A single group is separated from all other nodes, as on the command line. */
+/**
+ * Returns the set of cut links after `control` is applied. As in the CLI, a partition with a single
+ * group separates that group from all other nodes.
+ */
 export function cutsAfter(
   control: Control,
   { cuts, nodes }: { readonly cuts: ReadonlySet<string>; readonly nodes: readonly number[] },
@@ -102,7 +122,7 @@ export function cutsAfter(
   }
 }
 
-/** The command line that does the same as a control. */
+/** Returns the CLI command that is equivalent to `control`. */
 export function commandFor(control: Control): string {
   switch (control.kind) {
     case "partition":

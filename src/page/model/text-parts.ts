@@ -1,15 +1,18 @@
-/** Divides a long text into parts that a browser lays out at once. */
+/** Splits a long text into parts that are small enough for a browser to lay out quickly. */
 
-/** The characters from `from` up to `to`, without that one. */
+/** A range of characters, from `from` (inclusive) to `to` (exclusive). */
 export type Part = { readonly from: number; readonly to: number };
 
 export const partLimits = { characters: 50_000, lines: 2000 } as const;
 
-/** Not between the halves of a surrogate pair. */
+/** Moves `at` back by one if it would split a UTF-16 surrogate pair. */
 const toBoundary = (text: string, at: number): number =>
   /[\udc00-\udfff]/.test(text.charAt(at)) ? at - 1 : at;
 
-/** It ends after a line, unless that is longer than a part. */
+/**
+ * Returns the part that starts at `from`. The part ends at a line break, unless a very long line
+ * forces a split in the middle of the line.
+ */
 export function partFrom(text: string, from: number): Part {
   const limit = Math.min(text.length, from + partLimits.characters);
   const window = text.slice(from, limit);
@@ -27,7 +30,9 @@ export function partFrom(text: string, from: number): Part {
 
 const contextCharacters = 200;
 
-/** A part that begins shortly before this position. A short text is one part. */
+/**
+ * Returns a part that starts shortly before offset `at`. A short text is returned as a single part.
+ */
 export function partAround(text: string, at: number): Part {
   const first = partFrom(text, 0);
   if (at < first.to / 2 || first.to === text.length) return first;
@@ -36,7 +41,7 @@ export function partAround(text: string, at: number): Part {
   return partFrom(text, lineEnd < 0 ? toBoundary(text, start) : start + lineEnd + 1);
 }
 
-/** Counts from 1. */
+/** Returns the 1-based number of the line that contains `position`. */
 export function lineAt(text: string, position: number): number {
   let line = 1;
   for (let at = text.indexOf("\n"); at >= 0 && at < position; at = text.indexOf("\n", at + 1))

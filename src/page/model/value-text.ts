@@ -1,8 +1,14 @@
-/** Keys and values as text, without loss: what is shown can be told from any other bytes, and an editor changes only what was typed. */
+/**
+ * Lossless conversion of keys and values to text. Different bytes are always displayed differently,
+ * and editing a value changes only the bytes that the user edited.
+ */
 import { replaceInvisible } from "../../base/printable.ts";
 import { formatKey } from "../format.ts";
 
-/** `isEscape`: the text stands for a byte or a character that cannot be shown. */
+/**
+ * A run of text to display. If `isEscape` is true, the text is an escape sequence for an
+ * unprintable byte or character.
+ */
 export type Piece = { readonly text: string; readonly isEscape: boolean };
 
 const hexOf = (code: number, digits = 2): string => code.toString(16).padStart(digits, "0");
@@ -11,9 +17,12 @@ const escapeOf = (code: number): string =>
   ({ 9: "\\t", 10: "\\n", 13: "\\r" })[code] ??
   (code < 0x80 ? `\\x${hexOf(code)}` : `\\u{${hexOf(code)}}`);
 
-/** With `hasLines`, line feeds and tabs stay. */
+/**
+ * Splits text into printable runs and escapes for invisible characters. If `hasLines` is true, line
+ * feeds and tabs are not escaped.
+ */
 export function textPieces(text: string, hasLines = false): readonly Piece[] {
-  // The separator is invisible itself, so the text has no other one.
+  // NUL is safe to use as a separator, because any NUL in the text is itself replaced by an escape.
   const marked = replaceInvisible(text, (found) =>
     hasLines && "\n\t".includes(found) ? found : `\0${escapeOf(found.codePointAt(0)!)}\0`,
   );
@@ -23,7 +32,10 @@ export function textPieces(text: string, hasLines = false): readonly Piece[] {
     .filter((piece) => piece.text !== "");
 }
 
-/** Well-formed UTF-8 (table 3-7 of the Unicode standard), or one other byte. */
+/**
+ * Matches either a run of well-formed UTF-8 (table 3-7 of the Unicode standard) or a single invalid
+ * byte.
+ */
 const utf8 =
   /((?:[^\x80-\xff]|[\xc2-\xdf][\x80-\xbf]|(?:\xe0[\xa0-\xbf]|[\xe1-\xec\xee\xef][\x80-\xbf]|\xed[\x80-\x9f]|(?:\xf0[\x90-\xbf]|[\xf1-\xf3][\x80-\xbf]|\xf4[\x80-\x8f])[\x80-\xbf])[\x80-\xbf]){1,4096})|./gs;
 
@@ -34,14 +46,18 @@ export const keyPieces = (key: string): readonly Piece[] =>
       : textPieces(formatKey(valid)),
   );
 
-/** At most this many bytes of a key, without half a character. */
+/** Returns up to `bytesMax` leading bytes of a key, without splitting a UTF-8 character. */
 export function startOfKey(key: string, bytesMax: number): string {
   let end = bytesMax;
   while (end > bytesMax - 3 && /[\x80-\xbf]/.test(key.charAt(end))) end -= 1;
   return key.slice(0, end);
 }
 
-/** Returns null for binary data: bytes that are not UTF-8, or control characters other than those of lines, tabs and colours. */
+/**
+ * Decodes bytes as text, or returns null if they look binary. Data is binary if it is not valid
+ * UTF-8, or contains control characters other than line breaks, tabs and ESC (used for terminal
+ * colors).
+ */
 export function textOf(bytes: Uint8Array, { isCut = false } = {}): string | null {
   try {
     const decoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
@@ -52,9 +68,10 @@ export function textOf(bytes: Uint8Array, { isCut = false } = {}): string | null
   }
 }
 
-// JSON. The tokens are kept as they are, because `JSON.parse` rounds large numbers and drops repeated names.
+// JSON is reformatted token by token, because a round trip through `JSON.parse` would round large
+// numbers and drop duplicate property names.
 
-/** Returns why the text is not JSON, or null. */
+/** Returns the syntax error message if `text` is not valid JSON, or null if it is. */
 export function jsonError(text: string): string | null {
   try {
     JSON.parse(text);
@@ -64,7 +81,10 @@ export function jsonError(text: string): string | null {
   }
 }
 
-/** Only objects and arrays count. */
+/**
+ * Returns true if `text` is a JSON object or array. Bare strings, numbers and literals do not
+ * count.
+ */
 export const isJson = (text: string): boolean => /^\s*[{[]/.test(text) && jsonError(text) === null;
 
 export const jsonToken = /"[^"\\]*(?:\\.[^"\\]*)*"|[{}[\],:]|[^\s{}[\],:"]+/g;
@@ -93,13 +113,13 @@ export function indentJson(text: string): string {
 
 export const bytesPerLine = 16;
 
-/** Lines of pairs of digits. */
+/** Formats bytes as space-separated hex pairs, `bytesPerLine` to a line. */
 export const formatHex = (bytes: Uint8Array): string =>
   Array.from(bytes, (byte, at) => `${at % bytesPerLine === 0 ? "\n" : " "}${hexOf(byte)}`)
     .join("")
     .slice(1);
 
-/** As `hexdump -C` prints it. */
+/** Formats bytes in the style of `hexdump -C`. */
 export function formatDump(bytes: Uint8Array): string {
   return Array.from({ length: Math.ceil(bytes.length / bytesPerLine) }, (_, line) => {
     const part = bytes.subarray(line * bytesPerLine, (line + 1) * bytesPerLine);
@@ -111,8 +131,9 @@ export function formatDump(bytes: Uint8Array): string {
 // Editing.
 
 /**
- * How the text of an editor becomes bytes. A browser's editor has only line feeds, so "crlf" puts the carriage returns back.
- * "compact-json" is edited with indentation and stored without it.
+ * Determines how the editor's text is converted back to bytes. Browser text areas normalize line
+ * endings to LF, so "crlf" restores the carriage returns. A "compact-json" value is indented for
+ * editing and stored without the indentation.
  */
 export type Notation = "text" | "crlf" | "compact-json" | "hex";
 
@@ -128,7 +149,10 @@ export function toEditable(bytes: Uint8Array): Editable {
   return { text: text.replaceAll("\r\n", "\n"), notation: "crlf" };
 }
 
-/** Returns null if the notation is "hex" and the text is not pairs of digits. */
+/**
+ * Converts the editor's text to bytes. Returns null if the notation is "hex" and the text is not
+ * made of pairs of hex digits.
+ */
 export function fromEditable({ text, notation }: Editable): Uint8Array | null {
   const encode = (stored: string): Uint8Array => new TextEncoder().encode(stored);
   if (notation === "crlf") return encode(text.replaceAll("\n", "\r\n"));
