@@ -1,6 +1,7 @@
 /**
- * Why a request has failed: the one classification of results, and the one table of errors. The library, the command
- * line and the gateways turn a `Failure` into an error of their own kind.
+ * Classifies failed requests. This is the only place that maps a result to an error, and it holds
+ * the single table of error codes. The library, the CLI and the gateways each convert a `Failure`
+ * into their own error type.
  */
 
 import { formatAddress } from "../base/address.ts";
@@ -37,17 +38,20 @@ import {
 } from "./request.ts";
 
 type ErrorRow = {
-  /** `BoatError.code`. */
+  /** The code that the library reports in `BoatError.code`. */
   readonly library: string;
   readonly commandLine: string;
   readonly exitCode: ExitCode;
-  /** What the user can do, in words that fit every front end. */
+  /** A suggestion for the user, worded so that it suits every front end. */
   readonly advice?: string;
 };
 
 const { negative, notApplied, outcomeUnknown } = exitCodes;
 
-/** The error codes of library and command line. Programs compare them, so no code may change. A code that is not listed is the same in both. */
+/**
+ * The error codes used by the library and the CLI. Applications compare against these codes, so
+ * they must never change. A code that is not listed here is the same in both.
+ */
 export const errorTable = {
   unreachable: {
     library: "unreachable",
@@ -129,15 +133,15 @@ export const errorTable = {
 } as const satisfies Record<string, ErrorRow>;
 
 export type Failure = ErrorRow & {
-  /** What was observed, with the value of the limit if there is one. */
+  /** A description of what went wrong, including the value of the limit if one was exceeded. */
   readonly reason: string;
 };
 
-/** The failure of a request that the store has not replied to. */
+/** The failure of a request that received no reply from the store. */
 export type RequestFailure = Failure & {
   readonly kind: Rejection["kind"] | UnansweredKind | "not-permitted" | "no-quorum";
   readonly applied: "no" | "unknown";
-  /** Whether the client has stopped waiting. Otherwise the request was refused. */
+  /** True if the client gave up waiting, false if the request was rejected. */
   readonly isTimeout: boolean;
 };
 
@@ -147,7 +151,10 @@ export type FailedResult =
   | Pick<Extract<RequestResult, { kind: "rejected" }>, "kind" | "reason" | "nodes">
   | Extract<RequestResult, { kind: "unknown" }>;
 
-/** `operation` adds its size to the reason, if that exceeds a limit. */
+/**
+ * Converts a rejected or unknown result into a `RequestFailure`. If `operation` is given and
+ * exceeds a size limit, the reason includes its actual size.
+ */
 export function classifyResult(result: FailedResult, operation?: Operation): RequestFailure {
   if (result.kind === "unknown") return classifyUnknown(result);
   const { reason, nodes } = result;
@@ -256,11 +263,17 @@ const explainBlocked = (ms: number): string =>
 
 const hasAnswered = ({ reachability }: NodeReport): boolean => reachability.kind === "answered";
 
-/** Whether the client has seen a node fail. If not, the timeout was too short to detect a failure. */
+/**
+ * Returns whether the client has seen any node fail. If it has not, the timeout was too short to
+ * detect a failure.
+ */
 export const hasFailedNode = (nodes: readonly NodeReport[]): boolean =>
   nodes.some(({ reachability: { kind } }) => kind !== "answered" && kind !== "not-asked");
 
-/** Responses from before the request do not count. */
+/**
+ * Explains why no node responded to a request. Responses that arrived before the request was made
+ * are left out.
+ */
 function explainSilence(nodes: readonly NodeReport[]): string {
   if (!hasFailedNode(nodes)) {
     const addresses = nodes
@@ -322,7 +335,7 @@ function explainLostReply(
     : `the cluster no longer has the reply to request ${id}: the client has received it, or newer replies needed the space`;
 }
 
-/** The failure of an operation that every node would reject. */
+/** Returns the failure for an invalid operation, which every node would reject. */
 export function explainInvalid(problem: InvalidOperationReason, operation?: Operation): Failure {
   const limit = invalidOperationReasons[problem];
   const size = operation === undefined ? null : actualSize(problem, operation);
@@ -338,10 +351,13 @@ function actualSize(problem: InvalidOperationReason, operation: Operation): numb
   return Math.max(operation.expected.length, operation.value.length);
 }
 
-/** The client of an embedded node adds its folder to a refusal, for the commands in the advice. */
+/**
+ * A reply that may carry a data folder. The client of an embedded node adds its folder to error
+ * replies, so that the commands suggested in the advice can refer to it.
+ */
 export type LocatedReply = Reply & { readonly folder?: string };
 
-/** The failure of a request to which the store has given this reply, and not the one that was expected. */
+/** Converts an unexpected or unsuccessful reply from the store into a `Failure`. */
 export function classifyReply(reply: LocatedReply, operation?: Operation): Failure {
   const fullGroup = explainFullGroup(reply, operation);
   if (fullGroup !== null) return { ...errorTable["group-full"], reason: fullGroup };
@@ -355,7 +371,10 @@ export function classifyReply(reply: LocatedReply, operation?: Operation): Failu
   return { ...row, ...(advice && { advice }), reason: explainReply(reply, operation) };
 }
 
-/** The store refuses a job of a full group as "out-of-range", which earlier releases can decode too. */
+/**
+ * Returns an explanation if the reply means that a job's group is full, and null otherwise. The
+ * store reports a full group as "out-of-range" so that earlier releases can decode the reply.
+ */
 function explainFullGroup(reply: Reply, operation: Operation | undefined): string | null {
   if (reply.kind !== "txn-refused" || reply.reason !== "out-of-range") return null;
   const step = operation?.kind === "txn" ? operation.success[reply.operationIndex] : operation;
@@ -365,7 +384,7 @@ function explainFullGroup(reply: Reply, operation: Operation | undefined): strin
   return `the group ${quote(parseGroup(step.group))} of the queue ${quote(queueNameOf(step.prefix) ?? "")} has reached the limit \`waitingPerGroup\``;
 }
 
-/** By the limit that a write has reached. */
+/** Advice for a "store-full" reply, keyed by the resource whose limit was reached. */
 const quotaAdvice: Readonly<Record<string, string>> = {
   memory:
     "delete keys, or give that node more (`memoryBytes`, if it is embedded); `rusty-boat cluster doctor` names it",

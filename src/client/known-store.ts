@@ -1,8 +1,10 @@
 /**
- * Which store a client talks to. Another one can take over the addresses: after a new installation, a restore or a recovery.
+ * Tracks which store a client is talking to. A different store can take over the same addresses
+ * after a new installation, a restore or a recovery.
  *
- * Each batch of responses, and each status, says which store the node has. A node can lag, so only a reply that needs a quorum makes
- * the client change to another store. Below feature level 3, stores have no id. Then the data folders of the nodes stand for it.
+ * Every batch of responses and every status identifies the node's store. Because a node can lag,
+ * the client only switches to another store on a reply that required a quorum. Below feature level
+ * 3, stores have no ID, so the nodes' data folders identify the store instead.
  */
 import { addMs, type Millis, noRevision, noStore, type StoreId } from "../base/ids.ts";
 import type { Endpoint } from "../protocol/datagram.ts";
@@ -12,11 +14,16 @@ import { jumpedRevisionMin } from "../store/operations/jump.ts";
 import { operandsOf } from "../store/operations/validation.ts";
 import { clientTiming } from "./timing.ts";
 
-/** One object for as long as the client talks to the same store. `id` changes once, if an upgrade gives the store an id. */
+/**
+ * A store that the client has talked to. The same object is used for as long as the store stays the
+ * same. `id` can change once, when an upgrade assigns an ID to a store that had none.
+ */
 export type KnownStore = {
   id: StoreId;
   isReplaced: boolean;
-  /** Whether the store already came from a restore or a recovery when the client first saw it. */
+  /**
+   * Whether the store was already the result of a restore or recovery when the client first saw it.
+   */
   readonly isRestored: boolean;
 };
 
@@ -26,40 +33,52 @@ const knownStoreOf = ({ id, unnamedUntil }: StoreTag): KnownStore => ({
   isRestored: id !== noStore && unnamedUntil === noRevision,
 });
 
-/** Keeps requests and watches in the store that has sent the first reply. Start with `{}`. */
+/**
+ * Ties a set of requests and watches to the store that sent the first reply. Create one as `{}`.
+ */
 export type StorePin = { store?: KnownStore | undefined };
 
-/** What the client knows about the store of one node. */
+/** The client's view of which store a particular node has. */
 export type NodeStore = {
   readonly incarnation: number;
-  /** null until the node reports its store. */
+  /** Identifies the node's store. Null until the node reports it. */
   tag: StoreTag | null;
-  /** The store has no id, the node has a new data folder, and no node with an unchanged folder has responded since. */
+  /**
+   * True if it is unclear whether this node has the same store as before: the store has no ID, the
+   * node has a new data folder, and no node with an unchanged folder has responded since.
+   */
   isInDoubt: boolean;
 };
 
 export class StoreTracker {
   current: KnownStore | null = null;
   readonly #byNode = new Map<number, NodeStore>();
-  /** The highest revision that the current store has shown. */
+  /** The highest revision seen from the current store. */
   #revision = 0;
-  /** From this revision on, the store's fencing tokens are above the tokens of the earlier stores. */
+  /**
+   * The revision that the current store must reach before its fencing tokens exceed those of the
+   * earlier stores.
+   */
   #revisionMin = 0;
   #doubtSince: Millis | null = null;
 
   readonly #nodeCount: () => number;
 
-  /** `nodeCount`: the nodes that the client knows of. */
+  /** `nodeCount` returns the number of nodes that the client knows about. */
   constructor(nodeCount: () => number) {
     this.#nodeCount = nodeCount;
   }
 
-  /** A node of the client's cluster has sent a datagram. */
+  /**
+   * Records a datagram from a node in the client's cluster, and returns what is known about that
+   * node's store.
+   */
   onDatagram({ node, incarnation }: Endpoint, tag: StoreTag | null, now: Millis): NodeStore {
     let known = this.#byNode.get(node);
     if (known?.incarnation !== incarnation) {
       const isUnnamed = this.current?.id === noStore;
-      // A member that was replaced has a new data folder, too. Only a second node that was heard before can tell the difference.
+      // A new data folder can mean either a new installation or just a replaced member. The client
+      // can only tell them apart if it has previously heard from a second node.
       const isTelling = known !== undefined && (this.#byNode.size > 1 || this.#nodeCount() === 1);
       const isInDoubt = isUnnamed && (isTelling || this.#doubtSince !== null);
       if (isInDoubt) this.#doubtSince ??= now;
@@ -70,12 +89,19 @@ export class StoreTracker {
     return known;
   }
 
-  /** Whether a new installation would pass for a replaced member. It gives out the same session ids, so a write could get a foreign reply. */
+  /**
+   * Whether the client must hear from a second node before it can tell a new installation from a
+   * replaced member. A new installation hands out the same session IDs, so a write could otherwise
+   * receive another client's reply.
+   */
   get needsSecondNode(): boolean {
     return this.current?.id === noStore && this.#byNode.size === 1;
   }
 
-  /** Whether the node has the current store. The first store that any node reports becomes current. */
+  /**
+   * Returns whether the node has the current store. The first store reported by any node becomes
+   * the current one.
+   */
   isCurrent({ tag, isInDoubt }: NodeStore): boolean {
     if (tag === null || isInDoubt) return false;
     this.current ??= knownStoreOf(tag);
@@ -83,17 +109,24 @@ export class StoreTracker {
     return this.current.id === tag.id;
   }
 
-  /** The current store has this revision. */
+  /** Records that the current store has reached `revision`. */
   onRevision(revision: number): void {
     if (revision > this.#revision) this.#revision = revision;
   }
 
-  /** Whether a fencing token of the current store can be lower than one of an earlier store. */
+  /**
+   * Whether the current store could issue a fencing token lower than one issued by an earlier
+   * store.
+   */
   get isBehindEarlierStores(): boolean {
     return this.#revision < this.#revisionMin;
   }
 
-  /** For a node that has a quorum, and for which `isCurrent` is false. Until this is true, it may be a member that was replaced. */
+  /**
+   * Returns whether the node should be treated as having a different store. Until then, it may just
+   * be a replaced member. Call this only for a node that has a quorum and for which `isCurrent` is
+   * false.
+   */
   isOtherStore({ tag, isInDoubt }: NodeStore, now: Millis): boolean {
     if (!isInDoubt || this.#doubtSince === null) return true;
     if (tag !== null && tag.id !== noStore && tag.unnamedUntil < this.#revision) return true;
@@ -101,11 +134,15 @@ export class StoreTracker {
     return areAllNew || now >= addMs(this.#doubtSince, clientTiming.replacedMs);
   }
 
-  /** `by`: a node that has the new store. null: it belongs to another cluster. */
+  /**
+   * Marks the current store as replaced. `by` is a node that has the new store, or null if the new
+   * store belongs to another cluster.
+   */
   replace(by: NodeStore | null): void {
     if (this.current !== null) this.current.isReplaced = true;
-    // Other clients can have seen higher revisions, and only a jump is above these too. But a
-    // store without an id may merely have had all its members replaced.
+    // Other clients may have seen higher revisions than we have, and only a revision jump is
+    // certain to exceed those. A store without an ID is exempt, because it may simply have had all
+    // its members replaced.
     const needsJump = this.#revision > 1 && this.current?.id !== noStore;
     const jumped = needsJump ? jumpedRevisionMin : 0;
     this.#revisionMin = Math.max(this.#revisionMin, this.#revision, jumped);
@@ -121,7 +158,10 @@ export class StoreTracker {
   }
 }
 
-/** Whether the operation contains a revision or the id of a lease, which mean something else in another store. */
+/**
+ * Returns whether the operation contains a revision or a lease ID, which would mean something else
+ * in a different store.
+ */
 export function refersToStore(operation: Operation): boolean {
   if (operation.kind === "txn")
     return (
@@ -147,7 +187,10 @@ const comparesNumbers = (compare: Compare): boolean =>
 export const unrelatedStoreAdvice =
   "if the cluster was lost, restore it with `rusty-boat cluster restore TARGET --overwrite`; if the new store is intended, as after `cluster up --fresh`, restart this program";
 
-/** The warning for a program whose store was replaced. `by` is null until a node has named it. */
+/**
+ * Returns the warning shown to an application whose store was replaced. `by` is the new store, or
+ * null if no node has identified it yet.
+ */
 export function explainNewStore(by: KnownStore | null): string {
   if (by?.isRestored === true)
     return "the nodes have another store now, after a restore or a recovery; this program continues with it, and recent writes can be missing";

@@ -1,6 +1,7 @@
 /**
- * Tells the holder of a lock when another writer deletes or replaces its queue entry. The next waiter then holds the lock at once.
- * Renewals would show that late, and not at all if the new version of the key has the same lease.
+ * Notifies a lock holder when another writer deletes or replaces its queue entry, which hands the
+ * lock to the next waiter immediately. Lease renewals would only reveal this later, or never if the
+ * new version of the key has the same lease.
  */
 import { addMs, nextRevision, type Revision } from "../../base/ids.ts";
 import { listAllKeys } from "../../store/operations/command.ts";
@@ -10,17 +11,23 @@ import type { ClusterAccess } from "./queue-follower.ts";
 export type HeldEntry = {
   readonly key: string;
   readonly token: number;
-  /** A revision at which the key still had the token as its revision. */
+  /**
+   * A revision at which the entry was known to be intact, that is, the key's revision still equaled
+   * the token.
+   */
   readonly seenAt: Revision;
 };
 
-/** Returns a function that ends the watch. `onGone` is called at most once, and not after that function. */
+/**
+ * Watches a lock holder's queue entry, and calls `onGone` at most once if it is deleted or
+ * replaced. Returns a function that stops watching, after which `onGone` is never called.
+ */
 export function watchEntry(
   { clock, submit, watch }: ClusterAccess,
   { key, token, seenAt }: HeldEntry,
   onGone: () => void,
 ): () => void {
-  /** Cancels the timer, the watch or the read; there is one at a time. */
+  /** Cancels the current timer, watch or read. Only one of them is active at a time. */
   let cancel = (): void => {};
   const after = (ms: number, call: () => void): void => {
     cancel = clock.scheduleAt(addMs(clock.now(), ms), call);

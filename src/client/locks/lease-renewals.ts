@@ -1,9 +1,15 @@
-/** Sends renewals of leases. Those that wait together share a request and a log entry, if the cluster can do that. */
+/**
+ * Sends lease renewals. Renewals that are waiting at the same time are batched into one request and
+ * one log entry, if the cluster supports it.
+ */
 import { type Millis, millis } from "../../base/ids.ts";
 import { type LeaseId, type Operation, storeLimits } from "../../store/operations/command.ts";
 import { denialIn, type Request, type RequestResult } from "../request.ts";
 
-/** The TTL of the renewed lease. `unknown-lease`: the lease has expired or was revoked. */
+/**
+ * The result of a renewal: the lease's TTL in milliseconds, "unknown-lease" if it has expired or
+ * was revoked, or the failed request.
+ */
 export type RenewalResult = number | "unknown-lease" | { readonly failure: RequestResult };
 
 type Renewal = {
@@ -21,7 +27,10 @@ export type RenewalHost = {
 
 export class LeaseRenewals {
   readonly #host: RenewalHost;
-  /** A request costs the nodes far more than one more lease in it. Above this number, renewals wait for a response. */
+  /**
+   * Maximum number of requests in flight. Further renewals wait for a response and are then
+   * batched, because an extra request costs the nodes far more than an extra lease in a request.
+   */
   readonly #inFlightMax: number;
   readonly #waiting: Renewal[] = [];
   #inFlight = 0;
@@ -31,7 +40,7 @@ export class LeaseRenewals {
     this.#inFlightMax = inFlightMax;
   }
 
-  /** Call `flush` afterwards. */
+  /** Queues a renewal. Call `flush` afterward to send it. */
   add(renewal: Renewal): void {
     this.#waiting.push(renewal);
   }
@@ -48,14 +57,16 @@ export class LeaseRenewals {
     const operation: Operation = isShared
       ? { kind: "leases-keep-alive", leases }
       : { kind: "lease-keep-alive", lease: leases[0]! };
-    // The latest deadline: a lease that is too short for a slow cluster must not make the others fail.
+    // Use the latest deadline, so that one lease that is too short for a slow cluster does not make
+    // the other renewals fail.
     const deadline = millis(Math.max(...batch.map((renewal) => renewal.deadline)));
     this.#inFlight += 1;
     this.#host.submit(
       { operation, consistency: "linearizable", retryOf: null, deadline },
       (result) => {
         this.#inFlight -= 1;
-        // One lease that the caller may not renew denies the whole request.
+        // The whole request is denied if it contains even one lease that the caller may not renew.
+        // Split the batch to isolate that lease.
         if (isShared && denialIn(result)?.kind === "lease") this.#sendHalves(batch);
         else if (isShared && result.kind === "rejected" && !this.#host.canShareRenewals())
           this.#send(batch);
@@ -80,7 +91,7 @@ export class LeaseRenewals {
   }
 }
 
-/** Leaves out the unknown leases. */
+/** Maps each lease to its renewal result. Leases that the cluster does not know are omitted. */
 function resultsOf(
   leases: readonly LeaseId[],
   result: RequestResult,

@@ -1,12 +1,13 @@
 /**
- * When one lease must be renewed, and how long its holder may rely on it. lease-scheduler.ts sends the
- * requests.
+ * Computes when a lease must be renewed and how long its holder may rely on it. The requests are
+ * sent by lease-scheduler.ts.
  *
- * The cluster counts the TTL from the log entry that granted or renewed the lease. That entry is
- * never older than the request. So the lease lives at least its TTL from the time when the request
- * was sent, on a clock as fast as the leader's. The holder relies on it for two thirds of the TTL
- * and must have stopped its work at five sixths. The rest covers clock drift and the time to stop a
- * process (P30).
+ * The cluster counts the TTL from the log entry that granted or renewed the lease, and that entry
+ * is never older than the request. The lease therefore lasts at least one TTL from the time the
+ * request was sent, provided that our clock runs as fast as the leader's.
+ *
+ * The holder relies on the lease for two thirds of the TTL, and must have stopped its work by five
+ * sixths. The remainder allows for clock drift and for the time it takes to stop a process (P30).
  */
 import { assert } from "../../base/assert.ts";
 import { addMs, type Millis, millis, noDeadline } from "../../base/ids.ts";
@@ -14,17 +15,23 @@ import type { LeaseId } from "../../store/operations/command.ts";
 import { denialIn, type RequestResult } from "../request.ts";
 import type { RenewalResult } from "./lease-renewals.ts";
 
-/** Fractions of the TTL, counted from when the last successful renewal request was sent. */
+/**
+ * The timing of a lease, as fractions of its TTL. Times are counted from when the last successful
+ * renewal request was sent.
+ */
 export const leaseFractions = {
-  /** From this time on, the lease is renewed together with others. */
+  /**
+   * From this point on, the lease is renewed early if another lease is due, so that they share a
+   * request.
+   */
   renewEarly: 1 / 6,
-  /** The lease is renewed at this time. */
+  /** The point at which the lease is due for renewal. */
   renew: 1 / 3,
-  /** The holder relies on the lease until this time. */
+  /** The holder may rely on the lease up to this point. */
   valid: 2 / 3,
-  /** All work under the lease has stopped by this time. */
+  /** All work that depends on the lease must have stopped by this point. */
   stop: 5 / 6,
-  /** Pause before a failed renewal is retried. */
+  /** The delay before a failed renewal is retried. */
   retry: 1 / 24,
 } as const;
 
@@ -35,7 +42,11 @@ assert(
 assert(leaseFractions.valid < leaseFractions.stop, "there is time to stop the work under a lease");
 assert(leaseFractions.stop < 1, "the work under a lease stops before the lease can expire");
 
-/** After the key file has changed, only the session is foreign, and the next request has another one. */
+/**
+ * Returns whether a renewal failed for good, because permission was denied. A "session" denial is
+ * not final: it only means that the key file has changed, and the next request will use a new
+ * session.
+ */
 const isFinal = (failure: RequestResult): boolean =>
   (denialIn(failure)?.kind ?? "session") !== "session";
 
@@ -56,35 +67,41 @@ export class LeaseRenewer {
   }
 
   /**
-   * Until this time the lease exists, so no other client can hold what it protects. After it the
-   * lease may or may not exist, but it can still be renewed.
+   * The time until which the lease is guaranteed to exist, so that no other client can hold what it
+   * protects. After that the lease may or may not exist, but a renewal can still succeed.
    */
   get validUntil(): Millis {
     return this.#atFraction(leaseFractions.valid);
   }
 
-  /** All work under the lease must have stopped by this time. */
+  /** The time by which all work that depends on the lease must have stopped. */
   get stopBy(): Millis {
     return this.#atFraction(leaseFractions.stop);
   }
 
-  /** Whether the cluster has reported that the lease does not exist, or that this key may not renew it. */
+  /**
+   * Whether the lease is lost for good, for example because the cluster reported that it does not
+   * exist or that our credential may not renew it.
+   */
   get isLost(): boolean {
     return this.#isLost;
   }
 
-  /** The last request, if it failed. */
+  /** The result of the last renewal request if it failed, otherwise null. */
   get lastFailure(): RequestResult | null {
     return this.#lastFailure;
   }
 
-  /** When the next request is due. */
+  /** When the next renewal is due. `noDeadline` if a request is in flight or the lease is lost. */
   get renewAt(): Millis {
     if (this.#isLost || this.#requestedAt !== null) return noDeadline;
     return millis(Math.max(this.#atFraction(leaseFractions.renew), this.#retryAt));
   }
 
-  /** Whether the lease is due, or near enough to be renewed together with one that is. */
+  /**
+   * Returns whether the lease is due for renewal, or close enough to be renewed along with another
+   * lease that is due.
+   */
   canRenew(now: Millis): boolean {
     return this.renewAt !== noDeadline && now >= this.#atFraction(leaseFractions.renewEarly);
   }

@@ -1,6 +1,6 @@
 /**
- * Renews all leases of one client. When one lease is due, those that are more than halfway there are renewed with it, so
- * leases of the same TTL fall in step.
+ * Renews all of a client's leases. When one lease is due, every lease that is more than halfway to
+ * being due is renewed with it, so leases with the same TTL end up on the same schedule.
  */
 
 import type { Clock } from "../../base/clock.ts";
@@ -18,7 +18,8 @@ export class LeaseScheduler {
   constructor(host: RenewalHost & { readonly clock: Clock }) {
     this.#clock = host.clock;
     this.#renewals = new LeaseRenewals(host);
-    // A recovered store still has these leases, but can have lost what their holders rely on.
+    // Treat every lease as lost when the store is replaced. A recovered store still has these
+    // leases, but may have lost writes that their holders rely on.
     host.onStoreReplaced?.(() => {
       for (const [renewer, onResult] of [...this.#listeners]) {
         renewer.lose();
@@ -27,7 +28,7 @@ export class LeaseScheduler {
     });
   }
 
-  /** Renews the lease until `remove`. Calls `onResult` after each attempt. */
+  /** Keeps renewing a lease until `remove` is called. Calls `onResult` after each attempt. */
   add(renewer: LeaseRenewer, onResult: () => void): void {
     this.#listeners.set(renewer, onResult);
     this.#wakeAt(renewer.renewAt);

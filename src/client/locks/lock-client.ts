@@ -1,9 +1,11 @@
 /**
- * One entry in the queue of a lock or an election: enters the queue, acquires the lock and releases it.
- * Deterministic and without I/O: drainRequests() returns the requests to send, onResult() takes their
- * results, `wakeAt` tells when to call drainRequests() again.
+ * Manages one entry in the queue of a lock or an election: joins the queue, acquires the lock and
+ * releases it.
  *
- * All entries of a client share the renewal of their leases and the watching of their queues.
+ * It is deterministic and performs no I/O. drainRequests() returns the requests to send, onResult()
+ * accepts their results, and `wakeAt` says when to call drainRequests() again.
+ *
+ * All of a client's entries share the services that renew their leases and watch their queues.
  */
 import { assert, unreachable } from "../../base/assert.ts";
 import { addMs, type Millis, noDeadline } from "../../base/ids.ts";
@@ -21,7 +23,7 @@ import { LeaseScheduler } from "./lease-scheduler.ts";
 import { enqueueOperation, lockTiming, waiterKey } from "./lock-queue.ts";
 import { type ClusterAccess, QueueFollowers, type QueuePosition } from "./queue-follower.ts";
 
-/** What the locks and leases of one client share. */
+/** The services shared by all of a client's locks and leases. */
 export type LockServices = {
   readonly access: ClusterAccess;
   readonly leases: LeaseScheduler;
@@ -37,14 +39,15 @@ export const createLockServices = (access: ClusterAccess): LockServices => ({
 export type LockState =
   | { readonly kind: "enqueuing" }
   | { readonly kind: "waiting"; readonly token: number; readonly predecessor: KeyVersion | null }
-  /** `token`: the fencing token. It grows from holder to holder. */
+  /** The lock is held. `token` is the fencing token, which increases with each new holder. */
   | { readonly kind: "held"; readonly token: number }
   | { readonly kind: "releasing" }
   | {
       readonly kind: "ended";
       /**
-       * `busy`: another client holds the lock and this one should not wait. `refused`: the cluster
-       * rejected the request; `result` contains the reason.
+       * Why the entry ended. "busy" means that another client holds the lock and this client was
+       * told not to wait. "refused" means that the cluster rejected the request, and `result` says
+       * why.
        */
       readonly reason: "released" | "lost" | "busy" | "refused";
       readonly result: RequestResult | null;
@@ -56,12 +59,15 @@ export type LockClientOptions = {
   readonly value: Uint8Array;
   readonly ttlMs: number;
   readonly shouldWait: boolean;
-  /** If the store is not restored yet, retry instead of failing. */
+  /** Keep retrying, instead of failing, if the store was replaced and has not been restored yet. */
   readonly awaitsRestore?: boolean;
-  /** Number of holders at the same time. Default: 1. */
+  /** Maximum number of concurrent holders. Defaults to 1. */
   readonly limit?: number;
   readonly services: LockServices;
-  /** Called when a renewal or a change of the queue may have changed the state. Call drainRequests() then. */
+  /**
+   * Called when a lease renewal or a change in the queue may have changed the state. The caller
+   * should then call drainRequests().
+   */
   readonly onChange: () => void;
 };
 
@@ -70,7 +76,10 @@ export class LockClient {
   readonly #key: string;
   #state: LockState = { kind: "enqueuing" };
   #renewer: LeaseRenewer | null = null;
-  /** When the enqueue request was first sent, and its request id while its result is unknown. */
+  /**
+   * When the enqueue request was first sent. While its outcome is unknown, `#retryOf` holds its
+   * request ID.
+   */
   #enqueuedAt: Millis | null = null;
   #retryOf: RequestId | null = null;
   #nextRequestAt: Millis = 0 as Millis;
@@ -80,7 +89,10 @@ export class LockClient {
   #isFirst = false;
   #stopFollowing: (() => void) | null = null;
   #stopWatchingEntry: (() => void) | null = null;
-  /** Whether no earlier request of the release can have ended the lease. */
+  /**
+   * True unless an earlier release request, whose outcome is unknown, may already have revoked the
+   * lease.
+   */
   #isFirstRevocation = true;
   #wasGone = false;
 
@@ -94,32 +106,34 @@ export class LockClient {
   }
 
   /**
-   * Key of the queue entry. It exists, with the fencing token as its revision, as long as the
-   * client is in the queue.
+   * The key of the queue entry. It exists for as long as the client is in the queue, and its
+   * revision is the fencing token.
    */
   get key(): string {
     return this.#key;
   }
 
   /**
-   * The holder may rely on the lock until this time on the caller's clock. In the past if the lock
-   * is not held.
+   * The time, on the caller's clock, until which the holder may rely on the lock. It is 0 until the
+   * entry has a lease.
    */
   get validUntil(): Millis {
     return this.#renewer?.validUntil ?? (0 as Millis);
   }
 
-  /** All work under the lock must have stopped by this time. */
+  /** The time by which all work under the lock must have stopped. */
   get stopBy(): Millis {
     return this.#renewer?.stopBy ?? (0 as Millis);
   }
 
-  /** The last renewal request, if it failed. */
+  /** The result of the last lease renewal if it failed, otherwise null. */
   get renewalFailure(): RequestResult | null {
     return this.#renewer?.lastFailure ?? null;
   }
 
-  /** Whether the release has found that another client had removed the queue entry. */
+  /**
+   * Whether releasing the lock revealed that another client had already removed the queue entry.
+   */
   get wasGone(): boolean {
     return this.#wasGone;
   }
@@ -135,12 +149,15 @@ export class LockClient {
     this.#nextRequestAt = now;
   }
 
-  /** Ends without a request. The queue entry expires with its lease. */
+  /**
+   * Gives up the queue entry without sending a request. The entry is deleted when its lease
+   * expires.
+   */
   abandon(): void {
     if (this.#state.kind !== "ended") this.#leave(lost);
   }
 
-  /** At most one request is in flight. */
+  /** Returns the request to send now, if any. At most one request is in flight at a time. */
   drainRequests(now: Millis): readonly Request[] {
     this.#checkLease(now);
     const operation = this.#nextOperation(now);
@@ -174,12 +191,14 @@ export class LockClient {
     if (this.#state.kind === "ended") return;
     if (request.operation.kind === "put") return this.#onEnqueued(result, now);
     if (result.kind === "unknown") this.#isFirstRevocation = false;
-    // If the key has ended, the entry expires with its lease.
+    // Stop retrying the release if the store was replaced or permission was denied. If our
+    // credential is no longer valid, the queue entry is left to expire with its lease.
     const isReplaced = result.kind === "rejected" && result.reason.kind === "store-replaced";
     if (result.kind !== "committed" && denialIn(result) === null && !isReplaced) return;
     const hasEnded =
       isReplaced || (result.kind === "committed" && result.reply.kind === "lease-unknown");
-    // Later, the lease can also have expired after the release began.
+    // After `validUntil`, a missing lease proves nothing, because it may have expired after the
+    // release began.
     this.#wasGone = hasEnded && this.#isFirstRevocation && now < this.validUntil;
     this.#state = { kind: "ended", reason: this.#releaseReason, result: null };
   }
@@ -193,15 +212,18 @@ export class LockClient {
     this.#stopWatchingEntry = null;
   }
 
-  /** A waiter does not rely on its lease. It stays in the queue until the cluster reports that the lease is gone. */
+  /**
+   * Marks a held lock as lost if its lease was not renewed in time. A waiter does not rely on its
+   * lease, so it stays in the queue until the cluster reports that the lease is gone.
+   */
   #checkLease(now: Millis): void {
     if (this.#state.kind === "held" && now >= this.validUntil) this.#leave(lost);
   }
 
   #nextOperation(now: Millis): Operation | null {
     if (now < this.wakeAt) return null;
-    // This also runs while releasing. If the enqueue request has no conclusive result yet, a retry tells whether
-    // there is a queue entry to delete.
+    // The enqueue request is retried even while releasing. If its outcome is still unknown, the
+    // retry reveals whether there is a queue entry to delete.
     if (this.#renewer !== null) return { kind: "lease-revoke", lease: this.#renewer.lease };
     this.#enqueuedAt ??= now;
     const { value, ttlMs } = this.#options;
@@ -213,7 +235,7 @@ export class LockClient {
     if (result.kind === "unknown" && result.reason === "deadline") return;
     if (result.kind === "rejected") return this.#onRejected(result);
     if (result.kind !== "committed" || result.reply.kind !== "written") {
-      // If there is a queue entry, it expires with its lease, which is not renewed.
+      // If a queue entry was created after all, it will expire, because its lease is never renewed.
       const reply = result.kind === "committed" ? result.reply.kind : null;
       const isFull = reply === "lease-limit" || reply === "store-full";
       this.#state = { kind: "ended", reason: isFull ? "refused" : "lost", result };
@@ -231,7 +253,10 @@ export class LockClient {
     this.#stopFollowing = services.queues.add(prefix, limit, { token, onPosition });
   }
 
-  /** The enqueue request had no effect and never will. The next attempt is a new request. */
+  /**
+   * Handles a rejected enqueue request. The request had no effect and never will, so any further
+   * attempt is sent as a new request.
+   */
   #onRejected(result: Extract<RequestResult, { kind: "rejected" }>): void {
     this.#enqueuedAt = null;
     const isFinal = wouldTokenFall(result)
@@ -271,7 +296,10 @@ export class LockClient {
     onChange();
   }
 
-  /** If its lease may have expired meanwhile, the client waits for a renewal first. */
+  /**
+   * Acquires the lock if the entry is at the front of the queue. If the lease may have expired in
+   * the meantime, waits for a successful renewal first.
+   */
   #tryAcquire(): void {
     if (this.#state.kind !== "waiting" || !this.#isFirst) return;
     const { token } = this.#state;
