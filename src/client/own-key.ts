@@ -1,6 +1,7 @@
 /**
- * Adds to a failure what only the client knows: which named key it has. A node knows a child key by the name of its parent, and a
- * node with another secret knows nothing about the key.
+ * Annotates failures with the named key that the client is using, which only the client knows. A
+ * node identifies a child key by its parent's name, and a node with a different secret knows
+ * nothing about the key at all.
  */
 import type { KeyInfo } from "../machine/access.ts";
 import type { OwnDenial } from "./denial.ts";
@@ -34,7 +35,10 @@ export function ownFailure(
   return { ...named, reason: { ...reason, denial: ownDenial(reason.denial, keyInfo) } };
 }
 
-/** The named key that the nodes do not accept, because they have another secret than the one from which it was issued. */
+/**
+ * Returns the named key that the nodes rejected because it was issued from a different cluster
+ * secret than theirs, if any.
+ */
 export const findRejectedKey = (nodes: readonly NodeReport[]): NodeReport["rejectedKey"] =>
   nodes.find(
     ({ reachability }) => reachability.kind === "other-secret" && !reachability.lacksNamedKeys,

@@ -1,9 +1,14 @@
-/** How a list continues. State machines use this directly; code that can await uses the loop in connection/pages.ts. */
+/**
+ * Pagination of list requests. The client's state machines use this directly. Async code uses the
+ * loop in connection/pages.ts.
+ */
 import type { ListOperation, Reply } from "../store/operations/command.ts";
 
 export type ListedReply = Extract<Reply, { kind: "listed" }>;
 
-/** The request for the page after this one, at the same revision; null after the last page. */
+/**
+ * Returns the request for the next page at the same revision, or null if this was the last page.
+ */
 export const nextPage = <Paged extends Pick<ListOperation, "after" | "revision">>(
   operation: Paged,
   { revision, continueAfter }: Pick<ListedReply, "revision" | "continueAfter">,

@@ -1,8 +1,10 @@
 /**
- * Holds a lock for a caller: waits for it within a time limit, enters the queue again if its entry is
- * lost while waiting, reports the loss of the lock, and releases it. Deterministic and without I/O.
+ * Holds a lock on behalf of a caller. It waits for the lock up to a time limit, rejoins the queue
+ * if its entry is lost while waiting, reports when the lock is lost, and releases it. It is
+ * deterministic and performs no I/O.
  *
- * What runs under the lock is the caller's concern: a function in the library, a process on the command line.
+ * The caller decides what runs under the lock: the library runs a function, and the CLI runs a
+ * process.
  */
 import { unreachable } from "../../base/assert.ts";
 import { addMs, type Millis, minTime, noDeadline } from "../../base/ids.ts";
@@ -12,18 +14,25 @@ import type { RequestResult } from "../request.ts";
 import { LockClient, type LockServices, type LockState } from "./lock-client.ts";
 import { nonceMax } from "./lock-queue.ts";
 
-/** The queue entry of a holder. Its revision is the fencing token. */
+/** The lock holder's queue entry. The entry's revision is the fencing token. */
 export type HeldLock = { readonly token: number; readonly key: string };
 
-/** The lease could not be renewed in time, or the queue entry is gone: its lease has ended, or another writer has deleted or replaced it. */
+/**
+ * Why a lock was lost. "not-renewed" means that the lease could not be renewed in time.
+ * "lease-ended" means that the queue entry is gone, because its lease expired or was revoked, or
+ * another writer deleted or replaced it.
+ */
 export type LossReason = "not-renewed" | "lease-ended";
 
-/** In a `result`: the last request, if it failed. */
+/**
+ * How an attempt to hold a lock ended. Where present, `result` is the result of the last request if
+ * it failed, and null otherwise.
+ */
 export type LockOutcome =
-  /** The lock was held until `release`. */
+  /** The lock was held until `release` was called. */
   | { readonly kind: "released" }
   | { readonly kind: "lost"; readonly reason: LossReason; readonly result: RequestResult | null }
-  /** `release` ended the wait. */
+  /** `release` was called while still waiting for the lock. */
   | { readonly kind: "cancelled" }
   | NotAcquired;
 
@@ -31,40 +40,49 @@ export type NotAcquired =
   | { readonly kind: "busy"; readonly predecessor: KeyVersion | null }
   | { readonly kind: "unanswered" | "refused"; readonly result: RequestResult | null };
 
-/** How a holder reaches the cluster. */
+/** A lock holder's connection to the cluster. */
 export type LockConnection = {
   readonly services: LockServices;
-  /** Called when something has arrived from the cluster. Call `step` then. */
+  /**
+   * Called when a response or event has arrived from the cluster. The caller should then call
+   * `step`.
+   */
   readonly onInput: () => void;
 };
 
 export type LockListener = {
-  /** Called once per queue entry. */
+  /** Called when the client has to wait behind `predecessor`, at most once per queue entry. */
   readonly onWaiting: (predecessor: KeyVersion) => void;
   readonly onHeld: (held: HeldLock) => void;
-  /** The work under the lock must have stopped by `stopBy`. `release` must still be called. */
+  /**
+   * Called when the lock is lost. The work under the lock must stop by `stopBy`, and the caller
+   * must still call `release`.
+   */
   readonly onLost: (stopBy: Millis, now: Millis) => void;
   /**
-   * The last call. `isReleased`: false if no node confirmed the release; the queue entry then expires
-   * with its lease.
+   * The final callback. `isReleased` is false if no node confirmed the release, in which case the
+   * queue entry expires with its lease.
    */
   readonly onEnd: (outcome: LockOutcome, isReleased: boolean) => void;
 };
 
 export type LockHolderOptions = {
-  /** Prefix of the keys in the queue (lock-queue.ts). */
+  /** The key prefix of the lock's queue (see lock-queue.ts). */
   readonly prefix: string;
-  /** Value of this client's key. */
+  /** The value stored in this client's queue entry. */
   readonly value: Uint8Array;
-  /** Number of holders at the same time. */
+  /** Maximum number of concurrent holders. */
   readonly limit: number;
   readonly random: Random;
   readonly ttlMs: number;
-  /** Maximum time to wait for the lock. 0: the lock client does not wait, so only the time for responses is limited. */
+  /**
+   * Maximum time to wait for the lock. With 0, the client does not wait for another holder, and
+   * only the response timeout applies.
+   */
   readonly waitMs: number;
-  /** Maximum time to wait for a response when entering and leaving the queue. */
+  /** Maximum time to wait for a response when joining or leaving the queue. */
   readonly requestTimeoutMs: number;
-  /** The same for the first response, if the client may wait for the lock. */
+  /** Overrides `requestTimeoutMs` for the first response. Ignored if `waitMs` is 0. */
   readonly firstTimeoutMs?: number | undefined;
 };
 
@@ -82,11 +100,14 @@ export class LockHolder {
   #lockClient: LockClient;
   #phase: Phase;
   #reportedWaiting: LockClient | null = null;
-  /** Whether a response has shown another client before this one in the queue. */
+  /** Whether a response has shown another client ahead of this one in the queue. */
   #hasSeenPredecessor = false;
-  /** A waiting entry was lost. Its replacement also waits out an outage or a restore. */
+  /**
+   * Whether the client rejoined the queue after losing its entry while waiting. The new entry keeps
+   * waiting through an outage or a restore.
+   */
   #isRequeued = false;
-  /** The last request, if it failed. */
+  /** The result of the last request if it failed, otherwise null. */
   #lastFailure: RequestResult | null = null;
 
   constructor(options: LockHolderOptions, effects: LockConnection & LockListener, now: Millis) {
@@ -103,7 +124,10 @@ export class LockHolder {
     return this.#phase.kind;
   }
 
-  /** Call this after every event and at `wakeAt`. */
+  /**
+   * Advances the state and submits any requests that are due. Call it after every event and at
+   * `wakeAt`.
+   */
   step(now: Millis): void {
     if (this.#phase.kind === "ended") return;
     this.#submitRequests(now);
@@ -131,30 +155,37 @@ export class LockHolder {
     }
   }
 
-  /** Releases the lock, or ends the wait for it. */
+  /** Releases the lock, or stops waiting for it. */
   release(now: Millis): void {
     const phase = this.#phase;
     if (phase.kind === "acquiring") return this.#leaveQueue({ kind: "cancelled" }, now);
     if (phase.kind !== "held" && phase.kind !== "lost") return;
-    // The lock can be lost before a step has noticed it, for example after a long pause of this process.
+    // The lock may have been lost without `step` noticing yet, for example if this process was
+    // paused for a long time.
     const reason = phase.kind === "lost" ? phase.reason : this.#lossReason(now);
     if (reason === null) return this.#leaveQueue({ kind: "released" }, now);
     const outcome = { kind: "lost", reason, result: this.#lockClient.renewalFailure } as const;
     this.#phase = { kind: "releasing", outcome, deadline: now };
   }
 
-  /** Ends without waiting any longer for the confirmation of the release. */
+  /** Stops waiting for the cluster to confirm the release, so that the next `step` finishes. */
   abandonRelease(now: Millis): void {
     if (this.#phase.kind === "releasing") this.#phase = { ...this.#phase, deadline: now };
   }
 
-  /** Ends at once, without a request and without a call of the listener. The queue entry expires with its lease. */
+  /**
+   * Stops immediately, without sending a request or calling the listener. The queue entry expires
+   * with its lease.
+   */
   stop(): void {
     this.#lockClient.abandon();
     this.#phase = { kind: "ended" };
   }
 
-  /** Each lock client has a new queue entry. If the entry is lost before the lock is acquired, another client takes its place. */
+  /**
+   * Creates a `LockClient` with a new queue entry. If that entry is lost before the lock is
+   * acquired, this is called again to replace it.
+   */
   #createLockClient(): LockClient {
     const { prefix, value, limit, ttlMs, waitMs, random } = this.#options;
     const nonce = random.below(nonceMax);
@@ -201,7 +232,8 @@ export class LockHolder {
       }
       case "releasing": {
         const hasEnded = this.#lockClient.state.kind === "ended";
-        // After a short hold, only the release shows the loss.
+        // If the lock was only held briefly, the release is the first point at which its loss can
+        // be noticed.
         if (this.#phase.outcome.kind === "released" && this.#lockClient.wasGone)
           return this.#finish({ kind: "lost", reason: "lease-ended", result: null });
         if (hasEnded || now >= this.#phase.deadline) this.#finish(this.#phase.outcome);
@@ -215,13 +247,16 @@ export class LockHolder {
     }
   }
 
-  /** null: the lock is still held. */
+  /** Returns why the lock was lost, or null if it is still held. */
   #lossReason(now: Millis): LossReason | null {
     if (now >= this.#lockClient.validUntil) return "not-renewed";
     return this.#lockClient.state.kind === "ended" ? "lease-ended" : null;
   }
 
-  /** Whether the next response must arrive in time. A client that may wait for the lock also waits for the cluster. */
+  /**
+   * Returns whether the response deadline applies. Once it is in the queue, a client that is
+   * willing to wait for the lock also waits for an unavailable cluster.
+   */
   #needsResponse(): boolean {
     const { kind } = this.#lockClient.state;
     if (kind === "enqueuing") return !this.#isRequeued;
@@ -241,7 +276,7 @@ export class LockHolder {
     if (this.#needsResponse() && now >= responseDeadline) {
       return this.#finish({ kind: "unanswered", result: this.#lastFailure });
     }
-    // The lock client leaves the queue by itself if it should not wait.
+    // If it was told not to wait, the lock client leaves the queue automatically.
     if (state.kind === "releasing")
       return this.#leaveQueue({ kind: "busy", predecessor: null }, now);
     if (now >= this.#waitUntil) {
@@ -284,7 +319,8 @@ export class LockHolder {
   #finish(outcome: LockOutcome): void {
     const isReleased = this.#lockClient.state.kind === "ended";
     this.stop();
-    // It is unknown whether another client holds the lock.
+    // Report "busy" only if we saw an entry ahead of ours. Otherwise we do not know whether another
+    // client holds the lock.
     const isUnanswered = outcome.kind === "busy" && !this.#hasSeenPredecessor;
     const known = isUnanswered
       ? ({ kind: "unanswered", result: this.#lastFailure } as const)

@@ -1,12 +1,13 @@
 /**
- * The queue of a lock, stored as keys (the etcd lock recipe). Each waiter writes a key of its own
- * below the lock's prefix, with a lease of its own. The revision of the key is the waiter's
- * position and its fencing token. The waiter with the lowest revision holds the lock; of a
- * semaphore, as many as its limit. The key disappears when its owner releases the lock or its lease
- * expires.
+ * A lock's queue, stored as keys (the etcd lock recipe).
  *
- * Revisions only grow. So no waiter can get ahead of another one, the first one stays first while
- * its key exists, and fencing tokens grow from holder to holder.
+ * Each waiter writes its own key under the lock's prefix, attached to its own lease. The key's
+ * revision is both the waiter's position and its fencing token. The waiter with the lowest revision
+ * holds the lock, or the first `limit` waiters in the case of a semaphore. A key is deleted when
+ * its owner releases the lock or its lease expires.
+ *
+ * Because revisions only increase, no waiter can overtake another, the first waiter stays first for
+ * as long as its key exists, and fencing tokens increase from one holder to the next.
  */
 import { encodeUtf8, toBinaryString } from "../../base/bytes.ts";
 import type { Revision } from "../../base/ids.ts";
@@ -19,29 +20,44 @@ import {
 } from "../../store/operations/command.ts";
 
 export const lockTiming = {
-  /** Pause before a failed request is sent again, and before the queue is read if it cannot be watched. */
+  /**
+   * Delay before retrying a failed request, and the polling interval if the queue cannot be
+   * watched.
+   */
   retryMs: 200,
-  /** If its watch has reported nothing for this time, the next waiter reads the queue. */
+  /**
+   * The waiter that is next in line rereads the queue if its watch has reported nothing for this
+   * long.
+   */
   recheckMs: 5_000,
-  /** A holder begins to watch its entry after this time, so a short hold costs no watch. It misses no earlier change. */
+  /**
+   * Delay before a holder starts watching its own entry, so that a briefly held lock needs no
+   * watch. The watch still reports changes made during the delay.
+   */
   entryWatchMs: 100,
-  /** If that watch ends, the holder reads its entry after this time, and watches again. */
+  /**
+   * If the watch on a holder's entry ends, the holder waits this long, rereads the entry and starts
+   * a new watch.
+   */
   entryReadMs: 500,
-  /** Deadline of a queue request. It is sent again after that. */
+  /** Timeout for a request to a lock's queue. The request is then sent again. */
   requestTimeoutMs: 5_000,
 } as const;
 
-/** Locks, elections and semaphores work the same way, below different prefixes. */
+/**
+ * Identifies a lock, election or semaphore. All three work the same way, under different key
+ * prefixes.
+ */
 export type LockName = {
   readonly kind: "lock" | "elect" | "semaphore";
   readonly name: string;
 };
 
-/** `lock "a"` or `leadership of "a"`. */
+/** Formats a lock's name for messages, for example `lock "a"` or `leadership of "a"`. */
 export const formatLockName = ({ kind, name }: LockName): string =>
   `${kind === "elect" ? "leadership of" : kind} ${JSON.stringify(name)}`;
 
-/** Prefix of the keys of all waiters. */
+/** Returns the key prefix shared by all entries in a lock's queue. */
 export const queuePrefix = ({ kind, name }: LockName): string =>
   toBinaryString(encodeUtf8(`${kind}/${name}/`));
 
@@ -51,11 +67,14 @@ const noncePattern = new RegExp(`^[0-9a-f]{${nonceDigits}}$`);
 
 export const nonceMax = 16 ** nonceDigits;
 
-/** `nonce` is a new random number for each queue entry. */
+/** Returns the key of a queue entry. `nonce` must be a new random number for each entry. */
 export const waiterKey = (prefix: string, nonce: number): string =>
   prefix + nonce.toString(16).padStart(nonceDigits, "0");
 
-/** A lock name can be a prefix of another one: `lock/a/` and `lock/a/b/`. */
+/**
+ * Returns whether `key` is an entry in the queue at `prefix`. Checking the prefix is not enough,
+ * because one lock's prefix can contain another's, as with `lock/a/` and `lock/a/b/`.
+ */
 export const isWaiterKey = (prefix: string, key: string): boolean =>
   key.startsWith(prefix) && noncePattern.test(key.slice(prefix.length));
 
@@ -73,20 +92,29 @@ const inQueueOrder = <Waiter extends { readonly revision: number }>(
   waiters: Iterable<Waiter>,
 ): readonly Waiter[] => [...waiters].sort((a, b) => a.revision - b.revision);
 
-/** The first page of a queue. The values name the owners. */
+/**
+ * Returns the operation that lists the first page of a queue, including the values, which identify
+ * the owners.
+ */
 export const listQueueOperation = (prefix: string): ListOperation => ({
   ...listAllKeys,
   prefix,
   includeValues: true,
 });
 
-/** From this revision on, another entry is the first of the queue; undefined: the queue is empty. */
+/**
+ * A change of the first entry in a queue, effective from `revision`. `leader` is undefined if the
+ * queue became empty.
+ */
 export type LeaderChange = { readonly leader: KeyVersion | undefined; readonly revision: Revision };
 
-/** A copy of a queue, from a list. The events of a watch keep it current. */
+/**
+ * A local copy of a lock's queue. It is built from a list result and kept up to date with watch
+ * events.
+ */
 export class LockQueue {
   readonly prefix: string;
-  /** By key, in queue order. */
+  /** The entries by key, in queue order. */
   readonly #entries = new Map<string, KeyVersion>();
   #revision: Revision;
 
@@ -96,7 +124,7 @@ export class LockQueue {
     for (const item of inQueueOrder(listed.items)) this.#set(item);
   }
 
-  /** The copy shows the queue at this revision. */
+  /** The store revision that this copy reflects. */
   get revision(): Revision {
     return this.#revision;
   }
@@ -105,12 +133,16 @@ export class LockQueue {
     return this.#entries.values().next().value;
   }
 
-  /** In queue order. */
+  /** Returns the entries in queue order. */
   entries(): KeyVersion[] {
     return [...this.#entries.values()];
   }
 
-  /** Applies the events of whole revisions. An entry that is first only within a revision never leads. */
+  /**
+   * Applies watch events, which must cover whole revisions, and returns the resulting leader
+   * changes. An entry that is only first partway through a revision is never reported as the
+   * leader.
+   */
   apply(events: readonly KeyVersion[]): readonly LeaderChange[] {
     const changes: LeaderChange[] = [];
     let leader = this.first;

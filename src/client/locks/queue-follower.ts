@@ -1,13 +1,14 @@
 /**
- * Tells the waiters of one client where they are in the queue of a lock. They share one list of the
- * queue, and the watches that follow it.
+ * Tells a client's waiters their positions in a lock's queue. Waiters for the same lock share one
+ * listing of the queue and the watches that track it.
  *
- * If a waiter is near the front, a watch of the whole queue keeps the copy current, and a hand-over
- * needs no request. Otherwise only `limit` entries before the first waiter are watched: while those
- * exist, it cannot hold the lock. So a hand-over wakes the next client, and not all that wait.
+ * If a waiter is near the front, a watch on the whole queue keeps the local copy up to date, so a
+ * handover needs no extra request. Otherwise only the `limit` entries just ahead of the client's
+ * first waiter are watched, since it cannot hold the lock while they all exist. A handover
+ * therefore wakes only the next client rather than every waiting client.
  *
- * Positions come only from a copy of the queue at one revision. A watch that fails delays a waiter, but
- * cannot make it a holder too early.
+ * Positions are always computed from a copy of the queue at a single revision. A failed watch can
+ * delay a waiter, but can never make it a holder too early.
  */
 import type { Clock } from "../../base/clock.ts";
 import { addMs, type Millis, nextRevision, noDeadline, type Revision } from "../../base/ids.ts";
@@ -18,7 +19,10 @@ import type { RenewalHost } from "./lease-renewals.ts";
 import { LockQueue, listQueueOperation, lockTiming } from "./lock-queue.ts";
 
 export type QueuePosition =
-  /** `seenAt`: the revision of the queue that shows it. From there on, entry-watch.ts follows the entry. */
+  /**
+   * The waiter holds the lock as of revision `seenAt`. From that revision on, entry-watch.ts
+   * watches the entry.
+   */
   | { readonly kind: "holder"; readonly seenAt: Revision }
   | { readonly kind: "behind"; readonly predecessor: KeyVersion }
   /** The entry was deleted or overwritten. */
@@ -27,30 +31,42 @@ export type QueuePosition =
 export type Waiter = {
   /** The revision of the waiter's queue entry. */
   readonly token: number;
-  /** Called when the position is known, and when it has changed. Never within `add`. */
+  /**
+   * Called when the position first becomes known and whenever it changes. Never called
+   * synchronously from `add`.
+   */
   readonly onPosition: (position: QueuePosition) => void;
 };
 
 export type QueueWatchListener = {
-  /** The events of whole revisions. */
+  /** Receives watch events. The events of one revision are never split across calls. */
   readonly onEvents: (events: readonly KeyVersion[]) => void;
-  /** The watch cannot continue, for example because it was refused or its revision is compacted. */
+  /**
+   * Called when the watch cannot continue, for example because it was rejected or its revision was
+   * compacted.
+   */
   readonly onEnded: () => void;
 };
 
-/** How the locks and leases of a client reach the cluster. */
+/** The interface through which a client's locks and leases talk to the cluster. */
 export type ClusterAccess = RenewalHost & {
   readonly clock: Clock;
-  /** Returns a function that closes the watch. The listener is not called within `watch`, or after that function. */
+  /**
+   * Starts a watch and returns a function that closes it. The listener is never called
+   * synchronously from `watch`, or after the watch is closed.
+   */
   readonly watch: (options: WatchOptions, listener: QueueWatchListener) => () => void;
 };
 
-/** The waiters of a semaphore with a higher limit always watch the whole queue. */
+/**
+ * Maximum number of entries to watch individually. Waiters for a semaphore with a higher limit
+ * always watch the whole queue.
+ */
 const watchedKeysMax = 8;
-/** Without watches, the queue is read at least after this many pauses of `retryMs`. */
+/** Maximum interval for polling a queue that cannot be watched, as a multiple of `retryMs`. */
 const pollRoundsMax = 10;
 
-/** The queues in which a client has entries. */
+/** Tracks all lock queues in which a client has entries. */
 export class QueueFollowers {
   readonly #access: ClusterAccess;
   readonly #followers = new Map<string, QueueFollower>();
@@ -60,14 +76,18 @@ export class QueueFollowers {
   }
 
   /**
-   * Call it right after submitting a new entry. The leader answers this list together with the
-   * entry, which saves a round trip. If the list lacks the entry, the queue is read again.
+   * Starts listing a queue early. Call it right after submitting a new entry, so that the leader
+   * answers both requests together, which saves a round trip. If the entry is missing from the
+   * list, the queue is read again.
    */
   readAhead(prefix: string, limit: number): void {
     if (!this.#followers.has(`${limit} ${prefix}`)) this.#followerOf(prefix, limit).list();
   }
 
-  /** Returns a function that removes the waiter. Call it once. */
+  /**
+   * Starts reporting a waiter's position. Returns a function that removes the waiter and must be
+   * called only once.
+   */
   add(prefix: string, limit: number, waiter: Waiter): () => void {
     const follower = this.#followerOf(prefix, limit);
     follower.add(waiter);
@@ -90,13 +110,22 @@ class QueueFollower {
   readonly #access: ClusterAccess;
   readonly #prefix: string;
   readonly #limit: number;
-  /** Called when the last waiter has left, or a list has arrived before the first waiter. */
+  /**
+   * Called when the last waiter has left, or when a list result arrives before any waiter has been
+   * added.
+   */
   readonly #onEmpty: () => void;
-  /** The last position that each waiter was told. null: its entry is newer than the copy of the queue. */
+  /**
+   * The last position reported to each waiter. Null if the waiter's entry is newer than our copy of
+   * the queue.
+   */
   readonly #positions = new Map<Waiter, QueuePosition | null>();
-  /** The waiters whose position can still improve. */
+  /** The waiters that can still move up in the queue. */
   readonly #waiting = new Set<Waiter>();
-  /** The copy that a watch keeps current. */
+  /**
+   * The copy of the queue that a watch is keeping up to date. Null unless the whole queue is being
+   * watched.
+   */
   #followed: LockQueue | null = null;
   #closeWatches: (() => void)[] = [];
   #isListing = false;
@@ -121,7 +150,8 @@ class QueueFollower {
     this.#waiting.add(waiter);
     if (this.#isListing) return;
     const queue = this.#followed;
-    // The watch reports the new entry, unless it is slow.
+    // If the queue is being watched, the watch should report the new entry, and the list is only a
+    // fallback in case it is slow.
     this.#listWithin(queue === null ? 0 : lockTiming.retryMs);
     if (queue === null || waiter.token > queue.revision) return;
     this.#access.clock.defer(() => {
@@ -136,7 +166,7 @@ class QueueFollower {
     if (this.#positions.size === 0) this.#onEmpty();
   }
 
-  /** Closes the watches, and cancels the next list. */
+  /** Closes the watches and cancels the scheduled list request. */
   #stop(): void {
     this.#followed = null;
     for (const close of this.#closeWatches.splice(0)) close();
@@ -158,7 +188,8 @@ class QueueFollower {
     const list = (): void => {
       if (!isCancelled) this.list();
     };
-    // A timer can take a millisecond, which is longer than the request.
+    // Avoid a timer when there is no delay. It can take a millisecond to fire, which is longer than
+    // the request takes.
     const cancel = ms === 0 ? clock.defer(list) : clock.scheduleAt(time, list);
     this.#cancelTimer = () => {
       isCancelled = true;
@@ -190,7 +221,8 @@ class QueueFollower {
     if (this.#waiting.size === 0) return;
     if (ahead === null) return this.#listWithin(0);
     const limit = this.#limit;
-    // Each waiter of this client saves a list by the watch of the whole queue.
+    // Watching the whole queue saves one list request for each of this client's waiters, so with
+    // more waiters it pays off from further back.
     const isNear = ahead.length < limit + this.#waiting.size;
     if (isNear || limit > watchedKeysMax) return this.#follow(queue, ahead.length);
     if (this.#hasUnplacedWaiter()) return this.#listWithin(0);
@@ -239,7 +271,10 @@ class QueueFollower {
     this.#closeWatches.push(close);
   }
 
-  /** How often the lock must change hands before a waiter holds it. */
+  /**
+   * Returns how many times the lock must change hands before a waiter with `ahead` entries in front
+   * of it holds the lock.
+   */
   #rounds(ahead: number): number {
     return Math.floor(ahead / this.#limit);
   }
@@ -249,7 +284,10 @@ class QueueFollower {
     return false;
   }
 
-  /** Tells the waiters their new positions. Returns the entries before the first entry that still waits, or null. */
+  /**
+   * Reports new positions to the waiters. Returns the entries ahead of this client's first entry
+   * that is still waiting, or null if `queue` contains no such entry.
+   */
   #report(queue: LockQueue): readonly KeyVersion[] | null {
     const entries = queue.entries();
     const placeOf = new Map(entries.map(({ revision }, place) => [revision as number, place]));
