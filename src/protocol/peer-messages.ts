@@ -1,12 +1,15 @@
 /**
- * Messages between servers: those of Raft, and those of journal repair, identity exchange, feature levels and divergence detection.
+ * Messages between servers: Raft messages, and messages for journal repair, identity exchange,
+ * feature levels and divergence detection.
  *
- * The frequent messages of Raft are arrays of numbers, with a faster encoder:
+ * The frequent Raft messages are arrays of numbers and use a faster, dedicated encoder:
+ *
  *    append-request      term, previous index, previous term, commit index, entries
  *    append-response     term, 0, match index  |  term, 1, previous index, hint index, hint term
  *    heartbeat           term, commit index, round, cluster time in ms
  *    heartbeat-response  term, round, match index
- * `entries` is one binary value that contains the encoded entries (entry.ts) one after the other.
+ *
+ * `entries` is a single binary value that contains the encoded entries (entry.ts) back to back.
  */
 import { assert } from "../base/assert.ts";
 import { sliceForKeeping } from "../base/bytes.ts";
@@ -40,7 +43,10 @@ import {
   type ValueOf,
 } from "./schema.ts";
 
-/** Index and term are both 0 only before the first entry. */
+/**
+ * Returns true if index and term are both nonzero, or both 0, which stands for the position before
+ * the first entry.
+ */
 const isEntryId = (id: EntryId): boolean => (id.index === 0) === (id.term === 0);
 const isEntry = (id: EntryId): boolean => id.index > 0 && id.term > 0;
 
@@ -52,7 +58,11 @@ const snapshot: Schema<SnapshotId> = struct({
 });
 const chunk = bytes(Number.POSITIVE_INFINITY).where(({ length }) => length > 0);
 
-/** Messages of Raft except the frequent ones. The datagram gives the kind, and its channel gives sender and receiver. */
+/**
+ * The Raft messages that are encoded with a schema, which is all but the frequent ones. Their
+ * bodies omit the kind, which is in the datagram header, and the sender and receiver, which are
+ * known from the channel.
+ */
 type DeclaredKind = Exclude<
   MessageKind,
   "append-request" | "append-response" | "heartbeat" | "heartbeat-response"
@@ -68,7 +78,10 @@ const answer = oneOf({
 });
 const reason = oneOf({ timeout: 0, transfer: 1 });
 
-/** The first election starts term 1. */
+/**
+ * A term in which an election has started. It cannot be 0, because the first election starts
+ * term 1.
+ */
 const startedTerm = integer<Term>(1, idLimits.uint48Max);
 
 const declared: { readonly [Kind in DeclaredKind]: Schema<BodyOf<Kind>> } = {
@@ -96,7 +109,10 @@ const declared: { readonly [Kind in DeclaredKind]: Schema<BodyOf<Kind>> } = {
 
 const isDeclared = (kind: DatagramKind): kind is DeclaredKind => kind in declared;
 
-/** The result is never changed afterwards, so a stream can keep it. */
+/**
+ * Encodes the body of a Raft message. The result is never modified afterwards, so a stream may
+ * retain it.
+ */
 export function encodeMessage(message: Message, cache?: AppendCache): Uint8Array {
   packer.begin();
   switch (message.kind) {
@@ -117,15 +133,16 @@ export function encodeMessage(message: Message, cache?: AppendCache): Uint8Array
       packer.array(3, [message.term, message.round, message.matchIndex]);
       break;
     default:
-      // The compiler does not know that the schema and the message are of the same kind.
+      // The cast is needed because the compiler cannot tell that the schema matches the message's
+      // kind.
       return declared[message.kind].encode(message as never);
   }
   return packer.toBytes();
 }
 
 /**
- * Returns null if the body is malformed. Never throws. The caller must not reuse `body`: long entries are views of it
- * (sliceForKeeping).
+ * Decodes the body of a Raft message, or returns null if it is malformed. Never throws. The caller
+ * must not reuse `body`, because large entries are views into it (see `sliceForKeeping`).
  */
 export function decodeMessage(
   kind: DatagramKind,
@@ -137,7 +154,8 @@ export function decodeMessage(
       kind === "snapshot-request" ? decodeSnapshotRequest(body) : declared[kind].decode(body);
     return fields === null ? null : ({ kind, ...endpoints, ...fields } as Message);
   }
-  // These messages are frequent, and a spread is several times as slow.
+  // Avoid spreading `endpoints` below. These messages are frequent, and a spread is several times
+  // slower.
   const { from, to } = endpoints;
   const fieldCount = unpacker.begin(body);
   const term = unpacker.termOrIndex();
@@ -184,7 +202,10 @@ export function decodeMessage(
   }
 }
 
-/** The same bytes as its declaration gives, with one copy of the chunk instead of two. */
+/**
+ * Encodes a snapshot request. It produces the same bytes as the schema, but copies the chunk once
+ * instead of twice.
+ */
 function encodeSnapshotRequest(request: BodyOf<"snapshot-request">): Uint8Array {
   packer.array(4, [request.term]);
   packer.value(snapshot.toField(request.snapshot));
@@ -194,7 +215,7 @@ function encodeSnapshotRequest(request: BodyOf<"snapshot-request">): Uint8Array 
   return body;
 }
 
-/** A long chunk is a view of `body`. */
+/** Decodes a snapshot request. A large chunk is returned as a view into `body`. */
 function decodeSnapshotRequest(body: Uint8Array): BodyOf<"snapshot-request"> | null {
   if (unpacker.begin(body) !== 4) return null;
   const fields = [unpacker.value(), unpacker.value(), unpacker.value()];
@@ -208,7 +229,10 @@ function decodeSnapshotRequest(body: Uint8Array): BodyOf<"snapshot-request"> | n
   );
 }
 
-/** Returns null if no server in term `termMax` can have an entry with this id. */
+/**
+ * Reads an entry's index and term. Returns null if a server in term `termMax` could not have such
+ * an entry.
+ */
 function readEntryId(termMax: Term): EntryId | null {
   const entryIndex = unpacker.termOrIndex();
   const entryTerm = unpacker.termOrIndex();
@@ -219,16 +243,20 @@ function readEntryId(termMax: Term): EntryId | null {
 
 // Entries.
 
-/** Largest size of an append-request without its entries. */
+/** Maximum size of an append-request, not counting its entries. */
 const appendHeaderBytesMax =
   headerBytesMax.array + 4 * headerBytesMax.number + headerBytesMax.binary;
 
-/** How many bytes of entries (see entryBytes) fit into an append-request whose body has at most `bodyBytes`. */
+/**
+ * Returns how many bytes of entries (as measured by `entryBytes`) fit in an append-request whose
+ * body is limited to `bodyBytes`.
+ */
 export const entriesBytesMax = (bodyBytes: number): number => bodyBytes - appendHeaderBytesMax;
 
 /**
- * Cache of the last encoded append: the leader usually sends the same one to every follower. Within a term, its log only
- * grows, so equal indexes mean equal entries.
+ * Caches the most recently encoded append, because the leader usually sends the same one to every
+ * follower. A leader's log only grows within a term, so comparing indexes is enough to know that
+ * the entries are the same.
  */
 export class AppendCache {
   #last: { readonly append: AppendRequest; readonly bytes: Uint8Array } | null = null;
@@ -253,7 +281,10 @@ function encodeAppend({ term, previous, commitIndex, entries }: AppendRequest): 
   return encodeEntries(entries, (length) => packer.toBytesWithBinary(length));
 }
 
-/** Encodes the entries one after the other, into the last `length` bytes of what `allocate` returns. */
+/**
+ * Encodes the entries back to back. They are written to the last `length` bytes of the buffer that
+ * `allocate(length)` returns.
+ */
 function encodeEntries(
   entries: readonly Entry[],
   allocate = (length: number): Uint8Array => new Uint8Array(length),
@@ -268,8 +299,9 @@ function encodeEntries(
 }
 
 /**
- * Decodes all entries from `begin` to the end of `encoded`. Their indexes must be consecutive, and their terms must not
- * decrease. `previous` is the entry before them, or null if it is not known.
+ * Decodes all entries from `begin` to the end of `encoded`. Returns null unless their indexes are
+ * consecutive and their terms never decrease. `previous` is the entry that precedes them, or null
+ * if it is unknown.
  */
 function decodeEntries(
   encoded: Uint8Array,
@@ -293,12 +325,12 @@ function decodeEntries(
 // Identity exchange and divergence detection.
 
 /**
- * A server asks its peers which incarnation of it they remember. So a server whose data folder was wiped or replaced
- * finds out (replica/identity-handshake.ts).
+ * Messages with which a server asks its peers which incarnation of it they remember. This lets a
+ * server detect that its data folder was wiped or replaced (see replica/identity-handshake.ts).
  */
 export const identityMessageSchema = union({
   request: [0, {}],
-  /** The incarnation of the receiver that the sender has stored durably. */
+  /** Contains the requester's incarnation, as durably stored by the responder. */
   response: [1, { incarnation: positive }],
 });
 export type IdentityMessage = ValueOf<typeof identityMessageSchema>;
@@ -306,65 +338,91 @@ export type IdentityMessage = ValueOf<typeof identityMessageSchema>;
 export const clientUrlsSchema = array(text, clientUrlLimits.urlsMax).where(areClientUrls);
 
 /**
- * `level` is the highest feature level that the sender supports (replica/level-keeper.ts). `askedAt` is a time of the
- * clock of the server that asks; the response repeats it.
+ * The body of a level-exchange message, whose other variants carry miscellaneous announcements
+ * between members.
+ *
+ * In `request` and `response`, `level` is the highest feature level that the sender supports (see
+ * replica/level-keeper.ts). `askedAt` is a time on the requester's clock, which the response
+ * echoes.
  */
 export const levelMessageSchema = union({
   request: [0, { level, askedAt: uint }],
   response: [1, { level, askedAt: uint }],
-  // From feature level 2 on (store/facts/capacity.ts).
+  // A member's memory and disk capacity. Sent from feature level 2 on (store/facts/capacity.ts).
   capacity: [2, { capacity: struct({ memoryBytes: uint, diskBytes: uint, historyBytes: uint }) }],
-  // At every level (store/facts/client-urls.ts).
+  // The URLs of a member's etcd API. Sent at every feature level (store/facts/client-urls.ts).
   "client-urls": [3, { urls: clientUrlsSchema, wantsAnswer: boolean }],
-  // From feature level 3 on (store/facts/time-of-day.ts).
+  // A member's wall-clock time. Sent from feature level 3 on (store/facts/time-of-day.ts).
   clock: [6, { unixMs: uint, askedAt: uint, wantsAnswer: boolean }],
-  // From feature level 3 on, to the leader (replica/snapshots/backlog.ts).
+  // Asks the leader to slow down writes. Sent from feature level 3 on
+  // (replica/snapshots/backlog.ts).
   "slow-writes": [9, { step: uint }],
-  // At every level, in answer to a link probe (replica/failover/removal-monitor.ts).
+  // Answers a link probe from a node that is not a member. Sent at every feature level
+  // (replica/failover/removal-monitor.ts).
   "not-a-member": [12, { index: integer<LogIndex>(0, idLimits.uint48Max) }],
-  // At every level, before a snapshot: the first entry of the leader's term (replica/lost-commit-check.ts).
+  // Identifies the first entry of the leader's term. Sent before a snapshot, at every feature level
+  // (replica/lost-commit-check.ts).
   "term-start": [15, { index: integer<LogIndex>(1, idLimits.uint48Max), term: startedTerm }],
 });
 export type LevelMessage = ValueOf<typeof levelMessageSchema>;
-/** See replica/fact-keeper.ts. */
+/**
+ * The messages in which a member announces a fact about itself, such as its capacity or its clock.
+ * See replica/fact-keeper.ts.
+ */
 export type Announcement = Exclude<
   LevelMessage,
   { kind: "request" | "response" | "slow-writes" | "not-a-member" | "term-start" }
 >;
 
-/** The leader sends the hash of its store after it applied the entry at `index`, so that followers detect divergence. */
+/**
+ * The hash of the leader's store after it applied the entry at `index`. Followers compare it with
+ * their own hash to detect divergence.
+ */
 export const storeHashSchema = struct({
   index: integer<LogIndex>(1, idLimits.uint48Max),
   hash: uint32,
 });
 export type StoreHash = ValueOf<typeof storeHashSchema>;
 
-/** Measures a link (replica/link-monitor.ts). The receiver returns the number in a response. */
+/**
+ * A probe that measures the network link between two nodes (replica/link-monitor.ts). The receiver
+ * echoes the sequence number in its response.
+ */
 export const linkProbeSchema = union({
   request: [0, { sequence: positive }],
   response: [1, { sequence: positive }],
 });
 export type LinkProbe = ValueOf<typeof linkProbeSchema>;
-/** Where clients reach the sender, if that is not where the other servers reach it. */
+/**
+ * The address at which clients reach the sender, if it differs from the address that other servers
+ * use.
+ */
 export const clientAddressSchema = struct({ address: addressText });
 
-// Repair: a server that lost part of its log asks its peers for the missing entries (docs/internals/file-format.md, "Repair").
+// Repair. A server that has lost part of its log requests the missing entries from its peers (see
+// "Repair" in docs/internals/file-format.md).
 
 const termRange: Schema<TermRange> = struct({ from: index, to: index, term: startedTerm }).where(
   (range) => range.from > 0 && range.from <= range.to,
 );
 
-/** Sent to every peer. Responses repeat the round. */
+/**
+ * A request for missing log entries or a snapshot chunk, sent to every peer. Responses echo
+ * `round`.
+ */
 export const repairRequestSchema = union({
   /** Requests the entries after `previous`, up to `to`. */
   entries: [
     0,
     {
       round: uint,
-      /** `term` is null if it is not known. */
+      /** The entry just before the requested ones. `term` is null if it is unknown. */
       previous: struct({ index, term: nullable(term) }),
       to: index,
-      /** Entries that the damaged log has after the gap. They ascend and start at `to` or later. */
+      /**
+       * The entries that the damaged log still has after the gap, in ascending order. They start at
+       * `to` or later.
+       */
       knownEntries: array(termRange, termRangesMax + 1),
     },
   ],
@@ -387,15 +445,24 @@ const entries = bytes(Number.POSITIVE_INFINITY).convert<readonly Entry[]>(
 );
 
 export const repairAnswer = union({
-  /** "lagging": the log ends before the named entries. "damaged": the server cannot read its own copy. */
+  /**
+   * The responder cannot supply the data. "lagging" means that its log has not reached the entries
+   * named in the request, and "damaged" that it cannot read its own copy.
+   */
   unavailable: [
     0,
     { reason: oneOf({ lagging: 0, damaged: 1, compacted: 2, "other-snapshot": 3 }) },
   ],
   entries: [1, { entries: entries.where(({ length }) => length > 0) }],
-  /** The named entry is committed, and the damaged log has a different one at its index. */
+  /**
+   * The responder has committed `committedEntry`, but the damaged log has a different entry at that
+   * index.
+   */
   conflict: [2, { committedEntry: entryId.where(isEntry) }],
-  /** The log contains an entry that the request names, but not `previous`. */
+  /**
+   * The responder's log contains one of the request's known entries, but has a different entry in
+   * place of `previous`.
+   */
   diverged: [3, {}],
   "snapshot-chunk": [4, { offset: uint, chunk }],
 });
@@ -404,7 +471,10 @@ export type RepairUnavailableReason = Extract<RepairAnswer, { kind: "unavailable
 
 export const repairResponseSchema = struct({
   round: uint,
-  /** The newest snapshot that the sender has; with a chunk, the snapshot that the chunk belongs to. */
+  /**
+   * The sender's newest snapshot. If the answer is a chunk, this is the snapshot that the chunk
+   * belongs to.
+   */
   availableSnapshot: nullable(snapshot),
   answer: repairAnswer,
 }).where(({ answer, availableSnapshot }) => {

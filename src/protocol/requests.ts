@@ -1,20 +1,22 @@
 /**
- * Requests of clients and their responses, for any state machine.
+ * Client requests and their responses, independent of the state machine.
  *
- * A request-batch is a MessagePack array of requests, a response-batch an array of responses (batch.ts). Each is an array
- * of these fields, or has a short form that the state machine defines (store/operations/messages.ts).
+ * A request-batch is a MessagePack array of requests, and a response-batch an array of responses
+ * (batch.ts). Each element is either an array of the fields below, or a short form that the state
+ * machine defines (store/operations/messages.ts).
  *
- *    request    id, 0, command      a write; the command goes unchanged into the log
- *               id, body            a read
- *               id, 0, name, request     that request, with the same id, on behalf of a principal
+ *    request    id, 0, command         a write, whose command goes into the log unchanged
+ *               id, body               a read
+ *               id, 0, name, request   a nested request with the same id, on behalf of a principal
  *    response   id, outcome
  *
- * `index` and `term` in an outcome identify the write's log entry, or for a read the last applied entry.
+ * An outcome's `index` and `term` identify the log entry of a write, or the last applied entry for
+ * a read.
  *
- * A batch may be lost, delayed or reordered. The channel drops duplicate datagrams, but a batch that is sent in chunks
- * can arrive twice. The responses to a batch may come in several batches and in any
- * order. A response repeats the `id` of the attempt that it answers. Only a session (machine/sessions.ts) prevents a repeated write
- * from being applied twice.
+ * A batch may be lost, delayed or reordered. The channel drops duplicate datagrams, but a batch
+ * that is sent in chunks can still arrive twice. The responses to one batch may be spread over
+ * several batches, in any order. Each response echoes the `id` of the attempt that it answers. Only
+ * sessions (machine/sessions.ts) prevent a retried write from being applied twice.
  */
 
 import { sliceForKeeping } from "../base/bytes.ts";
@@ -43,11 +45,15 @@ const readSchema = <Query>({
   needsLeader,
 }: Pick<RequestEncoding<Query, never, never>, "query" | "needsLeader">) =>
   union({
-    /** A stale read returns what the node has applied; the response waits for no other node. */
+    /**
+     * A linearizable or stale read. A stale read returns the state that the node has applied,
+     * without contacting any other node.
+     */
     read: [0, { operation: query, consistency: oneOf({ linearizable: 0, stale: 1 }) }],
     /**
-     * Any node answers at once if its state is stale by at most `ageMsMax`. Otherwise the node first asks the leader for
-     * a read index (dissertation 6.4). With 0, the read is linearizable.
+     * A read that any node answers immediately if its state is at most `ageMsMax` old. Otherwise
+     * the node first requests a read index from the leader (dissertation 6.4). An `ageMsMax` of 0
+     * makes the read linearizable.
      */
     "bounded-staleness-read": [
       1,
@@ -61,43 +67,63 @@ export type RequestBodyOf<Query> =
   | { readonly kind: "write"; readonly command: Uint8Array }
   | ReadBody<Query>;
 
-/** `id` identifies the attempt, so a retry has a new one. The client chooses it: an integer below 2^48. */
+/**
+ * One attempt at a request. `id` is an integer below 2^48 that the client chooses, and each retry
+ * uses a new one.
+ */
 export type RequestOf<Query> = {
   readonly id: number;
   readonly body: RequestBodyOf<Query>;
-  /** See `Caller` (machine/access.ts). */
+  /**
+   * The name of the principal on whose behalf the request is made. See `Caller` in
+   * machine/access.ts.
+   */
   readonly onBehalfOf?: string | undefined;
 };
 
-/** The denials of the replica itself. The `denial` of every codec has them. */
+/** Denials that the replica itself issues. Every codec's `denial` schema must include them. */
 export const callerDenials = {
   unknown: [0, { name: text }],
-  /** Only a role key may do this. `needs` is the lowest role. */
+  /**
+   * The action requires a role key. `needs` is the least privileged role that is allowed to perform
+   * it.
+   */
   role: [5, { name: text, action: text, needs: oneOf({ operator: 0, client: 1, reader: 2 }) }],
 } as const;
 
 /** The outcome of one attempt. */
 const outcomeSchema = <Reply, Denial>(reply: Schema<Reply>, denial: Schema<Denial>) =>
   union({
-    /** The entry of a write was committed, or a read was answered, at this log position. `reply` says whether the write had an effect. */
+    /**
+     * The write was committed, or the read was answered, at this log position. `reply` indicates
+     * whether a write had any effect.
+     */
     replied: [0, { reply, index, term }],
-    /** Nothing was appended. `address` is the leader's address, if known. */
+    /**
+     * This node is not the leader and appended nothing. `address` is the leader's address, if
+     * known.
+     */
     "not-leader": [1, { leader: nullable(node), address: nullable(addressText) }],
-    /** The node is overloaded, or is transferring leadership. Nothing was appended; the client can retry later. */
+    /**
+     * The node is overloaded or is transferring leadership. Nothing was appended, so the client can
+     * retry later.
+     */
     busy: [2, {}],
     /**
-     * The node refuses this request: it cannot decode the request, the role of the client does not permit it, or
-     * it needs a higher feature level than the cluster has. A node that runs another release may accept it.
+     * The node rejected the request because it cannot decode it, the client's role does not permit
+     * it, or it needs a higher feature level than the cluster has. A node that runs a different
+     * release might accept it.
      */
     refused: [3, { reason: oneOf({ malformed: 0, "not-permitted": 1, "level-too-low": 2 }) }],
-    /** A later leader replaced the entry of this attempt, which therefore never commits. */
+    /** A later leader overwrote this attempt's log entry, so it will never commit. */
     replaced: [4, {}],
     /**
-     * Reply to a stale or bounded-staleness read. It reflects everything that was committed at least `ageMs` before the
-     * response. `ageMs` is null if the node has not completed a read index request since it started.
+     * The reply to a stale or bounded-staleness read. It reflects everything that was committed at
+     * least `ageMs` before the response. `ageMs` is null if the node has not completed a read index
+     * request since it started.
      */
     "stale-read": [5, { reply, index, term, ageMs: nullable(uint) }],
-    /** The rights of the caller do not permit the request. This attempt had no effect. */
+    /** The caller does not have permission for the request. This attempt had no effect. */
     denied: [6, { denial }],
   });
 
@@ -115,12 +141,20 @@ type RequestEncoding<Query, Reply, Denial> = {
   readonly query: Schema<Query>;
   readonly reply: Schema<Reply>;
   readonly denial: Schema<Denial>;
-  /** Whether the query cannot be a bounded-staleness read. */
+  /**
+   * Returns true if only the leader can answer the query, so that it cannot be a bounded-staleness
+   * read.
+   */
   readonly needsLeader?: (query: Query) => boolean;
-  /** They use `packer` and `unpacker` (messagepack.ts). The fields that are passed to them have been read. */
+  /**
+   * Compact encodings for frequent messages, which use `packer` and `unpacker` (messagepack.ts)
+   * directly. The read functions continue after the fields that are passed as arguments.
+   */
   readonly shortForms?: {
     readRequest(id: number, code: number, fieldCount: number | null): RequestOf<Query> | null;
-    /** Returns false, and writes nothing, if the response has no short form. */
+    /**
+     * Writes the response in its short form. Returns false without writing anything if it has none.
+     */
     writeResponse(response: ResponseOf<Reply, Denial>): boolean;
     readResponse(id: number, fieldCount: number | null): ResponseOf<Reply, Denial> | null;
   };
@@ -128,7 +162,10 @@ type RequestEncoding<Query, Reply, Denial> = {
 
 export const writeRequestCode = 0;
 
-/** The request follows. */
+/**
+ * Writes the prefix for a request made on behalf of the principal `name`. The caller must write the
+ * request itself next.
+ */
 export function writeOnBehalfHeader(id: number, name: string): void {
   packer.array(4, [id, writeRequestCode]);
   packer.value(name);
@@ -145,7 +182,7 @@ export class RequestCodec<Query, Reply, Denial> {
     this.#shortForms = encoding.shortForms;
   }
 
-  /** For `packBatch`. */
+  /** Writes one request to `packer`. Pass this function to `packBatch`. */
   readonly writeRequest = ({ id, body, onBehalfOf }: RequestOf<Query>): void => {
     if (onBehalfOf !== undefined) writeOnBehalfHeader(id, onBehalfOf);
     if (body.kind === "write") {
@@ -157,7 +194,10 @@ export class RequestCodec<Query, Reply, Denial> {
     }
   };
 
-  /** Returns null if the body is malformed. Never throws. The caller must not reuse `body`: long commands are views of it. */
+  /**
+   * Decodes a request batch, or returns null if it is malformed. Never throws. The caller must not
+   * reuse `body`, because large commands are views into it.
+   */
   decodeRequests(body: Uint8Array, onUnknown?: OnUnknown): readonly RequestOf<Query>[] | null {
     return decodeBatch(body, this.#readRequest, onUnknown);
   }
@@ -186,7 +226,7 @@ export class RequestCodec<Query, Reply, Denial> {
     return { id, body: { kind: "write", command } };
   };
 
-  /** Packs the responses into as few bodies as possible (packBatch). */
+  /** Packs the responses into as few message bodies as possible (see `packBatch`). */
   packResponses(
     responses: readonly ResponseOf<Reply, Denial>[],
     bodyBytes: number,
@@ -202,7 +242,10 @@ export class RequestCodec<Query, Reply, Denial> {
     packer.value(this.#outcome.toField(response.outcome));
   };
 
-  /** Returns null if the body is malformed. Never throws. The result does not refer to `body`. */
+  /**
+   * Decodes a response batch, or returns null if it is malformed. Never throws. The result does not
+   * share memory with `body`.
+   */
   decodeResponses(
     body: Uint8Array,
     onUnknown?: OnUnknown,

@@ -1,6 +1,6 @@
-/** The smoothed round trip time and its deviation, as in TCP (RFC 6298). */
+/** Estimates the smoothed round-trip time and its deviation, as TCP does (RFC 6298). */
 export class RoundTrip {
-  /** Null before the first sample. */
+  /** The smoothed round-trip time, or null before the first sample. */
   meanMs: number | null = null;
   #deviationMs = 0;
 
@@ -14,7 +14,10 @@ export class RoundTrip {
     this.meanMs += (ms - this.meanMs) / 8;
   }
 
-  /** A time that few round trips exceed, within these bounds. */
+  /**
+   * Returns a timeout that few round trips will exceed, clamped to `min` and `max`. Returns
+   * `initial` until there is a sample.
+   */
   timeoutMs(bounds: {
     readonly initial: number;
     readonly min: number;

@@ -1,13 +1,15 @@
 /**
- * Declarations of message bodies. One declaration states the fields of a message, their types and their limits. It
- * encodes the message, decodes it, and rejects bytes that do not fulfil it.
+ * Schemas for message bodies. A schema declares a message's fields with their types and limits. It
+ * encodes and decodes the message, and rejects bytes that do not conform.
  *
- *    struct({ a, b })                         an array with the fields in this order
- *    union({ x: [0, { a }], y: [1, {}] })     an array: the code of the kind, then its fields
- *    oneOf({ x: 0, y: 1 })                    the code
- *    optional(a)                              at the end of a struct or union. If undefined, left out; nil if a later one is not
+ *    struct({ a, b })                       an array of the fields, in this order
+ *    union({ x: [0, { a }], y: [1, {}] })   an array of the variant's code and its fields
+ *    oneOf({ x: 0, y: 1 })                  the code alone
+ *    optional(a)                            a trailing field of a struct or union. If undefined,
+ *                                           it is omitted, or nil if a later field is present.
  *
- * Codes are part of the protocol and of the files. A code is never changed or reused.
+ * Codes are part of both the protocol and the file formats, so a code must never be changed or
+ * reused.
  */
 import { parseAddress } from "../base/address.ts";
 import { assert } from "../base/assert.ts";
@@ -23,7 +25,10 @@ import {
 } from "../base/ids.ts";
 import { packValue, unpackValue } from "./messagepack.ts";
 
-/** What a declaration consists of, without its conditions. Tests generate the messages of every declaration from it. */
+/**
+ * Describes a schema's structure, without its `where` conditions. Tests use it to generate messages
+ * for every schema.
+ */
 export type Form =
   | { readonly kind: "integer"; readonly min: number; readonly max: number }
   | { readonly kind: "choice"; readonly fields: readonly unknown[] }
@@ -31,7 +36,7 @@ export type Form =
   | { readonly kind: "bytes"; readonly bytesMax: number }
   | { readonly kind: "nullable" | "optional" | "recursive"; readonly inner: () => AnySchema }
   | { readonly kind: "array"; readonly element: AnySchema; readonly lengthMax: number }
-  /** A struct has one variant, without a code. */
+  /** A union or a struct. A struct is described as a single variant without a code. */
   | {
       readonly kind: "variants";
       readonly variants: readonly { code?: number; members: Members }[];
@@ -40,10 +45,16 @@ export type Form =
 export type AnySchema = Pick<Schema<unknown>, "form" | "fromField">;
 
 export class Schema<Value> {
-  /** `toField` returns a number, boolean, string, bytes, null, or an array of these. */
+  /**
+   * `toField` converts a value to its MessagePack form: a number, boolean, string, bytes, null, or
+   * an array of these.
+   */
   constructor(
     readonly toField: (value: Value) => unknown,
-    /** Returns `undefined` if the field is not valid. Never throws. */
+    /**
+     * Converts a decoded field back to a value, or returns `undefined` if it is invalid. Never
+     * throws.
+     */
     readonly fromField: (field: unknown) => Value | undefined,
     readonly form: Form = { kind: "custom" },
   ) {}
@@ -52,13 +63,16 @@ export class Schema<Value> {
     return packValue(this.toField(value));
   }
 
-  /** Returns null if the bytes are malformed. Never throws. The result does not refer to `bytes`. */
+  /**
+   * Decodes a value, or returns null if the bytes are malformed. Never throws. The result does not
+   * share memory with `bytes`.
+   */
   decode(bytes: Uint8Array): Value | null {
     const value = this.fromField(unpackValue(bytes));
     return value === undefined ? null : value;
   }
 
-  /** Rejects decoded values that do not fulfil the condition. */
+  /** Returns a schema that also rejects decoded values for which `isValid` returns false. */
   where(isValid: (value: Value) => boolean): Schema<Value> {
     return new Schema<Value>(
       this.toField,
@@ -70,7 +84,10 @@ export class Schema<Value> {
     );
   }
 
-  /** The same fields for another type of value. `from` returns `undefined` if the value is not valid. */
+  /**
+   * Returns a schema for another type with the same wire format. `from` can reject a value by
+   * returning `undefined`.
+   */
   convert<Other>(
     to: (other: Other) => Value,
     from: (value: Value) => Other | undefined,
@@ -147,7 +164,10 @@ export const bytes = (bytesMax: number): Schema<Uint8Array> =>
 
 const hasWideCharacter = /[^\0-\xff]/;
 
-/** A binary value, in memory a string with one character per byte (base/bytes.ts). */
+/**
+ * A binary value that is represented in memory as a string with one character per byte (see
+ * base/bytes.ts).
+ */
 export const byteString = (bytesMax: number): Schema<string> =>
   new Schema(
     (value) => {
@@ -166,7 +186,10 @@ export const nullable = <Value>(schema: Schema<Value>): Schema<Value | null> =>
     { kind: "nullable", inner: () => schema },
   );
 
-/** A field that was added to a released message. Without it, the bytes are those that the earlier releases decode. */
+/**
+ * Declares a field that was added to an already released message. When it is undefined, the
+ * encoding is the one that earlier releases can decode.
+ */
 export const optional = <Value>(schema: Schema<Value>): Schema<Value | undefined> =>
   new Schema<Value | undefined>(
     (value) => (value === undefined ? undefined : schema.toField(value)),
@@ -210,7 +233,7 @@ export const array = <Element>(element: Schema<Element>, lengthMax: number) =>
     { kind: "array", element, lengthMax },
   );
 
-/** For a declaration that contains itself. */
+/** Refers to a schema lazily, so that the schema can contain itself. */
 export const recursive = <Value>(schema: () => Schema<Value>): Schema<Value> =>
   new Schema<Value>(
     (value) => schema().toField(value),
@@ -264,7 +287,8 @@ const membersOf = (shape: object): Members =>
 
 function pushFields(members: Members, value: object, fields: unknown[]): unknown[] {
   let missing = 0;
-  // Here and in `readFields`, indexes avoid iterators, which are slow before optimization.
+  // This function and `readFields` use indexes instead of iterators, which are slow until the JIT
+  // has optimized them.
   for (let at = 0; at < members.length; at++) {
     const { 0: name, 1: schema } = members[at]!;
     const field = schema.toField((value as Record<string, unknown>)[name]);
@@ -297,7 +321,7 @@ function readFields(
   return value;
 }
 
-/** `host:port` of a server. */
+/** A server's address as a `host:port` string. */
 export const addressText = text.where(
   (address) => address.length <= 300 && parseAddress(address) !== null,
 );

@@ -1,6 +1,6 @@
 /**
- * The fields of a node's status that every client reads, once a second. replica/describe.ts writes
- * a status, and client/status/node-status.ts reads it; both use this type and these two functions.
+ * The part of a node's status that every client reads once a second. replica/describe.ts writes the
+ * status and client/status/node-status.ts reads it, both using the type and functions in this file.
  *
  *    (node 1 (addresses (1 "10.0.0.1:7101") …) (release "0.4.0") (supported-level 4) (level 4)
  *      … (slows-writes lag 2))
@@ -21,24 +21,29 @@ import type { Slowdown } from "../machine/slowdown.ts";
 
 export type ShortStatus = {
   readonly id: NodeId;
-  /** The addresses of the members, as far as the node knows them. */
+  /** The member addresses that the node knows, by node ID. */
   readonly addresses: ReadonlyMap<NodeId, string>;
-  /** The version of the node's program; null for a simulated node. */
+  /** The release that the node is running. Null for a simulated node. */
   readonly release: string | null;
-  /** The highest feature level that the release supports. */
+  /** The highest feature level that the node's release supports. */
   readonly supportedLevel: number;
-  /** The feature level of the cluster, as far as the node has applied the log. */
+  /** The cluster's feature level, as of the last entry that the node has applied. */
   readonly level: number;
-  /** Null unless the node is a leader that slows writes. */
+  /** Why writes are being throttled. Null unless the node is a leader that is throttling them. */
   readonly slowdown: Slowdown | null;
-  /** The node has not finished its start. Only `parseShortStatus` sets this. */
+  /**
+   * Set if the node is still starting up and replaying its log. Only `parseShortStatus` sets this.
+   */
   readonly isReplaying?: true;
 };
 
-/** The role in the status of a node that loads its snapshot and replays its log. */
+/** The role that a node reports while it loads its snapshot and replays its log. */
 export const replayingRole = "replaying";
 
-/** The fields in groups, because the full status has other fields between them. */
+/**
+ * Formats the fields as s-expressions. They are returned in groups, because the full status inserts
+ * other fields between them.
+ */
 export function formatShortStatus(
   status: ShortStatus,
 ): Record<"addresses" | "software" | "level" | "slowdown", readonly Sexp[]> {
@@ -55,10 +60,13 @@ export function formatShortStatus(
   };
 }
 
-/** The only version whose status contains neither the version nor a feature level. */
+/** The only release whose status contains neither a release number nor a feature level. */
 const releaseWithoutLevels = "0.1.0";
 
-/** Reads a short or a full status. Returns null if the value is none, or if a level is malformed. */
+/**
+ * Parses a short or full status. Returns null if the value is not a status, or if a feature level
+ * is malformed.
+ */
 export function parseShortStatus(value: Sexp): ShortStatus | null {
   if (value.kind !== "list" || headSymbol(value) !== "node") return null;
   const id = value.items[1];
@@ -78,7 +86,11 @@ export function parseShortStatus(value: Sexp): ShortStatus | null {
   };
 }
 
-/** Release 0.1.0 has neither field. A node that repairs its journal has no `level`. */
+/**
+ * Parses a feature level field, or returns null if it is malformed. A missing field means the first
+ * level: release 0.1.0 reports neither field, and a node that is repairing its journal omits
+ * `level`.
+ */
 function parseLevel(status: Sexp, name: "level" | "supported-level"): number | null {
   if (getField(status, name) === null) return firstLevel;
   const level = getIntegerField(status, name);

@@ -1,28 +1,38 @@
 /**
- * Limits how many datagrams a process answers for a source that has not proven a key. Channels that are open are not
- * limited, so a flood delays only new handshakes, and only those from the address that the flood names as its source.
+ * Rate-limits the answers that a process sends to unauthenticated sources. Open channels are not
+ * limited, so a flood can delay only new handshakes, and only those from the address that the flood
+ * claims to come from.
  */
 import { addMs, distantPast, type Millis } from "../base/ids.ts";
 
 export const sourceBudget = {
-  /** Per interval and host. An answer takes about 5 µs, and a system call. */
+  /**
+   * Maximum number of answers per host in each interval. An answer costs about 5 µs plus a system
+   * call.
+   */
   datagramsMax: 200,
   intervalMs: 100,
-  /** Hosts share this many counters, so that forged addresses use no memory. */
+  /** Hosts are hashed onto this many counters, so that spoofed addresses cannot consume memory. */
   counters: 1024,
 } as const;
 
 export class SourceBudget {
   readonly #counts = new Uint16Array(sourceBudget.counters);
   #intervalEndsAt: Millis = distantPast;
-  /** Unknown to others, so that they cannot choose an address that shares the counter of another one. */
+  /**
+   * A secret hash seed, so that an attacker cannot pick an address that shares a counter with
+   * another host.
+   */
   readonly #seed: number;
 
   constructor(seed: number) {
     this.#seed = seed;
   }
 
-  /** Returns whether a further datagram from the host may be answered. */
+  /**
+   * Takes one answer from the host's budget. Returns false if the budget for this interval is
+   * exhausted.
+   */
   take(now: Millis, host: string): boolean {
     if (now >= this.#intervalEndsAt) {
       this.#counts.fill(0);

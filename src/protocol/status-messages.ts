@@ -1,13 +1,19 @@
-/** The messages with which a client learns the state of one node. */
+/** Messages that inform a client about the state of a node. */
 
 import { addressText, node, nullable, struct, text, uint } from "./schema.ts";
 
-/** The id with which a client asks for the members. It gets only the part of the status that it reads. Other requests have ids above 0. */
+/**
+ * The request ID that a client uses to poll for the cluster's members. The node responds with only
+ * the short status. All other status requests have IDs above 0.
+ */
 export const membersRequestId = 0;
 
 export const statusRequestSchema = struct({ id: uint });
-/** `text` is one s-expression. */
+/** A node's status. `text` is a single s-expression. */
 export const statusResponseSchema = struct({ id: uint, text });
 
-/** The sender is about to stop, and handles no further request. `address` is that of the leader, if known. */
+/**
+ * Tells a client that the node is about to stop and will not handle any more requests. `address` is
+ * the leader's address, if known.
+ */
 export const stopNoticeSchema = struct({ leader: nullable(node), address: nullable(addressText) });

@@ -1,13 +1,17 @@
 /**
- * Chooses the number of datagrams in a burst. A long burst needs fewer cipher starts and system calls, but it is lost if
- * one of its datagrams is. So its length follows the loss of the path.
+ * Chooses how many datagrams to put in a burst. Longer bursts need fewer cipher initializations and
+ * system calls, but losing one datagram loses the whole burst. The length therefore adapts to the
+ * path's loss rate.
  */
 const tuning = {
-  /** The fraction of bursts that may be lost. */
+  /** The highest acceptable fraction of lost bursts. */
   lossMax: 0.05,
-  /** At first, one datagram in this many counts as lost. */
+  /** The initial loss estimate is one in this many datagrams. */
   initialDatagrams: 160,
-  /** At this many datagrams, both counts are halved, so that old losses are forgotten. */
+  /**
+   * When this many datagrams have been counted, the sent and lost counts are halved so that old
+   * losses fade.
+   */
   rememberedDatagrams: 4096,
 } as const;
 
@@ -19,7 +23,7 @@ export class BurstSize {
     return Math.max(1, Math.floor((tuning.lossMax * this.#sentCount) / this.#lostCount));
   }
 
-  /** A lost burst counts as one lost datagram. */
+  /** Records the outcome of a burst. A lost burst counts as a single lost datagram. */
   record(datagramCount: number, outcome: "acknowledged" | "lost"): void {
     this.#sentCount += datagramCount;
     if (outcome === "lost") this.#lostCount += 1;

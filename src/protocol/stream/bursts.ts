@@ -1,15 +1,19 @@
 /**
- * A packet of a stream is encrypted once, and then cut into a burst of datagrams. All but the last have the same size, so
- * the kernel can send and receive them as one buffer.
+ * Splits stream packets into datagrams and reassembles them. A packet is encrypted once and then
+ * split into a burst of datagrams. All but the last are the same size, so the kernel can send and
+ * receive them as one buffer.
  *
- * DATAGRAM OF A BURST. All integers little-endian.
- *    0       the header of datagram.ts, with the code f6; all datagrams of a burst have the same number
- *   14  u16  length of the encrypted packet with its tag
+ * ```
+ * DATAGRAM OF A BURST. All integers are little-endian.
+ *    0       header as in datagram.ts, with code f6. The whole burst has one datagram number.
+ *   14  u16  length of the encrypted packet, including its tag
  *   16  u16  length of each part except the last
  *   18  u8   index of this part, from 0
  *   19       the part
+ * ```
  *
- * Only the complete burst is authenticated. A changed field gives other bytes, so the tag is wrong and the burst is lost.
+ * Only the complete burst is authenticated. Tampering with one of these fields changes the
+ * reassembled bytes, so the tag does not match and the burst is dropped.
  */
 import { copyRange } from "../../base/bytes.ts";
 import { readU16, writeU16 } from "../../base/little-endian.ts";
@@ -19,10 +23,13 @@ import { datagramLimits } from "../datagram.ts";
 const { headerBytes, tagBytes } = datagramLimits;
 export const partHeaderBytes = headerBytes + 5;
 
-/** Incomplete bursts of all channels together. A further one replaces the oldest. */
+/** Maximum number of incomplete bursts across all channels. On overflow, the oldest is dropped. */
 const incompleteMax = 128;
 
-/** The size of the largest packet that fits this many datagrams, or a whole burst if it has fewer. */
+/**
+ * Returns the largest packet size that fits in `count` datagrams, or in a maximum-length burst if
+ * that has fewer datagrams.
+ */
 export function packetCapacity(datagramBytes: number, count: number): number {
   const fitting = Math.max(1, Math.floor(segmentLimits.bytesMax / datagramBytes));
   const parts = Math.min(count, fitting, segmentLimits.countMax);
@@ -32,11 +39,14 @@ export function packetCapacity(datagramBytes: number, count: number): number {
 export const datagramCountOf = (packetBytes: number, datagramBytes: number): number =>
   Math.ceil((packetBytes + tagBytes) / (datagramBytes - partHeaderBytes));
 
-/** The size of all datagrams of a packet together. */
+/** Returns the total size of the datagrams that carry a packet. */
 export const burstBytesOf = (packetBytes: number, datagramBytes: number): number =>
   packetBytes + tagBytes + partHeaderBytes * datagramCountOf(packetBytes, datagramBytes);
 
-/** Writes the datagrams one after the other. `burst` has the size `burstBytesOf`, and begins with the channel's header. */
+/**
+ * Writes an encrypted packet into `burst` as consecutive datagrams. `burst` must be `burstBytesOf`
+ * bytes long and already start with the channel's datagram header.
+ */
 export function writeBurst(
   burst: Uint8Array,
   { ciphertext, tag }: { readonly ciphertext: Uint8Array; readonly tag: Uint8Array },
@@ -52,7 +62,7 @@ export function writeBurst(
     const to = Math.min(from + partBytes, ciphertext.length);
     if (from < to) copyRange({ bytes: ciphertext, from, to }, burst, at + partHeaderBytes);
   }
-  // The tag can lie in two parts.
+  // Copy the tag byte by byte, because it can straddle two parts.
   for (let at = ciphertext.length; at < ciphertext.length + tagBytes; at++)
     burst[at + partHeaderBytes * (Math.floor(at / partBytes) + 1)] = tag[at - ciphertext.length]!;
 }
@@ -60,7 +70,10 @@ export function writeBurst(
 export const partIndexAt = (bytes: Uint8Array, at: number): number =>
   bytes[at + partHeaderBytes - 1]!;
 
-/** The length that the datagram at this offset states; null if its fields contradict each other or the buffer. */
+/**
+ * Returns the length of the burst datagram at offset `at`, according to its header. Returns null if
+ * the header is inconsistent or the datagram would overrun the buffer.
+ */
 export function partLengthAt(bytes: Uint8Array, at: number): number | null {
   if (at + partHeaderBytes > bytes.length) return null;
   const totalBytes = readU16(bytes, at + headerBytes);
@@ -79,16 +92,17 @@ type IncompleteBurst = {
   missingCount: number;
 };
 
-/** Puts the parts of bursts together, in any order. */
+/** Reassembles bursts from their parts, which may arrive in any order. */
 export class BurstAssembler {
-  /** The oldest first. */
+  /** The bursts that are being reassembled, oldest first. */
   readonly #incomplete = new Map<number, IncompleteBurst>();
-  /** The buffer of the burst that was completed last. */
+  /** The buffer of the most recently completed or evicted burst, kept for reuse. */
   #spare: Uint8Array | null = null;
 
   /**
-   * Adds the datagram at this offset, which `partLengthAt` has accepted. `key` identifies its burst. If the burst is
-   * complete, returns the encrypted packet with its tag, which is valid until the next call.
+   * Adds the datagram at offset `at`, which `partLengthAt` must already have validated. `key`
+   * identifies its burst. If this completes the burst, returns the encrypted packet and its tag,
+   * which stay valid until the next call. Otherwise returns null.
    */
   add(key: number, bytes: Uint8Array, at: number): Uint8Array | null {
     const totalBytes = readU16(bytes, at + headerBytes);

@@ -1,11 +1,13 @@
 /**
- * Decides how fast a stream sends. As BBR does (draft-ietf-ccwg-bbr), it measures the path: the highest recent rate at
- * which bytes were delivered, and the shortest recent round trip. It sends at that rate, and keeps about twice their
- * product in flight. So random loss does not slow it down, and it keeps the queue of a bottleneck short.
+ * Congestion control for a stream, modeled on BBR (draft-ietf-ccwg-bbr). It measures the path's
+ * highest recent delivery rate and shortest recent round-trip time. It then sends at that rate, and
+ * keeps about twice the product of the two in flight. As a result, random loss does not slow it
+ * down, and the queue at the bottleneck stays short.
  *
- *    startup   doubles the rate in each round trip, until the delivered rate stops growing
- *    drain     sends slowly, until the queue that the startup has filled is empty
- *    cruise    sends at the measured rate; in two of eight round trips, it tries a higher one and drains again
+ *    startup   doubles the rate every round trip, until the delivery rate stops growing
+ *    drain     sends slowly, until the queue that built up during startup is empty
+ *    cruise    sends at the measured rate, except that in every eight round trips it spends one
+ *              probing a higher rate and one draining again
  */
 import { addMs, distantPast, type Millis, millis } from "../../base/ids.ts";
 
@@ -14,71 +16,99 @@ const tuning = {
   drainGain: 0.5,
   cruiseGains: [1.25, 0.75, 1, 1, 1, 1, 1, 1],
   cruiseWindowGain: 2,
-  /** The startup ends after this many round trips in which the rate has grown by less than this factor. */
+  /**
+   * Startup ends after `rounds` round trips in which the rate grew by less than the factor
+   * `growth`.
+   */
   plateau: { rounds: 3, growth: 1.25 },
-  /** The highest rate is remembered for one to two such periods. */
+  /**
+   * The highest delivery rate is remembered for one to two periods. A period lasts at least
+   * `rounds` round trips and `ms` milliseconds.
+   */
   ratePeriod: { rounds: 5, ms: 500 },
-  /** When the shortest round trip is this old, half the window is used for a while, so that the queue empties. */
+  /**
+   * When the shortest round-trip time is this old, it is measured again. The window is reduced for
+   * `roundTripRefreshMs` so that the queue empties.
+   */
   roundTripValidMs: 10_000,
   roundTripRefreshMs: 200,
-  /** After a pause, there is no queue. So a new sample replaces a round trip of this age. */
+  /**
+   * After an idle period the queue is empty, so a new sample replaces the shortest round-trip time
+   * if that is at least this old.
+   */
   idleRoundTripValidMs: 1000,
   roundTripMsMin: 0.05,
-  /** Assumed before the first sample. */
+  /** The round-trip time that is assumed until the first sample. */
   initialRoundTripMs: 10,
   /**
-   * Timers are late by a millisecond or more, and both processes have other work. The window covers a pause of this
-   * length, and a late sender may catch up this much.
+   * Allowance for scheduling delays, because timers fire a millisecond or more late and both
+   * processes have other work. The window is large enough to cover a pause of this length, and a
+   * late sender may catch up by this much.
    */
   pauseMs: 4,
   windowBytesMin: 32 << 10,
-  /** If the initial window adds this much to the round trip, it is too large for the path. */
+  /**
+   * If sending the initial window increases the round-trip time by this much, that window is too
+   * large for the path.
+   */
   initialQueueMsMax: 50,
-  /** Bursts keep the random loss near 5 % (burst-size.ts). So this much loss in a round trip shows a full queue. */
+  /**
+   * The loss within one round trip that indicates a full queue, and the factor by which the rate is
+   * then reduced. It is well above random loss, which burst sizing keeps near 5% (burst-size.ts).
+   */
   overflow: { fraction: 0.2, packets: 4, rateFactor: 0.7 },
 } as const;
 
-/** The state of the delivery when a packet was sent. Its acknowledgement gives a sample of the rate. */
+/**
+ * A snapshot of the delivery state at the time a packet was sent. When the packet is acknowledged,
+ * it yields a sample of the delivery rate.
+ */
 export type DeliveryMark = {
   readonly sentAt: Millis;
   readonly deliveredBytes: number;
   readonly deliveredAt: Millis;
-  /** When the last acknowledged packet had been sent. */
+  /** Send time of the most recently acknowledged packet. */
   readonly previousSentAt: Millis;
-  /** The sender had less to send than the path may carry, so a low rate says nothing about the path. */
+  /**
+   * True if the sender had too little data to fill the path ("application-limited" in BBR), so that
+   * a low rate says nothing about the path.
+   */
   readonly isSenderLimited: boolean;
   readonly isAfterIdle: boolean;
 };
 
 export class CongestionControl {
-  /** Bytes that are sent, and neither acknowledged nor lost. */
+  /** Bytes that have been sent but not yet acknowledged or declared lost. */
   inFlightBytes = 0;
-  /** The next packet is sent at this time at the earliest. */
+  /** The earliest time at which pacing allows the next packet to be sent. */
   nextSendAt: Millis = distantPast;
-  /** The window of the startup while the measured rate gives a smaller one. */
+  /** The minimum window during startup. It applies until the measured rate yields a larger one. */
   #initialWindowBytes: number;
   #mode: "startup" | "drain" | "cruise" = "startup";
   #deliveredBytes = 0;
   #deliveredAt: Millis = distantPast;
   #previousSentAt: Millis = distantPast;
-  /** Packets are sender-limited until this many bytes are delivered. */
+  /** Packets are marked as sender-limited until `#deliveredBytes` exceeds this value. */
   #limitedUntilBytes = -1;
-  /** The highest samples of this period and the one before, in bytes per millisecond. */
+  /** The highest delivery rates in the current and previous period, in bytes per millisecond. */
   readonly #rates = { current: 0, previous: 0, startedAt: distantPast, rounds: 0 };
-  /** A round ends when a packet is acknowledged that was sent after it began. */
+  /**
+   * Statistics for the current round trip. A round ends when a packet that was sent during it is
+   * acknowledged.
+   */
   #round = { startBytes: 0, lostBytes: 0, lostPackets: 0, rate: 0 };
   readonly #plateau = { rate: 0, rounds: 0 };
   readonly #cruise = { phase: 0, endsAt: distantPast };
   #shortestMs: number = tuning.initialRoundTripMs;
   #shortestAt: Millis = distantPast;
-  /** While the shortest round trip is measured anew. */
+  /** Non-null while the shortest round-trip time is being measured again. */
   #refresh: { readonly endsAt: Millis; shortestMs: number } | null = null;
 
   constructor(initialWindowBytes: number) {
     this.#initialWindowBytes = initialWindowBytes;
   }
 
-  /** A packet may be sent while fewer bytes are in flight. */
+  /** The congestion window. A packet may be sent only while fewer bytes than this are in flight. */
   get windowBytes(): number {
     const startupGain = this.#mode === "startup" ? tuning.startupGain : tuning.cruiseWindowGain;
     const gain = this.#refresh === null ? startupGain : 0.5;
@@ -118,7 +148,7 @@ export class CongestionControl {
     };
   }
 
-  /** The sender has nothing more to send, although the window has room. */
+  /** Records that the sender has run out of data although the window is not full. */
   onNothingToSend(): void {
     this.#limitedUntilBytes = this.#deliveredBytes + this.inFlightBytes;
   }
@@ -152,13 +182,17 @@ export class CongestionControl {
     this.#refresh = null;
   }
 
-  /** Packets with this many bytes together are acknowledged. `newest` belongs to the one that was sent last. */
+  /**
+   * Records that packets totaling `bytes` were acknowledged. `newest` is the mark of the most
+   * recently sent one.
+   */
   onAcknowledged(now: Millis, bytes: number, newest: DeliveryMark): void {
     this.inFlightBytes -= bytes;
     this.#deliveredBytes += bytes;
     this.#deliveredAt = now;
     this.#previousSentAt = newest.sentAt;
-    // Acknowledgements can arrive together, but bytes are not delivered faster than they were sent.
+    // Acknowledgements can arrive bunched together, so cap the sample at the rate at which the
+    // bytes were sent.
     const sendingMs = newest.sentAt - newest.previousSentAt;
     const ms = Math.max(now - newest.deliveredAt, sendingMs, this.#shortestMs);
     const rate = (this.#deliveredBytes - newest.deliveredBytes) / ms;

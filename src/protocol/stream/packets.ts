@@ -1,24 +1,34 @@
 /**
- * The formats of a channel's stream: a sequence of messages, which is cut into packets. All integers little-endian.
- * The channel encrypts each packet as a whole, and sends it as a burst of datagrams (bursts.ts).
+ * The wire formats of a channel's stream. A stream is a sequence of messages that is split into
+ * packets. The channel encrypts each packet as a whole and sends it as a burst of datagrams
+ * (bursts.ts). All integers are little-endian.
  *
- * MESSAGE  u8 kind (datagram.ts), u32 length, body. It can begin and end anywhere in a packet.
- * PACKET   u8 flags, u32 packet number, u48 offset in the stream, bytes of the stream
- *          Flag 1: acknowledge at once. Flag 2: the bytes are padding, which tests the size of datagrams.
- * ACK      u48 offset before which all bytes have arrived, u32 microseconds since the highest packet has arrived,
- *          and ranges of packet numbers that have arrived, the highest first: u32 first, u32 last
+ * ```
+ * MESSAGE  u8 kind (datagram.ts), u32 length, body
+ *          A message can begin and end anywhere in a packet.
+ * PACKET   u8 flags, u32 packet number, u48 stream offset, stream bytes
+ *          Flag 1 requests an immediate acknowledgement.
+ *          Flag 2 marks the bytes as padding for an MTU probe.
+ * ACK      u48 offset before which all bytes have arrived,
+ *          u32 microseconds since the highest-numbered packet arrived,
+ *          ranges of received packet numbers, highest range first: u32 first, u32 last
+ * ```
  *
- * As in QUIC (RFC 9000), a packet number is used once: lost bytes are sent again in a new packet.
+ * As in QUIC (RFC 9000), packet numbers are never reused. Lost bytes are retransmitted in a new
+ * packet.
  */
 import { readU32, readU48, writeU32, writeU48 } from "../../base/little-endian.ts";
 
 export const streamLimits = {
-  /** The largest entry (entry.ts) or list of keys, with headers. */
+  /**
+   * Maximum message size. It is enough for the largest log entry (entry.ts) or list of keys,
+   * including headers.
+   */
   messageBytesMax: 5 << 20,
-  /** A sender is at most this far ahead of the first byte that has not arrived. */
+  /** How far a sender may get ahead of the first byte that has not arrived. */
   windowBytes: 8 << 20,
   ackRangesMax: 16,
-  /** A receiver delays an acknowledgement for up to this time, so that it covers several packets. */
+  /** How long a receiver may delay an acknowledgement so that it can cover several packets. */
   ackDelayMs: 10,
 } as const;
 
@@ -38,7 +48,7 @@ export function writePacketHeader(bytes: Uint8Array, header: PacketHeader): void
   writeU48(bytes, 5, header.offset);
 }
 
-/** Returns null if the packet is malformed. */
+/** Parses a packet's header. Returns null if the packet is too short to have one. */
 export function readPacketHeader(bytes: Uint8Array): PacketHeader | null {
   if (bytes.length < packetHeaderBytes) return null;
   const flags = bytes[0]!;
@@ -55,7 +65,7 @@ export type PacketRange = { first: number; last: number };
 export type Ack = {
   readonly offset: number;
   readonly delayMs: number;
-  /** At least one. */
+  /** The ranges of received packet numbers, highest first. Never empty. */
   readonly ranges: readonly Readonly<PacketRange>[];
 };
 
@@ -73,7 +83,7 @@ export function encodeAck({ offset, delayMs, ranges }: Ack): Uint8Array {
   return bytes;
 }
 
-/** Returns null if the bytes are malformed. */
+/** Decodes an acknowledgement, or returns null if it is malformed. */
 export function decodeAck(bytes: Uint8Array): Ack | null {
   const count = (bytes.length - ackHeaderBytes) / rangeBytes;
   if (!Number.isInteger(count) || count < 1 || count > streamLimits.ackRangesMax) return null;

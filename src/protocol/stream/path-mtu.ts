@@ -1,41 +1,56 @@
 /**
- * Finds the largest datagram that the path carries, by padded packets that must not be fragmented (RFC 8899). It needs no
- * ICMP, so a path that drops large datagrams silently works too, also if it begins to do so later.
+ * Path MTU discovery as in RFC 8899. It finds the largest datagram that the path can carry by
+ * sending padded packets that must not be fragmented. It does not rely on ICMP, so it also handles
+ * paths that silently drop large datagrams, even if they only start doing so later.
  */
 import { addMs, distantPast, type Millis } from "../../base/ids.ts";
 import { type Ack, isAcknowledged } from "./packets.ts";
 
 export type DatagramSizes = {
-  /** Is assumed to work. */
+  /** The datagram size that is assumed to work on any path. */
   readonly base: number;
-  /** Larger datagrams are not tried. */
+  /** The largest datagram size to probe. */
   readonly max: number;
-  /** Default: that of `tuning`. The streams of the simulator are short, so it uses less. */
+  /** Overrides `tuning.searchAfterBytes`. The simulator lowers it because its streams are short. */
   readonly searchAfterBytes?: number;
 };
 
-/** UDP payloads at an MTU of 1400 (tunnels), 1500 (IPv6 and IPv4) and 9000. */
+/**
+ * The UDP payload sizes to probe. They correspond to MTUs of 1400 (tunnels), 1500 (over IPv6 and
+ * IPv4) and 9000.
+ */
 export const probeSizes = [1352, 1452, 1472, 8952] as const;
 
 const tuning = {
-  /** A search begins only after this many further bytes of the stream, so that it costs little in comparison. */
+  /**
+   * How many bytes the stream must carry before each search, so that probing adds little overhead.
+   */
   searchAfterBytes: 64 << 10,
-  /** A probe can be lost like any datagram. So a search is repeated, and the interval grows by this factor. */
+  /**
+   * The interval between searches, which grows by `factor` from `min` to `max`. Searches are
+   * repeated because a probe can be lost like any other datagram.
+   */
   intervalMs: { min: 1000, max: 600_000, factor: 4 },
-  /** After this many consecutive losses of packets with large datagrams, the path counts as changed. */
+  /**
+   * After this many consecutive losses of packets with large datagrams, we assume that the path has
+   * changed and fall back to the base size.
+   */
   lossesMax: 8,
 } as const;
 
 export class PathMtu {
   datagramBytes: number;
   readonly #sizes: DatagramSizes;
-  /** The probes of the last search. */
+  /** The probes sent in the most recent search. */
   #probes: { readonly number: number; readonly bytes: number }[] = [];
   #searchAt: Millis = distantPast;
   readonly #searchAfterBytes: number;
   #searchAtOffset: number;
   #intervalMs: number = tuning.intervalMs.min;
-  /** Lost packets since one arrived with datagrams of `#lostBytes`, the smallest size among them. */
+  /**
+   * Number of consecutive lost packets with large datagrams. `#lostBytes` is the smallest datagram
+   * size among them, and a delivery of at least that size resets the count.
+   */
   #losses = 0;
   #lostBytes = 0;
 
@@ -46,7 +61,10 @@ export class PathMtu {
     this.datagramBytes = sizes.base;
   }
 
-  /** `offset`: the end of the stream. `sendProbe` returns the number of its packet. */
+  /**
+   * Sends MTU probes if a search is due. `offset` is the stream's end offset. `sendProbe` sends one
+   * probe and returns its packet number.
+   */
   searchIfDue(now: Millis, offset: number, sendProbe: (bytes: number) => number): void {
     if (now < this.#searchAt || offset < this.#searchAtOffset) return;
     this.#searchAt = addMs(now, this.#intervalMs);
@@ -63,7 +81,10 @@ export class PathMtu {
       if (bytes > this.datagramBytes && isAcknowledged(ack, number)) this.datagramBytes = bytes;
   }
 
-  /** The outcome of a packet whose largest datagram had this size. */
+  /**
+   * Records whether a packet was acknowledged or lost. `datagramBytes` is the size of its largest
+   * datagram.
+   */
   record(now: Millis, datagramBytes: number, outcome: "acknowledged" | "lost"): void {
     if (datagramBytes <= this.#sizes.base || datagramBytes > this.datagramBytes) return;
     if (outcome === "lost") {

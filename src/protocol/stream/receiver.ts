@@ -1,4 +1,7 @@
-/** The receiving half of a stream. It puts packets in order, delivers each message once, and acknowledges the packets. */
+/**
+ * The receiving half of a stream. It puts packets in order, delivers each message exactly once, and
+ * acknowledges the packets.
+ */
 import { copyRange, freeBytes } from "../../base/bytes.ts";
 import { addMs, distantPast, type Millis, minTime, noDeadline } from "../../base/ids.ts";
 import { readU32 } from "../../base/little-endian.ts";
@@ -11,13 +14,13 @@ import {
   streamLimits,
 } from "./packets.ts";
 
-/** The receiver may keep `body`. */
+/** Called for each complete message. The callback may retain `body`. */
 export type OnMessage = (code: number, body: Uint8Array) => void;
 
-/** A packet that has overtaken earlier bytes. */
+/** A packet that arrived out of order, before some of the bytes that precede it. */
 type EarlyPacket = { readonly offset: number; readonly packet: Uint8Array };
 
-/** Memory for an early packet besides its bytes. */
+/** Estimated memory overhead of buffering an out-of-order packet, on top of its bytes. */
 const earlyOverheadBytes = 256;
 
 export class StreamReceiver {
@@ -25,28 +28,34 @@ export class StreamReceiver {
   receivedAt: Millis = distantPast;
   /** When the next acknowledgement is due. */
   ackAt: Millis = noDeadline;
-  /** The size of the message that arrives now, or that arrived last. */
+  /** Size of the message that is currently arriving, or of the last one if none is. */
   currentBytes = 0;
   /** All bytes before this offset have arrived. */
   #offset = 0;
-  /** By offset. */
+  /** The buffered out-of-order packets, sorted by offset. */
   readonly #early: EarlyPacket[] = [];
   #earlyBytes = 0;
   readonly #header = new Uint8Array(messageHeaderBytes);
-  /** The incomplete message; null while its header is read. */
+  /** The body of the partially received message. Null while a message header is being read. */
   #body: Uint8Array | null = null;
-  /** Bytes of the header, or of the body, that have arrived. */
+  /** How many bytes of the current header or body have arrived. */
   #filledBytes = 0;
-  /** The highest first. */
+  /** The ranges of received packet numbers, highest first. */
   readonly #ranges: PacketRange[] = [];
   #highestAt: Millis = distantPast;
 
-  /** Memory for what cannot be delivered yet. */
+  /**
+   * Memory used by data that cannot be delivered yet: out-of-order packets and the incomplete
+   * message.
+   */
   get heldBytes(): number {
     return this.#earlyBytes + (this.#body?.length ?? 0);
   }
 
-  /** The kind of the message that arrives now, or that arrived last; null if bytes are missing, so that it is not known. */
+  /**
+   * The kind code of the message that is currently arriving, or of the last one. Null if a gap in
+   * the stream makes it unknown.
+   */
   get currentCode(): number | null {
     return this.#early.length > 0 ? null : this.#header[0]!;
   }
@@ -55,7 +64,10 @@ export class StreamReceiver {
     return offset <= this.#offset;
   }
 
-  /** Keeps or frees `packet`. Returns false if the sender has broken a limit; the stream cannot continue then. */
+  /**
+   * Processes a packet and takes ownership of its buffer. Returns false if the sender has violated
+   * a limit, in which case the stream cannot continue.
+   */
   onPacket(now: Millis, header: PacketHeader, packet: Uint8Array, onMessage: OnMessage): boolean {
     const { offset, isPadding } = header;
     const end = offset + packet.length - packetHeaderBytes;
@@ -75,7 +87,10 @@ export class StreamReceiver {
     return this.#acknowledge(now, header);
   }
 
-  /** Returns false if there is no room. The packet is not acknowledged then, so its bytes come again. */
+  /**
+   * Buffers an out-of-order packet. Returns false if the buffer is full. The packet is then not
+   * acknowledged, so the sender will retransmit its bytes.
+   */
   #keep(early: EarlyPacket): boolean {
     if (this.#earlyBytes >= 2 * streamLimits.windowBytes) return false;
     this.#earlyBytes += early.packet.length + earlyOverheadBytes;
@@ -119,7 +134,10 @@ export class StreamReceiver {
     return true;
   }
 
-  /** A gap in the numbers is reported at once, so that the sender finds the loss soon. Always returns true. */
+  /**
+   * Records a packet number and schedules its acknowledgement. A gap in the numbers is acknowledged
+   * immediately, so that the sender detects the loss quickly. Always returns true.
+   */
   #acknowledge(now: Millis, { number, needsAckNow }: PacketHeader): true {
     const ranges = this.#ranges;
     const highest = ranges[0]?.last ?? 0;
@@ -140,12 +158,15 @@ export class StreamReceiver {
     return true;
   }
 
-  /** Ends the delay of the next acknowledgement. */
+  /** Makes any delayed acknowledgement due immediately. */
   hurry(now: Millis): void {
     if (this.ackAt !== noDeadline) this.ackAt = now;
   }
 
-  /** Returns the acknowledgement if one is due. It is valid until the next packet arrives. */
+  /**
+   * Returns the acknowledgement to send, or null if none is due. The result is valid only until the
+   * next packet arrives.
+   */
   takeAck(now: Millis): Ack | null {
     if (now < this.ackAt) return null;
     this.ackAt = noDeadline;

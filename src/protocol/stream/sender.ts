@@ -24,38 +24,43 @@ import { type DatagramSizes, PathMtu } from "./path-mtu.ts";
 
 const tuning = {
   /**
-   * A packet is lost if one with a number this much higher is acknowledged, or any higher one after
-   * this many round trips.
+   * Loss detection thresholds. A packet is declared lost once a packet at least `packets` numbers
+   * later is acknowledged, or once any later packet is acknowledged and `roundTrips` round trips
+   * have passed.
    */
   reordering: { packets: 3, roundTrips: 9 / 8 },
   /**
-   * The time until a probe, without the receiver's delay. It doubles with each unanswered probe.
+   * Timeout before a probe is sent, excluding the receiver's acknowledgement delay. It doubles with
+   * each unanswered probe.
    */
   probeMs: { initial: 200, min: 5, max: 1000 },
-  /** An acknowledgement is requested after this part of the window, or after this many bytes. */
+  /**
+   * The sender requests an immediate acknowledgement after sending this fraction of the window or
+   * this many bytes, whichever is less.
+   */
   ackEvery: { window: 1 / 4, bytes: 128 << 10 },
   /**
-   * A packet fills at most this part of the window, so that it does not occupy a slow link for
-   * long.
+   * The largest fraction of the window that one packet may fill, so that it does not tie up a slow
+   * link for long.
    */
   packetWindow: 1 / 2,
 } as const;
 
 export type PacketOutput = {
-  /** At least as large as a burst. The sender writes each packet to its beginning. */
+  /** A scratch buffer at least as large as a burst. The sender writes each packet at its start. */
   readonly buffer: Uint8Array;
   readonly send: (packetBytes: number, datagramBytes: number, isMtuProbe: boolean) => void;
 };
 
 type QueuedMessage = {
-  /** Offset of its header in the stream. */
+  /** Stream offset of the message's header. */
   readonly start: number;
   readonly header: Uint8Array;
   readonly body: Uint8Array;
   readonly queuedAt: Millis;
 };
 
-/** The offsets from `from` up to, but without `to`. */
+/** A range of stream offsets. `from` is inclusive and `to` is exclusive. */
 type Span = { from: number; readonly to: number };
 
 type SentPacket = Readonly<Span> & {
@@ -67,36 +72,41 @@ type SentPacket = Readonly<Span> & {
 };
 
 /**
+ * Sends a stream's messages reliably. Three offsets divide the bytes that it holds:
+ *
  *    deliveredOffset      sentOffset     endOffset
  *    | in flight, or lost | unsent       |
  */
 export class StreamSender {
-  /** When new packets were last acknowledged. */
+  /** When a packet was last acknowledged for the first time. */
   acknowledgedAt: Millis = distantPast;
   readonly #congestion: CongestionControl;
   readonly #roundTrip = new RoundTrip();
   readonly #burstSize = new BurstSize();
   readonly #mtu: PathMtu;
   readonly #baseDatagramBytes: number;
-  /** The messages that end after `#deliveredOffset`. */
+  /** The messages that have not been fully delivered, in stream order. */
   readonly #messages: QueuedMessage[] = [];
   #deliveredOffset = 0;
   #sentOffset = 0;
   #endOffset = 0;
-  /** By number. */
+  /** The unacknowledged packets, sorted by packet number. */
   #inFlight: SentPacket[] = [];
-  /** What is to be sent again. */
+  /** The byte ranges that need to be retransmitted. */
   readonly #lost: Span[] = [];
   #nextNumber = 1;
   #highestAcknowledged = 0;
   #latestRoundTripMs = 0;
-  /** When a packet below `#highestAcknowledged` will count as lost. */
+  /** When the oldest unacknowledged packet below `#highestAcknowledged` will be declared lost. */
   #lossAt: Millis = noDeadline;
   #lastSentAt: Millis = distantPast;
   #unansweredProbes = 0;
   #isSuspended = false;
   #bytesSinceAckRequest = 0;
-  /** The last progress, or the end of the last idle time. */
+  /**
+   * When the current wait for an acknowledgement began: at the last acknowledgement, or when data
+   * was queued after an idle period.
+   */
   #waitingSince: Millis = distantPast;
 
   constructor(sizes: DatagramSizes, initialWindowBytes: number) {
@@ -109,7 +119,9 @@ export class StreamSender {
     return this.#endOffset - this.#deliveredOffset;
   }
 
-  /** A message stays in memory until all of it has arrived. */
+  /**
+   * Memory used by queued messages. A message is held in full until all of it has been delivered.
+   */
   get heldBytes(): number {
     return this.#endOffset - (this.#messages[0]?.start ?? this.#endOffset);
   }
@@ -118,22 +130,22 @@ export class StreamSender {
     return this.#endOffset - this.#sentOffset;
   }
 
-  /** The time of the oldest message that has not arrived. */
+  /** When the oldest undelivered message was queued, or `noDeadline` if there is none. */
   get pendingSince(): Millis {
     return this.#messages[0]?.queuedAt ?? noDeadline;
   }
 
-  /** Since when the sender waits in vain for an acknowledgement. */
+  /** Start of the current wait for an acknowledgement, or `noDeadline` if no data is pending. */
   get waitingSince(): Millis {
     return this.pendingBytes === 0 ? noDeadline : this.#waitingSince;
   }
 
-  /** A time within which an acknowledgement usually arrives. */
+  /** The time within which an acknowledgement normally arrives. */
   get timeoutMs(): number {
     return this.#roundTrip.timeoutMs(tuning.probeMs) + streamLimits.ackDelayMs;
   }
 
-  /** The body is not copied. */
+  /** Appends a message to the stream. The body is not copied, so it must not be modified. */
   enqueue(queuedAt: Millis, code: number, body: Uint8Array): void {
     if (this.pendingBytes === 0) this.#waitingSince = queuedAt;
     this.#isSuspended = false;
@@ -144,7 +156,10 @@ export class StreamSender {
     this.#endOffset += messageHeaderBytes + body.length;
   }
 
-  /** See `Route`. */
+  /**
+   * Drops the messages that have not started sending, and pauses the rest. See
+   * `Route.cancelUnsent`.
+   */
   cancelUnsent(): void {
     this.#isSuspended = true;
     while ((this.#messages.at(-1)?.start ?? -1) >= this.#sentOffset)
@@ -152,8 +167,8 @@ export class StreamSender {
   }
 
   /**
-   * Something has arrived from the other process, so the path may work again. Returns whether that
-   * ends a backoff.
+   * Resets the probe backoff and resumes sending, because something arrived from the other process
+   * and the path may be working again. Returns true if the sender was backing off or paused.
    */
   onContact(): boolean {
     const hadBackoff = this.#unansweredProbes > 0 || this.#isSuspended;
@@ -162,7 +177,10 @@ export class StreamSender {
     return hadBackoff;
   }
 
-  /** Returns false if the acknowledgement names something that was never sent. */
+  /**
+   * Processes an acknowledgement. Returns false if it refers to packets or bytes that were never
+   * sent.
+   */
   onAck(now: Millis, ack: Ack): boolean {
     const highest = ack.ranges[0]!.last;
     if (highest >= this.#nextNumber || ack.offset > this.#sentOffset) return false;
@@ -234,7 +252,7 @@ export class StreamSender {
     if (count > 0) this.#inFlight.splice(0, count);
   }
 
-  /** Sends what is due, as far as the window and the rate allow. */
+  /** Sends the packets that are due, as far as the congestion window and pacing allow. */
   flush(now: Millis, output: PacketOutput): void {
     if (this.#isSuspended) return;
     if (now >= this.#lossAt) this.#detectLoss(now);
@@ -263,7 +281,9 @@ export class StreamSender {
     if (now >= this.#probeAt()) this.#sendProbe(now, output);
   }
 
-  /** The bytes to send next: lost ones first. */
+  /**
+   * Returns the next range of bytes to send, or null if there is none. Retransmissions come first.
+   */
   #nextSpan(): Span | null {
     for (let span = this.#lost[0]; span !== undefined; span = this.#lost[0]) {
       span.from = Math.max(span.from, this.#deliveredOffset);
@@ -282,7 +302,10 @@ export class StreamSender {
     return addMs(this.#lastSentAt, Math.min(backoffMs, tuning.probeMs.max));
   }
 
-  /** One datagram with the first bytes that have not arrived. It is sent whatever the window is. */
+  /**
+   * Sends a one-datagram probe that contains the first undelivered bytes. It ignores the congestion
+   * window.
+   */
   #sendProbe(now: Millis, output: PacketOutput): void {
     this.#unansweredProbes += 1;
     const datagramBytes = this.#baseDatagramBytes;
@@ -324,7 +347,7 @@ export class StreamSender {
     return number;
   }
 
-  /** Copies these bytes of the stream behind the header of a packet. */
+  /** Copies a range of the stream into `packet`, after the packet header. */
   #copy(from: number, to: number, packet: Uint8Array): void {
     const messages = this.#messages;
     const copyPart = (bytes: Uint8Array, start: number): void => {
@@ -341,7 +364,7 @@ export class StreamSender {
     }
   }
 
-  /** The index of the message that contains this offset. */
+  /** Returns the index of the queued message that contains this stream offset. */
   #indexOf(offset: number): number {
     let low = 0;
     let high = this.#messages.length - 1;
@@ -353,12 +376,12 @@ export class StreamSender {
     return low;
   }
 
-  /** When to call `flush` again, if no acknowledgement arrives before. */
+  /** Returns when `flush` should be called again if no acknowledgement arrives first. */
   nextDeadline(now: Millis): Millis {
     if (this.#isSuspended) return noDeadline;
     const { inFlightBytes, windowBytes, nextSendAt } = this.#congestion;
     const maySend = inFlightBytes < windowBytes && this.#nextSpan() !== null;
-    // No timer is more exact than a millisecond.
+    // Wait at least a millisecond, because timers have no finer resolution.
     const sendAt = maySend ? millis(Math.max(nextSendAt, now + 1)) : noDeadline;
     return minTime(minTime(sendAt, this.#lossAt), this.#probeAt());
   }

@@ -1,4 +1,7 @@
-/** What a sender may know about the way to another process (routes.ts). It does not repeat a message that is still being delivered. */
+/**
+ * The state of the route to another process, as seen by code that sends messages (see routes.ts).
+ * Senders use it to avoid resending a message that is still being delivered.
+ */
 
 import type { Address } from "../../base/address.ts";
 import { distantPast, type Millis, type NodeId, noDeadline } from "../../base/ids.ts";
@@ -8,39 +11,58 @@ import { streamLimits } from "./packets.ts";
 
 export type Route = {
   readonly features: PeerFeatures;
-  /** Whether messages arrive in order. If not, one above `wholeBytesMax` can also arrive twice. */
+  /**
+   * Whether messages arrive in order. If they do not, a message larger than `wholeBytesMax` can
+   * also arrive twice.
+   */
   readonly keepsOrder: boolean;
-  /** The largest message that the other process accepts. */
+  /** Size of the largest message that the other process accepts. */
   readonly messageBytesMax: number;
-  /** A larger message is split into chunks, which is slow. */
+  /**
+   * Size of the largest message that can be sent whole. Larger ones are split into chunks, which is
+   * slow.
+   */
   readonly wholeBytesMax: number;
-  /** A sender should not have more bytes on their way. */
+  /** The maximum number of undelivered bytes that a sender should have outstanding. */
   readonly windowBytes: number;
-  /** From here on, chunks do not count. Bytes that have not arrived, and those of them that were not sent yet. */
+  /**
+   * Bytes that have not been delivered yet. `unsentBytes` is the part of them that has not been
+   * sent at all. This field and the following ones cover only the stream, not chunked transfers.
+   */
   readonly pendingBytes: number;
   readonly unsentBytes: number;
-  /** `streamedAt` of the oldest message that has not arrived; `noDeadline` if all have. */
+  /**
+   * The `streamedAt` time of the oldest undelivered message, or `noDeadline` if all have been
+   * delivered.
+   */
   readonly pendingSince: Millis;
-  /** When the other process last acknowledged new bytes, and when new bytes last arrived from it. */
+  /**
+   * When the other process last acknowledged new bytes. `receivedAt` is when new bytes last arrived
+   * from it.
+   */
   readonly acknowledgedAt: Millis;
   readonly receivedAt: Millis;
-  /** A time within which an acknowledgement usually arrives. */
+  /** The time within which an acknowledgement normally arrives. */
   readonly timeoutMs: number;
-  /** The size of the message that arrives now, or that arrived last. */
+  /** Size of the message that is currently arriving, or of the last one if none is. */
   readonly receivingBytes: number;
-  /** Whether the bytes that arrived last can belong to a message of this kind. */
+  /** Returns true if the most recently received bytes could belong to a message of this kind. */
   mayBeReceiving(kind: DatagramKind): boolean;
   /**
-   * Removes the messages of which nothing was sent yet. The others wait until the other process is heard again, or gets a
-   * further message: probes to a dead one cause ICMP errors, which a client cannot tell from those of another node.
+   * Drops the messages that have not started sending. The rest are paused until the other process
+   * is heard from again or another message is queued for it. Probing a dead process would cause
+   * ICMP errors, which a client cannot distinguish from errors for other nodes.
    */
   cancelUnsent(): void;
 };
 
-/** Returns null if there is no open channel to the destination. */
+/**
+ * Returns the route through a destination's stream. Returns "first-release" if the other process
+ * does not support streams, or null if there is no open channel to it.
+ */
 export type StreamTo = (to: Address, receiver: NodeId | 0) => Route | "first-release" | null;
 
-/** A stream that has not been used. */
+/** Returns the route state of a stream that has not been used yet. */
 export const idleRoute = (windowBytes: number): Route => ({
   features: basicFeatures,
   keepsOrder: true,
@@ -60,7 +82,7 @@ export const idleRoute = (windowBytes: number): Route => ({
 
 export const smallBatchBytes = 16 << 10;
 
-/** Moves the batches of small requests or responses before those with large ones. */
+/** Reorders batches so that those with small requests or responses come before the large ones. */
 export const smallFirst = (batches: readonly Uint8Array[]): readonly Uint8Array[] =>
   batches.length === 1
     ? batches

@@ -1,6 +1,7 @@
 /**
- * The streams of all channels of a process: their timers, and the limits of their memory. A stream delivers the messages of
- * one channel once and in order, at the speed of the path. It ends with its channel, and its undelivered messages are lost.
+ * Manages the timers and memory limits for all of a process's streams. A stream delivers one
+ * channel's messages exactly once and in order, as fast as the path allows. When the channel
+ * closes, the stream closes with it and any undelivered messages are lost.
  */
 
 import { addMs, distantPast, type Millis, minTime, noDeadline } from "../../base/ids.ts";
@@ -14,37 +15,51 @@ import { idleRoute, type Route, smallBatchBytes } from "./status.ts";
 
 export const streamBudgets = {
   /**
-   * Sent in the first round trip, before anything is known about the path. Channels between servers are few and last long,
-   * and every write waits behind a large entry, so they begin faster.
+   * How much may be sent in the first round trip, before anything is known about the path. Channels
+   * between servers start faster, because they are few and long-lived, and because a large entry
+   * holds up every write behind it.
    */
   initialWindowBytes: { peer: 512 << 10, client: 128 << 10 },
-  /** Undelivered messages of one stream. A further one is dropped. */
+  /** Maximum undelivered bytes per stream. A message that would exceed the limit is dropped. */
   pendingBytesMax: { peer: 16 << 20, client: 8 << 20 },
-  /** Of all streams between clients and servers together, in each direction. A node with little memory has less. */
+  /**
+   * Memory limit for all client streams combined, in each direction. A node with little memory uses
+   * a lower limit.
+   */
   clientBytesMax: 64 << 20,
-  /** A channel is closed if its sender gets no acknowledgement for this time, or the rest of a message does not arrive. */
+  /**
+   * A channel is closed if its stream waits this long for an acknowledgement, or for the rest of an
+   * incoming message.
+   */
   silenceMsMax: 10_000,
-  /** If `clientBytesMax` is reached, this time is enough. */
+  /**
+   * The shorter silence timeout that applies to client streams once `clientBytesMax` has been
+   * reached.
+   */
   crowdedSilenceMsMax: 1000,
   crowdedCheckMs: 100,
 } as const;
 
 export type StreamHost<Channel> = {
   readonly sizes: DatagramSizes;
-  /** Default: the value in `streamBudgets`. */
+  /** Overrides `streamBudgets.clientBytesMax`. */
   readonly clientBytesMax?: number | undefined;
-  /** `packet` is valid only during the call. */
+  /** Encrypts and sends a packet. `packet` is valid only during the call. */
   readonly sendPacket: (
     channel: Channel,
     packet: Uint8Array,
     datagrams: { readonly datagramBytes: number; readonly isMtuProbe: boolean },
   ) => void;
   readonly sendAck: (channel: Channel, ack: Uint8Array) => void;
-  /** The stream cannot continue. The host closes the channel, and calls `remove`. */
+  /** Called when a stream cannot continue. The host must close the channel and call `remove`. */
   readonly onFailed: (channel: Channel) => void;
 };
 
-/** The other half of `pendingBytesMax` is for the last message, and for those that no window limits. */
+/**
+ * The route state of peer and client streams that have not been used yet. The window is half of
+ * `pendingBytesMax`. The other half leaves space for the message that overshoots the window, and
+ * for messages that are not subject to any window.
+ */
 export const unusedStreams = {
   peer: idleRoute(streamBudgets.pendingBytesMax.peer / 2),
   client: idleRoute(streamBudgets.pendingBytesMax.client / 2),
@@ -60,7 +75,7 @@ export class Stream<Channel> implements Route {
   readonly group: "peer" | "client";
   readonly sender: StreamSender;
   readonly receiver = new StreamReceiver();
-  /** What `Streams` has counted of its memory. */
+  /** This stream's current contribution to the memory totals in `Streams`. */
   readonly counted = { pendingBytes: 0, heldBytes: 0 };
   dueAt: Millis = noDeadline;
 
@@ -99,7 +114,10 @@ export class Stream<Channel> implements Route {
     return this.sender.timeoutMs;
   }
 
-  /** Since when one of its halves waits in vain. */
+  /**
+   * The time since which the stream has been waiting for an acknowledgement or for missing bytes,
+   * whichever is earlier. `noDeadline` if it is waiting for neither.
+   */
   get silentSince(): Millis {
     const { sender, receiver } = this;
     return minTime(sender.waitingSince, receiver.heldBytes > 0 ? receiver.receivedAt : noDeadline);
@@ -115,14 +133,17 @@ export class Stream<Channel> implements Route {
   }
 }
 
-/** After any call, call `flush`. Call it also at `nextDeadline`. */
+/**
+ * The streams of all channels in a process. Call `flush` after any other method, and again at
+ * `nextDeadline`.
+ */
 export class Streams<Channel> {
-  /** May be earlier than necessary. */
+  /** When `flush` must be called next. It may be earlier than strictly necessary. */
   nextDeadline: Millis = noDeadline;
   readonly #host: StreamHost<Channel>;
-  /** The streams with a deadline. */
+  /** The streams that have a pending deadline. */
   readonly #waiting = new Set<Stream<Channel>>();
-  /** The streams that the next `flush` visits in any case. */
+  /** The streams that the next `flush` visits regardless of their deadlines. */
   #changed: Stream<Channel>[] = [];
   readonly #clientBytes = { pending: 0, held: 0 };
   readonly #clientBytesMax: number;
@@ -138,14 +159,18 @@ export class Streams<Channel> {
     return new Stream(channel, group, this.#host.sizes);
   }
 
-  /** Returns false if there is no room. The body is not copied. */
+  /**
+   * Queues a message on a stream. Returns false if that would exceed a size or memory limit. The
+   * body is not copied.
+   */
   enqueue(
     stream: Stream<Channel>,
     message: { readonly kind: DatagramKind; readonly body: Uint8Array; readonly at: Millis },
   ): boolean {
     const { kind, body, at } = message;
     const { group, sender } = stream;
-    // Clients that read slowly must not stop the small responses and events of other clients.
+    // Small amounts are exempt from the shared limit, so that slow readers cannot block other
+    // clients' small responses and events.
     const isShared = group === "client" && sender.heldBytes + body.length > smallBatchBytes;
     const isFull =
       body.length > streamLimits.messageBytesMax ||
@@ -157,17 +182,19 @@ export class Streams<Channel> {
     return true;
   }
 
-  /** Keeps or frees `packet`. */
+  /** Processes a received packet and takes ownership of its buffer. */
   onPacket(now: Millis, stream: Stream<Channel>, packet: Uint8Array, onMessage: OnMessage): void {
     const { receiver } = stream;
     const header = readPacketHeader(packet);
     if (header === null) return this.#host.onFailed(stream.channel);
-    // A message that has begun can always be completed, which frees its memory. Other packets come again.
+    // Always accept packets that continue a partially received message, because completing it frees
+    // its memory. Other packets can be dropped, since they will be retransmitted.
     const isContinued = receiver.heldBytes > 0 && receiver.isInOrder(header);
     const isOfClient = stream.group === "client";
     if (!isContinued && isOfClient && !this.#makeRoom(now, "held", stream)) return;
     const isValid = receiver.onPacket(now, header, packet, onMessage);
-    // The packet that completes a message can begin a larger one.
+    // The packet that completes one message can also start a larger one, so enforce a hard limit on
+    // that growth.
     const growth = receiver.heldBytes - stream.counted.heldBytes;
     const isExcessive =
       isOfClient && growth > 0 && this.#clientBytes.held + growth > 2 * this.#clientBytesMax;
@@ -175,7 +202,10 @@ export class Streams<Channel> {
     else this.#host.onFailed(stream.channel);
   }
 
-  /** At the limit for all clients, closes the channels of those that are silent. Returns whether there is room. */
+  /**
+   * Returns true if client streams are below their shared memory limit. At the limit, it first
+   * closes the channels of stalled clients.
+   */
   #makeRoom(now: Millis, direction: "pending" | "held", except: Stream<Channel>): boolean {
     const hasRoom = (): boolean => this.#clientBytes[direction] < this.#clientBytesMax;
     if (hasRoom() || now < this.#nextCrowdedCheckAt) return hasRoom();
@@ -188,7 +218,10 @@ export class Streams<Channel> {
     return hasRoom();
   }
 
-  /** Call this before the process ends, or the senders keep their last messages and probe. */
+  /**
+   * Makes all delayed acknowledgements due immediately. Call it before the process exits, or the
+   * senders will hold on to their last messages and keep probing.
+   */
   hurryAcks(now: Millis): void {
     for (const stream of this.#waiting) {
       stream.receiver.hurry(now);
@@ -202,7 +235,10 @@ export class Streams<Channel> {
     else this.#host.onFailed(stream.channel);
   }
 
-  /** A datagram has arrived in the channel. After a partition, the stream continues without waiting for its backoff. */
+  /**
+   * Notifies a stream that a datagram arrived on its channel. After a partition heals, this lets
+   * the stream resume without waiting out its backoff.
+   */
   onContact(stream: Stream<Channel>): void {
     if (stream.sender.onContact()) this.#onChanged(stream);
   }
