@@ -407,8 +407,8 @@ const termRange: Schema<TermRange> = struct({ from: index, to: index, term: star
 );
 
 /**
- * A request for missing log entries or a snapshot chunk, sent to every peer. Responses echo
- * `round`.
+ * A repair request. Requests for missing entries go to every peer, and requests for a snapshot
+ * chunk only to the peer that supplies the snapshot. Responses echo `round`.
  */
 export const repairRequestSchema = union({
   /** Requests the entries after `previous`, up to `to`. */
