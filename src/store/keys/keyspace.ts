@@ -1,4 +1,7 @@
-/** The keys and their leases, and what reads see of them. All changes to keys go through the functions below. */
+/**
+ * The keys together with their leases, and the views through which they are read. All changes to
+ * keys go through the functions in this file.
+ */
 
 import { ownSlice } from "../../base/bytes.ts";
 import { noRevision, type Revision } from "../../base/ids.ts";
@@ -39,7 +42,10 @@ export const createKeyspace = (limits: StoreLimits, hashSeed?: number): Keyspace
   };
 };
 
-/** Writes a key and attaches it to a lease or a TTL that exists; 0: none. */
+/**
+ * Writes a key and attaches it to `lease`, which must be the ID of an existing lease or TTL, or 0
+ * for neither.
+ */
 export function putValue(
   store: Keyspace,
   key: string,
@@ -59,7 +65,7 @@ export function putValue(
   if (previous !== noLease && previous !== owner?.id) detachKey(leases, previous, key);
 }
 
-/** Returns false if the key does not exist. */
+/** Deletes a key and detaches it from its lease. Returns false if the key does not exist. */
 export function deleteKey(store: Keyspace, key: string, revision: Revision): boolean {
   const { keys, leases } = store;
   store.queues.beforeWrite(key, null);
@@ -69,23 +75,32 @@ export function deleteKey(store: Keyspace, key: string, revision: Revision): boo
   return lease !== null;
 }
 
-/** Deletes keys that exist, in this order. */
+/** Deletes the keys in the given order. All of them must exist. */
 export function deleteKeys(store: Keyspace, keys: readonly string[], revision: Revision): void {
   if (keys.length > 0) store.keys.advanceTo(revision);
   store.slices.add(keys.length, (at) => deleteKey(store, keys[at]!, revision));
 }
 
-/** What a read sees: the keys at one revision, or in a transaction those with its changes so far. */
+/**
+ * The keys as a read sees them: either at one revision, or inside a transaction with the
+ * transaction's changes so far.
+ */
 export type KeyView = {
   readonly limits: StoreLimits;
   readonly revision: Revision;
-  /** Returns a view of the value, which is valid until the table changes. */
+  /** Returns the key's value as a view that is valid only until the table changes. */
   peek(key: string): StoredValue | undefined;
-  /** Returns at least the keys >= `from` for which `peek` returns a value, in order. */
+  /**
+   * Iterates over the keys >= `from` in ascending order. It may include extra keys for which `peek`
+   * returns undefined.
+   */
   keysFrom(from: string): Iterable<string>;
 };
 
-/** Returns null if the revision is compacted or in the future. 0: the current one. */
+/**
+ * Returns a view of the keys at `revision`, where 0 means the current revision. Returns null if the
+ * revision is compacted or in the future.
+ */
 export function viewAt(keys: KeyTable, revision: Revision): KeyView | null {
   if (revision === noRevision || revision === keys.revision) return keys;
   if (revision < keys.compactRevision || revision > keys.revision) return null;
@@ -111,18 +126,22 @@ export function listKeys(
   operation: ListOperation,
 ): Extract<Reply, { kind: "listed" }> {
   const first = maxKey(operation.after, firstKey(operation));
-  // The hash table finds a key faster than a search in the sorted keys. In etcd's API, every get is such a range.
+  // A single-key range goes straight to the hash table, which is faster than searching the sorted
+  // keys. In etcd's API, every get is such a range.
   return fillPage(view, operation, operation.to === `${first}\0` ? [first] : view.keysFrom(first));
 }
 
 export function listKeysReversed(keys: KeyTable, view: KeyView, operation: ListOperation): Reply {
   const { prefix, to, after } = operation;
-  // No byte of a key is as great as U+0100.
+  // Keys are binary strings, so U+0100 sorts after every byte that a key can contain.
   const end = [to, after].reduce((a, b) => (b !== "" && b < a ? b : a), `${prefix}\u0100`);
   return fillPage(view, operation, keys.readableKeysBefore(end, view.revision));
 }
 
-/** `candidates` begin in the range. The page ends with the first one that is outside. */
+/**
+ * Builds one page of a list reply. `candidates` must start inside the range, and the listing ends
+ * at the first candidate outside it.
+ */
 function fillPage(
   view: KeyView,
   operation: ListOperation,
@@ -155,7 +174,9 @@ function fillPage(
   return { kind: "listed", revision, items, continueAfter: null };
 }
 
-/** Returns the keys of a range that one entry may delete, or null if there are too many. */
+/**
+ * Returns the keys in a range, or null if there are more than one log entry is allowed to delete.
+ */
 export function keysToDelete(
   view: KeyView,
   range: KeyRange,
@@ -176,7 +197,7 @@ export function keysToDelete(
   return keys;
 }
 
-/** No key of the range is less than this one. */
+/** Returns the inclusive lower bound of a range. */
 export const firstKey = ({ prefix, from }: KeyRange): string => maxKey(prefix, from);
 
 const maxKey = (a: string, b: string): string => (b > a ? b : a);

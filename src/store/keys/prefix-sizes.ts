@@ -1,11 +1,14 @@
-/** One page of the read "sizes". It passes a bounded number of keys, so a node serves other requests between the pages. */
+/**
+ * Computes one page of a "sizes" read. Each page scans a bounded number of keys, so that the node
+ * can serve other requests between pages.
+ */
 import { isInRange } from "../operations/command.ts";
 import { itemBytes } from "../operations/limits.ts";
 import { groupOf, type SizesOperation, type SizesReply } from "../operations/sizes.ts";
 import type { KeyTable } from "./key-table.ts";
 import { firstKey } from "./keyspace.ts";
 
-/** Measuring this many keys takes about 10 ms. */
+/** Maximum number of keys scanned per page. Measuring this many takes about 10 ms. */
 export const measuredKeysMax = 10_000;
 
 export function measurePrefixes(table: KeyTable, operation: SizesOperation): SizesReply {

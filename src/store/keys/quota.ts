@@ -1,7 +1,9 @@
 /**
- * The size of the store, and the refusal of writes that would grow it beyond a quota. The size is logical: it depends only
- * on the keys and leases, so all replicas refuse the same writes. Its terms are part of feature level 2. Level 3 adds the reserve
- * (reserve.ts), the quotas of named keys, and the share of rate limits.
+ * Computes the size of the store and rejects writes that would grow it beyond a quota. The size is
+ * logical. It depends only on the keys and leases, so all replicas reject the same writes.
+ *
+ * The size formula is part of feature level 2. Level 3 adds the reserve (reserve.ts), quotas for
+ * named keys, and a cap on the share used by rate limits.
  */
 
 import type { FeatureLevel } from "../../base/ids.ts";
@@ -30,26 +32,37 @@ import {
   reserveUseOf,
 } from "./reserve.ts";
 
-/** What a named key may store in the ranges that it may write. */
+/**
+ * A named key's storage quota: at most `bytes` in `intervals`, the key ranges that it may write.
+ */
 export type KeyQuota = { readonly bytes: number; readonly intervals: Intervals };
 
-/** Keys and leases with their size. */
+/** The keys and leases, with the state needed to enforce quotas on them. */
 export type SizedKeys = {
   readonly keys: KeyTable;
   readonly leases: Leases;
   /** The feature level at which the next command is applied. */
   level: FeatureLevel;
-  /** Total length of the keys that exist. */
+  /** Total length of all live keys, in bytes. */
   keyLengths: number;
-  /** null: the log has not set one. */
+  /** The store's quota, or null if no log entry has set one. */
   quota: Capacity | null;
-  /** The size above which the reserve was last used: the quota, or more if that was lowered below the store. null: never. */
+  /**
+   * The store size at which the reserve starts, as of its last use. This is the quota, or a larger
+   * size if the quota was lowered below the store's size. Null if the reserve has never been used.
+   */
   reserveBase: number | null;
-  /** The quota of the command's author. It is set for each command. */
+  /**
+   * The quota of the named key that sent the current command, if any. It is set before each
+   * command.
+   */
   keyQuota: KeyQuota | null;
 };
 
-/** `KeyTable.liveBytes` counts each key once, and 64 bytes of its overhead. */
+/**
+ * Returns the logical size of the store in bytes. `KeyTable.liveBytes` already includes each key
+ * once and 64 bytes of its overhead, so only the remainder is added here.
+ */
 export const usedBytes = ({ keys, keyLengths, leases }: SizedKeys): number =>
   keys.liveBytes +
   keyLengths +
@@ -60,13 +73,17 @@ export const usedBytes = ({ keys, keyLengths, leases }: SizedKeys): number =>
 export type StoreFull = Extract<Reply, { kind: "store-full" }>;
 
 export function changeQuota(store: SizedKeys, quota: Capacity): void {
-  // The store may have grown up to the old quota since the reserve was used.
+  // The store may have grown up to the old quota since the reserve was last used.
   if (store.reserveBase !== null && store.quota !== null)
     store.reserveBase = Math.max(store.reserveBase, quotaBytesOf(store.quota));
   store.quota = quota;
 }
 
-/** For a key that may not use the reserve. A write that does not grow the store is accepted, also above a quota. */
+/**
+ * Returns a "store-full" reply if growing by `growthBytes` would exceed a quota, without
+ * considering the reserve. A write that does not grow the store is accepted even if the store is
+ * over quota.
+ */
 export const refuseGrowth = (store: SizedKeys, growthBytes: number): StoreFull | null =>
   refuseByKeyQuota(store, growthBytes) ?? refuseByQuota(store, growthBytes);
 
@@ -89,7 +106,10 @@ function refuseByKeyQuota({ keys, keyQuota }: SizedKeys, growthBytes: number): S
   return { kind: "store-full", resource: "named-key", quotaBytes: keyQuota.bytes };
 }
 
-/** Returns false if the share of this use has no room. */
+/**
+ * Tries to fit `growthBytes` into the reserve. Returns false if that would exceed the share of the
+ * reserve that `use` may fill.
+ */
 function useReserve(store: SizedKeys, use: ReserveUse | null, growthBytes: number): boolean {
   const { quota, level } = store;
   if (use === null || quota === null || level < reserveLevel) return false;
@@ -106,9 +126,12 @@ type Excess = {
 };
 
 /**
- * The locks of a named key have a reserve, and from level 4 on its jobs have another one. Their
- * results and errors get half of that, so that a queue can still be paused. Jobs move at any size:
- * another key can have filled the queue.
+ * Returns true if the writes may exceed a named key's quota.
+ *
+ * A named key has one reserve for its locks and, at feature level 4 and above, another for its
+ * jobs. Job results and errors may fill only half of the job reserve, so that a queue can still be
+ * paused. Moving jobs between states is always allowed, because a different named key may have
+ * filled the queue.
  */
 function mayExceedKeyQuota(store: SizedKeys, { use, writes, growthBytes }: Excess): boolean {
   const { keys, keyQuota, level } = store;
@@ -123,18 +146,25 @@ function mayExceedKeyQuota(store: SizedKeys, { use, writes, growthBytes }: Exces
   return excessBytes <= (effect === "control" ? reserveBytes : reserveBytes / 2);
 }
 
-/** Whether the writes fit even if they free nothing. That needs no lookup of their keys. */
+/**
+ * Returns true if the writes fit even if they free no space. This check does not need to look up
+ * any keys.
+ */
 function fitsInAnyCase(store: SizedKeys, writes: KeyWrites): boolean {
   let bytes = 0;
   for (const [key, write] of writes) {
-    // `refuseWrites` counts at most one TTL or lease for the old version, and one for the new.
+    // `refuseWrites` counts at most one TTL or lease for the old version and one for the new
+    // version.
     bytes += 2 * Math.max(leaseBytes, ttlBytes);
     if (write !== null) bytes += itemBytes(key.length, write.value.length);
   }
   return refuseGrowth(store, bytes) === null;
 }
 
-/** Checks the writes of one entry together. Each key occurs once. */
+/**
+ * Checks all writes of one log entry against the quotas, and returns a "store-full" reply if they
+ * do not fit. Each key must occur only once in `writes`.
+ */
 export function refuseWrites(store: SizedKeys, writes: KeyWrites): StoreFull | null {
   if (fitsInAnyCase(store, writes)) return null;
   let keyGrowthBytes = 0;
@@ -153,7 +183,8 @@ export function refuseWrites(store: SizedKeys, writes: KeyWrites): StoreFull | n
     add(write, 1);
   }
   let growthBytes = keyGrowthBytes + addedTtls * ttlBytes;
-  // A put that renews the TTL of its key replaces one lease by another.
+  // Both new and emptied leases are counted, because a put that renews its key's TTL replaces one
+  // lease with another.
   for (const [id, count] of addedKeys) {
     const lease = store.leases.byId.get(id);
     if (lease === undefined) growthBytes += leaseBytes;
@@ -172,7 +203,11 @@ export function refuseWrites(store: SizedKeys, writes: KeyWrites): StoreFull | n
   return full === null || useReserve(store, use, growthBytes) ? null : full;
 }
 
-/** For the writes of the step "admit". New names are refused first, so that the known ones have room to go on counting. */
+/**
+ * Checks the writes of an "admit" step against the share of the quota that rate limits may use. New
+ * rate limit names are rejected at a lower threshold, so that existing ones still have space to
+ * keep counting.
+ */
 export function refuseAdmissions(store: SizedKeys, writes: KeyWrites): StoreFull | null {
   const { keys, quota, level } = store;
   if (quota === null || level < reserveLevel) return null;

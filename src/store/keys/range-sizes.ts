@@ -1,18 +1,25 @@
 /**
- * The sizes of some ranges of keys, as the quota counts them. Every write keeps them current, so that a quota for a range needs
- * no scan. They follow from the keys, and are not part of a snapshot.
+ * Tracks the sizes of selected key ranges, measured the same way as for the quota. Every write
+ * updates them, so a quota on a range can be enforced without a scan. The sizes are derived from
+ * the keys and are not stored in snapshots.
  */
 import type { ByteRange } from "../../base/bytes.ts";
 import { itemBytes, lockPrefixes, rateLimitPrefix } from "../operations/limits.ts";
 import { type Intervals, isAtLeast, prefixInterval } from "../operations/rights.ts";
 import type { Slices } from "./slices.ts";
 
-/** The keys from `from` up to the next segment. */
+/** A part of the key space that extends from `from` to the start of the next segment. */
 type Segment = {
   readonly from: string;
-  /** Right only if the segment is in a tracked interval, and is not `#uncounted`. */
+  /**
+   * Total size of the segment's keys. Valid only if the segment is inside a tracked interval and is
+   * not in `#uncounted`.
+   */
   bytes: number;
-  /** The tracked intervals that contain it, and those that begin or end at `from`. */
+  /**
+   * Number of tracked intervals that contain this segment. `bounds` is the number that start or end
+   * at `from`.
+   */
   covers: number;
   bounds: number;
 };
@@ -23,7 +30,7 @@ type Keys = {
   peek(key: string): { readonly value: Uint8Array } | undefined;
 };
 
-/** No byte of a key is as great. */
+/** A string that sorts after every key, because keys contain only characters up to U+00FF. */
 const afterAllKeys = "\u0100";
 
 export const lockIntervals: Intervals = lockPrefixes.toSorted().map(prefixInterval);
@@ -33,7 +40,7 @@ export class RangeSizes {
   readonly #segments: Segment[] = [{ from: "", bytes: 0, covers: 0, bounds: 1 }];
   readonly #uncounted = new Set<Segment>();
 
-  /** For a table without keys. */
+  /** Starts tracking the lock and rate limit ranges. The key table must be empty. */
   constructor() {
     this.track([...lockIntervals, ...rateLimitIntervals]);
     this.#uncounted.clear();
@@ -51,7 +58,10 @@ export class RangeSizes {
     segments[low]!.bytes += bytes;
   }
 
-  /** Each interval is tracked, or is the intersection of tracked ones. */
+  /**
+   * Returns the total size of the keys in `intervals`. Each interval must be tracked, or be an
+   * intersection of tracked intervals.
+   */
   bytesIn(intervals: Intervals): number {
     let bytes = 0;
     for (const { from, to } of intervals)
@@ -60,7 +70,7 @@ export class RangeSizes {
     return bytes;
   }
 
-  /** `count` must follow before `bytesIn`. */
+  /** Starts tracking the intervals. `count` must be called before the next `bytesIn`. */
   track(intervals: Intervals): void {
     for (const { from, to } of intervals) {
       const first = this.#addBound(from);
@@ -80,7 +90,7 @@ export class RangeSizes {
     }
   }
 
-  /** Passes the keys of the intervals that `track` has added or split. */
+  /** Computes the sizes of the segments that `track` has added or split, by scanning their keys. */
   count(keys: Keys, slices: Slices): void {
     for (const segment of this.#uncounted) {
       const end = this.#segments[this.#find(segment.from) + 1]?.from ?? afterAllKeys;
@@ -94,7 +104,10 @@ export class RangeSizes {
     this.#uncounted.clear();
   }
 
-  /** Returns the position of the segment that begins there. */
+  /**
+   * Adds an interval bound at `from`, splitting a segment if necessary. Returns the index of the
+   * segment that starts there.
+   */
   #addBound(from: string): number {
     let at = this.#find(from);
     const found = this.#segments[at]!;
@@ -114,7 +127,7 @@ export class RangeSizes {
     this.#segments.splice(at, 1);
   }
 
-  /** The position of the segment that contains the key. */
+  /** Returns the index of the segment that contains the key. */
   #find(key: string): number {
     let low = 0;
     for (let high = this.#segments.length - 1; low < high; ) {

@@ -1,6 +1,7 @@
 /**
- * Which writes a full store still accepts, from feature level 3 on. They use a reserve above the quota. Each kind may fill it up to
- * its own share, so the later kinds always find room that the earlier ones cannot take.
+ * Decides which writes a full store still accepts, at feature level 3 and above. These writes use a
+ * reserve above the quota. Each kind of write may fill the reserve only up to its own share, so the
+ * kinds with larger shares always have space that the others cannot use up.
  */
 
 import { type LeaseId, noLease } from "../operations/command.ts";
@@ -17,11 +18,17 @@ import {
 } from "../operations/queue-keys.ts";
 
 export const reserveShares = {
-  /** The completion of a job, with the writes of its handler. */
+  /** Completing a job, including the writes made by its handler. */
   "job-result": 1 / 4,
-  /** A job is taken, renewed, retried or completed, or has failed; a queue is paused, or counts a start for its `limit`. */
+  /**
+   * Claiming, renewing, retrying, completing or failing a job, pausing a queue, or counting a job
+   * start toward the queue's `limit`.
+   */
   job: 2 / 4,
-  /** A lease, and small keys that end with it. The sessions, locks and elections of etcd's clients are such. */
+  /**
+   * Granting a lease, and writing small keys attached to it. etcd clients use these for sessions,
+   * locks and elections.
+   */
   session: 3 / 4,
   lock: 1,
 } as const;
@@ -30,12 +37,21 @@ export type ReserveUse = keyof typeof reserveShares;
 
 const lockItemBytesMax = 16 << 10;
 const sessionItemBytesMax = 1 << 10;
-/** Room for a window with all its admissions (rate-window.ts). */
+/**
+ * Maximum size of a queue control key that may use the reserve. It is large enough for a rate
+ * window with all its admissions (rate-window.ts).
+ */
 const controlItemBytesMax = 8 << 10;
-/** Room for an error with its stack. */
+/**
+ * Maximum growth per job for a write that uses the "job" share. It is large enough for an error
+ * message with its stack trace.
+ */
 const jobGrowthBytesMax = 32 << 10;
 
-/** The new state of a key; null: it is deleted. A lease that does not exist yet is created by the write. */
+/**
+ * The new state of a key, or null if the key is deleted. If the lease does not exist yet, the write
+ * creates it.
+ */
 export type KeyWrite = {
   readonly value: Uint8Array;
   readonly lease: LeaseId;
@@ -44,7 +60,10 @@ export type KeyWrite = {
 
 export type KeyWrites = Iterable<readonly [key: string, write: KeyWrite]>;
 
-/** Returns null if the writes of an entry may not use the reserve. */
+/**
+ * Classifies the writes of a log entry by the share of the reserve that they may use. Returns null
+ * if they may not use the reserve.
+ */
 export function reserveUseOf(
   writes: KeyWrites,
   growthBytes: number,
@@ -84,7 +103,9 @@ export function reserveUseOf(
   return endsRun ? "job-result" : null;
 }
 
-/** What a queue writes when a job moves, at feature level 4. */
+/**
+ * The kinds of bookkeeping keys that a queue writes when a job changes state, at feature level 4.
+ */
 const storedIndexKinds: ReadonlySet<QueueKeyKind | undefined> = new Set([
   "clock",
   "signal",
@@ -96,9 +117,15 @@ const storedIndexKinds: ReadonlySet<QueueKeyKind | undefined> = new Set([
   "lastTurns",
 ] as const);
 
-/** The same from level 5 on. A queue has one key of each, so moving jobs cannot grow it without bound. */
+/**
+ * The kinds of bookkeeping keys that a queue writes when a job changes state, at feature level 5
+ * and above. A queue has only one key of each kind, so moving jobs cannot grow it without bound.
+ */
 const singleKeyKinds: readonly QueueKeyKind[] = ["clock", "signal", "wake", "totals"];
-/** The windows of a queue's `rate` and of its workers' `limit`. */
+/**
+ * Maximum number of rate window keys per queue that count as bookkeeping. The windows belong to the
+ * queue's `rate` and to its workers' `limit`.
+ */
 const windowKeysMax = 8;
 
 type StoredKeys = {
@@ -106,7 +133,9 @@ type StoredKeys = {
   countBetween(from: string, end: string): number;
 };
 
-/** Returns a function that tells whether a written key belongs to the move of a job. */
+/**
+ * Returns a predicate that checks whether a written key is bookkeeping for a job's state change.
+ */
 function bookkeepingAt(level: number, keys: StoredKeys): (key: string) => boolean {
   if (level < queueIndexLevel) return (key) => storedIndexKinds.has(parseQueueKey(key)?.kind);
   let newWindows = 0;
@@ -119,12 +148,15 @@ function bookkeepingAt(level: number, keys: StoredKeys): (key: string) => boolea
   };
 }
 
-/** Above the longest key that the library gives a job. */
+/** Upper bound on the length of a job's key. Every job key that the library creates is shorter. */
 const jobKeyBytesMax = 2 << 10;
 
 /**
- * For writes of the use "job", from feature level 4 on. "move": jobs are taken, renewed or put back,
- * and their values do not grow. "control": only keys that control workers are written.
+ * Classifies writes that use the "job" share of the reserve, at feature level 4 and above:
+ *
+ * - "move": jobs are claimed, renewed or requeued, and their values do not grow.
+ * - "control": only keys that control the workers are written.
+ * - "growth": anything else.
  */
 export function effectOnJobs(
   writes: KeyWrites,

@@ -1,6 +1,6 @@
 /**
- * A queue of rows of 32-bit integers. The rows are stored in pages, so the garbage collector has few objects to scan, and
- * the queue grows without a copy.
+ * A FIFO queue whose rows consist of 32-bit integers. The rows are stored in pages, so the garbage
+ * collector has few objects to scan and the queue can grow without copying.
  */
 import { assert } from "../../base/assert.ts";
 
@@ -16,7 +16,10 @@ export class RowQueue {
   readonly #pages: Int32Array[] = [];
   /** Position of the first row of the first page. */
   #pagesBegin = 0;
-  /** The page that was dropped last. A queue of constant length reuses it and allocates nothing. */
+  /**
+   * The most recently dropped page, kept for reuse so that a queue of constant length never
+   * allocates.
+   */
   #sparePage: Int32Array | null = null;
 
   constructor(columns: number) {

@@ -1,30 +1,38 @@
 /**
- * A slab allocator for records of any size. Each slab is a large byte array with slots of one size, so the garbage
- * collector has few objects to scan. Freed slots are reused. Empty slabs are released, except for a reserve.
- * If many slots are free, the owner of the records moves them out of the emptiest slabs (`nextRecordsToMove`).
+ * A slab allocator for records of any size. Each slab is a large byte array divided into equal
+ * slots, so the garbage collector has few objects to scan. Freed slots are reused, and empty slabs
+ * are released except for some spares. When many slots are free, the owner of the records moves
+ * them out of the emptiest slabs (see `nextRecordsToMove`).
  *
- * Records that are freed in about the order of their creation can be appended instead. Such a slab has records of any size,
- * and is reused only as a whole.
+ * Records that will be freed in roughly the order of their creation can be appended instead. An
+ * append slab holds records of mixed sizes and is reused only when it is completely empty.
  *
- * A slab pointer has 32 bits: the number of the slab, and the offset in it in units of 16 bytes. This is enough for 64
- * GiB of small records, or for a million large records that have a slab of their own.
+ * A slab pointer is 32 bits wide and consists of the slab number and the offset within the slab, in
+ * units of 16 bytes. This can address 64 GiB of small records, or a million large records that each
+ * have their own slab.
  */
 import { assert, must } from "../../base/assert.ts";
 import { copyRange } from "../../base/bytes.ts";
 
 export type SlabPointer = number;
-/** Compare with this value, not with `< 0`: a large pointer is negative as a signed integer. */
+/**
+ * The null slab pointer. Test for it with `===` and not with `< 0`, because large valid pointers
+ * are negative as signed integers.
+ */
 export const noRecord: SlabPointer = -1;
 
 const slabBytes = 1 << 16;
 const offsetBits = 12;
 const slabsMax = 2 ** (32 - offsetBits) - 1;
-/** A larger record gets a slab of its own. */
+/** Largest record that shares a slab with other records. A larger record gets its own slab. */
 const sharedSlabRecordBytesMax = slabBytes / 8;
-/** Limits the empty slabs that are kept for appended records to 32 MiB. */
+/** Maximum number of empty append slabs kept for reuse (32 MiB in total). */
 const spareSlabsMax = 512;
 const noSlot = -1;
-/** Records are moved when the used slots have shrunk by this share of all slabs, and by at least `freedBytesMin`. */
+/**
+ * Defragmentation starts when the used bytes have dropped from their peak by this fraction of the
+ * total slab size, and by at least `freedBytesMin`.
+ */
 const freedShareMax = 1 / 16;
 const freedBytesMin = 4 * slabBytes;
 
@@ -32,45 +40,54 @@ export const slabIndex = (pointer: SlabPointer): number => pointer >>> offsetBit
 export const byteOffset = (pointer: SlabPointer): number =>
   (pointer & ((1 << offsetBits) - 1)) << 4;
 
-/** The slot size of a slab with appended records. */
+/** The `slotBytes` value that marks an append slab, whose records have mixed sizes. */
 const anySize = 0;
 
 type SlabInfo = {
   readonly slotBytes: number;
-  /** The slabs of this slot size that have free slots. */
+  /**
+   * The list of slabs with this slot size that have free slots. All slabs of that size share the
+   * list.
+   */
   readonly partial: number[];
   usedSlots: number;
-  /** Byte offset of the first freed slot, or `noSlot`. Each freed slot contains the offset of the next one. */
+  /**
+   * Byte offset of the first slot in the free list, or `noSlot`. Each freed slot stores the offset
+   * of the next one.
+   */
   firstFreeSlot: number;
-  /** Byte offset of the first slot that was never used. */
+  /** Byte offset of the first slot that has never been used. */
   unusedOffset: number;
 };
 
 export class SlabAllocator {
-  /** The bytes of each slab. A released slab is empty. */
+  /** The contents of each slab, indexed by slab number. A released slab is a zero-length array. */
   readonly bytes: Uint8Array[] = [];
-  /** The same bytes as 32-bit integers. */
+  /** The same memory as `bytes`, viewed as 32-bit integers. */
   readonly words: Int32Array[] = [];
   readonly #slabInfo: SlabInfo[] = [];
   readonly #freeSlabs: number[] = [];
   /** Slabs with free slots, by slot size. */
   readonly #partialSlabs = new Map<number, number[]>();
-  /** The slab to which records are appended, or -1. */
+  /** The slab that records are currently appended to, or -1 if there is none. */
   #appendSlab = -1;
-  /** Slabs of appended records that have become empty. They are reused, so appending and freeing create no garbage. */
+  /**
+   * Append slabs that have become empty. They are reused, so that appending and freeing create no
+   * garbage.
+   */
   readonly #spareSlabs: number[] = [];
-  /** Size of the allocated slots, without appended records. */
+  /** Total size of the allocated slots, excluding appended records. */
   #usedBytes = 0;
-  /** Its highest value since sparse slabs were last selected. */
+  /** Peak value of `#usedBytes` since sparse slabs were last selected. */
   #peakBytes = 0;
-  /** The slabs whose records are moved next, the last one first. */
+  /** Stack of sparsely used slabs whose records are waiting to be moved. */
   #sparseSlabs: number[] = [];
 
   get allocatedBytes(): number {
     return this.bytes.reduce((sum, { length }) => sum + length, 0);
   }
 
-  /** Returns a slot of at least `bytes` bytes. Its content is undefined. */
+  /** Allocates a slot of at least `bytes` bytes. The slot is not initialized. */
   allocate(bytes: number): SlabPointer {
     const slotBytes = sizeClass(bytes);
     const partial = this.#partialSlabsOf(slotBytes);
@@ -89,7 +106,7 @@ export class SlabAllocator {
     return (slab << offsetBits) | (begin >> 4);
   }
 
-  /** Like `allocate`, but the record follows the one that was appended before. */
+  /** Like `allocate`, but places the record directly after the previously appended record. */
   append(bytes: number): SlabPointer {
     assert(bytes <= sharedSlabRecordBytesMax, "an appended record is small");
     const previous = this.#slabInfo[this.#appendSlab];
@@ -102,7 +119,10 @@ export class SlabAllocator {
     return (this.#appendSlab << offsetBits) | (begin >> 4);
   }
 
-  /** Loads the memory for the next appended records into the processor's cache. The result has no meaning. */
+  /**
+   * Prefetches the memory for the next appended records into the CPU cache. The return value is
+   * meaningless.
+   */
   prefetchAppended(bytes: number): number {
     const words = this.words[this.#appendSlab];
     if (words === undefined) return 0;
@@ -113,7 +133,7 @@ export class SlabAllocator {
     return sum;
   }
 
-  /** Copies the beginning of a record to another record. */
+  /** Copies the first `length` bytes of one record to another. */
   copy({ from, to, length }: { from: SlabPointer; to: SlabPointer; length: number }): void {
     const begin = byteOffset(from);
     const source = { bytes: this.bytes[slabIndex(from)]!, from: begin, to: begin + length };
@@ -131,14 +151,15 @@ export class SlabAllocator {
     this.words[slab]![byteOffset(pointer) >> 2] = info.firstFreeSlot;
     info.firstFreeSlot = byteOffset(pointer);
     this.#usedBytes -= info.slotBytes;
-    // One slab per slot size remains: otherwise, adding and removing a single key could allocate a slab each time.
+    // One slab per slot size is kept even when it is empty. Otherwise, adding and removing a single
+    // key could allocate a slab every time.
     if (info.usedSlots === 0 && (partial.length > 1 || info.slotBytes > sharedSlabRecordBytesMax)) {
       partial.splice(partial.indexOf(slab), 1);
       this.#releaseSlab(slab);
     }
   }
 
-  /** Whether so much was freed that moving records could release slabs. */
+  /** Whether enough memory has been freed that moving records could release some slabs. */
   get isFragmented(): boolean {
     if (this.#sparseSlabs.length > 0) return true;
     const slabsBytes = (this.bytes.length - this.#freeSlabs.length) * slabBytes;
@@ -146,19 +167,25 @@ export class SlabAllocator {
     return this.#peakBytes - this.#usedBytes > bytesMax;
   }
 
-  /** Returns the records of one of the emptiest slabs. The caller allocates new slots for them, and frees these. */
+  /**
+   * Returns the records in one of the emptiest slabs. The caller should move them to newly
+   * allocated slots and free the old ones.
+   */
   nextRecordsToMove(): readonly SlabPointer[] {
     if (this.#sparseSlabs.length === 0) this.#findSparseSlabs();
     const slab = this.#sparseSlabs.pop();
     return slab === undefined ? [] : this.#recordsIn(slab);
   }
 
-  /** Of each slot size, selects as many slabs as fit into the free slots of the others. */
+  /**
+   * For each slot size, selects the emptiest slabs whose records fit into the free slots of the
+   * remaining slabs.
+   */
   #findSparseSlabs(): void {
     const usedSlots = (slab: number): number => this.#slabInfo[slab]!.usedSlots;
     const sparse: (readonly number[])[] = [];
     for (const [slotBytes, partial] of this.#partialSlabs) {
-      // `allocate` takes the last one, which is the fullest now.
+      // Sorting puts the fullest slab last, which is the one that `allocate` uses.
       partial.sort((a, b) => usedSlots(a) - usedSlots(b));
       const records = partial.reduce((sum, slab) => sum + usedSlots(slab), 0);
       const slabsNeeded = Math.ceil(records / Math.max(1, Math.floor(slabBytes / slotBytes)));
@@ -170,7 +197,7 @@ export class SlabAllocator {
 
   #recordsIn(slab: number): readonly SlabPointer[] {
     const { slotBytes, usedSlots, firstFreeSlot, unusedOffset } = this.#slabInfo[slab]!;
-    // The slab may have been released, and its number used again, since it was selected.
+    // Since the slab was selected, it may have been released and its number reused.
     if (usedSlots === 0 || slotBytes === anySize) return [];
     const free = new Set<number>();
     for (let at = firstFreeSlot; at !== noSlot; at = this.words[slab]![at >> 2]!) free.add(at);
@@ -225,8 +252,9 @@ export class SlabAllocator {
 }
 
 /**
- * Returns the slot size for a record: one of four sizes between two powers of two, so that a small value often fits the
- * slot of the previous one. From 512 bytes on there are sixteen, so that at most 6 % of a slot is unused.
+ * Returns the slot size for a record. There are four size classes per power of two, so that a small
+ * value often fits in the slot of the value that it replaces. From 512 bytes up there are sixteen,
+ * so that at most 6% of a slot is wasted.
  */
 export function sizeClass(bytes: number): number {
   const step = 1 << Math.max(4, (bytes < 512 ? 29 : 27) - Math.clz32(bytes));

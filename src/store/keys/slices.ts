@@ -1,15 +1,17 @@
 /**
- * One command can change millions of keys. They are changed in slices, between which the server sends its heartbeats. The reply
- * is known before, and nothing reads the store until the last slice (replica/applier.ts), so slices do not show in the state.
+ * Splits large commands into slices. One command can change millions of keys, and the node must be
+ * able to send heartbeats between slices. Slicing is not observable in the state, because the reply
+ * is computed up front and nothing reads the store until the last slice has run
+ * (replica/applier.ts).
  */
 
-/** Keys in one slice. They take about 5 ms. */
+/** Default number of keys per slice. A slice of this size takes about 5 ms. */
 export const sliceKeysDefault = 2000;
 
 export class Slices {
   readonly #keysMax: number;
   readonly #queue: { readonly count: number; readonly change: (at: number) => void }[] = [];
-  /** The next change of the first item in the queue. */
+  /** Index of the next change to run in the first queued item. */
   #next = 0;
 
   constructor(keysMax: number = sliceKeysDefault) {
@@ -20,7 +22,11 @@ export class Slices {
     return this.#queue.length > 0;
   }
 
-  /** Calls `change` for 0 to `count` - 1, after all earlier changes: at once if they are few, otherwise in `advance`. */
+  /**
+   * Calls `change` for each index from 0 to `count - 1`, after all previously added changes. The
+   * calls run immediately if they fit in one slice and nothing is queued. Otherwise, `advance` runs
+   * them.
+   */
   add(count: number, change: (at: number) => void): void {
     if (this.hasWork || count > this.#keysMax) this.#queue.push({ count, change });
     else for (let at = 0; at < count; at++) change(at);

@@ -1,25 +1,30 @@
 /**
- * How the key table (key-table.ts) lays out versions and changes in memory.
+ * Defines the in-memory layout of the versions and changes in the key table (key-table.ts).
  *
- * RECORD, in a slab (slab-allocator.ts). A number is two words, the low one first.
- * A number has 48 bits. The highest 16 bits at 8, 32 and 56 together are `expiresAt` as of the write; 0: none.
- *    0  word    hash of the key, the seed for the hash of the item (content-hash.ts). Only the version of a live key needs it.
- *               While a restored version is pending, this word is its position in the queue of version-loader.ts.
- *    4  word    hash of the item, its share of the content hash
- *    8  number  revision
- *   16  word    length of the key
- *   20  word    length of the value; -1: tombstone
- *   24  word    slab pointer + 1 of the previous version; 0: none
- *   28  word    version: number of writes since the key was created
- *   32  number  revision at which the key was created
- *   40  number  lease of the key; 0: none. Its tag (lease-tags.ts) is in the highest 16 bits.
- *   48  word    ordinal: number of earlier versions of the key, including deletions
- *   52  word    slab pointer + 1 of the last milestone: the last earlier version whose ordinal is a multiple of
- *               `milestoneDistance`; 0: none
- *   56  number  revision of the milestone
- *   64  word    position in `#changes` of the change that wrote this version, modulo 2^32
- *   68  word    author (access-table.ts); 0: none
- *   72          key, value; or instead of the value its handle in `ExternalValues`
+ * Each version is a RECORD in a slab (slab-allocator.ts). A number is a 48-bit value stored in two
+ * words, low word first. The top 16 bits of the numbers at offsets 8, 32 and 56 together hold
+ * `expiresAt` at the time of the write, or 0 if the key has no TTL.
+ *
+ * ```
+ *  0  word    key hash, the seed of the item hash (content-hash.ts). Needed only for the current
+ *             version of a live key. While a version loaded from a snapshot is pending, this
+ *             word holds its position in the queue of version-loader.ts.
+ *  4  word    item hash, the item's contribution to the content hash
+ *  8  number  revision
+ * 16  word    key length
+ * 20  word    value length, or -1 for a tombstone
+ * 24  word    slab pointer + 1 of the previous version, or 0 if there is none
+ * 28  word    version: number of writes since the key was created
+ * 32  number  revision at which the key was created
+ * 40  number  lease ID, or 0. The top 16 bits hold the lease tag (lease-tags.ts).
+ * 48  word    ordinal: number of earlier versions of the key, including deletions
+ * 52  word    slab pointer + 1 of the last milestone, or 0 if there is none. A milestone is an
+ *             earlier version whose ordinal is a multiple of `milestoneDistance`.
+ * 56  number  revision of that milestone
+ * 64  word    position in `#changes` of the change that wrote this version, modulo 2^32
+ * 68  word    author number (access-table.ts), or 0
+ * 72          the key, followed by the value or by the value's handle in `ExternalValues`
+ * ```
  */
 import { type ByteRange, emptyBytes } from "../../base/bytes.ts";
 import { noRevision } from "../../base/ids.ts";
@@ -27,13 +32,16 @@ import { joinWords } from "../../base/little-endian.ts";
 import { type KeyMetadata, noLease } from "../operations/command.ts";
 import { byteOffset, type SlabAllocator, type SlabPointer, slabIndex } from "./slab-allocator.ts";
 
-/** A version whose key and value lie in `bytes`, one after the other. The object is reused for the next version. */
+/**
+ * A view of a version whose key and value are stored back to back in `bytes`. The object is reused
+ * for the next version.
+ */
 export type VersionView = KeyMetadata & {
   readonly authorNumber: number;
   readonly bytes: Uint8Array;
   readonly keyFrom: number;
   readonly keyLength: number;
-  /** null: a deletion. */
+  /** Length of the value in bytes, or null for a deletion. */
   readonly valueLength: number | null;
 };
 
@@ -53,11 +61,17 @@ export const createView = (): ReusedView => ({
   expiresAt: undefined,
 });
 
-/** Keeps large values outside of the table. A tool that reads a store from files needs no copy of them. */
+/**
+ * Storage for large values outside the key table. It lets a tool read a store from files without
+ * keeping a copy of the values in memory.
+ */
 export type ExternalValues = {
-  /** Shorter values stay in the table. At least `handleBytes`. */
+  /**
+   * Minimum length of an external value. Shorter values stay in the table. Must be at least
+   * `handleBytes`.
+   */
   readonly bytesMin: number;
-  /** Returns a handle below 2^48. */
+  /** Registers a value and returns a handle for it, which must be less than 2^48. */
   add(value: ByteRange): number;
   read(handle: number, length: number): Uint8Array;
 };
@@ -65,7 +79,7 @@ export type ExternalValues = {
 export const handleBytes = 6;
 
 export const headerBytes = 72;
-/** Offsets in a record, in words. */
+/** The `at...` constants are the offsets of a record's fields, in 32-bit words. */
 export const atKeyHash = 0;
 export const atItemHash = 1;
 export const atRevision = 2;
@@ -82,29 +96,41 @@ export const atChange = 16;
 export const atAuthor = 17;
 export const expiryWords = [atRevision + 1, atCreated + 1, atMilestoneRevision + 1] as const;
 
-/** Columns of `#changes`, in the order in which `#recordChange` writes them. They contain all that compaction needs, so it does not read the versions. */
+/**
+ * The columns of `KeyTable.#changes`, in the order in which `#recordChange` writes them. They
+ * contain everything that compaction needs, so it never has to read the version records.
+ */
 export const columns = {
   revisionLow: 0,
   revisionHigh: 1,
-  /** The version that the change wrote, and the one that it replaced or `noRecord`. */
+  /**
+   * Slab pointer of the version that the change wrote. `replaced` points to the previous version,
+   * or is `noRecord`.
+   */
   written: 2,
   replaced: 3,
-  /** The share of the change in `historyBytes`. */
+  /** The change's contribution to `historyBytes`. */
   bytes: 4,
   isDeletion: 5,
 } as const;
 
 export const tombstone = -1;
 export const uint32Range = 2 ** 32;
-/** A search can jump from milestone to milestone. In a million versions of a key, it takes about two thousand steps. */
+/**
+ * Number of versions between milestones, which act as skip pointers in a key's version chain.
+ * Searching a million versions of one key takes about two thousand steps.
+ */
 export const milestoneDistance = 1024;
 
-/** What `historyBytes` counts for a version besides its key and value. It decides what is compacted, so it must not change. */
+/**
+ * Bytes that `historyBytes` counts per version in addition to its key and value. The value must
+ * never change, because it determines which revisions are compacted.
+ */
 export const versionOverheadBytes = 64;
 
 /**
- * Writes the metadata of the record that begins at word `at`. It shares words with the milestone, so link the record to its
- * previous version first.
+ * Writes the metadata of the record that starts at word `at`. Link the record to its previous
+ * version first, because the metadata shares a word with the milestone revision.
  */
 export function writeMetadata(words: Int32Array, at: number, metadata: KeyMetadata): void {
   const { revision, created, version, lease, leaseTag = 0, expiresAt } = metadata;
@@ -121,11 +147,11 @@ export function writeMetadata(words: Int32Array, at: number, metadata: KeyMetada
     words[at + expiryWords[part]!]! |= rest << 16;
 }
 
-/** Reads the number that begins at word `at`. */
+/** Reads the 48-bit number that starts at word `at`. */
 export const readNumber = (words: Int32Array, at: number): number =>
   joinWords(words[at]! >>> 0, words[at + 1]! & 0xffff);
 
-/** Makes `record` the version after `previous`. */
+/** Links `record` into its key's version chain as the successor of `previous`. */
 export function linkVersion(
   slabs: SlabAllocator,
   record: SlabPointer,
