@@ -1,4 +1,8 @@
-/** The mark that a store has while a restore runs (`StoreIdentity.restoreMark`). It is JSON, and says how to finish that restore. */
+/**
+ * The restore mark, which a store carries while a restore is in progress
+ * (`StoreIdentity.restoreMark`). It is a JSON string with the information needed to finish that
+ * restore.
+ */
 import { encodeUtf8 } from "../base/bytes.ts";
 import { exitCodes, OperatorError, type SuggestedCommand } from "../base/error.ts";
 import { isUint48, type Revision, type StoreId } from "../base/ids.ts";
@@ -7,24 +11,37 @@ import { mostUpToDate } from "./status/cluster-status.ts";
 import type { NodeStatus } from "./status/node-status.ts";
 
 /**
- * How the store was related to the backup when the restore began. "own": the saved store, or its successor. Another store is "blank" without
- * users and named keys, "new" with principals but without keys, and otherwise "other".
+ * The ways in which a store can be related to the backup when a restore begins:
+ *
+ * - "own": the store that was backed up, or its successor.
+ * - "blank": a different store that has no users or named keys.
+ * - "new": a different store that has users or named keys, but no data.
+ * - "other": any other store.
  */
 export const relations = ["own", "blank", "new", "other"] as const;
 export type Relation = (typeof relations)[number];
 
 export type RestoreMark = {
-  /** The location of the backup, the store that it has saved, and the revision. */
+  /**
+   * The backup's location. `store` and `revision` identify the saved store and the revision being
+   * restored.
+   */
   readonly target: string;
   readonly store: StoreId;
   readonly revision: Revision;
-  /** The word of `--at`. "10m ago" means this revision again when the command is repeated. */
+  /**
+   * The value given for `--at`. It is saved so that a relative time such as "10m ago" selects the
+   * same revision when the command is run again.
+   */
   readonly at: string | null;
   readonly overwrites: boolean;
   readonly relation: Relation;
 };
 
-/** JSON needs up to 6 bytes for a character, and a mark has up to 1,024. */
+/**
+ * Shortens a string from the front until its JSON encoding fits in a restore mark. The whole mark
+ * is limited to 1,024 bytes, and JSON can need up to 6 bytes per character.
+ */
 export function shortenForMark(text: string): string {
   let characters = [...text.toWellFormed()].slice(-textBytesMax);
   while (encodeUtf8(JSON.stringify(characters.join(""))).length > textBytesMax)
@@ -36,7 +53,10 @@ const textBytesMax = 400;
 
 export const formatRestoreMark = (mark: RestoreMark): string => JSON.stringify(mark);
 
-/** Returns null for a mark that another program has set. */
+/**
+ * Parses a restore mark. Returns null if it has a different format, which means that another
+ * program set it.
+ */
 export function parseRestoreMark(text: string): RestoreMark | null {
   const mark = (parseJson(text) ?? {}) as Partial<Record<keyof RestoreMark, unknown>>;
   const isValid =
@@ -47,18 +67,27 @@ export function parseRestoreMark(text: string): RestoreMark | null {
   return isValid ? (mark as RestoreMark) : null;
 }
 
-/** `a restore of revision 42 from backups has not finished` */
+/**
+ * Describes an unfinished restore, for example `a restore of revision 42 from backups has not
+ * finished`.
+ */
 export function explainRestore(text: string): string {
   const mark = parseRestoreMark(text);
   const what = mark === null ? "" : ` of revision ${mark.revision} from ${mark.target}`;
   return `a restore${what} has not finished`;
 }
 
-/** `statuses` are from the responding nodes. */
+/**
+ * Returns the store's restore mark, or null if it has none, given the statuses of the nodes that
+ * responded.
+ */
 export const restoreMarkOf = (statuses: readonly NodeStatus[]): string | null =>
   mostUpToDate(statuses)?.identity?.restoreMark ?? null;
 
-/** `work`: what cannot be done, like "cannot export the keys". */
+/**
+ * Creates the error for an action that an unfinished restore prevents. `work` is the message, such
+ * as "cannot export the keys".
+ */
 export const restoreIncompleteError = (
   work: string,
   mark: string,

@@ -1,7 +1,9 @@
 /**
- * Collects the recent activity of the nodes of a cluster (protocol/activity.ts). The clocks of nodes have different origins, so
- * the times in each response are converted to the clock of the observer. Deterministic and without I/O: the gateway asks
- * real nodes, simulator.html simulated ones.
+ * Collects the recent activity of a cluster's nodes (see protocol/activity.ts). Each node's clock
+ * has a different origin, so the timestamps in each response are converted to the observer's clock.
+ *
+ * The code is deterministic and performs no I/O, so the gateway can use it with real nodes and
+ * simulator.html with simulated ones.
  */
 import {
   addMs,
@@ -15,22 +17,25 @@ import {
 import type { ActivityEvent, ActivityRequest, NodeActivity } from "../../protocol/activity.ts";
 import { type NodeStatus, parseNodeStatus } from "./node-status.ts";
 
-/** A node's response, or its failure to respond. All times are by the observer's clock. */
+/**
+ * A node's response to an activity request, or its failure to respond. All timestamps use the
+ * observer's clock.
+ */
 export type FeedMessage = {
   readonly at: Millis;
-  /** null: the node has never answered. */
+  /** The node's ID, or null if it has never responded. */
   readonly node: number | null;
   readonly address: string;
   readonly activity: NodeActivity | null;
-  /** Why there is no activity; null on success. */
+  /** The reason that `activity` is missing, or null on success. */
   readonly error: string | null;
 };
 
-/** Returns null if the node has not answered. */
+/** Returns the node status contained in a message, or null if the node did not respond. */
 export const statusOf = ({ activity }: FeedMessage): NodeStatus | null =>
   activity === null ? null : parseNodeStatus(activity.status);
 
-/** Clocks differ in speed by less than this. */
+/** Upper bound on the drift between two clocks, in milliseconds per millisecond. */
 const driftPerMs = 0.0002;
 
 /** The offset of a node's clock from the observer's clock, with its error bound. */
@@ -38,7 +43,9 @@ type ClockOffset = { readonly offsetMs: number; readonly errorMs: number; readon
 
 /** Polls the activity of one node. */
 export class NodeActivityReader {
-  /** null before the first response. */
+  /**
+   * The start time of the node's process, used to detect restarts. Null before the first response.
+   */
   #startedAt: Millis | null = null;
   #after = 0;
   #entriesAfter: LogIndex = noIndex;
@@ -50,8 +57,9 @@ export class NodeActivityReader {
   }
 
   /**
-   * Returns the activity with the times of the observer; null if the node has restarted. The next request then returns
-   * everything since the start.
+   * Processes a response and returns it with its timestamps converted to the observer's clock.
+   * Returns null if the node has restarted, in which case the next request fetches everything since
+   * the restart.
    */
   read(
     activity: NodeActivity,
@@ -76,7 +84,10 @@ export class NodeActivityReader {
     };
   }
 
-  /** Only compares the clocks. Call it before the first `read`. */
+  /**
+   * Uses a response only to measure the offset of the node's clock. Call it before the first
+   * `read`.
+   */
   readClock(
     { startedAt, now }: NodeActivity,
     { sentAt, receivedAt }: { readonly sentAt: Millis; readonly receivedAt: Millis },
@@ -86,7 +97,10 @@ export class NodeActivityReader {
     this.#compareClocks(now, sentAt, receivedAt);
   }
 
-  /** After a truncation, the replaced entries are requested again. */
+  /**
+   * Returns the log index after which to request entries next. After a truncation it moves back, so
+   * that the replacement entries are fetched.
+   */
   #lastKnownEntry({ events, entries }: NodeActivity): LogIndex {
     let last = entries.at(-1)?.index ?? this.#entriesAfter;
     for (const event of events) {
@@ -96,7 +110,10 @@ export class NodeActivityReader {
     return last;
   }
 
-  /** The node read its clock between `sentAt` and `receivedAt`. The most exact comparison counts. */
+  /**
+   * Updates and returns the estimated clock offset, given that the node read its clock between
+   * `sentAt` and `receivedAt`. The measurement with the smallest error is kept.
+   */
   #compareClocks(nodeTime: Millis, sentAt: Millis, receivedAt: Millis): ClockOffset {
     const errorMs = (receivedAt - sentAt) / 2;
     const known = this.#clock;
@@ -106,7 +123,10 @@ export class NodeActivityReader {
     return this.#clock;
   }
 
-  /** A more exact comparison must not change the order of the events. */
+  /**
+   * Converts an event's timestamp to the observer's clock. Timestamps never decrease, so a refined
+   * clock offset cannot reorder events.
+   */
   #shift(event: ActivityEvent, offsetMs: number): ActivityEvent {
     const at = addMs(event.at, offsetMs);
     if (at > this.#lastEventAt) this.#lastEventAt = at;

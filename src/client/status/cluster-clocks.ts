@@ -1,14 +1,23 @@
-/** Which clocks differ from the time of day of the store, as the leader has measured them (store/facts/time-of-day.ts). */
+/**
+ * Reports nodes whose clocks differ from the store's wall-clock time, as measured by the leader
+ * (see store/facts/time-of-day.ts).
+ */
 import { formatRoughly } from "../../base/duration.ts";
 import { getField, type Sexp } from "../../base/sexpr.ts";
 import { type ClockStep, describeClockJump } from "../../store/operations/time.ts";
 
-/** `skewMs`: by how much the clock of the node is ahead; negative if it is behind. */
+/**
+ * The skew of a node's clock. `skewMs` is positive if the clock is ahead and negative if it is
+ * behind.
+ */
 export type ClockSkew = { readonly node: number; readonly skewMs: number };
 
 const skewMsMax = 1000;
 
-/** Empty unless the status is that of a leader at feature level 3. */
+/**
+ * Extracts the clock skews from a node's status. The list is empty unless the node is a leader at
+ * feature level 3 or higher.
+ */
 export const clockSkewsOf = (status: Sexp): readonly ClockSkew[] =>
   (getField(status, "clocks") ?? []).flatMap((item) => {
     const [node, skew] = item.kind === "list" ? item.items : [];
@@ -16,7 +25,9 @@ export const clockSkewsOf = (status: Sexp): readonly ClockSkew[] =>
     return { node: node.value, skewMs: skew.value };
   });
 
-/** Returns the end of a sentence, or null if all clocks are right. */
+/**
+ * Returns a clause that describes the skewed clocks, or null if all clocks are within tolerance.
+ */
 export function explainSkews(skews: readonly ClockSkew[]): string | null {
   const wrong = skews
     .filter(({ skewMs }) => Math.abs(skewMs) > skewMsMax)
@@ -31,7 +42,10 @@ export type ClockJump = ClockStep & { readonly agoMs: number };
 
 const jumpAgeMsMax = 86_400_000;
 
-/** The last jump of the time of day that the node has seen as the leader. */
+/**
+ * Extracts from a node's status the last wall-clock jump that it saw while it was the leader.
+ * Returns null if there was none.
+ */
 export function clockJumpOf(status: Sexp): ClockJump | null {
   const [step, ago, correction] = getField(status, "clock-jump") ?? [];
   if (step?.kind !== "integer" || ago?.kind !== "integer") return null;
@@ -39,7 +53,10 @@ export function clockJumpOf(status: Sexp): ClockJump | null {
   return { stepMs: step.value, isCorrection, agoMs: ago.value };
 }
 
-/** The latest jump within a day that any of these nodes knows. */
+/**
+ * Returns the most recent clock jump that any of the nodes reports, or null if there was none in
+ * the last day.
+ */
 export function latestClockJump(
   statuses: readonly { readonly clockJump: ClockJump | null }[],
 ): ClockJump | null {

@@ -1,4 +1,7 @@
-/** The feature level of a cluster, and what keeps it from being raised. `status`, `doctor`, `upgrade` and the page show it. */
+/**
+ * Determines a cluster's feature level, and what prevents it from being raised. Shown by `status`,
+ * `doctor`, `upgrade` and the web UI.
+ */
 import { type FeatureLevel, featureLevel } from "../../base/ids.ts";
 import { latestLevel } from "../../machine/feature-level.ts";
 import { mostUpToDate } from "./cluster-status.ts";
@@ -7,17 +10,20 @@ import type { NodeStatus } from "./node-status.ts";
 
 export type ClusterLevel = {
   readonly level: FeatureLevel;
-  /** The highest level that a member or this program supports. */
+  /** The highest level supported by any member or by this program. */
   readonly latest: FeatureLevel;
-  /** The level to which the cluster can be raised now; `level` if it cannot be raised. */
+  /** The level that the cluster could be raised to now. Equal to `level` if it cannot be raised. */
   readonly possible: FeatureLevel;
   /** Members whose release does not support `latest`. */
   readonly older: readonly Pick<NodeStatus, "id" | "release" | "supportedLevel">[];
-  /** Members that did not respond. Empty if the cluster has the level `latest`. */
+  /** The members that did not respond. Empty if the cluster is already at `latest`. */
   readonly silent: readonly number[];
 };
 
-/** `statuses` are from the responding nodes. Returns null if no member has responded. */
+/**
+ * Computes the cluster's feature level from the statuses of the nodes that responded. Returns null
+ * if no member responded.
+ */
 export function clusterLevel(statuses: readonly NodeStatus[]): ClusterLevel | null {
   const { voters = [], outgoing = [], learners = [] } = mostUpToDate(statuses)?.members ?? {};
   const ids = [...new Set([...voters, ...outgoing, ...learners])];
@@ -33,11 +39,14 @@ export function clusterLevel(statuses: readonly NodeStatus[]): ClusterLevel | nu
   return { level, latest, possible, older, silent };
 }
 
-/** The ids of the members because of which the cluster cannot have the level `latest`. */
+/** Returns the IDs of the members that prevent the cluster from being raised to `latest`. */
 export const heldBackBy = ({ older, silent }: ClusterLevel): readonly number[] =>
   [...older.map(({ id }) => id), ...silent].toSorted((a, b) => a - b);
 
-/** `nodes 1 and 3 run release 0.1.0; node 2 does not respond` */
+/**
+ * Describes the members that hold back the feature level, for example `nodes 1 and 3 run release
+ * 0.1.0; node 2 does not respond`.
+ */
 export function formatHeldBack({ older, silent }: Pick<ClusterLevel, "older" | "silent">): string {
   const releases = [...new Set(older.map(({ release }) => release))].map((release) => {
     const ids = older.filter((member) => member.release === release).map(({ id }) => id);
@@ -48,7 +57,10 @@ export function formatHeldBack({ older, silent }: Pick<ClusterLevel, "older" | "
   return [...releases, ...(silent.length === 0 ? [] : [unknown])].join("; ");
 }
 
-/** One sentence, or null if the cluster and all its members have the latest level. */
+/**
+ * Returns a short note about the feature level, or null if the cluster and all of its members are
+ * at the latest level.
+ */
 export function formatLevelNote(status: ClusterLevel): string | null {
   const { level, latest, possible } = status;
   const tooOld = status.older.filter(({ supportedLevel }) => supportedLevel < level);

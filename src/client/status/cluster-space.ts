@@ -1,4 +1,7 @@
-/** How much of its quota the store uses, and which nodes set the quota. `status`, `doctor`, the page and etcd's alarms show it. */
+/**
+ * Determines how much of its quota the store is using, and which nodes limit the quota. Used by
+ * `status`, `doctor`, the web UI and the etcd gateway's alarms.
+ */
 import { formatBytes } from "../../base/byte-size.ts";
 import {
   quotaBytesOf,
@@ -14,19 +17,31 @@ export type ClusterSpace = {
   readonly usedBytes: number;
   readonly quotaBytes: number;
   readonly resource: Resource;
-  /** The members with the least room. Empty if they do not respond. */
+  /** The members whose capacity determines the quota. Empty if they did not respond. */
   readonly limitedBy: readonly number[];
-  /** False at feature level 1: `quotaBytes` is then only what the members have room for. */
+  /**
+   * Whether the quota is enforced. False at feature level 1, where `quotaBytes` is merely the
+   * members' capacity.
+   */
   readonly isEnforced: boolean;
   readonly isNearlyFull: boolean;
-  /** The prefix that takes most. Only while the store is nearly full, and for a caller that may read all keys. */
+  /**
+   * The prefix that uses the most space. Only reported while the store is nearly full, and only to
+   * callers that may read all keys.
+   */
   readonly top?: TopUser;
 };
 
-/** A disk within this factor of the quota counts as limiting, because the quota lags behind the disk. */
+/**
+ * A disk counts as limiting if its capacity is within this factor of the quota, because the quota
+ * lags behind changes in free space.
+ */
 const diskSpread = 1.1;
 
-/** `statuses` are from the responding nodes. Returns null if no node reports its space. */
+/**
+ * Computes the cluster's space usage from the statuses of the nodes that responded. Returns null if
+ * none of them reports its space.
+ */
 export function clusterSpace(statuses: readonly NodeStatus[]): ClusterSpace | null {
   const reporting = statuses.filter(({ space }) => space !== null);
   const newest = mostUpToDate(reporting);
@@ -57,11 +72,14 @@ export function clusterSpace(statuses: readonly NodeStatus[]): ClusterSpace | nu
   };
 }
 
-/** A sentence and a space, or nothing. */
+/**
+ * Returns a sentence that names the largest prefix, with a trailing space, or an empty string if it
+ * is unknown.
+ */
 export const formatLargest = ({ top }: ClusterSpace): string =>
   top === undefined ? "" : `The largest is ${top.name}, with ${formatBytes(top.used)}. `;
 
-/** `12 MiB of its quota of 40 MiB (30 %)` */
+/** Formats the space usage, for example `12 MiB of its quota of 40 MiB (30 %)`. */
 export function formatUsage({ usedBytes, quotaBytes, isEnforced }: ClusterSpace): string {
   const share = quotaBytes === 0 ? "" : ` (${Math.floor((100 * usedBytes) / quotaBytes)} %)`;
   const limit = isEnforced ? "its quota of" : "at most";

@@ -1,4 +1,6 @@
-/** Combines the statuses of the nodes (node-status.ts) into the status of the cluster. */
+/**
+ * Combines the statuses of individual nodes (see node-status.ts) into the status of the cluster.
+ */
 
 import { addressesEqual } from "../../base/address.ts";
 import { formatClusterId, type NodeId } from "../../base/ids.ts";
@@ -7,31 +9,37 @@ import { type NodeStatus, parseNodeStatus, type ReportedMembers } from "./node-s
 
 /** The result of a status request to one node. */
 export type StatusResult =
-  /** `cluster`: id of the node's cluster. */
+  /** The node responded. `cluster` is the ID of its cluster. */
   | { readonly kind: "answered"; readonly text: string; readonly cluster: number }
-  /** No process listens at the address. */
+  /** No process is listening at the address. */
   | { readonly kind: "refused" }
-  /** `keyName`: the name of the client's named key. */
+  /** The node has a different cluster secret. `keyName` is set if the client uses a named key. */
   | { readonly kind: "other-secret"; readonly keyName?: string | undefined }
-  /** The named key of the client is not valid. */
+  /** The client's named key is invalid. */
   | { readonly kind: "denied"; readonly reason: string }
   | { readonly kind: "silent"; readonly ms: number }
-  /** The host name has no address. */
+  /** The host name could not be resolved. */
   | { readonly kind: "unresolved" };
 
-/** The id is null until the node has responded, unless it is configured. */
+/**
+ * A node to request a status from. Unless its ID is configured, `id` is null until the node
+ * responds.
+ */
 export type NodeTarget = NodeAddress & { readonly pid: number | null };
 
-/** One line of `cluster status`. */
+/** The status of one node, shown as one line of `cluster status`. */
 export type NodeStatusReport = NodeTarget & {
   readonly status: NodeStatus | null;
   /** The s-expression from which `status` was parsed. */
   readonly snapshot?: string;
-  /** Why there is no status; null on success. */
+  /** The reason that `status` is missing, or null on success. */
   readonly error: string | null;
 };
 
-/** `clusterId`: the expected cluster; 0 for any. */
+/**
+ * Builds a node's report from the result of a status request. `clusterId` is the expected cluster,
+ * or 0 to accept any.
+ */
 export function toNodeStatusReport(
   target: NodeTarget,
   result: StatusResult | undefined,
@@ -60,14 +68,14 @@ export function toNodeStatusReport(
 }
 
 export type ClusterStatus = {
-  /** null: no node that responded is the leader. */
+  /** The leader's ID, or null if none of the nodes that responded is the leader. */
   readonly leader: NodeId | null;
   readonly term: number;
-  /** Members according to the leader; null if there is no leader. */
+  /** The membership according to the leader, or null if there is no leader. */
   readonly members: ReportedMembers | null;
   /**
-   * Whether the cluster accepts writes. Nodes that did not respond prove nothing: perhaps only the caller cannot
-   * reach them.
+   * Whether the cluster accepts writes. Nodes that did not respond are not evidence of a lost
+   * quorum, since they may be unreachable only from the caller.
    */
   readonly quorum: "yes" | "no" | "unknown";
   readonly nodes: readonly NodeStatusReport[];
@@ -78,7 +86,10 @@ export const clusterStatus = (nodes: readonly NodeStatusReport[]): ClusterStatus
   nodes,
 });
 
-/** `statuses` are from the responding nodes. */
+/**
+ * Derives the cluster's leader, term, membership and quorum from the statuses of the nodes that
+ * responded.
+ */
 export function combineStatuses(statuses: readonly NodeStatus[]): Omit<ClusterStatus, "nodes"> {
   const upToDate = mostUpToDate(statuses);
   const unreached = unreachedLeader(statuses);
@@ -91,13 +102,17 @@ export function combineStatuses(statuses: readonly NodeStatus[]): Omit<ClusterSt
   const { voters = [], outgoing = [] } = upToDate?.members ?? {};
   const isMajorityOf = (group: readonly number[]): boolean =>
     others.filter(({ id }) => group.includes(id)).length > group.length / 2;
-  // A leader without a quorum steps down, so its own word counts until a majority says otherwise.
+  // A leader steps down when it loses its quorum, so trust its claim unless a majority contradicts
+  // it.
   const isRefuted = isMajorityOf(voters) || isMajorityOf(outgoing);
   const quorum = isRefuted ? "no" : leader === null ? "unknown" : "yes";
   return { leader: leader?.id ?? null, term, members: leader?.members ?? null, quorum };
 }
 
-/** A leader that has not responded to the caller, with the nodes of the highest term that follow it; null if there is none. */
+/**
+ * Finds a leader that did not respond to the caller but is followed by nodes in the highest term.
+ * Returns its ID and those followers, or null if there is no such leader.
+ */
 export function unreachedLeader(
   statuses: readonly NodeStatus[],
 ): { readonly id: number; readonly followers: readonly NodeId[] } | null {
@@ -108,7 +123,10 @@ export function unreachedLeader(
   return { id: leader, followers: following.map(({ id }) => id) };
 }
 
-/** The leader with the highest term; without a leader, the node with the most committed entries. */
+/**
+ * Returns the status of the leader with the highest term or, if there is no leader, of the node
+ * with the highest commit index.
+ */
 export const mostUpToDate = (statuses: readonly NodeStatus[]): NodeStatus | null =>
   statuses.reduce<NodeStatus | null>((best, next) => {
     if (best === null) return next;
@@ -118,7 +136,10 @@ export const mostUpToDate = (statuses: readonly NodeStatus[]): NodeStatus | null
     return (isLeader ? next.term > best.term : next.commit > best.commit) ? next : best;
   }, null);
 
-/** Gives a node that has not responded the id of the member with its address, unless that member has a report already. */
+/**
+ * Fills in the IDs of nodes that did not respond by looking up their addresses in the member list.
+ * A member that already has a report is not used again.
+ */
 export function withMemberIds(nodes: readonly NodeStatusReport[]): readonly NodeStatusReport[] {
   const members = mostUpToDate(nodes.flatMap(({ status }) => status ?? []))?.addresses ?? [];
   const unreported = members.filter(({ id }) => !nodes.some((node) => node.id === id));
@@ -129,7 +150,7 @@ export function withMemberIds(nodes: readonly NodeStatusReport[]): readonly Node
   });
 }
 
-/** Returns the members that the given nodes name and that are not among them. */
+/** Returns the members that the given nodes know about but that have not been queried yet. */
 export function unaskedMembers(nodes: readonly NodeStatusReport[]): readonly NodeTarget[] {
   const upToDate = mostUpToDate(nodes.flatMap(({ status }) => status ?? []));
   return (upToDate?.addresses ?? []).flatMap(({ id, address }) => {
