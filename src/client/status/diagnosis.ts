@@ -1,6 +1,6 @@
 /**
- * One sentence about the state of a cluster: who leads, why there is no leader, or which node needs attention.
- * `cluster doctor` and the page show it.
+ * Summarizes the state of a cluster in one sentence: which node is the leader, why there is no
+ * leader, or which node needs attention. Shown by `cluster doctor` and the web UI.
  */
 
 import { formatSlowdown } from "../../machine/slowdown.ts";
@@ -17,19 +17,31 @@ import type { NodeStatus } from "./node-status.ts";
 import { findQuorumProblems, formatQuorumProblem } from "./quorum-problems.ts";
 
 export type Diagnosis = {
-  /** `degraded`: the cluster accepts writes, but a node or a link needs attention. */
+  /**
+   * The cluster's overall health. "degraded" means that it accepts writes, but a node or a link
+   * needs attention.
+   */
   readonly state: "well" | "degraded" | "broken";
   readonly text: string;
 };
 
 export const diagnosisLimits = {
-  /** Members send each other a probe every second. After this time without any message, the link counts as cut. */
+  /**
+   * A link counts as cut after this long without any message. Members probe each other every
+   * second.
+   */
   silentMsMax: 2500,
   lagEntriesMax: 1000,
-  /** Share of lost probes, of the last `probesMin` or more. */
+  /**
+   * The highest acceptable fraction of lost probes. Only checked once there are at least
+   * `probesMin` probes.
+   */
   lossMax: 0.1,
   probesMin: 10,
-  /** Mean duration of a sync that counts as slow, if it is also several times that of the fastest node. */
+  /**
+   * A disk counts as slow if its mean sync time is at least this long and at least `slownessMin`
+   * times the fastest node's.
+   */
   syncMsMin: 20,
   slownessMin: 5,
 } as const;
@@ -37,13 +49,14 @@ export const diagnosisLimits = {
 type ObservedNode = {
   readonly id: number;
   readonly message: FeedMessage;
-  /** null: the node does not respond. */
+  /** The node's status, or null if it is not responding. */
   readonly status: NodeStatus | null;
 };
 
 /**
- * `messages`: the newest message of each node. `earlier`: messages from some seconds before. If given, a disk counts as slow only if it
- * has been slow since.
+ * Diagnoses the cluster from `messages`, the latest message from each node. `earlier` optionally
+ * holds the messages from a few seconds before, in which case a disk only counts as slow if it has
+ * been slow since then.
  */
 export function diagnoseCluster(
   messages: readonly FeedMessage[],
@@ -83,15 +96,21 @@ function observe(message: FeedMessage): ObservedNode {
   return { id: status?.id ?? message.node ?? 0, message, status };
 }
 
-// Without a leader.
+// Diagnosing a cluster without a leader.
 
-/** These errors say that no process responds. After any other error, perhaps only the observer cannot reach the node. */
+/**
+ * The errors that prove that a node's process is not running. With any other error, the node may be
+ * unreachable only from the observer.
+ */
 const errorsOfEndedNodes = ["stopped", "paused", "connection refused"];
 
 const mayRun = ({ message: { error } }: ObservedNode): boolean =>
   error !== null && !errorsOfEndedNodes.includes(error);
 
-/** Describes a leader that the other nodes follow, although the observer does not reach it. Returns null if it has ended. */
+/**
+ * Describes a leader that the other nodes follow but that the observer cannot reach. Returns null
+ * if there is no such leader, or if it appears to have stopped.
+ */
 function explainUnreachedLeader(
   nodes: readonly ObservedNode[],
   earlier: readonly FeedMessage[],
@@ -100,14 +119,18 @@ function explainUnreachedLeader(
   const leader = nodes.find(({ id }) => id === unreached?.id);
   if (unreached === null || leader === undefined) return null;
   const { id, followers } = unreached;
-  // A firewall can refuse as a closed port does.
+  // "Connection refused" does not prove that the leader is down, because a firewall can cause it
+  // too.
   const why = mayRun(leader) ? formatErrors([leader]) : "connection refused";
   if (!mayRun(leader) && !hasSentSinceFailure(id, nodes, earlier)) return null;
   const follow = `${formatNodes(followers)} ${verb(followers, "follows", "follow")} it`;
   return `Node ${id} does not respond (${why}), but ${follow}: perhaps only this machine cannot reach the leader.`;
 }
 
-/** Whether a peer has heard from node `id` since an earlier observation in which `id` was already silent. */
+/**
+ * Returns whether node `id` was already silent in the `earlier` observation, yet a peer has heard
+ * from it since.
+ */
 function hasSentSinceFailure(
   id: number,
   nodes: readonly ObservedNode[],
@@ -125,7 +148,7 @@ function hasSentSinceFailure(
 
 function explainNoLeader(nodes: readonly ObservedNode[]): string {
   const statuses = nodes.flatMap(({ status }) => status ?? []);
-  // Such a node does not know the members yet.
+  // Check for replaying nodes first, because they do not know the membership yet.
   const replaying = statuses.filter(({ role }) => role === "replaying").map(({ id }) => id);
   if (replaying.length > 0)
     return `No leader yet: ${formatNodes(replaying)} ${verb(replaying, "is replaying its log", "are replaying their logs")}.`;
@@ -159,7 +182,10 @@ function explainNoLeader(nodes: readonly ObservedNode[]): string {
   return `No leader at the moment: ${who} elect one, which usually takes a second or two.`;
 }
 
-/** Describes a node that has lost its data folder, or returns null. The other nodes ignore it, which looks like cut links. */
+/**
+ * Describes a node that has lost its data folder, or returns null if there is none. The other nodes
+ * ignore such a node, which could be mistaken for cut links.
+ */
 function findRejectedNode(statuses: readonly NodeStatus[]): string | null {
   const rejected = statuses.find(({ rejectedBy }) => rejectedBy.length > 0);
   if (rejected === undefined) return null;
@@ -174,9 +200,9 @@ function findFullDisks(statuses: readonly NodeStatus[]): string | null {
   return `${verb(ids, "the disk", "the disks")} of ${formatNodes(ids)} ${verb(ids, "is", "are")} full; ${until} room`;
 }
 
-// With a leader.
+// Diagnosing a cluster that has a leader.
 
-/** The most serious problem, as the end of a sentence. */
+/** Returns a clause that describes the most serious problem, or null if there is none. */
 function findProblem(
   leader: NodeStatus,
   members: readonly ObservedNode[],
@@ -227,13 +253,15 @@ function findProblem(
   );
 }
 
-/** Describes a former member that still runs, or returns null. */
+/** Describes a removed member that is still running, or returns null if there is none. */
 function findRemovedNode(statuses: readonly NodeStatus[]): string | null {
   const removed = statuses.find(({ role }) => role === "removed");
   return removed === undefined ? null : formatRemovedNode(removed.id);
 }
 
-/** What happens at the quota, and what the operator can do. */
+/**
+ * Explains what happens when the store reaches its quota, and what the operator can do about it.
+ */
 export function formatSpaceAdvice({ resource, limitedBy, isEnforced }: ClusterSpace): string {
   const nodes = limitedBy.length === 0 ? "a node that does not respond" : formatNodes(limitedBy);
   const remedy = resource === "memory" ? "raise --memory-max of" : "free disk space on";
@@ -252,7 +280,10 @@ function findLag(leader: NodeStatus, members: readonly ObservedNode[]): string |
   return null;
 }
 
-/** Compares the mean durations of a sync. */
+/**
+ * Compares the members' mean sync times and describes the slowest disk if it counts as slow.
+ * Otherwise returns null.
+ */
 function findSlowDisk(
   members: readonly ObservedNode[],
   earlier: readonly FeedMessage[],
@@ -271,7 +302,7 @@ function findSlowDisk(
   return `the disk of node ${slowest.id} is slow: a sync takes ${Math.round(slowest.mean)} ms`;
 }
 
-/** Mean of the durations that were added after `before`, or null if none were. */
+/** Returns the mean of the durations recorded since `before`, or null if there are none. */
 function meanMs(now: Durations | undefined, before: Durations | undefined): number | null {
   const sum = (counts: readonly number[] = []) => counts.reduce((total, count) => total + count, 0);
   const count = sum(now?.counts) - sum(before?.counts);
@@ -290,14 +321,14 @@ function findLoss(members: readonly ObservedNode[]): string | null {
   return `${Math.round(100 * worst.loss)} % of the messages from node ${worst.from} to node ${worst.to} are lost`;
 }
 
-// Links.
+// Finding cut links.
 
 type CutLink = { readonly from: number; readonly to: number };
 
-/** Links between responding nodes through which nothing arrives. */
+/** Returns the links between responding nodes on which no messages are arriving. */
 function cutLinks(nodes: readonly ObservedNode[]): readonly CutLink[] {
   const { silentMsMax } = diagnosisLimits;
-  // A node that has just started has not sent anything yet.
+  // Ignore senders that have only just started, since they may not have sent anything yet.
   const senders = nodes.filter(({ message }) => uptimeMs(message) > silentMsMax);
   return nodes.flatMap(({ id: to, message }) =>
     (message.activity?.links ?? [])
@@ -307,14 +338,17 @@ function cutLinks(nodes: readonly ObservedNode[]): readonly CutLink[] {
   );
 }
 
-/** 0: the node does not respond. */
+/** Returns the node's uptime, or 0 if it is not responding. */
 export const uptimeMs = ({ activity }: FeedMessage): number =>
   activity === null ? 0 : activity.now - activity.startedAt;
 
 const isCut = (cuts: readonly CutLink[], from: number, to: number): boolean =>
   cuts.some((cut) => cut.from === from && cut.to === to);
 
-/** A node whose links to and from all other responding nodes are cut. */
+/**
+ * Returns a node that is cut off from all other responding nodes in both directions, or null if
+ * there is none.
+ */
 function findIsolatedNode(cuts: readonly CutLink[], nodes: readonly ObservedNode[]): number | null {
   const ids = nodes.filter(({ status }) => status !== null).map(({ id }) => id);
   const isIsolated = (id: number): boolean =>
@@ -330,9 +364,9 @@ function formatCuts(cuts: readonly CutLink[]): string {
   return texts.slice(0, 2).join(", and ") + (texts.length > 2 ? ", and others" : "");
 }
 
-// Text.
+// Formatting helpers.
 
-/** `node 2`, `nodes 2 and 3`, `nodes 2, 3 and 4` */
+/** Formats node IDs as `node 2`, `nodes 2 and 3` or `nodes 2, 3 and 4`. */
 export function formatNodes(ids: readonly number[]): string {
   const sorted = ids.toSorted((a, b) => a - b);
   if (sorted.length === 1) return `node ${sorted[0]}`;
@@ -345,6 +379,6 @@ const verb = (ids: readonly number[], singular: string, plural: string): string 
 const silentText = (ids: readonly number[]): string =>
   `${formatNodes(ids)} ${verb(ids, "does", "do")} not respond`;
 
-/** Each reason once. */
+/** Joins the nodes' error messages, omitting duplicates. */
 const formatErrors = (nodes: readonly ObservedNode[]): string =>
   [...new Set(nodes.flatMap(({ message }) => message.error ?? []))].join("; ");

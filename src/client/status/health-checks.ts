@@ -1,6 +1,8 @@
 /**
- * What `/livez` and `/readyz` check, and `cluster doctor` too. A node that is not alive should be restarted; one that is not
- * ready should get no requests. A missing leader is no reason for a restart, so `/livez` does not depend on it.
+ * The health checks behind `/livez`, `/readyz` and `cluster doctor`.
+ *
+ * A node that is not alive should be restarted, and a node that is not ready should receive no
+ * requests. Restarting does not help when there is no leader, so `/livez` does not check for one.
  */
 import { type FeedMessage, statusOf } from "./cluster-activity.ts";
 import type { NodeStatus } from "./node-status.ts";
@@ -9,14 +11,17 @@ const removedProblem = "it was removed from the cluster";
 
 type Check = {
   readonly name: string;
-  /** null: passed. */
+  /** Returns a description of the problem, or null if the check passes. */
   readonly findProblem: (
     status: NodeStatus | null,
     message: Pick<FeedMessage, "error">,
   ) => string | null;
 };
 
-/** A busy follower applies committed entries a little later. */
+/**
+ * How many committed entries a node may have left to apply and still be ready. Some lag is normal
+ * on a busy follower.
+ */
 const unappliedEntriesMax = 1000;
 
 const isAlive: readonly Check[] = [
@@ -66,20 +71,20 @@ const isReady: readonly Check[] = [
   { name: "gateways", findProblem: (status) => status?.gatewayProblems.join("; ") || null },
 ];
 
-/** `problem` is null if the check has passed. */
+/** The result of one health check. `problem` is null if it passed. */
 export type CheckResult = { readonly name: string; readonly problem: string | null };
 
 export function checkNode(message: FeedMessage, goal: "alive" | "ready"): readonly CheckResult[] {
   const status = statusOf(message);
   const checks = goal === "alive" ? isAlive : isReady;
-  // If the node does not respond, nothing is known about the other checks.
+  // If the node is not responding, the remaining checks cannot be evaluated.
   return (status === null ? checks.slice(0, 1) : checks).map(({ name, findProblem }) => ({
     name,
     problem: findProblem(status, message),
   }));
 }
 
-/** Checks the nodes, and lists the results in the form that Kubernetes and etcd use. */
+/** Runs the health checks on the nodes, and formats the results the way Kubernetes and etcd do. */
 export function reportHealth(
   messages: readonly FeedMessage[],
   goal: "alive" | "ready",
@@ -99,7 +104,9 @@ export function reportHealth(
   return { isOk, text: `${[...lines, summary].join("\n")}\n` };
 }
 
-/** The first problem that these checks of `/readyz` find; null if they pass. */
+/**
+ * Runs the named `/readyz` checks and returns the first problem found, or null if they all pass.
+ */
 export function readinessProblem(status: NodeStatus, names: readonly string[]): string | null {
   const problems = isReady
     .filter(({ name }) => names.includes(name))
@@ -113,7 +120,7 @@ export type FailedCheck = {
   readonly problem: string;
 };
 
-/** The checks of `/readyz` that fail on the nodes that respond. */
+/** Returns the failing `/readyz` checks of all nodes that responded. */
 export const failedChecks = (messages: readonly FeedMessage[]): readonly FailedCheck[] =>
   messages.flatMap((message) => {
     const node = statusOf(message)?.id;

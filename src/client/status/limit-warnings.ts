@@ -1,4 +1,7 @@
-/** The shared limits of a cluster, from the statuses of its nodes. `status`, `doctor` and the page warn when a limit is near. */
+/**
+ * Collects the usage of a cluster's shared limits from the statuses of its nodes. `status`,
+ * `doctor` and the web UI warn when a limit is almost reached.
+ */
 import {
   formatLimitUse,
   isNearLimit,
@@ -8,10 +11,13 @@ import {
 import { mostUpToDate } from "./cluster-status.ts";
 import type { NodeStatus } from "./node-status.ts";
 
-/** `node`: the node that has reported this use. */
+/** The usage of one limit, along with the ID of the node that reported it. */
 export type ClusterLimit = LimitUse & { readonly node: number };
 
-/** For a limit that applies per node, the fullest member counts. */
+/**
+ * Returns the usage of each limit. For a limit that applies per node, reports the member that is
+ * closest to it.
+ */
 export function clusterLimits(statuses: readonly NodeStatus[]): readonly ClusterLimit[] {
   const newest = mostUpToDate(statuses);
   const { voters = [], outgoing = [], learners = [] } = newest?.members ?? {};
@@ -31,7 +37,10 @@ export function clusterLimits(statuses: readonly NodeStatus[]): readonly Cluster
 
 const shareOf = ({ used, max }: LimitUse): number => (used + 1) / (max + 1);
 
-/** Without the size of the store, which cluster-space.ts explains. */
+/**
+ * Returns the limits that are almost reached, except for the store size, which cluster-space.ts
+ * covers.
+ */
 export const nearLimits = (limits: readonly ClusterLimit[]): readonly ClusterLimit[] =>
   limits.filter((use) => use.limit !== "bytes" && isNearLimit(use));
 

@@ -1,7 +1,9 @@
 /**
- * The metrics of nodes in the text format of Prometheus. Libraries for that format, such as prom-client, count in their own
- * process; these values are counted by the nodes. Names that begin with `etcd_` have the same meaning as in etcd
- * (docs/reference/etcd-api.md, "Alerts").
+ * Formats node metrics in the Prometheus text format. A library such as prom-client is not used
+ * because it counts events in its own process, whereas these values are counted by the nodes.
+ *
+ * Metrics whose names start with `etcd_` have the same meaning as in etcd (see "Alerts" in
+ * docs/reference/etcd-api.md).
  */
 import { escapeTerminalControls } from "../../base/safe-message.ts";
 import {
@@ -30,7 +32,10 @@ type Sample = { readonly labels?: Labels; readonly value: number };
 type NodeValues = {
   readonly activity: NodeActivity;
   readonly status: NodeStatus;
-  /** A number in the status of the node, such as `keys` in the group `store`. */
+  /**
+   * Looks up a number in the node's status, such as `keys` in the `store` group. Returns 0 if it is
+   * missing.
+   */
   readonly number: (group: string, name: string) => number;
   readonly counters: ReadonlyMap<string, number>;
 };
@@ -51,7 +56,11 @@ type Metric = {
     }
 );
 
-/** A node that repairs its journal or loads a snapshot has no store, which is not the same as an empty store. */
+/**
+ * Returns a sampler for a number in the status's `store` group. It yields no sample while the node
+ * is repairing its journal or loading a snapshot, because having no store is not the same as having
+ * an empty one.
+ */
 const storeNumber =
   (name: string) =>
   ({ status, number }: NodeValues): number | readonly Sample[] =>
@@ -165,7 +174,7 @@ export const metrics: readonly Metric[] = [
     samples: ({ activity }) =>
       activity.links.map((link) => ({
         labels: { To: link.from },
-        // The answer to the last probe can still arrive.
+        // Do not count the most recent probe, whose answer may still arrive.
         value: Math.max(0, Math.floor(silenceSeconds(activity, link)) - 1),
       })),
   },
@@ -302,7 +311,10 @@ export const metrics: readonly Metric[] = [
 
 export const metricsContentType = "text/plain; version=0.0.4; charset=utf-8";
 
-/** The metrics of all nodes that respond. A member of etcd reports only its own, without the label `node`. */
+/**
+ * Formats the metrics of all nodes that responded. Set `hasNodeLabel` to false to omit the `node`
+ * label, as an etcd member does when it reports only its own metrics.
+ */
 export function formatMetrics(
   messages: readonly FeedMessage[],
   { hasNodeLabel = true } = {},
@@ -352,7 +364,10 @@ export function histogramLines(
   ];
 }
 
-/** Unlike JSON, the format has only three escapes, and refuses others. */
+/**
+ * Formats one sample line. Label values cannot be escaped as JSON, because Prometheus accepts only
+ * three escape sequences and rejects all others.
+ */
 export const sampleLine = (name: string, labels: Labels, value: number): string => {
   const texts = Object.entries(labels).map(
     ([label, text]) =>
@@ -361,7 +376,10 @@ export const sampleLine = (name: string, labels: Labels, value: number): string 
   return texts.length === 0 ? `${name} ${value}` : `${name}{${texts.join(",")}} ${value}`;
 };
 
-/** An instance that does not make the backup itself knows only the first two. */
+/**
+ * The values behind the backup metrics. An instance that is not writing the backup itself knows
+ * only `lagMs` and `revision`.
+ */
 type BackupValues = Readonly<
   Record<"lagMs" | "revision", number> &
     Partial<Record<"lastFullMs" | "fullCopies" | "gaps" | "failures", number>>

@@ -1,8 +1,9 @@
 /**
- * The status of one node, as the type on which a client decides. replica/describe.ts writes its
- * text, which metrics.ts and `cluster show` also print field by field.
- * To add a field, write it in describe.ts, then add it to `NodeStatus` and `parseNodeStatus`, with
- * a value for released nodes, which lack it.
+ * Parses a node's status into the typed form that clients use. The status text is written by
+ * replica/describe.ts, and metrics.ts and `cluster show` also read fields from that text directly.
+ *
+ * To add a field, write it in describe.ts, then add it to `NodeStatus` and `parseNodeStatus`. Give
+ * it a default for nodes of earlier releases, which do not send it.
  */
 
 import { parseAddress } from "../../base/address.ts";
@@ -27,80 +28,111 @@ import { type ClockJump, type ClockSkew, clockJumpOf, clockSkewsOf } from "./clu
 
 export type NodeStatus = {
   readonly id: NodeId;
-  /** The node's role in Raft, or "repairing" or "removed". */
+  /** The node's Raft role, or "repairing", "replaying" or "removed". */
   readonly role: string;
   readonly term: number;
   readonly commit: number;
   readonly applied: number;
-  /** Current revision of the node's store; null while it repairs its journal or loads a snapshot. */
+  /**
+   * The current revision of the node's store. Null while the node is repairing its journal or
+   * loading a snapshot.
+   */
   readonly revision: number | null;
-  /** null: the store has no id, or the node has no store now. */
+  /** The store's identity. Null if the store has no ID, or if the node currently has no store. */
   readonly identity: StoreIdentity | null;
-  /** Hash of all keys and values at that revision, in hexadecimal (store/keys/content-hash.ts). */
+  /** A hexadecimal hash of all keys and values at `revision` (see store/keys/content-hash.ts). */
   readonly contentHash: string | null;
   readonly last: number;
-  /** Last log index in the node's snapshot; 0 if it has none. */
+  /** The last log index in the node's snapshot, or 0 if it has no snapshot. */
   readonly snapshot: number;
   readonly snapshotBytes: number;
   readonly leader: number | null;
-  /** Members according to this node. Empty if it does not report them. */
+  /** The membership according to this node. The lists are empty if the node does not report it. */
   readonly members: ReportedMembers;
-  /** Addresses of the members, as far as the node knows them. */
+  /** The member addresses known to this node. */
   readonly addresses: readonly NodeAddress[];
-  /** Where the members serve clients of etcd, as far as the node knows it. */
+  /** The URLs at which each member serves etcd clients, as far as this node knows. */
   readonly clientUrls: ReadonlyMap<number, readonly string[]>;
-  /** Ids of the secrets that the node accepts: two while the secret of the cluster is replaced. */
+  /**
+   * The IDs of the secrets that the node accepts. There are two while the cluster secret is being
+   * rotated.
+   */
   readonly secrets: readonly string[];
-  /** Only for a leader: the match index of each follower. */
+  /** The match index of each follower. Only reported by a leader. */
   readonly matches: ReadonlyMap<number, number>;
-  /** Only for a leader: the followers that have not responded for a whole election timeout. */
+  /**
+   * The followers that have not responded for a full election timeout. Only reported by a leader.
+   */
   readonly silentFollowers: readonly number[];
-  /** Only for a leader: the clocks that it has measured. */
+  /** The measured skew of each node's clock. Only reported by a leader. */
   readonly clocks: readonly ClockSkew[];
   readonly clockJump: ClockJump | null;
-  /** Whether a write to the journal takes longer than an election timeout. */
+  /** Whether a journal write has been pending for longer than an election timeout. */
   readonly isDiskStalled: boolean;
-  /** Whether writes wait for room on the disk. The node takes no part in Raft meanwhile. */
+  /**
+   * Whether writes are waiting for free disk space. The node does not take part in Raft until there
+   * is some.
+   */
   readonly isDiskFull: boolean;
-  /** Whether the node is loading a received snapshot. It has no store meanwhile. */
+  /**
+   * Whether the node is loading a snapshot that it received. It has no store until loading
+   * finishes.
+   */
   readonly isLoading: boolean;
-  /** Whether the node is receiving a snapshot, or still lacks entries that were committed before its start. */
+  /**
+   * Whether the node is receiving a snapshot, or is still missing entries that were committed
+   * before it started.
+   */
   readonly isCatchingUp: boolean;
-  /** Initial members that have not confirmed the identity of the node yet. Until then it does not vote. */
+  /**
+   * The initial members that have not confirmed this node's identity yet. The node does not vote
+   * until all of them have.
+   */
   readonly unconfirmedBy: readonly number[];
-  /** The members in `unconfirmedBy` that know the node with another data folder. */
+  /**
+   * The members in `unconfirmedBy` that have recorded a different data folder for this node's ID.
+   */
   readonly rejectedBy: readonly number[];
-  /** Committed entries that the leader lacks: those of this node, or on a leader, those of its followers. */
+  /**
+   * Committed entries that are missing from the leader's log. A follower reports its own, and a
+   * leader reports its followers'.
+   */
   readonly lostCommits: readonly LostCommits[];
-  /** Why clients cannot use its HTTP server, or that for etcd. */
+  /** Problems that prevent clients from using the node's HTTP gateway or etcd gateway. */
   readonly gatewayProblems: readonly string[];
-  /** Only on a leader that slows writes. */
+  /** Why writes are being slowed down. Only set on a leader that is slowing them. */
   readonly slowdown?: Slowdown;
-  /** The version of the node's program; null for a simulated node. */
+  /** The release that the node is running, or null for a simulated node. */
   readonly release: string | null;
-  /** The feature level of the node's store, and the highest level that its release supports. */
+  /**
+   * The feature level of the node's store. `supportedLevel` is the highest level that its release
+   * supports.
+   */
   readonly level: number;
   readonly supportedLevel: number;
-  /** null: the node does not report its space. */
+  /** The node's space usage and capacity, or null if it does not report them. */
   readonly space: NodeSpace | null;
-  /** Empty if the node does not report them. */
+  /** The usage of the shared limits. Empty if the node does not report it. */
   readonly limits: readonly LimitUse[];
-  /** The newest backup that has reported to the node since it started. */
+  /**
+   * The most recent backup that has reported its progress to this node since the node started, or
+   * null.
+   */
   readonly backup: { readonly revision: number; readonly ageMs: number } | null;
 };
 
 export type NodeSpace = {
-  /** The size of the store, as the quota counts it. */
+  /** The size of the store as counted toward the quota. */
   readonly usedBytes: number;
-  /** null: the cluster has no quota yet. */
+  /** The cluster's quota, or null if it has none yet. */
   readonly quota: Room | null;
-  /** What this node has room for. */
+  /** The largest store that this node's memory and disk can hold. */
   readonly capacity: Room;
 };
 
 /**
- * A configuration. During a change of voters, a decision also needs a majority of the outgoing
- * voters.
+ * A membership configuration. While the set of voters is changing, decisions also require a
+ * majority of the `outgoing` voters.
  */
 export type ReportedMembers = {
   readonly voters: readonly number[];
@@ -109,11 +141,11 @@ export type ReportedMembers = {
   readonly isChanging: boolean;
 };
 
-/** What a client takes from every status, short or full. */
+/** The fields that a client reads from every status, whether short or full. */
 export type StoreStatus = Omit<ShortStatus, "addresses"> &
   Pick<NodeStatus, "addresses" | "revision" | "identity">;
 
-/** Returns null if the text is not a status. */
+/** Parses a short or full status. Returns null if the text is neither. */
 export function parseStoreStatus(text: string): StoreStatus | null {
   const value = readOrNull(text);
   return value === null ? null : storeStatusOf(value);
@@ -133,7 +165,7 @@ function storeStatusOf(value: Sexp): StoreStatus | null {
   };
 }
 
-/** Returns null if the text is not a full status. */
+/** Parses a full status. Returns null if the text is anything else. */
 export function parseNodeStatus(text: string): NodeStatus | null {
   const value = readOrNull(text);
   const short = value === null ? null : storeStatusOf(value);

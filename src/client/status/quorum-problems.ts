@@ -1,12 +1,15 @@
 /**
- * Finds the voters that answer a status request but do not count toward the quorum. They look
- * healthy, yet the cluster survives fewer failures than its size suggests.
+ * Finds voters that answer status requests but do not count toward the quorum. They look healthy,
+ * but they leave the cluster able to survive fewer failures than its size suggests.
  */
 import type { NodeStatus } from "./node-status.ts";
 
 export type QuorumProblem = { readonly node: number; readonly reason: string };
 
-/** `leader` is null if no leader has responded. */
+/**
+ * Returns the responding voters that do not count toward the quorum, each with the reason. Pass
+ * null as `leader` if no leader responded.
+ */
 export const findQuorumProblems = (
   statuses: readonly NodeStatus[],
   leader: NodeStatus | null,
