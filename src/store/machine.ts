@@ -1,4 +1,4 @@
-/** The key-value store as the state machine of a replica. */
+/** Adapts the key-value store to the state machine interface of a replica. */
 
 import type { FeatureLevel, Millis } from "../base/ids.ts";
 import { addMs, formatHash, millis, minTime, noDeadline, noStore } from "../base/ids.ts";
@@ -54,32 +54,58 @@ import { readChangePage } from "./watches/change-pages.ts";
 import { WatcherGroup } from "./watches/watchers.ts";
 
 /**
- * Heartbeats tell followers the cluster time, but only log entries survive a restart. While leases exist and no client
- * writes, the leader appends an empty expiry entry at this interval, and when it stops. So a crash of all servers extends
- * leases by at most this time.
+ * Interval at which the leader appends an empty "expire" entry while leases exist and no client is
+ * writing. It also appends one when it stops.
+ *
+ * Followers learn the cluster time from heartbeats, but only log entries survive a restart. These
+ * entries ensure that a crash of all nodes extends leases by at most this interval.
  */
 export const clockEntryIntervalMs = 10_000;
 
 type StoreOptions = {
-  /** See `HashIndex`. */
+  /** Seed for hashing keys (see `HashIndex`). */
   readonly hashSeed?: number;
-  /** Default: `limitsAt` of levels.ts. Limits are part of a feature level, so only the simulator changes them. */
+  /**
+   * Returns the store limits for a feature level. Defaults to `limitsAt` in levels.ts. Limits are
+   * part of a feature level, so only the simulator overrides this.
+   */
   readonly limitsAt?: (level: FeatureLevel) => StoreLimits;
-  /** Only tests invent other levels. */
+  /** The table of feature levels. Only tests override it, in order to invent other levels. */
   readonly levels?: LevelTable;
-  /** Size of the compacted changes that are kept for watchers. Default: the value in `watcherLimits`. */
+  /**
+   * Maximum size in bytes of the compacted changes that are retained for watchers. Defaults to the
+   * value in `watcherLimits`.
+   */
   readonly watchBytesMax?: number;
-  /** Keys in a slice of a command, and in a part of a revision for a watcher. The simulator uses few. */
+  /**
+   * Number of keys per slice of a large command, and per part of a large revision sent to a
+   * watcher. The simulator uses a small value.
+   */
   readonly sliceKeys?: number | undefined;
-  /** The size of the state for which this server has room now. Default, or null: unlimited. */
+  /**
+   * Returns how much state this node currently has space for. If it is omitted or returns null,
+   * there is no limit.
+   */
   readonly capacity?: () => Capacity | null;
-  /** Where this server's gateway serves clients of etcd. Called at its start. Default: nowhere. */
+  /**
+   * Returns the URLs at which this node's gateway serves etcd clients. Called once at startup. By
+   * default there are none.
+   */
   readonly clientUrls?: () => readonly string[];
-  /** For a store without an id, if this server leads. The default is the same for all stores, so only tests use it. */
+  /**
+   * Generates the store's ID if this node is the leader and the store has none yet. The default
+   * gives every store the same ID, so it is suitable only for tests.
+   */
   readonly chooseId?: () => StoreIdCommand;
-  /** The time of day of this server's machine. Default: the server takes no part in the time of day of the store. */
+  /**
+   * Returns this machine's wall-clock time. If it is omitted, this node does not help determine the
+   * store's wall-clock time.
+   */
   readonly unixMs?: () => number;
-  /** Called with the size of each command that is not a plain put, and of each block of a snapshot that is written or loaded. */
+  /**
+   * Called with the size of each command other than a plain put, and with the size of each snapshot
+   * block that is written or loaded.
+   */
   readonly onWork?: (bytes: number) => void;
 };
 
@@ -127,7 +153,10 @@ export function storeDefinition(options: StoreOptions = {}): MachineDefinition<S
 
 export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, Reply> {
   readonly store: Store;
-  /** For the status, while a command is applied in slices. */
+  /**
+   * Summary of the store before the current command. The status reports it while that command is
+   * still being applied in slices.
+   */
   #summaryBefore: Summary | null = null;
   readonly access: StoreAccess;
   readonly expiry: StoreExpiry;
@@ -166,7 +195,11 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
     this.#limitsAt = options.limitsAt ?? ((level) => limitsAt(level, this.#levels));
   }
 
-  /** Clients may not send an "expire", a "quota", "client-urls", a "store-id" or a "time", or name an author: only the leader decides on them. */
+  /**
+   * Decodes and checks a client's command, and returns null if it is invalid. Clients may not send
+   * "expire", "quota", "client-urls", "store-id" or "time" commands, or specify an author, because
+   * only the leader decides those.
+   */
   validate(bytes: Uint8Array): Proposal<StoreCommand> | null {
     const put = viewPlainPut(bytes);
     if (put !== null)
@@ -176,9 +209,10 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
     if (decoded.kind === "client-urls" || decoded.kind === "store-id") return null;
     if (decoded.kind === "time") return null;
     const level = levelOfCommand(decoded, this.#levels);
-    // A new client needs a session before it can delete anything.
+    // Registering a session counts as upkeep, because a new client needs a session before it can
+    // delete anything.
     if (decoded.kind === "register") {
-      // The id of a session follows from the id of the store.
+      // Session IDs are derived from the store ID, so registration waits until the store has one.
       const waitsAtLevel = this.store.identity.id === noStore ? identityLevel : undefined;
       const { nonce } = decoded;
       return { session: null, sequence: 0, nonce, level, decoded, isUpkeep: true, waitsAtLevel };
@@ -189,7 +223,8 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
       (operation.kind === "access" &&
         operation.change.kind === "users" &&
         operation.change.change.kind === "enable-auth");
-    // Its answer depends on the caller, and a seed must not be in the log.
+    // An access read must not go through the log, because its answer depends on the caller and it
+    // may contain a key's seed.
     if (operation.kind === "access-read") return null;
     return {
       session,
@@ -213,7 +248,7 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
     this.#onWork?.(bytes.length);
     const command = decoded ?? decodeCommand(bytes);
     if (command === null) return null;
-    // The last level has every command that can be decoded.
+    // The check is skipped at the highest level, which supports every command that can be decoded.
     const { level } = this.store;
     if (level < this.#levels.limits.length && levelOfCommand(command, this.#levels) > level)
       return null;
@@ -230,7 +265,10 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
     return result;
   }
 
-  /** The leader lists leases with its current cluster time: the time of the last applied entry would overstate their remaining TTL. */
+  /**
+   * Answers a read. The leader uses its current cluster time, because the time of the last applied
+   * entry would overstate the remaining TTL of leases.
+   */
   query(operation: ReadOperation, leaderTime: Millis | null): Reply {
     return readStore(this.store, operation, leaderTime ?? this.store.time);
   }
@@ -239,7 +277,10 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
     return operation.kind === "time" && this.store.level < timeLevel;
   }
 
-  /** A client that enters the queue of a lock reads that queue in the same round trip. */
+  /**
+   * Returns true if `query` lists the lock queue that `command` joins. A client sends the two
+   * together, so that it joins and reads the queue in one round trip.
+   */
   followsCommand(query: ReadOperation, command: StoreCommand): boolean {
     if (query.kind !== "list" || command.kind !== "request") return false;
     const { operation } = command;
@@ -267,7 +308,7 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
     setLevel(this.store, level, this.#limitsAt(level));
   }
 
-  /** For the clients (messages.ts). */
+  /** The encoded store identity that is appended to responses to clients (messages.ts). */
   get tag(): Uint8Array | null {
     const { identity } = this.store;
     if (this.#tag?.of !== identity) this.#tag = { of: identity, bytes: encodeStoreTag(identity) };
@@ -278,14 +319,19 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
     return this.store.level >= identityLevel && this.store.identity.id === noStore;
   }
 
-  /** Gives the store its id, expires leases, and drops the data of completed jobs. The store checks each deadline again when it applies the entry (leases.ts). */
+  /**
+   * The timer with which the leader assigns the store its ID, expires leases, and drops the
+   * payloads of completed jobs. The store rechecks each deadline when it applies the entry
+   * (leases.ts).
+   */
   readonly timer: MachineTimer = {
     dueAt: () => {
       if (this.#needsId || mustDropPayloads(this.store)) return millis(0);
       const { keys, leases, time, clock } = this.store;
       const { ttls } = leases;
       const ttlDueAt = ttls.isEmpty ? noDeadline : clusterTimeOf(clock, ttls.firstDeadline);
-      // What a large delete has removed stays in the history until the next entry, which an idle cluster would never write.
+      // The versions removed by a large delete stay in the history until the next log entry, which
+      // an idle cluster would otherwise never write.
       const hasLargeHistory = keys.historyBytes > 2 * keys.limits.historyBytesMax;
       if (leases.byId.size === 0 && !hasLargeHistory) return ttlDueAt;
       return minTime(
@@ -350,11 +396,14 @@ type Summary = Readonly<Record<"revision" | "keys" | "sessions" | "hash" | "leas
 /** Approximate size of one lease in a response. */
 const leaseItemBytes = 32;
 
-/** A count in pages sends no keys, but takes time. With this size for each key, it uses up the reads of a turn like a list. */
+/**
+ * Nominal reply size per key for a paged count. A count returns no keys but still takes time, so it
+ * is charged against the read budget of a replica turn, like a list.
+ */
 const countedKeyBytes = 16;
 const measuredKeyBytes = 128;
 
-/** Number of key and value bytes in the reply to a read. */
+/** Returns the number of key and value bytes in the reply to a read. */
 function payloadBytes(reply: Reply): number {
   if (reply.kind === "found") return reply.value.length;
   if (reply.kind === "leases-listed") return reply.items.length * leaseItemBytes;

@@ -1,12 +1,14 @@
 /**
- * Loads the versions of a snapshot into the memory of an empty key table.
+ * Loads the versions from a snapshot into an empty key table.
  *
- * The snapshot of a small store that has been busy consists almost entirely of history, so this code decides how fast such a store
- * starts. It runs before the JIT compiler has seen anything else, and therefore works on the arrays directly and creates no objects.
+ * The snapshot of a small, busy store is almost entirely history, so this code determines how fast
+ * such a store starts. It runs before the JIT compiler has warmed up, so it works directly on the
+ * arrays and allocates no objects.
  *
- * Most of the cost of a live key is in its hashes and its place among the sorted keys, and most versions in the history are soon
- * replaced. So a version is *pending* at first. It is *activated* only if it outlives the next `pendingVersionsMax` versions, or when
- * the snapshot ends.
+ * Most of the cost of a live key comes from hashing it and inserting it into the sorted keys, yet
+ * most versions in the history are soon replaced. Each version therefore starts out *pending*. It
+ * is *activated* only if it has not been replaced after the next `pendingVersionsMax` versions, or
+ * when the snapshot ends.
  */
 import { type ByteRange, copyRange, emptyBytes } from "../../base/bytes.ts";
 import type { Revision } from "../../base/ids.ts";
@@ -40,36 +42,42 @@ import {
   writeMetadata,
 } from "./version-layout.ts";
 
-/** Bounds the work of `finish`, during which a running server handles no messages. */
+/**
+ * Maximum number of pending versions. This bounds the work of `finish`, during which a running node
+ * handles no messages.
+ */
 export const pendingVersionsMax = 16_384;
 
-/** Up to this size, a loop copies faster than a call into the runtime. */
+/** Up to this many bytes, copying in a loop is faster than calling into the runtime. */
 const loopBytesMax = 512;
 
-/** The parts of the table. */
+/** The internals of the key table that the loader fills. */
 type Target = {
   readonly slabs: SlabAllocator;
   readonly newest: HashIndex;
   readonly changes: RowQueue;
   readonly externalValues: ExternalValues | null;
-  /** The lowest and the highest revision of the snapshot. */
+  /** The lowest readable revision in the snapshot. `revision` is the highest. */
   readonly compactRevision: Revision;
   readonly revision: Revision;
-  /** Adds the key of this version to the live keys. */
+  /** Adds this version's key to the live keys. */
   readonly activate: (record: SlabPointer, value: ByteRange) => void;
-  /** Reverts `activate`, because a later version replaces this one. */
+  /** Undoes `activate` when a later version replaces this one. */
   readonly deactivate: (record: SlabPointer) => void;
 };
 
 export class VersionLoader {
-  /** See `KeyTable.historyBytes`. */
+  /** Size of the history loaded so far (see `KeyTable.historyBytes`). */
   historyBytes = 0;
   readonly #target: Target;
-  /** The pending versions, oldest first; `noRecord` for one that was replaced. */
+  /**
+   * The pending versions, oldest first. A version that has been replaced is overwritten with
+   * `noRecord`.
+   */
   readonly #pending = new RowQueue(1);
-  /** The revision of the last change. */
+  /** Revision of the most recently loaded change. */
   #lastChanged: Revision;
-  /** The key of the current version, and a view of the bytes that contain it. */
+  /** The key of the version being loaded. `#source` is a `DataView` over the same bytes. */
   readonly #key = { bytes: emptyBytes, from: 0, to: 0 };
   #source: DataView = new DataView(emptyBytes.buffer);
   readonly #changeRow: number[] = Object.keys(columns).map(() => 0);
@@ -79,7 +87,7 @@ export class VersionLoader {
     this.#lastChanged = target.compactRevision;
   }
 
-  /** Returns false if the version is invalid, or out of order. */
+  /** Loads one version. Returns false if it is invalid or out of order. */
   add(version: VersionView): boolean {
     const { slabs, newest, compactRevision } = this.#target;
     const { revision } = version;
@@ -102,7 +110,7 @@ export class VersionLoader {
     const record = this.#createRecord(version, previous);
     newest.set(hash, { previous, record });
     if (!isChange) return true;
-    // The same sizes as in `KeyTable.putBytes` and `KeyTable.delete`.
+    // These sizes must match the ones that `KeyTable.putBytes` and `KeyTable.delete` compute.
     let bytes = versionOverheadBytes;
     if (replacedLength !== tombstone) bytes += version.keyLength + replacedLength;
     if (version.valueLength === null) bytes += versionOverheadBytes + version.keyLength;
@@ -139,7 +147,7 @@ export class VersionLoader {
     const { keyLength, valueLength } = version;
     const isExternal = externalValues !== null && (valueLength ?? 0) >= externalValues.bytesMin;
     const copiedBytes = keyLength + (isExternal ? 0 : (valueLength ?? 0));
-    // Nothing is freed during a restore, so the slot is new and contains zeros.
+    // Nothing is freed while a snapshot loads, so the slot is fresh and filled with zeros.
     const record = slabs.allocate(headerBytes + copiedBytes + (isExternal ? handleBytes : 0));
     const words = slabs.words[slabIndex(record)]!;
     const at = byteOffset(record) >> 2;
@@ -160,12 +168,16 @@ export class VersionLoader {
     return record;
   }
 
-  /** Copies the current key and what follows it. */
+  /**
+   * Copies `length` bytes into the record, starting with the current key and continuing into its
+   * value.
+   */
   #copyTo(record: SlabPointer, length: number): void {
     const { slabs } = this.#target;
     const { bytes, from } = this.#key;
     const keyAt = byteOffset(record) + headerBytes;
-    // The loop copies whole words. The slot has room for the excess, but the source can end before it.
+    // The loop copies whole words, so it may overrun by up to 3 bytes. The slot has space for them,
+    // but the source may not.
     if (length > loopBytesMax || from + length + 3 > bytes.length)
       return copyRange({ bytes, from, to: from + length }, slabs.bytes[slabIndex(record)]!, keyAt);
     const words = slabs.words[slabIndex(record)]!;
@@ -174,7 +186,10 @@ export class VersionLoader {
       words[word] = source.getInt32(from + offset, true);
   }
 
-  /** The record does not contain such a value, so the version is activated while the value is at hand. */
+  /**
+   * Stores a value outside the table. The record will not contain the value, so the version is
+   * activated immediately, while the value is still available.
+   */
   #addExternalValue(record: SlabPointer, version: VersionView, values: ExternalValues): void {
     const { bytes, to } = this.#key;
     const value = { bytes, from: to, to: to + version.valueLength! };
@@ -196,7 +211,11 @@ export class VersionLoader {
     this.#target.activate(record, { bytes: slabs.bytes[slabIndex(record)]!, from, to });
   }
 
-  /** An activated record has a hash in place of its `position`. If that looks like a position, the row contains another record. */
+  /**
+   * Drops a replaced version from the pending queue, or deactivates it if it was already activated.
+   * In an activated record, `position` is really the key hash. If that hash happens to be a valid
+   * position, the queue holds a different record there.
+   */
   #retire(record: SlabPointer, position: number): void {
     const pending = this.#pending;
     if (position >= pending.begin && position < pending.end && pending.get(position, 0) === record)

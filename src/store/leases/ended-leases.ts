@@ -1,27 +1,34 @@
 /**
- * The TTLs of the leases that have ended last. A version of a key has only the id of its lease, and a backup or an export can read
- * that version after the lease has ended. This is not replicated state: no command reads it, and no snapshot has it.
+ * Remembers the TTLs of recently expired or revoked leases. A key version stores only its lease ID,
+ * and a backup or export may read that version after the lease is gone. This is not replicated
+ * state, so no command reads it and snapshots do not contain it.
  */
 import type { LeaseId } from "../operations/command.ts";
 
 export class EndedLeases {
-  /** Pairs of an id and a TTL, in a ring. */
+  /** Ring buffer of alternating lease IDs and TTLs. */
   readonly #pairs: number[] = [];
   #next = 0;
 
-  /** If there are `countMax` already, the oldest one is forgotten. */
+  /**
+   * Records a lease that has ended. If `countMax` leases are already recorded, overwrites the
+   * oldest.
+   */
   add(id: LeaseId, ttlMs: number, countMax: number): void {
     if (this.#next >= 2 * countMax) this.#next = 0;
     this.#pairs[this.#next++] = id;
     this.#pairs[this.#next++] = ttlMs;
   }
 
-  /** Returns the TTLs of those of the leases that it knows. If an id was used several times, the last lease counts. */
+  /**
+   * Returns the TTL of each lease in `ids` that is still recorded. If an ID was reused, the most
+   * recent lease wins.
+   */
   find(ids: readonly LeaseId[]): Map<LeaseId, number> {
     const pairs = this.#pairs;
     const wanted = new Set(ids);
     const found = new Map<LeaseId, number>();
-    // Ids mostly ascend, so these bounds save most lookups.
+    // Lease IDs are mostly ascending, so a range check avoids most of the set lookups.
     const lowest = ids.reduce((a, b) => Math.min(a, b), Number.POSITIVE_INFINITY);
     const highest = ids.reduce((a, b) => Math.max(a, b), 0);
     let at = this.#next;

@@ -1,6 +1,7 @@
 /**
- * A binary heap of lease deadlines, earliest first. It stores the position of each lease, so that a deadline can be
- * changed or removed in logarithmic time. The order inside the heap is not part of the replicated state.
+ * A binary min-heap of lease deadlines. It tracks each lease's position, so that a deadline can be
+ * changed or removed in logarithmic time. The order within the heap is not part of the replicated
+ * state.
  */
 import { assert, must } from "../../base/assert.ts";
 import { type Millis, noDeadline } from "../../base/ids.ts";

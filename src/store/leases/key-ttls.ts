@@ -1,6 +1,7 @@
 /**
- * The TTLs of keys as clients see them: leases that count real time (time/clock.ts), and are not limited in number. ttl-table.ts
- * stores them. The entry of a lock also has a TTL, but its holder renews it, so it gets an ordinary lease.
+ * Implements key TTLs, which clients see as leases that run on real time (time/clock.ts) and are
+ * unlimited in number. They are stored in ttl-table.ts. A lock entry also has a TTL, but it gets an
+ * ordinary lease because its holder keeps renewing it.
  */
 import type { FeatureLevel, Millis } from "../../base/ids.ts";
 import { momentsLevel } from "../../machine/feature-level.ts";
@@ -12,10 +13,13 @@ import { clusterTimeOf, deadlineAt, realTime, type StoreClock } from "../time/cl
 import { hasLease, type Lease, type Leases, listLeases } from "./leases.ts";
 import type { Ttl } from "./ttl-table.ts";
 
-/** `time` is cluster time. */
+/** A point in cluster time, together with the clock that converts it to real time. */
 export type Instant = { readonly clock: StoreClock; readonly time: Millis };
 
-/** Returns null if the key gets an ordinary lease. */
+/**
+ * Returns the TTL for a key that is written with `expiry`, or null if the key should get an
+ * ordinary lease instead.
+ */
 export function ttlFor(
   key: string,
   expiry: OwnExpiry,
@@ -32,7 +36,10 @@ export function ttlFor(
   return level < momentsLevel ? { deadline, ttlMs } : { deadline, ttlMs, isMoment: true };
 }
 
-/** Returns the TTL's length; null if it does not exist or has passed. A renewal never shortens it. */
+/**
+ * Renews a TTL and returns its duration in milliseconds. Returns null if the TTL does not exist or
+ * has already expired. A renewal never moves the deadline earlier.
+ */
 export function renewTtl({ ttls }: Leases, id: LeaseId, { clock, time }: Instant): number | null {
   const ttl = ttls.get(id);
   const now = realTime(clock, time);
@@ -41,7 +48,10 @@ export function renewTtl({ ttls }: Leases, id: LeaseId, { clock, time }: Instant
   return ttl.ttlMs;
 }
 
-/** When the store learns the time of day, the leases that TTLs have created before become TTLs with the same remaining time. */
+/**
+ * Converts the leases created by earlier puts into TTLs with the same remaining time. Called when
+ * the store first learns the wall-clock time.
+ */
 export function convertLeases({ leases, slices }: Keyspace, clock: StoreClock): void {
   const created = [...leases.byId.values()].filter(({ origin }) => origin === "put");
   slices.add(created.length, (at) => {
@@ -56,7 +66,10 @@ export function convertLeases({ leases, slices }: Keyspace, clock: StoreClock): 
 
 type Reader = { readonly readable: Intervals; isVisible(lease: Lease): boolean };
 
-/** Lists leases and TTLs together, ordered by id. `reader`: null if it may see all. */
+/**
+ * Returns one page of leases and TTLs, merged and ordered by ID. `reader` is null if the caller may
+ * see all of them.
+ */
 export function listLeasesAndTtls(
   store: Keyspace & { readonly clock: StoreClock },
   page: { readonly after: LeaseId; readonly limit: number },
@@ -64,7 +77,8 @@ export function listLeasesAndTtls(
 ): { readonly items: readonly ListedLease[]; readonly hasMore: boolean } {
   const { after, limit } = page;
   const { leases, clock } = store;
-  // A client looks up one lease by listing after the previous id. Avoid a scan of all TTLs that the reader cannot see.
+  // A client looks up a single lease by listing one item after the preceding ID. This case is
+  // detected to avoid scanning all the TTLs that the reader cannot see.
   const isLookup = limit === 1 && reader !== null && hasLease(leases, after + 1);
   const readable = reader?.readable;
   const ordinary = listLeases(leases, page, reader?.isVisible);
@@ -79,10 +93,16 @@ export function listLeasesAndTtls(
   return { items: all.slice(0, limit), hasMore: ordinary.hasMore || all.length > limit };
 }
 
-/** After this many TTLs that a reader may not see, it is faster to pass its own keys. */
+/**
+ * After skipping this many consecutive TTLs that a reader may not see, it is faster to scan the
+ * reader's own keys instead.
+ */
 const hiddenTtlsMax = 10_000;
 
-/** The first `count` TTLs with ids above `after`. `readable`: only those with one of these keys. */
+/**
+ * Returns the first `count` TTLs with IDs greater than `after`. If `readable` is given, includes
+ * only TTLs that have a key in those intervals.
+ */
 function listTtls(
   store: Keyspace,
   clock: StoreClock,

@@ -1,4 +1,4 @@
-/** Applies the commands that concern leases. */
+/** Applies the commands that grant, renew, revoke and expire leases. */
 
 import { assert } from "../../base/assert.ts";
 import type { FeatureLevel, LogIndex, Millis, Revision } from "../../base/ids.ts";
@@ -27,17 +27,17 @@ import {
   unusedLeaseId,
 } from "./leases.ts";
 
-/** The log entry that is being applied. */
+/** Information about the log entry that is being applied. */
 export type EntryContext = {
   readonly index: LogIndex;
-  /** Cluster time. */
+  /** The entry's cluster time. */
   readonly time: Millis;
-  /** Turns cluster time into real time. */
+  /** The clock that converts cluster time to real time. */
   readonly clock: StoreClock;
   readonly level: FeatureLevel;
-  /** Revision of the keys that the entry changes. */
+  /** The revision assigned to any keys that the entry changes. */
   readonly revision: Revision;
-  /** `Actor.owner`, unless a role key has sent the command. */
+  /** The sender's `Actor.owner`, or undefined if the command was sent with a role key. */
   readonly owner?: string | undefined;
 };
 
@@ -77,7 +77,10 @@ export function applyLeaseCommand(
   return { kind: "lease-revoked", revision: keys.revision, lease: id, keys: deleted.length };
 }
 
-/** Returns the TTL; null if the lease has ended. */
+/**
+ * Renews a lease or a key's TTL and returns its duration in milliseconds. Returns null if it has
+ * expired or does not exist.
+ */
 function renew(leases: Leases, id: LeaseId, context: EntryContext): number | null {
   const lease = leases.byId.get(id);
   if (lease === undefined) return renewTtl(leases, id, context);
@@ -101,8 +104,9 @@ export function renewLeases(
 }
 
 /**
- * Checks that a put is within the limits of leases and within the quota, and returns its lease. A TTL creates a new lease.
- * If the put is not possible, returns its reply.
+ * Checks a put against the lease limits and the quota, and returns the lease ID to write the key
+ * with. A put with a TTL gets a new lease. If the put cannot proceed, returns the error reply
+ * instead.
  */
 export function leaseForPut(
   store: Keyspace,
@@ -139,9 +143,12 @@ export function leaseForPut(
 }
 
 /**
- * The leader has proposed to end these leases. Those that have not expired at the time of this entry, because they were
- * renewed earlier in the log, are skipped. If their keys are too many for one entry (`storeLimits`), the leader proposes
- * the rest again. This is checked here, because earlier entries can have attached keys that the leader did not know.
+ * Expires the leases that the leader has proposed, and deletes their keys. A lease is skipped if it
+ * was renewed earlier in the log and so has not expired at the time of this entry.
+ *
+ * If the leases have too many keys for one entry (`storeLimits`), only some of them expire, and the
+ * leader proposes the rest again. The limit is checked here because earlier entries may have
+ * attached keys that the leader did not know about.
  */
 export function expireLeases(
   store: Keyspace,
@@ -153,7 +160,7 @@ export function expireLeases(
   const deleted: string[] = [];
   let keyBytes = 0;
   const now = realTime(clock, time);
-  // The leases of locks come first, so that they never wait behind TTLs.
+  // Ordinary leases are expired first, so that releasing a lock never waits behind key TTLs.
   const ordinary = proposed.filter((id) => (byId.get(id)?.deadline ?? Infinity) <= time);
   const passed = proposed.filter((id) => (ttls.get(id)?.deadline ?? Infinity) <= now);
   for (const id of [...ordinary, ...passed]) {
@@ -162,7 +169,7 @@ export function expireLeases(
     const isFull =
       deleted.length + keys.length > limits.expiryKeysMax || keyBytes > limits.deletedKeyBytesMax;
     if (leases.length > 0 && isFull) break;
-    // Watchers see the deletions of a lease in this order.
+    // The keys are sorted because watchers see a lease's deletions in this order.
     for (const key of keys.sort()) deleted.push(key);
     leases.push(id);
   }
@@ -171,7 +178,10 @@ export function expireLeases(
   return { kind: "expired", leases: leases.sort((a, b) => a - b), keys: deleted.length };
 }
 
-/** Ends a lease after the deletion of its keys, unless it has ended with its last key. */
+/**
+ * Removes a lease once the deletion of its keys has finished, unless it was already removed along
+ * with its last key.
+ */
 function removeWhenEmpty({ leases, slices }: Keyspace, id: LeaseId): void {
   slices.add(1, () => {
     const lease = leases.byId.get(id);

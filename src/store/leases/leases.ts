@@ -1,10 +1,14 @@
 /**
- * Leases: keys that are deleted unless a client renews their lease. A lease ends by a log entry: a revocation by a
- * client, or an expiry that the leader proposes when the TTL has passed. Time is cluster time, which is recorded in
- * entries; no replica uses its own clock. Whether a lease has expired is decided when the expiry entry is applied: a
- * renewal earlier in the log wins, and a late or duplicated expiry has no effect (P30).
+ * The lease table. The keys attached to a lease are deleted unless a client keeps renewing it. A
+ * lease ends only through a log entry: either a client revokes it, or the leader proposes its
+ * expiry once the TTL has elapsed.
  *
- * From feature level 3 on, most leases of puts are in `ttls` instead (key-ttls.ts). The ids of both are distinct.
+ * Leases run on cluster time, which is recorded in log entries, so no replica uses its own clock.
+ * Whether a lease has expired is decided when the expiry entry is applied. A renewal earlier in the
+ * log therefore wins, and a late or duplicate expiry has no effect (P30).
+ *
+ * At feature level 3 and above, most puts with a TTL use `ttls` instead of a lease (key-ttls.ts).
+ * Leases and TTLs never share an ID.
  */
 
 import { assert, must } from "../../base/assert.ts";
@@ -25,27 +29,30 @@ import { type HashedKeys, TtlTable } from "./ttl-table.ts";
 
 export type Lease = {
   readonly id: LeaseId;
-  /** See lease-tags.ts. */
+  /** The lease's tag, if it has one (see lease-tags.ts). */
   tag?: number | undefined;
   readonly origin: LeaseOrigin;
-  /** The principal that has created it (`Actor.owner`). */
+  /** The `Actor.owner` of the principal that created the lease, if any. */
   owner?: string | undefined;
   readonly ttlMs: number;
-  /** In cluster time. Never decreases. */
+  /** The cluster time at which the lease expires. Never decreases. */
   deadline: Millis;
   readonly keys: Set<string>;
-  /** Total length of the keys. */
+  /** Total length of the attached keys, in bytes. */
   keyBytes: number;
 };
 
 export type Leases = {
   limits: StoreLimits;
-  /** In the order in which they were created. */
+  /** All ordinary leases by ID, in creation order. */
   readonly byId: Map<LeaseId, Lease>;
   readonly expiryHeap: ExpiryHeap;
   readonly ttls: TtlTable;
   readonly ended: EndedLeases;
-  /** Added to the log index for the id of a new lease. Only a jump (jump.ts) raises it. */
+  /**
+   * Offset added to the log index to form the ID of a new lease. Only a revision jump (jump.ts) or
+   * a new store ID raises it.
+   */
   idOffset: number;
 };
 
@@ -65,7 +72,10 @@ export type NewLease = Pick<Lease, "id" | "tag" | "owner" | "origin" | "ttlMs"> 
 export const hasLease = ({ byId, ttls }: Leases, id: LeaseId): boolean =>
   byId.has(id) || ttls.has(id);
 
-/** In no particular order. None if there is no such lease or TTL. */
+/**
+ * Returns the keys attached to a lease or TTL, in no particular order. The result is empty if the
+ * ID is unknown.
+ */
 export const keysOfLease = ({ byId, ttls }: Leases, id: LeaseId): Iterable<string> =>
   byId.get(id)?.keys ?? ttls.keysOf(id);
 
@@ -75,12 +85,16 @@ export function hasRoomForLease(leases: Leases, { usesReserve } = { usesReserve:
 }
 
 /**
- * If an id is in use, this number is added. It is far above all log indexes, so no later entry gets the same id. It is odd, so the
- * search can reach every id.
+ * Step added to a lease ID that is already in use. It is far larger than any log index, so no later
+ * entry derives the same ID. It is odd, so that the search can reach every ID.
  */
 const leaseIdStep = 2 ** 40 + 1;
 
-/** The log index plus `idOffset`, unless a client has chosen this id for its lease. `previous`: the last id that this entry has taken. */
+/**
+ * Returns the ID for a new lease. This is the log index plus `idOffset`, unless a client has
+ * already chosen that ID for its own lease. If the entry creates several leases, `previous` is the
+ * ID that it allocated last.
+ */
 export function unusedLeaseId(leases: Leases, index: LogIndex, previous?: LeaseId): LeaseId {
   let id: LeaseId =
     (previous === undefined ? index + leases.idOffset : previous + leaseIdStep) % 2 ** 48;
@@ -109,7 +123,10 @@ export function createLease(
   return lease;
 }
 
-/** Adds a lease from a snapshot. Returns false if its id is in use, or the limit is reached. */
+/**
+ * Adds a lease from a snapshot. Returns false if its ID is already in use or the lease limit has
+ * been reached.
+ */
 export function restoreLease(leases: Leases, lease: Lease): boolean {
   if (leases.byId.has(lease.id) || !hasRoomForLease(leases, { usesReserve: true })) return false;
   leases.byId.set(lease.id, lease);
@@ -117,7 +134,7 @@ export function restoreLease(leases: Leases, lease: Lease): boolean {
   return true;
 }
 
-/** Restarts the TTL. */
+/** Renews a lease by restarting its TTL at `now`. */
 export function keepAlive(leases: Leases, lease: Lease, now: Millis): void {
   const deadline = addMs(now, lease.ttlMs);
   assert(deadline >= lease.deadline, "a renewal never shortens a lease");
@@ -140,7 +157,10 @@ export function attachKey(lease: Lease, key: string): void {
   lease.keyBytes += key.length;
 }
 
-/** A lease that was created by a put ends with its last key. */
+/**
+ * Detaches a key from its lease or TTL. A lease that was created by a put is removed along with its
+ * last key.
+ */
 export function detachKey(leases: Leases, id: LeaseId, key: string): void {
   const lease = leases.byId.get(id);
   if (lease === undefined) {
@@ -153,7 +173,7 @@ export function detachKey(leases: Leases, id: LeaseId, key: string): void {
   if (lease.origin === "put" && lease.keys.size === 0) removeLease(leases, lease);
 }
 
-/** The lease has no keys. */
+/** Removes a lease, which must have no keys left. */
 export function removeLease(leases: Leases, lease: Lease): void {
   leases.byId.delete(lease.id);
   leases.expiryHeap.remove(lease.id);
@@ -161,13 +181,13 @@ export function removeLease(leases: Leases, lease: Lease): void {
 }
 
 function noteEnded(leases: Leases, id: LeaseId, ttlMs: number): void {
-  // As many as the history can have changes.
+  // The store remembers as many ended leases as the history can hold changes.
   const { historyChangesMax, historyBytesMax, changeHeaderBytes } = leases.limits;
   const countMax = Math.min(historyChangesMax, historyBytesMax / changeHeaderBytes);
   leases.ended.add(id, ttlMs, countMax);
 }
 
-/** The TTLs of those of the leases that exist, or have ended recently. */
+/** Returns the TTL of each lease in `ids` that still exists or has ended recently. */
 export function ttlsOf(
   leases: Leases,
   ids: Iterable<LeaseId>,
@@ -181,7 +201,7 @@ export function ttlsOf(
   });
 }
 
-/** Returns expired leases, as many as one log entry may name. */
+/** Returns the IDs of expired leases, up to the number that fits in one log entry. */
 export function expiredLeases(leases: Leases, now: Millis): readonly LeaseId[] {
   const expired: LeaseId[] = [];
   leases.expiryHeap.visitExpired(now, (id) => {
@@ -191,14 +211,15 @@ export function expiredLeases(leases: Leases, now: Millis): readonly LeaseId[] {
   return expired.sort((a, b) => a - b);
 }
 
-/** Returns leases with ids greater than `after`, ordered by id. */
+/** Returns one page of the leases with IDs greater than `after`, ordered by ID. */
 export function listLeases(
   leases: Leases,
   { after, limit }: { readonly after: LeaseId; readonly limit: number },
   isVisible?: (lease: Lease) => boolean,
 ): { readonly items: readonly ListedLease[]; readonly hasMore: boolean } {
   const later: LeaseId[] = [];
-  // A client asks for one lease by the id before it. That needs no sorting; a second id shows that there are more.
+  // A client looks up a single lease by listing after the preceding ID. In that case there is no
+  // need to sort all leases, and finding one more ID is enough to set `hasMore`.
   const next = limit === 1 ? leases.byId.get(after + 1) : undefined;
   const isLookup = next !== undefined && isVisible?.(next) !== false;
   if (isLookup) later.push(after + 1);
@@ -215,7 +236,10 @@ export function listLeases(
   return { items, hasMore: ids.length > items.length };
 }
 
-/** Returns the keys of a lease that are greater than `after`, sorted: one page of them, and at least one. */
+/**
+ * Returns one page of a lease's keys that are greater than `after`, in sorted order. If any such
+ * keys exist, the page contains at least one.
+ */
 export function listLeaseKeys(
   leases: Leases,
   { lease, after }: { readonly lease: LeaseId; readonly after: string },
@@ -229,5 +253,5 @@ export function listLeaseKeys(
   return { keys: end < 0 ? later : later.slice(0, end), hasMore: end >= 0 };
 }
 
-/** What a key takes in a message besides its bytes, at most. */
+/** Maximum encoding overhead per key in a message, in bytes. */
 const listedKeyHeaderBytes = 5;

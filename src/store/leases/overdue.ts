@@ -1,7 +1,11 @@
 /**
- * A key whose TTL has passed exists until the log deletes it. That takes one round of the log, or seconds after a long downtime.
- * No request may see it meanwhile. Hiding it would give one revision two contents, so its deletion goes first: a read waits for it,
- * and a write follows it in the log. Requests for other keys do not wait.
+ * Finds the expired keys that a request would see.
+ *
+ * A key whose TTL has expired still exists until a log entry deletes it. That normally takes one
+ * round of replication, but can take seconds after a long downtime. No request may see the key in
+ * the meantime. Hiding it would give one revision two different contents, so the deletion goes
+ * first instead: a read waits for it, and a write follows it in the log. Requests for other keys do
+ * not wait.
  */
 import { noRevision } from "../../base/ids.ts";
 import { firstKey, type Keyspace } from "../keys/keyspace.ts";
@@ -19,11 +23,17 @@ import { rangeInterval } from "../operations/rights.ts";
 import { keysOfTimedStep } from "../operations/timed-command.ts";
 import { operandsOf } from "../operations/validation.ts";
 
-/** A check of ranges passes the overdue keys if they are few, and otherwise the keys of the ranges, in about 5 ms. */
+/**
+ * Limits for checking key ranges. The check scans the overdue keys if there are at most
+ * `dueKeysMax`, and otherwise up to `rangeKeysMax` keys in the ranges, which takes about 5 ms.
+ */
 const dueKeysMax = 1000;
 const rangeKeysMax = 10_000;
 
-/** The TTLs that have passed at this real time, and whose keys the operation could see. "many": too many to tell. */
+/**
+ * Returns the TTLs that have expired at real time `now` and have keys that the operation could see.
+ * Returns "many" if there are too many to check or to expire in one entry.
+ */
 export function overdueTtls(
   store: Keyspace,
   operation: Operation,
@@ -55,7 +65,7 @@ const isInAny = (ranges: readonly KeyRange[]) => (key: string) =>
 
 function countIn({ keys }: Keyspace, range: KeyRange): number {
   const { from, to } = rangeInterval(range);
-  // No byte of a key is as great as U+0100.
+  // Keys are binary strings, so U+0100 sorts after every byte that a key can contain.
   return keys.countBetween(from, to === "" ? "\u0100" : to);
 }
 
@@ -66,7 +76,7 @@ function* keysIn({ keys }: Keyspace, range: KeyRange): Generator<string> {
   }
 }
 
-/** Returns null if they are more than `countMax`. */
+/** Returns the keys whose TTLs have expired, or null if there are more than `countMax`. */
 function dueKeys({ leases: { ttls } }: Keyspace, now: number, countMax: number): string[] | null {
   const ids: LeaseId[] = [];
   for (const id of ttls.due(now)) if (ids.push(id) > countMax) return null;
@@ -76,7 +86,10 @@ function dueKeys({ leases: { ttls } }: Keyspace, now: number, countMax: number):
   return keys;
 }
 
-/** The keys and ranges on whose present state its result depends. The window of a rate limit knows its own age. */
+/**
+ * Yields the keys and ranges whose current state affects the operation's result. Rate limit windows
+ * are left out, because a window records its own age.
+ */
 function* keysSeenBy(operation: Operation): Generator<string | KeyRange> {
   switch (operation.kind) {
     case "get":

@@ -1,4 +1,7 @@
-/** Chooses the leases and TTLs that the leader ends, and holds back the requests that would see them (overdue.ts). */
+/**
+ * Selects the leases and TTLs for the leader to expire, and delays requests that would see their
+ * keys (overdue.ts).
+ */
 import type { LogIndex, Millis } from "../../base/ids.ts";
 import type { MachineExpiry } from "../../machine/state-machine.ts";
 import type { LeaseId, ReadOperation, StoreCommand } from "../operations/command.ts";
@@ -12,14 +15,14 @@ import { overdueTtls } from "./overdue.ts";
 export class StoreExpiry implements MachineExpiry<StoreCommand, ReadOperation> {
   timeSetAt: LogIndex | null = null;
   readonly #store: Store;
-  /** Reads wait for these, so they end before the others. */
+  /** Expired TTLs that reads are waiting on. They are expired ahead of the others. */
   readonly #awaited = new Set<LeaseId>();
 
   constructor(store: Store) {
     this.#store = store;
   }
 
-  /** For the next command "expire". `now` is cluster time. */
+  /** Returns the lease and TTL IDs for the next "expire" command. `now` is in cluster time. */
   takeExpired(now: Millis): readonly LeaseId[] {
     const { leases, clock } = this.#store;
     const ids = new Set(this.#awaited);
@@ -44,7 +47,8 @@ export class StoreExpiry implements MachineExpiry<StoreCommand, ReadOperation> {
 
   commandBefore(command: StoreCommand, time: Millis | null): Uint8Array | "wait" | null {
     if (command.kind !== "request") return null;
-    // The store checks each deadline again.
+    // If the time is unknown, all TTLs are treated as overdue. This is safe because the store
+    // rechecks each deadline when it applies the "expire" command.
     const now = time === null ? Number.MAX_SAFE_INTEGER : realTime(this.#store.clock, time);
     const leases = overdueTtls(this.#store, command.operation, now);
     if (leases === "many") return "wait";

@@ -1,4 +1,7 @@
-/** The leases that the writes of a transaction name. New ones get an id at once, and are created at the commit. */
+/**
+ * Tracks the leases that a transaction's writes refer to. A new lease is assigned its ID
+ * immediately, but is created only when the transaction commits.
+ */
 import { type KeyExpiry, type LeaseId, noLease, type OwnExpiry } from "../operations/command.ts";
 import { momentOf, realTime, type StoreClock } from "../time/clock.ts";
 import { ttlFor } from "./key-ttls.ts";
@@ -9,7 +12,9 @@ import type { Ttl } from "./ttl-table.ts";
 export class TransactionLeases {
   readonly #leases: Leases;
   readonly #entry: EntryContext;
-  /** Keys with the same duration share a lease. */
+  /**
+   * IDs of the new ordinary leases, by duration. Keys written with the same duration share a lease.
+   */
   readonly #ordinaryByTtl = new Map<number, LeaseId>();
   readonly #ttlsByTtl = new Map<number, LeaseId>();
   readonly #newTtls = new Map<LeaseId, Ttl>();
@@ -32,13 +37,19 @@ export class TransactionLeases {
     return id === noLease ? undefined : (this.#newTtls.get(id) ?? this.#leases.ttls.get(id));
   }
 
-  /** See `KeyMetadata`. */
+  /**
+   * Returns the wall-clock time at which a TTL expires (`KeyMetadata.expiresAt`), or undefined if
+   * `id` is not a TTL.
+   */
   expiryOf(id: LeaseId): number | undefined {
     const ttl = this.#ttlOf(id);
     return ttl && momentOf(this.clock, ttl.deadline);
   }
 
-  /** The time since the lease was created or renewed; 0 for one that this transaction creates. */
+  /**
+   * Returns the time since the lease was created or last renewed, or 0 if this transaction creates
+   * it.
+   */
   elapsedMs(id: LeaseId): number {
     const ttl = this.#ttlOf(id);
     const lease = ttl ?? this.#leases.byId.get(id);
@@ -46,7 +57,10 @@ export class TransactionLeases {
     return lease === undefined ? 0 : Math.max(0, now - (lease.deadline - lease.ttlMs));
   }
 
-  /** Returns null if the lease does not exist. */
+  /**
+   * Returns the lease ID to write a key with, allocating a new ID if needed. Returns null if
+   * `expiry` refers to a lease that does not exist.
+   */
   idFor(key: string, expiry: KeyExpiry | null): LeaseId | null {
     if (expiry !== null && expiry.kind !== "lease") return this.newId(key, expiry);
     const id = expiry?.lease ?? noLease;
@@ -66,8 +80,11 @@ export class TransactionLeases {
   }
 
   /**
-   * Creates the new leases that have a key. Keeps all from ending before their keys are written: the lease of a put ends when its
-   * last key leaves it. If the new ones are too many, changes nothing and returns false.
+   * Prepares the leases for the commit. Creates each new lease that has at least one key, and keeps
+   * all the leases alive until their keys are written. This is necessary because a lease created by
+   * a put ends when its last key is detached.
+   *
+   * If the new leases would exceed the limit, changes nothing and returns false.
    */
   prepare(attached: ReadonlyMap<LeaseId, readonly string[]>): boolean {
     const leases = this.#leases;

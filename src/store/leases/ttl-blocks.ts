@@ -1,12 +1,17 @@
 /**
- * The blocks of a snapshot that concern the TTLs of keys (snapshot-sections.ts), from feature level 3 on.
+ * Encodes and decodes the snapshot blocks (snapshot-sections.ts) for key TTLs, at feature level 3
+ * and above.
  *
- * TTLS BLOCK (kind 31): by ascending id. Each has at least one key.
- *    0  u48  id of the lease     6  u48  deadline in real time     12  u48  TTL
- *    From feature level 4 on, the highest bit of the TTL says that the deadline is a moment.
+ * A TTLS BLOCK (kind 31) lists TTLs by ascending ID. Each TTL has at least one key. At feature
+ * level 4 and above, the top bit of the TTL field is set if the deadline is a fixed wall-clock
+ * time.
  *
- * EXPIRIES BLOCK (kind 35): before a keys block in which a version has `expiresAt`. One item for each version with a lease.
- *    0  u48  `expiresAt` as of its write; 0: none
+ *     0  u48  lease ID     6  u48  deadline in real time     12  u48  TTL
+ *
+ * An EXPIRIES BLOCK (kind 35) precedes any keys block in which a version has `expiresAt`. It has
+ * one item for each version with a lease.
+ *
+ *     0  u48  `expiresAt` at the time of the write, or 0 if there is none
  */
 import { readU48, writeU48 } from "../../base/little-endian.ts";
 import { readItems } from "../../machine/blocks.ts";
@@ -45,7 +50,10 @@ export const readTtls = (block: Uint8Array, add: (ttl: IdentifiedTtl) => boolean
     return lease > 0 && isValidTtl(ttl.ttlMs) && add({ lease, ...ttl }) ? at + ttlItemBytes : null;
   });
 
-/** The TTLs wait for their keys, which come later. */
+/**
+ * Loads a TTLs block, and returns false if it is invalid. Each TTL is held until its keys are
+ * loaded from a later block.
+ */
 export const deserializeTtls = ({ leases }: { leases: Leases }, block: Uint8Array): boolean =>
   readTtls(block, (ttl) => {
     if (hasLease(leases, ttl.lease)) return false;
@@ -62,16 +70,19 @@ export function encodeExpiries(expiries: readonly number[]): Uint8Array {
   return block;
 }
 
-/** Keeps an expiries block for the keys block after it. */
+/** Buffers a snapshot's expiries block until the keys block that follows it is loaded. */
 export class PendingExpiries {
-  /** The last one comes first. */
+  /** The remaining expiry times in reverse order, so that `pop` returns the next one. */
   #expiries: number[] = [];
 
   get isEmpty(): boolean {
     return this.#expiries.length === 0;
   }
 
-  /** Returns false if the block is malformed. */
+  /**
+   * Buffers an expiries block. Returns false if the block is malformed or the previous block has
+   * not been used up.
+   */
   add(block: Uint8Array): boolean {
     if (!this.isEmpty || block.length === 0 || block.length % expiryItemBytes !== 0) return false;
     for (let at = block.length - expiryItemBytes; at >= 0; at -= expiryItemBytes)
@@ -79,7 +90,7 @@ export class PendingExpiries {
     return true;
   }
 
-  /** For the next version with a lease. */
+  /** Removes and returns `expiresAt` for the next version that has a lease. */
   take(): number | undefined {
     return this.#expiries.pop() || undefined;
   }

@@ -1,9 +1,11 @@
 /**
- * The TTLs of keys, from feature level 3 on. To clients, a TTL is a lease with an id, which keys can share. Here it is one row for
- * each of its keys, in sorted blocks of numbers, so it takes about 32 bytes and gives the garbage collector no work.
+ * Stores key TTLs, at feature level 3 and above. To clients, a TTL is a lease with an ID, which
+ * several keys can share. Internally it is one row per key, kept in sorted blocks of numbers. A row
+ * takes about 32 bytes and adds no work for the garbage collector.
  *
- * ROW: id of the lease, `KeyTable.bucketHash` of the key, deadline in real time (time/clock.ts), `packLength`. The rows are sorted by the first two.
- * The hashes and the bounds of the blocks differ between servers; no result depends on them.
+ * A ROW consists of the lease ID, the key's `KeyTable.bucketHash`, the deadline in real time
+ * (time/clock.ts), and the result of `packLength`. Rows are sorted by the first two columns. The
+ * hashes and the block boundaries differ between nodes, but no result depends on them.
  */
 import { assert, must } from "../../base/assert.ts";
 import { idLimits } from "../../base/ids.ts";
@@ -11,25 +13,31 @@ import { addToHash, hashTtl, removeFromHash } from "../keys/content-hash.ts";
 import type { LeaseId } from "../operations/command.ts";
 import { realTimeMin } from "../operations/time.ts";
 
-/** A renewal makes it expire after `ttlMs` again. */
+/**
+ * A key's TTL. It expires at `deadline` (in real time), and a renewal extends it to `ttlMs` from
+ * then on.
+ */
 export type Ttl = {
   readonly deadline: number;
   readonly ttlMs: number;
-  /** From feature level 4 on: the deadline stands for a time of day, until a renewal moves it. */
+  /**
+   * Set if the deadline is a fixed wall-clock time instead of the end of a duration. A renewal that
+   * moves the deadline clears the flag. Used at feature level 4 and above.
+   */
   readonly isMoment?: true;
 };
 export type IdentifiedTtl = Ttl & { readonly lease: LeaseId };
 
-/** What the table needs of the keys. */
+/** The part of the key table that `TtlTable` depends on. */
 export type HashedKeys = {
   hashOf(key: string): number;
   keysWith(hash: number, lease: LeaseId): readonly string[];
 };
 
-/** Above every `ttlMs`. */
+/** The bit that `packLength` uses for `isMoment`. It is larger than any `ttlMs`. */
 const momentFlag = 2 ** 47;
 
-/** `ttlMs` and `isMoment` in 48 bits, for a row and for a snapshot. */
+/** Packs `ttlMs` and `isMoment` into 48 bits, for table rows and snapshots. */
 export const packLength = ({ ttlMs, isMoment }: Ttl): number =>
   isMoment === true ? ttlMs + momentFlag : ttlMs;
 
@@ -43,32 +51,41 @@ const atHash = 1;
 const atDeadline = 2;
 const atTtl = 3;
 const columns = 4;
-/** Lower than every hash. It marks the row that holds a TTL until its key is written. */
+/**
+ * Hash value of a placeholder row, which holds a TTL until its key is written. It sorts before
+ * every real hash.
+ */
 const noKey = -(2 ** 32);
 const blockRowsMax = 256;
-/** A block has room for at most this many times its rows. */
+/** Maximum ratio of a block's capacity to its number of rows. */
 const slackMax = 1.25;
 
 type Block = {
   rows: Float64Array;
   count: number;
-  /** Of its rows; NaN if it must be searched again. */
+  /** Cached earliest deadline among the block's rows, or NaN if it must be recomputed. */
   firstDeadline: number;
-  /** A snapshot reads `rows`, so they are copied before a change. */
+  /**
+   * True if a snapshot is reading `rows`, in which case the array must be copied before it is
+   * modified.
+   */
   isShared: boolean;
 };
 
 export class TtlTable {
   /** The number of keys with a TTL. */
   size = 0;
-  /** The sum of `hashTtl` for these keys. */
+  /** The sum of `hashTtl` over all keys with a TTL. */
   hash = 0;
   readonly #keys: HashedKeys;
-  /** No block is empty. */
+  /** The blocks in row order. No block is empty. */
   readonly #blocks: Block[] = [];
   #heldRows = 0;
   #firstDeadline = Number.POSITIVE_INFINITY;
-  /** The result of `#seek`: the position of a block, and the position of a row in that block. */
+  /**
+   * The cursor that `#seek` sets: the index of a block and, in `#rowAt`, the index of a row within
+   * that block.
+   */
   #blockAt = 0;
   #rowAt = 0;
 
@@ -80,12 +97,12 @@ export class TtlTable {
     return this.#blocks.length === 0;
   }
 
-  /** Whether a TTL still waits for its key (`hold`). */
+  /** Whether any TTL is still waiting for its key to be attached (see `hold`). */
   get isHolding(): boolean {
     return this.#heldRows > 0;
   }
 
-  /** Infinity if the table is empty. */
+  /** The earliest deadline in the table, or Infinity if the table is empty. */
   get firstDeadline(): number {
     if (!Number.isNaN(this.#firstDeadline)) return this.#firstDeadline;
     let first = Number.POSITIVE_INFINITY;
@@ -94,7 +111,7 @@ export class TtlTable {
     return first;
   }
 
-  /** For tests and measurements. */
+  /** Total size of all blocks in bytes. Used only by tests and benchmarks. */
   get allocatedBytes(): number {
     return this.#blocks.reduce((sum, { rows }) => sum + rows.byteLength, 0);
   }
@@ -108,14 +125,20 @@ export class TtlTable {
     return unpackTtl(this.#cell(atDeadline), this.#cell(atTtl));
   }
 
-  /** Creates the TTL, or keeps it from ending with its last key, until the next `attach`. */
+  /**
+   * Adds a placeholder row that keeps the TTL alive until the next `attach`, even if it has no
+   * keys. This creates the TTL if it does not exist.
+   */
   hold(lease: LeaseId, ttl: Ttl): void {
     if (this.has(lease) && this.#cell(atHash) === noKey) return;
     this.#insert(lease, noKey, ttl);
     this.#heldRows += 1;
   }
 
-  /** Gives the key a row of a TTL that exists. A key that has one already gets a second one. */
+  /**
+   * Adds a row that attaches the key to an existing TTL. If the key is already attached, it gets a
+   * second row.
+   */
   attach(lease: LeaseId, key: string): void {
     const ttl = must(this.get(lease), "the TTL of a written key exists");
     const hash = this.#keys.hashOf(key);
@@ -130,7 +153,10 @@ export class TtlTable {
     this.hash = addToHash(this.hash, hashTtl(lease, ttl));
   }
 
-  /** Removes a row of the key. If it was the last one of the TTL, returns that TTL, which has ended. */
+  /**
+   * Removes one of the key's rows. If that was the TTL's last row, the TTL ends and is returned.
+   * Otherwise returns null.
+   */
   detach(lease: LeaseId, key: string): Ttl | null {
     const hash = this.#keys.hashOf(key);
     const isFound = this.#seek(lease, hash) && this.#cell(atLease) === lease;
@@ -142,7 +168,10 @@ export class TtlTable {
     return this.has(lease) ? null : ttl;
   }
 
-  /** While a snapshot is loaded: like `detach`, but a later version of another key can still have the TTL. */
+  /**
+   * Like `detach`, but keeps the TTL alive. Used while loading a snapshot, where a later version of
+   * another key may still refer to the TTL.
+   */
   detachAndKeep(lease: LeaseId, key: string): void {
     const ended = this.detach(lease, key);
     if (ended !== null) this.hold(lease, ended);
@@ -161,7 +190,10 @@ export class TtlTable {
     this.#firstDeadline = Number.NaN;
   }
 
-  /** Moves the deadlines that are moments. It passes all rows, but clocks are rarely set back. */
+  /**
+   * Shifts every deadline that is a fixed wall-clock time by `shiftMs`. This scans all rows, which
+   * is acceptable because clocks are rarely set back.
+   */
   shiftMoments(shiftMs: number): void {
     assert(!this.isHolding, "no TTL waits for its key between two commands");
     for (const block of this.#blocks) {
@@ -181,7 +213,10 @@ export class TtlTable {
     this.#firstDeadline = Number.NaN;
   }
 
-  /** In no particular order. The table must not change before the last one is read. */
+  /**
+   * Iterates over a TTL's keys in no particular order. The table must not change during the
+   * iteration.
+   */
   *keysOf(lease: LeaseId): Generator<string, undefined> {
     for (let hash = noKey; this.#seek(lease, hash + 1) && this.#cell(atLease) === lease; ) {
       hash = this.#cell(atHash);
@@ -189,7 +224,10 @@ export class TtlTable {
     }
   }
 
-  /** The number of keys of a TTL. It takes one step for each block. */
+  /**
+   * Returns the number of keys attached to a TTL. The cost is linear in the number of blocks that
+   * its rows span.
+   */
   countOf(lease: LeaseId): number {
     this.#seek(lease, noKey + 1);
     const firstBlock = this.#blockAt;
@@ -200,12 +238,15 @@ export class TtlTable {
     return count;
   }
 
-  /** The lowest id above `lease`. */
+  /** Returns the lowest TTL ID greater than `lease`, or null if there is none. */
   after(lease: LeaseId): LeaseId | null {
     return this.#seek(lease + 1, noKey) ? this.#cell(atLease) : null;
   }
 
-  /** The ids of the TTLs that have passed at this real time, ascending. The table must not change before the last one is read. */
+  /**
+   * Iterates over the IDs of the TTLs that have expired at real time `now`, in ascending order. The
+   * table must not change during the iteration.
+   */
   *due(now: number): Generator<LeaseId, undefined> {
     if (this.firstDeadline > now) return;
     let last = -1;
@@ -220,7 +261,10 @@ export class TtlTable {
     }
   }
 
-  /** All TTLs as they are now, by ascending id. The table may change meanwhile. */
+  /**
+   * Returns a point-in-time view of all TTLs, ordered by ID. The table may be modified while the
+   * view is being read.
+   */
   freeze(): Iterable<IdentifiedTtl> {
     const frozen = this.#blocks.map((block) => {
       block.isShared = true;
@@ -237,13 +281,17 @@ export class TtlTable {
     return this.#block.rows[this.#rowAt * columns + column]!;
   }
 
-  /** Finds the first row that is not less than this one. If there is none, returns false, and is after the last row. */
+  /**
+   * Moves the cursor to the first row that is >= `(lease, hash)`. If there is no such row, leaves
+   * the cursor after the last row and returns false.
+   */
   #seek(lease: LeaseId, hash: number): boolean {
     const blocks = this.#blocks;
     const last = blocks.at(-1);
     this.#blockAt = Math.max(0, blocks.length - 1);
     this.#rowAt = last?.count ?? 0;
-    // Ids mostly ascend, so the place of a new id is found at once.
+    // IDs are mostly ascending, so checking the last row first usually avoids the search for a new
+    // ID.
     if (last === undefined || isLess(last.rows, last.count - 1, lease, hash)) return false;
     let low = 0;
     for (let high = blocks.length - 1, middle = high - 1; low < high; middle = (low + high) >>> 1) {
@@ -269,7 +317,10 @@ export class TtlTable {
     return ++this.#blockAt < this.#blocks.length;
   }
 
-  /** Whether the next row has another id. */
+  /**
+   * Returns true if the row after the cursor belongs to a different TTL, or if there is no such
+   * row.
+   */
   #isOnlyRow(): boolean {
     const { rows, count } = this.#block;
     const next =
@@ -299,7 +350,7 @@ export class TtlTable {
     const block = this.#block;
     const at = this.#rowAt * columns;
     const end = block.count * columns;
-    // Only one block is the last, so it can have any slack.
+    // The last block may grow aggressively, because unused space in a single block does not matter.
     if (end === block.rows.length)
       resize(block, isLast ? 4 * block.count + 4 : roomFor(block.count));
     const rows = ownRows(block);
@@ -329,7 +380,9 @@ export class TtlTable {
       resize(block, roomFor(block.count));
   }
 
-  /** Joins a block with the next one if both are small, so that blocks have more than 64 rows on average. */
+  /**
+   * Merges a block with the next one if both are small, so that blocks average more than 64 rows.
+   */
   #merge(at: number): boolean {
     if (at < 0 || at + 1 >= this.#blocks.length) return false;
     const first = this.#blocks[at]!;
@@ -350,7 +403,10 @@ const blockOf = (rows: Float64Array): Block => ({
   isShared: false,
 });
 
-/** Half of the slack, so that adding and removing a row does not resize each time. */
+/**
+ * Returns the capacity to allocate for `count` rows. It uses half of the allowed slack, so that
+ * adding and removing a row does not resize the block every time.
+ */
 const roomFor = (count: number): number => Math.floor((count * (1 + slackMax)) / 2) + 1;
 
 function resize(block: Block, rowsMax: number): void {
@@ -384,7 +440,10 @@ const readRow = (rows: Float64Array, row: number): IdentifiedTtl => ({
   ...unpackTtl(rows[row * columns + atDeadline]!, rows[row * columns + atTtl]!),
 });
 
-/** Takes the blocks from the end, so that each is released when it has been read. */
+/**
+ * Yields each TTL once. `blocks` is in reverse order and is consumed with `pop`, so that each block
+ * can be freed as soon as it has been read.
+ */
 function* readDistinct(
   blocks: Pick<Block, "rows" | "count">[],
 ): Generator<IdentifiedTtl, undefined> {

@@ -1,9 +1,11 @@
 /**
- * The operations on the table of principals (access-table.ts), their answers, and their encodings (feature level 2).
- * connection/named-keys.ts has the calls that use them. Times are those of the day, in milliseconds since 1970.
+ * Defines the operations on the table of principals (access-table.ts), their answers, and their
+ * encodings (feature level 2). The client calls that use them are in connection/named-keys.ts. All
+ * times are wall-clock times in milliseconds since the Unix epoch.
  *
- * A *principal* is a name with rights. A named key is a principal with a credential. Any other one acts only through an
- * operator (`Request.onBehalfOf`). Another kind of principal, or a change of the table, is a further variant of the unions below.
+ * A *principal* is a name with rights. A named key is a principal with a credential. Any other
+ * principal can act only through an operator (`Request.onBehalfOf`). To add a new kind of principal
+ * or a new table operation, add a variant to the unions below.
  */
 
 import { isKeyId, isKeyName, namedKeyLimits, seedBytes } from "../../protocol/named-keys.ts";
@@ -31,11 +33,14 @@ import { userAnswerSchema, userChangeSchema, userQuerySchema } from "./user-comm
 
 export const accessLimits = {
   principalsMax: 10_000,
-  /** The grants of a named key, and the total length of their bounds. */
+  /**
+   * Maximum number of grants per named key. `grantBytesMax` limits the total length of their range
+   * bounds.
+   */
   grantsMax: 64,
   grantBytesMax: 2048,
   quotaBytesMax: 2 ** 44,
-  /** Principals in one answer. */
+  /** Maximum number of principals in one answer. */
   pageLength: 250,
 } as const;
 
@@ -48,7 +53,10 @@ const grant: Schema<Grant> = struct({
 });
 const grants = array(grant, Number.POSITIVE_INFINITY);
 
-/** A right to "q" would include all queues. */
+/**
+ * Returns true if a grant starts with an incomplete form of one of the `namePrefixes`. Such grants
+ * are rejected because, for example, a grant on "q" would cover all queues.
+ */
 const isStartOfNamePrefix = ({ from }: Grant): boolean =>
   from !== "" && namePrefixes.some((prefix) => prefix !== from && prefix.startsWith(from));
 
@@ -63,14 +71,20 @@ const keyId = text.where(isKeyId);
 
 const namedKey = struct({
   id: keyId,
-  /** Id of the secret from which the key was derived, as in the status of a node. The key ends with that secret. */
+  /**
+   * ID of the cluster secret from which the key was derived, as shown in a node's status. The key
+   * stops working when that secret is retired.
+   */
   secret: uint32,
   createdAt: uint,
   expiresAt: nullable(uint),
 });
 export type NamedKey = ValueOf<typeof namedKey>;
 
-/** From feature level 3 on: what the keys that it may write can take together (keys/quota.ts). */
+/**
+ * Optional limit on the total size of the keys that a principal may write (keys/quota.ts). Requires
+ * feature level 3.
+ */
 const quotaBytes = optional(integer(1, accessLimits.quotaBytesMax));
 
 export const principalFields = { name, grants, key: nullable(namedKey), quotaBytes } as const;
@@ -85,31 +99,42 @@ const listedPrincipal = struct({
 });
 export type ListedPrincipal = ValueOf<typeof listedPrincipal>;
 
-/** Only operators may send these. */
+/** Changes to the table of principals. Only operators may send them. */
 export const accessChangeSchema = union({
-  /** "changed", "exists" or "full". */
+  /** Creates a named key. The answer is "changed", "exists" or "full". */
   "create-key": [
     0,
     { name: text.where(isKeyName), grants: grants.where(areKeyGrants), key: namedKey, quotaBytes },
   ],
-  /** "changed" or "missing". */
+  /** Revokes a named key. The answer is "changed" or "missing". */
   "revoke-key": [1, { name }],
-  /** Notes that the key was derived again, from a new secret. "changed" or "missing". */
+  /**
+   * Records that the key was derived again from a new secret. The answer is "changed" or "missing".
+   */
   "reissue-key": [2, { id: keyId, secret: uint32 }],
   "revoke-all-keys": [3, {}],
-  /** From feature level 3 on. Without `quotaBytes`, the key has no quota any more. "changed" or "missing". */
+  /**
+   * Sets a named key's quota, or removes it if `quotaBytes` is omitted. The answer is "changed" or
+   * "missing". Requires feature level 3.
+   */
   "set-key-quota": [4, { name, quotaBytes }],
-  /** Also for a user with the role "root". */
+  /** Changes etcd users and roles. Besides operators, users with the "root" role may send this. */
   users: [20, { change: userChangeSchema }],
 });
 export type AccessChange = ValueOf<typeof accessChangeSchema>;
 
 export const accessQuerySchema = union({
-  /** Who the caller is, and what it may do. Every caller may ask. */
+  /** Returns the caller's identity and rights. Any caller may send this query. */
   self: [0, {}],
-  /** A page of the principals whose names are greater than `after`. Only for operators. `withQuotas` needs feature level 3. */
+  /**
+   * Returns a page of the principals whose names are greater than `after`. Only operators may send
+   * this query. `withQuotas` requires feature level 3.
+   */
   principals: [1, { after: text, withQuotas: optional(boolean) }],
-  /** The named key for a seed (protocol/named-keys.ts). Only for operators, and never through the log. */
+  /**
+   * Derives the named key for a seed (protocol/named-keys.ts). Only operators may send this query,
+   * and it never goes through the log.
+   */
   issue: [2, { seed: bytes(seedBytes).where(({ length }) => length === seedBytes) }],
   users: [20, { query: userQuerySchema }],
 });
@@ -119,9 +144,12 @@ export const accessAnswerSchema = union({
   changed: [0, {}],
   exists: [1, {}],
   missing: [2, {}],
-  /** The table has `principalsMax` principals. */
+  /** The table already contains `principalsMax` principals. */
   full: [3, {}],
-  /** A role key has no name, and one grant for all keys. */
+  /**
+   * The caller's identity and rights. A role key has no name, and a single grant that covers all
+   * keys.
+   */
   self: [
     4,
     {
@@ -137,7 +165,10 @@ export const accessAnswerSchema = union({
 });
 export type AccessAnswer = ValueOf<typeof accessAnswerSchema>;
 
-/** `KeyInfo.child`. The nonce distinguishes children with the same rights, which must not share sessions and leases. */
+/**
+ * The encoding of a child key (`KeyInfo.child`). The nonce distinguishes children with identical
+ * rights, which must not share sessions or leases.
+ */
 export const childSchema = struct({ nonce: uint, expiresAt: uint, grants });
 
 export const isChildSize = (child: Uint8Array): boolean =>

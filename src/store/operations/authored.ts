@@ -1,17 +1,25 @@
 /**
- * The header that a leader puts before the command of a principal (feature level 2). A client cannot send it, so it cannot choose its author.
+ * The author header, which the leader prepends to a principal's command (feature level 2). Clients
+ * cannot send this header, so they cannot choose the author of their commands.
  *
- *    0  u8   0xc1, which begins no MessagePack value     1  u8  1: an operator has sent it on behalf of the principal; otherwise 0
- *    2  u48  serial of the principal (access-table.ts)
- *    8  u16  length of its name     10  u16  length of `KeyInfo.child`; 0: none
- *   12       name as UTF-8, child, and the command as the client has encoded it
+ * ```
+ *  0  u8   0xc1, a byte that never starts a MessagePack value
+ *  1  u8   1 if an operator sent the command on the principal's behalf, otherwise 0
+ *  2  u48  serial of the principal (access-table.ts)
+ *  8  u16  length of the principal's name
+ * 10  u16  length of `KeyInfo.child`, or 0 if there is no child key
+ * 12       the name in UTF-8, the child key, and the command as the client encoded it
+ * ```
  */
 import { concat, decodeUtf8, emptyBytes, encodeUtf8 } from "../../base/bytes.ts";
 import { readU16, readU48, writeU16, writeU48 } from "../../base/little-endian.ts";
 
 export type Author = {
   readonly serial: number;
-  /** For readers of the log. The store uses the serial. */
+  /**
+   * The principal's name, for anyone reading the log. The store identifies the principal by its
+   * serial.
+   */
   readonly name: string;
   readonly child: Uint8Array | null;
   readonly isOnBehalf: boolean;
@@ -22,13 +30,16 @@ const fixedBytes = 12;
 
 export const hasAuthor = (command: Uint8Array): boolean => command[0] === marker;
 
-/** Where the command of the client begins. */
+/** Returns the offset at which the client's command starts, or 0 if there is no author header. */
 export const commandOffset = (command: Uint8Array): number =>
   hasAuthor(command) && command.length >= fixedBytes
     ? fixedBytes + readU16(command, 8) + readU16(command, 10)
     : 0;
 
-/** The serial, if the holder of a named key has sent the command itself; otherwise 0. */
+/**
+ * Returns the principal's serial if the command was sent directly with its named key. Returns 0 if
+ * it was sent with a child key or on the principal's behalf.
+ */
 export const directSerial = (command: Uint8Array): number =>
   command[1] === 0 && readU16(command, 10) === 0 ? readU48(command, 2) : 0;
 
@@ -43,7 +54,7 @@ export function encodeAuthor({ serial, name, child, isOnBehalf }: Author): Uint8
   return concat([fixed, nameBytes, child ?? emptyBytes]);
 }
 
-/** `header`: from `encodeAuthor`. */
+/** Prepends `header`, the result of `encodeAuthor`, to a command. */
 export function withAuthor(header: Uint8Array, command: Uint8Array): Uint8Array {
   const bytes = new Uint8Array(header.length + command.length);
   bytes.set(header);
@@ -51,7 +62,7 @@ export function withAuthor(header: Uint8Array, command: Uint8Array): Uint8Array 
   return bytes;
 }
 
-/** Returns null if the header is malformed. */
+/** Decodes the author header of a command. Returns null if the header is malformed. */
 export function decodeAuthor(command: Uint8Array): Author | null {
   const end = commandOffset(command);
   if (end === 0 || end > command.length || command[1]! > 1) return null;
