@@ -1,6 +1,7 @@
 /** Checks the options of `open`, and turns them into the configuration of a node. It runs before anything is created. */
 
 import { type Address, isLoopback, isWildcard, parseAddress } from "../base/address.ts";
+import { describeValue } from "../base/describe-value.ts";
 import { exitCodes, OperatorError } from "../base/error.ts";
 import { isNodeId, type NodeId, nodeId } from "../base/ids.ts";
 import { defaultDatagramBytes } from "../base/network.ts";
@@ -18,7 +19,7 @@ import { loopbackHost } from "../platform/local-hosts.ts";
 import { memoryLimitBytes } from "../platform/resources.ts";
 import { createSecretAdvice, findSecretFile, readPeerSecrets } from "../platform/secret-file.ts";
 import { nodesInFolder } from "../upgrade/detect-format.ts";
-import type { Settings } from "./options.ts";
+import type { Settings, Uncopyable } from "./options.ts";
 
 const mib = 2 ** 20;
 
@@ -76,6 +77,9 @@ function parseAddresses(list: unknown): readonly Address[] | null {
   return parsed.every((item) => item !== null) ? parsed : null;
 }
 
+const describeSetting = (value: unknown): string =>
+  (value as Partial<Uncopyable> | null)?.description ?? describeValue(value);
+
 type Refuse = (rule: string, code?: string, ...suggestions: readonly string[]) => never;
 
 /** Throws an OperatorError. Reads the secret and the names in the folder, and changes nothing. */
@@ -91,7 +95,8 @@ export function toNodeConfig(options: Settings, call: string): NodeConfig {
   };
   for (const [name, [expected, isValid]] of Object.entries(rules)) {
     const value = options[name as keyof Settings];
-    if (value !== undefined && !isValid(value)) refuse(`\`${name}\` must be ${expected}`);
+    if (value !== undefined && !isValid(value))
+      refuse(`\`${name}\` must be ${expected}, not ${describeSetting(value)}`);
   }
   checkCombination(options, refuse);
   const config = configOf(options, refuse);

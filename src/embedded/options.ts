@@ -4,6 +4,7 @@
  */
 import { resolve } from "node:path";
 import { isTargetLocation } from "../backup/location.ts";
+import { describeValue } from "../base/describe-value.ts";
 import { Boat, BoatError } from "../index.ts";
 import { exportSecretFile } from "../platform/secret-file.ts";
 
@@ -87,7 +88,7 @@ const ownRules = {
     (value: unknown) => typeof value === "number" && value >= 1000,
   ],
   shared: ["true or false", (value: unknown) => typeof value === "boolean"],
-  restoreIfEmpty: ["a boolean", (value: unknown) => typeof value === "boolean"],
+  restoreIfEmpty: ["true or false", (value: unknown) => typeof value === "boolean"],
 } as const;
 
 const pathRules = { data: ["a path", isPath], secretFile: ["a path", isPath] } as const;
@@ -106,7 +107,7 @@ export function toSettings(options: OpenOptions, call: string): Settings {
   for (const [name, [expected, isValid]] of Object.entries({ ...pathRules, ...ownRules })) {
     const value = options[name as keyof OpenOptions];
     if ((value === undefined && name !== "data") || isValid(value)) continue;
-    throw invalid(`\`${name}\` must be ${expected}`);
+    throw invalid(`\`${name}\` must be ${expected}, not ${describeValue(value)}`);
   }
   for (const name of ["restoreIfEmpty", "backupKeepMs"] as const)
     if (options[name] && options.backup === undefined)
@@ -133,8 +134,13 @@ function prepareSecretFile(path: string): string {
 export const resolveLocation = (backup: string): string =>
   backup.startsWith("s3://") ? backup : resolve(backup);
 
-/** A function cannot be sent to a thread. null takes the place of such a value, and no option accepts null. */
+/** @internal Replaces an option value that cannot be sent to the node's thread. No option accepts it. */
+export type Uncopyable = { readonly description: string };
+
+/** Functions and many objects cannot be sent to a thread, so only their description is sent. */
 function toCopyable(value: unknown): unknown {
   if (Array.isArray(value)) return value.map((item) => (typeof item === "string" ? item : null));
-  return ["undefined", "string", "number", "boolean"].includes(typeof value) ? value : null;
+  return ["undefined", "string", "number", "boolean"].includes(typeof value)
+    ? value
+    : ({ description: describeValue(value) } satisfies Uncopyable);
 }

@@ -6,6 +6,7 @@
  * error message: "put: `ttlMs` must be a number".
  */
 
+import { describeValue } from "../base/describe-value.ts";
 import { formatDuration } from "../base/duration.ts";
 import { isUint48, type Revision } from "../base/ids.ts";
 import { storeLimits } from "../store/operations/command.ts";
@@ -26,6 +27,16 @@ export function checkArgument(isValid: boolean, rule: string, call?: string): as
   if (!isValid) throw argumentError(rule, call);
 }
 
+/** @internal Like `checkArgument`, but the error also describes the value that was received. */
+export function checkValue(
+  value: unknown,
+  isValid: boolean,
+  rule: string,
+  call?: string,
+): asserts isValid {
+  if (!isValid) throw argumentError(`${rule}, not ${describeValue(value)}`, call);
+}
+
 /**
  * @internal Throws a BoatError unless the value is an object that has only the listed fields, since
  * an unknown field would be silently ignored. A value that is safe to ignore (see `isIgnorable`)
@@ -40,13 +51,15 @@ export function checkFields(
   const given = fieldsOf(value);
   const unknown = given === null ? null : given.find((field) => !fields.includes(field));
   if (unknown === undefined) return;
-  const rule = `${what} must be an object with no other fields than: ${fields.join(", ")}`;
+  const rule = `${what} must be an object with only these fields: ${fields.join(", ")}`;
   if (given === null && isIgnorable(value)) {
     const text = `the ${tagOf(value)} is ignored: ${rule}`;
     return warnOnce("ignored-argument", call === undefined ? text : `${call}: ${text}`);
   }
   throw argumentError(
-    unknown === null ? rule : `\`${shorten(unknown)}\` is unknown; ${rule}`,
+    unknown === null
+      ? `${rule}; received ${describeValue(value)}`
+      : `\`${shorten(unknown)}\` is unknown; ${rule}`,
     call,
   );
 }
@@ -96,9 +109,14 @@ export function checkLimits(
   call?: string,
 ): void {
   const { timeoutMs = 0, waitMs = 0, signal } = options;
-  checkArgument(isTime(timeoutMs), "`timeoutMs` must be a number", call);
-  checkArgument(isTime(waitMs), "`waitMs` must be a number", call);
-  checkArgument(signal === undefined || isSignal(signal), "`signal` must be an AbortSignal", call);
+  checkValue(timeoutMs, isTime(timeoutMs), "`timeoutMs` must be a number", call);
+  checkValue(waitMs, isTime(waitMs), "`waitMs` must be a number", call);
+  checkValue(
+    signal,
+    signal === undefined || isSignal(signal),
+    "`signal` must be an AbortSignal",
+    call,
+  );
 }
 
 /** @internal */
@@ -115,12 +133,13 @@ export function checkOptions(
 export const fieldError = ({ call, name }: Argument, rule: string, code?: string): BoatError =>
   argumentError(`\`${name}\` must be ${rule}`, call, code);
 
-/** @internal Returns a short description of an invalid value for an error message. */
-export function describeValue(value: unknown): string {
-  if (typeof value === "string") return value.length > 20 ? "a string" : JSON.stringify(value);
-  if (typeof value === "object" && value !== null) return "an object";
-  return ["function", "bigint", "symbol"].includes(typeof value) ? `a ${typeof value}` : `${value}`;
-}
+/** @internal Creates the error for a required field that was not passed. */
+export const missingError = ({ call, name }: Argument, code?: string): BoatError =>
+  argumentError(`\`${name}\` is required`, call, code);
+
+/** @internal Creates the error for a string whose length in UTF-8 exceeds the limit in `rule`. */
+export const tooLongError = (argument: Argument, rule: string, text: string): BoatError =>
+  fieldError(argument, `${rule}; received ${describeValue(text)}`, "key-too-long");
 
 /** @internal */
 export function checkFlag(flag: unknown, argument: Argument): boolean | undefined {
@@ -139,7 +158,7 @@ export function checkCount(
 ): number {
   if (count === undefined || count === max) return max;
   if (Number.isInteger(count) && count >= 1 && count <= max) return count;
-  const range = Number.isFinite(max) ? `from 1 to ${max}` : "from 1";
+  const range = Number.isFinite(max) ? `from 1 to ${max}` : "of at least 1";
   throw fieldError(argument, `an integer ${range}, not ${describeValue(count)}`);
 }
 
@@ -147,7 +166,7 @@ export function checkCount(
 export function checkRevision(revision: number, argument: Argument): Revision {
   // Adding 0 turns -0 into 0, because the wire encoding cannot represent -0.
   if (isUint48(revision)) return (revision + 0) as Revision;
-  const rule = `a revision, an integer from 0 to 2^48 - 1, not ${describeValue(revision)}`;
+  const rule = `a revision (an integer from 0 to 2^48 - 1), not ${describeValue(revision)}`;
   throw fieldError(argument, rule, "number-out-of-range");
 }
 
@@ -159,7 +178,7 @@ export function checkTtl(ttlMs: number | undefined, argument: Argument): number 
   if (ttlMs === undefined) return ttlMs;
   if (typeof ttlMs === "number" && isValidTtl(Math.ceil(ttlMs))) return Math.ceil(ttlMs);
   const { leaseMsMin, leaseMsMax } = storeLimits;
-  const rule = `milliseconds from ${formatDuration(leaseMsMin)} to ${formatDuration(leaseMsMax)}, not ${describeValue(ttlMs)}`;
+  const rule = `a duration in milliseconds from ${formatDuration(leaseMsMin)} to ${formatDuration(leaseMsMax)}, not ${describeValue(ttlMs)}`;
   throw fieldError(argument, rule, "ttl-out-of-range");
 }
 
@@ -170,7 +189,10 @@ export function checkTtl(ttlMs: number | undefined, argument: Argument): number 
 export function checkDelay(ms: number, argument: Argument): number {
   const msMax = 100 * 365 * 24 * 60 * 60 * 1000;
   if (typeof ms === "number" && ms <= msMax) return Math.max(0, Math.ceil(ms));
-  throw fieldError(argument, `milliseconds, at most 100 years, not ${describeValue(ms)}`);
+  throw fieldError(
+    argument,
+    `a duration in milliseconds of at most 100 years, not ${describeValue(ms)}`,
+  );
 }
 
 /**
@@ -180,7 +202,7 @@ export function checkDelay(ms: number, argument: Argument): number {
 export function checkMoment(moment: Date | number, argument: Argument): number {
   const ms = moment instanceof Date ? moment.getTime() : moment;
   if (typeof ms === "number" && ms >= 1e11 && ms < Date.UTC(4000, 0)) return Math.ceil(ms);
-  const rule = "a Date or milliseconds like those of Date.now(), from 1974 to 3999";
+  const rule = "a Date or a Unix timestamp in milliseconds, between the years 1974 and 3999";
   throw fieldError(argument, `${rule}, not ${describeValue(ms)}`);
 }
 

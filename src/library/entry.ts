@@ -4,8 +4,9 @@
  */
 
 import { encodeUtf8, fromBinaryString, toBinaryString } from "../base/bytes.ts";
+import { describeValue } from "../base/describe-value.ts";
 import { type KeyTimes, type KeyVersion, storeLimits } from "../store/operations/command.ts";
-import { type Argument, checkArgument, describeValue, fieldError, tagOf } from "./arguments.ts";
+import { type Argument, checkValue, fieldError, tagOf, tooLongError } from "./arguments.ts";
 import { type BoatError, notJsonError } from "./errors.ts";
 import { type JsonLimit, toJson } from "./json-value.ts";
 
@@ -78,7 +79,8 @@ export type Change =
 export function encodeKey(key: string): string {
   if (typeof key === "string" && !beyondAscii.test(key)) return key;
   // UTF-8 cannot encode lone surrogates, so distinct keys would map to the same bytes.
-  checkArgument(
+  checkValue(
+    key,
     typeof key === "string" && key.isWellFormed(),
     "a key must be a string without lone surrogates",
   );
@@ -106,15 +108,16 @@ const beyondAscii = /[^\0-\x7f]/;
 /** @internal Validates and encodes a key or a range bound. The empty string is allowed. */
 export function encodeBound(key: string, argument: Argument): string {
   if (typeof key !== "string") throw fieldError(argument, `a string, not ${describeValue(key)}`);
-  if (isLongerThan(key, keyBytesMax)) throw fieldError(argument, keyRule, "key-too-long");
+  if (isLongerThan(key, keyBytesMax)) throw tooLongError(argument, keyRule, key);
   if (!beyondAscii.test(key)) return key;
-  if (!key.isWellFormed()) throw fieldError(argument, "a string without lone surrogates");
+  if (!key.isWellFormed())
+    throw fieldError(argument, `a string without lone surrogates, not ${describeValue(key)}`);
   return toBinaryString(encodeUtf8(key));
 }
 
 /** @internal Like `encodeKey`, but also rejects keys that are empty or too long. */
 export function checkedKey(key: string, argument: Argument): string {
-  if (key === "") throw fieldError(argument, "at least 1 byte long", "key-empty");
+  if (key === "") throw fieldError(argument, 'at least 1 byte long, not ""', "key-empty");
   return encodeBound(key, argument);
 }
 
@@ -127,12 +130,12 @@ export const decodeKey = (key: string): string => decoder.decode(fromBinaryStrin
 /** @internal */
 export function encodeValue(value: Value, argument: Argument): Uint8Array {
   const bytes = toBytes(value, argument);
-  if (bytes.length > valueBytesMax) throw valueError(argument, `${bytes.length}`);
+  if (bytes.length > valueBytesMax) throw valueError(argument, `${bytes.length} bytes`);
   return bytes;
 }
 
 const valueError = (argument: Argument, size: string): BoatError =>
-  fieldError(argument, `${valueLimit.rule}; this one has ${size}`, "value-too-long");
+  fieldError(argument, `${valueLimit.rule}; received ${size}`, "value-too-long");
 
 function toBytes(value: Value, argument: Argument): Uint8Array {
   if (typeof value === "string") {
@@ -145,7 +148,7 @@ function toBytes(value: Value, argument: Argument): Uint8Array {
   }
   const bytes = viewOf(value);
   if (bytes === null) return encodeUtf8(toJson(value, argument, valueLimit));
-  if (bytes.length > valueBytesMax) throw valueError(argument, `${bytes.length}`);
+  if (bytes.length > valueBytesMax) throw valueError(argument, `${bytes.length} bytes`);
   // Copy the bytes, because the caller may modify them before the request is retried.
   return bytes.slice();
 }

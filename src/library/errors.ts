@@ -1,6 +1,7 @@
 /**
  * The library's error classes. Every error states whether the failed request may have taken effect.
  */
+import { describeValue } from "../base/describe-value.ts";
 import { isUint48, type Revision } from "../base/ids.ts";
 import { hideKeys, toSafeMessage } from "../base/safe-message.ts";
 import {
@@ -339,7 +340,10 @@ export const invalidOperationError = (code: InvalidOperationReason): BoatError =
 
 /** @internal Returns the number as a revision, or throws a BoatError if it is out of range. */
 export function toRevision(number: number): Revision {
-  if (!isUint48(number)) throw invalidOperationError("number-out-of-range");
+  if (!isUint48(number)) {
+    const message = `a revision must be an integer from 0 to 2^48 - 1, not ${describeValue(number)}`;
+    throw new BoatError(message, { code: "number-out-of-range", applied: "no" });
+  }
   return number;
 }
 

@@ -1,5 +1,6 @@
 /** Tracks a client's locks and leases, and releases them gracefully when the client is disposed. */
 
+import { describeValue } from "../base/describe-value.ts";
 import type { StorePin } from "../client/known-store.ts";
 import type { LockServices } from "../client/locks/lock-client.ts";
 import { type LockName, queuePrefix, waiterKey } from "../client/locks/lock-queue.ts";
@@ -11,8 +12,10 @@ import {
   checkArgument,
   checkOptions,
   checkTtl,
-  describeValue,
+  checkValue,
   fieldError,
+  missingError,
+  tooLongError,
 } from "./arguments.ts";
 import { type CallOptions, type Calls, callOptions, withStackOfCall } from "./calls.ts";
 import { encodeValue, isLongerThan } from "./entry.ts";
@@ -79,7 +82,7 @@ export class Holdings {
     checkOptions(options, ["ttlMs", ...callOptions], "lease");
     const ttl = { call: "lease", name: "ttlMs" };
     const ttlMs = checkTtl(options.ttlMs, ttl);
-    if (ttlMs === undefined) throw fieldError(ttl, "given", "ttl-out-of-range");
+    if (ttlMs === undefined) throw missingError(ttl, "ttl-out-of-range");
     if (this.#isDisposing) throw closedError();
     const grant = this.#grant({ ...options, ttlMs });
     this.#grants.add(grant);
@@ -120,10 +123,15 @@ export class Holdings {
     const { options, work } = parseHoldArguments(rest, name.kind);
     checkLockName(name, name.kind);
     if (!Number.isSafeInteger(limit) || limit < 1) {
-      const rule = `an integer from 1, not ${describeValue(limit)}`;
+      const rule = `an integer of at least 1, not ${describeValue(limit)}`;
       throw fieldError({ call: name.kind, name: "limit" }, rule, "invalid-limit");
     }
-    checkArgument(typeof candidate !== "function", "`candidate` must be a string", name.kind);
+    checkValue(
+      candidate,
+      typeof candidate !== "function",
+      "`candidate` must be a string",
+      name.kind,
+    );
     const holder = name.kind === "elect" ? candidate : holderOf(this.#calls.machine);
     const value = encodeValue(holder, { call: "elect", name: "candidate" });
     this.#calls.checkCall(options);
@@ -237,8 +245,16 @@ function parseHoldArguments<T>(
   const [options = {}, ...more] = rest.filter(
     (one): one is LockOptions => one !== undefined && typeof one !== "function",
   );
-  checkArgument(moreWork.length === 0, "`work` must be one function", call);
-  checkArgument(more.length === 0, "`work` must be a function, and `options` one object", call);
+  if (moreWork.length > 0)
+    throw argumentError(
+      `\`work\` must be a single function; received ${moreWork.length + 1} functions`,
+      call,
+    );
+  if (more.length > 0)
+    throw argumentError(
+      `\`work\` must be a function and \`options\` a single object; received ${[options, ...more].map(describeValue).join(" and ")}`,
+      call,
+    );
   // Catch the mistake `lock(name, work())`. A promise has no own fields, so it would otherwise be
   // accepted as the options.
   const isPromise = typeof (options as Partial<Promise<T>> | null)?.then === "function";
@@ -258,11 +274,11 @@ function checkLockName(lock: LockName, call: string): void {
 export function checkLockNameLength({ kind, name }: LockName, call: string): void {
   const bytesMax = storeLimits.keyBytesMax - waiterKey(queuePrefix({ kind, name: "" }), 0).length;
   if (isLongerThan(name, bytesMax))
-    throw argumentError(`\`name\` is longer than ${bytesMax} bytes`, call, "key-too-long");
+    throw tooLongError({ call, name: "name" }, `at most ${bytesMax} bytes long`, name);
 }
 
 /** @internal */
 export function checkNameType(name: string, call: string): void {
   const isValid = typeof name === "string" && name.isWellFormed();
-  checkArgument(isValid, "`name` must be a string without lone surrogates", call);
+  checkValue(name, isValid, "`name` must be a string without lone surrogates", call);
 }

@@ -2,20 +2,14 @@
  * Manages named keys, which are credentials with rights to specific prefixes. See
  * docs/guides/access.md.
  */
+import { describeValue } from "../base/describe-value.ts";
 import { explainDenial } from "../client/denial.ts";
 import * as keys from "../connection/named-keys.ts";
 import { isKeyName, keyNameRule } from "../protocol/named-keys.ts";
 import { accessLimits, areKeyGrants } from "../store/operations/access-commands.ts";
 import { keysDenial } from "../store/operations/denial.ts";
 import { findExcess, type Grant, prefixGrants, rightsOf } from "../store/operations/rights.ts";
-import {
-  argumentError,
-  checkArgument,
-  checkOptions,
-  checkTtl,
-  describeValue,
-  fieldError,
-} from "./arguments.ts";
+import { argumentError, checkArgument, checkOptions, checkTtl, fieldError } from "./arguments.ts";
 import { type CallOptions, type Calls, callOptions } from "./calls.ts";
 import { decodeKey, encodeBound } from "./entry.ts";
 import { invalidOperationError } from "./errors.ts";

@@ -1,6 +1,6 @@
 /** Validates and encodes the key ranges that users pass to the library. */
 import type { KeyRange } from "../store/operations/command.ts";
-import { type Argument, argumentError, checkArgument, checkFields } from "./arguments.ts";
+import { type Argument, argumentError, checkFields, checkValue } from "./arguments.ts";
 import { encodeBound } from "./entry.ts";
 
 /**
@@ -36,9 +36,10 @@ export function encodeRange(range: Range, call: string, path = ""): KeyRange {
  */
 export function encodeExplicitRange(range: Range, call: string, path = ""): KeyRange {
   const hasBound = range?.prefix !== undefined || range?.to !== undefined || Boolean(range?.from);
-  checkArgument(
+  checkValue(
+    range,
     hasBound && Object.values(range).every((bound) => typeof bound === "string"),
-    `\`${path || "keys"}\` must be a key, or a range that has strings as \`prefix\`, \`from\` or \`to\`, and nothing else`,
+    `\`${path || "keys"}\` must be a key or a range with only the string fields \`prefix\`, \`from\` and \`to\``,
     call,
   );
   return encodeRange(range, call, path);

@@ -23,7 +23,7 @@ import {
 } from "../connection/cluster-search.ts";
 import { parseSecrets } from "../platform/secret-text.ts";
 import { keysOf, type RoleKeys, wellKnownKeys } from "../protocol/encryption.ts";
-import { checkArgument, checkFields } from "./arguments.ts";
+import { checkFields, checkValue } from "./arguments.ts";
 import { BoatError } from "./errors.ts";
 
 /** Options of `connect`. */
@@ -86,13 +86,19 @@ function localClusterId(dataFolder: string): number | null {
 function checkOptions(options: ConnectOptions): void {
   checkFields(options, ["nodes", "secretFile", "secret", "timeoutMs"], "connect");
   const isText = (value: unknown): boolean => typeof value === "string";
-  checkArgument(
+  checkValue(
+    options.nodes,
     [options.nodes ?? ""].flat().every(isText),
     "`nodes` must be a string or an array of strings",
     "connect",
   );
   for (const field of ["secretFile", "secret"] as const)
-    checkArgument(isText(options[field] ?? ""), `\`${field}\` must be a string`, "connect");
+    checkValue(
+      options[field],
+      isText(options[field] ?? ""),
+      `\`${field}\` must be a string`,
+      "connect",
+    );
 }
 
 const invalidAddress = (message: string): BoatError =>
@@ -127,7 +133,8 @@ function search(options: ConnectOptions, dataFolder: string): FoundCluster {
 function clusterIdOf({ nodes }: ConnectOptions): number | undefined {
   const text = (nodes ?? null) === null ? variable("RUSTY_BOAT_CLUSTER_ID") : undefined;
   if (text === undefined) return undefined;
-  checkArgument(
+  checkValue(
+    text,
     /^[0-9a-f]{12}$/i.test(text),
     "RUSTY_BOAT_CLUSTER_ID must be 12 hex digits",
     "connect",

@@ -1,6 +1,7 @@
 /** Transactions as the library's users write them. */
 
 import { emptyBytes } from "../base/bytes.ts";
+import { describeValue } from "../base/describe-value.ts";
 import { idLimits } from "../base/ids.ts";
 import {
   type Compare,
@@ -24,7 +25,6 @@ import {
 import {
   type Argument,
   argumentError,
-  checkArgument,
   checkCount,
   checkDelay,
   checkFields,
@@ -34,7 +34,9 @@ import {
   checkOptions,
   checkRevision,
   checkTtl,
+  checkValue,
   fieldError,
+  missingError,
 } from "./arguments.ts";
 import { type CallOptions, callOptions, type Requests } from "./calls.ts";
 import {
@@ -256,13 +258,14 @@ function encodeEach<Part, Encoded extends Compare | TxnOperation>(
   encode: (part: Part, path: string) => Encoded,
   size: TxnSize,
 ): Encoded[] {
-  checkArgument(Array.isArray(parts), `\`${name}\` must be an array`, call);
+  checkValue(parts, Array.isArray(parts), `\`${name}\` must be an array`, call);
   const { compareNodesMax, txnOperationsMax, requestBytesMax } = storeLimits;
   size[name === "if" ? "conditions" : "steps"] += parts.length;
   if (size.conditions > compareNodesMax || size.steps > txnOperationsMax)
     throw invalidError("transaction-too-large");
   return Array.from(parts, (part: Part, at) => {
-    checkArgument(
+    checkValue(
+      part,
       typeof part === "object" && part !== null,
       `\`${name}[${at}]\` must be an object`,
       call,
@@ -307,9 +310,10 @@ function toCompare(condition: TxnCondition, path: string): Compare {
   const test = ["exists", "value", "revision", "maxRevision", "count"].find(
     (name) => name in condition,
   );
-  checkArgument(
+  checkValue(
+    condition,
     test !== undefined,
-    `\`${path}\` must have one of: exists, value, revision, maxRevision, count`,
+    `\`${path}\` must be an object with one of the fields exists, value, revision, maxRevision or count`,
     call,
   );
   checkFields(
@@ -346,7 +350,12 @@ function keysOf(condition: TxnCondition, path: string): string | KeyRange {
   const bounds = rangeFields
     .filter((name) => name in condition)
     .map((name) => [name, condition[name]]);
-  checkArgument(bounds.length > 0, `\`${path}\` must have one of: key, prefix, from, to`, call);
+  checkValue(
+    condition,
+    bounds.length > 0,
+    `\`${path}\` must be an object with one of the fields key, prefix, from or to`,
+    call,
+  );
   return encodeExplicitRange(Object.fromEntries(bounds), call, path);
 }
 
@@ -357,9 +366,9 @@ export function checkRate(
   path = "",
 ): Required<Rate> {
   const field = (name: string): Argument => ({ call, name: path + name });
-  if (limit === undefined) throw fieldError(field("limit"), "given");
+  if (limit === undefined) throw missingError(field("limit"));
   const wholeMs = checkTtl(windowMs, field("windowMs"));
-  if (wholeMs === undefined) throw fieldError(field("windowMs"), "given");
+  if (wholeMs === undefined) throw missingError(field("windowMs"));
   checkCount(limit, field("limit"), idLimits.uint48Max);
   return { limit, windowMs: wholeMs, cost: checkCount(cost, field("cost"), limit) };
 }
@@ -371,7 +380,10 @@ function toTimedStep(step: TxnTimedStep, path: string): TxnOperation {
     allow("admit", "limit", "windowMs", "cost", "mode");
     const { mode } = step;
     if (mode !== undefined && !admitModes.includes(mode))
-      throw fieldError(fieldOf(path, "mode"), `one of: ${admitModes.join(", ")}`);
+      throw fieldError(
+        fieldOf(path, "mode"),
+        `one of ${admitModes.join(", ")}, not ${describeValue(mode)}`,
+      );
     return {
       kind: "admit",
       key: key(step.admit, "admit"),
@@ -476,9 +488,10 @@ function toOperation(step: AnyTxnStep, path: string): TxnOperation {
       includeValues: true,
     };
   }
-  checkArgument(
+  checkValue(
+    step,
     "increment" in step,
-    `\`${path}\` must have one of: put, delete, get, list, increment, schedule, take, admit`,
+    `\`${path}\` must be an object with one of the fields put, delete, get, list, increment, schedule, take or admit`,
     call,
   );
   allow("increment", "by", "ttlMs", "expiresAt");

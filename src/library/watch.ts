@@ -24,7 +24,7 @@ import {
 import type { KeyFilter } from "../store/operations/key-filter.ts";
 import { watcherLimits } from "../store/operations/watch-messages.ts";
 import { addAbortListener } from "./abort.ts";
-import { checkArgument, checkFields, checkFlag, checkLimits } from "./arguments.ts";
+import { checkArgument, checkFields, checkFlag, checkLimits, checkValue } from "./arguments.ts";
 import type { Calls } from "./calls.ts";
 import {
   type Change,
@@ -98,7 +98,12 @@ export class Watches {
     checkFields(options, ["prefix", "key", "after", "previous", "atLeader", "signal"], "watch");
     checkLimits(options, "watch");
     const { after, previous = false, signal } = options;
-    checkArgument(typeof previous === "boolean", "`previous` must be true or false", "watch");
+    checkValue(
+      previous,
+      typeof previous === "boolean",
+      "`previous` must be true or false",
+      "watch",
+    );
     const atLeader = checkFlag(options.atLeader, { call: "watch", name: "atLeader" }) === true;
     const filter = filterOf(options, namespace);
     const start =
@@ -143,7 +148,12 @@ function filterOf({ prefix, key }: WatchOptions, namespace: string): KeyFilter {
   );
   const text = key ?? (prefix === undefined ? "" : prefix);
   const field = key === undefined ? "prefix" : "key";
-  checkArgument(typeof text === "string" && key !== null, `\`${field}\` must be a string`, "watch");
+  checkValue(
+    key === null ? key : text,
+    typeof text === "string" && key !== null,
+    `\`${field}\` must be a string`,
+    "watch",
+  );
   if (key === "") throw invalidOperationError("key-empty");
   if (isLongerThan(text, storeLimits.keyBytesMax - namespace.length))
     throw invalidOperationError("key-too-long");
@@ -153,7 +163,12 @@ function filterOf({ prefix, key }: WatchOptions, namespace: string): KeyFilter {
 function startAfter(after: number | string): WatchStart {
   if (typeof after === "number") return { from: toRevision(toRevision(after) + 1), seen: null };
   const start = typeof after === "string" ? parseCursor(after) : null;
-  checkArgument(start !== null, "`after` must be a revision, or the cursor of a change", "watch");
+  checkValue(
+    after,
+    start !== null,
+    "`after` must be a revision or the cursor of a change",
+    "watch",
+  );
   return start;
 }
 

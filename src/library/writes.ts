@@ -18,6 +18,7 @@ import {
   checkOptions,
   checkRevision,
   checkTtl,
+  checkValue,
 } from "./arguments.ts";
 import { type CallOptions, callOptions, pinnedRequests, type Requests } from "./calls.ts";
 import { checkedKey, encodeValue, type Value } from "./entry.ts";
@@ -140,9 +141,10 @@ export function encodeExpiry(
     `\`${path}${ttlMs === undefined ? "expiresAt" : "ttlMs"}\` and \`${path}lease\` exclude each other`,
     call,
   );
-  checkArgument(
+  checkValue(
+    lease,
     Number.isSafeInteger(lease?.id) && lease.id > 0,
-    `\`${path}lease\` must be a lease, the result of \`await boat.lease({ ttlMs })\``,
+    `\`${path}lease\` must be a lease returned by \`await boat.lease({ ttlMs })\``,
     call,
   );
   return { kind: "lease", lease: lease.id };

@@ -107,7 +107,8 @@ async function optionsOf(build: Build, { run }: { readonly run: Scenario }): Pro
   const outcome = await outcomeOf(async () => run(await cluster.connect(), { "?": 1 } as never));
   cluster.close();
   const { message = "" } = (outcome ?? {}) as { readonly message?: string };
-  const names = /no other fields than: (.*)/.exec(message)?.[1]?.split(", ") ?? [];
+  const names =
+    /(?:no other fields than|only these fields): (.*)/.exec(message)?.[1]?.split(", ") ?? [];
   return names.filter((name) => !skippedOptions.includes(name));
 }
 

@@ -2,13 +2,15 @@
  * Implements `metrics` and `health`, which return text that an application can serve from its own
  * HTTP server, typically for an embedded node.
  */
+
 import { formatAddress } from "../../base/address.ts";
+import { describeValue } from "../../base/describe-value.ts";
 import type { FeedMessage } from "../../client/status/cluster-activity.ts";
 import { reportHealth } from "../../client/status/health-checks.ts";
 import { formatBackupMetrics, formatMetrics } from "../../client/status/metrics.ts";
 import { ClusterObserver } from "../../connection/cluster-observer.ts";
 import { untilAborted } from "../abort.ts";
-import { checkOptions, describeValue, fieldError } from "../arguments.ts";
+import { checkOptions, fieldError } from "../arguments.ts";
 import { abortError, type CallOptions, type Calls, callOptions } from "../calls.ts";
 import { closedError } from "../errors.ts";
 import type { KeyCalls } from "../key-calls.ts";

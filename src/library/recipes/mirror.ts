@@ -5,7 +5,7 @@
 
 import { bytesEqual } from "../../base/bytes.ts";
 import { untilAborted } from "../abort.ts";
-import { checkArgument, checkOptions } from "../arguments.ts";
+import { checkOptions, checkValue } from "../arguments.ts";
 import { abortError, type CallOptions, callOptions } from "../calls.ts";
 import { type Change, dated, type Entry, encodeBound, encodeKey } from "../entry.ts";
 import { BoatError, closedError, TimeoutError } from "../errors.ts";
@@ -62,9 +62,10 @@ export class Mirror<T = unknown> {
     const { prefix = "", schema, ...limits } = options;
     encodeBound(prefix, { call: "mirror", name: "prefix" });
     const isSchema = schema === undefined || typeof schema?.["~standard"]?.validate === "function";
-    checkArgument(
+    checkValue(
+      schema,
       isSchema,
-      "`schema` must be a Standard Schema, such as one of Zod or Valibot",
+      "`schema` must be a Standard Schema (from Zod or Valibot, for example)",
       "mirror",
     );
     const mirror = new Mirror(host, options);
@@ -120,7 +121,8 @@ export class Mirror<T = unknown> {
    */
   get(key: string): TypedEntry<T> | null {
     if (typeof key !== "string" || !key.startsWith(this.#prefix))
-      checkArgument(
+      checkValue(
+        key,
         false,
         `\`key\` must begin with the prefix ${JSON.stringify(this.#prefix)}`,
         "mirror.get",
@@ -142,7 +144,12 @@ export class Mirror<T = unknown> {
    * removes the listener.
    */
   onChange(listener: (update: MirrorUpdate) => void): () => void {
-    checkArgument(typeof listener === "function", "`listener` must be a function", "onChange");
+    checkValue(
+      listener,
+      typeof listener === "function",
+      "`listener` must be a function",
+      "onChange",
+    );
     const own = (update: MirrorUpdate): void => listener(update);
     this.#listeners.add(own);
     return () => void this.#listeners.delete(own);

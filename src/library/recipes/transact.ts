@@ -3,7 +3,7 @@
  * function again. Transactions of one client that would conflict wait for latches (latches.ts); a slow one holds off other
  * processes by a reservation (reservations.ts).
  */
-import { checkArgument, checkOptions } from "../arguments.ts";
+import { checkOptions, checkValue } from "../arguments.ts";
 import { abortError, type CallOptions, callOptions } from "../calls.ts";
 import { BoatError, closedError, quote, racesMax, TimeoutError } from "../errors.ts";
 import type { AnyTxnStep, TxnCondition } from "../transaction.ts";
@@ -70,7 +70,7 @@ export async function transact<T>(
   work: (tx: Tx) => T | Promise<T>,
   options: CallOptions,
 ): Promise<T> {
-  checkArgument(typeof work === "function", "`work` must be a function", "transact");
+  checkValue(work, typeof work === "function", "`work` must be a function", "transact");
   checkOptions(options, callOptions, "transact");
   const host = anyStore.inOneStore({});
   const commit: Commit = async (conditions, steps, limits, tx) => {

@@ -358,7 +358,7 @@ test.each([
     { backup: undefined, restoreIfEmpty: false, backupKeepMs: 1000 },
     "`backupKeepMs` needs `backup`",
   ],
-  [{ restoreIfEmpty: "yes" }, "`restoreIfEmpty` must be a boolean"],
+  [{ restoreIfEmpty: "yes" }, "`restoreIfEmpty` must be true or false"],
   [{ backupKeepMs: 7 }, "`backupKeepMs` must be"],
 ])("%j is refused before a file is created", async (options, message) => {
   await expect(application("refused").start(options)).rejects.toThrow(message);

@@ -149,7 +149,9 @@ function refusalOf(options: object): string {
 const anId = "an integer from 1 to 65535";
 
 test.each([
-  ["id", 1.5, anId],
+  ["id", 1.5, `${anId}, not 1.5`],
+  ["id", () => 1, `${anId}, not a function`],
+  ["listen", `peer:${"ab".repeat(32)}`, '"host:port", not "peer:<hidden>"'],
   ["replaces", 65_536, anId],
   ["advertise", "a", '"host:port"'],
   ["join", "a:1,b", '"host:port", or several of them'],
@@ -159,8 +161,8 @@ test.each([
   ["learner", 1, "true or false"],
   ["insecure", "yes", "true or false"],
   ["repair", {}, "true or false"],
-  ["shared", 0, "true or false"],
-  ["restoreIfEmpty", 0, "a boolean"],
+  ["shared", 0, "true or false, not 0"],
+  ["restoreIfEmpty", 0, "true or false"],
   ["clusterId", "xyz", "12 hex digits"],
   ["secretFile", "a\0", "a path"],
   ["backup", "ftp://a", "a folder or s3://BUCKET/PREFIX"],
@@ -223,7 +225,7 @@ function optionNames(): string[] {
   try {
     return configOf({ unknown: 1 }) && [];
   } catch ({ message }) {
-    return message.split("fields than: ")[1].split(", ");
+    return message.split("these fields: ")[1].split(", ");
   }
 }
 
@@ -352,6 +354,11 @@ test("the thread gets absolute paths, and only values that can be copied", async
     backupKeepMs: 1000,
   };
   const [data, secretFile] = ["d", "k"].map((name) => join(process.cwd(), name));
-  expect(toSettings(options, "open")).toEqual({ data, secretFile, id: null, join: ["a", null] });
+  expect(toSettings(options, "open")).toEqual({
+    data,
+    secretFile,
+    id: { description: "a function" },
+    join: ["a", null],
+  });
   await expect(Promise.try(toSettings, {}, "open")).rejects.toMatchObject({ applied: "no" });
 });

@@ -160,7 +160,7 @@ test("a step accepts a moment, and writes no clock key", async () => {
   expectNear(await dueAt(), expected);
   expect(await boat.count({ prefix: "" })).toBe(1);
   const inSeconds = await errorOf(schedule({ runAt: cluster.timeOfDay / 1000 }));
-  expect(inSeconds.message).toContain("milliseconds like those of Date.now()");
+  expect(inSeconds.message).toContain("a Unix timestamp in milliseconds");
 });
 
 test("a test skips weeks, and locks and watches go on", async () => {

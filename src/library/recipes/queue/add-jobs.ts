@@ -1,11 +1,5 @@
 /** Implements `add` and `addMany`, and validates a queue's default job options. */
-import {
-  argumentError,
-  checkArgument,
-  checkFields,
-  checkOptions,
-  fieldsOf,
-} from "../../arguments.ts";
+import { argumentError, checkFields, checkOptions, checkValue, fieldsOf } from "../../arguments.ts";
 import { type CallOptions, callOptions } from "../../calls.ts";
 import { encodeKey } from "../../entry.ts";
 import { AddManyError, BoatError } from "../../errors.ts";
@@ -117,7 +111,12 @@ export async function addJobs(
 
 /** Validates all jobs and splits them into commits. */
 function planCommits(producer: Producer, jobs: readonly NewJob[]): CheckedJob[][] {
-  checkArgument(Array.isArray(jobs), "`jobs` must be an array of `{ data, …options }`", "addMany");
+  checkValue(
+    jobs,
+    Array.isArray(jobs),
+    "`jobs` must be an array of `{ data, …options }`",
+    "addMany",
+  );
   if (jobs.length > callLimits.jobs) throw tooManyError(`${callLimits.jobs} jobs`);
   const nameBytes = encodeKey(producer.keys.name).length;
   const commits: CheckedJob[][] = [];

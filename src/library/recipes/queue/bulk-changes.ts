@@ -5,7 +5,7 @@
  */
 import { ifSupported } from "../../../connection/features.ts";
 import { removeQueueInSteps } from "../../../connection/queue-removal.ts";
-import { checkArgument, checkOptions } from "../../arguments.ts";
+import { checkOptions, checkValue } from "../../arguments.ts";
 import { type CallOptions, callOptions } from "../../calls.ts";
 import { encodeKey } from "../../entry.ts";
 import { BoatError } from "../../errors.ts";
@@ -156,7 +156,7 @@ export function removeQueue(
 function checkBulkOptions(options: BulkOptions, call: string) {
   checkOptions(options, ["onProgress", ...callOptions], call);
   const { onProgress = () => undefined, ...limits } = options;
-  checkArgument(typeof onProgress === "function", "`onProgress` must be a function", call);
+  checkValue(onProgress, typeof onProgress === "function", "`onProgress` must be a function", call);
   return { onProgress, limits };
 }
 

@@ -2,7 +2,7 @@
  * Defines `PermanentError`, and converts whatever a handler throws into the form stored in the job
  * record.
  */
-import { describeValue } from "../../arguments.ts";
+import { describeValue } from "../../../base/describe-value.ts";
 import { previewJson } from "../../json-value.ts";
 
 /** Marks a PermanentError. Unlike `instanceof`, this works across copies of the library. */
@@ -76,15 +76,19 @@ function stackOf(thrown: unknown): string | undefined {
   return textOf(thrown, "stack")?.slice(0, 2 * stackLengthMax);
 }
 
+/** Stands in for the message of a thrown value whose text is empty or cannot be read. */
+const kindOf = (thrown: unknown): string =>
+  typeof thrown === "object" ? "an object" : describeValue(thrown);
+
 function messageOf(thrown: unknown): string {
   try {
     // Avoid `String` for arrays, because it would convert every item however many there are.
     const isList = Array.isArray(thrown) || ArrayBuffer.isView(thrown);
     const text = textOf(thrown, "message") ?? (isList ? previewJson(thrown) : String(thrown));
     const message = text === "[object Object]" ? previewJson(thrown) : text;
-    return message.slice(0, stackLengthMax) || describeValue(thrown);
+    return message.slice(0, stackLengthMax) || kindOf(thrown);
   } catch {
-    return describeValue(thrown);
+    return kindOf(thrown);
   }
 }
 

@@ -9,7 +9,7 @@ import {
   timedNameKey,
 } from "../../../store/operations/queue-keys.ts";
 import { formatRank, plainRank } from "../../../store/operations/timed-command.ts";
-import { checkArgument, checkCount, checkOptions } from "../../arguments.ts";
+import { checkCount, checkOptions, checkValue } from "../../arguments.ts";
 import { type CallOptions, callOptions, type ReadOptions } from "../../calls.ts";
 import { decodeKey, type Entry, encodeKey, entryOf } from "../../entry.ts";
 import type { KeyCalls } from "../../key-calls.ts";
@@ -103,13 +103,14 @@ export async function listJobs(
   checkOptions(options, ["state", "group", "limit", "after", ...callOptions], call);
   const { state, group: _group, limit = 100, after = "", ...limits } = options;
   const group = checkSelectedGroup(options, call);
-  checkArgument(
+  checkValue(
+    state,
     jobStates.includes(state),
-    `\`state\` must be one of: ${jobStates.join(", ")}`,
+    `\`state\` must be one of ${jobStates.join(", ")}`,
     call,
   );
   const isPosition = typeof after === "string" && after.length <= positionLengthMax;
-  checkArgument(isPosition, "`after` must be `next` of the previous page", call);
+  checkValue(after, isPosition, "`after` must be the `next` value from the previous page", call);
   checkCount(limit, { call, name: "limit" }, limitMax);
   if (state === "waiting" || (group !== undefined && (state === "delayed" || state === "failed"))) {
     const listing = listFromIndex(calls, keys, { state, group, limit, after }, limits);

@@ -2,13 +2,13 @@
  * Job selectors, which pick jobs by state, group and age. A selector field is never silently
  * ignored: it is either applied or rejected.
  */
+import { describeValue } from "../../../base/describe-value.ts";
 import { formatGroup } from "../../../store/operations/queue-keys.ts";
 import {
   argumentError,
   checkArgument,
   checkDelay,
   checkFields,
-  describeValue,
   fieldError,
 } from "../../arguments.ts";
 import { encodeKey } from "../../entry.ts";
@@ -67,7 +67,8 @@ export function checkSelector(selector: JobSelector, call: BulkCall): Selection 
   const unset = selectorFields.find((name) => name in selector && selector[name] === undefined);
   if (unset !== undefined) throw argumentError(`\`${unset}\` of the selector is undefined`, call);
   const { state, olderThanMs, all } = selector;
-  if (all !== undefined && all !== true) throw fieldError({ call, name: "all" }, "true");
+  if (all !== undefined && all !== true)
+    throw fieldError({ call, name: "all" }, `true, not ${describeValue(all)}`);
   const group = checkSelectedGroup(selector, call);
   checkArgument(
     (state ?? group ?? olderThanMs ?? all) !== undefined,
@@ -78,7 +79,7 @@ export function checkSelector(selector: JobSelector, call: BulkCall): Selection 
   if (state !== undefined && !states.includes(state))
     throw fieldError(
       { call, name: "state" },
-      `one of: ${states.join(", ")}; not ${describeValue(state)}`,
+      `one of ${states.join(", ")}, not ${describeValue(state)}`,
     );
   if (olderThanMs !== undefined && !(olderThanMs >= 0))
     throw fieldError({ call, name: "olderThanMs" }, `0 or more, not ${describeValue(olderThanMs)}`);

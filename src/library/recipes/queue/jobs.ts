@@ -4,6 +4,7 @@
  */
 
 import { encodeUtf8 } from "../../../base/bytes.ts";
+import { describeValue } from "../../../base/describe-value.ts";
 import { groupOf, rankOf } from "../../../store/operations/job-record.ts";
 import {
   formatGroup,
@@ -24,8 +25,9 @@ import {
   checkDelay,
   checkMoment,
   checkTtl,
-  describeValue,
+  checkValue,
   fieldError,
+  tooLongError,
 } from "../../arguments.ts";
 import type { CallOptions, ReadOptions } from "../../calls.ts";
 import { type Entry, encodeKey, isLongerThan } from "../../entry.ts";
@@ -197,29 +199,30 @@ export function keysOfQueue(name: string): QueueKeys {
   checkRoom({ call: "queue", name: "name" }, name, otherBytes);
   checkNameType(name, "queue");
   if (name === "") throw argumentError("`name` is empty", "queue", "name-empty");
-  checkArgument(!name.includes(nameEnd), `\`name\` must not contain "${nameEnd}"`, "queue");
+  checkValue(
+    name,
+    !name.includes(nameEnd),
+    `\`name\` must be a string without "${nameEnd}"`,
+    "queue",
+  );
   return queueKeysOf(name);
 }
 
 /**
- * Throws if `text` is too long to fit in a key. `otherBytes` is the length of the rest of the
+ * @internal Throws if `text` is too long to fit in a key. `otherBytes` is the length of the rest of the
  * longest key that contains it.
  */
-function checkRoom(argument: Argument, text: string, otherBytes: number): void {
+export function checkRoom(argument: Argument, text: string, otherBytes: number): void {
   const bytesMax = keyBytesMax - otherBytes;
   if (isLongerThan(text, bytesMax))
-    throw fieldError(argument, `at most ${bytesMax} bytes long`, "key-too-long");
+    throw tooLongError(argument, `at most ${bytesMax} bytes long`, text);
 }
 
 /** @internal */
 export function checkJobId(keys: QueueKeys, id: string, call: string, name = "id"): void {
   checkRoom({ call, name }, id, encodeKey(keys.failed).length);
   const isValid = typeof id === "string" && id !== "" && id.isWellFormed();
-  checkArgument(
-    isValid,
-    `\`${name}\` must be a string that is not empty, without lone surrogates`,
-    call,
-  );
+  checkValue(id, isValid, `\`${name}\` must be a non-empty string without lone surrogates`, call);
 }
 
 /**
@@ -290,12 +293,13 @@ export function checkGroup(
 ): string {
   const bytesMax = groupBytesMax - format("").length;
   if (typeof name !== "string" || name === "")
-    throw fieldError(argument, `a string that is not empty, not ${describeValue(name)}`);
+    throw fieldError(argument, `a non-empty string, not ${describeValue(name)}`);
   if (isLongerThan(name, bytesMax) || isLongerThan(format(name), groupBytesMax)) {
     const rule = `at most ${bytesMax} bytes long, where "%" and "~" count as three`;
-    throw fieldError(argument, rule, "key-too-long");
+    throw tooLongError(argument, rule, name);
   }
-  if (!name.isWellFormed()) throw fieldError(argument, "a string without lone surrogates");
+  if (!name.isWellFormed())
+    throw fieldError(argument, `a string without lone surrogates, not ${describeValue(name)}`);
   return name;
 }
 

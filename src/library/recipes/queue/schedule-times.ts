@@ -1,6 +1,6 @@
 /** The moments of a schedule. */
 import { storeLimits } from "../../../store/operations/command.ts";
-import { argumentError, checkArgument, checkTtl } from "../../arguments.ts";
+import { argumentError, checkArgument, checkTtl, checkValue } from "../../arguments.ts";
 import { quote, shorten } from "../../errors.ts";
 import { warnOnce } from "../warnings.ts";
 import { nextMoment, toStandardCron } from "./cron-expression.ts";
@@ -34,19 +34,22 @@ export function checkTiming(
     checkArgument(timeZone === undefined, "`timeZone` needs `cron`", call);
     return { everyMs: checkTtl(everyMs, { call, name: "everyMs" })! };
   }
-  checkArgument(
+  checkValue(
+    cron,
     typeof cron !== "string" || cron.length <= cronLengthMax,
-    `\`cron\` must have at most ${cronLengthMax} characters`,
+    `\`cron\` must be at most ${cronLengthMax} characters long`,
     call,
   );
   // With a colon, `croner` would take the text for a date.
-  checkArgument(
+  checkValue(
+    cron,
     typeof cron === "string" && !cron.includes(":"),
     '`cron` must be an expression such as "0 7 * * *"',
     call,
   );
   const zone = timeZone === undefined ? "UTC" : timeZone;
-  checkArgument(
+  checkValue(
+    zone,
     isTimeZone(zone),
     `\`timeZone\` must be a name such as "Europe/Berlin", of at most ${timeZoneLengthMax} characters`,
     call,

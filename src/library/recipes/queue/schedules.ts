@@ -12,9 +12,9 @@ import {
   readyPrefix,
   timedNameKey,
 } from "../../../store/operations/queue-keys.ts";
-import { checkArgument, checkOptions, describeValue, fieldError } from "../../arguments.ts";
+import { checkArgument, checkOptions, fieldError } from "../../arguments.ts";
 import { type CallOptions, callOptions } from "../../calls.ts";
-import type { Entry } from "../../entry.ts";
+import { type Entry, encodeKey, encodeKey } from "../../entry.ts";
 import { racesLostError } from "../../errors.ts";
 import type { KeyCalls } from "../../key-calls.ts";
 import type { JobTrace } from "../../tracing.ts";
@@ -31,6 +31,7 @@ import {
   checkJobData,
   checkJobId,
   checkJobRules,
+  checkRoom,
   encodeJob,
   type JobRecord,
   type JobRules,
@@ -168,7 +169,7 @@ export async function setSchedule(
   const call = "repeat";
   const { unixMs } = host;
   checkJobId(keys, name, call, "name");
-  checkJobId(keys, jobIdOf(name, 0), call, "name");
+  checkRoom({ call, name: "name" }, name, encodeKey(keys.failed).length + jobIdOf("", 0).length);
   checkOptions(
     options,
     ["cron", "timeZone", "everyMs", "overlap", ...ruleOptions, ...callOptions],

@@ -1,5 +1,5 @@
 /** The jobs that one run of a transaction adds and cancels. Their steps come last in the commit, in the order of the calls. */
-import { checkArgument, checkFields } from "../../arguments.ts";
+import { checkFields, checkValue } from "../../arguments.ts";
 import { markAbsolute } from "../../namespace.ts";
 import type { AnyTxnResult, AnyTxnStep, Scheduled, TxnCondition } from "../../transaction.ts";
 import { type Host, notify } from "../host.ts";
@@ -63,7 +63,8 @@ export class TxJobs {
     const keys = keysOf(queue, call);
     checkFields(options, [...jobOptions, "onDuplicate"], call, "the options");
     const { onDuplicate } = options;
-    checkArgument(
+    checkValue(
+      onDuplicate,
       onDuplicate === undefined || typeof onDuplicate === "function",
       "`onDuplicate` must be a function",
       call,
@@ -166,7 +167,8 @@ export class TxJobs {
 const knownKeys = new WeakMap<object, QueueKeys>();
 
 function keysOf(queue: QueueOf<never>, call: string): QueueKeys {
-  checkArgument(
+  checkValue(
+    queue,
     typeof queue?.add === "function",
     "`queue` must be the result of `boat.queue(name)`",
     call,

@@ -1,7 +1,7 @@
 /** The whole text of the error for each wrong argument: the call, the place of the argument, and the rule. */
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import type { Boat } from "../../../../src/index.ts";
-import { checkArgument, describeValue } from "../../../../src/library/arguments.ts";
+import { checkArgument } from "../../../../src/library/arguments.ts";
 import { keyNameRule } from "../../../../src/protocol/named-keys.ts";
 import { type TestCluster, testCluster } from "../../../../src/testing.ts";
 import { errorOf, times } from "../recipe-support.ts";
@@ -15,7 +15,7 @@ beforeAll(async () => {
 afterAll(() => cluster.close());
 
 const only = (what: string, fields: string) =>
-  `\`x\` is unknown; ${what} must be an object with no other fields than: ${fields}`;
+  `\`x\` is unknown; ${what} must be an object with only these fields: ${fields}`;
 const x = { x: 1 };
 const step = (one) => boat.txn({ do: [one] });
 const condition = (one) => boat.txn({ if: [one], do: [] });
@@ -56,9 +56,12 @@ const keyPlaces = {
 };
 
 test.each(Object.entries(keyPlaces))("%s is a key", async (place, call) => {
-  await expectError(() => call(""), `${place} must be at least 1 byte long`, "key-empty");
+  await expectError(() => call(""), `${place} must be at least 1 byte long, not ""`, "key-empty");
   await expectError(() => call(5), `${place} must be a string, not 5`);
-  await expectError(() => call("\ud800"), `${place} must be a string without lone surrogates`);
+  await expectError(
+    () => call("\ud800"),
+    `${place} must be a string without lone surrogates, not "\\ud800"`,
+  );
 });
 
 const textPlaces = {
@@ -85,7 +88,10 @@ const textPlaces = {
 };
 
 test.each(Object.entries(textPlaces))("%s is well-formed text", (place, call) =>
-  expectError(() => call("\ud800"), `${place} must be a string without lone surrogates`),
+  expectError(
+    () => call("\ud800"),
+    `${place} must be a string without lone surrogates, not "${place.includes("NAME") ? "rate-limit/" : ""}\\ud800"`,
+  ),
 );
 
 const valuePlaces = {
@@ -101,21 +107,23 @@ test.each(Object.entries(valuePlaces))("%s is a value", async (place, call) => {
   const tooLong = (value, size) =>
     expectError(
       () => call(value),
-      `${place} must be at most 1572864 bytes long; this one has ${size}`,
+      `${place} must be at most 1572864 bytes long; received ${size}`,
       "value-too-long",
     );
   await tooLong("a".repeat(1_572_865), "1572865 characters");
-  await tooLong("ä".repeat(786_433), "1572866");
-  await tooLong(new SharedArrayBuffer(1_572_865), "1572865");
+  await tooLong("ä".repeat(786_433), "1572866 bytes");
+  await tooLong(new SharedArrayBuffer(1_572_865), "1572865 bytes");
   const rule = "text without lone surrogates, which UTF-8 cannot represent";
   await expectError(() => call("\ud800"), `${place} must be ${rule}: pass value.toWellFormed()`);
 });
 
-const revision = ["a revision, an integer from 0 to 2^48 - 1, not -1", "number-out-of-range"];
-const ttl = ["milliseconds from 100ms to 2500000h, not -1", "ttl-out-of-range"];
-const moment = ["a Date or milliseconds like those of Date.now(), from 1974 to 3999, not -1"];
+const revision = ["a revision (an integer from 0 to 2^48 - 1), not -1", "number-out-of-range"];
+const ttl = ["a duration in milliseconds from 100ms to 2500000h, not -1", "ttl-out-of-range"];
+const moment = [
+  "a Date or a Unix timestamp in milliseconds, between the years 1974 and 3999, not -1",
+];
 const flag = ["true or false, not -1"];
-const count = (range = "from 1") => [`an integer ${range}, not -1`];
+const count = (range = "of at least 1") => [`an integer ${range}, not -1`];
 const uint48 = count("from 1 to 281474976710655");
 
 test.each([
@@ -193,9 +201,9 @@ test.each([
 
 const lease = { id: 1 };
 const explicit =
-  "must be a key, or a range that has strings as `prefix`, `from` or `to`, and nothing else";
+  "must be a key or a range with only the string fields `prefix`, `from` and `to`, not";
 const keepLease = "put: `keepLease` excludes `ifAbsent`, `ttlMs`, `expiresAt` and `lease`";
-const noLease = "must be a lease, the result of `await boat.lease({ ttlMs })`";
+const noLease = "must be a lease returned by `await boat.lease({ ttlMs })`, not";
 const quota = (quotaBytes) => () => boat.createKey("a", { write: "", quotaBytes });
 const quotaRule = "createKey: `quotaBytes` must be a whole number from 1 to 2^44, not";
 const put = (options) => () => boat.put("k", "", options);
@@ -211,25 +219,34 @@ test.each(
       "txn: `do[0].expiresAt` and `do[0].lease` exclude each other",
       () => step({ put: "k", value: "", expiresAt: 2e12, lease }),
     ],
-    [`put: \`lease\` ${noLease}`, put({ lease: { id: 0 } })],
-    [`put: \`lease\` ${noLease}`, put({ lease: null })],
-    [`delete: \`keys\` ${explicit}`, () => boat.delete({ from: "" })],
-    [`delete: \`keys\` ${explicit}`, () => boat.delete({ prefix: "a", to: undefined })],
-    [`delete: \`keys\` ${explicit}`, () => boat.delete(undefined)],
-    [`txn: \`do[0].delete\` ${explicit}`, () => step({ delete: {} })],
+    [`put: \`lease\` ${noLease} an object with the field "id"`, put({ lease: { id: 0 } })],
+    [`put: \`lease\` ${noLease} null`, put({ lease: null })],
+    [
+      `delete: \`keys\` ${explicit} an object with the field "from"`,
+      () => boat.delete({ from: "" }),
+    ],
+    [
+      `delete: \`keys\` ${explicit} an object with the fields "prefix", "to"`,
+      () => boat.delete({ prefix: "a", to: undefined }),
+    ],
+    [`delete: \`keys\` ${explicit} undefined`, () => boat.delete(undefined)],
+    [`txn: \`do[0].delete\` ${explicit} an object`, () => step({ delete: {} })],
     [
       "delete: `ifRevision` needs one key, not a range",
       () => boat.delete({ prefix: "" }, { ifRevision: 1 }),
     ],
     ["list: `to`, the end of a range, is empty", () => boat.list({ to: "" }), "key-empty"],
-    ["txn: `do` must be an array", () => boat.txn({})],
-    ["txn: `do[0]` must be an object", () => step("put")],
-    ["txn: `if[0]` must be an object", () => condition(null)],
+    ["txn: `do` must be an array, not undefined", () => boat.txn({})],
+    ['txn: `do[0]` must be an object, not "put"', () => step("put")],
+    ["txn: `if[0]` must be an object, not null", () => condition(null)],
     [
-      "txn: `if[0]` must have one of: exists, value, revision, maxRevision, count",
+      'txn: `if[0]` must be an object with one of the fields exists, value, revision, maxRevision or count, not an object with the field "key"',
       () => condition({ key: "k" }),
     ],
-    ["txn: `if[0]` must have one of: key, prefix, from, to", () => condition({ exists: true })],
+    [
+      'txn: `if[0]` must be an object with one of the fields key, prefix, from or to, not an object with the field "exists"',
+      () => condition({ exists: true }),
+    ],
     [
       "txn: `if[0].exists` must be true or false, not null",
       () => condition({ to: "k", exists: undefined }),
@@ -239,25 +256,25 @@ test.each(
       () => condition({ to: "k", count: undefined }),
     ],
     [
-      "txn: `do[0]` must have one of: put, delete, get, list, increment, schedule, take, admit",
+      "txn: `do[0]` must be an object with one of the fields put, delete, get, list, increment, schedule, take or admit, not an object",
       () => step({}),
     ],
-    ["txn: `do[0].limit` must be given", () => step({ admit: "k" })],
-    ["txn: `do[0].windowMs` must be given", () => step({ admit: "k", limit: 1 })],
+    ["txn: `do[0].limit` is required", () => step({ admit: "k" })],
+    ["txn: `do[0].windowMs` is required", () => step({ admit: "k", limit: 1 })],
     [
-      "txn: `do[0].mode` must be one of: count, look, refund",
+      'txn: `do[0].mode` must be one of count, look, refund, not "x"',
       () => step({ admit: "k", mode: "x" }),
     ],
     [
-      'txn: `do[0].delayMs` must be milliseconds, at most 100 years, not "1"',
+      'txn: `do[0].delayMs` must be a duration in milliseconds of at most 100 years, not "1"',
       () => step({ ...schedule, delayMs: "1" }),
     ],
     ["rateLimit: `name` is empty", () => boat.rateLimit("", rate), "name-empty"],
-    ["get: `timeoutMs` must be a number", () => boat.get("k", { timeoutMs: Number.NaN })],
-    ["get: `signal` must be an AbortSignal", () => boat.get("k", { signal: {} })],
-    ["lock: `waitMs` must be a number", () => boat.lock("l", { waitMs: "1" })],
+    ["get: `timeoutMs` must be a number, not NaN", () => boat.get("k", { timeoutMs: Number.NaN })],
+    ["get: `signal` must be an AbortSignal, not an object", () => boat.get("k", { signal: {} })],
+    ['lock: `waitMs` must be a number, not "1"', () => boat.lock("l", { waitMs: "1" })],
     [
-      "mirror: `schema` must be a Standard Schema, such as one of Zod or Valibot",
+      'mirror: `schema` must be a Standard Schema (from Zod or Valibot, for example), not an object with the field "~standard"',
       () => boat.mirror({ schema: { "~standard": {} } }),
     ],
     [
@@ -277,32 +294,38 @@ test.each(
       () => boat.childKey({ read: "", ttlMs: 1000 }),
       "not-permitted",
     ],
-    ["lease: `ttlMs` must be given", () => boat.lease({}), "ttl-out-of-range"],
+    ["lease: `ttlMs` is required", () => boat.lease({}), "ttl-out-of-range"],
     ["lock: `name` is empty", () => boat.namespace("n/").lock(""), "name-empty"],
-    ["lock: `work` must be one function", () => boat.lock("l", put, put)],
-    ["lock: `work` must be a function, and `options` one object", () => boat.lock("l", {}, {})],
+    [
+      "lock: `work` must be a single function; received 2 functions",
+      () => boat.lock("l", put, put),
+    ],
+    [
+      "lock: `work` must be a function and `options` a single object; received an object and an object",
+      () => boat.lock("l", {}, {}),
+    ],
     [
       "lock: `work` must be a function, not the promise that it returns",
       () => boat.lock("l", Promise.resolve()),
     ],
-    ["elect: `candidate` must be a string", () => boat.elect("e", put)],
-    ["transact: `work` must be a function", () => boat.transact()],
+    ["elect: `candidate` must be a string, not a function", () => boat.elect("e", put)],
+    ["transact: `work` must be a function, not undefined", () => boat.transact()],
     [
-      "delete: `key` must be at least 1 byte long",
+      'delete: `key` must be at least 1 byte long, not ""',
       () => boat.delete("", { ifRevision: 1 }),
       "key-empty",
     ],
     [
-      "namespace: `prefix` must be at most 1572864 bytes long",
+      `namespace: \`prefix\` must be at most 1572864 bytes long; received "${"n".repeat(40)}…" (1572865 characters)`,
       () => boat.namespace("n").namespace("n".repeat(1_572_864)),
       "key-too-long",
     ],
     ...["lock", "leader", "observe", "rateLimit"].map((call) => [
-      `${call}: \`name\` must be a string without lone surrogates`,
+      `${call}: \`name\` must be a string without lone surrogates, not 5`,
       () => boat.namespace("n/")[call](5),
     ]),
     ...["elect", "leader", "observe"].map((call) => [
-      `${call}: \`name\` is longer than 1572845 bytes`,
+      `${call}: \`name\` must be at most 1572845 bytes long; received "${"n".repeat(40)}…" (1572846 characters)`,
       () => boat[call]("n".repeat(1_572_846)),
       "key-too-long",
     ]),
@@ -334,14 +357,6 @@ test.each(["get", "list", "put", "delete", "increment", "add", "cancel"])(
     await expectError(() => tx[call]("k"), `tx.${call}: ${rule}`);
   },
 );
-
-test("an error describes a value without repeating a long one", () => {
-  const values = ["a".repeat(20), "a".repeat(21), {}, null, () => 1, 1n, Symbol.iterator, true];
-  expect(values.map(describeValue)).toEqual([
-    ...[`"${"a".repeat(20)}"`, "a string", "an object", "null"],
-    ...["a function", "a bigint", "a symbol", "true"],
-  ]);
-});
 
 test("options may be an object of a class, or one without a prototype", async () => {
   for (const options of [new (class {})(), Object.create(null)])

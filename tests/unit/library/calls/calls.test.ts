@@ -135,7 +135,7 @@ test("a new client asks each node for the members", async () => {
   // The default timeout of 5 s applies.
   for (const [{ deadline }] of client.submitToNode.mock.calls) expect(deadline).toBe(6000);
   expect(await refusalOf(Boat.open(target, Number.NaN))).toEndWith(
-    "connect: `timeoutMs` must be a number",
+    "connect: `timeoutMs` must be a number, not NaN",
   );
 });
 

@@ -73,7 +73,7 @@ test.each([
   [
     { x: 1 },
     {},
-    `${invalid} \`x\` is unknown; the argument must be an object with no other fields than: nodes, secretFile, secret, timeoutMs`,
+    `${invalid} \`x\` is unknown; the argument must be an object with only these fields: nodes, secretFile, secret, timeoutMs`,
   ],
   [{ nodes: [nodes, 1] }, {}, `${invalid} \`nodes\` must be a string or an array of strings`],
   [{ secret: 1 }, {}, `${invalid} \`secret\` must be a string`],

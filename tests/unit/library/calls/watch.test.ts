@@ -35,13 +35,13 @@ test("the errors with which a watch ends", async () => {
 
 test("the arguments of a watch", async () => {
   for (const [options, rule] of [
-    [{ key: null }, "`key` must be a string"],
-    [{ prefix: null }, "`prefix` must be a string"],
+    [{ key: null }, "`key` must be a string, not null"],
+    [{ prefix: null }, "`prefix` must be a string, not null"],
     [{ key: "a", prefix: "" }, "`prefix` and `key` exclude each other"],
-    [{ previous: 1 }, "`previous` must be true or false"],
+    [{ previous: 1 }, "`previous` must be true or false, not 1"],
     [{ atLeader: 1 }, "`atLeader` must be true or false, not 1"],
-    [{ signal: 1 }, "`signal` must be an AbortSignal"],
-    [{ after: null }, "`after` must be a revision, or the cursor of a change"],
+    [{ signal: 1 }, "`signal` must be an AbortSignal, not 1"],
+    [{ after: null }, "`after` must be a revision or the cursor of a change, not null"],
   ])
     expect((await errorOf(() => scripted([]).watch(options))).message).toBe(`watch: ${rule}`);
   expect((await errorOf(() => scripted([]).watch({ key: "" }))).code).toBe("key-empty");

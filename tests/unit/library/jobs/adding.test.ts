@@ -195,10 +195,10 @@ test("a schedule has the defaults, but with `overlap` not the group", async () =
 test.each([
   [
     { id: "a" },
-    "queue: `id` is unknown; `defaults` must be an object with no other fields than: delayMs,",
+    "queue: `id` is unknown; `defaults` must be an object with only these fields: delayMs,",
   ],
-  [{ attempts: 0 }, "queue: `attempts` must be an integer from 1"],
-  [{ delayMs: "1s" }, "queue: `delayMs` must be milliseconds"],
+  [{ attempts: 0 }, "queue: `attempts` must be an integer of at least 1"],
+  [{ delayMs: "1s" }, "queue: `delayMs` must be a duration in milliseconds"],
 ])("the defaults %j are refused at once", (defaults, text) => {
   expect(() => t.boat.queue("q", { defaults })).toThrow(text);
 });
@@ -269,7 +269,7 @@ test("a delay and a backoff are no waiting time, and only a commit is a completi
   await t.cluster.advance(4000);
   expect(reports).toEqual([["retried", 2, near(0)]]);
   expect(await errorOf(queue.work(handler, { onCompleted: 1 }))).toMatchObject({
-    message: "work: `onCompleted` must be a function",
+    message: "work: `onCompleted` must be a function, not 1",
   });
 });
 

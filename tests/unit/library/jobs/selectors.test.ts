@@ -199,7 +199,7 @@ describe("bulk changes", () => {
     [{ all: true, colour: "a" }, "`colour` is unknown"],
     [{ all: true, group: undefined }, "`group` of the selector is undefined"],
     [{ all: false }, "`all` must be true"],
-    [{ group: "" }, "`group` must be a string that is not empty"],
+    [{ group: "" }, "`group` must be a non-empty string"],
     [{ state: "paused" }, "`state` must be one of"],
     [{ olderThanMs: -1 }, "`olderThanMs` must be 0 or more"],
     [{ olderThanMs: "1h" }, "`olderThanMs` must be"],

@@ -59,7 +59,7 @@ test("a wrong result of `backoffMs` is reported, and the default applies", async
   expect(warnings.map(({ code, text }) => [code, text])).toEqual([
     [
       "worker-error",
-      'a worker of the queue "q" continues after an error: work: `backoffMs()` must be milliseconds, at most 100 years, not "1"',
+      'a worker of the queue "q" continues after an error: work: `backoffMs()` must be a duration in milliseconds of at most 100 years, not "1"',
     ],
   ]);
   await t.cluster.advance(200);

@@ -21,14 +21,16 @@ async function expectError(call, message: string, code = "invalid-argument") {
 }
 
 const only = (what: string, fields: string) =>
-  `\`x\` is unknown; ${what} must be an object with no other fields than: ${fields}`;
+  `\`x\` is unknown; ${what} must be an object with only these fields: ${fields}`;
+const long = (character: string, length: number) =>
+  `"${character.repeat(40)}…" (${length} characters)`;
 const x = { x: 1 };
 const limits = "signal, timeoutMs";
 const rules = "priority, group, attempts, keepIdMs, keepFailedMs";
 const ofJob = `id, delayMs, runAt, ${rules}`;
 const ofWorker =
   "concurrency, attempts, backoffMs, maxCrashes, runTimeoutMs, limit, keepFailedMs, ttlMs, prefetch, onError, onCompleted";
-const ttlRule = "must be milliseconds from 100ms to 2500000h, not 99";
+const ttlRule = "must be a duration in milliseconds from 100ms to 2500000h, not 99";
 const work = (options) => q.work(() => undefined, options);
 const inTx = (use) => boat.transact(use);
 const repeat = (options, name = "s") => q.repeat(name, 1, { everyMs: 1000, ...options });
@@ -60,7 +62,10 @@ test.each([
   ["queues", "", (options) => boat.queues(options)],
 ])("%s names its options", async (call, own, send) => {
   await expectError(() => send(x), `${call}: ${only("the options", own + limits)}`);
-  await expectError(() => send({ timeoutMs: "1" }), `${call}: \`timeoutMs\` must be a number`);
+  await expectError(
+    () => send({ timeoutMs: "1" }),
+    `${call}: \`timeoutMs\` must be a number, not "1"`,
+  );
 });
 
 test.each(
@@ -106,10 +111,11 @@ test.each(
     "removeSchedule: `name`": (name) => q.removeSchedule(name),
   }),
 )("%s is an id", async (place, send) => {
-  const rule = "must be a string that is not empty, without lone surrogates";
-  for (const id of ["", 5, null, "\ud800"]) await expectError(() => send(id), `${place} ${rule}`);
-  const tooLong = `${place} must be at most 1008 bytes long`;
-  await expectError(() => send("a".repeat(1009)), tooLong, "key-too-long");
+  const rule = "must be a non-empty string without lone surrogates";
+  for (const id of ["", 5, null, "\ud800"])
+    await expectError(() => send(id), `${place} ${rule}, not ${JSON.stringify(id)}`);
+  const tooLong = `${place} must be at most 1008 bytes long; received ${long("z", 1009)}`;
+  await expectError(() => send("z".repeat(1009)), tooLong, "key-too-long");
 });
 
 const makers = {
@@ -122,16 +128,19 @@ const makers = {
 test.each(Object.entries(makers))("%s checks the rules of a job", async (call, send) => {
   const groupRule = '`group` must be at most 256 bytes long, where "%" and "~" count as three';
   for (const [options, rule, code] of [
-    [{ attempts: 0 }, "`attempts` must be an integer from 1, not 0"],
-    [{ keepIdMs: "1" }, '`keepIdMs` must be milliseconds, at most 100 years, not "1"'],
+    [{ attempts: 0 }, "`attempts` must be an integer of at least 1, not 0"],
+    [
+      { keepIdMs: "1" },
+      '`keepIdMs` must be a duration in milliseconds of at most 100 years, not "1"',
+    ],
     [{ keepFailedMs: 99 }, `\`keepFailedMs\` ${ttlRule}`, "ttl-out-of-range"],
-    [{ group: "" }, '`group` must be a string that is not empty, not ""'],
-    [{ group: 5 }, "`group` must be a string that is not empty, not 5"],
-    [{ group: "\ud800" }, "`group` must be a string without lone surrogates"],
-    [{ group: "é".repeat(129) }, groupRule, "key-too-long"],
-    [{ group: "~".repeat(86) }, groupRule, "key-too-long"],
-    [{ group: "g".repeat(257) }, groupRule, "key-too-long"],
-    [{ group: `${"g".repeat(254)}%` }, groupRule, "key-too-long"],
+    [{ group: "" }, '`group` must be a non-empty string, not ""'],
+    [{ group: 5 }, "`group` must be a non-empty string, not 5"],
+    [{ group: "\ud800" }, '`group` must be a string without lone surrogates, not "\\ud800"'],
+    [{ group: "é".repeat(129) }, `${groupRule}; received ${long("é", 129)}`, "key-too-long"],
+    [{ group: "~".repeat(86) }, `${groupRule}; received ${long("~", 86)}`, "key-too-long"],
+    [{ group: "g".repeat(257) }, `${groupRule}; received ${long("g", 257)}`, "key-too-long"],
+    [{ group: `${"g".repeat(254)}%` }, `${groupRule}; received ${long("g", 255)}`, "key-too-long"],
     [{ priority: 0.5 }, "`priority` must be an integer from -2147483647 to 2147483647, not 0.5"],
     [
       { priority: -(2 ** 31) },
@@ -141,35 +150,35 @@ test.each(Object.entries(makers))("%s checks the rules of a job", async (call, s
     await expectError(() => send(options), `${call}: ${rule}`, code);
 });
 
-const delayRule = '`delayMs` must be milliseconds, at most 100 years, not "1"';
+const delayRule = '`delayMs` must be a duration in milliseconds of at most 100 years, not "1"';
 const queueRule = "`queue` must be the result of `boat.queue(name)`";
 const zoneRule =
   'repeat: `timeZone` must be a name such as "Europe/Berlin", of at most 100 characters';
 const cronRule = 'repeat: `cron` must be an expression such as "0 7 * * *"';
-const positionRule = "list: `after` must be `next` of the previous page";
+const positionRule = "list: `after` must be the `next` value from the previous page";
 const dataRule = "`data` must be at most 1000000 bytes of JSON, with the id";
 
 const wrong = [
   [
-    "queue: `name` must be at most 976 bytes long",
+    `queue: \`name\` must be at most 976 bytes long; received ${long("q", 977)}`,
     () => boat.queue("q".repeat(977)),
     "key-too-long",
   ],
-  ["queue: `name` must be a string without lone surrogates", () => boat.queue(5)],
+  ["queue: `name` must be a string without lone surrogates, not 5", () => boat.queue(5)],
   [`add: ${dataRule}`, () => q.add("a".repeat(1_000_001)), "value-too-long"],
   [
-    "add: `runAt` must be a Date or milliseconds like those of Date.now(), from 1974 to 3999, not NaN",
+    "add: `runAt` must be a Date or a Unix timestamp in milliseconds, between the years 1974 and 3999, not NaN",
     () => q.add(1, { runAt: new Date(Number.NaN) }),
   ],
   ["queue: `name` is empty", () => boat.queue(""), "name-empty"],
-  ['queue: `name` must not contain "/:"', () => boat.queue("a/:b")],
+  ['queue: `name` must be a string without "/:", not "a/:b"', () => boat.queue("a/:b")],
   [`queue: ${only("`defaults`", `delayMs, ${rules}`)}`, () => makers.queue(x)],
   [`queue: ${delayRule}`, () => makers.queue({ delayMs: "1" })],
   [`add: ${delayRule}`, () => q.add(1, { delayMs: "1" })],
   [`reschedule: ${delayRule}`, () => q.reschedule("a", { delayMs: "1" })],
   ["add: give `delayMs` or `runAt`, not both", () => q.add(1, { delayMs: 0, runAt: 2e12 })],
   [
-    "add: `runAt` must be a Date or milliseconds like those of Date.now(), from 1974 to 3999, not 5",
+    "add: `runAt` must be a Date or a Unix timestamp in milliseconds, between the years 1974 and 3999, not 5",
     () => q.add(1, { runAt: 5 }),
   ],
   [`add: ${dataRule}`, () => q.add("é".repeat(500_001)), "value-too-long"],
@@ -179,7 +188,7 @@ const wrong = [
     "value-too-long",
   ],
   ["reschedule: give `delayMs` or `runAt`", () => q.reschedule("a", {})],
-  ["addMany: `jobs` must be an array of `{ data, …options }`", () => q.addMany({})],
+  ["addMany: `jobs` must be an array of `{ data, …options }`, not an object", () => q.addMany({})],
   [`addMany: jobs[0]: ${only("a job", `data, ${ofJob}`)}`, () => q.addMany([x])],
   [
     "addMany: one call can add at most 100000 jobs; use several",
@@ -187,25 +196,31 @@ const wrong = [
     "request-too-large",
   ],
   [
-    `addMany: jobs[0]: a job must be an object with no other fields than: data, ${ofJob}`,
+    `addMany: jobs[0]: a job must be an object with only these fields: data, ${ofJob}; received undefined`,
     () => q.addMany(new Array(100_000)),
   ],
   [`tx.add: ${only("the options", `${ofJob}, onDuplicate`)}`, () => inTx((tx) => tx.add(q, 1, x))],
   [
-    "tx.add: `onDuplicate` must be a function",
+    "tx.add: `onDuplicate` must be a function, not 1",
     () => inTx((tx) => tx.add(q, 1, { onDuplicate: 1 })),
   ],
-  [`tx.add: ${queueRule}`, () => inTx((tx) => tx.add(null, 1))],
-  [`tx.cancel: ${queueRule}`, () => inTx((tx) => tx.cancel("q", "a"))],
-  ["list: `state` must be one of: waiting, delayed, running, failed, completed", () => q.list({})],
-  [positionRule, () => q.list({ state: "failed", after: [] })],
-  [positionRule, () => q.list({ state: "failed", after: "a".repeat(10_001) })],
+  [`tx.add: ${queueRule}, not null`, () => inTx((tx) => tx.add(null, 1))],
+  [`tx.cancel: ${queueRule}, not "q"`, () => inTx((tx) => tx.cancel("q", "a"))],
+  [
+    "list: `state` must be one of waiting, delayed, running, failed, completed, not undefined",
+    () => q.list({}),
+  ],
+  [`${positionRule}, not an empty array`, () => q.list({ state: "failed", after: [] })],
+  [
+    `${positionRule}, not ${long("z", 10_001)}`,
+    () => q.list({ state: "failed", after: "z".repeat(10_001) }),
+  ],
   [
     "list: `limit` must be an integer from 1 to 1000, not 1001",
     () => q.list({ state: "failed", limit: 1001, after: "a".repeat(10_000) }),
   ],
-  ["failed: `limit` must be an integer from 1, not 0", () => q.failed({ limit: 0 })],
-  ["retry: `onProgress` must be a function", () => q.retry("a", { onProgress: 1 })],
+  ["failed: `limit` must be an integer of at least 1, not 0", () => q.failed({ limit: 0 })],
+  ["retry: `onProgress` must be a function, not 1", () => q.retry("a", { onProgress: 1 })],
   [
     `setLimits: ${only("the limits", "running, runningPerGroup, waitingPerGroup, rate")}`,
     () => q.setLimits(x),
@@ -219,15 +234,15 @@ const wrong = [
   ["repeat: give either `cron` or `everyMs`", () => repeat({ cron: "* * * * *" })],
   ["repeat: give either `cron` or `everyMs`", () => cron(undefined)],
   [
-    "setLimits: the limits must be an object with no other fields than: running, runningPerGroup, waitingPerGroup, rate",
+    "setLimits: the limits must be an object with only these fields: running, runningPerGroup, waitingPerGroup, rate; received undefined",
     () => q.setLimits(),
   ],
   [
-    "setLimits: `rate` must be an object with no other fields than: jobs, windowMs",
+    "setLimits: `rate` must be an object with only these fields: jobs, windowMs; received null",
     () => q.setLimits({ rate: null }),
   ],
   [
-    "setLimits: `rate.windowMs` must be milliseconds from 100ms to 2500000h, not 0",
+    "setLimits: `rate.windowMs` must be a duration in milliseconds from 100ms to 2500000h, not 0",
     () => q.setLimits({ rate: { jobs: 1 } }),
     "ttl-out-of-range",
   ],
@@ -237,11 +252,14 @@ const wrong = [
   ],
   ["repeat: `timeZone` needs `cron`", () => repeat({ timeZone: "UTC" })],
   [`repeat: \`everyMs\` ${ttlRule}`, () => repeat({ everyMs: 99 }), "ttl-out-of-range"],
-  ["repeat: `cron` must have at most 1572864 characters", () => cron(":".repeat(1_572_865))],
-  [cronRule, () => cron(":".repeat(1_572_864))],
-  [cronRule, () => cron(5)],
-  [zoneRule, () => cron("* * * * *", "Mars/Olympus")],
-  [zoneRule, () => cron("* * * * *", ["UTC"])],
+  [
+    `repeat: \`cron\` must be at most 1572864 characters long, not ${long(":", 1_572_865)}`,
+    () => cron(":".repeat(1_572_865)),
+  ],
+  [`${cronRule}, not ${long(":", 1_572_864)}`, () => cron(":".repeat(1_572_864))],
+  [`${cronRule}, not 5`, () => cron(5)],
+  [`${zoneRule}, not "Mars/Olympus"`, () => cron("* * * * *", "Mars/Olympus")],
+  [`${zoneRule}, not an array`, () => cron("* * * * *", ["UTC"])],
   ['repeat: `cron` "0 0 30 2 *" matches no day in the future', () => cron("0 0 30 2 *")],
   ["repeat: `cron` is invalid: Invalid value for minute: 60", () => cron("60 * * * *")],
   [
@@ -253,29 +271,29 @@ const wrong = [
     () => repeat({ overlap: "wait", group: "g" }),
   ],
   [
-    "repeat: `name` must be at most 1008 bytes long",
+    `repeat: \`name\` must be at most 983 bytes long; received ${long("s", 984)}`,
     () => repeat({}, "s".repeat(984)),
     "key-too-long",
   ],
   ["work: `concurrency` must be an integer from 1 to 10000, not 0", () => work({ concurrency: 0 })],
-  ["work: `attempts` must be an integer from 1, not 0", () => work({ attempts: 0 })],
+  ["work: `attempts` must be an integer of at least 1, not 0", () => work({ attempts: 0 })],
   [
-    'work: `backoffMs` must be milliseconds, at most 100 years, not "1"',
+    'work: `backoffMs` must be a duration in milliseconds of at most 100 years, not "1"',
     () => work({ backoffMs: "1" }),
   ],
-  ["work: `runTimeoutMs` must be an integer from 1, not 0", () => work({ runTimeoutMs: 0 })],
+  ["work: `runTimeoutMs` must be an integer of at least 1, not 0", () => work({ runTimeoutMs: 0 })],
   [`work: ${only("`limit`", "jobs, windowMs")}`, () => work({ limit: x })],
   ["work: `limit.jobs` must be an integer from 1 to 4294967296, not 0", () => work({ limit: {} })],
   [
-    "work: `limit.windowMs` must be milliseconds from 100ms to 2500000h, not 0",
+    "work: `limit.windowMs` must be a duration in milliseconds from 100ms to 2500000h, not 0",
     () => work({ limit: { jobs: 1 } }),
     "ttl-out-of-range",
   ],
   ["work: `prefetch` must be an integer from 1 to 10000, not -1", () => work({ prefetch: -1 })],
   [`work: \`keepFailedMs\` ${ttlRule}`, () => work({ keepFailedMs: 99 }), "ttl-out-of-range"],
   [`work: \`ttlMs\` ${ttlRule}`, () => work({ ttlMs: 99 }), "ttl-out-of-range"],
-  ["work: `onError` must be a function", () => work({ onError: 1 })],
-  ["work: `onCompleted` must be a function", () => work({ onCompleted: 1 })],
+  ["work: `onError` must be a function, not 1", () => work({ onError: 1 })],
+  ["work: `onCompleted` must be a function, not 1", () => work({ onCompleted: 1 })],
 ];
 
 test("each other wrong argument has its own text, and nothing is written", async () => {

@@ -1,11 +1,11 @@
 /** The options of `work`. */
 import {
-  checkArgument,
   checkCount,
   checkDelay,
   checkFields,
   checkOptions,
   checkTtl,
+  checkValue,
 } from "../../../arguments.ts";
 import { type CallOptions, callOptions } from "../../../calls.ts";
 import type { Job } from "../job-types.ts";
@@ -116,7 +116,7 @@ export function checkWorkOptions(options: WorkOptions): {
   if (prefetch !== 0) checkCount(prefetch, { call, name: "prefetch" }, 10_000);
   for (const [name, listener] of Object.entries({ onError, onCompleted })) {
     const isValid = listener === undefined || typeof listener === "function";
-    checkArgument(isValid, `\`${name}\` must be a function`, call);
+    checkValue(listener, isValid, `\`${name}\` must be a function`, call);
   }
   // With a rate limit, a prefetched job would be counted before it starts.
   const ahead = limit === undefined ? prefetch : 0;
