@@ -4,6 +4,7 @@
  * That changes `repeat/NAME`, perhaps faster than a distant client can read and write it. So `repeat` reserves it (reservations.ts).
  */
 
+import { describeValue } from "../../../base/describe-value.ts";
 import { groupOf } from "../../../store/operations/job-record.ts";
 import {
   groupOfSchedule,
@@ -14,7 +15,7 @@ import {
 } from "../../../store/operations/queue-keys.ts";
 import { checkArgument, checkOptions, fieldError } from "../../arguments.ts";
 import { type CallOptions, callOptions } from "../../calls.ts";
-import { type Entry, encodeKey, encodeKey } from "../../entry.ts";
+import { type Entry, encodeKey } from "../../entry.ts";
 import { racesLostError } from "../../errors.ts";
 import type { KeyCalls } from "../../key-calls.ts";
 import type { JobTrace } from "../../tracing.ts";
