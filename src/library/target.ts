@@ -1,4 +1,4 @@
-/** Finds the cluster that `connect` talks to. */
+/** Determines which cluster `connect` talks to, and with which credentials. */
 
 import {
   findSecretFile,
@@ -26,20 +26,35 @@ import { keysOf, type RoleKeys, wellKnownKeys } from "../protocol/encryption.ts"
 import { checkFields, checkValue } from "./arguments.ts";
 import { BoatError } from "./errors.ts";
 
-/** Options of `connect`. */
+/** Options for `connect`. */
 export type ConnectOptions = {
   /**
-   * Addresses of some nodes: `10.0.0.1:7101,10.0.0.2:7101`. The client learns the others. Or the HTTP servers of some nodes, if
-   * there is no way for UDP: `wss://boat.example`. Default: the environment variable
-   * RUSTY_BOAT_URL or RUSTY_BOAT_NODES, or else the cluster that `rusty-boat cluster up` has started in RUSTY_BOAT_DATA or ./data, or else 127.0.0.1:7101.
-   * A RUSTY_BOAT_DATA that has no secret, and gets no cluster within 5 s, is an error.
+   * The addresses of one or more nodes, such as `10.0.0.1:7101,10.0.0.2:7101`. The client discovers
+   * the rest. If UDP is not available, pass the URLs of the nodes' HTTP servers instead, such as
+   * `wss://boat.example`.
+   *
+   * By default, the client uses the first of these that is available:
+   *
+   * 1. The environment variable RUSTY_BOAT_URL or RUSTY_BOAT_NODES.
+   * 2. The cluster that `rusty-boat cluster up` started in the folder RUSTY_BOAT_DATA, or in
+   *    ./data.
+   * 3. 127.0.0.1:7101.
+   *
+   * If RUSTY_BOAT_DATA names a folder without a secret and no cluster appears there within 5
+   * seconds, `connect` fails.
    */
   readonly nodes?: string | readonly string[];
-  /** File with the secret of the clients. Default: RUSTY_BOAT_SECRET_FILE, or the one that `cluster up` has written. */
+  /**
+   * The path of the file that contains the client secret. Default: RUSTY_BOAT_SECRET_FILE, or else
+   * the file that `cluster up` wrote.
+   */
   readonly secretFile?: string;
-  /** The content of such a file, for browsers and other programs without files. It takes precedence over `secretFile`. */
+  /**
+   * The client secret itself, for browsers and other environments without a file system. Takes
+   * precedence over `secretFile`.
+   */
   readonly secret?: string;
-  /** Timeout of calls without the option `timeoutMs`. Default: 5000. */
+  /** The timeout in milliseconds for calls that do not set their own `timeoutMs`. Default: 5000. */
   readonly timeoutMs?: number;
 };
 
@@ -48,7 +63,10 @@ type FoundTarget = {
   readonly hint: string;
 };
 
-/** @internal `hint` is for the error if no node answers. */
+/**
+ * @internal Resolves the options of `connect` to a target. The returned `hint` is appended to the
+ * error message if no node responds.
+ */
 export async function findTarget(options: ConnectOptions): Promise<FoundTarget> {
   checkOptions(options);
   try {
@@ -64,7 +82,8 @@ export async function findTarget(options: ConnectOptions): Promise<FoundTarget> 
       { ...found, keys: keys ?? wellKnownKeys },
       options.timeoutMs,
     );
-    // An id from the data folder is not the user's choice. A new cluster in that folder writes its own.
+    // Only a cluster ID that the user chose is binding. If the ID came from the data folder, the
+    // client may follow a new cluster that is created in that folder.
     const isBound = clusterIdOf(options) !== undefined;
     const mayFollow = (cluster: number): boolean =>
       !isBound && (found.clusterId === 0 || cluster === localClusterId(dataFolder));
@@ -74,7 +93,10 @@ export async function findTarget(options: ConnectOptions): Promise<FoundTarget> 
   }
 }
 
-/** The file can be missing or incomplete while a new cluster is created. */
+/**
+ * Returns the ID of the cluster in the data folder, or null if it cannot be read. The files can be
+ * missing or incomplete while a new cluster is being created.
+ */
 function localClusterId(dataFolder: string): number | null {
   try {
     return readClusterFile(dataFolder)?.clusterId ?? readJournalCluster(dataFolder);
@@ -129,7 +151,10 @@ function search(options: ConnectOptions, dataFolder: string): FoundCluster {
   });
 }
 
-/** A program that names its nodes may use another cluster than its environment names. */
+/**
+ * Returns the cluster ID from RUSTY_BOAT_CLUSTER_ID. The environment variable is ignored if the
+ * application passes `nodes`, because those may belong to a different cluster.
+ */
 function clusterIdOf({ nodes }: ConnectOptions): number | undefined {
   const text = (nodes ?? null) === null ? variable("RUSTY_BOAT_CLUSTER_ID") : undefined;
   if (text === undefined) return undefined;
@@ -148,7 +173,7 @@ function hintFor({ source, isDefaultAddress }: FoundCluster, keys: RoleKeys | nu
 Start a cluster with: npx rusty-boat cluster up 3`;
 }
 
-/** Returns null if the program has no key. */
+/** Returns the credentials from `secret` or the secret file, or null if there is neither. */
 function findKeys({ secret }: ConnectOptions, { secretFile }: FoundCluster): RoleKeys | null {
   if (secret === undefined) return secretFile === null ? null : followSecretFile(secretFile);
   return keysOfSecret(secret);

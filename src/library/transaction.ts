@@ -1,4 +1,4 @@
-/** Transactions as the library's users write them. */
+/** The public types for `txn`, and the code that validates and encodes them. */
 
 import { emptyBytes } from "../base/bytes.ts";
 import { describeValue } from "../base/describe-value.ts";
@@ -57,21 +57,22 @@ import { encodeExplicitRange, encodeRange, type Range, rangeFields } from "./ran
 import { checkOwnExpiry, encodeExpiry } from "./writes.ts";
 
 /**
- * A condition of a transaction: on the value or the revision of a key, or whether it exists. With a range, `exists` asks
- * whether it has a key, and the other conditions must hold for all its keys.
+ * A transaction condition that checks a key's value, revision or existence. For a range, `exists`
+ * checks whether it contains any key, and conditions on the value or revision must hold for every
+ * key in it.
  */
 export type TxnCondition = ({ readonly key: string } | Range) &
   (
     | { readonly exists: boolean }
     | { readonly value: Value }
     | { readonly revision: number }
-    /** No existing key was written after this revision. */
+    /** Holds if no existing key was written after this revision. */
     | { readonly maxRevision: number }
-    /** The number of keys that exist. Needs feature level 2. */
+    /** Holds if exactly this many keys exist. Requires feature level 2. */
     | { readonly count: number }
   );
 
-/** A step of a transaction. */
+/** One step of a transaction: a put, delete, get or increment. */
 export type TxnStep =
   | {
       readonly put: string;
@@ -89,18 +90,31 @@ export type TxnStep =
       readonly expiresAt?: Date | number;
     };
 
-/** A step that reads one page of a range: at most 1,000 keys and 1 MiB. `hasMore` of its result says whether there are more. */
+/**
+ * A transaction step that reads one page of a range, up to 1,000 keys and 1 MiB. `hasMore` in its
+ * result is true if the range has more keys.
+ */
 export type TxnListStep = { readonly list: Range; readonly limit?: number };
 
-/** At most `limit` in any `windowMs`. A call counts as `cost`, by default 1. */
+/**
+ * A sliding-window rate limit that allows at most `limit` units within any period of `windowMs`
+ * milliseconds. Each call uses `cost` units (default: 1).
+ */
 export type Rate = { readonly limit: number; readonly windowMs: number; readonly cost?: number };
 
 /**
- * The steps on which queues and rate limits are built. They need feature level 2. Without a `clock`, they need level 3, and delays count
- * real time, downtime included. With one, they count cluster time, which that key carries through a restore.
+ * The low-level transaction steps on which queues and rate limits are built. They require feature
+ * level 2.
+ *
+ * With a `clock` key, delays are measured in cluster time, and that key preserves the time across a
+ * restore. Without one, delays are measured in real time, including downtime, which requires
+ * feature level 3.
  */
 export type TxnTimedStep =
-  /** Creates a key with the prefix `schedule` that is due after `delayMs` or at `runAt`, and the key `unique`; nothing if `unique` exists. */
+  /**
+   * Creates a key under the prefix `schedule` that becomes due after `delayMs` or at `runAt`. If
+   * `unique` is given, the step also creates that key, and does nothing if it already exists.
+   */
   | {
       readonly schedule: string;
       readonly clock?: string;
@@ -117,7 +131,10 @@ export type TxnTimedStep =
       /** @internal */
       readonly group?: string | undefined;
     }
-  /** Deletes the first `limit` (default: 1) keys with the prefix `take` that are due, and schedules their values with the prefix `into`. */
+  /**
+   * Deletes the first `limit` (default: 1) due keys under the prefix `take`, and schedules their
+   * values under the prefix `into`.
+   */
   | {
       readonly take: string;
       readonly clock?: string;
@@ -137,14 +154,19 @@ export type TxnTimedStep =
       /** @internal */
       readonly suspects?: { readonly crashes: number; readonly jobs: number } | undefined;
     }
-  /** Counts a call in the key `admit`, unless it exceeds the rate. With a `mode`, the result has `resetMs`. */
+  /**
+   * Counts a call against the rate limit stored in the key `admit`, unless that would exceed the
+   * limit. If `mode` is given, the result includes `resetMs`.
+   */
   | ({ readonly admit: string; readonly mode?: "count" | "look" | "refund" } & Rate);
 
-/** The result of `schedule` and `take`. */
+/** The result of a `schedule` or `take` step. */
 export type Scheduled = {
-  /** The keys that the step has created with its prefix. */
+  /** The scheduled keys that the step created. */
   readonly entries: readonly Entry[];
-  /** After `take`: the time until the first remaining key is due; null if no key remains. */
+  /**
+   * For `take`, the milliseconds until the next remaining key is due, or null if no keys remain.
+   */
   readonly nextMs: number | null;
   /** @internal */
   readonly blockedBy?: Blocker;
@@ -152,13 +174,16 @@ export type Scheduled = {
   readonly rateRoom?: number;
 };
 
-/** The result of `rateLimit` and `admit`. */
+/** The result of `rateLimit` or of an `admit` step. */
 export type Admission = {
-  /** A call that is not allowed does not count. */
+  /** Whether the call is allowed. A rejected call does not count toward the limit. */
   readonly allowed: boolean;
-  /** What is left of the limit. */
+  /** How much of the limit is still available in the current window. */
   readonly remaining: number;
-  /** The time after which the same call is allowed, unless others come first; 0 if it was. */
+  /**
+   * Milliseconds until the same call would be allowed, assuming no other calls in the meantime. 0
+   * if the call was allowed.
+   */
   readonly retryAfterMs: number;
 };
 
@@ -168,21 +193,30 @@ export type AnyTxnStep = TxnStep | TxnListStep | TxnTimedStep;
 /** @internal */
 export type AnyTxnResult = TxnResult<Listed<ListedKey> | Scheduled | Admission>;
 
-/** What a transaction has done. */
+/** The result of `txn`. */
 export type TxnResult<List = never> = {
-  /** Whether all conditions held, so that the steps of `do` were executed, and not those of `else`. */
+  /** True if all conditions held and the `do` steps ran. False if the `else` steps ran instead. */
   readonly succeeded: boolean;
   readonly revision: number;
   /**
-   * One result per step: the entry of a get, the number of an increment, whether a key was deleted, how many keys of a
-   * range were deleted, the entries of a list, else null.
+   * One result for each step that ran:
+   *
+   * - get: the entry, or null if the key does not exist
+   * - increment: the new value
+   * - delete of a key: whether the key existed
+   * - delete of a range: the number of keys deleted
+   * - list: the entries
+   * - put: null
    */
   readonly results: readonly (Entry | number | boolean | List | null)[];
 };
 
-/** What `txn` executes. */
+/**
+ * A conditional transaction for `txn`. It runs the `do` steps if all `if` conditions hold, and
+ * otherwise the `else` steps.
+ */
 export type Transaction<Step extends TxnStep | TxnListStep | TxnTimedStep = TxnStep> = {
-  /** Default: no condition, so that `do` is executed. */
+  /** The conditions, all of which must hold. If there are none, `do` always runs. */
   readonly if?: readonly TxnCondition[];
   readonly do: readonly Step[];
   readonly else?: readonly Step[];
@@ -227,15 +261,21 @@ function encodeTransaction(
 
 const tracedValue = Symbol("traced value");
 
-/** `guard`: a step that takes no job, and fails below feature level 4. */
+/**
+ * An alternative value that includes a trace context. `guard` is a no-op step that makes the
+ * transaction fail below feature level 4.
+ */
 type TracedValue = { readonly value: Uint8Array; readonly guard: AnyTxnStep };
 type TracedStep = AnyTxnStep & { readonly [tracedValue]?: TracedValue };
 
-/** @internal The step writes this value instead of its own, if the cluster stores traces. */
+/**
+ * @internal Attaches a traced value to a step. If the cluster supports traces, the step writes that
+ * value instead of its own.
+ */
 export const withTracedValue = (step: AnyTxnStep, traced: TracedValue): AnyTxnStep =>
   ({ ...step, [tracedValue]: traced }) as TracedStep;
 
-/** Returns null if no step has a traced value. */
+/** Returns a copy of the transaction that writes the traced values, or null if no step has one. */
 function withTracedValues(transaction: Transaction<TracedStep>): Transaction<AnyTxnStep> | null {
   const guard = transaction.do.find((step) => step[tracedValue])?.[tracedValue]?.guard;
   if (guard === undefined) return null;
@@ -249,7 +289,10 @@ function withTracedValues(transaction: Transaction<TracedStep>): Transaction<Any
 const invalidError = (problem: InvalidOperationReason): BoatError =>
   argumentError(invalidOperationReasons[problem], call, problem);
 
-/** Of the parts that are encoded so far. The encoding ends at the first part above a limit. */
+/**
+ * The running size of a transaction while it is encoded. Encoding stops as soon as a limit is
+ * exceeded.
+ */
 type TxnSize = { conditions: number; steps: number; bytes: number };
 
 function encodeEach<Part, Encoded extends Compare | TxnOperation>(
@@ -326,7 +369,7 @@ function toCompare(condition: TxnCondition, path: string): Compare {
   const field = fieldOf(path, test);
   if ("exists" in condition) {
     const exists = { kind: "exists", keys } as const;
-    // Unlike an option, it has no default.
+    // Unlike an option, `exists` has no default, so undefined is rejected.
     return checkFlag(condition.exists ?? null, field) === true
       ? exists
       : { kind: "not", operand: exists };
@@ -359,7 +402,10 @@ function keysOf(condition: TxnCondition, path: string): string | KeyRange {
   return encodeExplicitRange(Object.fromEntries(bounds), call, path);
 }
 
-/** @internal `path` comes before the names of the fields in errors. */
+/**
+ * @internal Validates a rate limit and fills in the default `cost`. Error messages prepend `path`
+ * to field names.
+ */
 export function checkRate(
   { limit, windowMs, cost = 1 }: Rate,
   call: string,

@@ -1,4 +1,4 @@
-/** Watches, as the users of the library see them. */
+/** Implements `Boat.watch`, which exposes a watch as an async iterator. */
 
 import { nextRevision, previousRevision, type Revision } from "../base/ids.ts";
 import type { StorePin } from "../client/known-store.ts";
@@ -44,56 +44,81 @@ import {
   toRevision,
 } from "./errors.ts";
 
-/** Options of `watch`. */
+/** Options for `watch`. */
 export type WatchOptions = {
-  /** Report only keys that begin with this text. */
+  /** Watches only the keys that start with this prefix. Cannot be combined with `key`. */
   readonly prefix?: string;
-  /** Report only this key. */
+  /** Watches only this key. */
   readonly key?: string;
-  /** Report the changes after this `cursor` of a change, or after this whole revision. Default: those after `ready`. */
+  /**
+   * Where to resume: the `cursor` of the last change that you processed, or a revision whose
+   * changes you have all seen. By default, the watch reports the changes made after `ready`
+   * resolves.
+   */
   readonly after?: number | string;
-  /** Give each change the entry that it has replaced. */
+  /** If true, each change includes the entry that it replaced, as `previous`. */
   readonly previous?: boolean;
-  /** Prefer the leader as the node that serves the watch. On an idle cluster, it reports a change up to a heartbeat earlier. */
+  /**
+   * If true, the watch is served by the leader when possible. On an idle cluster, changes then
+   * arrive up to one heartbeat interval sooner.
+   */
   readonly atLeader?: boolean;
-  /** Ends the loop. */
+  /** Ends the watch when aborted. */
   readonly signal?: AbortSignal;
 };
 
-/** A change as a watch reports it. */
+/** A change reported by a watch. */
 export type WatchedChange = Change & {
-  /** Pass it as `after` to continue with the next change, also inside a transaction. */
+  /** Pass this as `after` to resume with the next change, even in the middle of a transaction. */
   readonly cursor: string;
-  /** With the option `previous`: the entry before the change, or null if the key did not exist. */
+  /**
+   * The entry before the change, or null if the key did not exist. Present only with the `previous`
+   * option.
+   */
   readonly previous?: Entry | null;
 };
 
-/** The changes of one revision: one write, or a whole transaction. Pass `revision` as `after` to continue. */
+/**
+ * All changes made at one revision, by either a single write or a whole transaction. Pass
+ * `revision` as `after` to resume.
+ */
 export type ChangeBatch = { readonly revision: number; readonly changes: readonly WatchedChange[] };
 
-/** What `watch` returns: the changes, for `for await`. */
+/** The result of `watch`. Iterate over it with `for await` to receive the changes. */
 export type Watch = AsyncGenerator<WatchedChange, void> & {
-  /** Resolves when a node serves the watch: every later write of any client is reported. Rejects as other calls do. */
+  /**
+   * Resolves once a node is serving the watch. From then on, every write by any client is reported.
+   * Like other calls, it rejects if no node responds in time.
+   */
   readonly ready: Promise<void>;
-  /** Whether a node that is up to date serves the watch now. While none does, changes are delayed, not lost. */
+  /**
+   * True while an up-to-date node is serving the watch. While it is false, changes are delayed but
+   * not lost.
+   */
   readonly connected: boolean;
-  /** The same changes by whole revisions. Use it instead of the loop over the changes. */
+  /**
+   * Yields the changes grouped by revision, so that a transaction is never split. Use either this
+   * or the watch's own iterator, but not both.
+   */
   batches(): AsyncGenerator<ChangeBatch, void>;
 };
 
 type Start = WatchStart & { readonly pin: StorePin | undefined };
 
-/** @internal Begins the watches of one client. */
+/** @internal Creates the watches of one client. */
 export class Watches {
   readonly #calls: Calls;
-  /** The read of the current revision, while it is not sent yet. Watches that begin together share it. */
+  /**
+   * The read of the current revision, for as long as it has not been sent. Watches that are created
+   * together share it.
+   */
   #unsentRead: Promise<Start> | null = null;
 
   constructor(calls: Calls) {
     this.#calls = calls;
   }
 
-  /** `namespace` is the prefix of one, as a binary string. */
+  /** Creates a watch. `namespace` is the namespace prefix as a binary string. */
   watch(options: WatchOptions, namespace: string, pin?: StorePin): Watch {
     checkFields(options, ["prefix", "key", "after", "previous", "atLeader", "signal"], "watch");
     checkLimits(options, "watch");
@@ -172,7 +197,10 @@ function startAfter(after: number | string): WatchStart {
   return start;
 }
 
-/** A generator finishes its pending `next` before `return` or `throw`. This wrapper stops the reader first, so that they do not wait for a change. */
+/**
+ * Makes a generator's `return` and `throw` stop the reader first. Otherwise they would queue behind
+ * a pending `next`, which waits for the next change.
+ */
 function stoppable<T>(
   generator: AsyncGenerator<T, void>,
   { stop }: WatchReader,
@@ -218,7 +246,7 @@ class WatchReader {
     this.#previous = options.previous
       ? new PreviousValues((get) => this.#readPatiently(get))
       : null;
-    // The caller gets the error when it uses the watch.
+    // Avoid an unhandled rejection. The caller still gets the error when it uses the watch.
     options.start.catch(() => undefined);
   }
 
@@ -227,9 +255,9 @@ class WatchReader {
     return this.#stream?.isConnected ?? false;
   }
 
-  /** Resolves also if the watch was ended before. */
+  /** Resolves once a node serves the watch, or if the watch ends before that. */
   ready(): Promise<void> {
-    // After a timeout, the caller may wait again.
+    // A failure is not cached, so that the caller can wait again after a timeout.
     this.#ready ??= this.#waitUntilAccepted().catch((error: unknown) => {
       this.#ready = null;
       throw error;
@@ -262,7 +290,8 @@ class WatchReader {
       const stream = await this.#open();
       if (stream === null) return;
       const start = await this.#options.start;
-      // The key that equals the prefix of a namespace has no name in it.
+      // Skip the key that equals the namespace prefix, because its name inside the namespace would
+      // be empty.
       const isNamed = ({ key }: { key: string }): boolean => key !== this.#options.namespace;
       let silentMs = Math.max(1, timeoutMs);
       while (!this.#hasEnded) {
@@ -295,7 +324,10 @@ class WatchReader {
     return this.#isStopped || this.#calls.closed.aborted || this.#options.signal?.aborted === true;
   }
 
-  /** A watch that is never used costs nothing. Resolves to null if it has ended before. */
+  /**
+   * Opens the stream on first use, so that an unused watch costs nothing. Resolves to null if the
+   * watch has already ended.
+   */
   #open(): Promise<WatchStream | null> {
     const open = async (): Promise<WatchStream | null> => {
       if (this.#hasEnded) return null;
@@ -344,7 +376,10 @@ class WatchReader {
     }));
   }
 
-  /** As the watch itself, this read waits while the cluster does not answer. */
+  /**
+   * Reads a key, retrying after timeouts. Like the watch itself, it waits while the cluster is
+   * unreachable.
+   */
   async #readPatiently(operation: GetOperation): Promise<Reply> {
     for (;;) {
       try {
@@ -356,12 +391,18 @@ class WatchReader {
   }
 }
 
-/** Whether waiting cannot help: a node has rejected the key of the client, or belongs to another cluster, and none has answered. */
+/**
+ * Returns whether waiting is pointless: no node has responded, and at least one rejected the
+ * client's credentials or belongs to a different cluster.
+ */
 const isNeverServed = (nodes: readonly NodeReport[]): boolean =>
   nodes.some(({ reachability: { kind } }) => kind === "other-secret" || kind === "other-cluster") &&
   nodes.every(({ reachability }) => reachability.kind !== "answered");
 
-/** The value is copied, because other watches can get the same one. */
+/**
+ * Converts a stored change to its public form. The value is copied because other watches may
+ * receive the same bytes.
+ */
 const toChange = ({ key, value, revision, cursor, ...item }: CursorChange): WatchedChange =>
   dated<WatchedChange>(
     value === null

@@ -1,4 +1,4 @@
-/** The calls that write or delete keys. */
+/** Implements the client methods that write and delete keys. */
 import { noRevision } from "../base/ids.ts";
 import { deleteInParts } from "../connection/pages.ts";
 import { removeQueueInSteps } from "../connection/queue-removal.ts";
@@ -28,35 +28,50 @@ import { removalRequests } from "./queue-requests.ts";
 import { encodeExplicitRange, type Range } from "./range.ts";
 import { reader } from "./reads.ts";
 
-/** Options of `put`. */
+/** Options for `put`. */
 export type PutOptions = CallOptions & {
-  /** Write only if the key does not exist. */
+  /** Writes only if the key does not exist. */
   readonly ifAbsent?: boolean;
-  /** Write only if this is the revision of the key; 0: if it does not exist. */
+  /**
+   * Writes only if the key currently has this revision (compare-and-swap). Use 0 to require that
+   * the key does not exist.
+   */
   readonly ifRevision?: number;
-  /** Delete the key after this time. Downtime of the cluster counts. */
+  /** Milliseconds after which the key expires. The TTL keeps running while the cluster is down. */
   readonly ttlMs?: number;
-  /** Delete the key at this moment: a Date, or milliseconds since 1970. Needs feature level 3. */
+  /** When the key expires, as a Date or in Unix milliseconds. Requires feature level 3. */
   readonly expiresAt?: Date | number;
-  /** Delete the key when this lease ends. */
+  /** Attaches the key to a lease, so that it is deleted when the lease expires or is revoked. */
   readonly lease?: Lease;
-  /** The key must exist, and keeps its lease or TTL. Needs feature level 2. */
+  /**
+   * Keeps the key's current lease or TTL. If the key does not exist, `put` throws a
+   * ConditionFailedError. Requires feature level 2.
+   */
   readonly keepLease?: boolean;
 };
 
-/** Options of `delete`. */
+/** Options for `delete`. */
 export type DeleteOptions = CallOptions & {
-  /** For one key: delete it only if this is its revision. */
+  /** Deletes the key only if it currently has this revision. Cannot be used with a range. */
   readonly ifRevision?: number;
-  /** For a range: if it has more keys than one request can delete, delete it in several steps, which is not atomic. */
+  /**
+   * Allows a range that is too large for one request to be deleted in several requests. The
+   * deletion is then not atomic.
+   */
   readonly inParts?: boolean;
 };
 
-/** Options of `increment`. */
+/** Options for `increment`. */
 export type IncrementOptions = CallOptions & {
-  /** If the increment creates the key, delete it after this time. Later increments do not extend it. Needs feature level 2. */
+  /**
+   * Milliseconds after which the key expires, if this increment creates it. Later increments do not
+   * extend the TTL. Requires feature level 2.
+   */
   readonly ttlMs?: number;
-  /** The same for a moment. Needs feature level 3. */
+  /**
+   * When the key expires if this increment creates it, as a Date or in Unix milliseconds. Requires
+   * feature level 3.
+   */
   readonly expiresAt?: Date | number;
 };
 
@@ -124,7 +139,10 @@ export function checkOwnExpiry(
   return { expiresAt: checkMoment(expiresAt, { call, name: `${path}expiresAt` }) };
 }
 
-/** @internal `path` comes before the names of the fields in errors. */
+/**
+ * @internal Validates and encodes a key's expiry options. Returns null if the key does not expire.
+ * Error messages prepend `path` to field names.
+ */
 export function encodeExpiry(
   options: Pick<PutOptions, "ttlMs" | "expiresAt" | "lease">,
   call: string,
@@ -192,7 +210,7 @@ async function deleteIfRevision(
     kind: "txn",
     compare: { kind: "number", field: "revision", keys: key, relation: "=", operand },
     success: [{ kind: "delete", key }],
-    // Unlike a get, a list can leave out the value.
+    // Fetch the current revision with a list rather than a get, because a list can omit the value.
     failure: [{ ...listAllKeys, prefix: key, limit: 1 }],
   };
   const { reply } = await calls.send(operation, options, {
@@ -235,7 +253,7 @@ async function deleteLargeRange(
     return deleted;
   } catch (error) {
     if (deleted === 0 || !(error instanceof BoatError)) throw error;
-    // The error of the last request would say that the call had no effect.
+    // Wrap the error, because on its own it would claim that the whole call had no effect.
     const ErrorClass = error.constructor as typeof BoatError;
     const settle = async () => ({ ...(await error.settle()), applied: true });
     const text = `delete: ${deleted} keys were deleted, and a new call deletes the rest: ${error.message}`;

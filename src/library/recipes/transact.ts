@@ -1,7 +1,10 @@
 /**
- * Serializable transactions: runs a function, and commits its writes if what it has read is unchanged (tx.ts). Otherwise it runs the
- * function again. Transactions of one client that would conflict wait for latches (latches.ts); a slow one holds off other
- * processes by a reservation (reservations.ts).
+ * Serializable transactions with optimistic concurrency control. `transact` runs a callback and
+ * commits its writes if nothing that it read has changed (tx.ts). Otherwise it runs the callback
+ * again.
+ *
+ * Within one client, conflicting transactions take turns using latches (latches.ts). Across
+ * processes, a slow transaction holds off faster ones with a reservation (reservations.ts).
  */
 import { checkOptions, checkValue } from "../arguments.ts";
 import { abortError, type CallOptions, callOptions } from "../calls.ts";
@@ -22,7 +25,7 @@ import {
 import { latchKinds, Tx } from "./tx.ts";
 import { warn } from "./warnings.ts";
 
-/** @internal Executes the steps if the conditions hold, and returns whether they did. */
+/** @internal Commits the steps if the conditions hold, and returns whether they held. */
 export type Commit = (
   conditions: TxnCondition[],
   steps: AnyTxnStep[],
@@ -30,38 +33,62 @@ export type Commit = (
   tx: Tx,
 ) => Promise<boolean>;
 
-/** @internal Why a function runs again. */
+/** @internal A conflict that makes a transaction's callback run again. */
 export type Conflict = {
-  /** With the prefix of the namespace. null: the revision of the reads was compacted, or the key has changed back. */
+  /**
+   * The key that changed, including its namespace prefix. Null if the read revision was compacted,
+   * or the key has since changed back.
+   */
   readonly key: string | null;
-  /** Of this call, from 1. */
+  /** The number of conflicts in this call so far, including this one. */
   readonly count: number;
-  /** Has the code "conflict", and names the key. */
+  /** An error with the code "conflict" that describes the conflict and names the key. */
   readonly error: BoatError;
 };
 
 type Parts<T> = {
   readonly work: (tx: Tx) => T | Promise<T>;
   readonly commit: Commit;
-  /** Writes that the reads must show. */
+  /** Reads wait for this promise, so that they see the writes that it represents. */
   readonly readsAfter?: Promise<unknown>;
-  /** The commit has steps of its own, this many at most. So the reads are checked also if the function writes nothing. */
+  /**
+   * The maximum number of steps that `commit` adds itself. If set, the transaction is committed and
+   * its reads are validated even if the callback writes nothing.
+   */
   readonly reservedSteps?: number;
-  /** The next run waits for it. If it throws, the call ends with that error. */
+  /**
+   * Called after each conflict, and awaited before the next attempt. If it throws, the transaction
+   * fails with that error.
+   */
   readonly onConflict?: (conflict: Conflict) => void | Promise<void>;
 };
 
-/** After a conflict, a request gets at least this time. The deadline would end it as if the cluster did not answer. */
+/**
+ * The minimum timeout for a request after a conflict. Otherwise the deadline could cut the request
+ * short, and the error would blame an unresponsive cluster instead of the conflict.
+ */
 const requestMsMin = 500;
-/** A call reserves what it reads after it has lost this many commits to other processes, in runs that took this long together. */
+/**
+ * A transaction starts reserving its reads once it has lost `losses` commits to other processes,
+ * and those attempts took at least `ms` in total.
+ */
 const reservesAfter = { losses: 2, ms: 100 };
-/** A writer that does not wait for reservations, such as `put` or a worker, can win every time. */
+/**
+ * The minimum interval between warnings about repeated conflicts. Conflicts can repeat
+ * indefinitely, because writers such as `put` and workers do not wait for reservations.
+ */
 const conflictWarningMs = 60_000;
-/** By the `closed` of a client: when it has last warned of conflicts. */
+/** The time of each client's last conflict warning, keyed by the client's `closed` signal. */
 const conflictWarnings = new WeakMap<AbortSignal, number>();
-/** A function that hangs keeps other transactions waiting for this time, or for two timeouts of the client if that is longer. */
+/**
+ * How long a hung callback can keep other transactions waiting for its latch. Twice the client's
+ * timeout is used instead if that is longer.
+ */
 const latchMsMax = 10_000;
-/** A read that fails at the deadline tells why the cluster does not answer. So a function is abandoned only this much later. */
+/**
+ * How long after the deadline a callback is abandoned. This lets a pending read fail first, with an
+ * error that explains why the cluster is not responding.
+ */
 const graceMs = 20;
 
 /** @internal */
@@ -85,7 +112,11 @@ export async function transact<T>(
   return await runUntilCommitted(host, { work, commit }, options);
 }
 
-/** For `txn`, a transaction whose condition was false is applied too. Here that is a conflict, and nothing was written. */
+/**
+ * Adapts an error so that `settle` reports whether the transaction committed. A `txn` counts as
+ * applied even if its conditions failed, but for `transact` that is a conflict in which nothing was
+ * written.
+ */
 function commitError(error: BoatError): BoatError {
   const settle = async () => {
     const outcome = await error.settle().catch((again: unknown) => {
@@ -97,28 +128,43 @@ function commitError(error: BoatError): BoatError {
   return new (error.constructor as typeof BoatError)(message, { code, applied, cause, settle });
 }
 
-/** @internal An error of `commit` ends the call: if its outcome is unknown, another run could apply the writes twice. */
+/**
+ * @internal Runs `parts.work` until it commits. An error from `commit` is not retried, because if
+ * its outcome is unknown, another attempt could apply the writes twice.
+ */
 export const runUntilCommitted = <T>(
   host: Host,
   parts: Parts<T>,
   options: CallOptions,
 ): Promise<T> => new Runs(host, parts, options).untilCommitted();
 
-/** The runs of one call. */
+/** The state shared by all attempts of one transaction. */
 class Runs<T> {
   readonly #host: Host;
   readonly #parts: Parts<T>;
   readonly #options: CallOptions;
   readonly #deadline: number;
   #conflicts = 0;
-  /** What the last conflict was about, as an error says it. */
+  /**
+   * A description of the latest conflict or reservation that held up the transaction, for use in
+   * error messages.
+   */
   #obstacle: string | null = null;
-  /** What a run after a conflict waits for, at its first read. What the function does before that cannot conflict. */
+  /**
+   * The latches that an attempt must acquire after a conflict. It waits for them at its first read,
+   * because nothing that the callback does earlier can conflict.
+   */
   #latchNames: ReadonlySet<string> = new Set();
   #latch: Latch | null = null;
-  /** The commits that other processes have won, and the time from their first reads on. */
+  /**
+   * The number of commits lost to other processes, and the total and longest duration of those
+   * attempts, measured from their first read.
+   */
   readonly #lost = { count: 0, ms: 0, longestMs: 0 };
-  /** The keys of the last lost run, and keys in the ranges that lost runs have listed. */
+  /**
+   * The candidates for a reservation: the keys read by the last lost attempt, and the conflicting
+   * keys in ranges that lost attempts listed.
+   */
   readonly #contended = { keys: [] as string[], listed: [] as string[] };
   #release: (() => Promise<void>) | null = null;
   #firstReadAt = 0;
@@ -148,8 +194,8 @@ class Runs<T> {
         await this.#report(conflict.key);
       }
     } catch (error) {
-      // If the cluster does not answer, the waiting transactions would time out one after the
-      // other.
+      // If the cluster is not responding, release all waiting transactions together. Otherwise they
+      // would time out one after another.
       if (error instanceof TimeoutError && this.#options.timeoutMs === undefined)
         this.#latch?.end(true);
       throw error;
@@ -189,10 +235,12 @@ class Runs<T> {
 
   async #work(tx: Tx): Promise<T> {
     const { signal, timeoutMs } = this.#options;
-    // In a later microtask, so that a function that aborts the signal is noticed.
+    // Start the callback in a later microtask, so that we are already listening if it aborts the
+    // signal.
     const running = Promise.resolve().then(() => {
       const result = this.#parts.work(tx);
-      // Only a function that reads at once keeps the latch of its last run.
+      // The callback keeps the latch from its previous attempt only if it starts reading
+      // synchronously.
       if (!tx.hasRead) this.#endLatch();
       return tx.jobs.after(result);
     });
@@ -228,7 +276,10 @@ class Runs<T> {
     await release?.();
   }
 
-  /** Returns null after the commit. No commit is sent while another transaction of this client has the latch. */
+  /**
+   * Commits and returns null, or returns the conflict. If another transaction of this client holds
+   * a latch that the commit needs, this reports a conflict without sending anything.
+   */
   async #commitLatched(tx: Tx): Promise<Pick<Conflict, "key"> | null> {
     const { latches } = this.#host;
     const missing = tx.readNames("written").filter((name) => !this.#latch?.names.has(name));
@@ -260,7 +311,8 @@ class Runs<T> {
     const { reads } = tx;
     const { options } = this.#patience;
     const steps = tx.steps();
-    // Reads of one revision are serializable as they are.
+    // A read-only transaction needs no commit, because reads at a single revision are already
+    // serializable.
     if (steps.length === 0 && reservedSteps === undefined) return null;
     let conditions = reads.conditions();
     if (steps.length === 0 && !reads.fitsTransaction) {
@@ -268,7 +320,9 @@ class Runs<T> {
       if (key !== null) return { key };
       conditions = [];
     }
-    // Two calls with reservations would wait for each other. A commit of a recipe without conditions can be part of a batch.
+    // Respect other reservations, with two exceptions. A transaction that holds its own does not,
+    // because two holders could wait for each other. A recipe's commit without reads does not
+    // either, because it must stay unconditional to be batched.
     const yields = this.#release === null && (reservedSteps === undefined || !reads.isEmpty);
     const awaited = yields ? await reservablesOfWrites(host, tx.writtenKeys(), this.#limits()) : [];
     awaited.splice(Math.max(0, conditionsMax - conditions.length));
@@ -284,7 +338,7 @@ class Runs<T> {
       if (isCommitted) return null;
       const lostMs = runMs + host.clock.now() - sentAt;
       this.#obstacle ??= describeConflict(null);
-      // The next run would only lose again while the reservation lasts.
+      // Wait for any reservation to end, because another attempt would only lose again until then.
       let [wasReserved, key] = await Promise.all([
         awaitReservations(host, awaited, this.#patience),
         reads.findChange(host, options),
@@ -316,13 +370,17 @@ class Runs<T> {
     this.#obstacle = describeConflict(key);
     const { onConflict } = this.#parts;
     if (onConflict === undefined) return this.#warnOfConflicts(this.#obstacle);
-    // The pause of this transaction must not keep other transactions waiting.
+    // Release the latch, so that other transactions do not have to wait while `onConflict` backs
+    // off.
     this.#endLatch();
     const error = new BoatError(this.#obstacle, { code: "conflict", applied: "no" });
     await onConflict({ key, count: this.#conflicts, error });
   }
 
-  /** A call without a deadline continues until it commits, so it keeps saying why it has not. */
+  /**
+   * Warns periodically about a transaction that keeps conflicting. Without a deadline it retries
+   * until it commits, so it would otherwise hang silently.
+   */
   #warnOfConflicts(cause: string): void {
     if (this.#conflicts < racesMax || Number.isFinite(this.#deadline)) return;
     const { clock, closed } = this.#host;
@@ -344,7 +402,9 @@ const describeConflict = (key: string | null): string =>
     ? "what the transaction has read has changed before its commit"
     : `the key ${quote(key)} has changed between its read and the commit`;
 
-/** The latch ends by itself after `latchMsMax`. */
+/**
+ * Queues for a latch that is released automatically if it is held for too long (see `latchMsMax`).
+ */
 function takeLatch(host: Host, names: ReadonlySet<string>): Latch {
   const latch = host.latches.join(names);
   let hasEnded = false;
@@ -361,7 +421,10 @@ function takeLatch(host: Host, names: ReadonlySet<string>): Latch {
   return { names, ready, end };
 }
 
-/** Returns null if a read has found its revision outdated, whatever the function has made of that error. */
+/**
+ * Runs one attempt of the callback. Returns null if a read found the attempt's revision to be
+ * outdated, regardless of how the callback handled that error.
+ */
 async function run<T>(tx: Tx, work: () => Promise<T>): Promise<{ readonly result: T } | null> {
   try {
     const result = await work();

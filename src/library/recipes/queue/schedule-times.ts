@@ -1,25 +1,34 @@
-/** The moments of a schedule. */
+/** Validates a schedule's timing and computes its run times. */
 import { storeLimits } from "../../../store/operations/command.ts";
 import { argumentError, checkArgument, checkTtl, checkValue } from "../../arguments.ts";
 import { quote, shorten } from "../../errors.ts";
 import { warnOnce } from "../warnings.ts";
 import { nextMoment, toStandardCron } from "./cron-expression.ts";
 
-/** When a schedule adds its jobs. Give `cron` or `everyMs`. */
+/** When a schedule adds its jobs. Set either `cron` or `everyMs`. */
 export type ScheduleTiming = {
-  /** Five fields, from minute to day of the week, or six with seconds first: "0 7 * * MON-FRI". */
+  /**
+   * A cron expression such as "0 7 * * MON-FRI". It has five fields, from minute to day of the
+   * week, or six with seconds first.
+   */
   readonly cron?: string;
-  /** Of `cron`, such as "Europe/Berlin". Default: "UTC". */
+  /** The time zone in which `cron` is evaluated, such as "Europe/Berlin". Default: "UTC". */
   readonly timeZone?: string;
-  /** The time between runs, at least 100. The first one is this long after the schedule is created. */
+  /**
+   * The interval between runs in milliseconds, at least 100. The first run is one interval after
+   * the schedule is created.
+   */
   readonly everyMs?: number;
 };
 
-/** A longer expression would not fit into the record of a schedule. */
+/** The maximum length of a cron expression. A longer one would not fit in the schedule's record. */
 const cronLengthMax = storeLimits.valueBytesMax;
 const timeZoneLengthMax = 100;
 
-/** @internal Returns only the fields that are given, and the time zone of `cron`. */
+/**
+ * @internal Validates a schedule's timing and returns it in normalized form: either `everyMs`
+ * alone, or `cron` with its time zone.
+ */
 export function checkTiming(
   { cron, timeZone, everyMs }: ScheduleTiming,
   now: number,
@@ -40,7 +49,7 @@ export function checkTiming(
     `\`cron\` must be at most ${cronLengthMax} characters long`,
     call,
   );
-  // With a colon, `croner` would take the text for a date.
+  // `croner` would parse a string that contains a colon as a date.
   checkValue(
     cron,
     typeof cron === "string" && !cron.includes(":"),
@@ -70,7 +79,10 @@ export function checkTiming(
   return { cron: standard, timeZone: zone };
 }
 
-/** What people mean by an abbreviation that `Intl` takes for another zone, or that has several. */
+/**
+ * The zones that users probably mean by an abbreviation that is ambiguous, or that `Intl` resolves
+ * to an unexpected zone.
+ */
 const meantZones: Readonly<Record<string, readonly string[]>> = {
   ACT: ["Australia/Sydney", "America/Rio_Branco"],
   ART: ["America/Argentina/Buenos_Aires"],
@@ -90,7 +102,8 @@ function warnOfAbbreviation(timeZone: string): void {
   const abbreviation = timeZone.toUpperCase();
   if (!Object.hasOwn(meantZones, abbreviation)) return;
   const resolved = new Intl.DateTimeFormat("en", { timeZone }).resolvedOptions().timeZone;
-  // Only EST and MST are zones of their own in some runtimes.
+  // Some runtimes treat EST and MST as zones of their own. The other abbreviations always resolve
+  // to a regional name.
   const taken = resolved.includes("/") ? resolved : `${resolved} without daylight saving time`;
   const names = meantZones[abbreviation]!.map(quote).join(" or ");
   const text = `repeat: \`timeZone\` ${quote(timeZone)} is ambiguous, and is taken for ${taken}. Write the name of the zone, such as ${names}`;
@@ -106,7 +119,10 @@ function isTimeZone(timeZone: string): boolean {
   }
 }
 
-/** @internal The first moment after both `last` and `now`; null: there is none. With `everyMs`, the moments keep their distance from `last`. */
+/**
+ * @internal Returns the first scheduled time after both `last` and `now`, or null if there is none.
+ * With `everyMs`, the result is a whole number of intervals after `last`.
+ */
 export function nextRun(
   { cron, timeZone = "UTC", everyMs = 0 }: ScheduleTiming,
   { last, now }: { readonly last: number; readonly now: number },
@@ -116,7 +132,10 @@ export function nextRun(
   return nextMoment(cron, timeZone, after);
 }
 
-/** @internal After a smaller step back, a schedule waits, so that no moment gets a second job. */
+/**
+ * @internal If clocks are set back by less than this, a schedule simply waits instead of rewinding,
+ * so that no run is added twice.
+ */
 export const setBackMsMax = 60_000;
 
 type ScheduleTimes = {
@@ -125,7 +144,10 @@ type ScheduleTimes = {
   readonly lastAt?: number | undefined;
 };
 
-/** @internal The next moment if clocks were set back since `nextAt` was chosen; otherwise null. */
+/**
+ * @internal Returns the corrected time of the next run if clocks were set back after `nextAt` was
+ * computed, otherwise null.
+ */
 export function rewoundRun({ timing, nextAt, lastAt }: ScheduleTimes, now: number): number | null {
   const firstAfter = (time: number): number | null => {
     const at = nextRun(timing, { last: time, now: time });

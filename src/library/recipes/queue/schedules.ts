@@ -1,7 +1,13 @@
 /**
- * Schedules. `repeat/NAME` has the definition and the next moment, and `tick/TIME-NAME` orders these moments. Any worker adds the job of a
- * moment that has come (scheduler.ts), in a transaction that also moves the schedule on. So each moment has one job.
- * That changes `repeat/NAME`, perhaps faster than a distant client can read and write it. So `repeat` reserves it (reservations.ts).
+ * Schedules for recurring jobs.
+ *
+ * `repeat/NAME` holds a schedule's definition and the time of its next run. The trigger keys
+ * `tick/TIME-NAME` sort schedules by that time. When a run is due, any worker can add its job
+ * (worker/scheduler.ts). The same transaction advances the schedule, so each run produces only one
+ * job.
+ *
+ * Advancing a schedule rewrites `repeat/NAME`, possibly faster than a distant client can read and
+ * update it. `repeat` therefore falls back to reserving the schedule (reservations.ts).
  */
 
 import { describeValue } from "../../../base/describe-value.ts";
@@ -55,63 +61,86 @@ import {
 } from "./schedule-times.ts";
 
 /**
- * What a moment does while an earlier run of its schedule is open: waiting, delayed or running. "allow" adds a job all the same. "skip"
- * adds none. "wait" adds one that starts after that run, unless one waits already.
+ * What to do when a scheduled run is due while an earlier job of the same schedule is still
+ * waiting, delayed or running:
+ *
+ * - "allow": add a job anyway.
+ * - "skip": do not add a job.
+ * - "wait": add a job that starts after the earlier one finishes, unless a job is already waiting.
  */
 export type Overlap = "allow" | "skip" | "wait";
 
-/** Options of `repeat`. */
+/** Options for `repeat`. */
 export type RepeatOptions = ScheduleTiming &
   JobRules &
   CallOptions & {
-    /** Default: "allow". The others exclude `group`. Needs feature level 4. */
+    /**
+     * How to handle overlapping runs. Default: "allow". The other values cannot be combined with
+     * `group`, and require feature level 4.
+     */
     readonly overlap?: Overlap;
   };
 
-/** A schedule of a queue. Times are milliseconds since 1970. */
+/** A queue's schedule, as returned by `schedules`. Times are in Unix milliseconds. */
 export type Schedule<Data = unknown> = ScheduleTiming & {
   readonly name: string;
   readonly data: Data;
-  /** null: `cron` has no further moment. */
+  /** The time of the next run, or null if `cron` has no future match. */
   readonly nextAt: number | null;
-  /** The last moment that has got its job. */
+  /** The scheduled time of the last run for which a job was added. */
   readonly lastAt?: number;
   readonly group?: string;
-  /** Missing for "allow". */
+  /** The schedule's `overlap` option. Absent if it is "allow". */
   readonly overlap?: Exclude<Overlap, "allow">;
-  /** With `overlap`: the moments that got no job because of it. */
+  /** The number of runs that were skipped because of `overlap`. Present only if `overlap` is. */
   readonly skipped?: number;
 };
 
-/** The value of `repeat/NAME`. */
+/** The value stored in `repeat/NAME`. */
 type ScheduleRecord = {
   readonly timing: ScheduleTiming;
   readonly rules: Partial<JobRecord>;
   readonly nextAt: number | null;
   readonly lastAt?: number | undefined;
   readonly skipped?: number | undefined;
-  /** What `nextAt` was before clocks were set back. The next trigger clears it. */
+  /**
+   * The value that `nextAt` had before clocks were set back. It is cleared when the schedule next
+   * fires.
+   */
   readonly rewoundFrom?: number | undefined;
-  /** The trace of the last `repeat` that changed the schedule. The schedule's jobs link to it. */
+  /**
+   * The trace context of the last `repeat` call that changed the schedule. The schedule's jobs link
+   * to it.
+   */
   readonly trace?: JobTrace | undefined;
   readonly data: unknown;
 };
 
-/** The checked arguments of `repeat`. `json`: the data. */
+/** The validated arguments of `repeat`. `json` is the job data. */
 type Definition = Pick<ScheduleRecord, "timing" | "rules" | "trace"> & {
   readonly name: string;
   readonly json: string;
 };
 
-/** Processes that start together with the same new schedule lose once, and need no reservation. */
+/**
+ * The number of lost races after which `repeat` reserves the schedule. Processes that start
+ * together and create the same schedule lose only once, so they never need a reservation.
+ */
 const lossesBeforeReservation = 2;
 
-/** The id of the job of a moment. */
+/** Returns the job ID for the run of a schedule at time `at`. */
 const jobIdOf = (name: string, at: number): string => `${name}@${new Date(at).toISOString()}`;
-/** Workers of earlier releases would add the job without its group, so they do not get its trigger. */
+/**
+ * Returns the prefix for a schedule's trigger key. Schedules with a group use a separate prefix
+ * that workers from earlier releases do not read, because those would add the job without its
+ * group.
+ */
 const triggerPrefix = (keys: QueueKeys, { rules }: ScheduleRecord): string =>
   groupOf(rules) === undefined ? keys.trigger : keys.groupedTrigger;
-/** The reservation's key is inside the queue, so the rights for the queue cover it. */
+/**
+ * Returns the reservation for a schedule. Its key lies under the queue's prefix, so access rights
+ * to the queue cover it.
+ */
 const reservableOf = (keys: QueueKeys, name: string): Reservable => ({
   key: keys.reserved + name,
   name,
@@ -127,7 +156,7 @@ function parseSchedule(entry: Entry | null): ScheduleRecord | null {
   }
 }
 
-/** The steps that replace a schedule, with its key below `tick/`. */
+/** Returns the steps that create, replace or delete a schedule together with its trigger key. */
 function replaceSteps(
   keys: QueueKeys,
   name: string,
@@ -161,7 +190,10 @@ function checkOverlap(
   return overlap;
 }
 
-/** @internal Writes nothing if the queue has this schedule. */
+/**
+ * @internal Creates or updates a schedule. Writes nothing if the queue already has an identical
+ * one.
+ */
 export async function setSchedule(
   { host, keys, defaults }: Producer,
   { name, data }: { readonly name: string; readonly data: unknown },
@@ -225,7 +257,10 @@ async function writeWithRetries(
   }
 }
 
-/** One attempt. Returns null if the schedule has changed since its read. */
+/**
+ * Makes one attempt to write a schedule. Returns null if the schedule changed between the read and
+ * the write.
+ */
 async function writeSchedule(
   root: KeyCalls,
   keys: QueueKeys,
@@ -240,7 +275,8 @@ async function writeSchedule(
     return { changed: false, nextAt: before.nextAt };
   const { unixMs: now } = await root.readTime(limits);
   const { lastAt, skipped } = before ?? {};
-  // After a small step back of the clocks, `cron` would name moments again that have had their jobs.
+  // Start a cron schedule from its last run. Otherwise, after clocks are set back slightly, it
+  // would repeat runs that already had a job.
   const last = timing.cron === undefined ? now : (lastAt ?? now);
   const chosen = keepsTiming ? before.nextAt : nextRun(timing, { last, now });
   const nextAt = rewoundRun({ timing, nextAt: chosen, lastAt }, now) ?? chosen;
@@ -250,7 +286,8 @@ async function writeSchedule(
     if: [{ key, revision: entry?.revision ?? 0 }],
     do: [
       ...steps.with(-1, withTrace(keys, steps.at(-1)!, trace)),
-      // The signal wakes the workers, which must then find no reservation.
+      // Release the reservation in the same commit as the signal, so that it is gone when the
+      // workers wake up.
       { delete: reservableOf(keys, name).key },
       signalStep(keys, {}),
     ],
@@ -259,7 +296,7 @@ async function writeSchedule(
   return (await root.txn(change, limits)).succeeded ? { changed: true, nextAt } : null;
 }
 
-/** @internal Sorted by name. */
+/** @internal Returns a queue's schedules, sorted by name. */
 export async function listSchedules(
   { root }: QueueCalls,
   keys: QueueKeys,
@@ -299,11 +336,15 @@ export async function removeSchedule(
   const entry = await root.get(keys.repeat + name, options);
   if (entry === null) return false;
   const steps = replaceSteps(keys, name, { before: parseSchedule(entry), after: null });
-  // If a worker has moved the schedule on meanwhile, `runTrigger` deletes the new key below `tick/`, and adds no job.
+  // If a worker advanced the schedule since our read, its new trigger key is left behind.
+  // `runTrigger` later deletes that key without adding a job.
   return (await root.txn({ if: [{ key: entry.key, exists: true }], do: steps }, options)).succeeded;
 }
 
-/** @internal Moves the schedules back that clocks which were ahead have moved on. Returns whether one was. */
+/**
+ * @internal Rewinds schedules that were advanced too far while the clocks were ahead. Returns
+ * whether there were any.
+ */
 export async function rewindSchedules(root: KeyCalls, keys: QueueKeys): Promise<boolean> {
   const entries = await root.list({ prefix: keys.repeat });
   const { unixMs: now } = await root.readTime();
@@ -324,8 +365,9 @@ export async function rewindSchedules(root: KeyCalls, keys: QueueKeys): Promise<
 }
 
 /**
- * @internal Adds the job of a moment that has come, unless another worker does. Moments between it and `now` get no job.
- * Returns false if the schedule is reserved.
+ * @internal Adds the job for a due trigger and advances the schedule, unless another worker gets
+ * there first. Any further runs missed before `now` are skipped. Returns false if the schedule is
+ * reserved.
  */
 export async function runTrigger(
   root: KeyCalls,
@@ -347,7 +389,8 @@ export async function runTrigger(
     succeeded || results[0] === null;
   if (before?.nextAt !== at) return isSettled(await commit([]));
   const { rewoundFrom, ...record } = before;
-  // Clocks that were behind have been corrected. The moments in between have had their jobs.
+  // The clocks were behind and have been corrected. The runs in between already had their jobs, so
+  // undo the rewind.
   if (rewoundFrom !== undefined && now > at + setBackMsMax) {
     const after = { ...record, nextAt: rewoundFrom };
     if (rewoundRun(after, now) === null)
@@ -380,13 +423,17 @@ export async function runTrigger(
     return isSettled(added);
   }
   if (added.succeeded || !isSettled(added)) return added.succeeded;
-  // The first transaction has failed because a run was open, or because another worker has moved
-  // the schedule on. In the second case, this transaction fails too.
+  // The first transaction failed either because an earlier run is unfinished, or because another
+  // worker advanced the schedule. Record a skipped run. In the second case, this transaction fails
+  // too.
   const after = { ...record, nextAt, skipped: (before.skipped ?? 0) + 1 };
   return isSettled(await commit(replaceSteps(keys, name, { before, after })));
 }
 
-/** The conditions for adding a scheduled job. A run that is delayed or running holds the place of its group. */
+/**
+ * Returns the conditions that enforce `overlap` when a scheduled job is added. An earlier job that
+ * is delayed or running shows up as the holder of its group's slot.
+ */
 function overlapConditions(keys: QueueKeys, job: JobRecord): TxnCondition[] {
   if (job.overlap === undefined) return [];
   const group = groupOf(job)!;
@@ -395,7 +442,10 @@ function overlapConditions(keys: QueueKeys, job: JobRecord): TxnCondition[] {
   return job.overlap === "wait" ? [noneWaits] : [noneWaits, noneRuns];
 }
 
-/** By the keys of a `Queue`: the schedules that have had their warning. */
+/**
+ * For each `Queue` (identified by its keys object), the schedules for which an overlap warning was
+ * already issued.
+ */
 const warnedSchedules = new WeakMap<QueueKeys, Set<string>>();
 
 type AddedMoment = Readonly<Record<"now" | "periodMs", number>> & {
@@ -403,7 +453,7 @@ type AddedMoment = Readonly<Record<"now" | "periodMs", number>> & {
   readonly previousId: string;
 };
 
-/** Warns once if the job of the previous moment is still open. */
+/** Warns, once per schedule, if the job from the previous run has not finished yet. */
 async function warnOfPileUp(
   root: KeyCalls,
   keys: QueueKeys,
@@ -414,7 +464,8 @@ async function warnOfPileUp(
   if (warned.has(name)) return;
   const { job } = await findJob(root, keys, previousId, {});
   if (job?.place !== "queued" && job?.place !== "running") return;
-  // After downtime, the job of a missed moment can be added just before the next moment.
+  // Ignore a previous job that is very recent. After downtime, the job for a missed run can be
+  // added just before the next run is due.
   const ageMs = now - (job.record.addedAt ?? 0);
   if (ageMs < periodMs / 2 || warned.has(name)) return;
   warned.add(name);

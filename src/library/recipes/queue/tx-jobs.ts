@@ -1,4 +1,7 @@
-/** The jobs that one run of a transaction adds and cancels. Their steps come last in the commit, in the order of the calls. */
+/**
+ * Collects the jobs that one transaction attempt adds and cancels. Their steps go at the end of the
+ * commit, in call order.
+ */
 import { checkFields, checkValue } from "../../arguments.ts";
 import { markAbsolute } from "../../namespace.ts";
 import type { AnyTxnResult, AnyTxnStep, Scheduled, TxnCondition } from "../../transaction.ts";
@@ -18,29 +21,38 @@ import {
   type QueueKeys,
 } from "./jobs.ts";
 
-/** Options of `tx.add`. */
+/** Options for `tx.add`. */
 export type TxJobOptions = JobOptions & {
-  /** Called after the commit if nothing was added, because the queue knows the id. Default: a warning, once for each queue. */
+  /**
+   * Called after the commit if the job was not added because the queue already has its ID. By
+   * default, a warning is printed once per queue.
+   */
   readonly onDuplicate?: (id: string) => void;
 };
 
-/** What `tx.add` and `tx.cancel` need of the result of `boat.queue(name)`. */
+/** The part of a queue from `boat.queue(name)` that `tx.add` and `tx.cancel` need. */
 export type QueueOf<Data> = { readonly name: string; add(data: Data): unknown };
 
 type Transaction = {
-  /** Throws if the steps exceed a limit. */
+  /** Counts the steps toward the transaction's size limits, and throws if they exceed one. */
   readonly reserve: (steps: readonly AnyTxnStep[], call: string) => void;
-  /** At the revision of the reads. A change of the id is then a conflict. */
+  /**
+   * Looks up a job at the transaction's read revision. Any later change to the job's `id/ID` key
+   * causes a conflict.
+   */
   readonly find: (keys: QueueKeys, id: string) => Promise<StoredJob | null>;
 };
 
-/** One call of `add` or `cancel`. A cancellation gets its steps once the job is found. */
+/** One `add` or `cancel` call. A cancellation has no steps until its job has been found. */
 type Part = { readonly keys: QueueKeys; readonly id: string; steps: AnyTxnStep[] } & (
   | { readonly kind: "add"; readonly onDuplicate: TxJobOptions["onDuplicate"] }
   | { readonly kind: "cancel"; isRunning?: boolean }
 );
 
-/** What a cancellation has found in the store. "ended": a completed or failed job keeps the id. */
+/**
+ * The result of looking up a job to cancel. "ended" means that the ID belongs to a completed or
+ * failed job.
+ */
 type Cancellation = "cancelled" | "absent" | "ended";
 
 /** @internal */
@@ -49,7 +61,7 @@ export class TxJobs {
   readonly #host: Host;
   readonly #transaction: Transaction;
   readonly #parts: Part[] = [];
-  /** Keyed by the job's `id/ID` key. */
+  /** The pending `add` calls, keyed by each job's `id/ID` key. */
   readonly #added = new Map<string, Part[]>();
   readonly #cancelled = new Map<string, Promise<Cancellation>>();
 
@@ -97,11 +109,13 @@ export class TxJobs {
       earlier?.then((found): Cancellation => (found === "ended" ? found : "absent")) ??
       this.#cancelStored({ kind: "cancel", keys, id, steps: [] });
     this.#cancelled.set(idKey, stored);
-    // An earlier `add` of this run has added a job only if the id was free.
+    // Canceling an earlier `add` from this attempt only counts if the ID was free, since the `add`
+    // would otherwise have done nothing.
     const result = stored.then(
       (found) => found === "cancelled" || (found === "absent" && added.length > 0),
     );
-    // If the caller does not await `result`, `after` throws the error.
+    // Avoid an unhandled rejection if the caller does not await `result`. `after` still throws the
+    // error.
     result.catch(() => undefined);
     return result;
   }
@@ -112,7 +126,8 @@ export class TxJobs {
     const job = await this.#transaction.find(keys, id);
     if (job === null) return "absent";
     if (job.place === "completed") return "ended";
-    // The progress of a running job changes only its revision.
+    // For a running job, only require that the key still exists, because progress updates change
+    // its revision.
     const { key, revision } = job.entry;
     part.isRunning = job.place === "running";
     this.conditions.push(markAbsolute(part.isRunning ? { key, exists: true } : { key, revision }));
@@ -123,7 +138,10 @@ export class TxJobs {
     return "cancelled";
   }
 
-  /** Waits for the result of the transaction's function, and for the cancellations that it has not awaited. */
+  /**
+   * Waits for the transaction's callback and for any cancellations that it did not await, then
+   * returns the callback's result.
+   */
   async after<Result>(running: Result | Promise<Result>): Promise<Result> {
     const result = await running;
     if (this.#cancelled.size > 0) await Promise.all(this.#cancelled.values());
@@ -144,7 +162,10 @@ export class TxJobs {
     return [...first, ...this.#parts.flatMap(({ steps }) => steps)].map(markAbsolute);
   }
 
-  /** The results of `steps` are at the end of `results`. */
+  /**
+   * Reports jobs that were not added because of a duplicate ID. `results` covers the whole commit,
+   * and ends with the results of `steps()`.
+   */
   onCommitted(results: AnyTxnResult["results"]): void {
     let at = results.length - this.#parts.reduce((sum, { steps }) => sum + steps.length, 0);
     for (const part of this.#parts) {

@@ -1,4 +1,4 @@
-/** The options of `work`. */
+/** Defines and validates the options for `Queue.work`. */
 import {
   checkCount,
   checkDelay,
@@ -10,52 +10,83 @@ import {
 import { type CallOptions, callOptions } from "../../../calls.ts";
 import type { Job } from "../job-types.ts";
 
-/** At most `jobs` start in any `windowMs`. */
+/** A rate limit: at most `jobs` jobs may start within any period of `windowMs` milliseconds. */
 export type JobLimit = { readonly jobs: number; readonly windowMs: number };
 
-/** What `onCompleted` gets besides the job. */
+/** The details of a completed job, passed to `onCompleted` as its second argument. */
 export type JobCompletion<Result = unknown> = {
-  /** What the handler has returned. */
+  /** The handler's return value. */
   readonly result: Result;
-  /** From when the job was due, after its delay or backoff, to the start of this attempt. */
+  /**
+   * Milliseconds from when the job became due (after any delay or backoff) until this attempt
+   * started.
+   */
   readonly waitedMs: number;
-  /** From the start of the attempt until the handler has returned. */
+  /** Milliseconds from the start of this attempt until the handler returned. */
   readonly ranMs: number;
 };
 
-/** Options of `work`. `timeoutMs` applies to the start; `signal` also stops the worker, without waiting for its jobs. */
+/**
+ * Options for `work`. `timeoutMs` applies only to starting the worker. Aborting `signal` cancels
+ * the start, or stops a running worker without waiting for its jobs.
+ */
 export type WorkOptions<Data = unknown, Result = unknown> = CallOptions & {
-  /** Jobs that run at the same time. Default: 1. */
+  /** The maximum number of jobs that this worker runs at the same time. Default: 1. */
   readonly concurrency?: number;
-  /** A job whose handler has thrown this often is failed, unless it has its own `attempts`. Default: 3. */
+  /**
+   * The maximum number of attempts per job, after which the job fails. A job's own `attempts`
+   * option takes precedence. Default: 3.
+   */
   readonly attempts?: number;
   /**
-   * The delay before the second attempt, which doubles with each further one, up to an hour. Or a function that gets the attempt that has
-   * failed, from 1, and returns the delay. A constant -1 ends the attempts; a function that returns -1 is asked
-   * again a moment later, to tell that from a time that has just passed. Default: 1000.
+   * The retry delay in milliseconds. A number is the delay before the second attempt, and doubles
+   * for each later attempt, up to one hour. A function receives the number of the failed attempt
+   * (starting at 1) and its error, and returns the delay. Default: 1000.
+   *
+   * A delay of -1 fails the job without further attempts. If a function returns -1, it is called
+   * again shortly afterwards, to distinguish that from a computed deadline that has just passed.
    */
   readonly backoffMs?: number | ((attempt: number, error: unknown) => number);
   /**
-   * A job is failed when its worker has died or lost its lease this often. The worker that finds the
-   * expired lease applies its own value. With 1, the jobs that ran beside a crash fail too. Default: 10.
+   * A job fails once its worker has died or lost the lease this many times. The worker that finds
+   * the expired lease applies its own setting. With 1, a crash also fails every other job that the
+   * worker was running. Default: 10.
    */
   readonly maxCrashes?: number;
-  /** After this time, the signal of a handler is aborted and its attempt has failed. Default: no limit. */
+  /**
+   * The maximum milliseconds that a handler may run. After that, its signal is aborted and the
+   * attempt counts as failed. Default: no limit.
+   */
   readonly runTimeoutMs?: number;
-  /** Shared by all workers of the queue that have it. A job that must wait for it stays in the queue. Default: no limit. */
+  /**
+   * A rate limit on job starts, shared by all of the queue's workers that use the same `windowMs`.
+   * Jobs over the limit wait in the queue. Default: no limit.
+   */
   readonly limit?: JobLimit;
-  /** The time after which a failed job is deleted, unless it has its own `keepFailedMs`. Default: never. */
+  /**
+   * Milliseconds after which a failed job is deleted. A job's own `keepFailedMs` option takes
+   * precedence. Default: failed jobs are kept forever.
+   */
   readonly keepFailedMs?: number;
-  /** The lease of a job: the time after which it returns if this process dies. The worker renews it. Default: 10000. */
+  /**
+   * The duration of a job's lease in milliseconds. The worker renews the lease automatically. If
+   * this process dies, the job is requeued once the lease expires. Default: 10000.
+   */
   readonly ttlMs?: number;
-  /** The most jobs that are prefetched, while jobs are short and no rate limit applies. 0: none. Default: 500. */
+  /**
+   * The maximum number of jobs to prefetch. The worker only prefetches while jobs are short and no
+   * rate limit applies. Use 0 to disable prefetching. Default: 500.
+   */
   readonly prefetch?: number;
   /**
-   * Called with each error of a handler and each conflict, and without a job for errors of the worker itself. The worker continues.
-   * Default: a warning of the process, except for an error after which the job has another attempt.
+   * Called with the job for every handler error and every conflict, and without a job for errors in
+   * the worker itself. The worker keeps running.
+   *
+   * By default, errors are emitted as process warnings, except for handler errors after which the
+   * job will be retried.
    */
   readonly onError?: (error: unknown, job?: Job<Data>) => void;
-  /** Called after the commit of each job that this worker has completed. */
+  /** Called for each job that this worker completes, after the completion is committed. */
   readonly onCompleted?: (job: Job<Data>, completion: JobCompletion<Result>) => void;
 };
 
@@ -118,7 +149,7 @@ export function checkWorkOptions(options: WorkOptions): {
     const isValid = listener === undefined || typeof listener === "function";
     checkValue(listener, isValid, `\`${name}\` must be a function`, call);
   }
-  // With a rate limit, a prefetched job would be counted before it starts.
+  // A rate limit disables prefetching, because a prefetched job would be counted before it starts.
   const ahead = limit === undefined ? prefetch : 0;
   return {
     settings: {
