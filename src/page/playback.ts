@@ -1,18 +1,25 @@
-/** Time on the page: the present, or a recorded moment that stands still or is played. */
+/**
+ * Controls the time that the web UI displays: either the present, or a point in the recording that
+ * can be paused and played back.
+ */
 import { signal } from "@preact/signals";
 import { chosenTime, revision, source } from "./state.ts";
 
 export const isRunning = signal(true);
-/** Recorded or simulated time for each unit of real time. */
+/** Playback speed, as a multiple of real time. */
 export const speed = signal(1);
 
 const frameMs = 50;
-/** After a pause of the browser, the simulation does not catch up. */
+/**
+ * Most real time that one frame can account for, so that the simulation does not race to catch up
+ * after the browser was suspended.
+ */
 const advanceMsMax = 200;
 
 export function startFrames(): void {
   let frameAt = performance.now();
-  // Not `requestAnimationFrame`: with it, the browser draws 60 times a second, also if nothing has changed.
+  // This uses a timer because `requestAnimationFrame` would make the browser repaint 60 times a
+  // second, even when nothing has changed.
   setInterval(() => {
     const elapsedMs = performance.now() - frameAt;
     frameAt += elapsedMs;
@@ -20,7 +27,10 @@ export function startFrames(): void {
   }, frameMs);
 }
 
-/** Plays what is recorded, up to the present. Then a simulation continues. */
+/**
+ * Advances the displayed time by `ms`. Once playback reaches the end of the recording, a simulated
+ * cluster resumes running.
+ */
 function play(ms: number): void {
   const cluster = source.value;
   if (cluster === null) return;
@@ -39,13 +49,13 @@ export function showPresent(): void {
   revision.value += 1;
 }
 
-/** Time stands still. A real cluster continues, so the page keeps showing this moment. */
+/** Pauses playback. A real cluster keeps running, so the UI pins the displayed time instead. */
 export function pause(): void {
   isRunning.value = false;
   if (source.value?.simulate === undefined) chosenTime.value ??= source.value?.now() ?? null;
 }
 
-/** Shows the next or the previous event of any node. */
+/** Pauses and jumps to the next or previous event on any node. */
 export function step(direction: 1 | -1): void {
   const cluster = source.value!;
   const next = cluster.recording.nextEvent(chosenTime.value ?? cluster.now(), direction);

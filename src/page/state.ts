@@ -1,4 +1,4 @@
-/** What the page shows now: the cluster, the time, and what is selected. */
+/** Global state of the web UI: the cluster, the displayed time and the current selection. */
 import { computed, effect, signal } from "@preact/signals";
 import { toKey } from "./format.ts";
 import { type ClusterView, clusterAt } from "./model/cluster-view.ts";
@@ -6,19 +6,28 @@ import { type Leadership, leaderships } from "./model/leaderships.ts";
 import { type ClusterSource, type Control, commandFor } from "./model/source.ts";
 
 export const source = signal<ClusterSource | null>(null);
-/** Increases when the recording has something new. */
+/** Counter that is incremented whenever the recording has new data, to trigger a re-render. */
 export const revision = signal(0);
-/** The time that the user has chosen; null: the present. */
+/** The time that the user has selected, or null to follow the present. */
 export const chosenTime = signal<number | null>(null);
-/** Log index of the entry whose way is shown; null: the newest entry that is applied on all nodes. */
+/**
+ * Log index of the entry whose timeline is shown, or null to follow the newest entry that a
+ * majority of nodes has applied.
+ */
 export const selectedIndex = signal<number | null>(null);
-/** The command line that does the same as the last control, or why the control failed. */
+/**
+ * The CLI command equivalent to the user's last action, and the error message if that action
+ * failed.
+ */
 export const lastCommand = signal<{
   readonly command: string;
   readonly error: string | null;
 } | null>(null);
 
-/** A component that calls this is rendered again when the recording has something new. */
+/**
+ * Returns the cluster source, and subscribes the calling component so that it re-renders whenever
+ * the recording has new data.
+ */
 export function currentSource(): ClusterSource {
   revision.value;
   return source.value!;
@@ -29,7 +38,7 @@ export const viewTime = computed((): number => {
   return chosenTime.value ?? source.value?.now() ?? 0;
 });
 
-/** How much of the recording the time bar and the charts show. */
+/** Length of the time window that the timeline and the charts display. */
 export const shownMs = signal(600_000);
 
 export const shownStart = computed((): number => {
@@ -46,13 +55,16 @@ export const view = computed((): ClusterView => {
   return value === null ? noCluster : clusterAt(value.recording, viewTime.value);
 });
 
-/** Of the whole recording. */
+/** All leaderships in the recording, regardless of the selected time. */
 export const allLeaderships = computed((): readonly Leadership[] => {
   revision.value;
   return source.value === null ? [] : leaderships(source.value.recording);
 });
 
-/** A write of this page, whose entry is selected as soon as it is known. */
+/**
+ * A write that the user just made from the web UI. Its log entry is selected as soon as it appears
+ * in the recording.
+ */
 const ownWrite = signal<{ readonly key: string; readonly after: number } | null>(null);
 
 effect(() => {

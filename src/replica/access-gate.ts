@@ -1,10 +1,15 @@
 /**
- * The one place that decides what a client may do. Every message of a client passes `admit`. Writes, reads and the events of
- * watches are checked again when they are proposed, answered and sent, because rights can end in between.
+ * Makes all authorization decisions for clients. Every client message passes through `admit`.
+ * Because permissions can be revoked or expire at any time, they are checked again when a write is
+ * proposed, a read is answered or a watch event is sent.
  *
- * The rights of named keys are in the state machine, which can be behind. So a key is called unknown only when the machine has
- * everything that was committed before the key was first seen here. And a server that has not heard of its leader for
- * `staleMsMax` could have missed a revocation: it shows no data to named keys.
+ * The permissions of named keys are stored in the state machine, which may lag behind the log. This
+ * has two consequences:
+ *
+ * - A key is rejected as unknown only after the state machine has applied everything that was
+ *   committed before this server first saw the key.
+ * - A server that has not heard from its leader for `staleMsMax` may have missed a revocation, so
+ *   it stops serving data to named keys.
  */
 import type { Address } from "../base/address.ts";
 import { unreachable } from "../base/assert.ts";
@@ -22,9 +27,15 @@ import type { ClientMessage, ReplicaTransport } from "./transport.ts";
 export const accessTiming = { staleMsMax: 5000 } as const;
 
 export type AccessSettings = {
-  /** The time of day, by which named keys expire. Default: every key with an expiry has expired. */
+  /**
+   * Returns the wall-clock time used to expire named keys. If omitted, every key that has an expiry
+   * is treated as expired.
+   */
   readonly unixMs?: () => number;
-  /** Named keys are derived from the first key of the peers. Default: that of a cluster without a secret. */
+  /**
+   * The cluster's role keys. Named keys are derived from the first peer key. Defaults to the
+   * well-known keys of a cluster without a secret.
+   */
   readonly keys?: RoleKeys;
 };
 
@@ -33,9 +44,12 @@ type AccessGateOptions = {
   readonly applier: Applier;
   readonly transport: Pick<ReplicaTransport, "respond" | "sendAdminResponse">;
   readonly counters: Counters;
-  /** The machine has everything that was committed before this time; null: unknown. */
+  /**
+   * Returns a time such that the state machine has applied everything committed before it, or null
+   * if no such time is known.
+   */
   readonly upToDateAt: () => Millis | null;
-  /** Asks the leader for a read index, which advances `upToDateAt`. */
+  /** Requests a read index from the leader, which will advance `upToDateAt`. */
   readonly refresh: () => void;
 };
 
@@ -49,7 +63,10 @@ type NamedCaller = Extract<Caller, { role: "named" }> & { readonly firstSeenAt: 
 
 export class AccessGate {
   readonly #options: AccessGateOptions;
-  /** A channel has one `Sender`. */
+  /**
+   * Callers that use a named key, one per connection. Each channel has a single `Sender` object,
+   * which serves as the map key.
+   */
   readonly #callers = new WeakMap<Sender, NamedCaller>();
   #now: Millis = distantPast;
   #unixMs = Number.POSITIVE_INFINITY;
@@ -58,13 +75,16 @@ export class AccessGate {
     this.#options = options;
   }
 
-  /** Called at the start of each turn. */
+  /**
+   * Updates the monotonic and wall-clock times used for access checks. Called at the start of each
+   * replica turn.
+   */
   advanceTo(now: Millis): void {
     this.#now = now;
     this.#unixMs = this.#options.settings.unixMs?.() ?? Number.POSITIVE_INFINITY;
   }
 
-  /** This machine's time of day; Infinity if it has none. */
+  /** This server's wall-clock time, or Infinity if it has no wall clock. */
   get unixMs(): number {
     return this.#unixMs;
   }
@@ -77,12 +97,15 @@ export class AccessGate {
     return caller;
   }
 
-  /** Returns what the replica may handle of the message, and refuses the rest. */
+  /**
+   * Authorizes a client message. Returns the part that the replica may handle, or null if there is
+   * no such part, and responds to any rejected requests.
+   */
   admit(from: Address, caller: Caller, message: ClientMessage): ClientMessage | null {
     const { transport } = this.#options;
     const notPermitted = { kind: "refused", reason: "not-permitted" } as const;
     switch (message.kind) {
-      // See `admitWrite` and `query`.
+      // Access to individual keys is checked later, in `admitWrite` and `query`.
       case "requests": {
         if (caller.role !== "reader") return message;
         const writes = message.requests.filter(({ body }) => body.kind === "write");
@@ -90,7 +113,7 @@ export class AccessGate {
         const requests = message.requests.filter(({ body }) => body.kind !== "write");
         return { ...message, requests };
       }
-      // See `checkReads`.
+      // The service checks access itself by calling `checkReads` before it sends any data.
       case "service":
         return message;
       case "admin-request":
@@ -103,10 +126,11 @@ export class AccessGate {
         const denial = { kind: "role", name, action: "make a backup", needs: "reader" } as const;
         return this.#unlessRefused(from, message.request.id, denial, message);
       }
-      // A client needs the status to find the members, and to report why it gets no response.
+      // Any valid key may request the status, because clients need it to discover the members and
+      // to explain why a request gets no response.
       case "status-request":
         return this.#unlessRefused(from, message.id, this.#check(caller), message);
-      // See `redact`.
+      // Key names that the caller may not read are removed from the response later, in `redact`.
       case "activity-request":
         return this.#unlessRefused(from, message.request.id, this.#check(caller), message);
       default:
@@ -114,7 +138,11 @@ export class AccessGate {
     }
   }
 
-  /** The ids of all queries of a client are those of its attempts, so a response can refuse any of them. */
+  /**
+   * Returns `message` if the verdict permits it, and null otherwise. A denial is sent as an
+   * ordinary response, which works for any kind of query because clients use attempt IDs for all of
+   * them.
+   */
   #unlessRefused(from: Address, id: number, verdict: Verdict, message: ClientMessage) {
     if (verdict === "permitted") return message;
     if (verdict !== "wait")
@@ -122,7 +150,10 @@ export class AccessGate {
     return null;
   }
 
-  /** On the leader. Returns the command for the log. */
+  /**
+   * Authorizes a write on the leader. Returns the command to append to the log, a denial, or "wait"
+   * if the decision cannot be made yet.
+   */
   admitWrite(caller: Caller, command: Uint8Array, proposal: Proposal<unknown>) {
     const { access } = this.#options.applier.machine;
     const admitted =
@@ -134,13 +165,16 @@ export class AccessGate {
       : this.#confirm(caller, admitted);
   }
 
-  /** Whether a request on behalf of this name has the rights of its sender. */
+  /**
+   * Returns true if acting on behalf of this name imposes no restrictions, so that the request
+   * keeps its sender's own permissions.
+   */
   isAnyone(onBehalfOf: string): boolean {
     const { access } = this.#options.applier.machine;
     return access?.isUnrestricted({ role: "client", onBehalfOf }) === true;
   }
 
-  /** Whether a read of this caller may be answered without asking the leader first. */
+  /** Returns true if this caller's reads can be served without contacting the leader first. */
   mayReadLocally(caller: Caller): boolean {
     if (!isRestricted(caller)) return true;
     const { access } = this.#options.applier.machine;
@@ -148,7 +182,11 @@ export class AccessGate {
     return this.#isCurrent() && access?.check(caller, this.#unixMs)?.kind !== "unknown";
   }
 
-  /** Returns the reply, which can be a denial; "wait"; or null if the machine has no such callers. */
+  /**
+   * Runs a query with the caller's permissions. Returns the reply (which may be a denial), "wait"
+   * if the decision cannot be made yet, or null if the caller is restricted and the state machine
+   * has no access control.
+   */
   query(caller: Caller, query: unknown, leaderTime: Millis | null): unknown {
     const { machine } = this.#options.applier;
     if (machine.access === undefined)
@@ -160,7 +198,10 @@ export class AccessGate {
   readonly #issueKey = (seed: Uint8Array) =>
     issueKey((this.#options.settings.keys ?? wellKnownKeys).of("peer")[0]!, seed);
 
-  /** Whether a restricted caller may be sent data now. `check` gets the time of day, and tests the rights to that data. */
+  /**
+   * Decides whether data may be sent to a restricted caller right now. `check` receives the
+   * wall-clock time and tests the caller's permissions for that data.
+   */
   checkReads<Denial extends AnyDenial>(
     caller: Caller,
     check: (unixMs: number) => Denial | null,
@@ -170,7 +211,7 @@ export class AccessGate {
     return this.#isCurrent() ? "permitted" : "wait";
   }
 
-  /** Removes the keys that the caller may not read. */
+  /** Removes the key names that the caller may not read from an activity report. */
   redact(caller: Caller, activity: NodeActivity): NodeActivity {
     if (!isRestricted(caller)) return activity;
     const { access } = this.#options.applier.machine;
@@ -187,7 +228,8 @@ export class AccessGate {
     const { access } = this.#options.applier.machine;
     const denial = access === undefined ? unknownHere(caller) : access.check(caller, this.#unixMs);
     if (denial !== null) return this.#confirm(caller, denial);
-    // Early, so that the first watch or stale read of a client does not have to wait.
+    // This call is made for its side effect. It refreshes the read index early, so that the
+    // client's first watch or stale read does not have to wait for it.
     this.#isCurrent();
     return "permitted";
   }
@@ -212,7 +254,10 @@ export class AccessGate {
   }
 }
 
-/** For a machine without principals. */
+/**
+ * Returns an "unknown" denial if the caller acts under a name, and null otherwise. Used when the
+ * state machine has no access control and therefore knows no names.
+ */
 function unknownHere(caller: Caller) {
   const name = caller.role === "named" ? caller.keyInfo.name : caller.onBehalfOf;
   return name === undefined ? null : { kind: "unknown", name };

@@ -1,8 +1,10 @@
 /**
- * Records what happens on this server, in bounded memory: changes of role, term, vote and leader, the progress of the
- * log, the events that are reported to the operator, and durations. Requests of clients read it (protocol/activity.ts).
+ * Keeps a bounded in-memory history of this server's activity: changes of role, term, vote and
+ * leader, log progress, events reported to the operator, and latencies. Clients fetch this history
+ * with activity requests (protocol/activity.ts).
  *
- * The recorder compares the state after each turn with what it recorded last, so no handler has to report a change.
+ * After each replica turn, the recorder compares the Raft state with what it last recorded, so
+ * handlers never need to report changes themselves.
  */
 
 import { distantPast, indexBefore, type LogIndex, type Millis, noIndex } from "../base/ids.ts";
@@ -24,23 +26,34 @@ type StateEvent = Extract<ActivityEvent, { kind: "state" }>;
 type ProgressEvent = Extract<ActivityEvent, { kind: "progress" }>;
 
 export const progressLimits = {
-  /** Number of events that can be recorded at once, and how many more after each second. */
+  /** Capacity of the token bucket that rate-limits progress events. It refills at `perSecond`. */
   burstMax: 200,
   perSecond: 20,
-  /** The steps of every entry whose index is a multiple of this are always recorded, so all servers record the same. */
+  /**
+   * Progress is always recorded for entries whose index is a multiple of this, regardless of the
+   * rate limit. All servers therefore record the same sample of entries.
+   */
   sampledIndexes: 1024,
-  /** Minimum time between two events that are recorded because a client asks. */
+  /**
+   * Minimum time since the previous progress event before a client's request can trigger a new one.
+   */
   presentMsMin: 50,
 } as const;
 
-/** Progress is much more frequent than everything else, and must not displace it. */
+/**
+ * Number of events to keep. Progress events have their own buffer because they are so frequent that
+ * they would push out all other events.
+ */
 const keptEvents = { progress: 8192, others: 1024 } as const;
 
-/** The last events of a kind, oldest first. Every event has the number of its position in the whole sequence. */
+/**
+ * Ring buffer of the most recent events of one category. Each event is stored with its sequence
+ * number, which is shared across categories.
+ */
 class RecentEvents {
   readonly #capacity: number;
   readonly #events: { readonly number: number; readonly event: ActivityEvent }[] = [];
-  /** Position of the oldest event when the array is full. */
+  /** Array index of the oldest event. It stays 0 until the buffer is full. */
   #oldest = 0;
 
   constructor(capacity: number) {
@@ -56,7 +69,7 @@ class RecentEvents {
     this.#oldest = (this.#oldest + 1) % this.#capacity;
   }
 
-  /** Events after `number`, at most `countMax`. */
+  /** Returns up to `countMax` events whose sequence number is greater than `number`. */
   after(number: number, countMax: number) {
     const { length } = this.#events;
     const at = (position: number) => this.#events[(this.#oldest + position) % length]!;
@@ -77,15 +90,15 @@ export class ActivityRecorder {
   readonly #progress = new RecentEvents(keptEvents.progress);
   readonly #others = new RecentEvents(keptEvents.others);
   readonly startedAt: Millis;
-  /** Number of the last event. */
+  /** Sequence number of the most recent event. */
   #last = 0;
   #state: StateEvent | null = null;
   #recorded: ProgressEvent | null = null;
-  /** Progress events that can be recorded now, and the time for which that was computed. */
+  /** Tokens left in the bucket that rate-limits progress events, as of `#budgetAt`. */
   #budget: number = progressLimits.burstMax;
   #budgetAt: Millis = distantPast;
   #lastIndex = noIndex;
-  /** The write whose duration is measured: it arrived at `at`. */
+  /** The write whose commit latency is currently being measured. `at` is its arrival time. */
   #measuredWrite: { readonly index: LogIndex; readonly term: number; readonly at: Millis } | null =
     null;
   readonly sync = new DurationCounter();
@@ -97,7 +110,9 @@ export class ActivityRecorder {
     this.#counters = counters;
   }
 
-  /** Called at the end of each turn, with the events that the turn reports. */
+  /**
+   * Records state changes and the turn's reported `events`. Called at the end of each replica turn.
+   */
   onTurn(at: Millis, state: RaftState, applied: LogIndex, events: readonly NodeEvent[]): void {
     for (const { code, text, entries = null, silentMs = null } of events)
       if (isActivityCode(code))
@@ -139,7 +154,10 @@ export class ActivityRecorder {
     this.#addProgress(at, state, applied);
   }
 
-  /** Before a client reads the events, so that the newest one shows the present state. */
+  /**
+   * Records any progress that the rate limit has skipped. Called before a client reads the events,
+   * so that the newest event reflects the current state.
+   */
   recordCurrentProgress(at: Millis, state: RaftState, applied: LogIndex): void {
     const known = this.#recorded;
     if (known !== null && at - known.at < progressLimits.presentMsMin) return;
@@ -173,7 +191,7 @@ export class ActivityRecorder {
     return true;
   }
 
-  /** Measures one write at a time. */
+  /** Samples commit latency on the leader by timing one write at a time. */
   #measureCommit(at: Millis, { role, log, term }: RaftState, applied: LogIndex): void {
     const write = this.#measuredWrite;
     if (write !== null && write.term === term && role.kind === "leader") {
@@ -185,7 +203,10 @@ export class ActivityRecorder {
     this.#measuredWrite = role.kind === "leader" && hasNewEntry ? { index, term, at } : null;
   }
 
-  /** Events after the one with this number, and the number of the last of them. */
+  /**
+   * Returns a batch of the events that follow sequence number `after`. `next` is the value to pass
+   * as `after` for the following batch.
+   */
   eventsAfter(after: number): {
     readonly events: readonly ActivityEvent[];
     readonly next: number;
@@ -201,7 +222,11 @@ export class ActivityRecorder {
   }
 }
 
-/** `sampled`: a step of an entry whose index is a multiple of `sampledIndexes`. */
+/**
+ * Classifies the progress made since the `known` event. "sampled" progress must be recorded,
+ * typically because an index crossed a multiple of `sampledIndexes`. "unsampled" progress is
+ * subject to the rate limit.
+ */
 function compareProgress(
   known: ProgressEvent | null,
   { log, durableIndex, commitIndex, role }: RaftState,
@@ -241,7 +266,10 @@ function sentIndex({ inflight, matchIndex }: Progress): LogIndex {
   return inflight[inflight.length - 1]?.lastIndex ?? matchIndex;
 }
 
-/** The newest entries after `after`, in order. Decoding large entries takes long, so their total size is limited. */
+/**
+ * Returns summaries of the newest log entries after index `after`, oldest first. Their total size
+ * is limited, because decoding large entries is slow.
+ */
 export function recentEntries(
   { log }: RaftState,
   definition: MachineDefinition,
@@ -270,7 +298,10 @@ function summarizeEntry(definition: MachineDefinition, entry: Entry): RecentEntr
   };
 }
 
-/** The answer of a server that does not run Raft yet, because it repairs its journal or replays its log. */
+/**
+ * Builds the activity response for a server that is not running Raft yet, because it is still
+ * repairing its journal or replaying its log.
+ */
 export const activityWithoutRaft = (
   { id, after }: ActivityRequest,
   server: Pick<NodeActivity, "startedAt" | "now" | "status">,

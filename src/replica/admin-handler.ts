@@ -1,10 +1,12 @@
 /**
- * Handles requests of operators: membership changes, leadership transfers and upgrades. A request states the wanted result,
- * so a retry is safe: it returns whether the result is reached, what it waits for, or why it is refused. No state
- * is kept per request.
+ * Handles operator requests: membership changes, leadership transfers and feature level upgrades.
  *
- * A request names the configuration or term that the operator saw. If that has changed, the request is rejected, so
- * a delayed duplicate has no effect.
+ * Requests are idempotent, because each one describes the desired end state. The response says
+ * whether that state has been reached, what the request is waiting for, or why it was rejected. The
+ * handler keeps no per-request state.
+ *
+ * A request also includes the configuration index or term that the operator last saw, and is
+ * rejected if that has changed. A delayed duplicate therefore has no effect.
  */
 
 import { unreachable } from "../base/assert.ts";
@@ -45,7 +47,8 @@ export class AdminHandler {
   handle(now: Millis, command: AdminCommand): AdminOutcome {
     if (this.#state.role.kind !== "leader") {
       const leader = knownLeader(this.#state);
-      // A leader cannot check its own address, so it asks a follower first (node/join.ts).
+      // A leader cannot verify that it is reachable at its own new address, so it sends the request
+      // to a follower first (see node/join.ts).
       if (this.#hasUnconfirmedMove(command, (id) => id === leader)) return addressNotConfirmed;
       return { kind: "not-leader", leader, address: this.#transport.addressText(leader) };
     }
@@ -68,7 +71,8 @@ export class AdminHandler {
     const { changes, expectedVersion } = command;
     const notReady = membershipChangeRefusal(state, null);
     if (notReady !== null) return pending(notReady);
-    // The first change writes the addresses and incarnations into the log, where all members read them.
+    // The first membership change writes every member's address and incarnation to the log, so that
+    // all members learn them.
     const current = withMemberInfo(state.membership.current, (id) =>
       this.#transport.memberInfo(id),
     );
@@ -95,8 +99,9 @@ export class AdminHandler {
   }
 
   /**
-   * Whether the command changes an address at which the member does not respond. Two such changes could leave no quorum.
-   * This server can only check members with which it exchanges heartbeats.
+   * Returns true if the command moves a member to an address where it has not responded yet. Two
+   * such moves could cost the cluster its quorum. `canCheck` selects the members that this server
+   * can verify, which are those it exchanges heartbeats with.
    */
   #hasUnconfirmedMove(command: AdminCommand, canCheck: (id: NodeId) => boolean): boolean {
     if (command.kind !== "change") return false;
@@ -147,7 +152,10 @@ const addressNotConfirmed: AdminOutcome = { kind: "pending", reason: "address-no
 
 const started: AdminOutcome = { kind: "pending", reason: "started" };
 
-/** The caller has checked that this server is the leader. */
+/**
+ * Converts the reason why Raft cannot act yet into a "pending" outcome. Callers have already
+ * checked that this server is the leader, so "not-leader" is not expected here.
+ */
 const pending = (reason: NonNullable<ReturnType<typeof membershipChangeRefusal>>): AdminOutcome =>
   reason === "not-leader"
     ? { kind: "not-leader", leader: null, address: null }

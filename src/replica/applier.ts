@@ -1,4 +1,7 @@
-/** Applies each committed entry to the state machine once, in log order (§5.3). Leaders and followers do the same. */
+/**
+ * Applies each committed entry to the state machine exactly once, in log order (§5.3). Leaders and
+ * followers use the same code.
+ */
 
 import { assert } from "../base/assert.ts";
 import type { FeatureLevel, LogIndex } from "../base/ids.ts";
@@ -11,14 +14,19 @@ import type { RecoveredJournal } from "../storage/open-journal.ts";
 import type { ReplayOptions } from "../storage/replay.ts";
 import type { DivergenceCheck } from "./divergence-check.ts";
 
-/** Number of entries that the machine can prefetch together. */
+/** Maximum number of entries that the state machine prefetches in one batch. */
 const entriesPerBatch = 64;
 
-/** The writes of clients that wait for entries. */
+/**
+ * Callbacks that connect the applier to the client writes waiting for their entries to be applied.
+ */
 export type ApplyListener = {
-  /** The command of the entry, if this server has decoded it when it proposed the entry; otherwise null. */
+  /**
+   * Returns the entry's decoded command if this server already decoded it when proposing the entry,
+   * and null otherwise.
+   */
   decodedCommand(entry: EntryId): unknown;
-  /** `reply` is null if the entry is not a command. */
+  /** Called after an entry has been applied. `reply` is null if the entry is not a command. */
   onApplied(entry: EntryId, reply: unknown): void;
 };
 
@@ -34,7 +42,10 @@ export class Applier<Machine extends StateMachine = StateMachine> {
   #applied: LogIndex;
   #level: FeatureLevel;
   #isLoading = false;
-  /** The entry after `applied`, while the machine applies it in slices. */
+  /**
+   * The entry that the state machine is partway through applying, if it needs more than one slice
+   * of work. Its index is `applied + 1`.
+   */
   #incomplete: { readonly entry: Entry; readonly reply: unknown } | null = null;
 
   constructor(
@@ -56,12 +67,12 @@ export class Applier<Machine extends StateMachine = StateMachine> {
     return this.#applied;
   }
 
-  /** The feature level after the last applied entry. */
+  /** The feature level as of the last applied entry. */
   get level(): FeatureLevel {
     return this.#level;
   }
 
-  /** Replaces the machine by that of an installed snapshot. */
+  /** Replaces the state machine with the one from an installed snapshot. */
   restore({ machine, applied, level }: AppliedState<Machine>): void {
     assert(applied > this.#applied, "an installed snapshot is newer than the state");
     this.#machine = machine;
@@ -70,17 +81,26 @@ export class Applier<Machine extends StateMachine = StateMachine> {
     this.#setLevel(level);
   }
 
-  /** Whether the state at `applied` is still being loaded. Until then, `machine` is empty, and must not answer anything. */
+  /**
+   * True while the snapshot at `applied` is still loading. During that time, `machine` is an empty
+   * placeholder and must not serve any requests.
+   */
   get isLoading(): boolean {
     return this.#isLoading;
   }
 
-  /** Whether `machine` has exactly the state at `applied`. Only then may it answer, or be saved or compared. */
+  /**
+   * True if `machine` holds exactly the state at index `applied`. It may be queried, snapshotted or
+   * compared with other servers only while this is true.
+   */
   get isSettled(): boolean {
     return !this.#isLoading && this.#incomplete === null;
   }
 
-  /** Drops the machine for an installed snapshot. `empty.machine` takes its place until `endLoading`. */
+  /**
+   * Discards the current state machine so that an installed snapshot can be loaded. `empty.machine`
+   * serves as a placeholder until `endLoading` is called.
+   */
   beginLoading(empty: AppliedState<Machine>): void {
     this.restore(empty);
     this.#isLoading = true;
@@ -92,7 +112,10 @@ export class Applier<Machine extends StateMachine = StateMachine> {
     this.#setLevel(this.#level);
   }
 
-  /** Stops before a command that the machine does not know, and returns false then. */
+  /**
+   * Applies committed entries in order. Returns false if it had to stop at a command that the state
+   * machine does not recognize.
+   */
   applyCommitted(
     { log, commitIndex }: Pick<RaftState, "log" | "commitIndex">,
     listener: ApplyListener,
@@ -130,7 +153,7 @@ export class Applier<Machine extends StateMachine = StateMachine> {
     this.#incomplete = this.#machine.pacing?.hasWork === true ? { entry, reply } : null;
     if (this.#incomplete !== null) return;
     this.#applied = entry.index;
-    // If the leader has sent its hash at this index, compare it with ours.
+    // If the leader has sent its hash for this index, compare it with ours.
     if (this.#divergenceCheck.awaitedIndex === entry.index)
       this.#divergenceCheck.onApplied(this.#machine.hash);
     listener.onApplied(entry, reply);
@@ -143,7 +166,9 @@ export class Applier<Machine extends StateMachine = StateMachine> {
   }
 }
 
-/** Lets `openJournal` apply the committed entries. */
+/**
+ * Returns the callbacks that `openJournal` uses to replay committed entries into a state machine.
+ */
 export const replayOptions = <Machine extends StateMachine>(
   create: () => Machine,
   {
@@ -169,7 +194,10 @@ export const replayOptions = <Machine extends StateMachine>(
   },
 });
 
-/** The replayed state, that of the snapshot, or a new machine if the log starts at the first entry. */
+/**
+ * Returns the state to start from after opening the journal. This is the replayed state if there is
+ * one, otherwise the snapshot's state, otherwise a new state machine.
+ */
 export function recoveredState<Machine>(
   { snapshot, base, replayed }: RecoveredJournal<Machine>,
   create: () => Machine,

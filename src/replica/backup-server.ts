@@ -1,10 +1,15 @@
 /**
- * Answers the requests of backups (protocol/backup-messages.ts). A snapshot file is the only consistent copy that no compaction
- * takes away, and serving it needs no memory. Every role may fetch it, although it has more than a read shows: cached replies,
- * and values that were deleted or compacted after it was taken. The server keeps no state per client.
+ * Serves requests from backup clients (protocol/backup-messages.ts), without keeping any per-client
+ * state.
  *
- * A node cannot tell a backup from other reads, nor whether its files were written. So a backup reports what it has stored. A reader
- * cannot write to the log, so the newest report is only in memory.
+ * Backups can download a snapshot file, because it is the only consistent copy of the store that
+ * compaction cannot remove, and serving it takes no memory. Every role may download it, even though
+ * it reveals more than ordinary reads do: cached replies, and values that were deleted or compacted
+ * after the snapshot was taken.
+ *
+ * A node cannot distinguish a backup from other reads, or know whether the backup's files were
+ * written, so the backup client reports what it has stored. A client with the reader role cannot
+ * write to the log, so the latest report is kept only in memory.
  */
 import type { Address } from "../base/address.ts";
 import { unreachable } from "../base/assert.ts";
@@ -22,25 +27,34 @@ import type { SnapshotFile } from "./snapshots/snapshot-file.ts";
 import type { ReplicaTransport } from "./transport.ts";
 
 export const backupServerLimits = {
-  /** A snapshot file is kept for this time after the last request for it, even if there is a newer one. */
+  /**
+   * How long a snapshot file is retained after the last request for it, even if a newer snapshot
+   * has replaced it.
+   */
   keepAfterRequestMs: 30_000,
-  /** Files that are kept in this way. A backup that needs another one waits. */
+  /**
+   * Maximum number of snapshot files retained for backups. A backup that needs an additional file
+   * has to wait.
+   */
   keptFilesMax: 2,
-  /** Requests for data in one turn. Further ones are dropped, and their clients repeat them. */
+  /**
+   * Maximum number of data requests served per replica turn. Excess requests are dropped, and their
+   * clients retry.
+   */
   readsPerTurn: 8,
 } as const;
 
 type BackupServerOptions = {
   readonly transport: Pick<ReplicaTransport, "clients">;
   readonly snapshots: Pick<SnapshotManager, "current" | "chunkReader" | "request" | "onUnpinned">;
-  /** Whether the free space of the disk is sufficient for the next snapshot. */
+  /** Returns true if the disk has enough free space for the next snapshot. */
   readonly hasDiskRoom: () => boolean;
   readonly readChanges: (query: ChangesQuery, from: Address) => BackupAnswer;
 };
 
 export class BackupServer {
   readonly #options: BackupServerOptions;
-  /** By the index of the last entry. */
+  /** Snapshots retained for backups, by their last log index. */
   readonly #kept = new Map<LogIndex, { readonly snapshot: SnapshotFile; readonly until: Millis }>();
   #turn = { at: distantPast, reads: 0 };
   #stored: { readonly revision: number; readonly at: number } | null = null;
@@ -84,7 +98,10 @@ export class BackupServer {
     }
   }
 
-  /** `(backup (revision 40) (age-ms 2500))` */
+  /**
+   * Returns the status field for the last reported backup, such as
+   * `(backup (revision 40) (age-ms 2500))`.
+   */
   describe(now: Millis): readonly Sexp[] {
     if (this.#stored === null) return [];
     const { revision, at } = this.#stored;
@@ -92,7 +109,10 @@ export class BackupServer {
     return [tagged("backup", tagged("revision", revision), tagged("age-ms", ageMs))];
   }
 
-  /** Called once per turn. The quota reserves no room for replaced snapshots, so they go before they can fill the disk. */
+  /**
+   * Releases superseded snapshots if disk space is running low, since the quota reserves no space
+   * for them. Called once per replica turn.
+   */
   protectDisk(): void {
     const { snapshots, hasDiskRoom } = this.#options;
     if (this.#kept.size === 0 || hasDiskRoom()) return;
@@ -103,7 +123,10 @@ export class BackupServer {
     }
   }
 
-  /** Until this time, a backup may request chunks of this file, so it must not be removed. */
+  /**
+   * Returns the time until which `file` must not be deleted, because a backup may still request
+   * chunks of it.
+   */
   pinnedUntil(file: string): Millis {
     return (
       [...this.#kept.values()].find(({ snapshot }) => snapshot.file === file)?.until ?? millis(0)
