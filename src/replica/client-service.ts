@@ -1,7 +1,11 @@
 /**
- * Handles client requests and answers them when the log allows it. A write is answered when its entry is applied. A
- * linearizable read is answered when a heartbeat round has confirmed the leader and everything committed before the
- * read is applied (dissertation 6.4). A stale read is answered at once, with its staleness.
+ * Handles read and write requests from clients, and responds to each one as soon as it is safe to
+ * do so:
+ *
+ * - A write is answered when its log entry has been applied.
+ * - A linearizable read is answered after a heartbeat round has confirmed the leader, and
+ *   everything committed before the read has been applied (dissertation 6.4).
+ * - A stale read is answered immediately, along with a bound on its staleness.
  */
 
 import type { Address } from "../base/address.ts";
@@ -38,11 +42,11 @@ type RequestOutcome = OutcomeOf<unknown>;
 type BoundedRead = Extract<RequestBodyOf<unknown>, { kind: "bounded-staleness-read" }>;
 type ConfirmedRead = { readonly readId: ReadId; readonly index: LogIndex };
 
-/** Reads that share a read index request. */
+/** A group of reads that share one read index request. */
 type ReadBatch = {
   readonly reads: readonly PendingRead[];
   readonly startedAt: Millis;
-  /** The read index; null until the leader has confirmed it. */
+  /** The read index, or null until the leader has confirmed it. */
   index: LogIndex | null;
 };
 
@@ -59,44 +63,58 @@ export class ClientService implements ApplyListener {
   readonly #transport: ResponseTransport;
   readonly #levels: Pick<LevelKeeper, "admitsCommand">;
   readonly #gate: Gate;
-  /** Reads that wait for the next read index request. */
+  /** Reads waiting to be included in the next read index request. */
   #newReads: PendingRead[] = [];
   readonly #readBatches = new Map<ReadId, ReadBatch>();
   #readCount = 0;
-  /** Confirmed reads that wait for an expiry (`MachineExpiry`), and the last entry at which they were tried. */
+  /**
+   * Confirmed reads that are held back until expired state has been removed (see `MachineExpiry`).
+   * `#heldReadsTriedAt` is the applied index at their last retry.
+   */
   #heldReads: PendingRead[] = [];
   #heldReadsTriedAt: LogIndex | null = null;
   #timeSetInTerm: EntryId["term"] | null = null;
   readonly #isTimePending: () => boolean;
   readonly #awaitsLeader: (now: Millis) => boolean;
-  /** Requests for the leader that wait for the end of an election or a transfer. */
+  /**
+   * Requests that need the leader and are held until an election or leadership transfer finishes.
+   */
   #awaitingLeader: { from: Address; sender: Caller; request: ClientRequest }[] = [];
   #awaitingBytes = 0;
   #nextReadId: ReadId = 1;
   /**
-   * The store contains everything that was committed before this time; null: unknown since the server started. When the
-   * store reaches a read index, this field becomes the time at which that index was requested. Heartbeats give no such
-   * bound, because the network can delay a heartbeat for any time. If the machine was suspended, the reported age is
-   * too low, because the monotonic clock stops meanwhile.
+   * The store is known to contain everything that was committed before this time. Null if no such
+   * time has been established since the server started.
+   *
+   * When the store catches up to a read index, this is set to the time when that index was
+   * requested. Heartbeats cannot provide such a bound, because the network can delay them
+   * indefinitely. If the host is suspended, the monotonic clock stops, so the reported staleness
+   * will be too low.
    */
   #upToDateAt: Millis | null = null;
-  /** Whether to request a read index although no read waits for it, only to advance `#upToDateAt`. */
+  /**
+   * True if a read index should be requested just to advance `#upToDateAt`, even if no read is
+   * waiting for one.
+   */
   #refreshRequested = false;
   readonly #counters: Counters;
   readonly #throttle: LogThrottle;
   readonly #registrations = new Registrations();
-  /** Requests of this turn that `handleRequests` has not handled yet. */
+  /** Requests that have been received but not yet processed by `handleRequests`. */
   #received: {
     readonly from: Address;
     readonly caller: Caller;
     readonly requests: readonly ClientRequest[];
   }[] = [];
-  /** Commands to propose, in order. Their entries follow the last entry of the log. */
+  /** Commands to propose in this turn, in the order in which they will be appended to the log. */
   #commands: Uint8Array[] = [];
-  /** The last of these commands, if the state machine has decoded it, until a read follows it. */
+  /**
+   * The most recent write in `#commands`, to which the next read may be attached. Null if the state
+   * machine did not decode the write, or a read has already followed it.
+   */
   #lastWrite: { readonly write: PendingWrite; readonly decoded: unknown } | null = null;
   #readBytes = 0;
-  /** The last proposal with `restrictsCallers`. */
+  /** Log position of the last proposed command that had `restrictsCallers` set. */
   #restriction: EntryId | null = null;
 
   constructor(options: {
@@ -131,18 +149,27 @@ export class ClientService implements ApplyListener {
     this.#received.push({ from, caller, requests });
   }
 
-  /** Instead of `handleRequests`: keeps them for a later turn, as far as there is room. */
+  /**
+   * Defers the received requests to a later turn, and is called in place of `handleRequests`.
+   * Requests that exceed the buffer limit get a "busy" response.
+   */
   holdRequests(): void {
     for (const { from, requests } of this.#received.splice(heldDatagramsMax))
       for (const { id } of requests) this.answer({ from, id }, busy);
   }
 
-  /** Instead of `receive`, on a removed server. Its clients continue at `member`. */
+  /**
+   * Redirects the requests to `member`. A server that was removed from the cluster calls this in
+   * place of `receive`.
+   */
   redirect(from: Address, requests: readonly ClientRequest[], member: NodeId | null): void {
     for (const { id } of requests) this.answer({ from, id }, this.#notLeader(member));
   }
 
-  /** Handles the requests of all datagrams of a turn. Their writes are proposed in one Raft step. */
+  /**
+   * Handles all requests received in this replica turn. The writes among them are proposed together
+   * in a single Raft step.
+   */
   handleRequests(now: Millis): void {
     if (this.#awaitingLeader.length > 0 && !this.#awaitsLeader(now)) {
       this.#awaitingBytes = 0;
@@ -184,8 +211,9 @@ export class ClientService implements ApplyListener {
   }
 
   /**
-   * The entry of the write is appended after the read has arrived. So its commit proves, like a
-   * heartbeat round, that no later leader existed then.
+   * Tries to attach a read to the write that the same client sent just before it, and returns true
+   * on success. The write's entry is appended after the read arrived, so committing it proves, just
+   * as a heartbeat round would, that no newer leader existed at that time.
    */
   #attachToWrite(read: PendingRead): boolean {
     if (this.#lastWrite === null) return false;
@@ -210,7 +238,11 @@ export class ClientService implements ApplyListener {
     this.#addRead(read);
   }
 
-  /** Without a leader, only this machine's clock tells what has expired. If it is wrong, the leader confirms the read. */
+  /**
+   * Returns true if a read can be served without contacting the leader. Such a read has only the
+   * local clock to tell what has expired, and that clock may be wrong. So if the read would see
+   * state that appears to have expired, it must go through the leader.
+   */
   #mayReadLocally(caller: Caller, operation: unknown): boolean {
     if (!this.#gate.mayReadLocally(caller)) return false;
     const { machine, isSettled } = this.#applier;
@@ -223,7 +255,9 @@ export class ClientService implements ApplyListener {
     return Number.isFinite(this.#gate.unixMs) ? this.#gate.unixMs : undefined;
   }
 
-  /** On a follower, as of the last heartbeat or entry. */
+  /**
+   * The current cluster time. On a follower, this is the time in the last heartbeat or log entry.
+   */
   get #clusterTime(): Millis {
     const { role } = this.#state;
     return role.kind === "leader" ? clusterTime(role) : initialClusterTime(this.#state);
@@ -235,7 +269,11 @@ export class ClientService implements ApplyListener {
     this.#readCount += 1;
   }
 
-  /** Decodes the command before proposing it: an entry that cannot be decoded, or that needs a higher feature level, would stop every server. */
+  /**
+   * Validates, authorizes and throttles a write, then queues it to be proposed. Validation must
+   * come first, because a committed entry that cannot be decoded or needs a higher feature level
+   * would halt every server.
+   */
   #proposeWrite(origin: RequestOrigin, caller: Caller, sent: Uint8Array): void {
     const { pendingWrites } = this;
     const state = this.#state;
@@ -246,7 +284,8 @@ export class ClientService implements ApplyListener {
     if (id.waitsAtLevel !== undefined && this.#levels.admitsCommand(id.waitsAtLevel) !== "no")
       return this.answer(origin, busy);
     const bytes = this.#gate.admitWrite(caller, sent, id);
-    // A new leader may not have applied the entry that gives the right, enables authentication, or changes a password.
+    // The access check may have used outdated state. The leader, especially a new one, may not yet
+    // have applied an entry that grants a permission, enables authentication or changes a password.
     const { role } = state;
     const { applied } = this.#applier;
     const isBehind =
@@ -297,7 +336,10 @@ export class ClientService implements ApplyListener {
     this.#lastWrite = id.decoded === null ? null : { write, decoded: id.decoded };
   }
 
-  /** Returns true if this repeats a registration whose response it can share. */
+  /**
+   * Deduplicates a retried session registration. Returns true if the retry will share the response
+   * of the earlier attempt, so it must not be proposed again.
+   */
   #attachRegistration(origin: RequestOrigin, nonce: number): boolean {
     const earlier = this.#registrations.find(origin.from, nonce);
     if (earlier === undefined) return false;
@@ -324,7 +366,7 @@ export class ClientService implements ApplyListener {
     return { kind: "not-leader", leader, address: this.#transport.addressText(leader) };
   }
 
-  /** Whether requests wait for a later turn. */
+  /** True if any requests are waiting to be processed in a later turn. */
   get isWaiting(): boolean {
     return this.#received.length > 0 || this.#readCount > 0;
   }
@@ -337,19 +379,27 @@ export class ClientService implements ApplyListener {
     return this.#upToDateAt;
   }
 
-  /** Upper bound of the staleness of the store in milliseconds; null if unknown. */
+  /**
+   * Returns an upper bound on the store's staleness in milliseconds, or null if no bound is known.
+   */
   ageMs(now: Millis): number | null {
     return this.#upToDateAt === null ? null : Math.ceil(now - this.#upToDateAt);
   }
 
-  /** If `ageMs` is unknown or above `ageMsMax`, the next `startReads` requests a read index, which lowers `ageMs`. */
+  /**
+   * If the store's staleness is unknown or exceeds `ageMsMax`, makes the next `startReads` request
+   * a read index, which will refresh that bound.
+   */
   requestReadIndexIfOlder(now: Millis, ageMsMax: number): void {
     const ageMs = this.ageMs(now);
     if (knownLeader(this.#state) !== null && (ageMs === null || ageMs > ageMsMax))
       this.#refreshRequested = true;
   }
 
-  /** Starts one read index request for all linearizable reads that have arrived since the last call. */
+  /**
+   * Starts a single read index request for all linearizable reads that have arrived since the last
+   * call.
+   */
   startReads(now: Millis): void {
     const isRefreshDue = this.#refreshRequested && this.#readBatches.size === 0;
     this.#refreshRequested = false;
@@ -361,7 +411,10 @@ export class ClientService implements ApplyListener {
     this.#step(this.#state, now, { kind: "read", readId });
   }
 
-  /** The leader was lost or changed before these reads were confirmed. Their clients get "not-leader" and retry. */
+  /**
+   * Fails reads that could not be confirmed because the leader changed or was lost. Their clients
+   * receive "not-leader" and retry.
+   */
   failReads(readIds: readonly ReadId[]): void {
     for (const readId of readIds) {
       this.#counters.add("reads-failed");
@@ -381,7 +434,9 @@ export class ClientService implements ApplyListener {
     }
   }
 
-  /** Answers the reads whose read index is applied. */
+  /**
+   * Answers the reads whose read index has been applied, and retries the reads that were held back.
+   */
   answerConfirmedReads(now: Millis): void {
     if (!this.#applier.isSettled && !this.#applier.isLoading) return;
     for (const [readId, { reads, startedAt, index }] of this.#readBatches) {
@@ -401,12 +456,17 @@ export class ClientService implements ApplyListener {
     for (const read of held) this.#answerOrHold(now, read);
   }
 
-  /** What expires later than the read does not delay it, so that a steady stream of expiries cannot starve it. */
+  /**
+   * Answers a confirmed read, or holds it back if it would see expired state. Only state that had
+   * expired when the read was confirmed counts, so a steady stream of expirations cannot starve the
+   * read.
+   */
   #answerOrHold(now: Millis, read: PendingRead): void {
     const { machine, isSettled } = this.#applier;
     const { operation, heldAt = this.#clusterTime } = read;
     const isLate = this.#clusterTime > heldAt + heldReadMsMax;
-    // A new leader gives its followers a read index before it has set the time.
+    // A new leader can give a follower a read index before it has appended the entry that sets the
+    // time. Until that entry is applied, the follower also consults its own wall clock.
     const { role, term } = this.#state;
     const isTimeKnown = role.kind === "leader" || this.#timeSetInTerm === term || isLate;
     const unixMs = isTimeKnown ? undefined : this.#unixMs;
@@ -422,7 +482,7 @@ export class ClientService implements ApplyListener {
     return write?.term === term ? write.command : null;
   }
 
-  /** Answers the write that waits for the entry. */
+  /** Responds to the client write that is waiting on this log index, if there is one. */
   onApplied({ index, term }: EntryId, reply: unknown): void {
     if (index === this.#applier.machine.expiry?.timeSetAt) this.#timeSetInTerm = term;
     const write = this.pendingWrites.removeWrite(index);
@@ -440,7 +500,10 @@ export class ClientService implements ApplyListener {
     if (registration !== undefined) registration.outcome ??= outcome;
   }
 
-  /** Called at the start of each turn: `readBytesMax` applies to one turn. */
+  /**
+   * Resets the per-turn budget for read replies (`readBytesMax`). Called at the start of each
+   * replica turn.
+   */
   resetReadBudget(): void {
     this.#readBytes = 0;
   }
@@ -470,12 +533,18 @@ export class ClientService implements ApplyListener {
 
 const heldReadMsMax = 1000;
 const heldDatagramsMax = 256;
-/** Of the requests that wait for a leader. Each counts as `requestBytes` and its command. */
+/**
+ * Memory limit for requests that are held while waiting for a leader. Each request counts as
+ * `requestBytes` plus the size of its command.
+ */
 const awaitingBytesMax = 4 << 20;
 const requestBytes = 256;
 
 const busy: RequestOutcome = { kind: "busy" };
-/** Another entry was committed at the index of the write, so this attempt had no effect. */
+/**
+ * Outcome for a write whose log index was taken by a different committed entry. That attempt had no
+ * effect.
+ */
 const replaced: RequestOutcome = { kind: "replaced" };
 const malformed: RequestOutcome = { kind: "refused", reason: "malformed" };
 const notPermitted: RequestOutcome = { kind: "refused", reason: "not-permitted" };

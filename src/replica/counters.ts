@@ -1,4 +1,4 @@
-/** Named counters and histograms of durations, shown in the status and the metrics of a server. */
+/** Named counters and latency histograms, reported in a server's status and metrics. */
 import { type Durations, durationBucketsMs } from "../protocol/activity.ts";
 
 export class Counters {
@@ -12,13 +12,18 @@ export class Counters {
     return this.#counts.get(name) ?? 0;
   }
 
-  /** Sorted by name, so that equal counters print equal bytes. */
+  /**
+   * Returns the counters sorted by name, so that the same counts always produce the same output.
+   */
   sorted(): readonly (readonly [string, number])[] {
     return [...this.#counts].sort(([a], [b]) => (a < b ? -1 : 1));
   }
 }
 
-/** Counts durations in the buckets of protocol/activity.ts, whose bounds grow by the square root of two. */
+/**
+ * Histogram of durations. It uses the buckets defined in protocol/activity.ts, whose bounds grow by
+ * a factor of the square root of two.
+ */
 export class DurationCounter {
   readonly #counts = new Array<number>(durationBucketsMs.length + 1).fill(0);
   #sumMs = 0;

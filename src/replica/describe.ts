@@ -1,7 +1,8 @@
 /**
- * Writes the status of a node. client/status/node-status.ts reads it, and must learn a new field too.
+ * Formats a node's status as an s-expression. When you add a field here, also add it to the parser
+ * in client/status/node-status.ts.
  *
- *    (node 1 (role leader) (term 3) … (applied 42) … (journal …) (waiting …) (counters …))
+ *     (node 1 (role leader) (term 3) … (applied 42) … (journal …) (waiting …) (counters …))
  */
 
 import { indexAfter, type NodeId } from "../base/ids.ts";
@@ -28,16 +29,19 @@ export function describeReplica(options: {
   snapshots: SnapshotManager;
   waiting: { writes: number; reads: number; messages: number };
   machine: readonly Sexp[];
-  /** The fields of the machine's service and of its facts. */
+  /** Additional status fields from the state machine's service and from its member facts. */
   service: readonly Sexp[];
   counters: Counters;
   isCatchingUp: boolean;
   isRemoved: boolean;
-  /** Peers that have not confirmed this server's incarnation yet. */
+  /** Peers that have not yet confirmed this server's incarnation. */
   unconfirmed: readonly NodeId[];
-  /** The unconfirmed peers that know a different incarnation of this server. */
+  /** Unconfirmed peers that have a different incarnation on record for this server. */
   rejecting: readonly NodeId[];
-  /** "stalled": a write to the journal takes longer than an election timeout. */
+  /**
+   * The current disk problem, if any. "stalled" means that a journal write has been running for
+   * longer than an election timeout.
+   */
   disk: "stalled" | "full" | null;
   secrets: readonly string[];
   gatewayProblems: readonly string[];
@@ -79,7 +83,10 @@ export function describeReplica(options: {
   );
 }
 
-/** Only on a leader: the followers that have not responded for a whole election timeout. */
+/**
+ * Returns the status field that lists the followers that have not responded for a full election
+ * timeout. Only a leader reports this field.
+ */
 function describeSilentFollowers({ role, now, settings }: RaftState): readonly SexpList[] {
   if (role.kind !== "leader") return [];
   const silent = [...role.followers]
@@ -89,7 +96,10 @@ function describeSilentFollowers({ role, now, settings }: RaftState): readonly S
   return silent.length === 0 ? [] : [tagged("silent-followers", ...silent)];
 }
 
-/** What every client asks for once a second. The full status does not fit a datagram. */
+/**
+ * Formats the short status that every client polls once a second. The full status would not fit in
+ * one datagram.
+ */
 export function describeForClients(status: ShortStatus, machine: readonly Sexp[]): string {
   const { addresses, software, level, slowdown } = formatShortStatus(status);
   return formatSexp(
@@ -107,7 +117,11 @@ export const softwareOf = ({
   supportedLevel: supportedLevel ?? latestLevel,
 });
 
-/** The current snapshot, `(snapshot (last 40 2) (bytes 4096))`, and the snapshots being taken, received, loaded and sent. */
+/**
+ * Returns the status fields for the current snapshot, such as
+ * `(snapshot (last 40 2) (bytes 4096))`, and for any snapshots being taken, received, loaded or
+ * sent.
+ */
 function describeSnapshots({ current, inProgress, senders }: SnapshotManager): readonly SexpList[] {
   const { taking, receiving, loading } = inProgress;
   const about: SexpList[] = [];
@@ -133,7 +147,10 @@ function describeSnapshots({ current, inProgress, senders }: SnapshotManager): r
   return about;
 }
 
-/** The status of a server that repairs its journal, `(node 1 (role repairing) (term 3) … (missing 7) …)`. */
+/**
+ * Formats the status of a server that is repairing its journal, such as
+ * `(node 1 (role repairing) (term 3) … (missing 7) …)`.
+ */
 export function describeRepair(
   { identity, state, log }: SalvagedJournal,
   counters: Counters,
@@ -143,7 +160,8 @@ export function describeRepair(
   }: { readonly addresses: ReadonlyMap<NodeId, string>; readonly software: Software },
 ): string {
   const counts = counters.sorted().map(([name, count]) => list(symbolOrString(name), count));
-  // Its level is unknown until it applies the log, so the status leaves that field out.
+  // The feature level is unknown until the log has been applied. The level passed here is a
+  // placeholder and is left out of the status.
   const short = formatShortStatus({
     id: identity.node,
     addresses,
@@ -168,7 +186,9 @@ export function describeRepair(
   );
 }
 
-/** `node1.log at byte 240 (136 bytes)` */
+/**
+ * Lists the damaged journal ranges and snapshots, for example `node1.log at byte 240 (136 bytes)`.
+ */
 export const formatDamage = (
   salvage: Pick<SalvagedJournal, "damages" | "damagedSnapshots">,
 ): string => [...salvage.damages.map(formatLocation), ...salvage.damagedSnapshots].join(", ");
@@ -176,7 +196,7 @@ export const formatDamage = (
 const formatLocation = ({ file, offset, bytes }: DamagedRange): string =>
   bytes === 0 ? `${file} at byte ${offset}` : `${file} at byte ${offset} (${bytes} bytes)`;
 
-/** `entry 4`, `entries 4 to 7, 9` */
+/** Lists the gaps in a salvaged log, for example `entry 4` or `entries 4 to 7, 9`. */
 export function formatMissingEntries(log: SalvagedJournal["log"]): string {
   const gaps = listGaps(log).map(({ from, to }) => (from === to ? `${from}` : `${from} to ${to}`));
   return gaps.length === 1 && !gaps[0]!.includes("to")

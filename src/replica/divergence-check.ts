@@ -1,11 +1,14 @@
 /**
- * Detects servers whose stores differ although they applied the same log. The leader periodically sends the hash of
- * its store and the index of its last applied entry. A follower compares the hash with its own when it has applied
- * the same entry. A difference is caused by a bug, bad memory or another version of the program. The follower
- * cannot repair that, so it stops.
+ * Detects servers whose stores differ even though they have applied the same log.
  *
- * If the leader's own store is wrong, the followers stop and the leader loses its quorum. Two hashes do not tell
- * which store is right: compare the logs (`inspect --diff`) and replay them (`inspect --at`).
+ * The leader periodically sends its store's hash together with its last applied index. Each
+ * follower compares that hash with its own once it has applied the same index. A mismatch indicates
+ * a bug, faulty memory or a different software version. The follower cannot repair any of these, so
+ * it shuts down.
+ *
+ * If the leader's store is the incorrect one, the followers shut down and the leader loses its
+ * quorum. The hashes alone do not show which store is correct. To find out, compare the logs
+ * (`inspect --diff`) and replay them (`inspect --at`).
  */
 import type { LogIndex, Millis, NodeId } from "../base/ids.ts";
 import { addMs, millis, noIndex } from "../base/ids.ts";
@@ -25,9 +28,9 @@ export type Divergence = {
 };
 
 export class DivergenceCheck {
-  /** Index at which the next comparison is due; 0 if there is none. */
+  /** Log index at which the next hash comparison is due, or 0 if no comparison is pending. */
   awaitedIndex: LogIndex = noIndex;
-  /** Set when the stores differ. The server must stop then. */
+  /** Set when a hash mismatch is detected. The server must then shut down. */
   divergence: Divergence | null = null;
   #expected: { readonly peer: NodeId; readonly hash: number } | null = null;
   #nextHashAt: Millis = millis(0);
@@ -37,14 +40,17 @@ export class DivergenceCheck {
     this.#counters = counters;
   }
 
-  /** Returns the hash that the leader must send now, or null if it is not time yet. */
+  /** Returns the hash for the leader to broadcast, or null if the next broadcast is not due yet. */
   nextHash(now: Millis, applied: LogIndex, hash: number): StoreHash | null {
     if (now < this.#nextHashAt || applied === noIndex) return null;
     this.#nextHashAt = addMs(now, divergenceCheckTiming.hashIntervalMs);
     return { index: applied, hash };
   }
 
-  /** A peer sent the hash of its store. `applied` and `ours` are the last applied index and the hash of this server. */
+  /**
+   * Handles a store hash received from a peer. `applied` is this server's last applied index, and
+   * `ours` is its store hash at that index.
+   */
   onPeerHash(
     peer: NodeId,
     theirs: StoreHash,
@@ -52,7 +58,8 @@ export class DivergenceCheck {
   ): void {
     if (this.awaitedIndex <= applied) this.awaitedIndex = noIndex;
     if (theirs.index < applied) return this.#counters.add("late-hashes");
-    // Keep waiting for the first hash: a follower that lags far behind would never reach the newest one.
+    // Keep waiting for the earlier hash. If each new hash replaced it, a follower that lags far
+    // behind would never get to compare one.
     if (theirs.index > applied && this.awaitedIndex !== noIndex) return;
     this.awaitedIndex = theirs.index;
     this.#expected = { peer, hash: theirs.hash };

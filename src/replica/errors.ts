@@ -1,4 +1,7 @@
-/** Errors that stop a server. A failed fsync is never retried, and a write only on a full disk (storage/disk-queue.ts). */
+/**
+ * Fatal errors that shut a server down. A failed fsync is never retried, and a failed write is
+ * retried only if the disk was full (see storage/disk-queue.ts).
+ */
 
 import { OperatorError } from "../base/error.ts";
 import type { FeatureLevel, LogIndex, NodeId } from "../base/ids.ts";
@@ -25,7 +28,10 @@ export const diskFailedError = (error: DiskError): OperatorError =>
     effect: "no acknowledged write is lost",
   });
 
-/** The file had valid checksums when it was received. */
+/**
+ * Error for a snapshot from the leader that cannot be loaded. Its checksums were valid when it was
+ * received, so the local disk is the likely cause.
+ */
 export const receivedSnapshotError = (
   file: string,
   { offset, reason }: SnapshotLoadFailure,
@@ -39,7 +45,7 @@ export const receivedSnapshotError = (
     effect: "no acknowledged write is lost",
   });
 
-/** Two servers applied the same log, but their stores differ. */
+/** Error for two servers whose stores differ even though they applied the same log. */
 export const storeDivergedError = (
   me: NodeId,
   { index, peer, theirs, ours }: Divergence,
@@ -67,7 +73,10 @@ export const storeDivergedError = (
     effect: "the node has stopped, so clients get no replies from this store",
   });
 
-/** The cluster has a higher feature level than this server supports. `level` is null if it is not known. */
+/**
+ * Error for a cluster whose feature level is higher than this server supports. `level` is null if
+ * the cluster's level is unknown.
+ */
 export const releaseTooOldError = (
   me: NodeId,
   {
@@ -87,7 +96,7 @@ export const releaseTooOldError = (
     effect: "the node has stopped, and its data is intact",
   });
 
-/** A committed entry contains a command that the feature level of the store does not have. */
+/** Error for a committed entry whose command is not part of the store's current feature level. */
 export const unknownCommandError = (
   me: NodeId,
   { index, level }: { readonly index: LogIndex; readonly level: FeatureLevel },
@@ -104,7 +113,10 @@ export const unknownCommandError = (
     effect: "the node has stopped, and its data is intact",
   });
 
-/** No other member has a good copy of the missing data. */
+/**
+ * Error for a journal repair that failed because no other member has an intact copy of the missing
+ * data.
+ */
 export function repairFailedError(
   { details }: OperatorError,
   about: {

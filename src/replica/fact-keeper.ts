@@ -1,6 +1,10 @@
 /**
- * Brings what only a member knows, such as its capacity, into the log. Each member announces such a *fact* to the others. The
- * leader compares the announcements with its state machine, and proposes a command if they differ. The machine defines the facts.
+ * Gets information that only an individual member knows, such as its capacity, into the replicated
+ * log. Such a piece of information is called a *fact*, and the state machine defines which facts
+ * exist.
+ *
+ * Each member announces its facts to the other members. The leader compares the announcements with
+ * its state machine and proposes a command if they differ.
  */
 import { addMs, distantPast, type FeatureLevel, type Millis, type NodeId } from "../base/ids.ts";
 import type { Sexp } from "../base/sexpr.ts";
@@ -11,10 +15,13 @@ import type { Configuration } from "../raft/types.ts";
 import type { Applier } from "./applier.ts";
 import type { TimerProposer } from "./timer-proposer.ts";
 
-/** No timer is set for them: a server has a turn with each heartbeat, and about once a second unless it is asleep. */
+/**
+ * Announcement intervals. They need no timer of their own, because the replica already runs on
+ * every heartbeat, and about once a second unless it is asleep.
+ */
 const timing = { announceMs: 900, urgentAnnounceMs: 20, urgentForMs: 2000 } as const;
 
-/** The last announcement of each member that this process has heard, its own included. */
+/** The latest announcement that this process has received from each member, including its own. */
 export type Heard<Message> = ReadonlyMap<
   NodeId,
   { readonly message: Message; readonly at: Millis }
@@ -22,29 +29,53 @@ export type Heard<Message> = ReadonlyMap<
 
 export type Fact<Message extends Announcement = Announcement> = {
   readonly kind: Message["kind"];
-  /** From these feature levels on, members announce the fact, and the leader proposes its command. */
+  /**
+   * The minimum feature levels at which members announce the fact, and at which the leader proposes
+   * its command.
+   */
   readonly levels: { readonly announced: FeatureLevel; readonly proposed: FeatureLevel };
-  /** After a start or a change of members, silent members are asked more often. */
+  /**
+   * If true, members that have not been heard from are polled more often just after startup or a
+   * membership change.
+   */
   readonly isUrgent: boolean;
-  /** What this server tells a member. `wantsAnswer`: it has not heard that one yet. null: it takes no part. */
+  /**
+   * Returns this server's announcement, or null if it does not announce this fact. `wantsAnswer` is
+   * true if this server has not heard from the recipient yet.
+   */
   announcement(wantsAnswer: boolean): Message | null;
-  /** The answer to an announcement that wants one, if it is not an announcement like the others. */
+  /**
+   * Builds the reply to an announcement that requests one. If this is omitted, the reply is a
+   * regular announcement.
+   */
   answer?(question: Message): Message;
-  /** For a fact that must be in the log before the leader handles requests. */
+  /** Set if the fact must be in the log before the leader may handle client requests. */
   readonly precondition?: Precondition;
-  /** Called before each round of announcements. Returns false if there is no need for it. */
+  /** Called before each round of announcements. Returns false to skip the round. */
   beginRound(heard: Heard<Message>): boolean;
-  /** On the leader. Returns null if the machine is up to date. */
+  /**
+   * Returns the command that the leader should propose, or null if the state machine is already up
+   * to date.
+   */
   command(heard: Heard<Message>, now: Millis): Uint8Array | null;
-  /** Fields for the status of a node. */
+  /** Returns the fields to add to the node's status. */
   describe(heard: Heard<Message>): readonly Sexp[];
 };
 
-/** These methods are called in every turn of the leader, so they must be fast. */
+/**
+ * Hooks for a fact that must be in the log before the leader handles client requests. The leader
+ * calls them on every turn, so they must be fast.
+ */
 export type Precondition = {
-  /** Called before the inputs of a turn, and again before its requests if the inputs have made this server the leader. */
+  /**
+   * Called before a replica turn processes its inputs. If those inputs make this server the leader,
+   * it is called just before client requests are handled.
+   */
   beginTurn(now: Millis): void;
-  /** Whether a round of announcements, or a call of `command`, must not wait for the next regular one. */
+  /**
+   * Returns true if a round of announcements must start now, ahead of schedule. `needsCheck` does
+   * the same for a call to the fact's `command`.
+   */
   needsRound(now: Millis): boolean;
   needsCheck(now: Millis): boolean;
   isMet(): boolean;
@@ -64,9 +95,15 @@ export class FactKeeper {
   #announceAt: Millis = distantPast;
   #configuration: Configuration | null = null;
   #urgentUntil: Millis = distantPast;
-  /** Whether the machine is to be compared with the announcements, as soon as this server can propose. */
+  /**
+   * True if the state machine should be compared with the announcements as soon as this server is
+   * able to propose.
+   */
   #isCheckDue = false;
-  /** Requests wait until this server has applied the entries of earlier terms. */
+  /**
+   * True while client requests are waiting for this new leader to apply the entries from earlier
+   * terms.
+   */
   #awaitsApply = false;
   #wasLeader = false;
 
@@ -75,7 +112,7 @@ export class FactKeeper {
     this.#options = options;
   }
 
-  /** Ignores the announcements of other facts. */
+  /** Handles an announcement from another member. Announcements of other facts are ignored. */
   onMessage(now: Millis, from: NodeId, message: Announcement): void {
     if (message.kind !== this.#fact.kind) return;
     const wantsAnswer = "wantsAnswer" in message && message.wantsAnswer;
@@ -91,7 +128,10 @@ export class FactKeeper {
     if (this.#wasLeader) this.#fact.precondition?.beginTurn(now);
   }
 
-  /** Called once per turn, before the requests of clients are handled. Returns false if they must wait. */
+  /**
+   * Tries to satisfy the fact's precondition. Called once per turn before client requests are
+   * handled, and returns false if they must wait.
+   */
   prepareRequests(now: Millis): boolean {
     const { applier, proposer, state } = this.#options;
     const { precondition, levels } = this.#fact;
@@ -100,7 +140,8 @@ export class FactKeeper {
     if (precondition === undefined || role.kind !== "leader") return true;
     if (!this.#wasLeader) precondition.beginTurn(now);
     if (applier.level >= levels.announced && precondition.needsRound(now)) this.#announce(now);
-    // Until then, not even the level is known.
+    // Until the leader has applied the entries from earlier terms, it does not even know the
+    // current feature level.
     this.#awaitsApply = applier.applied < role.firstIndexOfTerm;
     if (this.#awaitsApply) return false;
     if (applier.level < levels.proposed) return true;
@@ -111,14 +152,20 @@ export class FactKeeper {
     return precondition.isMet();
   }
 
-  /** Whether `prepareRequests` can go on, because of the entries that this turn has applied. */
+  /**
+   * True if another turn should run immediately, because this turn applied the entries that
+   * `prepareRequests` was waiting for.
+   */
   get needsTurn(): boolean {
     const { applier, state } = this.#options;
     const { role } = state;
     return this.#awaitsApply && role.kind === "leader" && applier.applied >= role.firstIndexOfTerm;
   }
 
-  /** Called once per turn. */
+  /**
+   * Sends any announcements that are due and, on the leader, proposes the fact's command if needed.
+   * Called once per replica turn.
+   */
   advance(now: Millis): void {
     const { applier, proposer, state } = this.#options;
     const { levels, isUrgent } = this.#fact;

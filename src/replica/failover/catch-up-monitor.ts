@@ -1,6 +1,10 @@
 /**
- * Makes a rolling restart safe. If a node stops before the previous one has caught up, writes wait until that one has. So a follower
- * tells whether it has caught up since its start, for `/readyz`, and a leader warns if writes wait for a follower's snapshot.
+ * Supports safe rolling restarts. If a node is stopped before the previously restarted node has
+ * caught up, writes stall until that node does catch up.
+ *
+ * To help operators avoid this, a follower reports through `/readyz` whether it has caught up since
+ * it started, and a leader logs a warning if writes are waiting for a follower to receive a
+ * snapshot.
  */
 import { addMs, type Millis, type NodeId, type Term } from "../../base/ids.ts";
 import { tallyVotes } from "../../raft/quorum.ts";
@@ -13,7 +17,11 @@ type CatchUpMonitorOptions = {
   readonly checksCatchUp: boolean;
 };
 
-/** A read index that takes longer to reach says nothing about the writes since then. On a slow link, the request alone takes up to one. */
+/**
+ * A follower counts as caught up if it reaches a read index within this many election timeouts of
+ * requesting it. If it takes longer, it may still be far behind on newer writes. On a slow link,
+ * the request alone can take up to one election timeout.
+ */
 const electionTimeoutsMax = 2;
 
 export class CatchUpMonitor {
@@ -26,12 +34,19 @@ export class CatchUpMonitor {
     this.#hasCaughtUp = !options.checksCatchUp;
   }
 
-  /** Its own commit index does not tell: heartbeats raise that only as far as its log matches. So it must reach a recent read index. */
+  /**
+   * True if this follower has a leader but has not yet reached a recent read index. Its own commit
+   * index cannot show whether it has caught up, because heartbeats only advance that as far as its
+   * log matches the leader's.
+   */
   get isCatchingUp(): boolean {
     return !this.#hasCaughtUp && knownLeader(this.#options.state) !== null;
   }
 
-  /** Called once per turn, before the reads are started. */
+  /**
+   * Updates the catch-up state. Called once per replica turn, before read index requests are
+   * started.
+   */
   advance(now: Millis): void {
     const { state, reads } = this.#options;
     const { role } = state;

@@ -1,14 +1,19 @@
 /**
- * Finds out that the leader's process has ended, long before the election timeout. If a heartbeat is overdue, the follower probes
- * the leader's port. The kernel of that machine refuses the probe if no process listens there, and Raft then starts an election
- * (raft/closed-port.ts). A leader that is slow, frozen or cut off refuses nothing, and keeps the whole timeout.
+ * Detects that the leader's process has exited, long before the election timeout would.
  *
- * A firewall can refuse probes, and anyone can forge a refusal. So each new leader is also probed at once. If a leader sends a
- * message after a refusal, no further refusal counts in its term.
+ * When a heartbeat is overdue, the follower sends a probe to the leader's port. If no process is
+ * listening there, the kernel on that host refuses the probe, and Raft starts an election
+ * (raft/closed-port.ts). A leader that is slow, frozen or partitioned causes no refusal, so it
+ * still gets the full election timeout.
  *
- * Linux sends another machine six refusals, and then one per second. Requests of clients on the
- * follower's machine use them up long before a heartbeat is overdue. These requests also make the
- * leader send messages, so the follower probes as soon as the leader's usual pace stops.
+ * A refusal can also come from a firewall, or be forged. To detect this, each new leader is probed
+ * immediately. If the leader sends a message after a refusal, refusals are ignored for the rest of
+ * its term.
+ *
+ * Linux rate-limits refusals to another host, allowing a burst of six and then one per second.
+ * Requests from clients on the follower's host would use up that burst long before a heartbeat is
+ * overdue. However, those requests also make the leader send frequent messages, so the follower
+ * probes as soon as that traffic stops.
  */
 import { type Address, addressesEqual, isLoopback } from "../../base/address.ts";
 import {
@@ -25,15 +30,27 @@ import { knownLeader, type RaftState } from "../../raft/state.ts";
 import type { Counters } from "../counters.ts";
 
 export const failoverTiming = {
-  /** A message of the leader is overdue after this many of its intervals. */
+  /**
+   * A message from the leader is overdue after this multiple of the usual interval between its
+   * messages.
+   */
   overdueIntervals: 1.5,
-  /** A leader is busy if it sends more than this many messages in a heartbeat interval. */
+  /** The leader counts as busy if it sends more than this many messages per heartbeat interval. */
   busyMessages: 3,
-  /** Weight of the newest interval between two messages in their moving average. */
+  /**
+   * Weight of the newest sample in the moving average of the interval between the leader's
+   * messages.
+   */
   smoothing: 1 / 8,
-  /** Minimum time between a probe of a busy leader and the message or probe before it. */
+  /**
+   * When the leader is busy, the minimum delay between its last message or the last probe, and the
+   * next probe.
+   */
   probeMsMin: 2,
-  /** Requests wait this long for the next leader. Clients time out later. */
+  /**
+   * How long client requests are held while waiting for a new leader. This is shorter than the
+   * clients' own timeout.
+   */
   holdMs: 80,
 } as const;
 
@@ -45,14 +62,17 @@ type LeaderMonitorOptions = {
   readonly probePort: ((address: Address) => void) | undefined;
 };
 
-/** What is known about the port of the leader of one term. */
+/** The state of probing the leader's port during one term. */
 type Port = {
   readonly term: Term;
   address: Address | null;
   probedAt: Millis;
   refusedAt: Millis | null;
   isTrusted: boolean;
-  /** Time of the leader's last message, and the average time between its messages. */
+  /**
+   * Time of the last message from the leader. `intervalMs` is the moving average of the time
+   * between its messages.
+   */
   heardAt: Millis;
   intervalMs: number;
 };
@@ -72,7 +92,10 @@ export class LeaderMonitor {
     if (port?.address != null && addressesEqual(port.address, address)) port.refusedAt ??= now;
   }
 
-  /** Called once per turn, after its messages. */
+  /**
+   * Probes the leader's port when due, and notifies Raft if the port is closed. Called once per
+   * replica turn, after incoming messages have been handled.
+   */
   advance(now: Millis): void {
     const { state, counters, probePort } = this.#options;
     const { role, term, settings, lastLeaderContactAt: heardAt } = state;
@@ -120,14 +143,18 @@ export class LeaderMonitor {
     }
   }
 
-  /** `overdueAt` is the time at which the leader's heartbeat is overdue. */
+  /**
+   * Returns the time of the next probe. `overdueAt` is the time when the leader's heartbeat becomes
+   * overdue.
+   */
   #nextProbeAt({ address, heardAt, probedAt, intervalMs }: Port, overdueAt: Millis): Millis {
     const { heartbeatMs } = this.#options.state.settings.timing;
     const { overdueIntervals, busyMessages, probeMsMin } = failoverTiming;
     if (probedAt >= overdueAt) return addMs(probedAt, heartbeatMs);
     const isLimited = address !== null && !isLoopback(address.host);
     if (!isLimited || intervalMs * busyMessages >= heartbeatMs) return overdueAt;
-    // The port stays open while the kernel frees the memory of the process, so probes are repeated.
+    // A dead process's port stays open while the kernel frees its memory, so one probe is not
+    // enough.
     const firstAt = heardAt + Math.max(overdueIntervals * intervalMs, probeMsMin);
     const againAt = probedAt + Math.max(intervalMs / 2, probeMsMin);
     return millis(Math.ceil(Math.max(firstAt, againAt)));
@@ -139,7 +166,10 @@ export class LeaderMonitor {
     if (port.address !== null) this.#options.probePort?.(port.address);
   }
 
-  /** Whether an election is about to end, so that a redirect should wait for it. */
+  /**
+   * Returns true if a new leader is expected shortly, so that client requests should be held until
+   * they can be redirected to it.
+   */
   awaitsLeader(now: Millis): boolean {
     return now < this.#holdUntil && knownLeader(this.#options.state) === null;
   }
