@@ -1,20 +1,24 @@
 /**
- * An initial member sends no vote and no acknowledgement until every other one has stored its incarnation.
+ * Prevents an initial member from voting or acknowledging entries until every other initial member
+ * has stored its incarnation (the random ID of its journal).
  *
- * The reason: a server whose disk was wiped has forgotten its votes and acknowledgements. Together with a member
- * that never saw its old incarnation, it could form a majority without a committed entry (P16). A member that has
- * stored the old incarnation rejects the new one. So a cluster needs all its members once, when it starts; after
- * that, any majority is enough. If some initial members lose their disks, the members that kept theirs reject the
- * new incarnations. So wiped servers cannot form a second cluster as long as one initial member has kept its data.
+ * A server whose disk was wiped has forgotten its votes and acknowledgements. Together with a
+ * member that never saw its old incarnation, it could form a majority that lacks a committed entry
+ * (P16). A member that has stored the old incarnation rejects the new one. This is why a cluster
+ * needs all of its members for the first start, although any majority is enough afterward. It also
+ * means that wiped servers cannot form a second cluster as long as one initial member still has its
+ * data.
  *
- * A changed configuration contains the incarnation of each member, so every server learns them from the log. A
- * server that is permanently lost delays the others only until the first membership change. A server that joined
- * later waits for no confirmation: its votes and acknowledgements count only in a configuration that contains it
- * and its incarnation, even if its own log does not contain that configuration yet.
+ * After a membership change, the configuration includes every member's incarnation, so all servers
+ * learn the incarnations from the log. A permanently lost server therefore blocks the others only
+ * until the first membership change. A server that joins later needs no confirmation. Its votes and
+ * acknowledgements only count under a configuration that lists it with its incarnation, even if
+ * that configuration has not reached its own log yet.
  *
- * The server asks its unconfirmed peers which incarnation of it they know. A peer answers when its own record of
- * that incarnation is durable, because a crash must not undo the answer. When all peers have confirmed, the server
- * records its own incarnation in the journal, in the list of peers.
+ * In the handshake, a server asks each unconfirmed peer which incarnation that peer has on record
+ * for it. The peer responds only after its record is durable, so that a crash cannot invalidate the
+ * response. Once all peers have confirmed, the server adds its own incarnation to the list of peers
+ * in its journal.
  */
 import { addMs, type Millis, type NodeId, noDeadline } from "../base/ids.ts";
 import type { NodeEvent } from "../base/node-event.ts";
@@ -23,7 +27,10 @@ import type { Message } from "../raft/message.ts";
 import type { Journal, JournalPosition } from "../storage/journal.ts";
 import type { ReplicaTransport } from "./transport.ts";
 
-/** Number of requests after which the log names the peers that have not answered. */
+/**
+ * Number of request rounds after which the server logs a warning that names the peers that have not
+ * responded.
+ */
 const requestsBeforeWarning = 100;
 
 type PendingResponse = { readonly incarnation: number; readonly after: JournalPosition };
@@ -38,9 +45,11 @@ export class IdentityHandshake {
   #unconfirmedPeers: readonly NodeId[];
   #nextRequestAt: Millis;
   #requestCount = 0;
-  /** Answers that wait until the peer's incarnation is durable. */
+  /**
+   * Responses that are held back until the requesting peer's incarnation is durable in our journal.
+   */
   readonly #pendingResponses = new Map<NodeId, PendingResponse>();
-  /** Peers that know a different incarnation of this server. */
+  /** Peers that have a different incarnation on record for this server. */
   readonly #rejectedBy = new Set<NodeId>();
 
   constructor(options: {
@@ -61,17 +70,20 @@ export class IdentityHandshake {
     this.#nextRequestAt = this.#unconfirmedPeers.length === 0 ? noDeadline : now;
   }
 
-  /** Peers that have not confirmed this server's incarnation yet. */
+  /** Peers that have not yet confirmed this server's incarnation. */
   get unconfirmed(): readonly NodeId[] {
     return this.#unconfirmedPeers;
   }
 
-  /** Unconfirmed peers that know a different incarnation of this server. */
+  /** Unconfirmed peers that have a different incarnation on record for this server. */
   get rejectingPeers(): readonly NodeId[] {
     return this.#unconfirmedPeers.filter((id) => this.#rejectedBy.has(id));
   }
 
-  /** Called when the first message of a peer has arrived, or when the configuration has changed. */
+  /**
+   * Recomputes the list of unconfirmed peers. Called when a peer's first message arrives or the
+   * configuration changes.
+   */
   refresh(now: Millis): void {
     this.#unconfirmedPeers = this.#transport.peers.unconfirmedPeers();
     if (this.#unconfirmedPeers.length === 0) this.#nextRequestAt = noDeadline;
@@ -130,12 +142,19 @@ export class IdentityHandshake {
     return this.#nextRequestAt;
   }
 
-  /** While peers are unconfirmed, this server requests no votes. So a vote that arrives is for its earlier incarnation. */
+  /**
+   * Returns true if Raft may handle this incoming message. A server does not request votes while it
+   * has unconfirmed peers, so any vote that arrives during that time was meant for an earlier
+   * incarnation.
+   */
   mayReceive(message: Message): boolean {
     return message.kind !== "vote-response" || this.#unconfirmedPeers.length === 0;
   }
 
-  /** Whether this server may send the message. While peers are unconfirmed, votes and acknowledgements are not sent. */
+  /**
+   * Returns true if this server may send the message. Vote requests, votes and acknowledgements are
+   * suppressed while any peer is unconfirmed.
+   */
   maySend(message: Message): boolean {
     if (this.#unconfirmedPeers.length === 0) return true;
     switch (message.kind) {

@@ -1,12 +1,17 @@
 /**
- * Decides when the feature level (machine/feature-level.ts) is raised, and which commands and members it admits.
+ * Decides when to raise the cluster's feature level (machine/feature-level.ts), and which commands
+ * and new members the level allows.
  *
- * Servers ask each other for the highest level that they support. A release without levels ignores the question, and
- * drops every append that contains a "level" entry. So it never acknowledges that entry, or a command after it.
+ * Servers ask each other for the highest level they support. A release that predates feature levels
+ * ignores this request and drops any append that contains a "level" entry, so it never acknowledges
+ * that entry or any command after it.
  *
- * The leader raises the level in two cases. A new cluster gets the highest level that all its initial members support.
- * Later, an operator requests a level, and every member must have confirmed it within the last election timeout: an older
- * answer may be from a process that was replaced by an earlier release since.
+ * The leader raises the level in two cases:
+ *
+ * - A new cluster starts at the highest level that all of its initial members support.
+ * - An operator requests a higher level. Every member must have confirmed support within the last
+ *   election timeout, because an older response could be from a process that has since been
+ *   downgraded.
  */
 
 import type { Address } from "../base/address.ts";
@@ -30,19 +35,22 @@ import type { Applier } from "./applier.ts";
 import type { ReplicaTransport } from "./transport.ts";
 
 type PeerLevel = {
-  /** null: the peer has not announced one. */
+  /** The highest feature level that the peer supports, or null if it has not reported one. */
   level: FeatureLevel | null;
-  /** When the newest question that the peer has answered was asked. */
+  /** Send time of the most recent level request that the peer has answered. */
   confirmedAt: Millis;
   askedAt: Millis;
-  /** Questions since its last answer. */
+  /** Number of level requests sent to the peer since its last response. */
   unanswered: number;
 };
 
-/** Number of questions after which the leader reports that a new node does not answer. */
+/**
+ * Number of unanswered level requests after which the leader logs that a joining node is not
+ * responding.
+ */
 const questionsBeforeWarning = 20;
 
-/** Servers that are remembered. The oldest is dropped. */
+/** Maximum number of peers to track. Beyond this limit, the oldest is evicted. */
 const peersMax = 128;
 
 type LevelKeeperOptions = {
@@ -56,9 +64,12 @@ type LevelKeeperOptions = {
 export class LevelKeeper {
   readonly #options: LevelKeeperOptions;
   readonly #peers = new Map<NodeId, PeerLevel>();
-  /** Whether this server is an initial member of a cluster that is starting, and has not decided on its level. */
+  /**
+   * True if this server is an initial member of a new cluster whose starting feature level has not
+   * been decided yet.
+   */
   #isFounding: boolean;
-  /** The last "level" entry that this server has appended as leader. */
+  /** The last "level" entry that this server appended as leader. */
   #proposed: { readonly term: Term; readonly level: FeatureLevel } | null = null;
 
   constructor(options: LevelKeeperOptions) {
@@ -78,8 +89,8 @@ export class LevelKeeper {
       peer.level ??= level;
       return transport.sendLevelMessage(from, { kind: "response", level: supportedLevel, askedAt });
     }
-    // An answer with a later time than the last question was meant for an earlier process of this
-    // server.
+    // Ignore outdated responses. A response with a timestamp later than our last request was meant
+    // for a previous process of this server.
     if (askedAt < peer.confirmedAt || askedAt > peer.askedAt) return;
     peer.level = level;
     peer.confirmedAt = askedAt as Millis;
@@ -87,8 +98,11 @@ export class LevelKeeper {
   }
 
   /**
-   * Called once per turn. The initial members ask each other while they confirm their identities, so the first leader
-   * usually knows all levels when it is elected. If a member is still silent an election timeout later, the cluster stays at level 1.
+   * Chooses the starting feature level of a new cluster. Called once per replica turn.
+   *
+   * The initial members exchange their levels during the identity handshake, so the first leader
+   * usually knows them all by the time it is elected. If a member has still not responded one
+   * election timeout later, the cluster stays at level 1.
    */
   advanceFounding(now: Millis, isConfirmingIdentities: boolean): void {
     if (!this.#isFounding) return;
@@ -107,11 +121,14 @@ export class LevelKeeper {
     this.#isFounding = false;
     const levels = others.map((id) => this.#peer(id).level ?? firstLevel);
     const level = featureLevel(Math.min(supportedLevel, ...levels));
-    // An earlier leader of the new cluster may have decided already.
+    // An earlier leader of this new cluster may already have chosen the level.
     if (level > firstLevel && this.levelInLog() === firstLevel) this.#propose(now, level);
   }
 
-  /** The level after the last entry, committed or not. Searches the entries that are not applied, so call it only at a start. */
+  /**
+   * Returns the feature level as of the last log entry, whether or not that entry is committed.
+   * This scans all unapplied entries, so call it only at startup.
+   */
   levelInLog(): FeatureLevel {
     const { state, applier } = this.#options;
     for (let at = state.log.lastIndex; at > applier.applied; at = indexBefore(at)) {
@@ -121,7 +138,10 @@ export class LevelKeeper {
     return applier.level;
   }
 
-  /** On the leader: whether it may propose a command of this level. "undecided": it will know in a moment. */
+  /**
+   * Returns whether the leader may propose a command that requires `level`. "undecided" means that
+   * the level is not known yet or is about to rise, so the client should retry shortly.
+   */
   admitsCommand(level: FeatureLevel): "yes" | "no" | "undecided" {
     if (level <= this.#options.applier.level) return "yes";
     if (level > this.#options.supportedLevel) return "no";
@@ -129,7 +149,10 @@ export class LevelKeeper {
     return this.#isFounding || coming === null || level <= coming ? "undecided" : "no";
   }
 
-  /** On the leader: null if the node may become a member, otherwise the answer to its request. */
+  /**
+   * Checks, on the leader, that a joining node supports the cluster's feature level. Returns null
+   * if the node may join, or else the response to its request.
+   */
   checkNewMember(now: Millis, id: NodeId, address: Address | null): AdminOutcome | null {
     const { state, transport } = this.#options;
     const required = this.#levelAtEndOfLog();
@@ -145,11 +168,14 @@ export class LevelKeeper {
         "It cannot be reached at its address, or it runs an older release";
       reportEvent(state, "peer-rejected", text);
     }
-    // A release without levels can decode this reason.
+    // Use this reason because releases that predate feature levels can decode it.
     return { kind: "pending", reason: "address-not-confirmed" };
   }
 
-  /** On the leader, while no membership change is in progress: handles the request of an operator. */
+  /**
+   * Handles an operator's request to raise the feature level. Must be called on the leader, and
+   * only while no membership change is in progress.
+   */
   raise(now: Millis, level: FeatureLevel): AdminOutcome {
     const { applier, supportedLevel } = this.#options;
     if (level <= applier.level) return { kind: "done" };
@@ -164,7 +190,10 @@ export class LevelKeeper {
     return { kind: "pending", reason: "started" };
   }
 
-  /** null until the leader has applied the entries of earlier terms. */
+  /**
+   * Returns the feature level at the end of the leader's log, or null until the leader has applied
+   * the entries from earlier terms.
+   */
   #levelAtEndOfLog(): FeatureLevel | null {
     const { state, applier } = this.#options;
     const { role } = state;
@@ -185,7 +214,10 @@ export class LevelKeeper {
     );
   }
 
-  /** Asks the server again, and returns the level of its last answer if that is recent. */
+  /**
+   * Requests the peer's supported level again. Returns the level from its last response if that is
+   * recent, and null otherwise.
+   */
   #confirmedLevel(now: Millis, id: NodeId): FeatureLevel | null {
     this.#ask(now, id);
     const { level, confirmedAt } = this.#peer(id);
@@ -194,7 +226,7 @@ export class LevelKeeper {
       : null;
   }
 
-  /** At most once per heartbeat interval. */
+  /** Sends a level request to a peer, at most once per heartbeat interval. */
   #ask(now: Millis, id: NodeId): void {
     const { state, transport, supportedLevel: level } = this.#options;
     const peer = this.#peer(id);

@@ -1,7 +1,10 @@
 /**
- * Measures the links from the other members to this server. Every member sends a numbered probe to each other member
- * once a second, which answers it. Followers exchange no other messages, so without probes a cut link between them would
- * only be noticed in the next election.
+ * Measures packet loss and round-trip time on the network links from the other members to this
+ * server.
+ *
+ * Once a second, each member sends a numbered probe to every other member, which replies to it.
+ * Followers exchange no other messages, so without these probes a broken link between two followers
+ * would go unnoticed until the next election.
  */
 import { addMs, type Millis, type NodeId } from "../base/ids.ts";
 import type { LinkReport } from "../protocol/activity.ts";
@@ -10,19 +13,19 @@ import { DurationCounter, noDurations } from "./counters.ts";
 
 const limits = {
   probeIntervalMs: 1000,
-  /** Number of the last probes of a member for which it is known whether they have arrived. */
+  /** Number of recent probes from each member over which packet loss is measured. */
   windowSize: 32,
 } as const;
 
 type Link = {
-  /** Number of the newest probe that has arrived. */
+  /** Sequence number of the newest probe received. */
   newest: number;
-  /** Bit n: the probe `newest` - n has arrived. */
+  /** Bitmap of received probes. Bit n is set if probe `newest - n` has arrived. */
   arrived: number;
-  /** Probes that should have arrived, up to `windowSize`. */
+  /** Number of probes that should have arrived, capped at `windowSize`. */
   expected: number;
   roundTripMs: number | null;
-  /** Number of this server's last probe that the member has answered. */
+  /** Sequence number of the last of our probes that the member answered. */
   answered: number;
   readonly roundTrips: DurationCounter;
 };
@@ -31,7 +34,7 @@ type Measurement = Omit<LinkReport, "from" | "silentMs">;
 
 export class LinkMonitor {
   readonly #links = new Map<NodeId, Link>();
-  /** Number of the last probe sent, the same for all members. */
+  /** Sequence number of the last probe sent. All members receive the same number. */
   #lastSent = 0;
   #sentAt: Millis;
   #nextProbeAt: Millis;
@@ -41,11 +44,12 @@ export class LinkMonitor {
     this.#nextProbeAt = addMs(now, limits.probeIntervalMs);
   }
 
-  /** A probe of a member has arrived. */
+  /** Records a probe received from another member. */
   onProbe(from: NodeId, sequence: number): void {
     const link = this.#linkFrom(from);
     const advance = sequence - link.newest;
-    // Such a difference also means that the member has restarted.
+    // Start a new window on the first probe or after a large jump in sequence numbers, which can
+    // also mean that the member restarted.
     if (link.newest === 0 || Math.abs(advance) >= limits.windowSize) {
       link.arrived = 1;
       link.expected = 1;
@@ -59,7 +63,10 @@ export class LinkMonitor {
     }
   }
 
-  /** A member has answered a probe. An answer to an earlier probe than the last one is ignored, because its sending time is not kept. */
+  /**
+   * Records the round-trip time from a member's reply to our probe. Replies to older probes are
+   * ignored, because only the latest probe's send time is kept.
+   */
   onAnswer(now: Millis, from: NodeId, sequence: number): void {
     if (sequence !== this.#lastSent) return;
     const link = this.#linkFrom(from);
@@ -83,7 +90,7 @@ export class LinkMonitor {
     return added;
   }
 
-  /** The probe to send to all members now; null if none is due. */
+  /** Returns the probe to send to all members, or null if the next probe is not due yet. */
   nextProbe(now: Millis): LinkProbe | null {
     if (now < this.#nextProbeAt) return null;
     this.#nextProbeAt = addMs(now, limits.probeIntervalMs);
@@ -110,7 +117,7 @@ export class LinkMonitor {
   }
 }
 
-/** Number of ones in the lowest `length` bits. */
+/** Counts the set bits among the lowest `length` bits. */
 function countBits(bits: number, length: number): number {
   let count = 0;
   for (let at = 0; at < length; at++) count += (bits >>> at) & 1;

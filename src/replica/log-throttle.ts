@@ -1,6 +1,9 @@
 /**
- * Slows the writes of clients while the backlog of a server is large (snapshots/backlog.ts). Clients can write faster than a
- * snapshot is written or sent. One kind of writes cannot use up the rate of another.
+ * Throttles client writes while any server has a large backlog (snapshots/backlog.ts). This is
+ * needed because clients can write faster than a snapshot can be saved or sent.
+ *
+ * Large, small and coordination writes each have their own rate limit, so one kind cannot starve
+ * another.
  */
 import { addMs, distantPast, type Millis, millis } from "../base/ids.ts";
 import {
@@ -14,22 +17,28 @@ import { type RaftState, reportEvent } from "../raft/state.ts";
 
 export const throttleLimits = {
   ...slowedWrites,
-  /** What each step of a command takes in memory, besides its bytes. */
+  /** Estimated memory overhead of each step in a command, on top of its encoded size. */
   stepBytes: 160,
-  /** Small writes may run ahead of the rate for this time. */
+  /** Burst allowance for small writes, which may get this far ahead of the rate limit. */
   smallAheadMs: 200,
-  /** A slowdown is logged when it has delayed writes for this time, and then at most at this interval. */
+  /** Throttling is logged once it has lasted this long, and then at most once every `reportMs`. */
   reportAfterMs: 1000,
   reportMs: 60_000,
 } as const;
 
 export type WriteKind = Pick<Proposal<unknown>, "isUpkeep" | "isCoordination" | "steps">;
 
-/** The memory that a write takes while it waits for its commit, and in the backlog. */
+/**
+ * Estimates the memory that a write occupies while waiting to be committed, and later in the
+ * backlog.
+ */
 export const weightOf = (bytes: number, { steps = 1 }: WriteKind): number =>
   bytes + steps * throttleLimits.stepBytes;
 
-/** A flood of other writes must not keep these out. */
+/**
+ * Returns true for small upkeep and coordination writes, such as lease renewals and lock
+ * operations. A flood of other writes must not starve these.
+ */
 export const isPreferred = (bytes: number, kind: WriteKind): boolean =>
   bytes <= throttleLimits.smallBytesMax && (kind.isUpkeep === true || kind.isCoordination === true);
 
@@ -38,7 +47,11 @@ type Lane = "large" | "small" | "coordination";
 export class LogThrottle {
   readonly #state: RaftState;
   readonly #slowdown: () => (Slowdown & { readonly step: number }) | null;
-  /** While writes are slowed: since when, and when those of each kind so far have been paid for at the rate of the step. */
+  /**
+   * State of the current throttling period, or null if writes are not being throttled. For each
+   * kind of write, `paidAt` is the time by which the writes admitted so far will have been paid off
+   * at the rate of the current throttling `step`.
+   */
   #period: { readonly since: Millis; step: number; paidAt: Record<Lane, Millis> } | null = null;
   #reportAt: Millis = distantPast;
 
@@ -47,7 +60,10 @@ export class LogThrottle {
     this.#slowdown = slowdown;
   }
 
-  /** Returns whether a write of this size may be proposed now, and counts it if so. */
+  /**
+   * Returns true if a write of this size may be proposed now, and if so charges it against the rate
+   * limit.
+   */
   admit(bytes: number, kind: WriteKind): boolean {
     const slowdown = this.#slowdown();
     if (slowdown === null) {
@@ -61,7 +77,8 @@ export class LogThrottle {
     const period = this.#period;
     if (step < period.step) period.paidAt = { large: now, small: now, coordination: now };
     period.step = step;
-    // A transaction that only deletes can still have large values in its conditions.
+    // Upkeep writes are exempt only if they are small. Even a transaction that only deletes can
+    // have large values in its conditions.
     const isSmall = bytes <= smallBytesMax;
     if (isSmall && kind.isUpkeep === true) return true;
     const smallLane = kind.isCoordination === true ? "coordination" : "small";

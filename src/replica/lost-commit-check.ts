@@ -1,11 +1,14 @@
 /**
- * Detects that a leader lacks entries which another server has committed. Raft rules this out (§5.4, Leader Completeness), unless
- * a disk has lost synced writes. Raft therefore never compares committed entries: it would append the leader's entries after
- * different ones, or replace the log by a snapshot.
+ * Detects a leader that is missing entries that another server has committed.
  *
- * A follower that finds such a difference may have the only copy of acknowledged writes. It takes no further part in Raft, so that
- * nothing overwrites them, and reports this until it is stopped. The leader reports it too if a heartbeat response shows it, because
- * the follower may run a release without this check.
+ * Raft rules this out (§5.4, Leader Completeness), but it can happen if a disk loses writes that
+ * were already synced. Since Raft never compares committed entries, it would append the leader's
+ * entries on top of different ones, or replace the log with a snapshot.
+ *
+ * A follower that detects such a conflict may hold the only copy of some acknowledged writes. It
+ * stops participating in Raft so that they are not overwritten, and reports the problem until it is
+ * shut down. The leader also reports the problem if a heartbeat response reveals it, because the
+ * follower may be running a release without this check.
  */
 import { bytesEqual } from "../base/bytes.ts";
 import type { NodeId } from "../base/ids.ts";
@@ -22,9 +25,12 @@ import type { ReplicaTransport } from "./transport.ts";
 export class LostCommitCheck {
   readonly #state: RaftState;
   readonly #transport: Pick<ReplicaTransport, "sendLevelMessage">;
-  /** Set if this server has entries that a leader lacks. It is never reset. */
+  /**
+   * Set once this server finds that it has committed entries that a leader lacks. It is never
+   * cleared.
+   */
   #own: LostCommits | null = null;
-  /** The followers that were ahead of this server while it was their leader. */
+  /** Followers that were found to be ahead of this server while it was their leader. */
   readonly #followers = new Map<NodeId, LostCommits>();
 
   constructor(state: RaftState, transport: Pick<ReplicaTransport, "sendLevelMessage">) {
@@ -32,12 +38,15 @@ export class LostCommitCheck {
     this.#transport = transport;
   }
 
-  /** Whether this server has committed entries that a leader lacks. */
+  /** True if this server has committed entries that a leader lacks. */
   get isAhead(): boolean {
     return this.#own !== null;
   }
 
-  /** For the status. A follower is reported until it is removed, or this server is no longer the leader. */
+  /**
+   * The lost commits to include in this node's status. A leader reports a follower until that
+   * follower is removed or the leader steps down.
+   */
   get reports(): readonly LostCommits[] {
     if (this.#own !== null) return [this.#own];
     const { role } = this.#state;
@@ -45,10 +54,14 @@ export class LostCommitCheck {
     return [...this.#followers].filter(([id]) => role.followers.has(id)).map(([, lost]) => lost);
   }
 
-  /** Returns whether Raft may handle the message. */
+  /**
+   * Checks an incoming message for signs of lost commits. Returns true if it is safe to pass the
+   * message to Raft.
+   */
   accepts(message: Message): boolean {
     if (this.#own !== null) return false;
-    // The leader of an earlier term need not have the entries that were committed later.
+    // A leader from an earlier term is not expected to have the entries that were committed after
+    // its term.
     if (message.term < this.#state.term) return true;
     if (message.kind === "heartbeat-response") this.#checkFollower(message);
     const isAhead =
@@ -59,8 +72,10 @@ export class LostCommitCheck {
   }
 
   /**
-   * Called before a message is sent. A snapshot does not show the terms of the entries that it replaces. So the leader first names
-   * the entry with which its term began, unless the follower is known to have that entry.
+   * Called before each outgoing message. A snapshot does not reveal the terms of the entries it
+   * replaces, so the follower could miss a conflict. Before sending a snapshot, the leader
+   * therefore identifies the first entry of its term, unless the follower is known to have that
+   * entry.
    */
   beforeSend(message: Message): void {
     const { role, term } = this.#state;
@@ -76,18 +91,26 @@ export class LostCommitCheck {
       this.#onAhead(leader);
   }
 
-  /** By Log Matching (§5.3), it is enough to compare the last entry of the append that is committed here. */
+  /**
+   * Returns true if the append conflicts with this server's committed entries. By the Log Matching
+   * property (§5.3), it is enough to compare the last entry in the append whose index is committed
+   * locally.
+   */
   #conflictsWithAppend({ previous, entries }: AppendRequest): boolean {
     const { log, commitIndex } = this.#state;
     const count = Math.min(entries.length, commitIndex - previous.index);
     if (count <= 0) return this.#conflictsWith(previous);
     const theirs = entries[count - 1]!;
     if (this.#conflictsWith(theirs)) return true;
-    // If the disk has also lost a vote, two leaders can have had the same term. Then only the contents differ.
+    // If a disk also lost a vote, two leaders may have been elected in the same term. Their entries
+    // then differ only in content.
     return theirs.index > log.base.index && !hasSameContent(log.entryAt(theirs.index), theirs);
   }
 
-  /** Whether a log with this entry must lack an entry that is committed here. Terms never decrease along a log. */
+  /**
+   * Returns true if any log that contains the given entry must be missing an entry that this server
+   * has committed. This relies on terms never decreasing along a log.
+   */
   #conflictsWith({ index, term }: EntryId): boolean {
     const { log, commitIndex } = this.#state;
     if (index > commitIndex) return term < (log.termAt(commitIndex) ?? term);

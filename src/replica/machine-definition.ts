@@ -1,4 +1,4 @@
-/** Everything that a replica needs in order to run one kind of state machine. */
+/** Everything that a replica needs in order to run a particular kind of state machine. */
 
 import type { Address } from "../base/address.ts";
 import type { Millis, NodeId, Term } from "../base/ids.ts";
@@ -18,41 +18,62 @@ import type { Counters } from "./counters.ts";
 import type { Fact } from "./fact-keeper.ts";
 
 export type MachineDefinition<Machine extends StateMachine = StateMachine> = {
-  /** The state before the first entry. */
+  /** Creates the initial state machine, with no entries applied. */
   readonly create: () => Machine;
   readonly restore: Restore<Machine>;
-  /** For the machine's queries and replies: a `RequestCodec` (protocol/requests.ts). */
+  /**
+   * Wire codec for the state machine's queries and replies. See `RequestCodec` in
+   * protocol/requests.ts.
+   */
   readonly codec: ServerCodec;
-  /** Size of the data in the reply to a query. The reads of one turn have a limit for it. Default: 0. */
+  /**
+   * Returns the size of the data in a query's reply, which counts toward the per-turn limit on
+   * reads. If omitted, the size is taken to be 0.
+   */
   payloadBytes?(reply: unknown): number;
-  /** For backups that follow the changes of the machine. Default: no changes are kept. */
+  /**
+   * Returns the state machine's recent changes for an incremental backup. If omitted, no changes
+   * are available.
+   */
   readChanges?(machine: Machine, query: ChangesQuery, features: PeerFeatures): BackupAnswer;
-  /** For the recent entries in the activity of a node. Returns null if the command is unknown. */
+  /**
+   * Summarizes a command for the list of recent entries in a node's activity report. Returns null
+   * if the command is not recognized.
+   */
   summarize?(command: Uint8Array): CommandSummary | null;
-  /** An encoded response with which each batch of responses ends. Called in every turn. */
+  /**
+   * Returns an encoded response to append to every batch of responses, or null for no trailer.
+   * Called on every replica turn.
+   */
   responseTrailer?(machine: Machine): Uint8Array | null;
-  /** Fields for the status of a node. */
+  /** Returns the fields to add to the node's status. */
   describe?(machine: Machine): readonly Sexp[];
-  /** For the warnings of shared limits. */
+  /**
+   * Creates a meter that measures usage of the cluster's shared limits, so that the node can warn
+   * when one is nearly reached.
+   */
   createLimitMeter?(): { measure(machine: Machine, now: Millis): readonly MeasuredUse[] };
   createFacts?(host: FactHost<Machine>): readonly Fact[];
   createService?(host: ServiceHost<Machine>): MachineService;
 };
 
-/** `key` is null if the command has no key, or several. */
+/** Short description of a command. `key` is null unless the command has exactly one key. */
 export type CommandSummary = { readonly operation: string; readonly key: string | null };
 
 export type FactHost<Machine> = {
   readonly me: NodeId;
   readonly startedAt: Millis;
-  /** The time of the current turn. */
+  /** Returns the time of the current replica turn. */
   readonly now: () => Millis;
   readonly members: () => readonly NodeId[];
   readonly voters: () => readonly NodeId[];
-  /** null unless this server leads. `clusterTime` is the time of the entries of this turn. */
+  /**
+   * Returns the leader's term and the cluster time given to entries appended in this turn, or null
+   * if this server is not the leader.
+   */
   readonly leadership: () => { readonly term: Term; readonly clusterTime: Millis } | null;
   readonly configuration: () => Configuration;
-  /** null while a snapshot is loaded. */
+  /** Returns the state machine, or null while a snapshot is being loaded. */
   readonly machine: () => Machine | null;
   readonly report: (code: NodeEvent["code"], text: string) => void;
 };
@@ -62,39 +83,60 @@ export type ServerCodec = {
   packResponses(
     responses: readonly ResponseOf<unknown>[],
     bodyBytes: number,
-    /** The features of the client. A function, because few responses depend on them. */
+    /**
+     * Returns the features that the client supports. This is evaluated lazily, because few
+     * responses depend on them.
+     */
     features: () => PeerFeatures,
     trailer: Uint8Array | null,
   ): readonly Uint8Array[];
 };
 
-/** Serves clients in other ways than by one response to one request, as watches do. Its state is not replicated. */
+/**
+ * Serves client interactions that do not follow the request-response pattern, such as watches. A
+ * service's state is local and is not replicated.
+ */
 export type MachineService = {
-  /** Gets the messages of clients whose kind the replica does not know. Returns why it drops one, or null. */
+  /**
+   * Handles a client message of a kind that the replica itself does not know. Returns the reason if
+   * the message was dropped, and null otherwise.
+   */
   onMessage(
     now: Millis,
     from: Address,
     message: TransferMessage,
     caller: Caller,
   ): "malformed" | "not-for-servers" | null;
-  /** Called in every turn, after the committed entries are applied. */
+  /**
+   * Does the service's pending work. Called on every replica turn, after committed entries have
+   * been applied.
+   */
   serve(now: Millis): void;
   nextDeadline(): Millis;
-  /** The replica refreshes `ServiceHost.ageMs` when it is higher than this. null: the service does not need it now. */
+  /**
+   * The staleness that the service can tolerate. The replica refreshes `ServiceHost.ageMs` whenever
+   * it exceeds this value. Null if the service does not currently need a bound.
+   */
   readonly ageMsMax: number | null;
   limitUses(): readonly MeasuredUse[];
-  /** Fields for the status of a node. */
+  /** Returns the fields to add to the node's status. */
   describe(): readonly Sexp[];
 };
 
 export type ServiceHost<Machine> = {
-  /** A received snapshot replaces the machine. */
+  /**
+   * Returns the current state machine. Installing a snapshot replaces the instance, so do not cache
+   * it.
+   */
   readonly machine: () => Machine;
-  /** The time of the current turn. */
+  /** Returns the time of the current replica turn. */
   readonly now: () => Millis;
-  /** Upper bound of the staleness of the machine; null if unknown. */
+  /** Returns an upper bound on the state machine's staleness, or null if no bound is known. */
   readonly ageMs: (now: Millis) => number | null;
-  /** The service asks before each message that it sends to a restricted caller (access-gate.ts). */
+  /**
+   * Checks read permissions. The service must call this before every message that it sends to a
+   * restricted caller (see access-gate.ts).
+   */
   readonly checkReads: <Denial extends AnyDenial>(
     caller: Caller,
     check: (unixMs: number) => Denial | null,

@@ -1,11 +1,14 @@
 /**
- * Where to send the datagrams for another server.
+ * Chooses the addresses to which datagrams for another server are sent.
  *
- * While a server responds, datagrams are sent to the address that its datagrams come from: only the server itself can send
- * valid ones, and each only once (protocol/secure-channels.ts).
+ * While a peer is responding, datagrams go to the address that its own datagrams come from. That
+ * address can be trusted, because only the peer can produce valid datagrams and they cannot be
+ * replayed (protocol/secure-channels.ts).
  *
- * Addresses in the log and in the settings are hints for finding a silent server. It can move while others are stopped, so
- * either can be older than the other, and all of them are tried. A channel opens only with the right server.
+ * The addresses in the log and in the local settings are only hints for finding a peer that has
+ * gone silent. A peer can move while other servers are down, so either hint may be the outdated
+ * one, and all of them are tried. This is safe because a channel can only be established with the
+ * intended server.
  */
 import { type Address, addressesEqual, formatAddress, type ResolveHost } from "../base/address.ts";
 import { addMs, distantPast, type Millis, millis, type NodeId } from "../base/ids.ts";
@@ -14,41 +17,55 @@ import type { MemberInfo } from "../raft/types.ts";
 
 export type AddressSettings = {
   readonly me: NodeId;
-  /** Addresses of servers from the settings, this server included. Hosts can be names. */
+  /** Configured addresses of the servers, including this one. They may use hostnames. */
   readonly addresses: ReadonlyMap<NodeId, Address>;
-  /** Where clients reach this server, if the other servers reach it at another address. */
+  /**
+   * The address at which clients reach this server, if it differs from the address that other
+   * servers use.
+   */
   readonly clientAddress?: Address | null;
-  /** Addresses of members whose ids are unknown. */
+  /**
+   * Addresses of existing members whose node IDs are not known, as given when joining a cluster.
+   */
   readonly joinAddresses?: readonly Address[];
-  /** Default: all hosts are numeric. */
+  /**
+   * Resolves a hostname to IP addresses. If omitted, every host is assumed to be an IP address
+   * already.
+   */
   readonly resolveHost?: ResolveHost;
 };
 
-/** An address from which a valid datagram has arrived, or that the server has announced. */
+/** An address from which a peer has sent a valid datagram, or which the peer has announced. */
 type Source = { readonly address: Address; heardAt: Millis; announcedAt: Millis };
 
-/** A server announces its address for clients at this interval. */
+/** Interval at which a server announces its client-facing address to the other members. */
 export const clientAddressIntervalMs = 3000;
 
 const limits = {
-  /** A server that has sent nothing for this time may have moved. */
+  /** A peer that has been silent for this long may have moved to another address. */
   silentMs: 500,
-  /** Sources per server. Further sources are ignored until a known source is silent. */
+  /**
+   * Maximum number of source addresses tracked per peer. Additional addresses are ignored until a
+   * tracked one goes silent.
+   */
   sourcesMax: 4,
-  /** Servers whose sources are remembered. The oldest is dropped. */
+  /**
+   * Maximum number of peers whose source addresses are tracked. Beyond this limit, the oldest is
+   * evicted.
+   */
   serversMax: 64,
-  /** How long the address for clients that a server has announced is valid. */
+  /** How long a peer's announced client-facing address remains valid. */
   clientAddressMs: 4 * clientAddressIntervalMs,
 } as const;
 
 export class PeerAddresses {
   readonly #settings: AddressSettings;
   readonly #resolveHost: ResolveHost;
-  /** With the addresses from the log. */
+  /** The current members, including the addresses recorded for them in the log. */
   #members: ReadonlyMap<NodeId, MemberInfo> = new Map();
   readonly #sources = new Map<NodeId, Source[]>();
   readonly #clientAddresses = new Map<NodeId, { readonly text: string; readonly at: Millis }>();
-  /** The last text in the log about the addresses of a server. */
+  /** The last message logged about each peer's addresses, kept to avoid logging it again. */
   readonly #reported = new Map<NodeId, string>();
   readonly #report: (event: NodeEvent) => void;
   #now: Millis = distantPast;
@@ -63,18 +80,23 @@ export class PeerAddresses {
     if (now > this.#now) this.#now = now;
   }
 
-  /** Called when the configuration has changed. */
+  /** Updates the member list. Called whenever the cluster configuration changes. */
   setMembers(members: ReadonlyMap<NodeId, MemberInfo>): void {
     this.#members = members;
   }
 
-  /** An address from which the server has responded lately; null if it is silent. */
+  /**
+   * Returns an address from which the peer has responded recently, or null if the peer is silent.
+   */
   sourceOf(peer: NodeId): Address | null {
     const source = this.#sources.get(peer)?.find(({ heardAt }) => this.#isRecent(heardAt));
     return source?.address ?? null;
   }
 
-  /** A stream needs one address: the first that responds, or else the one that has responded last. */
+  /**
+   * Returns the single address to use for a stream to the peer. This is the first address that is
+   * currently responding, or else the one that responded most recently.
+   */
   streamTargetOf(peer: NodeId): Address | null {
     let latest: Source | null = null;
     for (const source of this.#sources.get(peer) ?? []) {
@@ -84,7 +106,9 @@ export class PeerAddresses {
     return latest?.address ?? null;
   }
 
-  /** When the last datagram of the server has arrived; null if none has arrived. */
+  /**
+   * Returns the arrival time of the peer's last datagram, or null if it has never been heard from.
+   */
   lastHeardAt(peer: NodeId): Millis | null {
     const heard = (this.#sources.get(peer) ?? []).map(({ heardAt }) => heardAt);
     const last = Math.max(distantPast, ...heard);
@@ -95,7 +119,10 @@ export class PeerAddresses {
     this.#clientAddresses.set(peer, { text, at: this.#now });
   }
 
-  /** Where clients reach the server; null if they use the address that the servers use. */
+  /**
+   * Returns the peer's client-facing address, or null if clients use the same address as the
+   * servers do.
+   */
   clientAddressOf(peer: NodeId): string | null {
     const { me, clientAddress = null } = this.#settings;
     if (peer === me) return clientAddress === null ? null : formatAddress(clientAddress);
@@ -105,7 +132,7 @@ export class PeerAddresses {
     return isValid ? announced.text : null;
   }
 
-  /** Numeric addresses to which datagrams for the server are sent now. */
+  /** Returns the resolved IP addresses to which the peer's datagrams should currently be sent. */
   targetsOf(peer: NodeId): readonly Address[] {
     const sources = this.#sources.get(peer) ?? [];
     if (sources.length === 1 && this.#isRecent(sources[0]!.heardAt)) return [sources[0]!.address];
@@ -113,7 +140,7 @@ export class PeerAddresses {
     return sources.filter((source) => this.#isActive(source)).map(({ address }) => address);
   }
 
-  /** All addresses that the server may have. Used while it is silent. */
+  /** Returns every address at which the peer might be found. Used while the peer is silent. */
   #allOf(peer: NodeId, sources: readonly Source[]): readonly Address[] {
     const { joinAddresses = [] } = this.#settings;
     const all: Address[] = [];
@@ -127,14 +154,19 @@ export class PeerAddresses {
     return all;
   }
 
-  /** Addresses of this server in the log and in the settings. Hosts can be names. */
+  /**
+   * Returns the peer's addresses from the log and from the local settings. They may use hostnames.
+   */
   #ownAddressesOf(peer: NodeId): readonly Address[] {
     const logged = this.#members.get(peer)?.address ?? null;
     const configured = this.#settings.addresses.get(peer) ?? null;
     return [logged, configured].filter((address) => address !== null);
   }
 
-  /** Whether `address`, whose host can be a name, is this numeric address now. */
+  /**
+   * Returns true if `address`, which may use a hostname, currently resolves to the IP address and
+   * port in `numeric`.
+   */
   matches(address: Address, numeric: Address): boolean {
     return address.port === numeric.port && this.#resolveHost(address.host).includes(numeric.host);
   }
@@ -153,7 +185,10 @@ export class PeerAddresses {
     this.#report({ code: "addresses-tried", text });
   }
 
-  /** Whether the address belongs to the server, according to the log, the settings, or its datagrams. */
+  /**
+   * Returns true if the address belongs to the peer according to the log, the local settings or the
+   * peer's recent datagrams.
+   */
   isAddressOf(peer: NodeId, address: Address): boolean {
     const isSource = ({ address: known }: Source): boolean => addressesEqual(known, address);
     const source = this.#sources.get(peer)?.find(isSource);
@@ -161,15 +196,15 @@ export class PeerAddresses {
     return this.#ownAddressesOf(peer).some((own) => this.matches(own, address));
   }
 
-  /** A valid datagram of the server has arrived. */
+  /** Records that a valid datagram from the peer arrived from this address. */
   onDatagram(peer: NodeId, from: Address): void {
     const source = this.#sourceAt(peer, from);
     if (source !== null) source.heardAt = this.#now;
   }
 
   /**
-   * The server has announced this address. Returns whether the server responds there. Until it
-   * does, datagrams for the server are also sent there, as long as this method is called repeatedly.
+   * Returns true if the peer is responding at an address that it has announced. Until it does, the
+   * peer's datagrams are also sent to that address, as long as this method keeps being called.
    */
   confirm(peer: NodeId, announced: Address): boolean {
     return this.#resolved([announced]).some((address) => {
@@ -179,7 +214,10 @@ export class PeerAddresses {
     });
   }
 
-  /** null: the server has too many active sources. */
+  /**
+   * Finds or creates the record for one of the peer's source addresses. Returns null if the peer
+   * already has too many active addresses.
+   */
   #sourceAt(peer: NodeId, address: Address): Source | null {
     const sources = this.#sources.get(peer) ?? this.#addServer(peer);
     const known = sources.find((source) => addressesEqual(source.address, address));

@@ -1,7 +1,12 @@
 /**
- * What a server does for the others before it stops in order. A leader transfers its leadership, and stays until it knows the
- * next leader. The requests that arrive meanwhile wait, and are then redirected. At last, every server tells its recent clients that it
- * stops, and who leads. So no client waits for a timeout. If its vote decides the election, it tells them as soon as it has voted.
+ * Graceful shutdown, designed so that no client has to wait for a timeout.
+ *
+ * A leader first transfers its leadership, and keeps running until it knows who the new leader is.
+ * Requests that arrive in the meantime are held and then redirected.
+ *
+ * Finally, every server tells its recent clients that it is stopping and which node is the leader.
+ * If the outgoing leader's vote decides the election, it notifies the clients as soon as it has
+ * voted.
  */
 import type { Address } from "../../base/address.ts";
 import {
@@ -19,7 +24,10 @@ import { knownLeader, type RaftState } from "../../raft/state.ts";
 import type { ReplicaTransport } from "../transport.ts";
 import { failoverTiming } from "./leader-monitor.ts";
 
-/** A client is recent for one to two periods after its last datagram. */
+/**
+ * Limits on tracking the clients to notify at shutdown. A client is remembered for one to two
+ * periods after its last datagram.
+ */
 const recentClients = { periodMs: 60_000, perPeriodMax: 8192 } as const;
 
 type PlannedStopOptions = {
@@ -30,11 +38,17 @@ type PlannedStopOptions = {
 
 export class PlannedStop {
   readonly #options: PlannedStopOptions;
-  /** `Address` works as a key, because a channel reuses one object. */
+  /**
+   * Clients seen in the current period. Comparing addresses by identity works because each channel
+   * reuses a single `Address` object.
+   */
   #clients = new Set<Address>();
   #earlierClients = new Set<Address>();
   #periodEndsAt: Millis = distantPast;
-  /** `ledAt`: the last turn that began with this server as the leader of `term`. */
+  /**
+   * State of the leadership handover, or null if it has not started. `ledAt` is the time of the
+   * last turn in which this server was still the leader of `term`.
+   */
   #handOver: { readonly holdUntil: Millis; term: Term; ledAt: Millis } | null = null;
   #announcedTerm: Term | null = null;
 
@@ -52,7 +66,10 @@ export class PlannedStop {
       this.#handOver ??= { holdUntil: addMs(now, failoverTiming.holdMs), term, ledAt: now };
   }
 
-  /** Called once per turn. If the target does not take over, Raft cancels the transfer, and another target is chosen here. */
+  /**
+   * Drives the leadership handover. Called once per replica turn. If the target fails to take over,
+   * Raft cancels the transfer and this method picks a target again.
+   */
   advance(now: Millis): void {
     const { state, step } = this.#options;
     if (now >= this.#periodEndsAt) {
@@ -67,19 +84,23 @@ export class PlannedStop {
     if (target !== null) step(state, now, { kind: "transfer-leadership", target });
   }
 
-  /** Whether the other servers need this server no longer, or there is no leader to wait for. */
+  /**
+   * True if this server can stop, either because the other servers no longer need it or because
+   * there is no new leader to wait for.
+   */
   get hasHandedOver(): boolean {
     const { state } = this.#options;
     const { role, membership, settings } = state;
     if (role.kind === "leader") return membership.current.voters.every((id) => id === settings.me);
     const handOver = this.#handOver;
-    // Without a new term, it has lost its quorum.
+    // If this server stepped down without a term change, it lost its quorum, so there is no
+    // successor to wait for.
     if (handOver === null || knownLeader(state) !== null || state.term === handOver.term)
       return true;
     return state.now >= addMs(handOver.ledAt, settings.timing.electionMsMin);
   }
 
-  /** Whether requests for the leader should wait for the next leader. */
+  /** Returns true if requests that need the leader should be held until the new leader is known. */
   awaitsLeader(now: Millis): boolean {
     if (this.#handOver === null || now >= this.#handOver.holdUntil) return false;
     const { state } = this.#options;
@@ -95,8 +116,12 @@ export class PlannedStop {
   }
 
   /**
-   * Called when no message waits for the disk, so a vote has been sent. The clients then reach the next leader while it commits its
-   * first entry, and not a round trip and a sync later.
+   * Notifies clients of the next leader if this server's vote decided the election. Clients can
+   * then reach the new leader while it is committing its first entry, which saves a round trip and
+   * an fsync.
+   *
+   * Called only when no messages are waiting for an fsync, which guarantees that the vote has been
+   * sent.
    */
   announceNextLeader(): void {
     const { state } = this.#options;
@@ -109,7 +134,10 @@ export class PlannedStop {
     this.#sendNotice(votedFor);
   }
 
-  /** `member`: where the clients should continue. Default: the leader. */
+  /**
+   * Tells recent clients that this server is stopping, and directs them to `member`, or by default
+   * to the leader.
+   */
   notifyClients(member: NodeId | null = null): void {
     const { role } = this.#options.state;
     this.#sendNotice(member ?? (role.kind === "follower" ? role.leader : null));

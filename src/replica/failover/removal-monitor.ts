@@ -1,7 +1,9 @@
 /**
- * Finds out whether this server was removed from its cluster. The leader sends a server nothing
- * after the entry that removes it, so the log of that server usually lacks the entry. But the
- * server goes on probing the members (link-monitor.ts), and they answer with a notice.
+ * Detects that this server has been removed from its cluster.
+ *
+ * The leader stops sending to a server once it appends the entry that removes it, so the removed
+ * server usually never receives that entry. However, it keeps sending link probes to the members
+ * (link-monitor.ts), and they reply with a "not-a-member" notice.
  */
 import type { LogIndex, NodeId } from "../../base/ids.ts";
 import { memberIds } from "../../raft/membership.ts";
@@ -16,7 +18,10 @@ type RemovalMonitorOptions = {
 
 export class RemovalMonitor {
   readonly #options: RemovalMonitorOptions;
-  /** The latest committed index at which this server is no member, and the member that said so. */
+  /**
+   * The latest "not-a-member" notice: a committed index at which this server is not a member, and
+   * the member that reported it.
+   */
   #notice: { readonly index: LogIndex; readonly from: NodeId } | null = null;
   #isRemoved = false;
 
@@ -28,12 +33,18 @@ export class RemovalMonitor {
     return this.#isRemoved;
   }
 
-  /** A member to which clients can turn; null if no member has sent a notice. */
+  /**
+   * The member that sent the removal notice, to which clients can be redirected. Null if no notice
+   * has arrived.
+   */
   get informant(): NodeId | null {
     return this.#notice?.from ?? null;
   }
 
-  /** Sends a notice if `peer` is no member of the committed configuration. */
+  /**
+   * Handles a link probe by sending a "not-a-member" notice if `peer` is not in the committed
+   * configuration.
+   */
   onProbe(peer: NodeId): void {
     const { state, transport } = this.#options;
     const { membership, commitIndex } = state;
@@ -46,7 +57,10 @@ export class RemovalMonitor {
     if (index >= (this.#notice?.index ?? 0)) this.#notice = { index, from };
   }
 
-  /** Called once per turn. A later configuration can add the server again. */
+  /**
+   * Updates `isRemoved`, and is called once per replica turn. Removal is not permanent, because a
+   * later configuration can add the server back.
+   */
   advance(): void {
     const { state, onRemoved } = this.#options;
     const wasRemoved = this.#isRemoved;
@@ -61,11 +75,13 @@ export class RemovalMonitor {
     const { membership, commitIndex, settings } = this.#options.state;
     const { current, configurationIndex } = membership;
     const { me } = settings;
-    // The notice of a member that lags can be older than the entry that has added this server.
+    // Ignore a notice that predates the current configuration. A lagging member may not have seen
+    // the entry that added this server.
     const hasNotice = this.#notice !== null && this.#notice.index >= configurationIndex;
     const { voters, outgoing, learners, memberInfo } = current;
     if (voters.includes(me) || outgoing.includes(me) || learners.includes(me)) return hasNotice;
-    // A configuration describes its former members, but not a server that has yet to join.
+    // A configuration's `memberInfo` includes former members, but not servers that have yet to
+    // join.
     const isFormer = memberInfo?.some(({ id }) => id === me) === true;
     return isFormer && (hasNotice || configurationIndex <= commitIndex);
   }

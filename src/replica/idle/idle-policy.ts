@@ -1,9 +1,12 @@
 /**
- * Decides when a leader may send fewer heartbeats (raft/heartbeat-pace.ts), and when the only member may do without turns.
+ * Decides when an idle leader may send fewer heartbeats (raft/heartbeat-pace.ts), and when a
+ * single-node cluster may sleep, running no periodic turns at all.
  *
- * Cluster time normally counts at most two heartbeat intervals between two turns, so that a pause or a jump of the clock ends no
- * lease. So a leader is not idle while a lease exists. Without leases, the whole time counts if the time of day confirms it.
- * Otherwise the next request would need a log entry that sets the time.
+ * Cluster time normally advances by at most two heartbeat intervals between turns, so that a
+ * process pause or clock jump cannot expire a lease. For that reason, a leader never idles while
+ * any lease exists. When there are no leases, the full idle time is added to cluster time, provided
+ * that the wall clock agrees. Otherwise, the next request would first need a log entry that sets
+ * the time.
  */
 import { addMs, distantPast, type Millis } from "../../base/ids.ts";
 import { timeLevel } from "../../machine/feature-level.ts";
@@ -11,7 +14,10 @@ import type { step } from "../../raft/raft.ts";
 import type { RaftState } from "../../raft/state.ts";
 import type { Applier } from "../applier.ts";
 
-/** The only member keeps its turns for this time after any work. What runs once a second then sees the result of that work. */
+/**
+ * How long a single-node cluster stays awake after doing any work, so that tasks that run once a
+ * second get to see the result.
+ */
 const awakeMs = 2500;
 
 type IdlePolicyOptions = {
@@ -21,12 +27,18 @@ type IdlePolicyOptions = {
 };
 
 export class IdlePolicy {
-  /** Whether only an input or a deadline of the state machine or the disk needs a turn. */
+  /**
+   * True if the replica needs no periodic turns. It then wakes only for an input, or for a state
+   * machine or disk deadline.
+   */
   isAsleep = false;
-  /** Whether this turn has ended a sleep. */
+  /** True if the replica was asleep before the current turn. */
   hasWoken = false;
   readonly #options: IdlePolicyOptions;
-  /** The time of day at the last turn, if this server was idle at its end. */
+  /**
+   * Wall-clock time of the previous turn if this server was idle at the end of it, and null
+   * otherwise.
+   */
   #idleAtUnixMs: number | null = null;
   #unixMs = 0;
   #workedAt: Millis = distantPast;
@@ -35,7 +47,10 @@ export class IdlePolicy {
     this.#options = options;
   }
 
-  /** Called before any other step of a turn. */
+  /**
+   * Adds the time spent idle to cluster time, if the wall clock confirms it. Must be called before
+   * any other step in a replica turn.
+   */
   beginTurn(now: Millis, turn: { readonly unixMs: number; readonly hasInput: boolean }): void {
     const { state, step } = this.#options;
     this.#unixMs = turn.unixMs;
@@ -53,12 +68,16 @@ export class IdlePolicy {
     const { role, settings, log } = state;
     if (settings.idles !== true || role.kind !== "leader") return false;
     if (!applier.isSettled || applier.applied < log.lastIndex) return false;
-    // A follower of an earlier release would not extend its timeout.
+    // Followers that run an earlier release would not extend their election timeout to match the
+    // slower heartbeats.
     if (role.followers.size > 0 && applier.level < timeLevel) return false;
     return applier.machine.timer?.hasLeases?.() !== true;
   }
 
-  /** `isServing`: clients wait for something that needs regular turns. */
+  /**
+   * Decides whether the replica can sleep after this turn. `isServing` is true if clients are
+   * waiting for something that requires periodic turns.
+   */
   endTurn(now: Millis, isServing: boolean): void {
     const { role } = this.#options.state;
     const { mayIdle } = this;
