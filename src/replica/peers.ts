@@ -1,14 +1,17 @@
 /**
- * Addresses and incarnations of the other servers. A server whose data folder was wiped has a new incarnation and
- * has forgotten its votes, so its messages are rejected (P16, P33). The only exception is a request for
- * the incarnation that is known here (identity-handshake.ts).
+ * Tracks the addresses and incarnations of the other servers.
  *
- * The incarnations in the current configuration take precedence. For members that it does not describe, this server
- * uses those that it has seen. peer-addresses.ts selects the addresses to which datagrams are sent.
+ * A server whose data folder was wiped has a new incarnation and has forgotten its votes, so its
+ * messages are rejected (P16, P33). The only exception is a request asking which incarnation this
+ * server has on record for it (identity-handshake.ts).
  *
- * Messages of non-members are accepted too (dissertation 4.1): a new server has no configuration yet, and a server
- * that lags may not know that its leader is a member. That is safe, because votes and acknowledgements are counted
- * by the configuration.
+ * Incarnations in the current configuration take precedence. For members without one there, this
+ * server uses the incarnation that it has seen itself. Choosing the addresses to send to is left to
+ * peer-addresses.ts.
+ *
+ * Messages from non-members are also accepted (dissertation 4.1), because a new server has no
+ * configuration yet, and a lagging server may not know that its leader is a member. This is safe
+ * because votes and acknowledgements only count if the configuration includes their sender.
  */
 import type { Address } from "../base/address.ts";
 import { formatAddress, isWildcard } from "../base/address.ts";
@@ -20,9 +23,11 @@ import { type AddressSettings, PeerAddresses } from "./peer-addresses.ts";
 
 type PeerCheckResult =
   | { readonly kind: "known" }
-  /** First message of this member. Its incarnation must be stored in the journal. */
+  /**
+   * This is the first message from the member, and its incarnation must be stored in the journal.
+   */
   | { readonly kind: "new-peer"; readonly peer: NodeId; readonly incarnation: number }
-  /** Its data folder was replaced. */
+  /** The sender has an unexpected incarnation, which means that its data folder was replaced. */
   | { readonly kind: "refused" };
 
 const known: PeerCheckResult = { kind: "known" };
@@ -32,17 +37,17 @@ export class Peers {
   readonly #me: NodeId;
   readonly #incarnation: number;
   readonly addresses: PeerAddresses;
-  /** Addresses from the settings of this server. */
+  /** Peer addresses from this server's local settings. */
   readonly #configured: ReadonlyMap<NodeId, Address>;
   /**
-   * Incarnations that this server has seen, including those from the journal. Contains the own one when all peers
-   * have confirmed it.
+   * Incarnations that this server has seen, including those loaded from the journal. This server's
+   * own incarnation is added once all peers have confirmed it.
    */
   readonly #incarnations: Map<NodeId, number>;
   /** Peers that have confirmed this server's incarnation. */
   readonly #confirmedBy = new Set<NodeId>();
   #members: ReadonlyMap<NodeId, MemberInfo> = new Map();
-  /** Peers whose changed incarnation was already logged. */
+  /** Peers whose changed incarnation has already been logged. */
   readonly #reported = new Set<NodeId>();
 
   constructor(
@@ -61,7 +66,10 @@ export class Peers {
     this.applyConfiguration(options.configuration);
   }
 
-  /** Called when the configuration has changed. */
+  /**
+   * Updates the members' addresses and incarnations. Called whenever the cluster configuration
+   * changes.
+   */
   applyConfiguration(configuration: Configuration): void {
     const configured = new Map(configuration.memberInfo?.map((member) => [member.id, member]));
     const infos = memberIds(configuration).map((id): [NodeId, MemberInfo] => {
@@ -73,7 +81,10 @@ export class Peers {
     this.addresses.setMembers(this.#members);
   }
 
-  /** Initial members that have not confirmed this server's incarnation, or whose incarnation is unknown here. */
+  /**
+   * Returns the initial members that have not confirmed this server's incarnation, or whose own
+   * incarnation is not known yet.
+   */
   unconfirmedPeers(): readonly NodeId[] {
     const knownOwnIncarnation =
       this.#members.get(this.#me)?.incarnation ?? this.#incarnations.get(this.#me);
@@ -88,12 +99,18 @@ export class Peers {
     return unconfirmed.map(({ id }) => id);
   }
 
-  /** The incarnation that this server has seen itself, without the configuration. */
+  /**
+   * Returns the incarnation that this server has seen for the peer, ignoring the configuration.
+   * Returns null if it has not seen one.
+   */
   knownIncarnation(peer: NodeId): number | null {
     return this.#incarnations.get(peer) ?? null;
   }
 
-  /** `peer` has stored this server's incarnation. Returns whether all peers have confirmed now. */
+  /**
+   * Records that `peer` has stored this server's incarnation. Returns true if all peers have now
+   * confirmed it.
+   */
   markConfirmedBy(peer: NodeId): boolean {
     this.#confirmedBy.add(peer);
     const peers = [...this.#configured.keys()].filter((id) => id !== this.#me);
@@ -107,8 +124,9 @@ export class Peers {
   }
 
   /**
-   * For clients: the address that the peer has announced for them, or the one at which this server reaches it, or the
-   * configured one. Its host can be a name.
+   * Returns the address that clients should use for a peer, which may contain a hostname. In order
+   * of preference, this is the peer's announced client-facing address, the address it is responding
+   * from, or its configured address.
    */
   addressText(peer: NodeId | null): string | null {
     if (peer === null) return null;
@@ -118,7 +136,7 @@ export class Peers {
     return address === null || isWildcard(address.host) ? null : formatAddress(address);
   }
 
-  /** Addresses of all members, as far as they are known. */
+  /** Returns the client-facing address of every member for which one is known. */
   memberAddresses(): ReadonlyMap<NodeId, string> {
     const known = new Map<NodeId, string>();
     for (const id of this.#members.keys()) {
@@ -135,8 +153,9 @@ export class Peers {
     if (expected != null && expected !== incarnation) return refused;
     this.addresses.onDatagram(peer, from);
     if (member === undefined || this.#incarnations.has(peer)) return known;
-    // An initial member can wait until this server has stored its incarnation (identity-handshake.ts), also if the
-    // configuration contains it. Later members do not wait, and the journal would keep them all.
+    // An initial member may be waiting for this server to store its incarnation
+    // (identity-handshake.ts), even if the configuration already contains it. Members that joined
+    // later do not wait, and storing theirs would make the journal's peer list grow forever.
     const isNeeded = member.incarnation === null || this.#configured.has(peer);
     return isNeeded ? this.#recordIncarnation(member, incarnation) : known;
   }
@@ -147,7 +166,10 @@ export class Peers {
     return { kind: "new-peer", peer: member.id, incarnation };
   }
 
-  /** Whether to log the changed incarnation of this peer: only once per peer. */
+  /**
+   * Returns true if the peer's changed incarnation should be logged, which happens only once per
+   * peer.
+   */
   shouldReport(peer: NodeId): boolean {
     if (this.#reported.has(peer)) return false;
     this.#reported.add(peer);

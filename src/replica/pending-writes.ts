@@ -1,4 +1,4 @@
-/** Writes of clients that wait for their log entries. */
+/** Tracks client writes that are waiting for their log entries to be applied. */
 
 import type { Address } from "../base/address.ts";
 import { assert } from "../base/assert.ts";
@@ -9,46 +9,62 @@ import type { SessionId } from "../machine/sessions.ts";
 import type { WriteId } from "../machine/state-machine.ts";
 
 export const requestLimits = {
-  /** Maximum number of pending writes, and of the bytes of their commands. Further writes are answered with "busy". */
+  /**
+   * Maximum number of pending writes. `writeBytesMax` limits their total size. Writes beyond either
+   * limit get a "busy" response.
+   */
   writesMax: 16_384,
   writeBytesMax: 64 << 20,
-  /** Maximum number of reads that wait for a read index. Further reads are answered with "busy". */
+  /** Maximum number of reads waiting for a read index. Additional reads get a "busy" response. */
   readsMax: 65_536,
   /**
-   * Maximum number of key and value bytes in the replies to the reads of one turn. Further reads are answered with
-   * "busy".
+   * Maximum key and value bytes in the read replies of one replica turn. Additional reads get a
+   * "busy" response.
    */
   readBytesMax: 1 << 20,
 } as const;
 
-/** Where to send the response: the client's address and the id of the attempt. */
+/** Identifies where to send a response: the client's address and the ID of its attempt. */
 export type RequestOrigin = { readonly from: Address; readonly id: number };
 
-/** A write that waits for the entry at `index`, proposed in `term`. */
+/**
+ * A client write that was proposed in `term` and is waiting for the entry at `index` to be applied.
+ */
 export type PendingWrite = WriteId & {
   origin: RequestOrigin;
   readonly index: LogIndex;
   readonly term: Term;
-  /** The decoded command, kept so that it is not decoded again; null if the state machine has kept none. */
+  /**
+   * The decoded command, cached to avoid decoding it again. Null if the state machine did not
+   * provide one.
+   */
   readonly command: unknown;
-  /** Size of the command, with its decoded form. */
+  /** Estimated memory used by the command, including its decoded form. */
   readonly bytes: number;
-  /** A read that is answered when the entry is applied (`StateMachine.followsCommand`). */
+  /**
+   * A read to answer as soon as this write has been applied (see `StateMachine.followsCommand`).
+   */
   read: PendingRead | null;
 };
 
-/** `withAge`: the response reports the age (staleness) of the store. */
+/**
+ * A client read that has not been answered yet. If `withAge` is true, the response reports how
+ * stale the store may be.
+ */
 export type PendingRead = {
   readonly origin: RequestOrigin;
   readonly caller: Caller;
   readonly operation: unknown;
   readonly withAge: boolean;
-  /** The cluster time at which it was confirmed, if it has waited for an expiry since. */
+  /**
+   * Cluster time at which the read was confirmed. Only set if the read is being held back until
+   * expired state is removed.
+   */
   readonly heldAt?: Millis;
 };
 
 export class PendingWrites {
-  /** By log index. */
+  /** Pending writes by log index. */
   readonly #writes = new SequentialMap<PendingWrite>();
   #writeCount = 0;
   /** Log index of each pending write, by session and sequence number. */
@@ -68,15 +84,18 @@ export class PendingWrites {
     return this.#writes.get(index);
   }
 
-  /** A preferred write, such as a renewal, has some room of its own. */
+  /**
+   * Returns true if another pending write fits within the limits. Preferred writes, such as lease
+   * renewals, get twice the byte limit so that other writes cannot crowd them out.
+   */
   hasRoomForWrite(isPreferred = false): boolean {
     const bytesMax = isPreferred ? 2 * this.#writeBytesMax : this.#writeBytesMax;
     return this.#writeCount < requestLimits.writesMax && this.#writeBytes < bytesMax;
   }
 
   /**
-   * If the same request is already pending in the current term, redirects its response to `origin` and returns
-   * true. The retry is not proposed again.
+   * Deduplicates a retried write. If the same request is already pending in the current term,
+   * redirects its response to `origin` and returns true, so that the retry is not proposed again.
    */
   attachRetry(origin: RequestOrigin, { session, sequence }: WriteId, term: Term): boolean {
     if (session === null) return false;
@@ -85,15 +104,17 @@ export class PendingWrites {
     if (write === null || write.term !== term) return false;
     const isSame = write.session === session && write.sequence === sequence;
     assert(isSame, "writeIndexes refers to the pending write");
-    // Only `apply` can tell whether the holder of another key may have the reply.
+    // A retry sent with a different access key must go through the log, because only `apply` can
+    // decide whether that sender may see the reply.
     if (write.origin.from.holder !== origin.from.holder) return false;
     write.origin = origin;
     return true;
   }
 
   /**
-   * If an older write still waits at this index, its entry was truncated. That write is dropped without a response,
-   * because another server may still commit that entry. Its client retries after a timeout.
+   * Adds a pending write. If an older write is still waiting at the same index, its entry was
+   * truncated. That write is dropped without a response, because another server may still commit
+   * its entry. Its client retries after a timeout.
    */
   addWrite(write: PendingWrite): void {
     const { index } = write;
@@ -109,9 +130,11 @@ export class PendingWrites {
   }
 
   /**
-   * Removes the write that waits at this index. Truncating an entry does not remove its write, because another server may
-   * still hold the entry, become leader and commit it (paper Fig. 8). The write has failed only if an entry of another
-   * term is applied at its index.
+   * Removes and returns the write that is waiting at `index`.
+   *
+   * Truncating an entry does not remove its pending write, because another server may still have
+   * the entry, become leader and commit it (paper Fig. 8). A write is only known to have failed
+   * when an entry from a different term is applied at its index.
    */
   removeWrite(index: LogIndex): PendingWrite | null {
     const write = this.#writes.remove(index);
@@ -120,8 +143,9 @@ export class PendingWrites {
   }
 
   /**
-   * A snapshot up to `upTo` was installed. It is unknown whether the snapshot contains the writes that wait up to
-   * there, so they get no response. Clients retry them with the same request id.
+   * Drops the pending writes up to index `upTo` after a snapshot has been installed. There is no
+   * way to tell whether the snapshot includes them, so they get no response. Clients retry them
+   * with the same request ID.
    */
   dropWrites(upTo: LogIndex): void {
     for (const { index } of this.#writes) if (index <= upTo) this.removeWrite(index);

@@ -1,8 +1,13 @@
 /**
- * Writes the durable state to the journal: term, vote, entries, and which snapshot file a restart begins with. It
- * finds the changes itself: it compares term and vote with what it recorded last, and takes the entries that the log marks as
- * unrecorded. So no handler can forget to persist a change. Only one fsync is in flight
- * at a time. A vote or an acknowledgement is sent only after the fsync of the state that it reports.
+ * Writes the durable Raft state to the journal: the term, the vote, log entries, and the snapshot
+ * file to restart from.
+ *
+ * The persister detects changes itself, so no handler can forget to persist one. It compares the
+ * term and vote with the values it last recorded, and collects the entries that the log marks as
+ * unrecorded.
+ *
+ * At most one fsync is in flight at a time. A vote or acknowledgement is sent only after the state
+ * that it reports has been synced.
  */
 import { assert, unreachable } from "../base/assert.ts";
 import { addMs, type Millis, noDeadline, type Term } from "../base/ids.ts";
@@ -14,8 +19,9 @@ import type { Journal, JournalPosition } from "../storage/journal.ts";
 import type { PendingActivation, SnapshotManager } from "./snapshots/manager.ts";
 
 /**
- * If no write follows an fsync within this time, the journal gets a trailer. The trailer proves that the last write was
- * durable, so later damage to that write is not mistaken for a torn write.
+ * If no write follows an fsync within this time, a trailer is appended to the journal. The trailer
+ * proves that the last write was durable, so that later corruption of that write is not mistaken
+ * for a torn write.
  */
 const idleTrailerMs = 200;
 
@@ -30,7 +36,10 @@ export class Persister {
   readonly #snapshots: SnapshotManager;
   /** The term and vote that were last recorded in the journal. */
   #recorded: HardState;
-  /** The fsync in flight: its start time, and the last log entry that it makes durable. */
+  /**
+   * The fsync in flight, if any, with its start time and the last log entry that it will make
+   * durable.
+   */
   #pendingSync: PendingSync | null = null;
   /** When to write the trailer, unless another write comes first. */
   #trailerAt: Millis = noDeadline;
@@ -49,13 +58,19 @@ export class Persister {
     this.#recorded = options.recorded;
   }
 
-  /** Whether the fsync in flight has lasted for the maximum election timeout. A leader must step down then. */
+  /**
+   * Returns true if the current fsync has been running for the maximum election timeout. If so, a
+   * leader must step down.
+   */
   isStalled(now: Millis): boolean {
     if (this.#pendingSync === null) return false;
     return now >= addMs(this.#pendingSync.startedAt, this.#state.settings.timing.electionMsMax);
   }
 
-  /** An fsync has completed. Returns the durable end of the journal and of the log. */
+  /**
+   * Handles a completed fsync. Returns the durable journal position, the last durable log entry and
+   * the duration of the fsync.
+   */
   onSynced(
     now: Millis,
     operationId: number,
@@ -70,8 +85,9 @@ export class Persister {
   }
 
   /**
-   * Returns the messages to send now: first the earlier ones whose fsync has completed, then those of `messages` that
-   * need no fsync. The rest wait in the gate.
+   * Returns the messages that can be sent now: first the earlier messages whose fsync has
+   * completed, then those in `messages` that do not depend on an fsync. The rest are queued in the
+   * durability gate.
    */
   releaseMessages(messages: readonly Message[]): readonly Message[] {
     const released = this.durabilityGate.release(this.#journal.durable);
@@ -79,14 +95,20 @@ export class Persister {
     return released.length === 0 ? sendable : [...released, ...sendable];
   }
 
-  /** From now on, writes the trailer and cuts off the zeros as soon as everything is durable. */
+  /**
+   * Prepares for shutdown. From now on, as soon as everything is durable, the persister writes the
+   * trailer and truncates the journal's preallocated zeros.
+   */
   prepareStop(now: Millis): void {
     this.#isStopping = true;
-    // If an fsync is in flight, `onSynced` sets `#trailerAt`.
+    // If an fsync is in flight, `onSynced` will set `#trailerAt` when it completes.
     if (this.#pendingSync === null) this.#trailerAt = now;
   }
 
-  /** Records all changes since the last call in the journal's current batch. `drainDiskEffects` returns the write and the fsync. */
+  /**
+   * Adds all changes since the last call to the journal's current batch. `drainDiskEffects` later
+   * returns the write and fsync for that batch.
+   */
   recordChanges(): void {
     const { term, votedFor } = this.#state;
     if (term !== this.#recorded.term || votedFor !== this.#recorded.votedFor) {
@@ -101,9 +123,9 @@ export class Persister {
   }
 
   /**
-   * Records that the node now restarts from this snapshot. If the log is kept, this record must follow the entries that
-   * the snapshot covers. If the log is discarded, the record must precede the new entries, or a restart would discard
-   * them too.
+   * Records that the node should restart from this snapshot. If the log is kept, this record must
+   * come after the entries that the snapshot covers. If the log is discarded, it must come before
+   * the new entries, or a restart would discard those too.
    */
   #recordSnapshot(activation: PendingActivation): void {
     const { snapshot, log } = activation;
@@ -112,7 +134,10 @@ export class Persister {
     activation.recordPosition = this.#journal.position;
   }
 
-  /** Returns the disk effects of this turn in order: journal writes, then other files. */
+  /**
+   * Returns this turn's disk operations in order: journal writes first, then operations on other
+   * files.
+   */
   drainDiskEffects(now: Millis): readonly DiskEffect[] {
     const journal = this.#flushJournal(now);
     const others = this.#snapshots.advance(now);
@@ -138,17 +163,23 @@ export class Persister {
 }
 
 /**
- * Delays messages until the state that they report is durable.
+ * Holds back outgoing messages until the state that they report is durable.
  *
- * Votes (including a candidate's vote for itself in its vote request) and acknowledgements of appends wait for the
- * disk. While the journal has unsynced records, a message with a term above the durable term waits too. All other messages
- * are sent at once, so the leader writes to its disk in parallel with its followers (dissertation 10.2.1).
+ * Votes and append acknowledgements wait for the fsync. So do vote requests, since they imply the
+ * candidate's vote for itself. While the journal has unsynced records, any message whose term is
+ * above the durable term also waits.
+ *
+ * All other messages are sent immediately, which lets the leader write to its disk in parallel with
+ * its followers (dissertation 10.2.1).
  */
 export class DurabilityGate {
-  /** Sorted by `waitsFor`. */
+  /** Messages waiting for an fsync, sorted by `waitsFor`. */
   readonly #queue: WaitingMessage[] = [];
   #durableTerm: Term;
-  /** The newest term recorded in the journal, and the journal position after it. */
+  /**
+   * The newest term that is recorded in the journal but not yet durable, and the journal position
+   * just after its record.
+   */
   #recordedTerm: { readonly term: Term; readonly at: JournalPosition } | null = null;
 
   constructor(durableTerm: Term) {
@@ -159,13 +190,19 @@ export class DurabilityGate {
     return this.#queue.length;
   }
 
-  /** The term was recorded in the journal. It is durable when the journal is durable up to `at`. */
+  /**
+   * Notes that `term` has been recorded in the journal. The term becomes durable once the journal
+   * is synced up to position `at`.
+   */
   onTermRecorded(term: Term, at: JournalPosition): void {
     assert(term >= this.#durableTerm, "terms are recorded in order");
     this.#recordedTerm = { term, at };
   }
 
-  /** Returns the messages that may be sent now. The others wait until the current end of the journal is durable. */
+  /**
+   * Returns the messages that may be sent now, and queues the rest until the journal is synced up
+   * to its current end.
+   */
   holdBack(
     messages: readonly Message[],
     journal: { readonly position: JournalPosition; readonly durable: JournalPosition },
@@ -179,7 +216,10 @@ export class DurabilityGate {
     return sendable;
   }
 
-  /** Returns the messages that waited for a position up to `durable`. */
+  /**
+   * Dequeues and returns the messages that can be sent now that the journal is synced up to
+   * `durable`.
+   */
   release(durable: JournalPosition): readonly Message[] {
     const recordedTerm = this.#recordedTerm;
     if (recordedTerm !== null && recordedTerm.at <= durable) {

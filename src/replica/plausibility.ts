@@ -1,42 +1,47 @@
 /**
- * Refuses messages with numbers that no working server can send, such as a term near 2^48 after a bit flip. A term never
- * decreases, so a wrong one would stay, and after the highest one no election is possible.
+ * Rejects messages that contain values no healthy server could send, such as a term near 2^48
+ * caused by a bit flip. Terms never decrease, so a corrupt term would be permanent, and no election
+ * is possible once the maximum term is reached.
  *
- * The limits are relative to what this server knew first. So they also hold if a broken server raises its numbers step by
- * step.
+ * The limits are relative to the first values that this server knew. They therefore hold even if a
+ * faulty server increases its values gradually.
  */
 import type { NodeId } from "../base/ids.ts";
 import type { Message } from "../raft/message.ts";
 import type { RaftState } from "../raft/state.ts";
 
 export const plausibleIncrease = {
-  /** Elections that each take 50 ms would reach it after six years. */
+  /** Back-to-back elections of 50 ms each would take over six years to raise the term this much. */
   term: 2 ** 32,
-  /** 50,000 entries a second reach it after eleven years. */
+  /** At 50,000 entries per second, the log would take eleven years to grow this much. */
   index: 2 ** 44,
-  /** 34 years. */
+  /** About 34 years, in milliseconds. */
   clusterTime: 2 ** 40,
 } as const;
 
 type Quantity = keyof typeof plausibleIncrease;
 
 export class PlausibilityCheck {
-  /** 0: nothing is known yet, because the server is new. */
+  /** The baseline for each limit. It is 0 while the server is new and has no value yet. */
   readonly #firstKnown: Record<Quantity, number> = { term: 0, index: 0, clusterTime: 0 };
-  /** Senders whose messages were refused. */
+  /** Peers that have sent a rejected message. */
   readonly #refused = new Set<NodeId>();
   readonly #onFirstRefusal: (text: string) => void;
 
-  /** `onFirstRefusal` is called once per sender. */
+  /**
+   * `onFirstRefusal` is called with a warning the first time that a message from each peer is
+   * rejected.
+   */
   constructor(onFirstRefusal: (text: string) => void) {
     this.#onFirstRefusal = onFirstRefusal;
   }
 
-  /** Returns whether Raft may handle the message. */
+  /** Returns true if the message's values are plausible, so that it can be passed to Raft. */
   accepts(state: RaftState, message: Message): boolean {
     const { log, settings } = state;
     const known = this.#firstKnown;
-    // Not the present term: a new server can campaign before it hears of a cluster.
+    // Use the log's last term as the baseline, not the current term, because a new server can start
+    // an election before it has heard from the cluster.
     known.term ||= log.lastTerm;
     known.index ||= log.lastIndex;
     known.clusterTime ||= log.lastTime;

@@ -1,22 +1,27 @@
 /**
- * The last registrations that this server has proposed. A registration has no request id, and each entry creates a session. So
- * the leader recognizes a repetition by its sender and its nonce, and does not propose it again.
+ * Remembers the session registrations that this server has recently proposed, in order to
+ * deduplicate retries.
+ *
+ * A registration has no request ID, and every registration entry in the log creates a new session.
+ * The leader therefore recognizes a retry by its sender and nonce, and does not propose it again.
  */
 import type { Address } from "../base/address.ts";
 import type { OutcomeOf } from "../protocol/requests.ts";
 import type { EntryId } from "../raft/types.ts";
 
-/** `outcome` is null until the entry is applied. */
+/** A proposed session registration. `outcome` is null until its entry has been applied. */
 type Registration = EntryId & { outcome: OutcomeOf<unknown> | null };
 
-/** As many as a node has channels. */
+/**
+ * Maximum number of registrations to remember. It matches the maximum number of channels per node.
+ */
 const registrationsMax = 8192;
 
 const nameOf = ({ host, port, holder }: Address, nonce: number): string =>
   `${host} ${port} ${holder} ${nonce}`;
 
 export class Registrations {
-  /** The oldest one first. */
+  /** Registrations by sender and nonce, oldest first. */
   readonly #byName = new Map<string, Registration>();
 
   find(from: Address, nonce: number): Registration | undefined {

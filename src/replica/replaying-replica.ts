@@ -1,6 +1,7 @@
 /**
- * Stands in for a server while it loads its snapshot and replays its log. It tells clients why it cannot serve them, and ignores its
- * peers, for which the server is still down.
+ * Stands in for the replica while the server loads its snapshot and replays its log. It tells
+ * clients why it cannot serve them yet. It ignores peers, so to them the server still appears to be
+ * down.
  */
 import type { Address } from "../base/address.ts";
 import type { Millis } from "../base/ids.ts";
@@ -29,7 +30,7 @@ export class ReplayingReplica {
   constructor(options: {
     readonly settings: ReplicaTransportSettings;
     readonly codec: ServerCodec;
-    /** The header of the active segment. */
+    /** Header of the journal's active segment. */
     readonly header: SegmentHeader;
     readonly random: Random;
     readonly now: Millis;
@@ -38,7 +39,7 @@ export class ReplayingReplica {
     this.#startedAt = now;
     this.#status = describeReplay(header, settings);
     this.#transport = new ReplicaTransport({
-      // It has no address to announce to peers yet.
+      // Clear the client address, because it should not be announced to peers yet.
       settings: { ...settings, clientAddress: null },
       codec,
       incarnations: header.peers,
@@ -73,16 +74,21 @@ export class ReplayingReplica {
       const times = { startedAt: this.#startedAt, now };
       transport.sendActivity(to, activityWithoutRaft(message.request, { ...times, status: text }));
     } else if (message.kind === "requests") {
-      // Clients of every release then try another node at once, and know that the request had no effect.
+      // On "not-leader", clients of every release immediately try another node and know that the
+      // request had no effect.
       const outcome = { kind: "not-leader", leader: null, address: null } as const;
       for (const { id } of message.requests) transport.respond(to, { id, outcome });
-      // The response has no field for the reason, and a client accepts a status at any time.
+      // The response has no field for the reason, so send it in a status message, which clients
+      // accept at any time.
       transport.sendStatus({ to, id: membersRequestId, text });
     }
   }
 }
 
-/** The server does not know its log and its members yet. The header can be much older than both. */
+/**
+ * Formats the status of a server that is replaying its log. It reports no log positions or members,
+ * because they are not known yet and the segment header can be far out of date.
+ */
 function describeReplay(header: SegmentHeader, settings: ReplicaTransportSettings): string {
   const { software } = formatShortStatus({
     id: settings.me,

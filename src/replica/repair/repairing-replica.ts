@@ -1,10 +1,12 @@
 /**
- * Repairs a damaged journal before the server starts (docs/internals/file-format.md, "Repair"). It requests missing entries from the other
- * members and answers their repair requests. It takes no part in Raft: it sends no votes and no acknowledgements,
- * and starts no elections.
+ * Repairs a corrupt journal before the server starts (see "Repair" in
+ * docs/internals/file-format.md). It fetches missing entries from the other members, and also
+ * answers their repair requests. It does not participate in Raft, so it never votes, acknowledges
+ * entries or starts an election.
  *
- * Deterministic and synchronous like the replica: datagrams and time go in, effects come out. When
- * `repairedJournal` is not null, the repair is complete. The caller then writes that journal and starts the replica.
+ * Like the regular replica, it is deterministic and synchronous: it takes datagrams and the time as
+ * input, and returns effects. The repair is complete when `repairedJournal` is not null. The caller
+ * then writes that journal and starts the regular replica.
  */
 
 import type { Address } from "../../base/address.ts";
@@ -54,25 +56,33 @@ import {
 import { RepairServer } from "./server.ts";
 
 export const repairTiming = {
-  /** Interval at which unanswered requests are sent again. */
+  /** Interval at which unanswered requests are retried. */
   retryMs: 200,
-  /** Number of times that every peer must report the data as unavailable before the repair fails. */
+  /**
+   * Number of times that every peer must report the data as unavailable before the repair gives up.
+   */
   unavailableAnswersMin: 3,
-  /** After the repair has failed, the server answers requests of other repairing servers for this time. */
+  /**
+   * How long the server keeps answering other servers' repair requests after its own repair has
+   * failed.
+   */
   serveAfterFailureMs: 3000,
-  /** Maximum number of consecutive retries for one chunk of a snapshot. */
+  /** Maximum number of consecutive retries for one snapshot chunk. */
   chunkRetriesMax: 25,
-  /** Interval of the log lines about the progress. */
+  /** Interval at which repair progress is logged. */
   progressLogMs: 10_000,
 } as const;
 
 type SnapshotFetch = {
   readonly from: NodeId;
-  /** Sent with each request, so that responses to other fetches are ignored. */
+  /**
+   * Identifies this snapshot fetch. It is sent with each request, so that responses to other
+   * fetches can be ignored.
+   */
   readonly round: number;
   readonly receiver: SnapshotReceiver;
   readonly chunks: readonly Uint8Array[];
-  /** Consecutive retries for one chunk. */
+  /** Number of consecutive retries for the current chunk. */
   retries: number;
 };
 
@@ -89,11 +99,17 @@ export class RepairingReplica {
   readonly #startedAt: Millis;
   #now: Millis;
   #operationId = 0;
-  /** Incremented with every progress. Answers to requests of earlier rounds are ignored. */
+  /**
+   * Request round, incremented whenever the repair makes progress. Responses from earlier rounds
+   * are ignored.
+   */
   #round = 1;
   #retryAt: Millis;
   #progressLogAt: Millis;
-  /** Peers that do not have the data requested in this round: the reason, and how often they answered so. */
+  /**
+   * Peers that do not have the data requested in this round, with the reason and the number of
+   * times each has said so.
+   */
   #unavailable = new Map<
     NodeId,
     { readonly reason: RepairUnavailableReason; readonly times: number }
@@ -149,7 +165,7 @@ export class RepairingReplica {
     });
   }
 
-  /** The repaired journal to write; null while something is missing. */
+  /** The repaired journal to write, or null if data is still missing or the repair has failed. */
   get repairedJournal(): RepairedJournal | null {
     if (this.#failure !== null || !this.#isDone) return null;
     const fetched = this.#fetched;
@@ -161,7 +177,10 @@ export class RepairingReplica {
     return describeRepair(this.#salvage, this.counters, { addresses, software: this.#settings });
   }
 
-  /** Summary for the log: the damage, the entries received and their sources. */
+  /**
+   * Returns a log message that describes the damage, and how many entries were fetched from each
+   * peer.
+   */
   summary(): string {
     return formatRepairSummary(this.#salvage, { sources: this.#sources, fetched: this.#fetched });
   }
@@ -205,7 +224,10 @@ export class RepairingReplica {
     }
   }
 
-  /** Only these messages are handled. All others belong to Raft or to clients. */
+  /**
+   * Handles the few message kinds that matter during a repair. Raft messages and other client
+   * requests are ignored.
+   */
   #onMessage(from: Address, message: IncomingMessage): void {
     switch (message.kind) {
       case "new-peer":
@@ -226,7 +248,7 @@ export class RepairingReplica {
     }
   }
 
-  /** The request for the first missing entries; null if none is missing. */
+  /** Builds the request for the first gap in the log. Returns null if no entries are missing. */
   #missingEntriesRequest(): Extract<RepairQuery, { readonly kind: "entries" }> | null {
     const { log } = this.#salvage;
     if (this.#isBaseLost()) {
@@ -249,7 +271,7 @@ export class RepairingReplica {
     return needsSnapshot({ log: this.#salvage.log, snapshot: fetched ?? this.#salvage.snapshot });
   }
 
-  // Responses.
+  // Handling responses.
 
   onResponse(from: NodeId, response: RepairResponse): void {
     const { round, availableSnapshot, answer } = response;
@@ -267,7 +289,8 @@ export class RepairingReplica {
     const needed = this.#isBaseLost() ? noIndex : (this.#salvage.log.gap?.from ?? noIndex);
     if (availableSnapshot.last.index < needed) return;
     this.fetch = this.#startFetch(from, availableSnapshot);
-    // The snapshot may contain the entries that no peer has.
+    // Cancel any scheduled failure, because the snapshot may cover the entries that no peer has in
+    // its log.
     this.#failAt = noDeadline;
     this.#requestChunk();
   }
@@ -290,7 +313,8 @@ export class RepairingReplica {
         this.#sources.set(from, (this.#sources.get(from) ?? 0) + answer.entries.length);
         return true;
       case "conflict":
-        // The two logs have different committed entries. One of them is wrong, and this server cannot tell which.
+        // Ignore a conflict at an index that is already committed here. One of the two logs must be
+        // wrong, and this server cannot tell which.
         if (
           answer.committedEntry.index <= log.commitIndex ||
           answer.committedEntry.index < gap.from
@@ -325,7 +349,10 @@ export class RepairingReplica {
     this.#requestMissingEntries(from);
   }
 
-  /** Chunk requests have rounds of their own, so the kind of the answer tells which round it belongs to. */
+  /**
+   * Handles a response to a snapshot chunk request. Chunk requests use their own round numbers, so
+   * `round` is compared with the fetch's round and not with `#round`.
+   */
   #onChunk(
     from: NodeId,
     { round, availableSnapshot }: RepairResponse,
@@ -361,7 +388,7 @@ export class RepairingReplica {
     this.#onProgress(from);
   }
 
-  // Requests.
+  // Sending requests.
 
   #onTick(): void {
     if (this.#now >= this.#failAt) this.#failure ??= this.#repairFailure();
@@ -396,8 +423,9 @@ export class RepairingReplica {
   }
 
   /**
-   * The repair fails only if every peer has reported several times that it does not have the data. A peer that does
-   * not answer may have it.
+   * Schedules the repair to fail if every peer has repeatedly reported that it does not have the
+   * data. A peer that has not responded might still have it, so the repair keeps waiting in that
+   * case.
    */
   #failIfUnavailable(): void {
     const { otherMembers } = this.#salvage;

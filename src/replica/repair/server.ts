@@ -1,7 +1,9 @@
 /**
- * Answers requests of servers that repair their journals: with entries of the log, or with chunks of the current
- * snapshot (docs/internals/file-format.md, "Repair"). A server that repairs its own journal answers as well, from what is readable. So
- * servers with different damage can repair each other.
+ * Serves log entries and snapshot chunks to peers that are repairing their journals (see "Repair"
+ * in docs/internals/file-format.md).
+ *
+ * A server that is repairing its own journal also serves whatever it can still read, so servers
+ * with damage in different places can repair each other.
  */
 import {
   addMs,
@@ -23,17 +25,17 @@ import type { Counters } from "../counters.ts";
 import type { ChunkReader, SnapshotFile } from "../snapshots/snapshot-file.ts";
 import type { ReplicaTransport } from "../transport.ts";
 
-/** A log that may have gaps. */
+/** The log from which repair requests are answered. It may have gaps. */
 type RepairSource = {
   readonly base: { readonly index: LogIndex };
   readonly last: { readonly index: LogIndex };
   readonly commitIndex: LogIndex;
-  /** Null if the entry is missing. */
+  /** Returns the term of the entry at `index`, or null if the entry is missing. */
   readonly termAt: (index: LogIndex) => Term | null;
   readonly entryAt: (index: LogIndex) => Entry | null;
 };
 
-/** The log of a server that is not damaged. */
+/** Adapts the log of a healthy server to the `RepairSource` interface. */
 export const repairSourceOf = (log: Log, commitIndex: LogIndex): RepairSource => ({
   base: log.base,
   last: log.last,
@@ -43,20 +45,20 @@ export const repairSourceOf = (log: Log, commitIndex: LogIndex): RepairSource =>
     index > log.base.index && index <= log.lastIndex ? log.entryAt(index) : null,
 });
 
-/** Space in a response for everything except the entries or the chunk. */
+/** Bytes reserved in a repair response for everything other than the entries or the chunk. */
 const responseHeaderBytes = 64;
-/** Maximum number of concurrent reads of snapshot chunks. */
+/** Maximum number of concurrent disk reads for snapshot chunks. */
 const chunkReadsMax = 16;
 
 export const fetchTiming = {
-  /** An obsolete snapshot file is kept for this time after the last request for it. */
+  /** How long an obsolete snapshot file is retained after the last request for it. */
   keepAfterRequestMs: 5000,
-  /** A chunk that needs several datagrams is sent again only after this time. */
+  /** Minimum delay before resending a snapshot chunk that spans several datagrams. */
   resendMs: 1000,
 } as const;
 
 type ChunkRequest = Extract<RepairRequest, { readonly kind: "snapshot-chunk" }>;
-/** The snapshot that a peer fetches, and the last chunk that was read for it. */
+/** The snapshot that a peer is fetching, and the last chunk that was read for that peer. */
 type PeerFetch = {
   readonly source: SnapshotFile;
   readonly lastRequestAt: Millis;
@@ -67,7 +69,10 @@ type RepairServerOptions = {
   readonly transport: Pick<ReplicaTransport, "appendBytesMax" | "sendRepairResponse">;
   readonly source: () => RepairSource;
   readonly currentSnapshot: () => SnapshotFile | null;
-  /** Size of a snapshot chunk; at least as much as fits one datagram. */
+  /**
+   * Size of a snapshot chunk. If this is less than one datagram can carry, the datagram's capacity
+   * is used instead.
+   */
   readonly chunkBytes: number;
   readonly now: () => Millis;
   readonly chunkReader: ChunkReader;
@@ -86,7 +91,8 @@ export class RepairServer {
     this.#options = options;
     this.#datagramBytes = options.transport.appendBytesMax - responseHeaderBytes;
     this.#chunkBytes = Math.max(this.#datagramBytes, options.chunkBytes);
-    // Responses larger than a datagram are sent in chunks, which are retransmitted if lost.
+    // The transport splits up responses that are larger than a datagram and retransmits any lost
+    // pieces itself, so there is no need to resend them right away.
     this.#resendMs = this.#chunkBytes > this.#datagramBytes ? fetchTiming.resendMs : 0;
   }
 
@@ -97,7 +103,10 @@ export class RepairServer {
     this.#respond(from, request.round, repairAnswer(source(), request, this.#datagramBytes));
   }
 
-  /** Until this time, a peer may request chunks of this file, so it must not be removed. */
+  /**
+   * Returns the time until which `file` must not be deleted, because a peer may still request
+   * chunks of it.
+   */
   pinnedUntil(file: string): Millis {
     let pinnedUntil = millis(0);
     for (const { source, lastRequestAt } of this.#fetches.values()) {
@@ -132,7 +141,10 @@ export class RepairServer {
     });
   }
 
-  /** The current snapshot, or an older one that a peer is fetching. */
+  /**
+   * Returns the requested snapshot if it is the current one, or an older one that a peer is still
+   * fetching. Otherwise returns null.
+   */
   #findSnapshot(wanted: SnapshotId): SnapshotFile | null {
     const newest = this.#options.currentSnapshot();
     if (newest !== null && snapshotIdsEqual(newest.id, wanted)) return newest;
@@ -158,9 +170,11 @@ export class RepairServer {
 }
 
 /**
- * Answers a request for missing entries. If two logs contain the same entry, all entries before it are equal too
- * (§5.3). So if this log contains one of the `knownEntries` of the request, its entries fit the gap. If this log
- * has a different committed entry at that index, the known entry can never be committed.
+ * Builds the answer to a request for missing entries.
+ *
+ * If two logs contain the same entry, all earlier entries are identical too (§5.3). So if this log
+ * contains one of the request's `knownEntries`, its entries can fill the requester's gap. If this
+ * log has a different committed entry at that index, the requester's entry can never be committed.
  */
 export function repairAnswer(
   source: RepairSource,
@@ -174,8 +188,8 @@ export function repairAnswer(
   if (previous.term !== null && previousTerm !== null && previousTerm !== previous.term) {
     return { kind: "diverged" };
   }
-  // Without this entry it is unknown whether the two logs agree up to here, and sending entries would imply that
-  // they do.
+  // Without the entry before the gap, this server cannot verify that the two logs match up to that
+  // point, and sending entries would imply that they do.
   if (previousTerm === null && previous.index >= source.base.index) {
     return { kind: "unavailable", reason: "damaged" };
   }
@@ -186,8 +200,9 @@ export function repairAnswer(
 }
 
 /**
- * Compares this log with the known entries of the request. The first one that this log can compare decides, because two
- * logs that share a later entry also share the earlier ones.
+ * Compares this log with the entries that the requester still has. The first entry that can be
+ * compared decides the result, because two logs that share a later entry also share all earlier
+ * ones.
  */
 function compareKnownEntries(
   source: RepairSource,
@@ -196,7 +211,7 @@ function compareKnownEntries(
   | { readonly kind: "same" }
   | Extract<RepairAnswer, { readonly kind: "unavailable" | "conflict" }> {
   for (const { from, to, term } of knownEntries) {
-    // Entries before the base are unknown.
+    // Entries before the log's base have been compacted and cannot be compared.
     let index = maxIndex(from, source.base.index);
     for (; index <= minIndex(to, source.last.index); index = indexAfter(index)) {
       const ownTerm = source.termAt(index);
@@ -219,8 +234,8 @@ function unavailableReason(
 }
 
 /**
- * Returns consecutive entries, starting with the first available one, up to `bytesMax` bytes. Always returns at
- * least one if any is available.
+ * Returns a run of consecutive entries of up to `bytesMax` bytes, starting at the first available
+ * entry in the range. That first entry is always included, even if it exceeds the limit.
  */
 function firstContiguousEntries(
   source: RepairSource,
