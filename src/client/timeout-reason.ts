@@ -1,6 +1,7 @@
 /**
- * Why a request without an effect has reached its deadline. The reason states what the client has observed: a missing
- * response alone does not show that the cluster has no leader.
+ * Works out why a request that had no effect timed out. The reason only states what the client
+ * actually observed. For example, a missing response alone does not prove that the cluster has no
+ * leader.
  */
 import { distantPast, type Millis } from "../base/ids.ts";
 import type { Node } from "./nodes.ts";
@@ -10,13 +11,22 @@ import { clientTiming } from "./timing.ts";
 type Observations = {
   /** The nodes that could have answered the request. */
   readonly nodes: readonly Node[];
-  /** The node that has last answered as a leader with a quorum, unless it has failed since. */
+  /**
+   * The node that last answered as a leader with a quorum. Null if there is none, or if it has
+   * failed since.
+   */
   readonly confirmedLeader: Node | null;
-  /** False for a stale read, which every node answers alone. */
+  /**
+   * Whether the request needs a leader. False for a stale read, which any node can answer on its
+   * own.
+   */
   readonly needsLeader: boolean;
   readonly stage: RequestStage;
   readonly wasBusy: boolean;
-  /** Whether nodes have answered a read for any node with "not-leader": they know no leader. */
+  /**
+   * Whether nodes answered "not-leader" to a read that any node may serve, which means that they
+   * know of no leader.
+   */
   readonly wasDenied: boolean;
   /** See `Stalls.blockedMsSince`. */
   readonly blockedMs?: number;
@@ -44,15 +54,19 @@ export function timeoutReason(observed: Observations): Rejection {
   return { kind: "no-answer", stage, leader: leader?.id ?? null };
 }
 
-/** Whether the nodes responded before the request, and the time has not sufficed to see that one of them has failed. */
+/**
+ * Returns whether the timeout was too short to call the nodes unreachable: they responded before
+ * this request, and there was not enough time to see any of them fail.
+ */
 const wasTooShort = ({ nodes, submittedAt, now }: Observations): boolean =>
   now - submittedAt < clientTiming.silentMs &&
   nodes.some((node) => node.lastResponseAt > distantPast) &&
   !nodes.some((node) => node.lastRequestAt >= submittedAt && isDown(node, now));
 
 /**
- * A node whose disk is stalled lets requests time out too. But it answers the question for its status, which the client
- * asks after the second timeout.
+ * Returns whether a node appears to be down. Two timeouts alone are not enough, because requests
+ * also time out on a node with a stalled disk. That node still answers the status request that the
+ * client sends after the second timeout.
  */
 function isDown(node: Node, now: Millis): boolean {
   if (node.refusedAt > node.lastResponseAt) return true;
@@ -67,7 +81,10 @@ const deniesLeadership = ({ reportedRole }: Node): boolean =>
   reportedRole?.kind === "knows-no-leader" ||
   reportedRole?.kind === "replaying";
 
-/** The node that has answered as the leader, or that another node follows and that has not denied it. */
+/**
+ * Returns the responding node that appears to be the leader: either it answered as the leader, or
+ * another node follows it and it has not denied being the leader.
+ */
 function findLeader(responding: readonly Node[], confirmed: Node | null): Node | undefined {
   const isFollowed = ({ id }: Node): boolean =>
     responding.some(({ reportedRole: role }) => role?.kind === "follows" && role.leader === id);
@@ -78,7 +95,10 @@ function findLeader(responding: readonly Node[], confirmed: Node | null): Node |
   );
 }
 
-/** A member can have several addresses. */
+/**
+ * Returns whether so many members are down that no majority is left. A member with several
+ * addresses counts once.
+ */
 function isMajorityDown(nodes: readonly Node[], responding: readonly Node[], now: Millis): boolean {
   const count = (some: readonly Node[]): number =>
     new Set(some.map((node) => node.id ?? node)).size;

@@ -1,54 +1,74 @@
-/** Timeouts and limits of the client. */
+/** The client's timeouts and limits. */
 import { assert } from "../base/assert.ts";
 import { storeLimits } from "../store/operations/command.ts";
 
 export const clientTiming = {
-  /** For this time after its status, a node of an old release is taken to still have that release. */
+  /**
+   * How long to trust a status that shows an old release before checking whether the node has been
+   * upgraded.
+   */
   oldReleaseMs: 1000,
-  /** Interval at which the host names of nodes are resolved again. */
+  /** Interval between repeated lookups of the nodes' host names. */
   namesMs: 500,
   /** Response timeout before any round trip has been measured. */
   initialTimeoutMs: 150,
-  /** Bounds of the response timeout that is computed from measured round trips. */
+  /**
+   * Lower and upper bounds for the response timeout, which is computed from measured round-trip
+   * times.
+   */
   timeoutMsMin: 100,
   timeoutMsMax: 1_000,
-  /** The response timeout doubles with each of `PendingRequest.timeouts`, up to this. */
+  /**
+   * Upper limit for the response timeout, which doubles with each timeout counted in
+   * `PendingRequest.timeouts`.
+   */
   retryMsMax: 1_000,
-  /** Added to the response timeout per KiB of the request. */
+  /** Extra response timeout per KiB of request size. */
   timeoutMsPerKiB: 2,
-  /** While chunks of a large message keep arriving, the request is not retried, up to this time. */
+  /** Maximum time to postpone a retry while chunks of a large message keep arriving. */
   chunksMsMax: 10_000,
-  /** A node that did not respond gets no requests for this time. Doubles up to the maximum. */
+  /**
+   * How long the client avoids a node that did not respond. The time doubles up to
+   * `suspicionMsMax`.
+   */
   suspicionMsMin: 100,
   suspicionMsMax: 400,
-  /** Pause between two nodes while no leader is known. Doubles up to the maximum. */
+  /**
+   * Delay before trying the next node while no leader is known. It doubles up to `backoffMsMax`.
+   */
   backoffMsMin: 20,
   backoffMsMax: 80,
-  /** Pause before a request is sent again to a busy node. Doubles up to the maximum. */
+  /** Delay before resending a request to a busy node. It doubles up to `busyMsMax`. */
   busyMsMin: 10,
   busyMsMax: 250,
-  /** If a node stays busy, and its status is older than this, the client asks for it. */
+  /** If a node stays busy, the client refreshes the node's status once it is older than this. */
   busyStatusMs: 500,
-  /** The kernel reports an ICMP error (port unreachable) within this time of the send, or not at all. */
+  /**
+   * Maximum time between sending a datagram and the kernel reporting an ICMP "port unreachable"
+   * error for it.
+   */
   icmpErrorMsMax: 100,
   /**
-   * If the kernel reports an ICMP error without an address, the requests to all nodes that can have
-   * caused it are retried after this time.
+   * Delay before retrying after an ICMP error that carries no address. It applies to the requests
+   * to every node that could have caused the error.
    */
   icmpRetryMs: 20,
-  /** Minimum time between two checks for timeouts. */
+  /** Minimum interval between checks for timeouts. */
   timeoutCheckMsMin: 5,
-  /** A node that has not responded for this time is reported as silent. */
+  /** A node that has not responded for this long is reported as silent. */
   silentMs: 100,
-  /** If only nodes of another cluster or store respond for this time, the store counts as replaced. */
+  /**
+   * The store is considered replaced once only nodes of another cluster or store have responded for
+   * this long.
+   */
   replacedMs: 5_000,
-  /** The same if that store is its successor. */
+  /** Used instead of `replacedMs` if the new store is the successor of the current one. */
   succeededMs: 500,
-  /** Each node that responds is asked for the members of the cluster at this interval. */
+  /** Interval at which each responding node is asked for the cluster's member list. */
   membersMs: 1_000,
   /**
-   * A session that has been idle for this time is not used for new writes: the cluster may have
-   * expired it.
+   * A session that has been idle for this long is not used for new writes, because the cluster may
+   * have expired it.
    */
   sessionIdleMsMax: storeLimits.sessionIdleMs / 2,
 } as const;
@@ -59,21 +79,27 @@ assert(
 );
 
 export const clientLimits = {
-  /** Maximum number of known nodes: the configured ones, and members named by other nodes. */
+  /**
+   * Maximum number of known nodes, counting both configured nodes and members learned from other
+   * nodes.
+   */
   nodesMax: 64,
   /**
-   * Attempts of one request whose response is still accepted. The outcome of older attempts stays
-   * unknown.
+   * Maximum number of attempts per request for which a response is still accepted. The outcome of
+   * older attempts stays unknown.
    */
   openAttemptsMax: 16,
   /**
-   * Attempts at a node that responds to other requests but not to this one, before another node is
-   * tried.
+   * Number of unanswered attempts after which the client tries another node, even though the
+   * current node is responding to other requests.
    */
   attemptsPerNode: 3,
 } as const;
 
-/** For `RoundTrip.timeoutMs`. Each attempt has its own id, so a late response is attributed to the right attempt. */
+/**
+ * The bounds passed to `RoundTrip.timeoutMs`. Retries do not distort the measurements, because each
+ * attempt has its own ID and a late response is matched to the right one.
+ */
 export const responseTimeoutBounds = {
   initial: clientTiming.initialTimeoutMs,
   min: clientTiming.timeoutMsMin,

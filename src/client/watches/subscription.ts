@@ -1,14 +1,17 @@
 /**
- * A subscription gets the changes for a set of watches from one node at a time, once and in order, despite lost
- * datagrams, node failures and leader changes.
+ * A subscription fetches the changes for a set of watches from one node at a time. It delivers each
+ * change exactly once and in order, despite lost datagrams, node failures and leader changes.
  *
- * Its position is one number: `next`, the first revision that has not arrived. Each batch covers a range of revisions.
- * A batch that starts after `next` waits; in one that starts earlier, known events are skipped. So any node can
- * continue where another one stopped.
+ * Its position is a single number, `next`, which is the first revision that has not arrived yet.
+ * Each batch covers a range of revisions. A batch that starts after `next` is buffered, and in a
+ * batch that starts earlier, the events already seen are skipped. Any node can therefore continue
+ * where another left off.
  *
- * It asks for the common prefix of its watches, and sorts the events itself. The filters that it sends only spare it
- * the other events, so nothing is missed if they are lost, or if the node's release does not know them. Watches can
- * leave a subscription, but none joins it later.
+ * The subscription requests the common prefix of its watches and routes the events to them itself.
+ * The filters that it sends only reduce unwanted events, so nothing is missed if they are lost or
+ * the node's release does not support them.
+ *
+ * Watches can leave a subscription, but cannot join it after it is created.
  */
 
 import {
@@ -44,14 +47,14 @@ import {
   watchWindowBytes,
 } from "./watch.ts";
 
-/** What the subscriptions of a client share. */
+/** The state and callbacks shared by all of a client's subscriptions. */
 export type SubscriptionHost = {
   readonly nodes: Nodes;
   readonly transport: ClientTransport;
   readonly counters: { duplicates: number; gaps: number; nodeSwitches: number };
-  /** The watch has something for its consumer. */
+  /** Called when a watch has an update for its consumer. */
   readonly onUpdate: (watch: Watch) => void;
-  /** The watch has left, and needs another subscription. */
+  /** Called when a watch has been removed from the subscription and needs a new one. */
   readonly onEvicted: (watch: Watch) => void;
 };
 
@@ -59,18 +62,24 @@ type Connection = {
   readonly node: Node;
   readonly connectedAt: Millis;
   lastResponseAt: Millis | null;
-  /** When the node stopped being up to date; null while it is. */
+  /** When the node started lagging, or null while it is up to date. */
   laggingSince: Millis | null;
-  /** When the filters were sent to it; null: not yet. */
+  /** When the filters were sent to this node, or null if they still have to be sent. */
   filtersSentAt: Millis | null;
-  /** The events of a large revision that have arrived so far, and the position of its next part. */
+  /**
+   * A large revision that is arriving in parts: the events received so far, and the position of the
+   * next part.
+   */
   parts: { readonly revision: Revision; next: number; readonly events: KeyVersion[] } | null;
 };
 
-/** Releases that support this level know `watch-filters`. */
+/** Releases that support this feature level understand the `watch-filters` message. */
 const filtersLevel = featureLevel(2);
 
-/** As many as a node has in flight. */
+/**
+ * Maximum number of out-of-order batches to buffer, which matches the number that a node keeps in
+ * flight.
+ */
 const earlyBatchesMax = 64;
 
 export class Subscription implements Progress {
@@ -79,7 +88,7 @@ export class Subscription implements Progress {
   next: Revision;
   servedAt: Millis = distantPast;
   upToDateAt: Millis = distantPast;
-  /** Whether its last batch reached the current revision of the node. */
+  /** Whether the last batch reached the node's current revision. */
   isCurrent = false;
   ended: WatchEnded | null = null;
   filterBytes = 0;
@@ -87,29 +96,33 @@ export class Subscription implements Progress {
   readonly #prefix: string;
   readonly #index = new FilterIndex<Watch>();
   readonly #reportingProgress: Set<Watch>;
-  /** Batches that have overtaken an earlier one. */
+  /** Batches that arrived out of order and are waiting for an earlier batch. */
   readonly #early: WatchEvents[] = [];
   #needsFilters: boolean;
   #connection: Connection;
-  /** When the next request is due: immediately if there are events to acknowledge. */
+  /** When the next request is due. It is due immediately if there are events to acknowledge. */
   #nextRequestAt: Millis;
-  /** When `next` last grew. */
+  /** When `next` last advanced. */
   #lastProgressAt: Millis;
   #advertisedWindow = watchWindowBytes;
   #isAccepted = false;
-  /** The next request acknowledges events, so the node need not answer it. */
+  /**
+   * Whether the next request acknowledges events, in which case the node does not have to answer
+   * it.
+   */
   #hasNewEvents = false;
-  /** Nodes that were left since the last batch. */
+  /** Number of node switches since the last batch arrived. */
   #failures = 0;
   /**
-   * Set if a node has ended the subscription: the nodes that were tried since then, and the lowest first revision of those
-   * that have compacted the revision `next`. Cleared when a batch arrives.
+   * Set when a node rejects the subscription, and cleared when a batch arrives. `tried` holds the
+   * nodes tried since then. `first` is the oldest revision still available on any of them that has
+   * compacted revision `next`.
    */
   #refusal: { readonly since: Millis; first: Revision | null; readonly tried: Set<Node> } | null =
     null;
-  /** Since when nodes that are up to date have lacked the revision before `next`. */
+  /** When an up-to-date node was first found to lack the revision before `next`, or null. */
   #missingSince: Millis | null = null;
-  /** The nodes that were left before their first response. */
+  /** The nodes that the subscription switched away from before they first responded. */
   readonly #leftUnanswered = new Set<Node>();
   #firstResponseMs: number = watchTiming.firstResponseMs;
 
@@ -144,7 +157,10 @@ export class Subscription implements Progress {
     return this.#connection.node;
   }
 
-  /** Whether the consumers of all its watches are behind. */
+  /**
+   * Whether the receive window is closed because the consumers of all its watches have fallen
+   * behind.
+   */
   get isStalled(): boolean {
     return this.#advertisedWindow === 0;
   }
@@ -165,7 +181,10 @@ export class Subscription implements Progress {
     this.#host.transport.sendWatchCancel(this.node, this.id);
   }
 
-  /** A consumer has read its events. */
+  /**
+   * Called when a consumer has read its events. If the window last advertised to the node was
+   * small, schedules a request to reopen it.
+   */
   onRoom(now: Millis): void {
     if (this.#advertisedWindow < watchWindowBytes / 2) this.#nextRequestAt = now;
   }
@@ -174,7 +193,10 @@ export class Subscription implements Progress {
     if (this.#connection.lastResponseAt !== null) this.#nextRequestAt = now;
   }
 
-  /** A part of a large message has arrived. */
+  /**
+   * Records that part of a large message has arrived, which shows that the node is still
+   * responding.
+   */
   onChunk(node: Node, now: Millis): void {
     if (node !== this.node) return;
     this.#connection.lastResponseAt = now;
@@ -182,29 +204,32 @@ export class Subscription implements Progress {
     this.upToDateAt = now;
   }
 
-  /** A node has sent its members and the feature level that it supports. */
+  /** Called when a node's status arrives, with its member list and supported feature level. */
   onStatus(node: Node, now: Millis): void {
     if (node === this.node && this.#areFiltersDue()) this.#nextRequestAt = now;
     this.#endIfRefusedByAll();
   }
 
-  /** The kernel reported that no process listens at this node; null if it did not report an address. */
+  /**
+   * Handles a report from the kernel that no process is listening at node `refusing`, which is null
+   * if the report had no address.
+   */
   onConnectionRefused(refusing: Node | null, now: Millis): void {
     const { node, lastResponseAt, connectedAt } = this.#connection;
     const isOurs = refusing === null ? lastResponseAt === null : refusing === node;
     if (isOurs && now >= connectedAt) return this.#connect(now);
-    // Perhaps another node refused. Check soon whether our node still responds.
+    // The error may have come from another node. Check soon that our node is still responding.
     this.#nextRequestAt = minTime(this.#nextRequestAt, addMs(now, watchTiming.retryMs));
   }
 
-  /** Handles timeouts. */
+  /** Switches to another node if the current one has timed out. */
   tick(now: Millis): void {
     if (now >= this.#connectionDeadline()) this.#noteProgress();
     if (now < this.#connectionDeadline()) return;
     const { node, lastResponseAt } = this.#connection;
     if (lastResponseAt === null || now >= addMs(lastResponseAt, watchTiming.silentMs)) {
       this.#host.nodes.markSuspect(node, now);
-      // Perhaps another cluster runs there now.
+      // Ask for the node's status, in case another cluster is now running at that address.
       this.#host.transport.requestMembers(node);
     }
     if (lastResponseAt === null) this.#leftUnanswered.add(node);
@@ -212,14 +237,20 @@ export class Subscription implements Progress {
     this.#connect(now);
   }
 
-  /** A late first response shows that the link is slow. Without more time, the subscription would switch nodes forever. */
+  /**
+   * Doubles the first-response timeout if a node that we gave up on responds after all. That means
+   * the link is slow, and without more time the subscription would keep switching nodes forever.
+   */
   #noteResponder(node: Node): void {
     if (!this.#leftUnanswered.delete(node) || node === this.node) return;
     if (this.#connection.lastResponseAt === null)
       this.#firstResponseMs = Math.min(2 * this.#firstResponseMs, watchTiming.firstResponseMsMax);
   }
 
-  /** On a slow link, a large batch can take longer than the timeouts. */
+  /**
+   * Counts a batch that is still being received as a response from the node. On a slow link, a
+   * large batch can take longer than the timeouts.
+   */
   #noteProgress(): void {
     const { node, connectedAt, lastResponseAt } = this.#connection;
     const route = this.#host.transport.routes.routeTo(node);
@@ -254,7 +285,8 @@ export class Subscription implements Progress {
   onEvents(node: Node, batch: WatchEvents, now: Millis): void {
     const { nodes, transport, counters } = this.#host;
     this.#noteResponder(node);
-    // The known nodes can leave the cluster at any time, so the client learns the members with its first batch.
+    // Fetch the member list as soon as the first batch arrives, because the nodes we know could
+    // leave the cluster at any time.
     if (nodes.membersKnownAt === distantPast) transport.requestMembers(node);
     if (node === this.node && !this.#onResponse(batch, now)) return;
     if (batch.from > this.next) {
@@ -275,7 +307,8 @@ export class Subscription implements Progress {
     this.#nextRequestAt = now;
     if (position === 0) connection.parts = { revision, next: 0, events: [] };
     const { parts } = connection;
-    // A part was lost with its channel. The node begins again when it gets no acknowledgement.
+    // Ignore an out-of-sequence part, which means that an earlier part was lost along with its
+    // channel. The node starts over when it receives no acknowledgement.
     if (parts?.revision !== revision || parts.next !== position) return;
     for (const event of batch.events) parts.events.push(event);
     this.#lastProgressAt = now;
@@ -313,7 +346,8 @@ export class Subscription implements Progress {
       this.#refusal ??= { since: now, first: null, tried: new Set() };
       const refusal = this.#refusal;
       if (isCompacted) refusal.first = minRevision(refusal.first ?? firstAvailable, firstAvailable);
-      // Perhaps a member that is not known here can serve it.
+      // Refresh the member list, in case a member that we do not know yet can serve the
+      // subscription.
       if (this.#host.nodes.membersKnownAt < refusal.since)
         this.#host.transport.requestMembers(node);
     }
@@ -322,8 +356,11 @@ export class Subscription implements Progress {
   }
 
   /**
-   * Ends the watches that the denial names. If it names none, the common prefix is wider than the rights. In both cases the others
-   * continue with filters, which a node with named keys knows.
+   * Handles a permission denial. A denial for a key range ends only the watches on that range. If
+   * it matches no watch, the common prefix is wider than the client's rights.
+   *
+   * Either way, the remaining watches continue with explicit filters, which every node that
+   * supports named keys understands. Any other kind of denial ends the whole subscription.
    */
   #onDenied(denial: Denial, now: Millis): void {
     if (denial.kind !== "keys") {
@@ -344,24 +381,32 @@ export class Subscription implements Progress {
     this.#nextRequestAt = now;
   }
 
-  /** The watch begins at a revision that the store has not reached. If that lasts, the revision is not one of this store. */
+  /**
+   * Handles a subscription that starts at a revision that the store has not reached. If this
+   * persists, the revision must come from a different store, and the subscription ends.
+   */
   #onRevisionMissing(last: Revision, now: Millis): void {
     this.#missingSince ??= now;
     if (now >= addMs(this.#missingSince, clientTiming.replacedMs))
       this.ended ??= { kind: "replaced", next: this.next, by: { kind: "older-store", last } };
   }
 
-  /** Notes what a batch says about the node. Returns false if its store lacks the revision before `next`. */
+  /**
+   * Updates the node's health and lag from a batch. Returns false if the node is up to date but its
+   * store lacks the revision before `next`.
+   */
   #onResponse({ from, to, current, ageMs }: WatchEvents, now: Millis): boolean {
     const connection = this.#connection;
     connection.lastResponseAt = now;
     this.#failures = 0;
     const isUpToDate = ageMs !== null && ageMs < watchTiming.upToDateMs;
     const isBehind = current < previousRevision(this.next);
-    // The node has everything that was committed until shortly before, but not the last revision that has arrived here.
-    // A batch that begins earlier was sent before that and is late.
+    // The node claims to have everything committed until a moment ago, yet lacks the last revision
+    // that we received. A batch that starts before `next` does not count, because it is just a
+    // delayed batch from before that revision.
     const isOlderStore = isUpToDate && isBehind && from === this.next;
-    // The clock of the node may have stopped. So it counts as lagging, and other nodes are asked before the watches end.
+    // The node's clock may have stopped, so treat it as lagging. Other nodes are then asked before
+    // the watches are ended.
     if (isUpToDate && !isOlderStore) connection.laggingSince = null;
     else connection.laggingSince ??= now;
     this.isCurrent = from <= this.next && to === current && !isBehind;
@@ -370,7 +415,8 @@ export class Subscription implements Progress {
       this.#onRevisionMissing(current, now);
       return false;
     }
-    // After a switch, a node does not know the age of its store yet. Its first batch must not cancel an earlier finding.
+    // Right after a switch, the new node does not know yet how stale its store is. Its first batch
+    // must not reset `#missingSince` unless it actually has the revision.
     if (!isBehind) this.#missingSince = null;
     if (this.#refusal?.first === null) this.#refusal = null;
     this.servedAt = now;
@@ -383,7 +429,9 @@ export class Subscription implements Progress {
     const next = nextRevision(current);
     for (const watch of this.watches) {
       if (watch.isAccepted) continue;
-      // Only a subscription that begins after the current revision can tell that the store will never reach it.
+      // Move a watch that starts at a future revision to another subscription. Only a subscription
+      // that itself starts after the current revision can detect that the store will never get
+      // there.
       if (watch.next > next && this.next <= next) this.#evict(watch);
       else {
         watch.isAccepted = true;
@@ -407,7 +455,8 @@ export class Subscription implements Progress {
         }
       }
     }
-    // A consumer that is behind must not delay the others. If all are, the window stops the node.
+    // Evict a watch whose consumer has fallen behind, so that it does not delay the others. If all
+    // consumers are behind, the receive window throttles the node instead.
     const hasRoom = eventsByWatch.size > 0 && this.#room() > 0;
     for (const [watch, own] of eventsByWatch) {
       if (hasRoom && watch.room === 0) this.#evict(watch);
@@ -418,7 +467,10 @@ export class Subscription implements Progress {
     }
   }
 
-  /** The filters were lost, the node has forgotten them, or watches have left. */
+  /**
+   * Arranges for the filters to be resent after an event that matches no watch. That happens if the
+   * filters were lost, the node has forgotten them, or watches have left.
+   */
   #onUnwantedEvent(now: Millis): void {
     this.#needsFilters = true;
     const { filtersSentAt } = this.#connection;
@@ -438,7 +490,10 @@ export class Subscription implements Progress {
     this.#host.onEvicted(watch);
   }
 
-  /** The room of a watch that has much, if there is one. */
+  /**
+   * Returns the receive window to advertise: the largest free buffer space of any watch. The search
+   * stops early at a watch that has at least half of its window free.
+   */
   #room(): number {
     let room = 0;
     for (const watch of this.watches) {
@@ -455,7 +510,8 @@ export class Subscription implements Progress {
     counters.nodeSwitches += 1;
     this.isCurrent = false;
     this.#hasNewEvents = false;
-    // Refusals arrive at once. So after one round, there is a pause before each node.
+    // Rejections arrive immediately. To avoid a busy loop, wait before each attempt once every node
+    // has been tried.
     this.#failures += 1;
     this.#nextRequestAt = this.#failures < nodes.all.length ? now : addMs(now, watchTiming.retryMs);
     this.#connection = connectTo(
@@ -474,7 +530,7 @@ export class Subscription implements Progress {
     this.ended ??= first === null ? { kind: "refused", next } : { kind: "compacted", next, first };
   }
 
-  /** When to switch to another node if nothing arrives. */
+  /** Returns the time at which to switch to another node if nothing arrives before then. */
   #connectionDeadline(): Millis {
     const { connectedAt, lastResponseAt, laggingSince } = this.#connection;
     const silentAt =
@@ -483,9 +539,10 @@ export class Subscription implements Progress {
         : addMs(lastResponseAt, watchTiming.silentMs);
     const canMove = this.#host.nodes.all.length > 1;
     const idleSince = millis(Math.max(connectedAt, this.#lastProgressAt));
-    // The node keeps changes for a stalled subscription that another node has compacted.
+    // A stalled subscription stays on its node, which is retaining changes for it that other nodes
+    // may have compacted.
     const idleAt = canMove && !this.isStalled ? addMs(idleSince, watchTiming.idleMs) : noDeadline;
-    // If other nodes have refused the subscription, a lagging node gets less time.
+    // A lagging node is given less time if other nodes have already rejected the subscription.
     const laggingMs = this.#refusal === null ? watchTiming.laggingMs : this.#firstResponseMs;
     const laggingAt =
       laggingSince === null || !canMove ? noDeadline : addMs(laggingSince, laggingMs);

@@ -1,11 +1,13 @@
 /**
- * Cursors: the place of one change in a watch, from which another watch can continue, also inside a transaction.
+ * Watch cursors. A cursor is the position of one change in a watch. Another watch can resume from
+ * it, even in the middle of a transaction.
  *
- *     42           all changes up to revision 42
- *     42.2.1x9k3   and only the first 2 of revision 42; the last part is a checksum of their keys
- *     42@5f0c2a9e41d7   either one, with the id of the store, if it has one
+ *     42                all changes up to and including revision 42
+ *     42.2.1x9k3        only up to the 2nd change of revision 42, with a checksum of those keys
+ *     42@5f0c2a9e41d7   either form, followed by the store's ID if it has one
  *
- * If a watch of other keys gets the cursor, the checksum differs, and it reports the whole revision. So it never skips a change.
+ * If the cursor is passed to a watch on different keys, the checksum does not match and the watch
+ * reports the whole revision, so a change is never skipped.
  */
 import { fromBinaryString } from "../../base/bytes.ts";
 import { crc32 } from "../../base/checksum.ts";
@@ -19,7 +21,10 @@ import {
 } from "../../base/ids.ts";
 import type { KeyVersion } from "../../store/operations/command.ts";
 
-/** Where a watch begins. `seen`: the cursor without its store, if it lies inside the revision `from`. */
+/**
+ * The position at which a watch starts. If the cursor lies inside revision `from`, `seen` is the
+ * cursor without its store ID. Otherwise `seen` is null.
+ */
 export type WatchStart = {
   readonly from: Revision;
   readonly seen: string | null;
@@ -28,7 +33,7 @@ export type WatchStart = {
 
 export type CursorChange = KeyVersion & { readonly cursor: string };
 
-/** Returns null if the text is not a cursor. */
+/** Parses a cursor. Returns null if the text is not a valid cursor. */
 export function parseCursor(text: string): WatchStart | null {
   const [, digits, part, id] =
     /^(\d+)(\.[1-9]\d*\.[0-9a-z]+)?(?:@([0-9a-f]{12}))?$/.exec(text) ?? [];
@@ -39,11 +44,16 @@ export function parseCursor(text: string): WatchStart | null {
   return revision === 0 ? null : { from: revision, seen: `${digits}${part}`, ...store };
 }
 
-/** What follows the position in a cursor. */
+/**
+ * Returns the part of a cursor that identifies the store, which is empty if the store has no ID.
+ */
 export const cursorSuffix = (store: StoreId): string =>
   store === noStore ? "" : `@${formatStoreId(store)}`;
 
-/** Groups the events of a watch by revision, gives each its cursor, and leaves out those up to the cursor of `start`. */
+/**
+ * Groups watch events by revision and adds a cursor to each. Events up to and including the
+ * starting cursor (`seen`) are omitted.
+ */
 export function toRevisions(
   events: readonly KeyVersion[],
   { from, seen }: WatchStart,
