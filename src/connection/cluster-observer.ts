@@ -1,6 +1,6 @@
 /**
- * Observes the recent activity of all members of a cluster, also without a leader. Finds the members through the nodes that
- * respond.
+ * Polls the recent activity of every member of a cluster, even when there is no leader. The members
+ * are discovered through the nodes that respond.
  */
 
 import { formatAddress } from "../base/address.ts";
@@ -22,27 +22,33 @@ import { NodeClient } from "./node-client.ts";
 const nodesMax = 64;
 
 type ClusterObserverOptions = {
-  /** Some nodes of the cluster. */
+  /** The nodes to start with. They do not have to include every member. */
   readonly nodes: readonly NodeAddress[];
-  /** If there are no nodes, these gateways name them, and `machine` reaches them. */
+  /**
+   * Gateway URLs from which to get the node addresses if `nodes` is empty. `machine` must then
+   * relay datagrams through these gateways.
+   */
   readonly gateways?: readonly string[];
   readonly machine?: ClientMachine;
-  /** 0: the cluster is not checked. */
+  /** The expected cluster ID, or 0 to accept any cluster. */
   readonly clusterId: number;
   readonly keys: RoleKeys;
-  /** A node that has not responded after this time counts as silent. */
+  /** How long to wait for a response before reporting a node as silent. */
   readonly timeoutMs: number;
-  /** Whether to observe also the members that the nodes name. Default: true. */
+  /** Whether to also observe the members that the nodes report. Defaults to true. */
   readonly followsMembers?: boolean;
-  /** Whether the messages contain events and log entries, or only the present state. Default: false. */
+  /**
+   * Whether messages include events and log entries rather than just the current state. Defaults to
+   * false.
+   */
   readonly wantsEvents?: boolean;
-  /** Called with every response, and for every node that does not respond. */
+  /** Called for every response, and whenever a node fails to respond. */
   readonly onMessage?: (message: FeedMessage) => void;
 };
 
 export class ClusterObserver {
   readonly #options: ClusterObserverOptions;
-  /** By address. */
+  /** The observed nodes, by address. */
   readonly #nodes = new Map<string, ObservedNode>();
 
   constructor(options: ClusterObserverOptions) {
@@ -54,7 +60,8 @@ export class ClusterObserver {
     const name = formatAddress(address);
     const known = this.#nodes.get(name);
     if (known !== undefined) known.id ??= id;
-    // A member can have another address than the one that the caller uses for it.
+    // Do not observe a member twice. Its listed address can differ from the one that the caller
+    // uses to reach it.
     const isObserved = [...this.#nodes.values()].some(
       ({ last }) => last !== null && last.activity !== null && last.node === id,
     );
@@ -62,11 +69,11 @@ export class ClusterObserver {
     this.#nodes.set(name, new ObservedNode({ id, address }, this.#options));
   }
 
-  /** The newest message of each node. */
+  /** The latest message from each node. */
   get messages(): readonly FeedMessage[] {
     const messages = [...this.#nodes.values()].flatMap(({ last }) => last ?? []);
     const responding = messages.filter(({ activity }) => activity !== null);
-    // A node that does not respond at one address may respond at another one.
+    // Hide a failure at one address if the same node is responding at another.
     const isElsewhere = (message: FeedMessage): boolean =>
       message.activity === null && responding.some(({ node }) => node === message.node);
     return messages
@@ -74,7 +81,10 @@ export class ClusterObserver {
       .sort((a, b) => (a.node ?? nodesMax) - (b.node ?? nodesMax));
   }
 
-  /** Asks all nodes, and those that they name. `learned`: the members that the process knows from elsewhere. */
+  /**
+   * Polls all known nodes and any further members that they report, and returns the latest
+   * messages. `learned` lists members that this process knows about from other sources.
+   */
   async observe(learned: readonly NodeAddress[] = []): Promise<readonly FeedMessage[]> {
     const { followsMembers = true, gateways = [] } = this.#options;
     if (this.#nodes.size === 0 && gateways.length > 0)
@@ -87,7 +97,8 @@ export class ClusterObserver {
       for (const node of nodes) asked.add(node);
       const messages = await Promise.all(nodes.map((node) => node.ask()));
       if (!followsMembers) return this.messages;
-      // Only now, because the responses show which members are observed at other addresses.
+      // Add members only after the responses are in, because those reveal which members are already
+      // observed under other addresses.
       const named = messages.flatMap((message) => statusOf(message)?.addresses ?? []);
       for (const member of [...named, ...learned]) this.#add(member);
     }
@@ -95,7 +106,10 @@ export class ClusterObserver {
     return this.messages;
   }
 
-  /** A node that was removed and stopped is no fault of the cluster. */
+  /**
+   * Stops observing nodes that were removed from the cluster and no longer respond, so that they
+   * are not reported as a problem.
+   */
   #forgetRemoved(): void {
     const statuses = this.messages.flatMap((message) => statusOf(message) ?? []);
     const { leader } = combineStatuses(statuses);
@@ -117,19 +131,22 @@ export class ClusterObserver {
 }
 
 /**
- * Requests that only compare the clocks, before the first one for events. That one includes a handshake and returns all recorded
- * events, so alone it would shift them by ten milliseconds or more.
+ * Number of requests that only measure the clock offset before the first request for events.
+ * Otherwise that first request would include a handshake and return all recorded events, and its
+ * long round trip would shift their timestamps by 10 ms or more.
  */
 const clockProbes = 8;
 
 const nothingOlder = { after: idLimits.uint48Max, entriesAfter: logIndex(idLimits.uint48Max) };
 
-/** Milliseconds since 1970. Does not go back while the process runs. */
+/**
+ * Returns the milliseconds since the Unix epoch. The value never decreases while the process runs.
+ */
 const wallClock = (): Millis => millis(performance.timeOrigin + performance.now());
 
 class ObservedNode {
   last: FeedMessage | null = null;
-  /** From the configuration, or from a list of members. */
+  /** The node's ID, from the configuration or a member list. */
   id: NodeAddress["id"];
   readonly #address: NodeAddress["address"];
   readonly #options: ClusterObserverOptions;
@@ -145,7 +162,10 @@ class ObservedNode {
     this.#options = options;
   }
 
-  /** If an earlier question is still open, returns the answer to that one. */
+  /**
+   * Polls the node. If an earlier poll is still pending, returns its result instead of sending
+   * another request.
+   */
   ask(): Promise<FeedMessage> {
     this.#pending ??= this.#ask().finally(() => {
       this.#pending = null;
@@ -167,7 +187,7 @@ class ObservedNode {
     this.#client ??= await NodeClient.open(this.#address, { cluster, keys, machine });
     if (this.#client === null) return { error: "the host name has no address" };
     if (this.#isClosed) {
-      // `close` was called while the socket was being opened.
+      // `close` was called while the socket was still opening.
       this.#client.close();
       return { error: "closed" };
     }
@@ -177,7 +197,7 @@ class ObservedNode {
     const response = await this.#client.ask({ kind: "activity", ...wanted }, timeoutMs);
     if (response?.kind !== "activity") {
       const { reachability } = this.#client;
-      // Nothing listens at the address.
+      // No process is listening at the address.
       if (reachability.kind === "refused") return { error: "stopped" };
       return { error: this.#client.refusal ?? formatReachability(reachability) };
     }
@@ -189,7 +209,7 @@ class ObservedNode {
       return this.#request();
     }
     const read = this.#reader.read(activity, times);
-    // The node has restarted, and the next response contains everything since.
+    // The node has restarted, so ask again to get everything since the restart.
     if (read === null) return this.#request();
     return { activity: read, node: parseNodeStatus(read.status)?.id ?? null };
   }

@@ -1,8 +1,14 @@
 /**
- * The one search for the cluster that a client talks to: the nodes that the user has named, or else those of an
- * environment variable, or else `cluster.json` in the data folder, or else the default address of a first node.
- * If the user has named the data folder, only the cluster of that folder, or of its secret, is accepted there.
- * The caller provides files and variables, because a browser has none.
+ * Finds the cluster that a client should connect to. All clients use this search, which picks the
+ * first of:
+ *
+ * 1. The nodes that the user specified.
+ * 2. The nodes in an environment variable.
+ * 3. The nodes in the data folder's `cluster.json`.
+ * 4. The default address of a first node. If the user specified a data folder, only the cluster
+ *    that matches that folder or its secret is accepted at this address.
+ *
+ * The caller supplies the file contents and environment variables, because a browser has neither.
  */
 import { type Address, formatAddress, parseAddress } from "../base/address.ts";
 import { errorMessage, exitCodes, OperatorError } from "../base/error.ts";
@@ -18,14 +24,17 @@ import { readGreeting, WebSocketNetwork } from "../platform/websocket-network.ts
 import type { RoleKeys } from "../protocol/encryption.ts";
 import { type ClientMachine, type ClientTarget, realMachine } from "./client.ts";
 
-/** One of the two lists is empty. */
+/** The ways to reach a cluster: either node addresses or gateway URLs. The other list is empty. */
 type NodeList = {
   readonly nodes: readonly NodeTarget[];
-  /** URLs of HTTP servers that name the nodes, and carry the datagrams between them and the client. */
+  /**
+   * URLs of HTTP gateways, which report the node addresses and relay datagrams between the nodes
+   * and the client.
+   */
   readonly gateways: readonly string[];
 };
 
-/** What a client needs of `cluster.json`. */
+/** The parts of `cluster.json` that a client needs. */
 export type LocalCluster = {
   readonly nodes: readonly NodeTarget[];
   readonly clusterId: number;
@@ -33,29 +42,35 @@ export type LocalCluster = {
 };
 
 export type ClusterSearch = {
-  /** Lists of addresses in the order of their precedence. Each `source` is a flag, an option or a variable. */
+  /**
+   * Address lists in order of precedence. `source` names the flag, option or environment variable
+   * that each comes from.
+   */
   readonly lists: readonly {
     readonly source: string;
     readonly list: string | readonly string[] | undefined;
   }[];
   readonly dataFolder: string;
-  /** The flag or variable that has named the folder; null if it is the default one. */
+  /**
+   * The flag or environment variable that specified the data folder, or null if the default folder
+   * is used.
+   */
   readonly dataSource: string | null;
   readonly secretFile: string | undefined;
   readonly clusterId: number | undefined;
   readonly readClusterFile: (dataFolder: string) => LocalCluster | null;
   readonly readJournalCluster: (dataFolder: string) => number | null;
   readonly findSecretFile: (dataFolder: string) => string | null;
-  /** The error for a text that is not what `addressForms` describes. */
+  /** Creates the error for an address that has none of the forms in `addressForms`. */
   readonly invalidAddress: (text: string, source: string) => Error;
 };
 
 export type FoundCluster = NodeList & {
-  /** 0: the cluster is not checked. */
+  /** The expected cluster ID, or 0 to accept any cluster. */
   readonly clusterId: number;
-  /** null: there is no secret. */
+  /** The path of the secret file, or null if there is no secret. */
   readonly secretFile: string | null;
-  /** Where the list of nodes comes from, for error messages. */
+  /** Describes where the list of nodes came from, for error messages. */
   readonly source: string;
   /** Whether the cluster was started on this machine with `cluster up`. */
   readonly isLocalCluster: boolean;
@@ -65,7 +80,7 @@ export type FoundCluster = NodeList & {
 export const addressForms =
   "host:port or ID=host:port, or only URLs that begin with ws:// or wss://";
 
-/** An empty variable counts as not set. */
+/** Returns the value of an environment variable, treating a blank value as unset. */
 export function readVariable(
   variables: Readonly<Record<string, string | undefined>>,
   name: string,
@@ -76,7 +91,8 @@ export function readVariable(
 export function findCluster(search: ClusterSearch): FoundCluster {
   const { dataFolder } = search;
   const given = search.lists.find(({ list }) => list !== undefined);
-  // Nodes that the user names may belong to another cluster than cluster.json describes.
+  // Ignore cluster.json if the user specified nodes, because they may belong to a different
+  // cluster.
   const file = given === undefined ? search.readClusterFile(dataFolder) : null;
   const found = {
     clusterId: search.clusterId ?? file?.clusterId ?? 0,
@@ -102,13 +118,18 @@ export function findCluster(search: ClusterSearch): FoundCluster {
   };
 }
 
-/** A node that `cluster up` has not started leaves only its journal. 0: the cluster is not checked. */
+/**
+ * Returns the cluster ID to expect for a user-specified data folder without a cluster.json, or 0 to
+ * accept any cluster. The ID is read from the journal, which is all that a node leaves there unless
+ * `cluster up` started it.
+ */
 function clusterOfNamedFolder(search: ClusterSearch): number {
   const { dataFolder, dataSource } = search;
   if (dataSource === null) return 0;
   const cluster = search.readJournalCluster(dataFolder);
   if (cluster !== null) return cluster;
-  // An id, or the secret in the folder, also keeps the client away from other clusters.
+  // An explicit cluster ID, or the folder's secret, is also enough to keep the client from
+  // connecting to the wrong cluster.
   const usesSecretOfFolder =
     search.secretFile === undefined && search.findSecretFile(dataFolder) !== null;
   if (search.clusterId !== undefined || usesSecretOfFolder) return 0;
@@ -117,7 +138,10 @@ function clusterOfNamedFolder(search: ClusterSearch): number {
 
 const folderWait = { msMax: 5000, pollMs: 50 } as const;
 
-/** Repeats a search while the named folder has no cluster: a script may have started its node just before. */
+/**
+ * Retries `search` for a few seconds while the specified folder contains no cluster, because a
+ * script may have started the node only a moment ago.
+ */
 export async function awaitFolder<Found>(
   search: () => Found | Promise<Found>,
   timeoutMs: number = folderWait.msMax,
@@ -148,7 +172,7 @@ export class NoClusterInFolderError extends OperatorError {
   }
 }
 
-/** Commas, spaces or both separate the items. */
+/** Parses a list of node addresses or gateway URLs, separated by commas, spaces or both. */
 function parseNodes(list: string | readonly string[], invalid: (text: string) => Error): NodeList {
   const text = [list].flat().join(",");
   const items = text.replaceAll(/\s*=\s*/g, "=").match(/[^\s,]+/g) ?? [];
@@ -166,7 +190,10 @@ function parseNodes(list: string | readonly string[], invalid: (text: string) =>
   return { nodes, gateways: [] };
 }
 
-/** What a client needs to reach the cluster. Skips nodes whose host name cannot be resolved in time; fails if no node is left. */
+/**
+ * Resolves a cluster's addresses into a `ClientTarget`. Nodes whose host names cannot be resolved
+ * in time are skipped. Throws if no node is left.
+ */
 export async function resolveCluster(
   found: NodeList & { readonly clusterId: number; readonly keys: RoleKeys },
   timeoutMs?: number,
@@ -196,13 +223,16 @@ export async function resolveCluster(
   });
 }
 
-/** A machine whose datagrams go through these gateways. */
+/** Returns a machine that relays its datagrams through the given gateways. */
 export const relayedMachine = (gateways: readonly string[]): ClientMachine => ({
   ...realMachine,
   openSocket: async (_, events) => new WebSocketNetwork(gateways, events),
 });
 
-/** Returns the nodes that a gateway names, and the way to them. */
+/**
+ * Asks the gateways for the node addresses, and returns them along with a machine that relays
+ * datagrams to those nodes.
+ */
 export async function askGateways(
   gateways: readonly string[],
   timeoutMs?: number,
@@ -233,7 +263,7 @@ export async function askGateways(
   return {
     nodes: greeting.nodes.map((text) => ({ id: null, address: parseAddress(text)!, pid: null })),
     datagramBytesMax: greeting.datagramBytesMax,
-    // The client begins with the gateway that works.
+    // Put the gateway that answered first, so that the client starts with it.
     machine: relayedMachine([...new Set([gateway, ...gateways])]),
   };
 }

@@ -1,6 +1,7 @@
 /**
- * The time until the cluster of an embedded node first answers. Instances start one after the other, and the first one must not fail
- * in the calls that programs make at their start.
+ * Tracks the startup period before an embedded node's cluster first answers. Application instances
+ * start one after another, and the calls that the first instance makes at startup must wait for the
+ * others rather than fail.
  */
 import { addMs } from "../base/ids.ts";
 import { classifyResult } from "../client/failure.ts";
@@ -13,7 +14,7 @@ export class ClusterStart {
   #isPending = true;
   #hasWaiters = false;
 
-  /** Asks until the cluster answers, or until `closed`. */
+  /** Polls the cluster until it answers or `closed` is aborted. */
   constructor(
     client: Pick<Client, "now" | "submit">,
     closed: AbortSignal,
@@ -40,7 +41,10 @@ export class ClusterStart {
     return this.#isPending;
   }
 
-  /** For a call that can wait: returns whether it must, and then reports the wait at intervals. */
+  /**
+   * Registers a call that is able to wait for startup, and returns whether it has to. From then on,
+   * a warning is logged periodically until the cluster answers.
+   */
   join(): boolean {
     this.#hasWaiters = true;
     return this.#isPending;

@@ -1,7 +1,9 @@
 /**
- * The layer between `Client` and its users: the library, the command line, backups and the gateways. It sends requests,
- * classifies their results (client/failure.ts), and knows what the cluster supports (features.ts). pages.ts has the calls that
- * take several requests, with their fallbacks.
+ * The layer between `Client` and its users: the library, the CLI, backups and the gateways. It
+ * sends requests, classifies their results (client/failure.ts), and tracks which features the
+ * cluster supports (features.ts).
+ *
+ * Calls that need several requests are in pages.ts, along with their fallbacks.
  */
 import { assert } from "../base/assert.ts";
 import { addMs } from "../base/ids.ts";
@@ -12,7 +14,10 @@ import type { Operation } from "../store/operations/command.ts";
 import type { Client } from "./client.ts";
 import { type Feature, featureLevels, ifSupported } from "./features.ts";
 
-/** The store has replied. The reply can be a refusal (`classifyReply`). */
+/**
+ * A result that contains the store's reply. The reply itself can still be an error (see
+ * `classifyReply`).
+ */
 export type Committed = Extract<RequestResult, { kind: "committed" }>;
 
 export type Failed = {
@@ -51,7 +56,10 @@ export class Connection<Own extends RequestClient = RequestClient> implements Re
 
   readonly canShareRenewals = (): boolean => this.supports("shared-renewals");
 
-  /** By default, a request is linearizable and new. */
+  /**
+   * Sends a request and resolves to its outcome. By default the request is linearizable and is not
+   * a retry.
+   */
   send(
     request: Pick<Request, "operation"> & Partial<Omit<Request, "deadline">>,
     timeoutMs: number,
@@ -73,12 +81,18 @@ export class Connection<Own extends RequestClient = RequestClient> implements Re
     );
   }
 
-  /** False if the cluster is known to have a lower level. */
+  /**
+   * Returns false if the cluster's feature level is known to be too low for `feature`, and true
+   * otherwise.
+   */
   supports(feature: Feature): boolean {
     return featureLevels[feature] <= this.client.levelMax;
   }
 
-  /** Makes a write that needs the feature. Returns null, without an effect, if the cluster lacks it. */
+  /**
+   * Performs a write that needs `feature`. If the cluster does not support it, the write has no
+   * effect and the result is null.
+   */
   async using<Result>(feature: Feature, write: () => Promise<Result>): Promise<Result | null> {
     return this.supports(feature) ? ifSupported(write()) : null;
   }

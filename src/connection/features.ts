@@ -1,48 +1,58 @@
 /**
- * What a cluster supports. No other code in a client chooses a fallback by the feature level.
+ * The features that a cluster supports at each feature level. This is the only client code that
+ * uses the level to choose a fallback.
  *
- * Writes depend on the level of the cluster, which the client keeps (`ClientCore.levelMax`). Reads depend on the release of the
- * node that answers: the client refuses a read that is newer than the status of that node, and does not send it.
+ * Writes depend on the cluster's level, which the client tracks in `ClientCore.levelMax`. Reads
+ * depend on the release of the node that answers, so the client rejects a read without sending it
+ * if the node's status shows that its release is too old.
  */
 
-/** The first feature level of each write that has a fallback. */
+/** The minimum feature level for each kind of write that has a fallback. */
 export const featureLevels = {
-  /** One request renews many leases. */
+  /** One request can renew many leases. */
   "shared-renewals": 2,
-  /** A delete, or a transaction, changes any number of keys. */
+  /** A delete or a transaction can change any number of keys. */
   "unbounded-writes": 2,
-  /** Revisions and lease ids jump after a restore. */
+  /** Revisions and lease IDs can jump ahead after a restore. */
   jump: 2,
-  /** Queues and rate limits, and a TTL in a transaction. */
+  /** Queues, rate limits, and TTLs inside transactions. */
   "timed-steps": 2,
-  /** Users of etcd and named keys. */
+  /** Named keys and etcd users. */
   principals: 2,
   /** A restore marks the store until it is complete. */
   "restore-mark": 3,
-  /** A named key has a quota. */
+  /** A named key can have a quota. */
   "key-quotas": 3,
-  /** The store knows the time of day, and delays count downtime. */
+  /** The store tracks wall-clock time, so delays keep counting during downtime. */
   "time-of-day": 3,
-  /** Priorities of jobs, pauses of queues, and the name of the worker in the key of a running job. */
+  /** Job priorities, pausing queues, and the worker's name in the key of a running job. */
   "ranked-jobs": 3,
-  /** Several windows under the name of one rate limit; a look and a refund. */
+  /** Several windows in one rate limit, checking a limit without consuming it, and refunds. */
   "rate-windows": 3,
-  /** Limits and groups of queues, which the step "take" enforces. */
+  /** Queue limits and groups, which the "take" step enforces. */
   "queue-limits": 4,
-  /** A job or a schedule keeps the trace that has added it. */
+  /** A job or schedule records the trace in which it was added. */
   "job-traces": 4,
-  /** A store with keys becomes the successor of the store that is restored over them. */
+  /** Restoring over a non-empty store makes it the successor of the store that was backed up. */
   "restored-parent": 4,
-  /** Bulk changes of jobs, paused groups, `waitingPerGroup`, and suspects in "take". */
+  /**
+   * Bulk job operations, paused groups, `waitingPerGroup`, and handling of suspect jobs in "take".
+   */
   "job-selectors": 5,
 } as const;
 
 export type Feature = keyof typeof featureLevels;
 
-/** The errors of library, command line and gateways have the code of client/failure.ts in one of these places. */
+/**
+ * The shape of library, CLI and gateway errors. Each has the error code from client/failure.ts in
+ * one of these two places.
+ */
 type CodedError = { readonly code?: unknown; readonly details?: { readonly code?: unknown } };
 
-/** Returns null if the call is refused because it is too new. It has then had no effect. */
+/**
+ * Resolves to the result of `call`, or to null if it fails because the feature level is too low. In
+ * that case the call had no effect.
+ */
 export const ifSupported = <Result>(call: Promise<Result>): Promise<Result | null> =>
   call.catch((error: CodedError | undefined) => {
     if ((error?.details ?? error)?.code === "level-too-low") return null;

@@ -1,4 +1,7 @@
-/** One watch of a client: its keys, its position, and the events that its consumer has not read yet. */
+/**
+ * The state of a single watch: its keys, its position, and the events that its consumer has not
+ * read yet.
+ */
 
 import { assert } from "../../base/assert.ts";
 import {
@@ -16,71 +19,94 @@ import { toShortFilter } from "../../store/operations/key-filter.ts";
 import { watchEventBytesMax } from "../../store/operations/watch-messages.ts";
 import type { KnownStore, StorePin } from "../known-store.ts";
 
-/** Timeouts of watches. */
+/** Timeouts and intervals for watches. */
 export const watchTiming = {
-  /** Interval at which the request is repeated until the node responds for the first time. */
+  /** Interval at which the watch request is resent until the node first responds. */
   retryMs: 100,
-  /** If the node has not responded for the first time by then, the subscription switches nodes. */
+  /** The subscription switches nodes if the first response takes longer than this. */
   firstResponseMs: 350,
-  /** Each first response that arrives after the switch doubles that time, up to this maximum. */
+  /**
+   * Upper limit for the first-response timeout, which doubles whenever a first response arrives
+   * after the subscription has already switched nodes.
+   */
   firstResponseMsMax: 11_200,
-  /** Interval of keep-alive requests while there are no events. */
+  /** Interval between keep-alive requests while there are no events. */
   keepAliveMs: 500,
-  /** A node that has been silent for this time is replaced by another one. */
+  /** The subscription switches nodes if its node has been silent for this long. */
   silentMs: 1_500,
-  /** A node whose data is older than `upToDateMs` is lagging. After `laggingMs` the subscription switches nodes. */
+  /**
+   * A node is lagging if its data is older than `upToDateMs`. The subscription switches nodes once
+   * it has been lagging for `laggingMs`.
+   */
   upToDateMs: 1_500,
   laggingMs: 2_000,
   /**
-   * After this time without a new revision the subscription switches nodes: a node with a stopped clock, for
-   * example, cannot detect that it is stuck.
+   * The subscription switches nodes after this long without a new revision, because a node cannot
+   * always detect that it is stuck, for example if its clock has stopped.
    */
   idleMs: 10_000,
   /** Interval at which a client merges its subscriptions. */
   mergeMs: 1_000,
 } as const;
 
-/** Receive window: bytes of events that have arrived for one watch, and that its consumer has not read. */
+/**
+ * The receive window of a watch: the maximum number of bytes of events buffered for its consumer.
+ */
 export const watchWindowBytes = 1 << 20;
 
 export type WatchOptions = {
   readonly prefix: string;
   /** Watch only the key that equals `prefix`. */
   readonly isExact?: boolean;
-  /** First revision whose changes are returned. */
+  /** The first revision whose changes are reported. */
   readonly from: Revision;
-  /** Prefer the leader. A follower learns of a commit only with the leader's next message. */
+  /**
+   * Prefer to watch on the leader. Events arrive later from a follower, which only learns of a
+   * commit with the leader's next message.
+   */
   readonly atLeader?: boolean;
-  /** A node that is not up to date and has no new revision does not count as serving the watch (`servedAt`). */
+  /**
+   * Only count a node as serving the watch (see `servedAt`) if it is up to date or delivers a new
+   * revision.
+   */
   readonly requiresLeader?: boolean;
-  /** Tell the consumer of new revisions also if they have no events for it. */
+  /** Notify the consumer of new revisions even if they contain no events for this watch. */
   readonly reportsProgress?: boolean;
-  /** The store to which `from` belongs: that of earlier requests, or that of a cursor. Default: the one that the client knows. */
+  /**
+   * Identifies the store that `from` refers to. `pin` selects the store of earlier requests, and
+   * `storeId` the store named in a cursor. Defaults to the client's current store.
+   */
   readonly pin?: StorePin | undefined;
   readonly storeId?: StoreId | undefined;
 };
 
 export type WatchEnded =
-  /** Every node has compacted the revision `next`. `first`: first revision whose changes some node still has. */
+  /**
+   * Every node has compacted revision `next`. `first` is the oldest revision whose changes some
+   * node still has.
+   */
   | { readonly kind: "compacted"; readonly next: Revision; readonly first: Revision }
-  /** The nodes have another store than the one that was watched. */
+  /** The store that was being watched has been replaced by a different one. */
   | { readonly kind: "replaced"; readonly next: Revision; readonly by: OtherStore }
-  /** The key may not read these keys, or has ended. */
+  /** The client's credential may not read these keys, or has expired or been revoked. */
   | { readonly kind: "denied"; readonly next: Revision; readonly denial: Denial }
-  /** Every node that answers has reached its limit of watchers. */
+  /** Every responding node has reached its watcher limit. */
   | { readonly kind: "refused"; readonly next: Revision };
 
 export type OtherStore =
   | { readonly kind: "other-cluster"; readonly cluster: number }
   | { readonly kind: "other-store"; readonly id: StoreId }
-  /** The current revision is `last`, and the watch has received later ones. */
+  /** The store is only at revision `last`, but the watch has already received later revisions. */
   | { readonly kind: "older-store"; readonly last: Revision };
 
-/** What a subscription has achieved, for all its watches at once. */
+/** The progress of a subscription, which applies to all of its watches. */
 export type Progress = {
-  /** All changes before this revision have arrived. */
+  /** The first revision whose changes have not arrived yet. */
   readonly next: Revision;
-  /** When a node last responded, and when one did that was up to date or had a new revision. */
+  /**
+   * When a node last responded. `upToDateAt` only counts responses from a node that was up to date
+   * or had a new revision.
+   */
   readonly servedAt: Millis;
   readonly upToDateAt: Millis;
 };
@@ -88,15 +114,21 @@ export type Progress = {
 export class Watch {
   readonly options: WatchOptions;
   readonly filter: KeyFilter;
-  /** The subscriptions that serve it: two while they are merged, none while it waits for one. */
+  /**
+   * The subscriptions that serve this watch. There are two during a merge, and none while the watch
+   * is waiting for one.
+   */
   readonly sources = new Set<Progress>();
-  /** Whether a node has accepted it. */
+  /** Whether a node has accepted the watch. */
   isAccepted = false;
   ended: WatchEnded | null = null;
-  /** null until a node has responded, if the client knows no store, or the watch has a `storeId`. */
+  /**
+   * The store being watched. If the client knows no store yet, or the watch has a `storeId`, this
+   * is null until a node responds.
+   */
   store: KnownStore | null = null;
   readonly #createdAt: Millis;
-  /** What its former subscriptions have achieved. */
+  /** The progress made by this watch's previous subscriptions. */
   #earlier: Progress;
   #events: KeyVersion[] = [];
   #eventBytes = 0;
@@ -109,30 +141,30 @@ export class Watch {
     this.#earlier = { next: options.from, servedAt: distantPast, upToDateAt: distantPast };
   }
 
-  /** All changes before this revision have arrived. */
+  /** The first revision whose changes have not arrived yet. */
   get next(): Revision {
     let { next } = this.#earlier;
     for (const source of this.sources) next = maxRevision(next, source.next);
     return next;
   }
 
-  /** When a node last served it; at first, when it was created. */
+  /** When a node last served this watch, or its creation time if no node has yet. */
   get servedAt(): Millis {
     const servedAt = this.#latest(this.options.requiresLeader === true ? "upToDateAt" : "servedAt");
     return millis(Math.max(this.#createdAt, servedAt));
   }
 
-  /** Whether a node that is up to date serves it. */
+  /** Returns whether an up-to-date node is serving this watch. */
   isConnected(now: Millis): boolean {
     return this.ended === null && now - this.#latest("upToDateAt") < watchTiming.silentMs;
   }
 
-  /** Approximate size of its filter in a message. */
+  /** The approximate size of this watch's filter when it is encoded in a message. */
   get filterBytes(): number {
     return toShortFilter(this.filter).prefix.length + 5;
   }
 
-  /** Bytes of further events that it accepts. */
+  /** How many more bytes of events this watch can buffer. */
   get room(): number {
     return Math.max(0, watchWindowBytes - this.#eventBytes);
   }
@@ -144,7 +176,10 @@ export class Watch {
     }
   }
 
-  /** Returns whole revisions, in order. Call it through `Watches.drainEvents`. */
+  /**
+   * Removes and returns the buffered events, in order and as whole revisions. Use
+   * `Watches.drainEvents` rather than calling this directly.
+   */
   takeEvents(): readonly KeyVersion[] {
     const events = this.#events;
     this.#events = [];
