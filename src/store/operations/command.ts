@@ -1,9 +1,9 @@
 /**
- * Commands of the key-value store and their replies.
+ * Defines the commands of the key-value store and their replies.
  *
- * Keys are binary strings (base/bytes.ts), values are bytes. The revision of the store is 1 while it is empty, and
- * increases by 1 with each log entry that changes a key, or by more with a "jump". The revision of a key is that of its
- * last write.
+ * Keys are binary strings (base/bytes.ts) and values are bytes. A new store is at revision 1. Each
+ * log entry that changes a key increments the revision by 1, and a "jump" can raise it by more. A
+ * key's revision is the revision of its last write.
  */
 
 import { unreachable } from "../../base/assert.ts";
@@ -30,39 +30,55 @@ import { isTimedStep, type TimedReply, type TimedStep } from "./timed-command.ts
 
 export { firstLevelLimits, type StoreLimits, storeLimits } from "./limits.ts";
 
-/** Chosen by the client, or derived from the log index of the entry that created the lease (leases.ts). */
+/**
+ * The ID of a lease. It is either chosen by the client or derived from the log index of the entry
+ * that created the lease (leases.ts).
+ */
 export type LeaseId = number;
 export const noLease: LeaseId = 0;
 
-/** Present only for a lease whose id in etcd's API has more than 48 bits (lease-tags.ts). */
+/**
+ * The extra high bits of a lease ID (lease-tags.ts). Present only if the lease's ID in etcd's API
+ * needs more than 48 bits.
+ */
 export type LeaseTag = { readonly leaseTag?: number | undefined };
 
 /**
- * Lifts the limits on the keys that a request passes and changes. All its changes still have one revision, so watches of the
- * first releases can fail to read it. In a transaction, only the outermost one counts.
+ * Option that lifts the limits on how many keys a request may scan and change. All of the changes
+ * still share one revision, which watchers from the first releases may be unable to read. In nested
+ * transactions, only the flag on the outermost one applies.
  */
 type Unbounded = { readonly isUnbounded?: true | undefined };
 
-/** The write creates a lease for its key, which can be renewed. From feature level 3 on, that is a TTL (leases/key-ttls.ts). */
+/**
+ * An expiry for which the write creates a new, renewable lease for its key. At feature level 3 and
+ * above, that lease is a TTL (leases/key-ttls.ts).
+ */
 export type OwnExpiry =
-  /** After this time. */
+  /** The key expires after `ttlMs` milliseconds. */
   | { readonly kind: "ttl"; readonly ttlMs: number }
-  /** At this time of day. `ttlMs` is for renewals; default: the time until then. */
+  /**
+   * The key expires at the wall-clock time `expiresAt`. `ttlMs` is the duration used for renewals,
+   * and defaults to the time remaining until `expiresAt`.
+   */
   | { readonly kind: "at"; readonly expiresAt: number; readonly ttlMs?: number | undefined };
 
-/** When a key is deleted automatically. */
+/** Specifies when a key is deleted automatically. */
 export type KeyExpiry =
   | OwnExpiry
-  /** When an existing lease ends. */
+  /** The key is attached to an existing lease and is deleted when that lease ends. */
   | { readonly kind: "lease"; readonly lease: LeaseId };
 
-/** The write happens only if the key fulfils this condition. */
+/** A condition that the key must meet for a write to take effect. */
 export type PutCondition =
   | { readonly kind: "always" }
   | { readonly kind: "absent" }
   | { readonly kind: "revision"; readonly revision: Revision };
 
-/** `revision` is the current revision of the key, 0 if it does not exist. */
+/**
+ * Returns true if a key meets the condition. `revision` is the key's current revision, or 0 if it
+ * does not exist.
+ */
 export function isConditionMet(condition: PutCondition, revision: Revision): boolean {
   switch (condition.kind) {
     case "always":
@@ -76,7 +92,10 @@ export function isConditionMet(condition: PutCondition, revision: Revision): boo
   }
 }
 
-/** Keys with this prefix, >= `from` and < `to`. "": unbounded. */
+/**
+ * The keys that start with `prefix` and are >= `from` and < `to`. An empty string leaves that side
+ * unbounded.
+ */
 export type KeyRange = { readonly prefix: string; readonly from: string; readonly to: string };
 
 export type Operation =
@@ -85,20 +104,26 @@ export type Operation =
       readonly key: string;
       readonly value: Uint8Array;
       readonly condition: PutCondition;
-      /** null: the key stays until it is deleted. */
+      /** When the key expires, or null to keep it until it is deleted. */
       readonly expiry: KeyExpiry | null;
     }
-  /** A put that keeps the value or the lease of a key. If the key does not exist, it changes nothing. */
+  /**
+   * Like a put, but can keep the key's current value or lease. Does nothing if the key does not
+   * exist.
+   */
   | {
       readonly kind: "update";
       readonly key: string;
-      /** null: the key keeps its value. */
+      /** The new value, or null to keep the current value. */
       readonly value: Uint8Array | null;
       readonly condition: PutCondition;
       readonly expiry: KeyExpiry | { readonly kind: "keep" } | null;
     }
   | { readonly kind: "delete"; readonly key: string }
-  /** Deletes all keys with the prefix that are >= `from` and < `to` ("": unbounded), or none if there are too many. */
+  /**
+   * Deletes all keys that start with the prefix and are >= `from` and < `to` ("" means unbounded).
+   * If there are too many such keys, deletes nothing.
+   */
   | ({ readonly kind: "delete-range" } & KeyRange & Unbounded)
   | {
       readonly kind: "cas";
@@ -106,33 +131,42 @@ export type Operation =
       readonly expected: Uint8Array;
       readonly value: Uint8Array;
     }
-  /** `revision` 0: the current value. */
+  /** Reads a key at `revision`, where 0 means the current revision. */
   | { readonly kind: "get"; readonly key: string; readonly revision: Revision }
   | {
       readonly kind: "list";
       readonly prefix: string;
-      /** Only keys >= `from` and < `to`. "": unbounded. */
+      /**
+       * Restricts the list to keys >= `from` and < `to`. An empty string leaves that side
+       * unbounded.
+       */
       readonly from: string;
       readonly to: string;
       /** The last key of the previous page, or "" for the first page. */
       readonly after: string;
       readonly limit: number;
       readonly includeValues: boolean;
-      /** 0: the current one. */
+      /** The revision to read at, or 0 for the current revision. */
       readonly revision: Revision;
-      /** The last key comes first. Not in a transaction. */
+      /** Lists the keys in descending order. Not allowed in a transaction. */
       readonly isReversed?: boolean;
     }
-  /** Counts the keys of a range, in pages like a list. */
+  /** Counts the keys in a range. The result is paginated like a list. */
   | ({ readonly kind: "count"; readonly after: string; readonly revision: Revision } & KeyRange)
-  /** Lists the versions of a key before `before`, the newest first. 0: all. */
+  /**
+   * Lists the versions of a key that are older than the revision `before`, newest first. If
+   * `before` is 0, lists all versions.
+   */
   | {
       readonly kind: "history";
       readonly key: string;
       readonly before: Revision;
       readonly limit: number;
     }
-  /** Adds `by` to a decimal integer. A missing key counts as 0, and gets `ttlMs` or `expiresAt`; a key that exists keeps its lease. */
+  /**
+   * Adds `by` to a value that is stored as a decimal integer. A missing key is treated as 0 and is
+   * created with `ttlMs` or `expiresAt`. An existing key keeps its lease.
+   */
   | {
       readonly kind: "incr";
       readonly key: string;
@@ -141,10 +175,13 @@ export type Operation =
       readonly expiresAt?: number | undefined;
     }
   /**
-   * Executes all operations of `success` if `compare` is true, otherwise all of `failure`. If one operation fails, none
-   * takes effect. All conditions, also those of nested transactions, are evaluated before the first operation. A batch is
-   * a transaction whose condition is an empty "and". If it is `isUnbounded`, a list for which the reply, or the reply
-   * to a retry, has no room is empty, and continues after "".
+   * A transaction. Runs the operations in `success` if `compare` is true, and those in `failure`
+   * otherwise. If any operation fails, none of them takes effect. All conditions, including those
+   * of nested transactions, are evaluated before the first operation runs. A batch is a transaction
+   * whose condition is an empty "and".
+   *
+   * In an `isUnbounded` transaction, a list that does not fit in the reply, or in the reply cached
+   * for retries, is returned empty with `continueAfter` set to "".
    */
   | ({
       readonly kind: "txn";
@@ -152,9 +189,12 @@ export type Operation =
       readonly success: readonly TxnOperation[];
       readonly failure: readonly TxnOperation[];
     } & Unbounded)
-  /** Fails, and with it the transaction in which it is executed. */
+  /** Always fails, which aborts the transaction that runs it. */
   | { readonly kind: "abort" }
-  /** From now on, the store keeps the revisions of this time, as far as it has room (retention.ts). 0 ends that. */
+  /**
+   * Makes the store retain the revisions of the last `durationMs` milliseconds, as far as space
+   * allows (retention.ts). A duration of 0 turns this off.
+   */
   | { readonly kind: "keep-history"; readonly durationMs: number }
   | TimedStep
   | SweepStep
@@ -162,32 +202,35 @@ export type Operation =
   | IdentityOperation
   | SizesOperation
   | TimeOperation
-  /** Changes or reads the table of principals. */
+  /** Changes the table of principals. "access-read" reads it. */
   | { readonly kind: "access"; readonly change: AccessChange }
   | { readonly kind: "access-read"; readonly query: AccessQuery }
   | { readonly kind: "noop" }
-  /** Deletes the versions that only revisions before `revision` show. */
+  /** Discards the versions that are visible only at revisions before `revision`. */
   | { readonly kind: "compact"; readonly revision: Revision }
   /**
-   * Raises the revision of the store to at least `revision`, and the ids of later leases above it. No key changes.
-   * `chooseJump` (jump.ts) returns the operation for a restore. If the store has no keys, or with `compactsAlways`, all
-   * earlier revisions are compacted. Otherwise history and watches go on, and a skipped revision shows the keys before the jump.
+   * Raises the store's revision to at least `revision`, and makes future lease IDs greater than it.
+   * No keys change. `chooseJump` (jump.ts) builds this operation for a restore.
+   *
+   * If the store has no keys or `compactsAlways` is set, all earlier revisions are compacted.
+   * Otherwise the history and watches are preserved, and a read at a skipped revision sees the keys
+   * as they were before the jump.
    */
   | { readonly kind: "jump"; readonly revision: Revision; readonly compactsAlways: boolean }
-  /** `lease` 0: the store chooses the id. */
+  /** Creates a lease. If `lease` is 0, the store chooses the ID. */
   | ({ readonly kind: "lease-grant"; readonly ttlMs: number; readonly lease: LeaseId } & LeaseTag)
-  /** Ends the lease and deletes its keys. */
+  /** Revokes the lease and deletes its keys. */
   | { readonly kind: "lease-revoke"; readonly lease: LeaseId }
-  /** Restarts the TTL of the lease. */
+  /** Renews the lease by restarting its TTL. */
   | { readonly kind: "lease-keep-alive"; readonly lease: LeaseId }
-  /** Restarts the TTL of each listed lease that exists. The ids can have any order. */
+  /** Renews each of the listed leases that exists. The IDs may be in any order. */
   | { readonly kind: "leases-keep-alive"; readonly leases: readonly LeaseId[] }
-  /** Lists the keys of a lease that are greater than `after`. */
+  /** Lists a lease's keys, starting after the key `after`. */
   | { readonly kind: "lease-keys"; readonly lease: LeaseId; readonly after: string }
-  /** Lists the leases with ids greater than `after`. */
+  /** Lists the leases with IDs greater than `after`. */
   | { readonly kind: "leases"; readonly after: LeaseId; readonly limit: number };
 
-/** By default, a put without a condition, of a key that stays until it is deleted. */
+/** Creates a put operation. By default, the put is unconditional and the key does not expire. */
 export const putOperation = (
   key: string,
   value: Uint8Array,
@@ -202,7 +245,7 @@ export const getOperation = (key: string, revision: Revision = noRevision): GetO
   revision,
 });
 
-/** Operations that change nothing. They do not need a log entry. */
+/** The operations that do not modify the store and therefore need no log entry. */
 export type ReadOperation = Extract<
   Operation,
   {
@@ -235,13 +278,19 @@ export const isReadOperation = (operation: Operation): operation is ReadOperatio
   operation.kind === "time" ||
   operation.kind === "identity";
 
-/** False for reads, and for transactions that only read in all branches. They can be repeated safely. */
+/**
+ * Returns false for reads, and for transactions that only read in every branch. Such operations are
+ * always safe to retry.
+ */
 export const canChangeStore = (operation: Operation): boolean =>
   operation.kind === "txn"
     ? operation.success.some(canChangeStore) || operation.failure.some(canChangeStore)
     : !isReadOperation(operation) && operation.kind !== "abort";
 
-/** Renewals, revocations and deletes, also in a transaction that writes nothing else. */
+/**
+ * Returns true for renewals, revocations, deletes and access changes, and for transactions that
+ * write nothing else. Small upkeep operations are exempt from write throttling.
+ */
 export function isUpkeep(operation: Operation): boolean {
   if (operation.kind === "sweep") return operation.action !== "retry";
   if (operation.kind !== "txn") return upkeepKinds.has(operation.kind);
@@ -269,7 +318,10 @@ export const isReversedList = (
 ): operation is ListOperation & { readonly isReversed: true } =>
   operation.kind === "list" && operation.isReversed === true;
 
-/** The first page of all keys at the current revision. Other lists are derived from it. */
+/**
+ * Lists the first page of all keys at the current revision. Serves as the template for other list
+ * operations.
+ */
 export const listAllKeys: ListOperation = {
   kind: "list",
   prefix: "",
@@ -281,7 +333,10 @@ export const listAllKeys: ListOperation = {
   revision: noRevision,
 };
 
-/** Reads the current revision. The range is empty, so the read needs no right. */
+/**
+ * An operation that only reads the current revision. It lists an empty range, so it requires no
+ * permissions.
+ */
 export const readRevisionOperation: ListOperation = {
   ...listAllKeys,
   from: "\0",
@@ -292,20 +347,24 @@ export const readRevisionOperation: ListOperation = {
 export const comparisonOperators = ["=", "!=", "<", "<=", ">", ">="] as const;
 export type ComparisonOperator = (typeof comparisonOperators)[number];
 
-/** Numbers of a key that a transaction can compare. All are 0 if the key does not exist. */
+/**
+ * The numeric fields of a key that a transaction can compare. They are all 0 if the key does not
+ * exist.
+ */
 export const comparedFields = ["revision", "created", "version", "lease"] as const;
 export type ComparedField = (typeof comparedFields)[number];
 
 /**
- * The condition of a transaction, which selects the branch. `keys` is one key or a range. A comparison is true for a
- * range if it is true for all its keys; an empty range is compared like a key that does not exist.
+ * The condition that selects which branch of a transaction runs. `keys` is a single key or a range.
+ * A comparison holds for a range if it holds for every key in it. An empty range is compared like a
+ * key that does not exist.
  */
 export type Compare =
-  /** Whether the key exists, or at least one of the range. */
+  /** True if the key exists, or if the range contains at least one key. */
   | { readonly kind: "exists"; readonly keys: string | KeyRange }
   | ({
       readonly kind: "number";
-      /** "count": the number of keys that exist. */
+      /** The field to compare. "count" is the number of matching keys that exist. */
       readonly field: ComparedField | "count";
       readonly keys: string | KeyRange;
       readonly relation: ComparisonOperator;
@@ -319,13 +378,14 @@ export type Compare =
       readonly value: Uint8Array;
     }
   | { readonly kind: "not"; readonly operand: Compare }
-  /** An empty "and" is true, an empty "or" is false. */
+  /** True if all operands are true. An empty "and" is true, and an empty "or" is false. */
   | { readonly kind: "and"; readonly operands: readonly Compare[] }
   | { readonly kind: "or"; readonly operands: readonly Compare[] };
 
 /**
- * Operations that are allowed in a transaction. A put in a transaction has no condition, and keys with the same TTL
- * share one lease. A read has no revision: it sees the changes of the operations before it.
+ * The operations that are allowed in a transaction. A put cannot have a condition, and keys written
+ * with the same TTL share one lease. A read cannot specify a revision, and it sees the changes made
+ * by the preceding operations.
  */
 export type TxnOperation = Extract<
   Operation,
@@ -345,7 +405,10 @@ export type TxnOperation = Extract<
   }
 >;
 
-/** The expiry for which a write of a key can create a lease. */
+/**
+ * Returns the expiry for which the operation may create a new lease, or null if it has no such
+ * expiry.
+ */
 export function ownExpiryOf(operation: Operation): OwnExpiry | null {
   if (operation.kind === "incr") {
     const { ttlMs, expiresAt } = operation;
@@ -377,11 +440,15 @@ export const isTxnOperation = (operation: Operation): operation is TxnOperation 
 };
 
 /**
- * The content of a log entry. `sequence` numbers the requests of a session from 1. The client has received all replies
- * below `acknowledged`, so the store drops them.
+ * The contents of a log entry. `sequence` numbers a session's requests, starting at 1. The client
+ * has received all replies with a sequence number below `acknowledged`, so the store can drop them
+ * from its cache.
  */
 export type StoreCommand =
-  /** `nonce` is a random number that distinguishes the registrations in a log. The store ignores it: each one creates a session. */
+  /**
+   * Creates a session. `nonce` is a random number that tells registrations apart in the log. The
+   * store ignores it, so every registration creates a new session.
+   */
   | { readonly kind: "register"; readonly nonce: number; readonly author?: Author }
   | {
       readonly kind: "request";
@@ -389,28 +456,37 @@ export type StoreCommand =
       readonly sequence: number;
       readonly acknowledged: number;
       readonly operation: Operation;
-      /** Set by the leader, unless the client has a role key. */
+      /**
+       * The principal that sent the request. The leader sets this unless the client uses a role
+       * key.
+       */
       readonly author?: Author;
     }
   /**
-   * Proposed by the leader, never by a client: ends these leases if they have expired at the time of this entry.
-   * Without leases, the entry only advances cluster time.
+   * Expires those of the listed leases whose deadline has passed at the time of this entry. With an
+   * empty list, the entry only advances cluster time. Only the leader proposes this command.
    */
   | { readonly kind: "expire"; readonly leases: readonly LeaseId[] }
-  /** Proposed by the leader, never by a client: limits the size of the store (quota.ts), its history and its cached replies. */
+  /**
+   * Sets the size limits for the store (quota.ts), its history and its cached replies. Only the
+   * leader proposes this command.
+   */
   | { readonly kind: "quota"; readonly quota: Capacity }
-  /** Proposed by the leader, never by a client: replaces the client URLs of all members. */
+  /** Replaces the client URLs of all members. Only the leader proposes this command. */
   | { readonly kind: "client-urls"; readonly members: ClientUrls }
   | TimeCommand
   | StoreIdCommand;
 
 /**
- * How the lease was created. "grant": by a request; it ends only by expiry or revocation. "put": by a put with a TTL;
- * it also ends when it has no key left.
+ * How a lease was created. A "grant" lease was requested explicitly, and ends only when it expires
+ * or is revoked. A "put" lease was created by a put with a TTL, and also ends when it has no keys
+ * left.
  */
 export type LeaseOrigin = "grant" | "put";
 
-/** `deadline` is in cluster time; `keys` is the number of attached keys. */
+/**
+ * One lease in a listing. `deadline` is in cluster time, and `keys` is the number of attached keys.
+ */
 export type ListedLease = LeaseTag & {
   readonly lease: LeaseId;
   readonly origin: LeaseOrigin;
@@ -419,57 +495,70 @@ export type ListedLease = LeaseTag & {
   readonly keys: number;
 };
 
-/** In milliseconds since 1970, from feature level 3 on. See times.ts. */
+/**
+ * A key's timestamps in milliseconds since the Unix epoch (see times.ts). Available at feature
+ * level 3 and above.
+ */
 export type KeyTimes = {
-  /** The end of its TTL. A version in the history or in a watch has it as of its write, before any renewal. */
+  /**
+   * When the key's TTL expires. For a version in the history or in a watch event, this is the time
+   * as of the write and ignores later renewals.
+   */
   readonly expiresAt?: number | undefined;
-  /** The time of day of `revision` (time/revision-times.ts). Missing in the reply to a transaction. */
+  /**
+   * The wall-clock time of `revision` (time/revision-times.ts). Omitted in the reply to a
+   * transaction.
+   */
   readonly changedAt?: number | undefined;
 };
 
-/** What the store knows about an existing key besides its value. */
+/** Everything that the store records about an existing key, apart from its value. */
 export type KeyMetadata = LeaseTag &
   KeyTimes & {
     /** Revision of the last write. */
     readonly revision: Revision;
     readonly created: Revision;
-    /** Number of writes since then, from 1 to 2^32 - 1, where it stops. */
+    /** Number of writes since the key was created. It starts at 1 and saturates at 2^32 - 1. */
     readonly version: number;
-    /** 0: none. */
+    /** The key's lease ID, or 0 if it has no lease. */
     readonly lease: LeaseId;
   };
 
 export type StoredValue = KeyMetadata & { readonly value: Uint8Array };
 
 /**
- * `value` is null if the key was deleted at this revision, so that `created` and `version` are 0, or if a list does not
- * include values.
+ * One version of a key. `value` is null if the key was deleted at this revision, in which case
+ * `created` and `version` are 0. It is also null in a list that does not include values.
  */
 export type KeyVersion = KeyMetadata & { readonly key: string; readonly value: Uint8Array | null };
 
-/** `author`: the named key, or other principal, that has written or deleted the key. Missing for a role key and for an expiry. */
+/**
+ * One version in a key's history. `author` is the named key or other principal that wrote or
+ * deleted the key. It is omitted for changes made with a role key or caused by an expiry.
+ */
 export type HistoryItem = KeyVersion & { readonly author?: string | undefined };
 
 /**
- * The result of an operation. It is the same on every replica. In the reply to a write, `revision` is that of the store
- * after the write.
+ * The result of an operation, which is the same on every replica. In the reply to a write,
+ * `revision` is the store's revision after the write.
  */
 export type Reply =
   | { readonly kind: "registered"; readonly session: SessionId }
-  /** `lease` is the lease of the key; 0: none. */
+  /** The key was written. `lease` is its lease ID, or 0 if it has no lease. */
   | { readonly kind: "written"; readonly revision: Revision; readonly lease: LeaseId }
   | { readonly kind: "deleted"; readonly revision: Revision }
   | { readonly kind: "range-deleted"; readonly revision: Revision; readonly keys: number }
   /**
-   * The range has more keys than one entry may delete, or the ranges of a transaction have too many (`storeLimits`).
-   * Nothing was changed.
+   * The range contains more keys than one log entry may delete, or a transaction's ranges contain
+   * too many keys in total (`storeLimits`). Nothing was changed.
    */
   | { readonly kind: "range-too-large" }
   | { readonly kind: "absent" }
   | ({ readonly kind: "found" } & StoredValue)
   /**
-   * `revision` is the one that the list shows. The next page continues with it, `after` the key `continueAfter`; null:
-   * this is the last page. A page can be empty and not the last one.
+   * One page of a list, read at `revision`. To get the next page, repeat the list at that revision
+   * with `after` set to `continueAfter`. `continueAfter` is null on the last page. A page can be
+   * empty without being the last.
    */
   | {
       readonly kind: "listed";
@@ -477,14 +566,20 @@ export type Reply =
       readonly items: readonly KeyVersion[];
       readonly continueAfter: string | null;
     }
-  /** The number of keys in one page. The next page begins as in a list. */
+  /**
+   * The number of keys in one page of a count. The next page is requested in the same way as for a
+   * list.
+   */
   | {
       readonly kind: "counted";
       readonly revision: Revision;
       readonly keys: number;
       readonly continueAfter: string | null;
     }
-  /** `compacted` is the lowest revision that can be read, `revision` the current one. */
+  /**
+   * One page of a key's history. `compacted` is the lowest readable revision, and `revision` is the
+   * current one.
+   */
   | {
       readonly kind: "history";
       readonly compacted: Revision;
@@ -492,21 +587,26 @@ export type Reply =
       readonly items: readonly HistoryItem[];
       readonly hasMore: boolean;
     }
-  /** The revision is compacted, or the server has not applied it yet. */
+  /** The requested revision has been compacted, or this node has not applied it yet. */
   | { readonly kind: "revision-unavailable"; readonly revision: Revision }
   | { readonly kind: "compacted"; readonly revision: Revision }
   | { readonly kind: "history-kept" }
   | { readonly kind: "jumped"; readonly revision: Revision }
-  /** The reply to a "noop", and to a "quota". */
+  /** The reply to a "noop" or "quota" command. */
   | { readonly kind: "done" }
   | { readonly kind: "incremented"; readonly revision: Revision; readonly value: number }
-  /** Nothing was written. `revision` is the current revision of the key, 0 if it does not exist. */
+  /**
+   * The increment failed and nothing was written. `revision` is the key's current revision, or 0 if
+   * it does not exist.
+   */
   | {
       readonly kind: "not-incremented";
       readonly reason: IncrementError;
       readonly revision: Revision;
     }
-  /** `replies` has one reply for each operation of the executed branch. */
+  /**
+   * The transaction ran. `replies` has one reply for each operation in the branch that was taken.
+   */
   | {
       readonly kind: "transacted";
       readonly revision: Revision;
@@ -514,8 +614,9 @@ export type Reply =
       readonly replies: readonly TxnOperationReply[];
     }
   /**
-   * One operation failed, so the transaction had no effect. `operationIndex` is its position in the branch, from 0. An
-   * operation of a nested transaction is reported at the position of that transaction.
+   * An operation failed, so the transaction had no effect. `operationIndex` is the operation's
+   * zero-based index in its branch. A failure inside a nested transaction is reported at the index
+   * of that transaction.
    */
   | {
       readonly kind: "txn-refused";
@@ -523,16 +624,22 @@ export type Reply =
       readonly operationIndex: number;
     }
   | { readonly kind: "lease-granted"; readonly revision: Revision; readonly lease: LeaseId }
-  /** A lease with the requested id exists. Nothing was changed. */
+  /** A lease with the requested ID already exists. Nothing was changed. */
   | { readonly kind: "lease-exists"; readonly lease: LeaseId }
   | { readonly kind: "lease-renewed"; readonly lease: LeaseId; readonly ttlMs: number }
-  /** All leases were renewed, except those in `unknown`, which do not exist or have ended. `ttlsMs`: the TTLs of the renewed leases, in order. */
+  /**
+   * All leases were renewed except those in `unknown`, which do not exist or have ended. `ttlsMs`
+   * lists the TTLs of the renewed leases in request order.
+   */
   | {
       readonly kind: "leases-renewed";
       readonly unknown: readonly LeaseId[];
       readonly ttlsMs: readonly number[];
     }
-  /** Sorted, up to `listBytesMax`. A lease that does not exist has no keys. */
+  /**
+   * One page of a lease's keys, sorted and limited to `listBytesMax`. The list is empty if the
+   * lease does not exist.
+   */
   | {
       readonly kind: "lease-keys-listed";
       readonly keys: readonly string[];
@@ -546,24 +653,36 @@ export type Reply =
     }
   /** The lease does not exist or has ended. Nothing was changed. */
   | { readonly kind: "lease-unknown"; readonly lease: LeaseId }
-  /** The limit for leases, or for keys of one lease, is reached. Nothing was changed. */
+  /**
+   * The limit on the number of leases, or on the keys per lease, has been reached. Nothing was
+   * changed.
+   */
   | { readonly kind: "lease-limit"; readonly of: "leases" | "keys" }
-  /** The write would grow the store beyond its quota, which a node's memory or disk sets, or exceed a part of it. Nothing was changed. */
+  /**
+   * The write would exceed the store's quota, which is set by node memory or disk space, or the
+   * smaller quota for a named key or for rate limits. Nothing was changed.
+   */
   | {
       readonly kind: "store-full";
       readonly resource: Resource | "named-key" | "rate-limits";
       readonly quotaBytes: number;
     }
-  /** `now` is the current cluster time. */
+  /** One page of leases. `now` is the current cluster time. */
   | {
       readonly kind: "leases-listed";
       readonly now: Millis;
       readonly items: readonly ListedLease[];
       readonly hasMore: boolean;
     }
-  /** The leases that have ended, and the number of deleted keys. */
+  /**
+   * The reply to an "expire" command, with the leases that expired and the number of keys that were
+   * deleted.
+   */
   | { readonly kind: "expired"; readonly leases: readonly LeaseId[]; readonly keys: number }
-  /** Nothing was written. `revision` is the current revision of the key, 0 if it does not exist. */
+  /**
+   * The condition was not met and nothing was written. `revision` is the key's current revision, or
+   * 0 if it does not exist.
+   */
   | { readonly kind: "condition-failed"; readonly revision: Revision }
   | TimedReply
   | SweptReply
@@ -573,7 +692,10 @@ export type Reply =
   | SizesReply
   | TimeReply
   | { readonly kind: "access"; readonly answer: AccessAnswer }
-  /** Nothing was changed. A client reports it as a rejection. */
+  /**
+   * The caller is not permitted to run the operation. Nothing was changed, and the client reports
+   * the request as rejected.
+   */
   | { readonly kind: "denied"; readonly denial: Denial }
   | SessionReply;
 

@@ -1,11 +1,17 @@
-/** The writes that must go on while a leader slows other writes: for locks, elections, leases and running jobs. */
+/**
+ * Identifies the writes that must keep flowing while the leader throttles other writes. These are
+ * the writes for locks, elections, leases and running jobs.
+ */
 
 import { canChangeStore, type Operation } from "./command.ts";
 import { isRunningKey } from "./queue-keys.ts";
 
 const lockKey = /^(?:lock|elect|semaphore)\//;
 
-/** The locks of etcd's clients have any name, so a key on a granted lease counts too. */
+/**
+ * Returns true if the operation works on locks, leases or running jobs. Any put that attaches a key
+ * to an existing lease counts, because etcd clients can give their locks arbitrary names.
+ */
 export function isCoordination(operation: Operation): boolean {
   switch (operation.kind) {
     case "lease-grant":
@@ -25,7 +31,7 @@ export function isCoordination(operation: Operation): boolean {
   }
 }
 
-/** The steps of a transaction, in both branches. */
+/** Returns the number of steps in an operation. For a transaction, both branches are counted. */
 export const countSteps = (operation: Operation): number =>
   operation.kind === "txn"
     ? [...operation.success, ...operation.failure].reduce((sum, one) => sum + countSteps(one), 0)

@@ -1,27 +1,32 @@
-/** Why the store refuses a caller. */
+/** The reasons for which the store denies a caller access. */
 
 import { callerDenials } from "../../protocol/requests.ts";
 import { byteString, oneOf, text, uint, union, type ValueOf } from "../../protocol/schema.ts";
 import type { KeyInterval, Rights } from "./rights.ts";
 
-/** Of the bounds in a denial. It is above the length of the prefix of a subscription. */
+/**
+ * Maximum length of the range bounds reported in a denial. It is larger than the longest prefix
+ * that a subscription can have.
+ */
 export const deniedBytesMax = 1100;
 
 const bound = byteString(deniedBytesMax);
 
 const missingRight = { name: text, right: oneOf({ read: 0, write: 1 }), from: bound, to: bound };
 
-/** `name` is that of the principal; "" for a role key. */
+/** The encoding of a denial. `name` is the principal's name, or "" for a role key. */
 export const denialSchema = union({
   ...callerDenials,
   expired: [1, { name: text }],
   keys: [2, missingRight],
-  /** A child key lists this right, which its parent lacks, so the child has no rights. */
+  /**
+   * A child key claims this right, but its parent lacks it. Such a child key has no rights at all.
+   */
   child: [6, missingRight],
   lease: [3, { name: text, lease: uint }],
-  /** The request id belongs to a session of another key. */
+  /** The request's session belongs to a different named key. */
   session: [4, { name: text }],
-  /** Only for a write of `restoringCaller` (identity.ts). */
+  /** A write sent as `restoringCaller` (identity.ts) arrived after the restore had ended. */
   "restore-ended": [7, { name: text }],
 });
 export type Denial = ValueOf<typeof denialSchema>;

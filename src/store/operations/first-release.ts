@@ -1,6 +1,7 @@
 /**
- * What the clients of the first releases get instead of data that they cannot decode. They would drop it, and time out without a reason.
- * They see a lease with a tag by its id in the store, and no authors.
+ * Adapts responses for clients of the first releases. Those clients would drop a response that they
+ * cannot decode, and then time out with no explanation. They see a tagged lease under its 48-bit
+ * store-internal ID, and they do not see authors.
  */
 
 import { transferLimits } from "../../protocol/reliable-transfer.ts";
@@ -17,7 +18,7 @@ import { replySchema } from "./encoding.ts";
 
 const { keyBytesMax, valueBytesMax } = firstLevelLimits;
 
-/** Room for the other fields of a response. */
+/** Bytes reserved for the fields of a response other than the reply. */
 const responseHeaderBytes = 64;
 
 export const isLargeVersion = ({ key, value }: KeyVersion): boolean =>
@@ -26,7 +27,10 @@ export const isLargeVersion = ({ key, value }: KeyVersion): boolean =>
 export const withoutTag = <Item extends LeaseTag>({ leaseTag: _, ...item }: Item): Item =>
   item as Item;
 
-/** Returns the reply without tags, or null if it has a key or a value that is too large. */
+/**
+ * Returns the reply without lease tags and authors, or null if it contains a key or value that is
+ * too large for the first releases.
+ */
 function toFirstRelease<One extends Reply>(reply: One): One | null {
   switch (reply.kind) {
     case "found":
@@ -54,7 +58,10 @@ const hasWritten = (reply: Reply): boolean =>
     ? reply.replies.some(hasWritten)
     : !["found", "absent", "listed", "history"].includes(reply.kind);
 
-/** False if `outcomeForFirstRelease` would certainly return the same outcome. */
+/**
+ * Returns true if `outcomeForFirstRelease` might change the outcome, and false if it certainly
+ * would not.
+ */
 export function mayNeedLaterRelease(outcome: OutcomeOf<Reply, Denial>): boolean {
   if (outcome.kind !== "replied" && outcome.kind !== "stale-read") return false;
   const { reply } = outcome;
@@ -64,8 +71,11 @@ export function mayNeedLaterRelease(outcome: OutcomeOf<Reply, Denial>): boolean 
 }
 
 /**
- * A read is refused, which such a client reports with "client and node versions probably differ". A transaction that has written
- * must not be: its client learns that the reply is lost.
+ * Converts an outcome to a form that clients of the first releases can decode.
+ *
+ * If the reply is too large for them, a read is rejected, which they report as "client and node
+ * versions probably differ". A transaction that has written something must not be reported as
+ * rejected, so the client is told that the reply was lost instead.
  */
 export function outcomeForFirstRelease(
   outcome: OutcomeOf<Reply, Denial>,

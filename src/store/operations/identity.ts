@@ -1,4 +1,7 @@
-/** The identity of a store, and the commands that change it (feature level 3). store/identity.ts applies them. */
+/**
+ * Defines a store's identity and the commands that change it (feature level 3). The commands are
+ * applied in store/identity.ts.
+ */
 
 import { encodeUtf8 } from "../../base/bytes.ts";
 import { formatStoreId, noRevision, noStore, type Revision, type StoreId } from "../../base/ids.ts";
@@ -12,16 +15,25 @@ import {
 import { integer, nullable, revision, struct, text, uint } from "../../protocol/schema.ts";
 
 export type StoreIdentity = {
-  /** Random. `noStore` below feature level 3, and for a moment after the level was raised. */
+  /**
+   * The store's random ID. It is `noStore` below feature level 3, and briefly after the level is
+   * raised.
+   */
   readonly id: StoreId;
-  /** The store from which this store was restored or recovered; `noStore` if there is none, or if that store had no id. */
+  /**
+   * ID of the store that this store was restored or recovered from. It is `noStore` if there is no
+   * such store, or if that store had no ID.
+   */
   readonly parent: StoreId;
   /**
-   * The revisions up to this one were given out before the store had an id: 1 in a new cluster, more after an upgrade. 0 after a
-   * restore or a recovery.
+   * The last revision that was issued before the store had an ID. It is 1 in a new cluster, higher
+   * after an upgrade, and 0 after a restore or recovery.
    */
   readonly unnamedUntil: Revision;
-  /** Says what is being restored, until the restore is complete. The store only compares it. */
+  /**
+   * Identifies the restore in progress, or is null if there is none. The store treats the string as
+   * opaque and only compares it.
+   */
   readonly restoreMark: string | null;
 };
 
@@ -32,17 +44,22 @@ export const noIdentity: StoreIdentity = {
   restoreMark: null,
 };
 
-/** What a node tells a client with its responses. */
+/** The part of the store's identity that a node includes in its responses to clients. */
 export type StoreTag = Pick<StoreIdentity, "id" | "unnamedUntil">;
 
-/** The store that a restore creates. `revision` is the target of its jump (jump.ts). */
+/**
+ * The new store that a restore creates. `revision` is the target of its revision jump (jump.ts).
+ */
 export type Successor = Pick<StoreIdentity, "id" | "parent"> & { readonly revision: Revision };
 
 export type IdentityOperation =
   | { readonly kind: "identity" }
   /**
-   * Sets the mark. If the store has this mark already, nothing changes. With a successor, the store must have no keys, and becomes
-   * that one: its history, its leases and all other sessions end. Without one, it must have no other mark than `replaces`.
+   * Starts a restore by setting the restore mark. Does nothing if the store already has this mark.
+   *
+   * If `successor` is given, the store must have no keys. It takes on the successor's identity and
+   * drops its history, its leases and all other sessions. Without `successor`, the store must
+   * either have no mark or have the mark `replaces`.
    */
   | {
       readonly kind: "restore-begin";
@@ -51,14 +68,15 @@ export type IdentityOperation =
       readonly replaces?: string | undefined;
     }
   /**
-   * Removes the mark, unless the store has another one. With `parent` (feature level 4), a store
-   * that has this mark becomes the successor of that store, and keeps its id.
+   * Finishes a restore by removing its mark. Fails if the store has a different mark. If `parent`
+   * is given (feature level 4) and the store has this mark, the store keeps its ID and records
+   * `parent` as the store that it succeeds.
    */
   | { readonly kind: "restore-end"; readonly mark: string; readonly parent?: StoreId | undefined };
 
 export type IdentityReply =
   | { readonly kind: "identity"; readonly identity: StoreIdentity }
-  /** Nothing was changed. */
+  /** The restore step was rejected. Nothing was changed. */
   | {
       readonly kind: "restore-refused";
       readonly reason: "not-empty" | "other-restore";
@@ -66,8 +84,9 @@ export type IdentityReply =
     };
 
 /**
- * Proposed by the leader, never by a client: gives the store an id unless it has one, and lease ids above `leasesAbove`.
- * With `isRecovery`, the store becomes its own successor, and all sessions end.
+ * Assigns the store an ID if it has none, and makes future lease IDs greater than `leasesAbove`. If
+ * `isRecovery` is set, the store always gets the new ID, its old ID becomes its parent, and all
+ * sessions are dropped. Only the leader proposes this command.
  */
 export type StoreIdCommand = {
   readonly kind: "store-id";
@@ -76,12 +95,16 @@ export type StoreIdCommand = {
   readonly isRecovery: boolean;
 };
 
-/** A session id is the store's id plus a log index. So it has 48 bits, and is above the session ids of all stores without an id. */
+/**
+ * The range of store IDs. A session ID is the store ID plus a log index, so this range keeps
+ * session IDs within 48 bits and above the session IDs of any store without an ID.
+ */
 export const storeIdRange = { min: 2 ** 44, max: 2 ** 47 - 1 } as const;
 
 /**
- * `Request.onBehalfOf` of a client that knows that a restore is under way. It has the rights of its role key, and reaches the keys of a
- * marked store. No name of a key or of an etcd caller begins like it.
+ * The `Request.onBehalfOf` value of a client that knows a restore is in progress. Such a client has
+ * the rights of its role key, and can access keys while the restore mark is set. No named key or
+ * etcd caller can start with "!".
  */
 export const restoringCaller = "!restore";
 
@@ -100,7 +123,10 @@ export const identitySchema = struct({
   restoreMark: nullable(markSchema),
 });
 
-/** `(identity (id "5f0c…") (parent "1b7e…") (unnamed-until 0) (restore "…"))` */
+/**
+ * Formats an identity as an s-expression, for example `(identity (id "5f0c…") (parent "1b7e…")
+ * (unnamed-until 0) (restore "…"))`.
+ */
 export function identityToSexp({ id, parent, unnamedUntil, restoreMark }: StoreIdentity): Sexp {
   const fields: readonly SexpInput[] = [
     tagged("id", formatStoreId(id)),
@@ -111,7 +137,7 @@ export function identityToSexp({ id, parent, unnamedUntil, restoreMark }: StoreI
   return tagged("identity", ...fields);
 }
 
-/** Returns null if the list has no id. */
+/** Parses the output of `identityToSexp`. Returns null if the list contains no ID. */
 export function identityOfSexp(list: Sexp): StoreIdentity | null {
   const idOf = (name: string): StoreId =>
     Number.parseInt(getTextField(list, name) ?? "", 16) || noStore;
@@ -124,14 +150,17 @@ export function identityOfSexp(list: Sexp): StoreIdentity | null {
   };
 }
 
-/** For `--json`. */
+/** Returns the identity fields for `--json` output. */
 export const identityJson = ({ id, parent, restoreMark }: StoreIdentity) => ({
   storeId: id === noStore ? null : formatStoreId(id),
   parentStoreId: parent === noStore ? null : formatStoreId(parent),
   restoreMark,
 });
 
-/** `store 5f0c2a9e41d7, successor of 1b7e03c4d5a6, restore incomplete` */
+/**
+ * Formats an identity for display, for example `store 5f0c2a9e41d7, successor of 1b7e03c4d5a6,
+ * restore incomplete`.
+ */
 export const formatIdentity = ({ id, parent, restoreMark }: StoreIdentity): string =>
   [
     id === noStore ? "a store without an id" : `store ${formatStoreId(id)}`,

@@ -1,7 +1,8 @@
 /**
- * Integers in values, for `incr`. They are stored as decimal text: `-7`, `0`, `42`. Each integer from -(2^53 - 1) to
- * 2^53 - 1 has exactly one valid form; `007`, `+7`, `-0` and `7 ` are no integers. Larger numbers are excluded because
- * JSON readers would round them.
+ * Parses and formats the integer values that `incr` operates on. They are stored as decimal text,
+ * such as `-7`, `0` or `42`. Each integer from -(2^53 - 1) to 2^53 - 1 has exactly one valid form,
+ * so `007`, `+7`, `-0` and `7 ` are rejected. Larger numbers are not allowed because JSON parsers
+ * would round them.
  */
 import { assert } from "../../base/assert.ts";
 import { encodeUtf8 } from "../../base/bytes.ts";
@@ -13,7 +14,7 @@ export type IncrementResult =
 export const incrementErrors = ["not-an-integer", "out-of-range"] as const;
 export type IncrementError = (typeof incrementErrors)[number];
 
-/** A missing value (null) counts as 0. */
+/** Adds `by` to a stored integer. A missing value (null) is treated as 0. */
 export function incrementValue(value: Uint8Array | null, by: number): IncrementResult {
   const current = value === null ? 0 : parseInteger(value);
   if (current === null) return { kind: "refused", reason: "not-an-integer" };

@@ -1,7 +1,11 @@
 /**
- * After a restore or a recovery, revisions and lease ids jump above all that the old cluster can have given out. The backup
- * does not know those: the old cluster ran on after it, and the same backup may have been restored before. So the target
- * follows the time of day, which all these clusters share. It grows faster than a cluster writes, so no cluster overtakes it.
+ * Chooses revision jumps. After a restore or recovery, revisions and lease IDs must jump past
+ * anything that the old cluster could have issued.
+ *
+ * The backup cannot tell how far that is, because the old cluster kept running after the backup,
+ * and the same backup may have been restored before. The target is therefore derived from
+ * wall-clock time, which all of these clusters share. The target grows faster than any cluster can
+ * write, so no cluster overtakes it.
  */
 
 import { type StoreId, revision as toRevision } from "../../base/ids.ts";
@@ -11,19 +15,37 @@ import { type StoreIdCommand, type Successor, storeIdRange } from "./identity.ts
 
 export type JumpOperation = Extract<Operation, { readonly kind: "jump" }>;
 
-/** 2025-01-01T00:00:00Z. From there, `revisionsPerMs` reaches `storeLimits.jumpRevisionMax` in 2066. */
+/**
+ * The epoch for jump targets, 2025-01-01T00:00:00Z. At `revisionsPerMs`, targets reach
+ * `storeLimits.jumpRevisionMax` in 2066.
+ */
 const originMs = 1_735_689_600_000;
-/** No cluster may write more entries than this on average, counted from its start or its last jump. */
+/**
+ * Rate at which the jump target grows. A cluster's average write rate, measured from its start or
+ * its last jump, must stay below this.
+ */
 const revisionsPerMs = 200;
-/** Distance from a known revision that the clock has not reached: the clock is wrong, or the source is etcd. */
+/**
+ * How far to jump past the known revision when the clock-based target is not above it. That happens
+ * if the clock is wrong or the data comes from etcd.
+ */
 const fallbackDistance = 2 ** 32;
-/** A new store reaches this revision by a jump, and by writes only after hours at the highest rate. */
+/**
+ * Threshold above which a revision most likely results from a jump. Through writes alone, a new
+ * store would need hours at the maximum rate to reach it.
+ */
 export const jumpedRevisionMin = fallbackDistance;
 
-/** A revision that is further ahead of the clock than this is more likely damaged than the clock is wrong. */
+/**
+ * If a revision is ahead of the clock-based target by more than this time, corrupt data is a more
+ * likely cause than a wrong clock.
+ */
 const plausibleAheadMs = 30 * 24 * 60 * 60 * 1000;
 
-/** A jump cannot be undone, so a revision that no checksum confirms must pass this test. */
+/**
+ * Returns true if a revision is not implausibly far ahead of the clock. A jump cannot be undone, so
+ * any revision that is not protected by a checksum must pass this check.
+ */
 export const isPlausibleRevision = (source: {
   readonly unixMs: number;
   readonly knownRevision: number;
@@ -32,13 +54,16 @@ export const isPlausibleRevision = (source: {
   (Math.max(0, source.unixMs - originMs) + plausibleAheadMs) * revisionsPerMs;
 
 /**
- * Chooses the jump for a restore. Send it once, before the first key, whether the store is empty or not. A repetition is
- * harmless. A cluster at feature level 1 rejects it with `level-too-low`: restore without it, and warn that tokens can fall.
+ * Returns the jump operation for a restore. Send it once before the first key, whether or not the
+ * store is empty. Sending it again is harmless.
+ *
+ * A cluster at feature level 1 rejects it with `level-too-low`. In that case, restore without the
+ * jump and warn that fencing tokens may decrease.
  */
 export function chooseJump(source: {
-  /** The time of day, as from `Date.now()`. */
+  /** The current wall-clock time, as returned by `Date.now()`. */
   readonly unixMs: number;
-  /** The highest revision that the backup shows; 0 if it shows none. */
+  /** The highest revision in the backup, or 0 if the backup has no revisions. */
   readonly knownRevision: number;
 }): JumpOperation {
   const byClock = Math.floor(source.unixMs - originMs) * revisionsPerMs;
@@ -49,15 +74,19 @@ export function chooseJump(source: {
 
 export const randomStoreId = (random: Random): StoreId => between(random, storeIdRange);
 
-/** For a store that has no id. */
+/** Returns the command that assigns a random ID to a store that has none. */
 export function chooseStoreId(random: Random, unixMs: number): StoreIdCommand {
   const id = randomStoreId(random);
-  // If the clock is wrong, the random part keeps the lease ids of two stores apart.
+  // If the clock is wrong, the random `knownRevision` still keeps the lease IDs of two stores
+  // apart.
   const leasesAbove = chooseJump({ unixMs, knownRevision: id % 2 ** 40 }).revision;
   return { kind: "store-id", id, leasesAbove, isRecovery: false };
 }
 
-/** For a "restore-begin". `parent`: the store that was saved. The other arguments are those of `chooseJump`. */
+/**
+ * Returns the successor store for a "restore-begin" operation. `parent` is the ID of the store that
+ * was backed up. The remaining fields are the same as for `chooseJump`.
+ */
 export const chooseSuccessor = ({
   random,
   parent,

@@ -1,4 +1,7 @@
-/** The keys that a watch is interested in, and an index that finds all watches of a key without looking at the others. */
+/**
+ * Key filters, which select the keys that a watch covers, and an index that finds the watches for a
+ * key without scanning all of them.
+ */
 
 import { firstLevelLimits } from "./command.ts";
 import type { KeyInterval } from "./rights.ts";
@@ -6,11 +9,14 @@ import { keyInterval, prefixInterval } from "./rights.ts";
 
 export type KeyFilter = {
   readonly prefix: string;
-  /** Only the key that equals `prefix`. */
+  /** If true, the filter matches only the key that equals `prefix`. */
   readonly isExact: boolean;
 };
 
-/** A subscription must fit a datagram, and all releases must decode it. For a longer key, it asks for a prefix of that key. */
+/**
+ * Truncates a filter that is too long for a subscription, which must fit in a datagram and be
+ * decodable by every release. The shortened filter matches a prefix of the original key.
+ */
 export const toShortFilter = (filter: KeyFilter): KeyFilter =>
   filter.prefix.length <= firstLevelLimits.keyBytesMax
     ? filter
@@ -19,19 +25,22 @@ export const toShortFilter = (filter: KeyFilter): KeyFilter =>
 export const filterInterval = ({ prefix, isExact }: KeyFilter): KeyInterval =>
   isExact ? keyInterval(prefix) : prefixInterval(prefix);
 
-/** The total length of the keys. Packed filters know it. */
+/** Returns the total length of the filters' prefixes. Packed filters provide it precomputed. */
 export const filterBytesOf = (
   filters: readonly KeyFilter[] | { readonly bytes: number },
 ): number =>
   "bytes" in filters ? filters.bytes : filters.reduce((sum, { prefix }) => sum + prefix.length, 0);
 
-/** Most filters have one item, and a set for each would take more memory than the filter. */
+/**
+ * The items registered for one filter. A single item is stored directly, because most filters have
+ * only one and a set would use more memory than the filter itself.
+ */
 type Group<Item> = Item | Set<Item>;
 
 export class FilterIndex<Item> {
   readonly #byKey = new Map<string, Group<Item>>();
   readonly #byPrefix = new Map<string, Group<Item>>();
-  /** Number of prefixes of each length. A search costs one lookup per length. */
+  /** Number of registered prefixes of each length. A search does one lookup per distinct length. */
   readonly #lengths = new Map<number, number>();
 
   add({ prefix, isExact }: KeyFilter, item: Item): void {
@@ -50,7 +59,7 @@ export class FilterIndex<Item> {
     if (!isExact) this.#count(prefix.length, -1);
   }
 
-  /** For each filter that selects the key, its items. */
+  /** Returns one set of items for each filter that matches the key. */
   find(key: string): readonly ReadonlySet<Item>[] {
     const exact = this.#byKey.get(key);
     const found = exact === undefined ? [] : [toSet(exact)];
@@ -61,7 +70,7 @@ export class FilterIndex<Item> {
     return found;
   }
 
-  /** Each filter once. */
+  /** Returns all distinct filters in the index. */
   filters(): readonly KeyFilter[] {
     return [
       ...Array.from(this.#byKey.keys(), (prefix) => ({ prefix, isExact: true })),
@@ -79,7 +88,7 @@ export class FilterIndex<Item> {
 const toSet = <Item>(group: Group<Item>): ReadonlySet<Item> =>
   group instanceof Set ? group : new Set<Item>().add(group);
 
-/** The longest prefix of all keys that the filters select. */
+/** Returns the longest prefix shared by all keys that the filters match. */
 export function commonPrefixOf(filters: readonly KeyFilter[]): string {
   let common = filters[0]?.prefix ?? "";
   for (const { prefix } of filters) while (!prefix.startsWith(common)) common = common.slice(0, -1);

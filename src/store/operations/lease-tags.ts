@@ -1,9 +1,11 @@
 /**
- * Lease ids of 64 bits, which clients of etcd may choose. The store knows such a lease by an id of 48 bits, like every other one.
- * The remaining 16 bits are its *tag*. Each version of a key has the tag of its lease, so its 64 bits are known after the lease has ended.
+ * Supports the 64-bit lease IDs that etcd clients may choose. Internally, such a lease has a 48-bit
+ * ID like any other, and the remaining 16 bits are its *tag*. Every key version stores its lease's
+ * tag, so the full 64-bit ID can be recovered even after the lease has ended.
  *
- * The tag is mixed into the id, so that ids that differ only in their highest bits are different leases. Two arbitrary ids are
- * the same lease with a probability of 2^-48. An id below 2^48 has no tag, and is its own id in the store.
+ * The tag is mixed into the 48-bit ID, so that IDs that differ only in their top bits map to
+ * different leases. Two arbitrary IDs collide with a probability of 2^-48. An ID below 2^48 has no
+ * tag and is used unchanged.
  */
 import type { LeaseId, LeaseTag } from "./command.ts";
 
@@ -11,7 +13,10 @@ export const leaseTagMax = 0xffff;
 
 export type TaggedLease = { readonly lease: LeaseId } & LeaseTag;
 
-/** Odd, so that each tag adds another number. */
+/**
+ * Multiplier that mixes the tag into the ID. It is odd, so that every tag produces a different
+ * offset.
+ */
 const tagFactor = 0x9e37_79b9_7f4bn;
 
 export function splitLeaseId(id: bigint): TaggedLease {
@@ -20,13 +25,19 @@ export function splitLeaseId(id: bigint): TaggedLease {
   return tag === 0n ? { lease } : { lease, leaseTag: Number(tag) };
 }
 
-/** Returns a signed integer of 64 bits. */
+/**
+ * Reconstructs the signed 64-bit lease ID that etcd clients see. This is the inverse of
+ * `splitLeaseId`.
+ */
 export function joinLeaseId({ lease, leaseTag = 0 }: TaggedLease): bigint {
   const tag = BigInt(leaseTag);
   return BigInt.asIntN(64, (tag << 48n) | BigInt.asUintN(48, BigInt(lease) - tag * tagFactor));
 }
 
-/** Few objects have a tag. The others keep their shape. */
+/**
+ * Adds `leaseTag` to a copy of the item if the tag is nonzero. Tags are rare, and untagged items
+ * are returned as is so that their object shape stays the same.
+ */
 export const withLeaseTag = <Item extends object>(
   item: Item,
   leaseTag: number | undefined,

@@ -1,80 +1,115 @@
 /**
- * The limits of each feature level. Those of a released level never change, because logs are replayed with them. A level that
- * changes a limit gets its own object, which then becomes `storeLimits` and is listed in levels.ts.
+ * The store's limits at each feature level. The limits of a released level never change, because
+ * logs are replayed with them. A level that changes a limit needs its own object, which becomes the
+ * new `storeLimits` and is listed in levels.ts.
  */
 
 export const secondLevelLimits = {
-  /** As in etcd, whose requests have up to 1.5 MiB. */
+  /** Maximum size of a key, and likewise of a value. It matches etcd's request limit of 1.5 MiB. */
   keyBytesMax: 3 << 19,
   valueBytesMax: 3 << 19,
-  /** The keys and values of a transaction together; the values of a `cas`; the prefix and the bounds of a range. */
+  /**
+   * Maximum combined size of a transaction's keys and values, of the two values in a `cas`, or of a
+   * range's prefix and bounds.
+   */
   requestBytesMax: 3 << 20,
-  /** Keys in one page of a list. */
+  /** Maximum number of keys in one page of a list. */
   listKeysMax: 1000,
-  /** Bytes of keys and values in one page of a list. */
+  /** Maximum total size of the keys and values in one page of a list. */
   listBytesMax: 1 << 20,
   /**
-   * Keys without a version at the requested revision that one page passes, which takes about 10 ms. More than one
-   * transaction deletes, so its lists are complete.
+   * Maximum number of keys that one page skips because they do not exist at the requested revision.
+   * Skipping this many takes about 10 ms. The limit is higher than the number of keys that a
+   * transaction can delete, so lists inside a transaction are complete.
    */
   listSkippedKeysMax: 25_000,
-  /** Keys that one `count` passes, with or without a version at the requested revision. Most counts pass none (count.ts). */
+  /**
+   * Maximum number of keys that one `count` scans, whether or not they exist at the requested
+   * revision. Most counts need no scan (count.ts).
+   */
   countKeysMax: 25_000,
-  /** Keys that one `delete-range` deletes, and their total length, unless it is `isUnbounded`. */
+  /**
+   * Maximum number of keys that one `delete-range` deletes, unless it is `isUnbounded`.
+   * `deletedKeyBytesMax` limits their total length.
+   */
   rangeKeysMax: 10_000,
   deletedKeyBytesMax: 512 << 10,
-  /** Size of the changes of a transaction that is not `isUnbounded`: keys, values, and `changeHeaderBytes` for each. */
+  /**
+   * Maximum size of a transaction's changes, unless it is `isUnbounded`. Each change counts its
+   * key, its value and `changeHeaderBytes`.
+   */
   changeBytesMax: (3 << 20) + 640_000,
   changeHeaderBytes: 64,
-  /** Operations of both branches of a transaction together. */
+  /** Maximum number of operations in a transaction, counting both branches. */
   txnOperationsMax: 10_000,
-  /** Comparisons and logical operators in the condition of a transaction, and their nesting depth. */
+  /**
+   * Maximum number of comparisons and logical operators in a transaction's condition.
+   * `compareDepthMax` limits their nesting.
+   */
   compareNodesMax: 10_000,
   compareDepthMax: 8,
-  /** Keys that the ranges of one transaction contain together, unless it is `isUnbounded`. */
+  /** Maximum total number of keys in a transaction's ranges, unless it is `isUnbounded`. */
   txnRangeKeysMax: 20_000,
-  /** Keys that the comparisons of an unbounded one pass together, in about 300 ms. */
+  /**
+   * Maximum total number of keys that the comparisons of an unbounded transaction scan. This many
+   * take about 300 ms.
+   */
   comparedKeysMax: 200_000,
-  /** Nesting depth of transactions. */
+  /** Maximum nesting depth of transactions. */
   txnDepthMax: 130,
-  /** Approximate size of the replies of one transaction (`replyBytes`). It can read the largest value. */
+  /**
+   * Approximate limit on the total size of a transaction's replies (`replyBytes`). It is enough to
+   * read a value of the maximum size.
+   */
   txnReplyBytesMax: 9 << 18,
-  /** Largest amount of one `incr`. */
+  /** Maximum absolute amount of one `incr`. */
   incrementMax: 2 ** 48 - 1,
-  /** Highest target of a jump. It leaves 2^44 revisions and lease ids. */
+  /**
+   * Highest revision that a jump may target. It leaves 2^44 revisions and lease IDs for later use.
+   */
   jumpRevisionMax: 2 ** 48 - 2 ** 44,
   sessionsMax: 10_000,
-  /** Unacknowledged requests per session. The store keeps the replies to all of them. */
+  /**
+   * Maximum number of unacknowledged requests per session. The store caches the replies to all of
+   * them.
+   */
   sessionWindow: 1024,
-  /** A session without a write for this long (in cluster time) expires. */
+  /** A session expires after this much cluster time without a write. */
   sessionIdleMs: 24 * 60 * 60 * 1000,
   /**
-   * How far the store can be read in the past: number of changes, and approximate size of the versions that were replaced
-   * or deleted. The same on all nodes, because it decides what is compacted. "keep-history" extends both (retention.ts).
+   * Limits on how far back the store can be read: the number of changes, and the approximate size
+   * of the replaced or deleted versions. They must be the same on all nodes, because they determine
+   * what is compacted. "keep-history" extends both (retention.ts).
    */
   historyChangesMax: 500_000,
   historyBytesMax: 32 << 20,
   retainedBytesMax: 512 << 20,
-  /** Approximate size of the cached replies, of one session and of all. */
+  /**
+   * Approximate limit on the size of one session's cached replies. `replyBytesMax` is the limit for
+   * all sessions together.
+   */
   sessionReplyBytesMax: 2 << 20,
   replyBytesMax: 8 << 20,
   leasesMax: 100_000,
-  /** Keys attached to one lease, and their total length. */
+  /** Maximum number of keys attached to one lease. `leaseKeyBytesMax` limits their total length. */
   leaseKeysMax: Number.POSITIVE_INFINITY,
   leaseKeyBytesMax: Number.POSITIVE_INFINITY,
-  /** Leases that one `leases-keep-alive` renews. */
+  /** Maximum number of leases in one `leases-keep-alive`. */
   renewedLeasesMax: 1000,
-  /** Range of the TTL of a lease. */
+  /** Minimum and maximum TTL of a lease. */
   leaseMsMin: 100,
   leaseMsMax: 9e12,
-  /** Leases that one log entry expires, and the keys that it deletes. Further leases follow in later entries. */
+  /**
+   * Maximum number of leases that one log entry expires, and of keys that it deletes. The remaining
+   * leases expire in later entries.
+   */
   expiryLeasesMax: 256,
   expiryKeysMax: 10_000,
 } as const;
 
 export type StoreLimits = { readonly [Name in keyof typeof secondLevelLimits]: number };
 
-/** Its releases decode nothing larger. */
+/** The limits at feature level 1. Releases at that level cannot decode anything larger. */
 export const firstLevelLimits: StoreLimits = {
   keyBytesMax: 1024,
   valueBytesMax: 1 << 20,
@@ -114,39 +149,66 @@ export const firstLevelLimits: StoreLimits = {
   expiryKeysMax: 10_000,
 };
 
-/** The limits of the latest level, for clients and encodings. `apply` uses those of the level of its store. */
+/**
+ * The limits of the latest feature level, used by clients and encodings. `apply` uses the limits of
+ * the store's current level instead.
+ */
 export const storeLimits = secondLevelLimits;
 
-/** Roughly the memory that a key and a lease take besides their contents. */
+/**
+ * Approximate memory overhead of a key, on top of its contents. `leaseBytes` is the same for a
+ * lease.
+ */
 export const keyOverheadBytes = 160;
 export const leaseBytes = 512;
-/** From feature level 3 on, a key with a TTL takes this instead of a lease (leases/ttl-table.ts). */
+/**
+ * Approximate memory used by a key's TTL. At feature level 3 and above, it is charged instead of
+ * `leaseBytes` (leases/ttl-table.ts).
+ */
 export const ttlBytes = 40;
-/** TTLs that one log entry ends, besides `expiryLeasesMax` leases. Their keys are more than one slice. */
+/**
+ * Maximum number of TTLs that one log entry expires, in addition to `expiryLeasesMax` leases.
+ * Deleting that many keys takes more than one slice.
+ */
 export const expiryTtlsMax = 4000;
-/** Of the moment at which a key expires, in milliseconds since 1970: 1974 to 3999. A number of seconds is below it. */
+/**
+ * Valid range of a key's `expiresAt`, in milliseconds since the Unix epoch (1973 to 3999). A
+ * timestamp mistakenly given in seconds falls below the minimum.
+ */
 export const expiryRange = { min: 1e11, max: Date.UTC(4000, 0) } as const;
 
-/** A key is in memory twice: in its record, and in the sorted index. */
+/**
+ * Returns the size of a key and its value as the quota counts it. The key counts twice, because it
+ * is stored both in its record and in the sorted index.
+ */
 export const itemBytes = (keyLength: number, valueLength: number): number =>
   keyOverheadBytes + 2 * keyLength + valueLength;
 
-/** From this level on, a full store has a reserve, and rate limits have a share of the quota (keys/quota.ts). */
+/**
+ * The feature level at which a full store gains a reserve and rate limits are capped at a share of
+ * the quota (keys/quota.ts).
+ */
 export const reserveLevel = 3;
 
 export const reserveBytesOf = (quotaBytes: number): number =>
   Math.min(16 << 20, Math.max(256 << 10, Math.floor(quotaBytes / 16)));
 
-/** Locks may have this share of `leasesMax` in addition. */
+/** Fraction of `leasesMax` by which locks may exceed that limit. */
 export const lockLeasesShare = 1 / 10;
 
-/** Of the quota: what all rate limits may take, and up to where a new name is accepted. */
+/**
+ * Fractions of the quota that rate limits may use. `all` is the overall cap, and above `newNames`
+ * no new rate limit names are accepted.
+ */
 export const rateLimitShares = { all: 1 / 4, newNames: 1 / 5 } as const;
 
 export const rateLimitPrefix = "rate-limit/";
 export const lockPrefixes: readonly string[] = ["lock/", "elect/", "semaphore/"];
 
-/** The key of a holder or a waiter (client/locks/lock-queue.ts), in all releases. */
+/**
+ * Returns true if the key belongs to a lock holder or waiter (client/locks/lock-queue.ts). All
+ * releases use this key format.
+ */
 export const isLockEntry = (key: string): boolean =>
   isLockKey(key) && /^\/[0-9a-f]{12}$/.test(key.slice(-13));
 

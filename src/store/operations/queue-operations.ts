@@ -1,30 +1,43 @@
-/** The operations that select jobs by state and group (feature level 5), and their replies. */
+/**
+ * Defines the operations that select jobs by state and group (feature level 5), and their replies.
+ */
 import type { Revision } from "../../base/ids.ts";
 
 export const sweptStates = ["waiting", "delayed", "running", "failed", "completed"] as const;
 export type SweptState = (typeof sweptStates)[number];
 
 /**
- * A step of a transaction that changes one page of a queue's jobs (queues/sweep.ts). `prefix` is
- * `queue/NAME/:`. "delete" and "retry" take the jobs that match all given fields, and "count" only
- * counts them. "remove" takes every key of the queue, and has no further fields.
+ * A transaction step that processes one page of a queue's jobs (queues/sweep.ts). `prefix` is
+ * `queue/NAME/:`.
+ *
+ * "delete" and "retry" act on the jobs that match all of the given fields, and "count" only counts
+ * those jobs. "remove" deletes every key of the queue and accepts no filter fields.
  */
 export type SweepStep = {
   readonly kind: "sweep";
   readonly prefix: string;
   readonly action: "count" | "delete" | "retry" | "remove";
-  /** `continueAfter` of the previous page; "" for the first. */
+  /** The previous page's `continueAfter`, or "" for the first page. */
   readonly after: string;
   readonly state?: SweptState | undefined;
-  /** As in keys (`formatGroup`). */
+  /** The group to select, escaped as it is in keys (`formatGroup`). */
   readonly group?: string | undefined;
-  /** Counts from the end of a failed or completed job, and otherwise from when the job was added. */
+  /**
+   * Minimum age of the selected jobs. Age is measured from when a failed or completed job finished,
+   * and from when any other job was added.
+   */
   readonly olderThanMs?: number | undefined;
-  /** Leaves the open jobs that were added after this revision, and the others that ended after it. So a sweep does not chase a producer. */
+  /**
+   * Skips unfinished jobs that were added after this revision, and other jobs that finished after
+   * it. This keeps a sweep from chasing an active producer forever.
+   */
   readonly untilRevision?: number | undefined;
 };
 
-/** `keys`: the number of deleted keys. `continueAfter` is null after the last page. */
+/**
+ * The reply to a sweep. `keys` is the number of deleted keys, and `continueAfter` is null on the
+ * last page.
+ */
 export type SweptReply = {
   readonly kind: "swept";
   readonly revision: Revision;
@@ -36,13 +49,16 @@ export type SweptReply = {
 export const queueTopics = ["usage", "groups", "waiting", "delayed", "failed"] as const;
 
 /**
- * A read of the queue index (queues/queries.ts), at the current revision.
+ * A read of the in-memory queue index (queues/queries.ts) at the current revision. The result
+ * depends on `topic`:
  *
- *    usage      the `limit` largest queues whose keys begin with `prefix`
- *    groups     `group`, or the `limit` groups with the largest backlogs
- *    a state    a page of its jobs, as the reply "listed". "delayed" and "failed" need a `group`.
+ * - "usage": the `limit` largest queues whose keys start with `prefix`.
+ * - "groups": the counts for `group`, or for the `limit` groups with the largest backlogs.
+ * - A job state: a page of the jobs in that state, as a "listed" reply. "delayed" and "failed"
+ *   require a `group`.
  *
- * Except for "usage", `prefix` is `queue/NAME/:`. `group` and `after` are "" if there is none.
+ * Except for "usage", `prefix` is `queue/NAME/:`. `group` and `after` are "" when they are not
+ * used.
  */
 export type QueueQuery = {
   readonly kind: "queue-query";
@@ -58,19 +74,28 @@ export type GroupCounts = Readonly<Record<"waiting" | "delayed" | "running" | "f
   readonly isPaused: boolean;
 };
 
-/** The fields besides `items` describe all groups of the queue, unless the query names a group. */
+/**
+ * The reply to a "groups" query. The fields other than `items` summarize all of the queue's groups,
+ * unless the query names a single group.
+ */
 export type GroupsReply = {
   readonly kind: "groups-listed";
   readonly items: readonly GroupCounts[];
-  /** Groups with a due job: those that may start it, those at their limit, and paused ones. */
+  /**
+   * Number of groups that have a due job and may start it. `full` and `paused` count the groups
+   * that have a due job but are at their limit or paused.
+   */
   readonly open: number;
   readonly full: number;
   readonly paused: number;
-  /** The longest time that the next job of a group has been due. */
+  /** The longest time for which any group's next job has been due. */
   readonly oldestWaitingMs: number;
 };
 
-/** Bytes as the quota counts them. "open" jobs are waiting, delayed or running. */
+/**
+ * A queue's size in bytes by category, as the quota counts it. "open" covers waiting, delayed and
+ * running jobs.
+ */
 export type QueueUsage = Readonly<Record<"open" | "failed" | "completed" | "other", number>>;
 
 export type UsageReply = {

@@ -1,21 +1,27 @@
-/** The value of a queue's key `totals`: `COMPLETED FAILED WAITED-MS RAN-MS`, as decimal numbers. */
+/**
+ * Encodes the value of a queue's `totals` key, which is four decimal numbers:
+ * `COMPLETED FAILED WAITED-MS RAN-MS`.
+ */
 import { fromBinaryString, toBinaryString } from "../../base/bytes.ts";
 
-/** What the workers of a queue have done. Only `remove` of the queue resets these counters. */
+/**
+ * Cumulative counters of the work done by a queue's workers. They are reset only when the queue is
+ * removed.
+ */
 export type QueueTotals = {
   readonly completed: number;
-  /** Jobs that have used up their attempts. */
+  /** Number of jobs that have used up all their attempts. */
   readonly failed: number;
-  /** The sum over the completed jobs of the time from being due until a worker took the job. */
+  /** Total time that completed jobs waited between becoming due and being claimed by a worker. */
   readonly waitedMs: number;
-  /** The sum over the completed jobs of the time from then until the handler returned. */
+  /** Total time that completed jobs ran, from being claimed until their handler returned. */
   readonly ranMs: number;
 };
 
 const totalsPattern = /^(\d{1,16}) (\d{1,16}) (\d{1,16}) (\d{1,16})$/;
 const valueBytesMax = 4 * 17;
 
-/** A missing or malformed value counts as zeros. */
+/** Decodes the value of a `totals` key. A missing or malformed value decodes to all zeros. */
 export function decodeTotals(value: Uint8Array | undefined): QueueTotals {
   const text = value === undefined || value.length > valueBytesMax ? "" : toBinaryString(value);
   const [, completed = 0, failed = 0, waitedMs = 0, ranMs = 0] =

@@ -1,4 +1,7 @@
-/** Says what fills a queue and how to free it. The error "store-full", `doctor`, `client queue` and the web UI share these words. */
+/**
+ * Explains what is using a queue's space and how to free it. The "store-full" error, `doctor`,
+ * `client queue` and the web UI all use this wording.
+ */
 import type { QueueUsage } from "./queue-operations.ts";
 
 export type Backlog = { readonly group: string; readonly jobs: number };
@@ -6,7 +9,10 @@ export type Backlog = { readonly group: string; readonly jobs: number };
 const quoteForShell = (text: string): string =>
   /^[\w./:@=+][\w./:@=+-]*$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`;
 
-/** `largest`: the group with the most waiting and delayed jobs. Names are text, not binary strings. */
+/**
+ * Describes what takes up most of a queue's space and suggests a remedy. `largest` is the group
+ * with the most waiting and delayed jobs. Names must be regular strings, not binary strings.
+ */
 export function explainUsage(
   usage: QueueUsage & { readonly queue: string },
   largest: Backlog | undefined,

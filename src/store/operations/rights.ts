@@ -1,35 +1,50 @@
-/** Which keys a principal may read and write. All bounds are binary strings. */
+/** Represents the key ranges that a principal may read and write. All bounds are binary strings. */
 import type { ByteRange } from "../../base/bytes.ts";
 
-/** `Caller.onBehalfOf` begins with it for a client of etcd (store/access/user-table.ts). No name of a key does. */
+/**
+ * Prefix of `Caller.onBehalfOf` that identifies an etcd client (store/access/user-table.ts). A
+ * named key's name never starts with it.
+ */
 export const etcdCallerPrefix = "/";
 
 export const isEtcdCaller = (onBehalfOf: string | undefined): boolean =>
   onBehalfOf !== undefined && onBehalfOf[0] === etcdCallerPrefix;
 
-/** The keys >= `from` and < `to`, as binary strings. `to` is "" if there is no end. */
+/** The keys >= `from` and < `to`, as binary strings. `to` is "" if there is no upper bound. */
 export type KeyInterval = { readonly from: string; readonly to: string };
 
-/** A right to the keys of an interval, as in etcd. */
+/** Permission to access the keys in an interval, like a permission in etcd. */
 export type Grant = KeyInterval & {
   readonly access: "read" | "write" | "readwrite";
-  /** The grant also covers the locks, elections, semaphores, queues and rate limits whose names are in the interval. */
+  /**
+   * If true, the grant also covers the locks, elections, semaphores, queues and rate limits whose
+   * names fall in the interval.
+   */
   readonly coversNames: boolean;
 };
 
-/** The keys of each of these begin with such a prefix and their name. The list is part of feature level 2. */
+/**
+ * Key prefixes of locks, elections, semaphores, queues and rate limits. Their keys start with the
+ * prefix followed by their name. This list is part of feature level 2.
+ */
 export const namePrefixes = ["lock/", "elect/", "semaphore/", "queue/", "rate-limit/"] as const;
 
-/** Sorted, and neither adjacent nor overlapping. An interval without an end has `noEnd`. */
+/**
+ * A sorted list of key intervals that neither overlap nor touch. An interval without an upper bound
+ * ends at `noEnd`.
+ */
 export type Intervals = readonly KeyInterval[];
 
 export type Rights = { readonly read: Intervals; readonly write: Intervals };
 
-/** Greater than every key. */
+/** An upper bound that sorts after every key. */
 const noEnd = "\u0100";
 const endOf = ({ to }: KeyInterval): string => (to === "" ? noEnd : to);
 
-/** The first key after all those with the prefix; "" if there is none. */
+/**
+ * Returns the smallest key that sorts after all keys with this prefix, or "" if there is no such
+ * key.
+ */
 function prefixEnd(prefix: string): string {
   let length = prefix.length;
   while (length > 0 && prefix.charCodeAt(length - 1) === 0xff) length -= 1;
@@ -52,11 +67,13 @@ export function rangeInterval(range: KeyInterval & { readonly prefix: string }):
   };
 }
 
-/** Returns null unless the interval has exactly the keys with one prefix. */
+/**
+ * Returns the prefix whose keys the interval covers exactly, or null if there is no such prefix.
+ */
 export const prefixOfInterval = ({ from, to }: KeyInterval): string | null =>
   prefixEnd(from) === to ? from : null;
 
-/** The grants of a named key: it may read what it may write. */
+/** Converts a named key's read and write prefixes to grants. Write access implies read access. */
 export const prefixGrants = (
   prefixes: Readonly<Record<"read" | "write", readonly string[]>>,
 ): readonly Grant[] => [
@@ -104,7 +121,7 @@ export const intersect = (some: Intervals, others: Intervals): Intervals =>
     }),
   );
 
-/** An empty interval is always covered. */
+/** Returns true if `intervals` contain all of `wanted`. An empty interval is always covered. */
 export function covers(intervals: Intervals, wanted: KeyInterval): boolean {
   const end = endOf(wanted);
   if (wanted.from >= end) return true;
@@ -119,7 +136,7 @@ export function covers(intervals: Intervals, wanted: KeyInterval): boolean {
   return found !== undefined && found.from <= wanted.from && end <= found.to;
 }
 
-/** Like `covers` for one key, without creating a string. */
+/** Like `covers` for a single key given as bytes, which avoids allocating a string. */
 export function coversKeyBytes(intervals: Intervals, key: ByteRange): boolean {
   let low = 0;
   let high = intervals.length;
@@ -140,7 +157,10 @@ export function isAtLeast({ bytes, from, to }: ByteRange, bound: string): boolea
   return to - from >= bound.length;
 }
 
-/** Returns a right of the grants that is not among `rights`, or null. */
+/**
+ * Returns the first right in `grants` that `rights` does not cover, or null if they are all
+ * covered.
+ */
 export function findExcess(
   rights: Rights,
   grants: readonly Grant[],
