@@ -1,14 +1,23 @@
-/** Finds out which cluster the journals of a data folder belong to, without opening the folder. */
+/**
+ * Determines which cluster the journals in a data folder belong to, without locking or opening the
+ * folder.
+ */
 import { closeSync, openSync, readdirSync } from "node:fs";
 import { join } from "node:path";
 import { errorCode } from "../base/error.ts";
 import { readFully } from "../platform/file-io.ts";
 import { frameBytes, payloadBytesAt, readSegmentHeader } from "../storage/record.ts";
 
-/** A segment header with the addresses of all members is smaller. */
+/**
+ * Number of bytes to read from the start of a segment. This is enough for a header that contains
+ * the addresses of all members.
+ */
 const headerBytesMax = 1 << 16;
 
-/** Returns null if the folder has no journal, and 0 if it has one that this user may not read. */
+/**
+ * Returns the cluster ID recorded in the folder's journal. Returns null if there is no valid
+ * journal, and 0 if the current user lacks permission to read it.
+ */
 export function readJournalCluster(folder: string): number | null {
   try {
     const name = readdirSync(folder).findLast((one) => /^node\d+(\.\d{15})?\.log$/.test(one));

@@ -1,4 +1,4 @@
-/** Connects the locks and leases of client/ to a client and its clock. */
+/** Connects the I/O-free lock and lease logic in client/ to a client and its clock. */
 import type { Clock } from "../base/clock.ts";
 import type { RenewalHost } from "../client/locks/lease-renewals.ts";
 import { createLockServices, type LockServices } from "../client/locks/lock-client.ts";
@@ -15,7 +15,10 @@ type LockHost = RenewalHost & {
   readonly watch: (options: WatchOptions) => Stream | Promise<Stream>;
 };
 
-/** Call it once for a client, so that its locks and leases share requests. */
+/**
+ * Creates the lock services for a client. Call it only once per client, so that all of the client's
+ * locks and leases share requests.
+ */
 export const lockServicesOf = (client: LockHost): LockServices =>
   createLockServices({
     ...client,
@@ -43,9 +46,14 @@ async function readUpdates(
   }
 }
 
-/** Runs a `LockHolder` (client/locks/lock-holder.ts), or what wraps one: calls it after each input, and when something is due. */
+/**
+ * Drives a `LockHolder` (client/locks/lock-holder.ts), or a wrapper around one, by calling its
+ * `step` after each input and whenever its timer is due.
+ */
 export class LockRunner<Holder extends Pick<LockHolder, "step" | "wakeAt">> {
-  /** Call `step` after each of its events. */
+  /**
+   * The holder being driven. Call the runner's `step` after calling any of the holder's methods.
+   */
   readonly holder: Holder;
   readonly #loop: EventLoop;
 

@@ -1,6 +1,9 @@
 /**
- * Creates, lists and revokes named keys, and makes child keys: for the library, the command line and the page. Each of them passes
- * its own function that sends an operation, and throws its own error if the request fails or is denied.
+ * Creates, lists and revokes named keys, and derives child keys. Shared by the library, the CLI and
+ * the web UI.
+ *
+ * Each caller passes in its own function for sending an operation, which throws that caller's kind
+ * of error if the request fails or is denied.
  */
 
 import { assert, must } from "../base/assert.ts";
@@ -23,7 +26,10 @@ export type SendAccess = (
   operation: Extract<Operation, { kind: "access" | "access-read" }>,
 ) => Promise<Reply>;
 
-/** Who the caller is. `rightsOf(grants)` and `covers` (store/operations/rights.ts) tell whether it may read or write a key. */
+/**
+ * The caller's identity and rights. Use `rightsOf(grants)` and `covers`
+ * (store/operations/rights.ts) to check whether it may read or write a key.
+ */
 export type Self = Extract<AccessAnswer, { kind: "self" }>;
 
 function expect<Kind extends AccessAnswer["kind"]>(reply: Reply, ...kinds: readonly Kind[]) {
@@ -38,11 +44,11 @@ function expect<Kind extends AccessAnswer["kind"]>(reply: Reply, ...kinds: reado
 export const readSelf = async (send: SendAccess): Promise<Self> =>
   expect(await send({ kind: "access-read", query: { kind: "self" } }), "self");
 
-/** Returns null if the node is of a release without named keys. */
+/** Like `readSelf`, but returns null if the node's release does not support named keys. */
 export const readSelfIfKnown = (send: SendAccess): Promise<Self | null> =>
   orNoNamedKeys(readSelf(send));
 
-/** The principals whose names are greater than `after`. For operators. */
+/** Reads one page of principals whose names sort after `after`. Requires the operator role. */
 export async function readPrincipalsPage(
   send: (operation: Extract<Operation, { kind: "access-read" }>) => Promise<Reply>,
   after: string,
@@ -50,7 +56,10 @@ export async function readPrincipalsPage(
   return expect(await askForPrincipals(send, after), "principals");
 }
 
-/** All principals, by name. Those with a `key` are the named keys. For operators. */
+/**
+ * Reads all principals, sorted by name. The ones that have a `key` are named keys. Requires the
+ * operator role.
+ */
 export async function readPrincipals(send: SendAccess): Promise<readonly ListedPrincipal[]> {
   const all: ListedPrincipal[] = [];
   for (;;) {
@@ -60,7 +69,7 @@ export async function readPrincipals(send: SendAccess): Promise<readonly ListedP
   }
 }
 
-/** The users of etcd's API, by name. */
+/** Reads all users of the etcd API, sorted by name. */
 export async function readUsers(send: SendAccess): Promise<readonly ListedUser[]> {
   const all: ListedUser[] = [];
   for (;;) {
@@ -73,7 +82,11 @@ export async function readUsers(send: SendAccess): Promise<readonly ListedUser[]
   }
 }
 
-/** Says why a prefix probably permits less than its author expects; otherwise null. Such a prefix is valid, because keys can contain any bytes. */
+/**
+ * Returns a warning if a prefix looks like a pattern, a list or a quoted string, and so probably
+ * grants less than intended. Otherwise returns null. Such a prefix is still valid, because keys can
+ * contain any bytes.
+ */
 export function findPrefixMistake(prefix: string): string | null {
   const literal = `the prefix ${JSON.stringify(prefix)} covers only keys that begin with exactly these characters`;
   if (/[*?{[]|^\^|%$/.test(prefix)) return `${literal}: a prefix is no pattern`;
@@ -83,19 +96,22 @@ export function findPrefixMistake(prefix: string): string | null {
 
 export type NewKey = {
   readonly name: string;
-  /** See `prefixGrants` (store/operations/rights.ts). */
+  /** The key's access rights. See `prefixGrants` in store/operations/rights.ts. */
   readonly grants: readonly Grant[];
-  /** null: it does not expire. */
+  /** The key's lifetime, or null if it never expires. */
   readonly ttlMs: number | null;
-  /** For the keys that it may write. Needs feature level 3. */
+  /** A storage quota for the data that this key may write. Requires feature level 3. */
   readonly quotaBytes?: number | undefined;
-  /** The time of day. */
+  /** The current wall-clock time. */
   readonly unixMs: number;
-  /** Must be unpredictable. */
+  /** The source of randomness for the key, which must be cryptographically secure. */
   readonly random: Random;
 };
 
-/** Returns the content of the key file, which cannot be retrieved later; or why no key was created. For operators. */
+/**
+ * Creates a named key. Returns the contents of its key file, which cannot be retrieved later, or
+ * the reason that no key was created. Requires the operator role.
+ */
 export async function createNamedKey(
   send: SendAccess,
   { name, grants, ttlMs, quotaBytes, unixMs, random }: NewKey,
@@ -115,15 +131,20 @@ export async function createNamedKey(
   return { kind: "created", text };
 }
 
-/** Returns false if no key has this name. For operators. */
+/**
+ * Revokes a named key. Returns false if there is no key with this name. Requires the operator role.
+ */
 export async function revokeNamedKey(send: SendAccess, name: string): Promise<boolean> {
   const reply = await send({ kind: "access", change: { kind: "revoke-key", name } });
   return expect(reply, "changed", "missing").kind === "changed";
 }
 
 /**
- * `parents`: the named key, from each secret that it has. Returns the text of the child, or null if its rights are too long. A node
- * refuses a child with a right that its parent lacks (`findExcess`).
+ * Derives a child key and returns its text, or null if its grants are too large to encode.
+ * `parents` holds the parent named key, once for each cluster secret that it was issued from.
+ *
+ * The grants are not checked here. Nodes reject a child key that has a right that its parent lacks
+ * (`findExcess`).
  */
 export function makeChildKey(
   parents: readonly RoleKey[],

@@ -1,4 +1,7 @@
-/** Requests to single nodes: their status, which every node answers in every state, and membership changes. */
+/**
+ * Sends requests to individual nodes: status requests, which a node answers in any state, and admin
+ * requests such as membership changes.
+ */
 
 import { type Address, formatAddress, parseAddress } from "../base/address.ts";
 import { addMs, type FeatureLevel, type LogIndex, type NodeId, type Term } from "../base/ids.ts";
@@ -37,12 +40,15 @@ import { Patience } from "./patience.ts";
 
 type NodeAccess = Pick<ClientTarget, "cluster" | "keys" | "machine">;
 
-/** Any node accepts requests and responses of this size. */
+/** A datagram size that every node accepts for both requests and responses. */
 const datagramBytesMax = datagramBytesDefault.network;
 
-/** A client that knows only one node, because the kernel does not report which node has refused a datagram. */
+/**
+ * A client for exactly one node. Each node needs its own client because the kernel does not report
+ * which address refused a datagram.
+ */
 export class NodeClient {
-  /** Why the node has refused the last query of this key; otherwise null. */
+  /** Why the node denied the last query made with this client's key, or null if it did not. */
   refusal: string | null = null;
   readonly #client: Client;
   readonly #address: Address;
@@ -52,9 +58,9 @@ export class NodeClient {
     this.#address = address;
   }
 
-  /** Returns null if the host name has no address. */
+  /** Opens a client for a node. Returns null if its host name cannot be resolved. */
   static async open(node: Address, access: NodeAccess): Promise<NodeClient | null> {
-    // A gateway resolves the names of the members for its clients.
+    // When datagrams are relayed through a gateway, the gateway resolves the host names.
     const isRelayed = (access.machine ?? realMachine).openSocket !== realMachine.openSocket;
     const address = isRelayed ? node : await resolveAddress(node);
     if (address === null) return null;
@@ -62,7 +68,10 @@ export class NodeClient {
     return new NodeClient(await Client.open({ ...access, nodes, datagramBytesMax }), address);
   }
 
-  /** Returns null if the node does not respond. `reachability` then tells why. */
+  /**
+   * Sends a query and returns the response. Returns null if the node does not respond, in which
+   * case `reachability` says why.
+   */
   async ask(query: NodeQuery, timeoutMs: number): Promise<NodeResponse | null> {
     const deadline = addMs(this.#client.now, timeoutMs);
     const result = await this.#client.submitToNode({ address: this.#address, deadline, query });
@@ -75,7 +84,7 @@ export class NodeClient {
     return this.#client.report()[0]?.reachability ?? { kind: "not-asked" };
   }
 
-  /** A pending `ask` returns null. */
+  /** Closes the client. Any pending `ask` resolves to null. */
   close(): void {
     this.#client.timeOutAll();
     this.#client.close();
@@ -87,7 +96,10 @@ type StatusQuery = Omit<NodeAccess, "cluster"> & {
   readonly timeoutMs: number;
 };
 
-/** Returns one result per address, in the same order. Never rejects because of a node. */
+/**
+ * Requests the status of each address, and returns the results in the same order. A failing node
+ * never causes the promise to reject.
+ */
 export type QueryStatus = (query: StatusQuery) => Promise<readonly StatusResult[]>;
 
 export const queryStatus: QueryStatus = (query) => {
@@ -95,9 +107,12 @@ export const queryStatus: QueryStatus = (query) => {
   return poller.query(query).finally(() => poller.close());
 };
 
-/** Keeps the channels to the nodes that respond, so that repeated queries need no handshakes. */
+/**
+ * Queries node statuses repeatedly. It keeps the channels to responding nodes open, so that later
+ * queries need no handshake.
+ */
 export class StatusPoller {
-  /** By address. */
+  /** The open clients, by address. */
   readonly #clients = new Map<string, NodeClient>();
 
   readonly query: QueryStatus = (query) =>
@@ -130,19 +145,22 @@ export class StatusPoller {
 
 type ClusterQuery = Omit<NodeAccess, "cluster"> & {
   readonly nodes: readonly NodeTarget[];
-  /** If there are no nodes, these gateways name them. */
+  /** Gateway URLs from which to get the node addresses if `nodes` is empty. */
   readonly gateways?: readonly string[];
-  /** 0: the cluster is not checked. */
+  /** The expected cluster ID, or 0 to accept any cluster. */
   readonly clusterId: number;
 };
 
-/** For a node in the result of `queryCluster`: whether it has refused the key of the caller. */
+/** Returns whether a node in the result of `queryCluster` rejected the caller's key. */
 export const hasDenied = (report: NodeStatusReport): boolean => "isDenied" in report;
 
-/** For a node in the result of `queryCluster`: whether the time ran out before it responded. */
+/** Returns whether a node in the result of `queryCluster` failed to respond in time. */
 export const isSilent = (report: NodeStatusReport): boolean => "isSilent" in report;
 
-/** Asks the nodes and all members that they name. */
+/**
+ * Requests the status of the given nodes and of every member that they report, and combines the
+ * results.
+ */
 export async function queryCluster(
   cluster: ClusterQuery,
   timeoutMs: number,
@@ -176,7 +194,10 @@ export const hasResponse = (status: ClusterStatus): boolean => responseCount(sta
 
 export const isQuorumKnown = ({ quorum }: ClusterStatus): boolean => quorum !== "unknown";
 
-/** Like `queryCluster`, but gives silent nodes more time until the status is sufficient or the time is up. */
+/**
+ * Like `queryCluster`, but retries with longer timeouts while some nodes are silent, until
+ * `isSufficient` accepts the status or the time runs out.
+ */
 export async function queryPatiently(
   given: ClusterQuery,
   patience: Patience,
@@ -187,14 +208,17 @@ export async function queryPatiently(
   for (;;) {
     const status = await queryCluster(cluster, patience.attemptMs);
     if (isSufficient(status) || !status.nodes.some(isSilent)) return status;
-    // The deadline can cut the last attempt short.
+    // Keep the attempt with the most responses, because the deadline can cut the last one short.
     if (best === null || responseCount(status) >= responseCount(best)) best = status;
     if (patience.isOver) return best;
     patience.onSilence();
   }
 }
 
-/** One report for each node: from an address at which it has responded, or else from its first address. */
+/**
+ * Keeps one report per node: the one from an address that responded or, failing that, the one from
+ * its first address.
+ */
 function withoutRepetitions(reports: readonly NodeStatusReport[]): readonly NodeStatusReport[] {
   const answered = new Map(reports.flatMap((node) => (node.status ? [[node.id, node]] : [])));
   const reportOf = (id: NodeId) => answered.get(id) ?? reports.find((node) => node.id === id);
@@ -211,18 +235,24 @@ export type AdminAction =
 export type AdminResult =
   | { readonly kind: "done" }
   | { readonly kind: "refused"; readonly reason: AdminRefusalReason }
-  /** Not done in time. `reason`: what the leader last waited for; null if no leader was found. */
+  /**
+   * The request did not finish in time. `reason` is what the leader was last waiting for, or null
+   * if no leader was found.
+   */
   | { readonly kind: "timed-out"; readonly reason: AdminPendingReason | null };
 
 type AdminRequestOptions = {
   readonly action: AdminAction;
-  /** Known nodes of the cluster. Called before each attempt, because the list can change. */
+  /**
+   * Returns the known nodes of the cluster. It is called before each attempt, because the list can
+   * change.
+   */
   readonly nodes: () => readonly Address[];
   readonly clusterId: number;
   readonly keys: RoleKeys;
   readonly machine?: ClientTarget["machine"];
   readonly timeoutMs: number;
-  /** The timeout of the first attempt, if the caller knows that the link is slow. */
+  /** Overrides the timeout of the first attempt, for callers that know that the link is slow. */
   readonly firstAttemptMs?: number;
   readonly onWaiting?: (reason: AdminPendingReason) => void;
 };
@@ -232,8 +262,9 @@ const adminTiming = { firstAttemptMs: 300, retryMs: 50 } as const;
 const transferPacing = { attemptsMax: 3, intervalMs: 3000, silentMs: 2000 } as const;
 
 /**
- * Paces the attempts of a leadership transfer, because each one pauses the writes. After an
- * attempt, the requests carry no term for a while, so they only ask for its outcome.
+ * Paces the attempts of a leadership transfer, because each attempt pauses writes. For a while
+ * after an attempt, requests are sent without a term, so that they only check the outcome and do
+ * not start another transfer.
  */
 class TransferAttempts {
   #count = 0;
@@ -251,7 +282,10 @@ class TransferAttempts {
     return this.#count < transferPacing.attemptsMax ? "start" : "give-up";
   }
 
-  /** A target that has just been started needs a moment until the leader hears from it. */
+  /**
+   * Returns whether to keep waiting for a target that the leader has not heard from. A node that
+   * has just started needs a moment to make contact.
+   */
   waitsForTarget(now: number): boolean {
     this.#silentSince ??= now;
     return now < this.#silentSince + transferPacing.silentMs;
@@ -259,8 +293,9 @@ class TransferAttempts {
 }
 
 /**
- * Sends a membership change, a leadership transfer or an upgrade, and retries it until it is done, is refused, or times out. Follows
- * redirects to the leader, and updates the expected version after a conflict (see protocol/admin-messages.ts).
+ * Sends a membership change, leadership transfer or upgrade, and retries until it completes, is
+ * rejected or times out. It follows redirects to the leader, and updates the expected version after
+ * a conflict (see protocol/admin-messages.ts).
  */
 export async function runAdminRequest(options: AdminRequestOptions): Promise<AdminResult> {
   const { timeoutMs, firstAttemptMs = adminTiming.firstAttemptMs } = options;
@@ -314,7 +349,10 @@ type ExpectedVersion = { readonly configurationIndex: LogIndex | null; readonly 
 
 const noVersion: ExpectedVersion = { configurationIndex: null, term: null };
 
-/** A node that names itself or no node as the leader gives no useful redirect. */
+/**
+ * Returns the address to try after a "not-leader" response, or null if the node named itself or no
+ * leader at all.
+ */
 function redirectTarget(target: Address | undefined, redirect: string | null): Address | null {
   if (redirect === null || (target !== undefined && formatAddress(target) === redirect))
     return null;

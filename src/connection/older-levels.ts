@@ -1,6 +1,6 @@
 /**
- * The calls that have a fallback for older feature levels, and that the library, the command line,
- * the gateways and the page share. As in pages.ts, the caller passes a function that sends one request.
+ * Calls that have a fallback for older feature levels, shared by the library, the CLI, the gateways
+ * and the web UI. As in pages.ts, the caller passes in a function that sends one request.
  */
 import { noRevision, type Revision } from "../base/ids.ts";
 import { type ListedReply, nextPage } from "../client/pages.ts";
@@ -22,11 +22,11 @@ import { joinPages, type Page, type PageOptions, type ReadPage, readPages } from
 type CountedReply = Extract<Reply, { kind: "counted" }>;
 
 export type OrderedPageOptions = PageOptions & {
-  /** Begin with the last key of the range. */
+  /** List in descending order, starting with the last key in the range. */
   readonly isReversed?: boolean | undefined;
 };
 
-/** Like `readPages`, in either order. */
+/** Like `readPages`, but in ascending or descending order. */
 export function readPagesInOrder<Listed extends ListedReply>(
   read: ReadPage<Listed>,
   first: ListOperation,
@@ -47,7 +47,10 @@ async function* readBackwards<Listed extends ListedReply>(
   yield* pages;
 }
 
-/** Old nodes list keys only in ascending order. So this reads all keys, and then the values of the last ones. */
+/**
+ * Emulates a descending list on old nodes, which can only list in ascending order. It first reads
+ * all keys without their values, then fetches the values page by page from the end.
+ */
 async function* readBackwardsAtLevel1<Listed extends ListedReply>(
   read: ReadPage<Listed>,
   first: ListOperation,
@@ -71,7 +74,10 @@ async function* readBackwardsAtLevel1<Listed extends ListedReply>(
 
 type Count = { readonly keys: number; readonly revision: Revision };
 
-/** Counts the keys of a range at one revision; 0: the current one. Nodes that cannot count send the keys. */
+/**
+ * Counts the keys in a range at `revision`, or at the current revision if that is 0. Falls back to
+ * listing the keys on nodes that do not support counting.
+ */
 export async function countPages(
   source: {
     readonly count: (operation: CountOperation) => Promise<CountedReply>;
@@ -94,7 +100,10 @@ export async function countPages(
   return count;
 }
 
-/** Counts only if one request can do that. Returns null otherwise, also at feature level 1. */
+/**
+ * Counts the keys in a range with a single request. Returns null if one request is not enough, or
+ * at feature level 1, which does not support counting.
+ */
 export async function countAtOnce(
   count: (operation: CountOperation) => Promise<CountedReply>,
   range: Partial<KeyRange>,
@@ -104,7 +113,13 @@ export async function countAtOnce(
   return page?.continueAfter === null ? page.keys : null;
 }
 
-/** For a put whose condition ensures that its lease is the key's present one. A put would also make a TTL begin again. */
+/**
+ * Writes a key while keeping its current lease. The put's condition must guarantee that the lease
+ * it names is the key's current one.
+ *
+ * It sends an "update" where the cluster supports that, because a put would also restart the key's
+ * TTL.
+ */
 export async function putKeepingLease(
   send: (operation: Operation) => Promise<Reply>,
   put: PutOperation,
@@ -119,7 +134,10 @@ export type SizesSource = {
   readonly list: (operation: ListOperation) => Promise<Extract<Reply, { kind: "listed" }>>;
 };
 
-/** Returns a function that reads one page of sizes. After one refusal, it only lists. */
+/**
+ * Returns a function that reads one page of prefix sizes. Once a node has rejected the "sizes"
+ * operation, it always falls back to listing the keys.
+ */
 export function sizesReader(
   source: SizesSource,
 ): (operation: SizesOperation) => Promise<SizesReply> {
@@ -131,7 +149,10 @@ export function sizesReader(
   };
 }
 
-/** Nodes of earlier releases must send the values. */
+/**
+ * Computes a page of prefix sizes by listing keys along with their values, which is the only way on
+ * nodes of earlier releases.
+ */
 async function measureByList(
   { list }: SizesSource,
   operation: SizesOperation,
@@ -145,11 +166,17 @@ async function measureByList(
   return { kind: "sizes-listed", items, continueAfter: page.continueAfter };
 }
 
-/** The first releases have no named keys and no users. */
+/**
+ * Resolves to the result of `read`, or to null if the node runs an early release that has no named
+ * keys or users.
+ */
 export const orNoNamedKeys = <Result>(read: Promise<Result>): Promise<Result | null> =>
   ifSupported(read);
 
-/** Nodes below feature level 3 know no quotas. */
+/**
+ * Requests a page of principals with their quotas. Retries without quotas on nodes below feature
+ * level 3, which do not support them.
+ */
 export async function askForPrincipals(
   send: (operation: Extract<Operation, { kind: "access-read" }>) => Promise<Reply>,
   after: string,

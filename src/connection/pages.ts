@@ -1,7 +1,9 @@
 /**
- * Calls that take several requests, because a node lists or deletes only a limited number of keys at a time.
- * The caller passes a function that sends one request, and throws its own error
- * if there is no reply of the expected kind.
+ * Calls that need several requests, because a node only lists or deletes a limited number of keys
+ * at a time.
+ *
+ * The caller passes in a function that sends one request, and that throws the caller's own kind of
+ * error if it does not get the expected reply.
  */
 import { must } from "../base/assert.ts";
 import { noRevision } from "../base/ids.ts";
@@ -21,19 +23,27 @@ import { ifSupported } from "./features.ts";
 
 type HistoryReply = Extract<Reply, { kind: "history" }>;
 
-/** A reply, with the fields that the caller has added to it. `hasMore`: the range has further keys. It can be empty. */
+/**
+ * One page of a list: the reply, including any fields that the caller added. `hasMore` is true if
+ * the range contains more keys. A page can be empty.
+ */
 export type Page<Listed extends ListedReply = ListedReply> = Listed & { readonly hasMore: boolean };
 
 export type ReadPage<Listed> = (operation: ListOperation) => Promise<Listed>;
 
 export type PageOptions = {
-  /** Keys in all pages together. Default: all keys. */
+  /** Maximum total number of keys across all pages. Defaults to no limit. */
   readonly keysMax?: number | undefined;
-  /** Read each page in its latest state. Default: all pages show the revision of the first one. */
+  /**
+   * Read each page at the latest revision. By default, all pages are read at the revision of the
+   * first page.
+   */
   readonly isLatest?: boolean | undefined;
 };
 
-/** Yields at least one page. `first.limit` is the size of a page. */
+/**
+ * Lists a range page by page, and always yields at least one page. `first.limit` is the page size.
+ */
 export async function* readPages<Listed extends ListedReply>(
   read: ReadPage<Listed>,
   first: ListOperation,
@@ -48,7 +58,7 @@ export async function* readPages<Listed extends ListedReply>(
   }
 }
 
-/** The last page, with the items of all pages. */
+/** Reads all pages and returns the last one, with its items replaced by the items of all pages. */
 export async function joinPages<Joined extends { readonly items: readonly KeyVersion[] }>(
   pages: AsyncIterable<Joined>,
 ): Promise<Joined> {
@@ -58,7 +68,7 @@ export async function joinPages<Joined extends { readonly items: readonly KeyVer
   return { ...must(last, "a list has a page"), items };
 }
 
-/** The versions of a key, the newest first. */
+/** Reads up to `versionsMax` versions of a key, newest first. */
 export async function readHistory(
   read: (operation: Extract<Operation, { kind: "history" }>) => Promise<HistoryReply>,
   key: string,
@@ -74,7 +84,10 @@ export async function readHistory(
   }
 }
 
-/** Returns the key before which a part ends, so that one request can delete it; null: the end of the range. */
+/**
+ * Returns the exclusive end key of a part that is small enough to delete in one request, or null if
+ * the part extends to the end of the range.
+ */
 function endOfPart({ items, continueAfter }: ListedReply): string | null {
   let bytes = 0;
   const next = items.find(({ key }, at) => {
@@ -85,11 +98,12 @@ function endOfPart({ items, continueAfter }: ListedReply): string | null {
 }
 
 /**
- * Deletes a range in one request if that is possible, otherwise part by part in the order of the keys. Yields the result of
- * `remove` for each part. `remove` returns null if its range has too many keys.
+ * Deletes a range in one request if possible, and otherwise in parts, in key order. Yields the
+ * result of `remove` for each part. `remove` must return null if its range contains too many keys.
  *
- * A job has several keys, so no part ends inside a queue that the range covers. A queue that is too large for one part goes to
- * `removeQueue`, unless the cluster's feature level is too low for that.
+ * Because a job consists of several keys, a part never ends inside a queue that the range fully
+ * covers. A queue that is too large for one part is passed to `removeQueue`, unless the cluster's
+ * feature level is too low for that.
  */
 export async function* deleteInParts<Deleted>(
   source: {
@@ -104,7 +118,8 @@ export async function* deleteInParts<Deleted>(
   let { from, to } = range;
   let { removeQueue } = source;
   for (;;) {
-    // A part is too large if other clients have added keys since it was listed.
+    // Even a part can turn out to be too large, if other clients have added keys since it was
+    // listed.
     const deleted = await source.remove({ kind: "delete-range", prefix: range.prefix, from, to });
     if (deleted !== null) {
       yield deleted;
@@ -112,7 +127,8 @@ export async function* deleteInParts<Deleted>(
       from = to;
     }
     const page = await source.list({ ...listAllKeys, ...range, from });
-    // The page has only one key if that or the next one is very long. Then the next one ends the part.
+    // A page holds a single key only if that key or the next one is very long. In that case, fetch
+    // the next key and use it as the end of the part.
     const { items, continueAfter: after } = page;
     const isSingle = items.length === 1 && after !== null;
     const next = isSingle ? await source.list({ ...listAllKeys, ...range, after, limit: 1 }) : null;
@@ -137,7 +153,10 @@ export async function* deleteInParts<Deleted>(
   }
 }
 
-/** The queue of the key, if the range contains all keys of that queue. */
+/**
+ * Returns the name of the queue that `key` belongs to, but only if the range covers that entire
+ * queue.
+ */
 function coveredQueue(range: KeyRange, key: string): string | undefined {
   const queue = queueNameOf(key);
   if (queue === undefined) return undefined;

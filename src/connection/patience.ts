@@ -1,16 +1,19 @@
 /**
- * Splits a caller's timeout into attempts. The first attempt is short, so that a dead node costs
- * little. Each attempt without a response doubles the next one, so that a slow link is limited only
- * by the caller's timeout.
+ * Splits a caller's timeout into attempts. The first attempt is short, so that little time is lost
+ * on a dead node. Each unanswered attempt doubles the length of the next, so that a slow link is
+ * limited only by the caller's timeout.
  */
 
-/** Scripts pass a tiny timeout to start a change without waiting for it, so every attempt gets this time. */
+/**
+ * Minimum time allowed for an attempt, even if the overall timeout is shorter. Scripts pass a tiny
+ * timeout to start a change without waiting for it.
+ */
 const attemptMsMin = 300;
 
 type PatienceOptions = {
   readonly timeoutMs: number;
   readonly firstAttemptMs: number;
-  /** Default: `performance.now`. */
+  /** Returns the current time in milliseconds. Defaults to `performance.now`. */
   readonly now?: () => number;
 };
 
@@ -18,7 +21,10 @@ export class Patience {
   readonly #options: PatienceOptions;
   readonly #now: () => number;
   #deadline: number;
-  /** Shared with the results of `limitedTo`, which use the same link. */
+  /**
+   * The current attempt timeout. It is shared with the instances that `limitedTo` returns, since
+   * they use the same network link.
+   */
   #link: { attemptMs: number };
 
   constructor(options: PatienceOptions) {
@@ -36,7 +42,10 @@ export class Patience {
     return this.remainingMs === 0;
   }
 
-  /** The timeout of the next attempt. The last one is not cut so short that a healthy node looks silent. */
+  /**
+   * The timeout for the next attempt. The final attempt is never made so short that a healthy node
+   * would look silent.
+   */
   get attemptMs(): number {
     const { firstAttemptMs, timeoutMs } = this.#options;
     const shortestMs = Math.min(firstAttemptMs, Math.max(timeoutMs, attemptMsMin));
@@ -47,7 +56,7 @@ export class Patience {
     this.#link.attemptMs *= 2;
   }
 
-  /** For one step that may take at most `ms` of the remaining time. */
+  /** Returns a `Patience` for a single step, which may use at most `ms` of the remaining time. */
   limitedTo(ms: number): Patience {
     const step = new Patience(this.#options);
     step.#deadline = Math.min(this.#deadline, this.#now() + ms);
@@ -55,7 +64,7 @@ export class Patience {
     return step;
   }
 
-  /** Excludes time that was spent waiting for a person. */
+  /** Extends the deadline, so that time spent waiting for user input does not count. */
   extendBy(ms: number): void {
     this.#deadline += ms;
   }

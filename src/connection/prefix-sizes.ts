@@ -1,27 +1,33 @@
-/** The sizes by prefix, for `client du` and the page. */
+/** Measures how much space each key prefix uses, for `client du` and the web UI. */
 
 import { covers, type Intervals, intersect, prefixInterval } from "../store/operations/rights.ts";
 import { LargestPrefixes, type PrefixSize, type SizesReply } from "../store/operations/sizes.ts";
 import { type SizesSource, sizesReader } from "./older-levels.ts";
 
 export type PrefixSizes = {
-  /** The largest one first. */
+  /** The largest prefixes, in descending order of size. */
   readonly items: readonly PrefixSize[];
-  /** Of all keys, also those below the prefixes that are left out. */
+  /** The total size, including the prefixes that are not listed in `items`. */
   readonly total: PrefixSize;
-  /** The caller may read only some of the keys. The others are not counted. */
+  /** True if the caller may read only some of the keys, in which case the rest are not counted. */
   readonly isPartial: boolean;
 };
 
 type Request = {
   readonly prefix: string;
   readonly count: number;
-  /** What the caller may read; null: all keys. If that is no key below the prefix, the node's refusal is thrown. */
+  /**
+   * The key ranges that the caller may read, or null for all keys. If they contain no key under the
+   * prefix, the request is sent anyway and the node's denial is thrown.
+   */
   readonly readable: Intervals | null;
   readonly onProgress?: (total: PrefixSize) => void;
 };
 
-/** Reads one page at a time. Each shows the keys as they are then. */
+/**
+ * Measures the prefixes under `prefix` and returns the `count` largest. Each page reflects the
+ * store at the time it is read, so the result is not a consistent snapshot.
+ */
 export async function readPrefixSizes(
   source: SizesSource,
   { prefix, count, readable, onProgress }: Request,
@@ -31,7 +37,7 @@ export async function readPrefixSizes(
   const sizes = new LargestPrefixes(prefix, count);
   const readSizes = sizesReader(source);
   for (const { from, to } of parts.length > 0 ? parts : [whole]) {
-    // The end of an interval that has none is no byte.
+    // An unbounded interval ends with a character above 0xff, which a request represents as "".
     const range = { prefix, from, to: to.charCodeAt(0) > 0xff ? "" : to };
     for (let after: string | null = ""; after !== null; ) {
       const page: SizesReply = await readSizes({ kind: "sizes", ...range, after });

@@ -1,4 +1,7 @@
-/** Finds the version that each change of a watch has replaced. It asks the cluster only if the watch has not shown it. */
+/**
+ * Finds the previous value for each change in a watch. It only queries the cluster if the watch has
+ * not already seen that value.
+ */
 import { previousRevision } from "../base/ids.ts";
 import {
   type GetOperation,
@@ -8,24 +11,33 @@ import {
   type StoredValue,
 } from "../store/operations/command.ts";
 
-/** null: the key did not exist. undefined: its version is compacted. */
+/**
+ * The value that a change replaced. Null if the key did not exist, and undefined if that version
+ * has been compacted.
+ */
 export type PreviousValue = StoredValue | null | undefined;
 
-/** The last version of this many keys is remembered, and as many reads are in flight. */
+/**
+ * Maximum number of keys whose latest value is cached, and also the maximum number of concurrent
+ * reads.
+ */
 const keysMax = 256;
-/** Larger values are read again. */
+/** Values larger than this are not cached, and are read from the cluster instead. */
 const valueBytesMax = 4096;
 
 export class PreviousValues {
   readonly #read: (operation: GetOperation) => Promise<Reply>;
-  /** The most recently changed key comes last. */
+  /** The latest value of recently changed keys, ordered from least to most recently changed. */
   readonly #last = new Map<string, StoredValue>();
 
   constructor(read: (operation: GetOperation) => Promise<Reply>) {
     this.#read = read;
   }
 
-  /** Pass all events of the watch, in order. */
+  /**
+   * Returns the previous value for each event. The caller must pass in every event of the watch, in
+   * order.
+   */
   async of(events: readonly KeyVersion[]): Promise<readonly PreviousValue[]> {
     const found: PreviousValue[] = [];
     for (let at = 0; at < events.length; at += keysMax) {
@@ -39,7 +51,8 @@ export class PreviousValues {
     const { key, value, revision, created } = event;
     const last = this.#last.get(key);
     this.#last.delete(key);
-    // Any one value is kept, so a watch of one key reads once at most.
+    // Cache even a large value if it is the only one, so that a watch on a single key needs at most
+    // one read.
     if (value !== null && (value.length <= valueBytesMax || this.#last.size === 0))
       this.#last.set(key, { ...event, value });
     if (this.#last.size > keysMax) this.#last.delete(this.#last.keys().next().value!);

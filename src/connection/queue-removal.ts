@@ -1,25 +1,31 @@
-/** Removes a whole queue in steps (feature level 5), for `remove` and for a delete in parts. */
+/**
+ * Removes an entire queue in steps, which requires feature level 5. Used by `remove` and by range
+ * deletes that are split into parts.
+ */
 import type { Operation } from "../store/operations/command.ts";
 import { queueKeysOf } from "../store/operations/queue-keys.ts";
 import type { SweepStep, SweptReply } from "../store/operations/queue-operations.ts";
 
-/** The requests of a removal. Keys are binary strings. */
+/** The requests that the caller provides for removing a queue. Keys are binary strings. */
 export type RemovalRequests = {
   readonly sweep: (step: SweepStep) => Promise<SweptReply>;
   readonly deleteKey: (key: string) => Promise<unknown>;
-  /** The number of keys with the prefix. */
+  /** Returns the number of keys under a prefix. */
   readonly count: (prefix: string) => Promise<number>;
-  /** The error to throw if producers add jobs faster than the steps remove them. */
+  /** Creates the error to throw if producers add jobs faster than they are removed. */
   readonly outpacedError: () => Error;
 };
 
-/** After this many steps, the queue must have shrunk. */
+/** Number of steps between checks that the queue is actually shrinking. */
 const stepsPerCheck = 100;
 
 export const outpacedText =
   "jobs are added faster than they are removed; stop the producers, and repeat the call";
 
-/** A transaction, because its refusals have the same errors everywhere. */
+/**
+ * Wraps a sweep step in a transaction, so that a rejection produces the usual transaction errors in
+ * every front end.
+ */
 export const sweepOperation = (step: SweepStep): Extract<Operation, { kind: "txn" }> => ({
   kind: "txn",
   compare: { kind: "and", operands: [] },
@@ -27,7 +33,10 @@ export const sweepOperation = (step: SweepStep): Extract<Operation, { kind: "txn
   failure: [],
 });
 
-/** Yields the reply to each step. The last step leaves the queue without a job. */
+/**
+ * Removes a queue step by step, yielding the reply to each step. After the last step, the queue has
+ * no jobs left.
+ */
 export async function* removeQueueInSteps(
   requests: RemovalRequests,
   queue: string,
@@ -48,6 +57,7 @@ export async function* removeQueueInSteps(
     remaining = await requests.count(keys.all);
     if (remaining >= before) throw requests.outpacedError();
   }
-  // The last step may have written this key, to tell the workers of their running jobs.
+  // Delete the signal key, which the last step may have written to notify workers that their
+  // running jobs were removed.
   await requests.deleteKey(keys.signal);
 }

@@ -1,7 +1,9 @@
 /**
- * A node refuses a range of which a named key may read only a part. So the page and the command
- * line ask for the parts that the key may read, at one revision, and join the replies. This only
- * avoids refusals: the nodes check every request.
+ * Restricts lists and counts to the keys that a named key may read.
+ *
+ * A node rejects a range if the caller may read only part of it. The web UI and the CLI therefore
+ * request each readable part at the same revision, and merge the replies. This is a convenience
+ * rather than a security check, since the nodes still authorize every request.
  */
 
 import {
@@ -32,9 +34,9 @@ export const withinRights =
     const isReversed = operation.kind === "list" && operation.isReversed === true;
     const parts = intersect(readable, [wanted])
       .filter(({ from, to }) => after === "" || (isReversed ? from < after : to > after))
-      // An unbounded interval ends with a character above 0xff. A request writes that end as "".
+      // An unbounded interval ends with a character above 0xff, which a request represents as "".
       .map(({ from, to }) => ({ from, to: to.charCodeAt(0) > 0xff ? "" : to }));
-    // The reply for an empty range still has the revision.
+    // Nothing is readable, so read an empty range to get a reply that still carries the revision.
     if (parts.length === 0) return read({ ...operation, prefix: "", from: "0", to: "0" });
     return operation.kind === "list"
       ? listParts(read, operation, isReversed ? parts.toReversed() : parts)

@@ -1,6 +1,6 @@
 /**
- * One watch of a `Client`, as promises. Events are delivered when the caller asks for them. The receive window limits how
- * many arrive before that.
+ * A promise-based interface to one of a `Client`'s watches. Events are buffered until the caller
+ * asks for them, up to the size of the receive window.
  */
 
 import type { Clock } from "../base/clock.ts";
@@ -11,10 +11,13 @@ import type { NodeReport } from "../client/request.ts";
 import { type Watch, type WatchEnded, watchWindowBytes } from "../client/watches/watch.ts";
 import type { KeyVersion } from "../store/operations/command.ts";
 
-/** Why a watch has nothing to report. */
+/** The reason a watch has no events to deliver. */
 export type WatchInterruption =
   | WatchEnded
-  /** No node has served the watch for the requested time. `hasAnswered`: a node has accepted it before. */
+  /**
+   * No node has served the watch for the requested time. `hasAnswered` is true if a node accepted
+   * the watch earlier.
+   */
   | {
       readonly kind: "silence";
       readonly nodes: readonly NodeReport[];
@@ -23,11 +26,14 @@ export type WatchInterruption =
   | { readonly kind: "closed" };
 
 export type WatchUpdate =
-  /** All changes before revision `next` since the last update: whole revisions. `events` may be empty. */
+  /**
+   * All changes since the last update, up to but not including revision `next`. Revisions are never
+   * split, and `events` may be empty.
+   */
   | { readonly kind: "events"; readonly events: readonly KeyVersion[]; readonly next: Revision }
   | WatchInterruption;
 
-/** What a stream needs of its client. */
+/** The services that a `WatchStream` needs from its client. */
 export type StreamHost = {
   readonly clock: Clock;
   readonly drainEvents: () => readonly KeyVersion[];
@@ -40,11 +46,11 @@ export type StreamHost = {
 export class WatchStream {
   readonly #watch: Watch;
   readonly #host: StreamHost;
-  /** `next` of the last update. */
+  /** The `next` revision of the last update delivered. */
   #deliveredNext: Revision;
-  /** Each of these resolves its promise if it can. */
+  /** One callback per pending promise, which resolves the promise if its result is ready. */
   readonly #waiting = new Set<() => void>();
-  /** When a silence was last reported. */
+  /** When a "silence" interruption was last reported. */
   #reportedAt: Millis;
   #isClosed = false;
 
@@ -55,38 +61,47 @@ export class WatchStream {
     this.#deliveredNext = watch.next;
   }
 
-  /** The first revision whose changes the consumer has not taken. */
+  /** The first revision whose changes the consumer has not received yet. */
   get nextRevision(): Revision {
     return this.progressSince(this.#deliveredNext);
   }
 
-  /** That of the watched store, once the watch has had an update. */
+  /** The ID of the watched store. Known once the watch has had its first update. */
   get storeId(): StoreId {
     return this.#watch.store?.id ?? noStore;
   }
 
-  /** For reads in the watched store. */
+  /** A pin that ties other reads to the watched store. */
   get pin(): StorePin {
     return { store: this.#watch.store ?? undefined };
   }
 
-  /** Whether a node that is up to date serves the watch. */
+  /** Whether an up-to-date node is serving the watch. */
   get isConnected(): boolean {
     return !this.#isClosed && this.#watch.isConnected(this.#host.clock.now());
   }
 
-  /** For a consumer that has handled the updates up to `next`: the first revision that may have further changes for it. */
+  /**
+   * Returns the first revision that may contain further changes for a consumer that has processed
+   * the updates up to `next`. This skips over later revisions that are known to contain no events.
+   */
   progressSince(next: Revision): Revision {
     const hasNothingNew = next === this.#deliveredNext && this.#watch.room === watchWindowBytes;
     return hasNothingNew ? this.#watch.next : next;
   }
 
-  /** Asks the node for its revision now. Otherwise a watch without events learns it with its next keep-alive. */
+  /**
+   * Asks the node for its current revision immediately. Otherwise an idle watch only learns it from
+   * the next keep-alive.
+   */
   askForProgress(): void {
     this.#host.askForProgress();
   }
 
-  /** Returns the next update as soon as there is one. */
+  /**
+   * Resolves with the next update, or with a "silence" interruption if no node serves the watch for
+   * `silentMs`.
+   */
   next(silentMs: number): Promise<WatchUpdate> {
     return this.#waitFor(silentMs, () => {
       const { next } = this.#watch;
@@ -96,7 +111,7 @@ export class WatchStream {
     });
   }
 
-  /** Resolves when a node has accepted the watch. Takes no events. */
+  /** Resolves when a node has accepted the watch. It does not consume any events. */
   accepted(silentMs: number): Promise<{ readonly kind: "accepted" } | WatchInterruption> {
     return this.#waitFor(silentMs, () => (this.#watch.isAccepted ? { kind: "accepted" } : null));
   }
@@ -108,7 +123,7 @@ export class WatchStream {
     this.onUpdate();
   }
 
-  /** For the client: the watch has changed. */
+  /** Called by the client when the watch's state has changed. */
   onUpdate(): void {
     for (const check of this.#waiting) check();
   }
@@ -141,7 +156,7 @@ export class WatchStream {
     return { kind: "silence", nodes: this.#host.report(), hasAnswered: isAccepted };
   }
 
-  /** A silence is reported again only after the same time has passed once more. */
+  /** Returns when to report a silence. A continuing silence is reported again every `silentMs`. */
   #silentAt(silentMs: number): Millis {
     return addMs(millis(Math.max(this.#watch.servedAt, this.#reportedAt)), silentMs);
   }

@@ -1,6 +1,9 @@
 /**
- * Remembers which store has had the data of a target, for a start at which the target is down. Each
- * record is the name of an empty file, so each opener of the folder can add one without a claim.
+ * Records which stores have been verified to contain a backup target's data, so that the
+ * application can still start while that target is down.
+ *
+ * Each record is the name of an empty file, so any process that opens the folder can add one
+ * without holding the folder's locks.
  */
 import { createHash } from "node:crypto";
 import { existsSync, rmSync, writeFileSync } from "node:fs";
@@ -9,12 +12,19 @@ import { storeWord } from "../../backup/stores.ts";
 import type { StoreId } from "../../base/ids.ts";
 import { inheritOwner } from "../../platform/file-owner.ts";
 
-/** The releases that support this feature level write the records. */
+/** Releases that support this feature level or higher write these records. */
 const firstRecordedLevel = 4;
-/** Stands for the records that an earlier release has not written, until the first one is added. */
+/**
+ * A marker file that stands in for the records that an earlier release never wrote. It is removed
+ * when the first real record is added.
+ */
 const earlierReleaseName = "backup.earlier.checked";
 
-/** An application of an earlier release starts while its target is down, and still does after the update. */
+/**
+ * Adds the marker file if the folder was last used by a release that wrote no records. Such an
+ * application could start while its backup target was down, and must still be able to after an
+ * upgrade.
+ */
 export function noteEarlierRelease(folder: string, level: number): void {
   if (level < firstRecordedLevel) addRecord(join(folder, earlierReleaseName));
 }
@@ -39,7 +49,7 @@ export class CheckedStores {
     try {
       rmSync(join(this.#folder, earlierReleaseName), { force: true });
     } catch {
-      // The next start tries again.
+      // Ignore the error, because the next start tries again.
     }
   }
 
@@ -53,6 +63,7 @@ function addRecord(path: string): void {
     writeFileSync(path, "", { mode: 0o600, flag: "wx" });
     inheritOwner(path);
   } catch {
-    // The file exists, or cannot be written. Without it, the next start needs the target.
+    // The file already exists or cannot be written. If it is missing, the next start just needs the
+    // target to be reachable.
   }
 }

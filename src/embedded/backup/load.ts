@@ -1,4 +1,7 @@
-/** `#embedded-backup` when this program runs from its source. An application without the option `backup` never calls it. */
+/**
+ * The implementation of `#embedded-backup` when running from source. It loads the backup code
+ * lazily, and is never called unless the application sets the `backup` option.
+ */
 
 export const loadBackupCode = (): Promise<typeof import("./node-backup.ts")> =>
   import("./node-backup.ts");
