@@ -1,4 +1,7 @@
-/** Checks the options of `open`, and turns them into the configuration of a node. It runs before anything is created. */
+/**
+ * Validates the options of `open` and converts them to a node configuration. This runs before any
+ * files are created.
+ */
 
 import { type Address, isLoopback, isWildcard, parseAddress } from "../base/address.ts";
 import { describeValue } from "../base/describe-value.ts";
@@ -24,7 +27,7 @@ import type { Settings, Uncopyable } from "./options.ts";
 const mib = 2 ** 20;
 
 const memoryLimits = {
-  /** The default leaves three quarters to the application. */
+  /** The node's default share of memory, which leaves three quarters for the application. */
   share: 1 / 4,
   bytesMin: 128 * mib,
 } as const;
@@ -82,7 +85,10 @@ const describeSetting = (value: unknown): string =>
 
 type Refuse = (rule: string, code?: string, ...suggestions: readonly string[]) => never;
 
-/** Throws an OperatorError. Reads the secret and the names in the folder, and changes nothing. */
+/**
+ * Validates the options and returns the node's configuration. Reads the secret file and lists the
+ * data folder, but changes nothing. Throws an OperatorError if the options are invalid.
+ */
 export function toNodeConfig(options: Settings, call: string): NodeConfig {
   const refuse: Refuse = (reason, code = "invalid-argument", ...suggestions) => {
     throw new OperatorError({
@@ -167,7 +173,10 @@ function configOf(options: Settings, refuse: Refuse): NodeConfig {
   };
 }
 
-/** With a fixed default, the folder of node 2 would look empty. */
+/**
+ * Returns the ID of the node whose files are in the folder, or 1 if there is none. With a fixed
+ * default of 1, a folder that belongs to node 2 would look empty.
+ */
 function idInFolder(folder: string, refuse: Refuse): NodeId {
   const [first = nodeId(1), ...others] = nodesInFolder(listFolder(folder));
   if (others.length > 0)
@@ -175,18 +184,28 @@ function idInFolder(folder: string, refuse: Refuse): NodeId {
   return first;
 }
 
-/** A name may have no address yet, or one that only this machine knows, and of either family. */
+/**
+ * Returns the address to bind to, given the node's own address. A host name binds to all
+ * interfaces, because it may not resolve yet, may resolve differently on this machine, and could be
+ * IPv4 or IPv6.
+ */
 const bindTo = (own: Address): Address =>
   isLoopback(own.host) || /^[\d.]+$|:/.test(own.host) ? own : { ...own, host: "::" };
 
-/** The first node that joins puts this address into the log. */
+/**
+ * Rejects a wildcard as the advertised address. That address is written to the log when the first
+ * other node joins, so it must be reachable.
+ */
 function checkReachable({ advertise }: NodeConfig, refuse: Refuse): void {
   if (!isWildcard(advertise.host)) return;
   const rule = `other nodes cannot reach this one at ${advertise.host}: pass its address as \`advertise\``;
   refuse(rule, "local-address");
 }
 
-/** A node never has a port without a secret by accident, for example because the file was lost. */
+/**
+ * Validates the secret. A node with a port must have one unless `insecure` is set, so that it never
+ * runs unprotected by accident, for example because the secret file was lost.
+ */
 function checkSecret(
   { insecure = false }: Settings,
   { secretFile, listen }: NodeConfig,

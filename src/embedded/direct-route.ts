@@ -1,10 +1,13 @@
 /**
- * The route between an embedded node and the clients in its process. Their threads share an address space, and messages between them arrive
- * once and in order. So they need no channel: no handshake, no cipher, no acknowledgement. Such a client has the rights of an
- * operator, as the secret of the node gives them.
+ * The route between an embedded node and the clients in the same process.
  *
- * A batch has a first byte, and the messages of one `send`, each as: number of the client (u32), kind (u8), length (u32), body. Each side counts the
- * bytes that it has received in shared memory, so the sender knows how many bytes are in flight.
+ * Their threads share an address space, and messages between them arrive exactly once and in order,
+ * so no channel is needed: there is no handshake, encryption or acknowledgement. These clients have
+ * operator rights, which the node's secret would give them anyway.
+ *
+ * A batch consists of a marker byte followed by the messages of one `send` call. Each message is:
+ * client number (u32), kind (u8), length (u32), body. Each side counts the bytes that it has
+ * received in shared memory, so the sender knows how many bytes are in flight.
  */
 
 import { type Address, addressesEqual } from "../base/address.ts";
@@ -25,16 +28,25 @@ import { ownFeatures } from "../protocol/peer-features.ts";
 import type { Route } from "../protocol/stream/status.ts";
 import { streamBudgets, unusedStreams } from "../protocol/stream/streams.ts";
 
-/** Sent from the node's thread to the application's thread before the first batch. */
+/**
+ * The information that clients need to use the direct route. The node's thread sends it to the
+ * application's thread before the first batch.
+ */
 export type DirectAccess = { readonly node: Endpoint; readonly counters: SharedArrayBuffer };
 
-/** A short batch is a string with a character per byte, which the runtimes pass on in half the time of an object with a buffer. */
+/**
+ * A batch of messages as posted between threads. A short batch is a string with one character per
+ * byte, which the runtimes deliver in half the time of an object containing a buffer.
+ */
 export type Batch = string | { readonly kind: "batch"; readonly buffer: ArrayBuffer };
 
-/** A `MessagePort`, or a `Worker`. */
+/** A `MessagePort` or a `Worker`. */
 type Port = { postMessage(batch: Batch, transfer: ArrayBuffer[]): void };
 
-/** Tools that the runtime has loaded into a thread can post messages too. */
+/**
+ * Returns whether a posted message is one of our batches. Tools that the runtime loads into a
+ * thread can post messages too.
+ */
 export const isBatch = (message: unknown): message is Batch =>
   typeof message === "string"
     ? message.charCodeAt(0) === firstByte
@@ -47,11 +59,14 @@ const headerBytes = 9;
 const shortBatch = new Uint8Array(4096);
 const sides = { node: 0, clients: 1 } as const;
 
-/** One end of the route. */
+/** One end of the direct route. */
 class Link {
   readonly route: Route;
   readonly #port: Port;
-  /** Indexed by side. Like `#sentBytes`, the counters wrap around. */
+  /**
+   * The number of bytes that each side has received, in shared memory. Like `#sentBytes`, these
+   * counters wrap around.
+   */
   readonly #receivedBytes: Int32Array;
   readonly #side: number;
   #sentBytes = 0;
@@ -71,7 +86,10 @@ class Link {
     return (this.#sentBytes - Atomics.load(this.#receivedBytes, 1 - this.#side)) | 0;
   }
 
-  /** As in a stream, a large message is dropped if too much waits for a thread that does not read. */
+  /**
+   * Posts the datagrams as one batch. As with a stream, a large message is dropped if too much data
+   * is already waiting for the other thread to read it.
+   */
   send(datagrams: readonly DatagramToSend[], clientOf: (to: Address) => number): void {
     const room = streamBudgets.pendingBytesMax.client - this.#pendingBytes();
     const accepted: DatagramToSend[] = [];
@@ -112,7 +130,10 @@ class Link {
   }
 }
 
-/** The source of a datagram is numeric, so no other client has this host. The port is the number of the client. */
+/**
+ * The host in the address of a direct client, whose port is the client's number. It cannot collide
+ * with a network client, because the source address of a datagram is always numeric.
+ */
 const ownHost = "localhost";
 const ownClient: Sender = { cluster: 0, node: 0, incarnation: 0, role: "operator" };
 const portOf = ({ port }: Address): number => port;
@@ -121,7 +142,10 @@ export class DirectServer {
   readonly #counters = new SharedArrayBuffer(2 * Int32Array.BYTES_PER_ELEMENT);
   readonly #link: Link;
   #socket: Parameters<OpenDirectRoute>[0] | null = null;
-  /** Responses share a message if their address is the same object. */
+  /**
+   * The source address of the last request. The object is reused because responses are only batched
+   * into one message if their addresses are the same object.
+   */
   #lastSource: Address = { host: ownHost, port: 0 };
 
   constructor(port: Port) {
@@ -157,7 +181,10 @@ export class DirectServer {
 type Connection = {
   readonly link: Link;
   readonly sender: Sender;
-  /** null: the node has no port, and answers at every address (thread-network.ts). */
+  /**
+   * The node's addresses, or null if it has no port and so answers at every address (see
+   * thread-network.ts).
+   */
   readonly addresses: readonly Address[] | null;
 };
 
@@ -166,10 +193,16 @@ type Receiver = {
   readonly onDatagram: (datagram: ReceivedDatagram) => void;
 };
 
-/** The side of the clients. While this process does not run the node, the clients use their sockets. */
+/**
+ * The client side of the direct route. Whenever this process is not running the node, the clients
+ * use their sockets instead.
+ */
 export class DirectClients {
   #connection: Connection | null = null;
-  /** A client has a number for each address at which it has asked the node. */
+  /**
+   * The receivers by client number. A client is assigned one number for each address that it has
+   * used to reach the node.
+   */
   readonly #receivers = new Map<number, Receiver>();
   #lastNumber = 0;
 

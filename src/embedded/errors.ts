@@ -1,4 +1,7 @@
-/** The errors of a node, as the application gets them: they name the options of `open` instead of flags. */
+/**
+ * Converts a node's errors for the application, so that they refer to the options of `open` instead
+ * of command-line flags.
+ */
 
 import { dataFlag, withDataFlag } from "../base/data-flag.ts";
 import type { Suggestion } from "../base/error.ts";
@@ -23,7 +26,10 @@ const optionsByFlag: Readonly<Record<string, string>> = {
   keep: "backupKeepMs",
 };
 
-/** For a flag that has no option in `open`, the advice names the command with that flag. */
+/**
+ * The CLI command for each flag that has no matching option in `open`. Messages show the flag
+ * together with that command.
+ */
 const commandsByFlag: Readonly<Record<string, string>> = {
   at: "cluster restore",
   prefix: "cluster restore",
@@ -47,7 +53,8 @@ function formatSuggestion(suggestion: Suggestion, folder: string): readonly stri
   if (typeof suggestion === "string") return [withOptionNames(suggestion)];
   if ("embedded" in suggestion) return [suggestion.embedded];
   const { purpose, command, dataFiles = [], args = [], flags = [] } = suggestion;
-  // These commands need the supervisor of a local cluster.
+  // These commands need a local cluster's supervisor, which an embedded node does not have, so they
+  // are dropped or reworded.
   if (command === "cluster down") return [];
   if (command.startsWith("cluster replace ")) {
     const how = "open an empty folder with a new `id`, `join`, and this node's id as `replaces`";
@@ -62,7 +69,7 @@ function formatSuggestion(suggestion: Suggestion, folder: string): readonly stri
   ];
 }
 
-/** The error has the code that the command line reports. */
+/** Converts a node failure to a `BoatError` with the same error code that the CLI would report. */
 export function toBoatError(failure: Failure, folder: string): BoatError {
   if (failure.kind === "bug") {
     const cause = Object.assign(new Error(failure.message), { stack: failure.stack });

@@ -1,4 +1,4 @@
-/** Turns what was thrown into data that can cross threads. */
+/** Converts a thrown value to plain data that can be sent between threads. */
 import { errorMessage, OperatorError } from "../base/error.ts";
 import type { Failure } from "./messages.ts";
 

@@ -1,8 +1,10 @@
 /**
- * The node of a folder that this thread has claimed. It restarts if a guest gives options that the
- * node lacks (sharing/folder-settings.ts). The claim lasts, so no other process gets in between.
+ * Runs the node for a data folder that this thread has locked. The node is restarted if another
+ * client of the shared node supplies options that it does not have yet (see
+ * sharing/folder-settings.ts). The locks are held throughout, so no other process can take the
+ * folder during a restart.
  *
- *   starting ──▶ serving ◀──▶ restarting      each of them ──▶ stopping
+ *     starting ──▶ serving ◀──▶ restarting      any state ──▶ stopping
  */
 import { isDeepStrictEqual } from "node:util";
 import { assert, must } from "../base/assert.ts";
@@ -26,7 +28,7 @@ import {
   tuningOf,
 } from "./sharing/folder-settings.ts";
 
-/** A node that has been admitted, and its options. */
+/** A node that has started and been admitted to its cluster, along with its options. */
 type Run = {
   readonly settings: Settings;
   readonly config: NodeConfig;
@@ -39,7 +41,7 @@ export class HeldNode {
   readonly #log: Logger;
   readonly #ended = deferred<void>();
   #state: "starting" | "serving" | "restarting" | "stopping" = "starting";
-  /** The combined options of the serving process and its guests. */
+  /** The merged tuning options of this process and the other clients of the shared node. */
   #tuning: Tuning;
   #node: NodeHandle | null = null;
   #run: Run | null = null;
@@ -49,11 +51,12 @@ export class HeldNode {
     this.#startNode = startNode;
     this.#log = log;
     this.#tuning = tuningOf(task.settings);
-    // A failure before `start` has returned is thrown there.
+    // Avoid an unhandled rejection. A failure that happens before `start` returns is thrown from
+    // `start`.
     this.#ended.promise.catch(() => undefined);
   }
 
-  /** Resolves when the node has stopped for good. Rejects if it has failed. */
+  /** Resolves when the node has stopped for good, and rejects if it fails. */
   get ended(): Promise<void> {
     return this.#ended.promise;
   }
@@ -62,7 +65,7 @@ export class HeldNode {
     return must(this.#run, "the node has started");
   }
 
-  /** Returns false if the node was stopped first. */
+  /** Starts the node. Resolves to false if it was stopped before it finished starting. */
   start(): Promise<boolean> {
     assert(this.#run === null, "the node starts once");
     return this.#start(this.#withTuning(this.#task.settings));
@@ -74,15 +77,17 @@ export class HeldNode {
   }
 
   /**
-   * Restarts the node if these options change it. If that start fails, the former options apply
-   * again. Call this for one guest at a time. Returns whether the options have changed.
+   * Applies the options of another client of the shared node, restarting the node if they change
+   * its configuration. If the restart fails, the previous options are restored. Returns whether the
+   * options changed. Calls must not overlap.
    */
   async adopt(tuning: Tuning, network: NetworkSettings): Promise<boolean> {
     if (this.#state !== "serving") return false;
     const former = this.run.settings;
     const formerTuning = this.#tuning;
     this.#tuning = this.#withRoomForStore(mergeTuning(formerTuning, tuning));
-    // Without `shared`, the application does not expect another program to open a port for it.
+    // Only accept network options if the application passed `shared`. Otherwise it would not expect
+    // another program to open a port on its node.
     const mayAddNetwork = this.#task.isShared === true && !hasNetworkSettings(former);
     const settings = this.#withTuning({ ...former, ...(mayAddNetwork && network) });
     if (isDeepStrictEqual(settings, former)) return false;
@@ -101,7 +106,10 @@ export class HeldNode {
     return this.run.settings !== former;
   }
 
-  /** A script with a small `memoryBytes` must not make the store of a running application full. */
+  /**
+   * Drops `memoryBytes` from the options if it would leave the store nearly full. A script that
+   * passes a small value must not push a running application's store over its quota.
+   */
   #withRoomForStore(tuning: Tuning): Tuning {
     const { memoryBytes, ...others } = tuning;
     const { config, admission } = this.run;

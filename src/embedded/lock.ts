@@ -1,6 +1,9 @@
 /**
- * Locks the journal of an embedded node (platform/locks/journal-lock.ts). An earlier release does not see that lock, and may be running. So
- * the node takes only a journal that such a release refuses: sealed, or with a raised feature level. The node seals each new journal.
+ * Locks the journal of an embedded node (see platform/locks/journal-lock.ts).
+ *
+ * An earlier release does not know about this lock and may be running on the same folder. The node
+ * therefore only opens a journal that such a release would reject: one that is sealed or has a
+ * raised feature level. The node seals every new journal.
  */
 
 import { dataFlag } from "../base/data-flag.ts";
@@ -24,10 +27,13 @@ import {
 import { detectFormat, filesOf, hasRaisedLevel, nodesInFolder } from "../upgrade/detect-format.ts";
 import { findServingProcess, isThisProcess, type Place } from "./sharing/greeting.ts";
 
-/** A process of this machine has the folder. */
+/** Thrown when a running process on this machine holds the data folder's lock. */
 export class FolderHeldError extends OperatorError {}
 
-/** `onConnection` gets the guests. Throws an OperatorError. */
+/**
+ * Locks a data folder for an embedded node. `onConnection` receives the connections from other
+ * clients of the shared node. Throws an OperatorError on failure.
+ */
 export function claimEmbeddedFolder(
   { folder, node }: Place,
   purpose: "serve" | "accept-copy",
@@ -37,7 +43,10 @@ export function claimEmbeddedFolder(
   return FolderClaim.take(folder, { purpose, nodes: [node], locks: { journal } });
 }
 
-/** Throws an OperatorError. */
+/**
+ * Locks a node's journal and makes sure that earlier releases cannot open it. Throws an
+ * OperatorError on failure.
+ */
 export async function lockEmbeddedJournal(
   folder: string,
   node: NodeId,
@@ -60,10 +69,16 @@ export async function lockEmbeddedJournal(
   }
 }
 
-/** A serving process that does not answer within this time is named by its lock alone. */
+/**
+ * How long to wait for the serving process to identify itself. After that, the error only describes
+ * the lock.
+ */
 const helloMs = 2000;
 
-/** For a caller without `shared`. Never suggests another folder, which would split the data. */
+/**
+ * Builds the "folder is locked" error for a caller that did not pass `shared`, saying which process
+ * has the folder. It never suggests using another folder, because that would split the data.
+ */
 export async function explainHeld(error: FolderHeldError, place: Place): Promise<OperatorError> {
   const signal = AbortSignal.timeout(helloMs);
   const serving = await findServingProcess(place, signal);

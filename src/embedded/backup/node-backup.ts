@@ -1,6 +1,10 @@
 /**
- * The backup of an embedded node, in the application's thread. In a cluster, the instance whose node leads follows the changes,
- * and each instance adds the last writes when it ends. Errors leave this module as data: the package has it apart, with its own classes.
+ * Runs the backup of an embedded node on the application's thread. In a cluster, the instance whose
+ * node is the leader backs up changes continuously, and every instance saves the latest writes when
+ * it shuts down.
+ *
+ * Errors leave this module as plain data, because the npm package bundles it separately, with its
+ * own copies of the error classes.
  */
 import { setTimeout as sleep } from "node:timers/promises";
 import { Backup, isClusterAway } from "../../backup/backup.ts";
@@ -21,13 +25,16 @@ import { OwnNode } from "./own-node.ts";
 import { restoreIfEmpty } from "./restore-if-empty.ts";
 
 const timing = {
-  /** Interval at which the node is asked whether it leads. */
+  /** Interval between checks of whether the node is the leader. */
   pollMs: 500,
   /** The delay before a failed backup restarts. */
   restartMs: 10_000,
-  /** An instance that does not lead warns at this lag. */
+  /** An instance that is not the leader logs a warning when the backup lags by more than this. */
   lagWarningMs: 60_000,
-  /** At the end: the time for a leader to answer, and the time after which no request to the target is repeated. */
+  /**
+   * At shutdown, how long to wait for a leader to answer. `lastWriteMs` is how long to keep
+   * retrying requests to the backup target.
+   */
   lastReadMs: 1500,
   lastWriteMs: 10_000,
 } as const;
@@ -44,9 +51,11 @@ export type BackupSettings = {
 type Run = { readonly backup: Backup; readonly stop: () => Promise<void> };
 
 /**
- * Decides when an instance that does not make the backup warns of its lag. A node that has restarted
- * has no report, and the first one has the age of the last file. So the lag counts from the newest
- * moment that any report has covered, and at most from the start of this instance.
+ * Decides when an instance that is not running the backup should warn that the backup is lagging.
+ *
+ * A restarted node has no backup report at first, and its first report shows the age of the last
+ * backup file, so the reported age alone would cause false alarms. Lag is instead measured from the
+ * latest time that any report has covered, or from this instance's start if that is later.
  */
 export class LagAlarm {
   #coveredUntil: number;
@@ -56,7 +65,10 @@ export class LagAlarm {
     this.#coveredUntil = startedAt;
   }
 
-  /** Returns true if the backup has become late. `ageMs` is the age of the backup that the node reports, if any. */
+  /**
+   * Returns true if the backup has just crossed the lag threshold. `ageMs` is the backup age that
+   * the node reports, if any.
+   */
   update(now: number, ageMs: number = Number.POSITIVE_INFINITY): boolean {
     const wasLate = this.#isLate;
     this.#coveredUntil = Math.max(this.#coveredUntil, now - ageMs);
@@ -76,7 +88,7 @@ export class NodeBackup {
   #supervised = Promise.resolve();
   #stopped: Promise<void> | null = null;
   #run: Run | null = null;
-  /** Why the last run has ended by itself. */
+  /** Why and when the last backup run failed, or null. */
   #ended: { readonly message: string; readonly at: number } | null = null;
 
   private constructor(node: OwnNode, settings: BackupSettings) {
@@ -128,7 +140,10 @@ export class NodeBackup {
     this.#noteChecked(await this.#node.status());
   }
 
-  /** A new cluster gets its id after `open` has returned. */
+  /**
+   * Records that the current store has passed the `restoreIfEmpty` check. Does nothing if the store
+   * has no ID yet, since a new cluster only gets one after `open` has returned.
+   */
   #noteChecked(status: NodeStatus | null): void {
     const id = status?.identity?.id ?? noStore;
     if (id === noStore) return;
@@ -136,7 +151,10 @@ export class NodeBackup {
     this.#checked.add(id);
   }
 
-  /** On a follower, the status is what the leader's backup has reported to this node. */
+  /**
+   * Returns the backup's status. On a follower, this is what the leader's backup last reported to
+   * this node.
+   */
   async status(timeoutMs?: number): Promise<BackupStatus> {
     const own = this.#run?.backup.status();
     const error = own?.error?.message ?? this.#ended?.message ?? null;
@@ -194,7 +212,8 @@ export class NodeBackup {
     const stop = async (): Promise<void> => {
       reading.abort();
       this.#node.client.timeOutAll();
-      // The changes that it has read can be read again, unless the node has failed.
+      // Changes that were read but not saved yet can be read again later, so abort immediately. If
+      // the node has failed they cannot, so allow time to save them.
       const timer = setTimeout(() => writing.abort(), this.#hasNodeFailed ? timing.lastWriteMs : 0);
       await ended;
       clearTimeout(timer);
@@ -211,7 +230,7 @@ export class NodeBackup {
     return new Backup({ source, target, keepMs: this.#settings.keepMs, report });
   }
 
-  /** Stores the last writes. It never rejects. */
+  /** Stops the backup after saving the latest writes. Never rejects. */
   stop(): Promise<void> {
     this.#stopped ??= (async () => {
       this.#stopping.abort();
@@ -238,7 +257,9 @@ export class NodeBackup {
       await this.#create(access, target).catchUp();
     } catch (error) {
       if (!(error instanceof OperatorError) || !isClusterAway(error)) throw error;
-      // The other instances have ended. A stale read returns only committed writes; a target that is ahead has them all.
+      // The other instances have stopped, so there is no leader. Fall back to a stale read, which
+      // still returns only committed writes. If the backup is ahead of this node, it already has
+      // them all.
       await this.#create(this.#node.access(writing.signal, "stale"), target)
         .catchUp()
         .catch((failure) => {

@@ -1,4 +1,7 @@
-/** The connection of the backup to the embedded node and its cluster. The application's connection closes too early for it. */
+/**
+ * The backup's own connection to the embedded node and its cluster. It cannot share the
+ * application's connection, which closes before the backup has finished.
+ */
 import type { DestinationOptions } from "../../backup/destination.ts";
 import type { Address } from "../../base/address.ts";
 import { must } from "../../base/assert.ts";
@@ -32,7 +35,10 @@ export class OwnNode {
     );
   }
 
-  /** For work that ends with the reason of `signal`. */
+  /**
+   * Returns the options through which backup and restore code accesses the store. Once `signal` is
+   * aborted, that code throws the signal's reason.
+   */
   access(signal: AbortSignal, consistency: ReadConsistency = "linearizable"): DestinationOptions {
     const { client } = this;
     const connection = new Connection({
@@ -48,12 +54,12 @@ export class OwnNode {
     return { connection, nodes: client, throwIfAborted };
   }
 
-  /** Whether this instance is responsible for backups and restores. */
+  /** Returns whether this instance is responsible for backups and restores. */
   isInCharge(status: NodeStatus | null): boolean {
     return status?.role === "leader" && this.#makesBackup();
   }
 
-  /** Returns null if the node does not respond. */
+  /** Returns the embedded node's status, or null if it does not respond. */
   async status(timeoutMs = statusMs): Promise<NodeStatus | null> {
     const deadline = addMs(this.client.now, timeoutMs);
     const query = { kind: "status" } as const;

@@ -1,7 +1,10 @@
 /**
- * `restoreIfEmpty`: returns when the store has the data of the backup, or throws. The ids of the
- * stores decide that (store-check.ts). A restore replaces another store if it has no keys, and
- * a restore that has stopped is finished. The instance whose node leads does that; the others wait.
+ * Implements the `restoreIfEmpty` option: returns once the store contains the backup's data, or
+ * throws. Whether it does is decided by comparing store IDs (see store-check.ts).
+ *
+ * If the node has a different store with no keys, the backup is restored over it. An interrupted
+ * restore is finished. The instance whose node is the leader does this work while the other
+ * instances wait.
  */
 import { setTimeout as sleep } from "node:timers/promises";
 import { isClusterAway } from "../../backup/backup.ts";
@@ -27,21 +30,30 @@ import { findLack, findLatestStore, findReplacement } from "./store-check.ts";
 
 const timing = {
   pollMs: 100,
-  /** For one read of the store's state. */
+  /** Timeout for a single read of the store's state. */
   readMs: 1000,
-  /** A store that was checked before starts without a target that is silent for this time. */
+  /**
+   * If the store has been checked before, startup continues without the backup target after waiting
+   * this long for it.
+   */
   optionalListMs: 5000,
-  /** Interval at which a wait is reported, and the progress of a restore. */
+  /** Interval between log messages about waiting or about a restore's progress. */
   reportMs: 10_000,
-  /** The leader may be an executable. So another instance restores if the store has not changed for this time. */
+  /**
+   * An instance that is not the leader performs the restore if the store has not changed for this
+   * long. The leader may be a standalone node, which would never do it.
+   */
   takeOverMs: 15_000,
-  /** For the locks of a build step that was killed: twice their default TTL. */
+  /**
+   * How long to wait for leftover locks to expire, such as those of a build step that was killed.
+   * This is twice the default lock TTL.
+   */
   locksMs: 20_000,
 } as const;
 
 const strayKeys = { readMax: 100, namedMax: 3 } as const;
 
-/** Another instance has begun or ended a restore meanwhile. */
+/** Error codes that mean that another instance started or finished a restore in the meantime. */
 const raceCodes = ["cluster-not-empty", "store-replaced", "outcome-unknown", "outcome-expired"];
 
 type Context = {
@@ -56,13 +68,13 @@ type Context = {
 };
 
 type StoreState =
-  /** The store has the data of the backup, or the target has no backup. */
+  /** The store contains the backup's data, or the target has no backup. */
   | { readonly kind: "ready" }
   | { readonly kind: "unknown"; readonly reason: string }
-  /** Another store without keys. `isUsed`: it has had keys before. */
+  /** A different store that has no keys. `isUsed` is true if it had keys in the past. */
   | { readonly kind: "empty"; readonly source: StoreId | undefined; readonly isUsed: boolean }
   | { readonly kind: "marked"; readonly source: StoreId | undefined }
-  /** Another store with keys. `keys` are its first keys. */
+  /** A different store that has keys. `keys` holds the first of them. */
   | { readonly kind: "stray"; readonly lack: string; readonly keys: readonly string[] };
 
 export async function restoreIfEmpty(context: Context): Promise<void> {
@@ -109,7 +121,10 @@ export async function restoreIfEmpty(context: Context): Promise<void> {
 const hasOnlyLocks = (keys: readonly string[]): boolean =>
   keys.length < strayKeys.readMax && keys.every(isLockEntry);
 
-/** Compares the store with the target. It lists the target once for each store that it meets. */
+/**
+ * Compares the store with the backup target. It lists the target only once for each store that it
+ * sees.
+ */
 class Examiner {
   readonly #context: Context;
   readonly #store: Destination;
@@ -162,7 +177,10 @@ class Examiner {
     return { kind: "empty", source: (await findLatestStore(target, saved))?.owner.id, isUsed };
   }
 
-  /** An instance that has its data may start before the other instances, although its store can be behind the backup. */
+  /**
+   * Returns whether this instance can start without a leader. An instance that already has its data
+   * may start before the others, even though its store may be behind the backup.
+   */
   async #isReadyWithoutLeader(status: NodeStatus | null): Promise<boolean> {
     const identity = status?.identity ?? noIdentity;
     const revision = status?.revision ?? 0;
@@ -174,7 +192,7 @@ class Examiner {
     });
     if (saved === null) return false;
     if (saved.length === 0) return this.#withoutBackup(identity, isUsed).kind === "ready";
-    // If the store has got its id by an upgrade, its earlier files have no id.
+    // If the store was assigned its ID by an upgrade, its earlier backup files have no ID.
     const ids = [identity.id, ...(identity.unnamedUntil > 1 ? [noStore] : [])];
     const isSaved = saved.some(({ owner }) => ids.includes(owner.id));
     if (!isUsed || !isSaved) return false;
@@ -190,8 +208,11 @@ class Examiner {
   }
 
   /**
-   * The stores that have had keys. An outage of the target does not stop an application that has
-   * had its data before, so the list is empty then. Before its first backup, a folder is missing.
+   * Lists the stores in the backup target that have ever had keys.
+   *
+   * Returns an empty list if the target's folder is missing, as it is before the first backup. It
+   * also does so if the target is down and this store has been checked before, so that an outage of
+   * the target does not keep the application from starting.
    */
   async #listSaved({ id }: StoreIdentity, isUsed: boolean): Promise<readonly Catalog[]> {
     if (this.#listing?.store === id) return this.#listing.saved;
@@ -234,7 +255,10 @@ function strayStoreError(
   });
 }
 
-/** Returns false if the cluster was away, or another instance was faster. */
+/**
+ * Restores the backup. Returns false if the cluster was unavailable or another instance got there
+ * first.
+ */
 async function restore(
   { node, target, signal, log }: Context,
   state: Extract<StoreState, { kind: "empty" | "marked" }>,

@@ -1,4 +1,4 @@
-/** Decides by the ids of the stores whether a store has the data of a backup. */
+/** Determines whether a store contains a backup's data, by comparing store IDs. */
 import type { Catalog } from "../../backup/catalog.ts";
 import {
   formatCatalog,
@@ -12,7 +12,10 @@ import type { BackupTarget } from "../../backup/target.ts";
 import { withoutUnchangedCopies } from "../../backup/unchanged-copies.ts";
 import { type Candidate, findOwnFiles, OtherStoreError } from "../../backup/writing/ownership.ts";
 
-/** Returns why the store lacks the data, or null if nothing is missing. `saved`: the stores with keys. */
+/**
+ * Returns the reason the store lacks the backup's data, or null if nothing is missing. `saved`
+ * lists the backed-up stores that have keys.
+ */
 export async function findLack(
   candidate: Candidate,
   saved: readonly Catalog[],
@@ -33,8 +36,11 @@ export async function findLack(
 type Replaceable = Pick<Candidate, "identity" | "target"> & { readonly revision: number };
 
 /**
- * The store that a later restore has made in place of the store `identity`, as when an old disk
- * returns. A restore after which nothing was written, such as a trial, replaces no store.
+ * Returns the store that a later restore created to replace the given one, if any. This happens
+ * when an old disk is put back into use.
+ *
+ * A restore that was never written to afterward, such as a test restore, does not count as a
+ * replacement.
  */
 export async function findReplacement(
   store: Replaceable,
@@ -44,7 +50,10 @@ export async function findReplacement(
   return findLaterStore(store, await withoutUnchangedCopies(store.target, saved));
 }
 
-/** The store to restore. A trial does not compete with the store that has continued beside it. */
+/**
+ * Returns the store to restore. A test restore that was never written to is ignored in favor of the
+ * store that stayed in use.
+ */
 export async function findLatestStore(
   target: BackupTarget,
   saved: readonly Catalog[],
@@ -61,7 +70,8 @@ function findLaterStore(
   const own = saved.find(({ owner }) => owner.id === identity.id);
   const complete = saved.filter(({ fulls }) => fulls.length > 0);
   if (own !== undefined) return complete.find((child) => hasReplaced(child, own));
-  // A successor without files of its own. A later restore jumps to a higher revision.
+  // The store has no backup files of its own, but may be the successor of a saved store. A later
+  // restore of the same parent can be recognized by its jump to a higher revision.
   const parent = saved.find((other) => isParentOf(identity, other));
   return complete.find(
     (other) =>
