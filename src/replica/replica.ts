@@ -1,14 +1,19 @@
 /**
- * One server, deterministic and synchronous: datagrams, time and disk completions go in, effects come out.
+ * The deterministic, synchronous core of a server. It takes datagrams, the time and disk
+ * completions as input, and returns the I/O to perform as *effects*.
  *
- * Each call of `handle` is a turn of five phases, always in this order:
- *   input    Raft messages and completed fsyncs become steps of Raft; reads and writes of clients wait for the next
- *            phase; other messages are handled at once
- *   propose  the turn's writes become one proposal, and its reads one read index request; timeouts are checked
- *   record   changes of term, vote and log are added to the journal's next write
- *   send     Raft messages are sent, unless they depend on state that is not durable yet
- *   apply    committed entries change the state machine; clients get their responses
- * All datagrams go through ReplicaTransport. The driver (platform/replica-driver.ts) performs the effects.
+ * Each call to `handle` is a *turn*, which runs five phases in this order:
+ *
+ * 1. Input: Raft messages and completed fsyncs are fed to Raft. Client reads and writes are queued
+ *    for the next phase. Other messages are handled immediately.
+ * 2. Propose: the turn's writes are batched into one proposal, and its reads into one read index
+ *    request. Timeouts are checked.
+ * 3. Record: changes to the term, vote and log are added to the journal's next write.
+ * 4. Send: Raft messages are sent, unless they depend on state that is not yet durable.
+ * 5. Apply: committed entries are applied to the state machine, and clients get their responses.
+ *
+ * All datagrams pass through ReplicaTransport. The driver (platform/replica-driver.ts) performs the
+ * effects.
  */
 
 import type { Address } from "../base/address.ts";
@@ -104,7 +109,10 @@ import {
   type ReplicaTransportSettings,
 } from "./transport.ts";
 
-/** Inputs and effects are plain data: the simulator and the real platform use the same ones. */
+/**
+ * An input to `Replica.handle`. Inputs and effects are plain data, so the simulator and the real
+ * platform can use the same ones.
+ */
 export type ReplicaInput =
   | { readonly kind: "datagram"; readonly datagram: ReceivedDatagram }
   /** An fsync has completed. */
@@ -112,43 +120,63 @@ export type ReplicaInput =
   | ReadCompleted
   | DiskRoomChanged
   | { readonly kind: "disk-failed"; readonly error: DiskError }
-  /** A deadline has passed, or the caller only reports the current time. */
+  /** Wakes the replica because a deadline has passed, or just to report the current time. */
   | { readonly kind: "tick" }
-  /** Transfer leadership to `target`; null: to the responsive voter with the longest log. */
+  /**
+   * Transfers leadership to `target`, or to the responsive voter with the longest log if `target`
+   * is null.
+   */
   | { readonly kind: "transfer-leadership"; readonly target: NodeId | null }
-  /** The answer to `probePort`: no process listens at the address. */
+  /**
+   * A probe sent with `probePort` was refused, which means that no process is listening at the
+   * address.
+   */
   | { readonly kind: "port-refused"; readonly address: Address }
   /**
-   * The process will stop, and `snapshots.hasWorkBeforeStop` is true. The server takes a snapshot that shortens its next start, and
-   * keeps serving until `snapshots.isReadyToStop`.
+   * Asks the server to take a snapshot before shutting down, to speed up its next start. Sent only
+   * if `snapshots.hasWorkBeforeStop` is true. The server keeps serving requests until
+   * `snapshots.isReadyToStop` becomes true.
    */
   | { readonly kind: "snapshot-before-stop" }
-  /** The process will stop. A leader tries to transfer its leadership until `hasHandedOver`. */
+  /**
+   * Starts a graceful shutdown. A leader keeps trying to transfer its leadership until
+   * `hasHandedOver` becomes true.
+   */
   | { readonly kind: "hand-over" }
-  /** If the server is the only member and can do so now, it raises the feature level to the highest one that it supports. */
+  /**
+   * Raises the feature level to the highest one that this server supports. It has no effect unless
+   * the server is the only member and is ready to do so.
+   */
   | { readonly kind: "raise-level" }
   /**
-   * The process is about to stop. The replica tells its clients, ignores further datagrams, completes its disk writes, and
-   * writes the journal's trailer.
+   * The last step before the process stops. The replica notifies its clients, ignores further
+   * datagrams, completes its disk writes and writes the journal's trailer.
    */
   | { readonly kind: "prepare-stop" };
 
 /**
- * The caller sends the datagrams first and then performs the disk effects in order. No datagram depends on these disk
- * effects: messages that wait for the disk are returned by a later call, after the fsync.
+ * The I/O that the caller must perform after a replica turn: first send the datagrams, then run the
+ * disk operations in order. None of these datagrams depend on these disk operations. Messages that
+ * must wait for an fsync are returned by a later turn.
  */
 export type ReplicaEffects = {
   readonly datagrams: readonly DatagramToSend[];
   readonly disk: readonly DiskEffect[];
   /** Events to report to the operator. */
   readonly events: readonly NodeEvent[];
-  /** When to call again if no input arrives before. */
+  /** The time at which to call `handle` again, unless an input arrives first. */
   readonly wakeAt: Millis;
-  /** If not null, the server has failed and accepts no more input. */
+  /**
+   * The fatal error if the server has failed, and null otherwise. A failed server accepts no more
+   * input.
+   */
   readonly stop: OperatorError | null;
 };
 
-/** The effects of a server that has failed. */
+/**
+ * Returns the effects for a server that has failed, which contain only the error and the final
+ * events.
+ */
 export const stopEffects = (
   failure: OperatorError,
   events: readonly NodeEvent[],
@@ -161,20 +189,29 @@ export const stopEffects = (
 });
 
 /**
- * Maximum number of consecutive turns that may postpone applying committed entries. Limits the delay on a busy
- * follower.
+ * Maximum number of consecutive turns in which a follower may defer applying committed entries.
+ * This bounds how far a busy follower falls behind.
  */
 const deferredTurnsMax = 2;
-/** Fewer entries are applied in less time than a further turn takes. */
+/**
+ * Minimum number of committed entries for which deferring the apply phase pays off. Applying fewer
+ * entries takes less time than running an extra turn.
+ */
 const deferredEntriesMin = 3;
 
-/** Interval between the steps in which an idle server frees memory. */
+/** Interval between incremental memory reclamation steps on an idle server. */
 const reclaimMs = 1;
 
-/** What is sent once a second may wait this long for the turn of a heartbeat. */
+/**
+ * How long a once-a-second link probe may be delayed so that it can share a wakeup with a
+ * heartbeat.
+ */
 const periodicSlackMs = 250;
 
-/** The senders of these messages retry, or ask another server. */
+/**
+ * Returns true if handling the message requires a fully loaded state machine. Such messages can be
+ * dropped until then, because their senders retry or ask another server.
+ */
 const needsMachine = (message: IncomingMessage): boolean =>
   message.kind === "service" ||
   message.kind === "store-hash" ||
@@ -187,19 +224,31 @@ export type ReplicaSettings = ReplicaTransportSettings &
   AccessSettings & {
     readonly timing: RaftTiming;
     readonly preVote: boolean;
-    /** Default: `defaultSnapshotSettings`. */
+    /** Overrides for `defaultSnapshotSettings`. */
     readonly snapshots?: Partial<SnapshotSettings>;
-    /** Size of the writes that may wait for their commit. Default: the value in `requestLimits`. */
+    /**
+     * Maximum total size of the writes waiting to be committed. Defaults to
+     * `requestLimits.writeBytesMax`.
+     */
     readonly pendingBytesMax?: number;
-    /** The free space of the disk that a snapshot may use. Default: unlimited. */
+    /**
+     * Returns the free disk space that is available for a snapshot. If omitted, space is assumed to
+     * be unlimited.
+     */
     readonly spareDiskBytes?: () => number;
-    /** Whether an idle server has fewer turns (idle/idle-policy.ts). */
+    /** If true, the server wakes up less often while it is idle (see idle/idle-policy.ts). */
     readonly idles?: boolean | undefined;
-    /** Whether a follower finds out when it has caught up after its start (failover/catch-up-monitor.ts). */
+    /**
+     * If true, a follower tracks whether it has caught up since it started (see
+     * failover/catch-up-monitor.ts).
+     */
     readonly checksCatchUp?: boolean | undefined;
-    /** See `Network`. Without it, only the election timeout detects a dead leader. */
+    /**
+     * Probes whether a process is listening at an address (see `Network`). If omitted, a dead
+     * leader is detected only by the election timeout.
+     */
     readonly probePort?: ((address: Address) => void) | undefined;
-    /** How old log entries are packed in memory. Only tests change it. */
+    /** Options for packing old log entries compactly in memory. Only tests override them. */
     readonly packing?: PackingOptions;
   };
 
@@ -207,7 +256,10 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   readonly state: RaftState;
   readonly #step: typeof step;
   readonly counters = new Counters();
-  /** The channels are outside the replica, and are opened after it. */
+  /**
+   * Reports how much of the channel limit is in use. It is assigned after construction, because the
+   * encrypted channels live outside the replica and are created later.
+   */
   channelUse: (now: Millis) => MeasuredUse | null = () => null;
   readonly #limitMonitor: LimitMonitor;
   readonly #settings: ReplicaSettings;
@@ -243,12 +295,18 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   #transportConfiguration: Configuration;
   #now: Millis;
   #failure: OperatorError | null = null;
-  /** Set by "prepare-stop". Datagrams are then ignored, because they could cause further writes to the journal. */
+  /**
+   * Set by the "prepare-stop" input. Datagrams are ignored from then on, because they could cause
+   * more journal writes.
+   */
   #isStopping = false;
-  /** The server then ignores Raft, so the other servers treat it as down: they keep no log for it, and do not slow writes. */
+  /**
+   * True while the disk is full. The server then ignores Raft messages, so the other servers treat
+   * it as down and neither retain their logs nor throttle writes for it.
+   */
   #isDiskFull = false;
   readonly #events: NodeEvent[] = [];
-  /** Number of consecutive turns that ended with committed entries not applied. */
+  /** Number of consecutive turns that have ended with committed entries still unapplied. */
   #deferredTurns = 0;
 
   constructor(options: {
@@ -258,7 +316,9 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     recovered: RecoveredJournal<Machine>;
     random: Random;
     now: Millis;
-    /** Runs a step of Raft. The simulator passes a function that also records the step. */
+    /**
+     * Overrides the Raft step function. The simulator passes a wrapper that also records each step.
+     */
     step?: typeof step;
   }) {
     const { settings, definition, recovered, random, now } = options;
@@ -354,7 +414,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       state,
       transport,
       onRemoved: () => {
-        // A new service has no watchers.
+        // Replace the service with a new one to drop all watchers.
         this.#service = this.#createService();
         this.#plannedStop.notifyClients(this.#removal.informant);
       },
@@ -433,7 +493,10 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     this.#checkLevelsOf(recovered.entries);
   }
 
-  /** Stops the server if an entry has a feature level that it does not support. Returns false then. */
+  /**
+   * Returns true if this server supports every feature level set by `entries`. Otherwise marks the
+   * server as failed and returns false.
+   */
   #checkLevelsOf(entries: readonly Entry[]): boolean {
     for (const entry of entries)
       if (entry.kind === "level" && entry.body > this.#supportedLevel)
@@ -470,7 +533,8 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       hasDiskRoom: () => this.#hasRoomForSnapshot(),
       onInstalled: (upTo) => {
         clientService.pendingWrites.dropWrites(upTo);
-        // The service refers to the old state, which must be freed. Its clients continue as after a restart.
+        // The service holds references to the old state, so replace it to let that memory be freed.
+        // Its clients reconnect as they would after a restart.
         if (applier.isLoading) this.#service = this.#createService();
       },
       onUnreadable: (file, failure) => {
@@ -492,7 +556,10 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     return this.applier.applied;
   }
 
-  /** Whether it goes on with a full disk. The only member stops instead, with an error that says why. */
+  /**
+   * True if the server can keep running while its disk is full. A single-node cluster shuts down
+   * with an explanatory error instead.
+   */
   get canWaitForDisk(): boolean {
     return this.#otherMembers().length > 0;
   }
@@ -501,27 +568,33 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     return this.#levels.levelInLog();
   }
 
-  /** Whether it can stop without causing an election timeout. See the input "hand-over". */
+  /**
+   * True if the server can stop without making the others wait for an election timeout. See the
+   * "hand-over" input.
+   */
   get hasHandedOver(): boolean {
     return this.#plannedStop.hasHandedOver;
   }
 
-  /** Whether it is the only member, and has no regular turns until the next input. */
+  /**
+   * True if this is an idle single-node cluster that has suspended its periodic turns until the
+   * next input.
+   */
   get isAsleep(): boolean {
     return this.#idle.isAsleep;
   }
 
-  /** Id of the cluster. */
+  /** The cluster ID. */
   get cluster(): number {
     return this.#settings.cluster;
   }
 
-  /** The state machine after the last applied entry. Callers must not change it. */
+  /** The state machine as of the last applied entry. Callers must not modify it. */
   get machine(): Machine {
     return this.applier.machine;
   }
 
-  /** Address and incarnation of a member, this server included. */
+  /** Returns the address and incarnation of a member, which may be this server. */
   memberInfo(node: NodeId): MemberInfo | null {
     return this.#transport.memberInfo(node);
   }
@@ -530,7 +603,10 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     return this.#transport.peers.addresses.isAddressOf(node, address);
   }
 
-  /** The node's status as an s-expression, for status requests and SIGUSR1. Equal states give equal text. */
+  /**
+   * Returns the node's status as an s-expression, for status requests and SIGUSR1. The same state
+   * always produces the same text.
+   */
   describe({ showsUsers } = { showsUsers: true }): string {
     const { state, applier, counters } = this;
     const { pendingWrites, pendingReadCount } = this.clientService;
@@ -580,7 +656,10 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     };
   }
 
-  /** For the web page that shows the cluster: the events and entries since the page's previous request. */
+  /**
+   * Builds the activity report for the web UI, with the events and log entries since its previous
+   * request.
+   */
   activity({ id, after, entriesAfter }: ActivityRequest, showsUsers = true): NodeActivity {
     const { startedAt, sync, commit } = this.#recorder;
     this.#recorder.recordCurrentProgress(this.#now, this.state, this.applied);
@@ -600,7 +679,10 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     };
   }
 
-  /** Whether the server takes no part in Raft. It then follows no leader, and starts no election. */
+  /**
+   * True if the server has stopped participating in Raft, so it neither follows a leader nor starts
+   * elections.
+   */
   get #isWithdrawn(): boolean {
     return this.#isDiskFull || this.#lostCommitCheck.isAhead;
   }
@@ -640,9 +722,12 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   }
 
   /**
-   * A commit waits for a follower's fsync, but not for the follower to apply entries. So a follower first writes and
-   * acknowledges. It postpones applying committed entries until a turn has no inputs, but for at most
-   * `deferredTurnsMax` turns. The leader applies at once, because its clients wait for the result.
+   * Returns true if applying committed entries can be put off until a later turn.
+   *
+   * A commit waits for a follower to fsync, but not for it to apply. A follower therefore writes
+   * and acknowledges first, and defers applying until a turn has no inputs, for at most
+   * `deferredTurnsMax` turns. The leader always applies immediately, because its clients are
+   * waiting for the results.
    */
   #canDeferApply(inputs: readonly ReplicaInput[]): boolean {
     if (this.state.role.kind === "leader" || this.#deferredTurns >= deferredTurnsMax) return false;
@@ -680,7 +765,8 @@ export class Replica<Machine extends StateMachine = StateMachine> {
           this.adminHandler.handle(this.#now, { kind: "upgrade", level: this.#supportedLevel });
         return;
       case "prepare-stop":
-        // The clients of the only member have no other node to turn to.
+        // A single-node cluster sends no stop notice, because its clients have no other node to
+        // switch to.
         if (this.#otherMembers().length > 0) this.#plannedStop.notifyClients();
         this.#isStopping = true;
         this.#timerProposer.recordTime(this.#now);
@@ -753,7 +839,10 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     }
   }
 
-  /** On a removed server. After a stop notice, a client avoids the sender and turns to the named member. */
+  /**
+   * Redirects a client away from this server after it has been removed from the cluster. The stop
+   * notice makes the client avoid this server and switch to the member named in the notice.
+   */
   #redirect(from: Address, message: ClientMessage): void {
     const { informant } = this.#removal;
     if (message.kind === "requests") this.clientService.redirect(from, message.requests, informant);
@@ -804,20 +893,27 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     if (this.#isDiskFull) return this.counters.add("ignored-while-disk-full");
     if (!this.#identityHandshake.mayReceive(message))
       return this.counters.add("dropped-wrong-incarnation");
-    // A term or an index that no working server can have sent must not reach Raft.
+    // Keep implausible terms and indexes, which no healthy server could have sent, from reaching
+    // Raft.
     if (!this.#plausibilityCheck.accepts(this.state, message))
       return this.counters.add("dropped-implausible");
     if (!this.#lostCommitCheck.accepts(message)) return;
-    // The server must not store or acknowledge a level that it cannot apply. Raft rejects an append of an earlier term.
+    // The server must not store or acknowledge a feature level that it does not support. Appends
+    // from earlier terms need no such check, because Raft rejects them.
     const isAppend = message.kind === "append-request" && message.term >= this.state.term;
     if (isAppend && this.snapshots.backlog.refusesEntries && message.term === this.state.term)
       return this.counters.add("ignored-while-backlog-full");
     if (!isAppend || this.#checkLevelsOf(message.entries)) this.#step(this.state, this.#now, input);
   }
 
-  /** If the entries are only in the journal, the peer repeats its request until a new snapshot contains them. */
+  /**
+   * Handles a repair request from a peer. If the requested entries are no longer in memory and
+   * exist only in the journal, this triggers a new snapshot that covers them, and the peer retries
+   * until it is ready.
+   */
   #onRepairRequest(from: NodeId, request: RepairRequest): void {
-    // The peer must not be repaired with entries that the cluster has lost.
+    // This server has entries that the rest of the cluster has lost, and they must not spread to
+    // the peer.
     if (this.#lostCommitCheck.isAhead) return;
     const { base } = this.state.log;
     const isDropped = request.kind === "entries" && request.previous.index < base.index;
@@ -860,8 +956,8 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   }
 
   /**
-   * The "propose" phase. It runs after all inputs, so that a message from the leader in this turn resets the election
-   * timeout before that timeout is checked.
+   * Runs the "propose" phase of a turn. It comes after all inputs, so that a message from the
+   * leader in the same turn resets the election timer before that timer is checked.
    */
   #handleRequestsAndTimers(): void {
     const now = this.#now;
@@ -870,7 +966,8 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     this.#plannedStop.advance(now);
     let isPrepared = true;
     for (const fact of this.#facts) isPrepared = fact.prepareRequests(now) && isPrepared;
-    // The free space of the disk may have changed during the sleep.
+    // Refresh the facts before handling requests, because the free disk space may have changed
+    // while the server was asleep.
     if (this.#idle.hasWoken) for (const fact of this.#facts) fact.advance(now);
     if (isPrepared) this.clientService.handleRequests(now);
     else this.clientService.holdRequests();
@@ -878,11 +975,13 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     this.#step(this.state, now, { kind: this.#isWithdrawn ? "disk-full" : kind });
     this.snapshots.activateCompleted(now);
     this.backupServer.protectDisk();
-    // The staleness of the state machine is computed from a recent read index.
+    // The service needs a bound on the state machine's staleness, which requires a recent read
+    // index.
     const ageMsMax = this.#service?.ageMsMax ?? null;
     if (ageMsMax !== null) this.clientService.requestReadIndexIfOlder(now, ageMsMax);
     this.#catchUp.advance(now);
-    // First, because leases that expire all the time would always have a command in flight.
+    // Facts go before the timer, because they can only be proposed while no timer command is in
+    // flight. A steady stream of lease expirations would otherwise starve them.
     for (const fact of this.#facts) fact.advance(now);
     this.#timerProposer.propose(now);
     this.clientService.startReads(now);
@@ -893,8 +992,9 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   }
 
   /**
-   * A configuration takes effect as soon as it is in the log (dissertation 4.1). So the transport gets its addresses
-   * and incarnations then too.
+   * Passes a changed configuration's addresses and incarnations to the transport. This does not
+   * wait for the commit, because a configuration takes effect as soon as it is in the log
+   * (dissertation 4.1).
    */
   #applyConfiguration(): void {
     const { current } = this.state.membership;
@@ -904,13 +1004,16 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     this.#identityHandshake.refresh(this.#now);
   }
 
-  /** The only place that sends Raft messages. Those that wait for the disk are sent in a later turn. */
+  /**
+   * Runs the "send" phase of a turn, which is the only place where Raft messages are sent. Messages
+   * that must wait for an fsync are sent in a later turn.
+   */
   #sendMessages(effects: RaftEffects): void {
     const { snapshots } = this;
     const { messages } = effects;
     messages.push(...snapshots.onRaftEffects(effects), ...snapshots.drainMessages());
     for (const message of this.persister.releaseMessages(messages)) {
-      // If the term has changed since the message was created, the message is obsolete.
+      // A message is obsolete if the term has changed since it was created.
       if (message.term < this.state.term || !this.#identityHandshake.maySend(message)) continue;
       this.#lostCommitCheck.beforeSend(message);
       this.#transport.sendMessage(message);
@@ -945,7 +1048,10 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     if (pacing?.canReclaim() === true) pacing.reclaim();
   }
 
-  /** The leader periodically sends the hash of its store, so that a follower detects if its own store differs. */
+  /**
+   * On the leader, periodically sends the store's hash to the followers so that they can detect if
+   * their own stores have diverged.
+   */
   #broadcastHash(): void {
     const { role } = this.state;
     if (role.kind !== "leader" || !this.applier.isSettled) return;
@@ -961,8 +1067,8 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     const isLeader = this.state.role.kind === "leader";
     if (isLeader && this.#facts.some((fact) => fact.needsTurn)) return this.#now;
     if (applier.machine.pacing?.canReclaim() === true) return addMs(this.#now, reclaimMs);
-    // While the disk stalls, Raft gets no ticks, so its deadline may be in the past. The server then wakes once per
-    // heartbeat interval, and when the fsync completes.
+    // Raft receives no ticks while the disk is stalled, so its deadline may be in the past. In that
+    // case, wake once per heartbeat interval, and when the fsync completes.
     const raft =
       this.#isWithdrawn || this.persister.isStalled(this.#now)
         ? addMs(this.#now, this.#settings.timing.heartbeatMs)

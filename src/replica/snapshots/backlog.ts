@@ -1,9 +1,15 @@
 /**
- * Bounds the *backlog*: the committed log in memory, and the replaced versions that a snapshot in progress still needs. It grows
- * while a snapshot is written, sent or loaded, and while a follower lags. As it fills its room, the leader slows writes in two
- * steps (log-throttle.ts). A follower whose own snapshot fills its room asks the leader for the same. If the room is used up
- * nevertheless, a leader stops waiting for a follower. Until its own snapshot is complete, a leader then takes only the writes
- * of locks, and a follower no entries.
+ * Bounds the memory used by the *backlog*, which consists of the committed log held in memory and
+ * the old key versions that a snapshot in progress still needs. The backlog grows while a snapshot
+ * is being written, sent or loaded, and while a follower lags.
+ *
+ * As the backlog approaches its capacity, the leader throttles writes in two steps
+ * (log-throttle.ts). A follower whose own snapshot is filling its backlog asks the leader to do the
+ * same.
+ *
+ * If the backlog fills up anyway, the leader stops retaining entries for a lagging follower. If the
+ * cause is the server's own snapshot, then until that snapshot is complete, a leader accepts only
+ * lock-related writes and a follower accepts no entries.
  */
 import {
   addMs,
@@ -19,25 +25,43 @@ import type { Applier } from "../applier.ts";
 import type { SnapshotSettings } from "./snapshot-file.ts";
 
 export const backlogLimits = {
-  /** The shares of the room at which the two steps begin, and at which it is used up. */
+  /**
+   * Fractions of the backlog's capacity at which the first and second throttling steps begin, and
+   * at which the backlog is full.
+   */
   stepShares: [1 / 2, 3 / 4, 1],
-  /** The room is the budget, and this share of what the state leaves free. The same writes can also fill the state. */
+  /**
+   * The backlog's capacity is `backlogBytesMax` plus this fraction of the memory that the state is
+   * not using. It gets only a fraction because the same writes can also grow the state.
+   */
   freeShare: 1 / 4,
-  /** The entries that wait for a snapshot to be loaded are not packed, so they take several times their size. */
+  /**
+   * Fraction of `backlogBytesMax` that is available while a snapshot is loading. Entries waiting
+   * for the load are not packed, so they take up several times their size.
+   */
   loadingShare: 1 / 4,
-  /** Measuring the log takes time. It is done after this share of the room was written, and at an interval in a step. */
+  /**
+   * Measuring the log is expensive, so it is only repeated after this fraction of the capacity has
+   * been written, or every `measureMs` while writes are throttled.
+   */
   unmeasuredShare: 1 / 64,
   measureMs: 50,
-  /** Work that has not advanced for this many election timeouts slows no writes: it may never end. */
+  /**
+   * A snapshot or follower that has made no progress for this many election timeouts does not
+   * throttle writes, because it may never finish.
+   */
   stalledElectionTimeouts: 3,
 } as const;
 
-/** Earlier releases do not know the request of a follower. */
+/**
+ * Minimum feature level at which a follower may ask the leader to throttle writes. Earlier releases
+ * do not understand that request.
+ */
 const requestLevel = featureLevel(3);
 
 const fullStep = backlogLimits.stepShares.length;
 
-/** Tells whether a number has grown recently. */
+/** Tracks whether a progress counter has increased recently. */
 class Progress {
   #mark = 0;
   #at: Millis = distantPast;
@@ -59,7 +83,7 @@ class Progress {
 
 type Follower = { readonly progress: Progress; step: number; askedAt: Millis };
 
-/** The snapshot that this server writes or loads. */
+/** Progress of a snapshot that this server is writing or loading. */
 export type SnapshotWork = { readonly kind: "writing" | "loading"; readonly bytes: number };
 
 type BacklogOptions = {
@@ -73,13 +97,19 @@ export class Backlog {
   readonly #followers = new Map<NodeId, Follower>();
   readonly #ownProgress = new Progress();
   #work: SnapshotWork | null = null;
-  /** The number of `stepShares` that are exceeded. */
+  /**
+   * The current throttling step, which is the number of thresholds in `stepShares` that the backlog
+   * exceeds.
+   */
   #step = 0;
   #roomBytes = Number.POSITIVE_INFINITY;
-  /** The part of the backlog that is not the log. */
+  /**
+   * The part of the backlog other than the log: old versions retained for a snapshot that do not
+   * fit in the state's spare memory.
+   */
   #heldBytes = 0;
   #measured = { bytes: 0, base: 0, at: distantPast };
-  /** The follower that holds the oldest entry. */
+  /** The lagging follower for which the oldest log entry is being retained, if any. */
   #lagging: NodeId | null = null;
   #askAt: Millis = distantPast;
 
@@ -87,22 +117,31 @@ export class Backlog {
     this.#options = options;
   }
 
-  /** Whether the backlog has reached the first step. */
+  /** True if the backlog has reached the first throttling threshold. */
   get isLarge(): boolean {
     return this.#step > 0;
   }
 
-  /** What the log keeps although nothing needs it must not slow writes. */
+  /**
+   * Limit on log entries that are retained only in case they are needed later. It is half of the
+   * first throttling threshold, so that these entries alone never throttle writes.
+   */
   get keptLogBytesMax(): number {
     return (backlogLimits.stepShares[0] * this.#roomBytes) / 2;
   }
 
-  /** Only a snapshot of its own makes a server refuse, because that ends without further entries. */
+  /**
+   * True if the server must reject new entries because its backlog is full. This only applies while
+   * it is working on a snapshot of its own, since that work can finish without any new entries.
+   */
   get refusesEntries(): boolean {
     return this.#step === fullStep && this.#work !== null;
   }
 
-  /** Called in each turn. Returns whether it has measured the log. */
+  /**
+   * Updates the backlog's capacity and, if a measurement is due, the throttling step. Called on
+   * every replica turn. Returns true if it measured the log.
+   */
   measure(journalBytes: number, work: SnapshotWork | null): boolean {
     const { settings, state, applier } = this.#options;
     const { backlogBytesMax, stateBytesMax = 0 } = settings;
@@ -140,9 +179,12 @@ export class Backlog {
     return this.#options.state.log.compactionPoint(last, { entries: Infinity, bytes });
   }
 
-  // On the leader.
+  // Methods used on the leader.
 
-  /** `mark` grows as the follower advances; null: it has waited for this server until now. */
+  /**
+   * Records a follower's progress. `mark` increases as the follower advances. Null means that the
+   * follower has been waiting for this server, so it should not be considered stalled.
+   */
   observe(id: NodeId, mark: number | null): void {
     const { now } = this.#options.state;
     const { progress } = this.#follower(id);
@@ -150,19 +192,29 @@ export class Backlog {
     else progress.observe(now, mark);
   }
 
-  /** Whether the log up to `last` is kept for a follower that has everything up to `index`. */
+  /**
+   * Returns true if the leader should retain the log after `index` for a follower that has
+   * everything up to that index. Under memory pressure, the follower must be making progress, and
+   * the entries from `index` to `last` must fit in the backlog.
+   */
   holdsLog(id: NodeId, { index, last }: { index: LogIndex; last: LogIndex }): boolean {
     if (!this.isLarge) return true;
     if (!this.#follower(id).progress.isRecent(this.#options.state)) return false;
     return index >= this.#oldestWithin(1, last);
   }
 
-  /** null: no follower holds more of the log than is kept anyway. */
+  /**
+   * Records which follower is holding back log compaction. Null means that no follower needs more
+   * of the log than would be kept anyway.
+   */
   setLagging(id: NodeId | null): void {
     this.#lagging = id;
   }
 
-  /** A follower reports that its snapshot advances, and the step that it needs. */
+  /**
+   * Handles a follower's report that its snapshot is making progress, along with the throttling
+   * step that it needs.
+   */
   onRequest(from: NodeId, step: number): void {
     const { now } = this.#options.state;
     const follower = this.#follower(from);
@@ -179,7 +231,10 @@ export class Backlog {
     return follower;
   }
 
-  /** How much, and why, this leader is to slow writes. */
+  /**
+   * The throttling step that this leader should apply to writes, and the cause. Null if no
+   * throttling is needed.
+   */
   get slowdown(): (Slowdown & { readonly step: number }) | null {
     const { role, now, settings } = this.#options.state;
     if (role.kind !== "leader") return null;
@@ -196,11 +251,12 @@ export class Backlog {
     return result;
   }
 
-  // On a follower.
+  // Methods used on a follower.
 
   /**
-   * The step to ask the leader for now; null: no message is due. A follower that loads a snapshot asks for step 0: the leader
-   * has the entries, and only needs to know that it is worth waiting.
+   * Returns the throttling request to send to the leader, or null if no request is due. A follower
+   * that is loading a snapshot requests step 0, because the leader holds the pending entries and
+   * only needs to know that the follower is worth waiting for.
    */
   drainRequest(): { readonly to: NodeId; readonly step: number } | null {
     const { state, applier } = this.#options;

@@ -1,26 +1,39 @@
 /**
- * Decides by cost when a server takes a snapshot: it compares the time that a restart would need to replay the log with the time
- * that writing the state takes. So a restart takes a time that depends on the size of the state, and not on how much work has passed
- * through it. The limits on the size of the log (`SnapshotSettings`) apply in addition.
+ * Schedules snapshots by comparing the cost of replaying the log after a restart with the cost of
+ * writing a snapshot. As a result, restart time depends on the size of the state rather than on how
+ * many operations it has processed. The log size limits in `SnapshotSettings` still apply as well.
  *
- * All costs are estimates of the state machine in microseconds. Nothing is timed, so the decisions are deterministic.
+ * All costs are estimates in microseconds, supplied by the state machine. Nothing is actually
+ * timed, so the decisions are deterministic.
  */
 import type { MachineCosts } from "../../machine/state-machine.ts";
 import type { SegmentLimit } from "../../storage/journal.ts";
 
 export type CostRule = {
-  /** A running server takes a snapshot when the replay would cost this many times as much as the snapshot, */
+  /**
+   * A running server takes a snapshot when replaying the log would cost this many times as much as
+   * writing the snapshot.
+   */
   readonly replayFactor: number;
-  /** and at least this much. So the log of a new store stays complete for a while, and `inspect` can show it. */
+  /**
+   * Minimum replay cost that can trigger a snapshot. This keeps a new store's log complete for a
+   * while, so that `inspect` can show it.
+   */
   readonly replayUsMin: number;
-  /** The same for a server that stops. */
+  /**
+   * This and `stopReplayUsMin` take the place of `replayFactor` and `replayUsMin` when a server is
+   * shutting down.
+   */
   readonly stopReplayFactor: number;
   readonly stopReplayUsMin: number;
-  /** A server that stops takes no snapshot that costs more. */
+  /** A server that is shutting down skips its final snapshot if that would cost more than this. */
   readonly stopSnapshotUsMax: number;
   /**
-   * A start reads every segment, also those that the snapshot covers. The only member of a cluster has no follower that could need
-   * them. So it keeps only this much of the log before its snapshot, for `inspect`, and uses segments of this size.
+   * How much of the log before its snapshot a single-node cluster keeps for `inspect`.
+   * `soleSegment` is the segment size that it uses.
+   *
+   * Startup reads every segment, even those that the snapshot covers. A single node has no
+   * followers that might need those segments, so it keeps very few.
    */
   readonly soleKeptBytes: number;
   readonly soleSegment: SegmentLimit;
@@ -36,14 +49,17 @@ export const defaultCostRule: CostRule = {
   soleSegment: { entries: 8192, bytes: 4 << 20 },
 };
 
-/** Above this size of the state, segments grow in proportion to it, which bounds their number. */
+/**
+ * State size above which journal segments grow in proportion to the state, to keep the number of
+ * segments bounded.
+ */
 const smallStateBytesMax = 64 << 20;
 
 export class CostPolicy {
   readonly rule: CostRule;
-  /** `MachineCosts.appliedUs` when the newest snapshot was started. */
+  /** The value of `MachineCosts.appliedUs` when the most recent snapshot was started. */
   #appliedUsAtSnapshot = 0;
-  /** The cost of that snapshot. */
+  /** Estimated cost of the most recent snapshot. */
   #snapshotUs = 0;
 
   constructor(rule: CostRule) {
@@ -55,7 +71,10 @@ export class CostPolicy {
     this.#snapshotUs = costs.snapshotUs();
   }
 
-  /** The machine was replaced by that of a received snapshot, which counts from 0. */
+  /**
+   * Resets the baseline after a received snapshot has replaced the state machine, because the new
+   * machine counts its costs from 0.
+   */
   onSnapshotInstalled(): void {
     this.#appliedUsAtSnapshot = 0;
   }
@@ -77,8 +96,10 @@ export class CostPolicy {
   }
 
   /**
-   * The share of the snapshot in progress that should be written by now. Until it is complete, a restart replays the new entries in
-   * addition to the old ones. So it should be complete when they cost as much as the snapshot.
+   * Returns the fraction of the snapshot in progress that should have been written by now. Until
+   * the snapshot is complete, a restart would have to replay the new entries as well as the old
+   * ones. The goal is therefore to finish by the time the new entries cost as much as the snapshot
+   * itself.
    */
   dueShare(costs: MachineCosts): number {
     return (costs.appliedUs - this.#appliedUsAtSnapshot) / this.#snapshotUs;

@@ -1,4 +1,7 @@
-/** Builds the state machine from the file of an installed snapshot, one chunk per turn. */
+/**
+ * Builds a state machine from the file of an installed snapshot, reading one chunk per replica
+ * turn.
+ */
 import type { Restore } from "../../machine/state-machine.ts";
 import { type LoadedSnapshot, SnapshotLoader } from "../../storage/snapshot.ts";
 import type { ChunkReader, SnapshotFile } from "./snapshot-file.ts";
@@ -13,7 +16,7 @@ type FileLoaderOptions<Machine> = {
 export class FileLoader<Machine> {
   readonly snapshot: SnapshotFile;
   loadedBytes = 0;
-  /** null until the file is loaded, or has turned out to be invalid. */
+  /** The outcome of the load. Null until the file has been fully loaded or found to be invalid. */
   result: LoadedSnapshot<Machine> | null = null;
   readonly #options: FileLoaderOptions<Machine>;
   readonly #loader: SnapshotLoader<Machine>;
