@@ -1,11 +1,12 @@
 /**
- * Proposes the commands of the state machine's timer, such as the expiry of leases. Every replica knows when they are
- * due, but only the leader proposes them.
+ * Proposes the state machine's time-driven commands, such as lease expirations. Every replica knows
+ * when they are due, but only the leader proposes them.
  *
- * A leader does so only after it has applied all entries of earlier terms, because one of them may have
- * renewed a lease. In the same turn, it has checked its quorum and its disk, so a leader that was
- * suspended, or whose disk stalls, has stepped down and proposes nothing (P30). If the disk blocked the whole
- * process, old heartbeat responses can still confirm a deposed leader; then its proposals are not committed.
+ * A new leader first applies all entries from earlier terms, because one of them may have renewed a
+ * lease. The leader also checks its quorum and its disk earlier in the same turn, so a leader that
+ * was suspended or has a stalled disk steps down before it can propose anything (P30). If the disk
+ * blocked the entire process, old heartbeat responses may still convince a deposed leader that it
+ * leads, but its proposals will not be committed.
  */
 
 import type { Millis } from "../base/ids.ts";
@@ -20,7 +21,7 @@ export class TimerProposer {
   readonly #state: RaftState;
   readonly #step: typeof step;
   readonly #applier: Applier;
-  /** The last entry that this server has proposed for the timer. */
+  /** The last entry proposed through this class, used to keep only one command in flight. */
   #lastProposal: EntryId | null = null;
   #precondition: EntryId | null = null;
 
@@ -30,7 +31,9 @@ export class TimerProposer {
     this.#applier = options.applier;
   }
 
-  /** Proposes the timer's command if it is due, and if this server is a leader and ready. */
+  /**
+   * Proposes the timer's command if it is due and this server is a leader that is ready to propose.
+   */
   propose(now: Millis): void {
     const { timer } = this.#applier.machine;
     const leader = this.#leaderIfReady();
@@ -38,14 +41,20 @@ export class TimerProposer {
     this.#append(now, timer.command(clusterTime(leader)));
   }
 
-  /** Records the cluster time in the log: this server stops as leader, and after a restart it knows only its log. */
+  /**
+   * Records the current cluster time in the log when the leader shuts down. After a restart, the
+   * log is the only source of that time.
+   */
   recordTime(now: Millis): void {
     const { timer } = this.#applier.machine;
     if (timer !== undefined && timer.dueAt() !== noDeadline && this.#leaderIfReady() !== null)
       this.#append(now, timer.commandAtStop());
   }
 
-  /** Proposes another command of the leader, unless `command` returns null. Returns false if this server may not propose now. */
+  /**
+   * Proposes the result of `command`, unless it is null. Returns false without calling `command` if
+   * this server cannot propose right now.
+   */
   proposeIfReady(now: Millis, command: () => Uint8Array | null): boolean {
     if (this.#leaderIfReady() === null) return false;
     const bytes = command();
@@ -54,8 +63,9 @@ export class TimerProposer {
   }
 
   /**
-   * Like `proposeIfReady`, for a command that the following requests depend on. It does not wait for a command in flight. The
-   * caller has checked that the entries of earlier terms are applied.
+   * Like `proposeIfReady`, but for a command that subsequent client requests depend on, so it does
+   * not wait for a command in flight. The caller must have checked that the entries from earlier
+   * terms have been applied.
    */
   proposeBeforeRequests(now: Millis, command: () => Uint8Array | null): boolean {
     if (proposalRefusal(this.#state) !== null) return false;
@@ -66,7 +76,10 @@ export class TimerProposer {
     return true;
   }
 
-  /** Whether reads must wait, because a command of `proposeBeforeRequests` is not applied yet. */
+  /**
+   * True if reads must wait because a command from `proposeBeforeRequests` has not been applied
+   * yet.
+   */
   get holdsReads(): boolean {
     const entry = this.#precondition;
     return entry?.term === this.#state.term && this.#applier.applied < entry.index;
@@ -77,7 +90,10 @@ export class TimerProposer {
     this.#lastProposal = this.#state.log.last;
   }
 
-  /** Time of the next check, on this server's clock. */
+  /**
+   * Returns the time when the timer is next due, converted from cluster time to this server's
+   * clock.
+   */
   nextDeadline(): Millis {
     const { timer } = this.#applier.machine;
     const leader = this.#leaderIfReady();
@@ -86,8 +102,8 @@ export class TimerProposer {
   }
 
   /**
-   * Null if this server may not propose now. Only one command is in flight at a time; the next one
-   * covers what became due in the meantime.
+   * Returns the leader state if this server may propose a command now, and null otherwise. Only one
+   * command is in flight at a time. The next command covers whatever became due in the meantime.
    */
   #leaderIfReady(): Leader | null {
     const state = this.#state;
@@ -100,5 +116,5 @@ export class TimerProposer {
   }
 }
 
-/** Rounded as in the timestamp of an entry. */
+/** Returns the leader's cluster time, rounded down in the same way as log entry timestamps. */
 export const clusterTime = (leader: Leader): Millis => Math.floor(leader.clusterTime) as Millis;

@@ -1,6 +1,7 @@
 /**
- * Decodes received messages and encodes messages to peers and clients. Drops and counts messages that are malformed or
- * from a peer with a changed incarnation (it has lost its data).
+ * Decodes incoming messages and encodes outgoing messages for peers and clients. It drops and
+ * counts messages that are malformed, or that come from a peer whose incarnation has changed
+ * because it lost its data.
  */
 
 import type { Address } from "../base/address.ts";
@@ -76,38 +77,54 @@ export type ReplicaTransportSettings = AddressSettings & {
   readonly cluster: number;
   readonly incarnation: number;
   readonly datagramBytesMax: number;
-  /** Default: every other process has one of the first releases. */
+  /**
+   * Looks up the stream to another process. If omitted, every process is treated as running one of
+   * the first releases, which have no streams.
+   */
   readonly streamTo?: StreamTo;
   /**
-   * Ids of the cluster secrets that this server accepts. Its status lists them, so that an operator can follow the
-   * replacement of a secret.
+   * Returns the IDs of the cluster secrets that this server accepts. They appear in its status, so
+   * that an operator can follow the progress of a secret rotation.
    */
   readonly secretIds?: () => readonly string[];
-  /** Why clients cannot use the gateways of this server, for the status. */
+  /**
+   * Returns any problems that prevent clients from using this server's gateways. They appear in its
+   * status.
+   */
   readonly gatewayProblems?: (() => readonly string[]) | undefined;
-  /** The version of the program, for the status. */
+  /** The software version to report in the status. */
   readonly release?: string;
-  /** Default: `latestLevel`. The simulator and tests run servers of earlier releases with a lower one. */
+  /**
+   * The highest feature level that this server supports. Defaults to `latestLevel`. The simulator
+   * and tests lower it to emulate earlier releases.
+   */
   readonly supportedLevel?: FeatureLevel;
-  /** The copies of entries on their way to a follower take at most half of this. */
+  /**
+   * Memory limit for pending writes. Entries in flight to a follower may use at most half of this.
+   */
   readonly pendingBytesMax?: number;
 };
 
-/** A decoded message of a client. The replica handles it only as far as its `AccessGate` admits it. */
+/**
+ * A decoded message from a client. The replica handles only the parts that its `AccessGate` admits.
+ */
 export type ClientMessage =
   | { readonly kind: "requests"; readonly requests: readonly RequestOf<unknown>[] }
   | { readonly kind: "status-request"; readonly id: number }
   | { readonly kind: "activity-request"; readonly request: ActivityRequest }
   | { readonly kind: "admin-request"; readonly request: AdminRequest }
   | { readonly kind: "backup-request"; readonly request: BackupRequest }
-  /** Any other message of a client. It is for the state machine's service. */
+  /** Any other client message. It is passed on to the state machine's service. */
   | { readonly kind: "service"; readonly message: TransferMessage };
 
 export type IncomingMessage = ClientMessage | PeerMessage;
 
 export type PeerMessage =
   | { readonly kind: "message"; readonly message: Message }
-  /** Not sent by the peer: its first datagram has revealed its incarnation, which the journal must record. */
+  /**
+   * Generated locally when a peer's first datagram reveals its incarnation, which must then be
+   * recorded in the journal.
+   */
   | { readonly kind: "new-peer"; readonly peer: NodeId; readonly incarnation: number }
   | { readonly kind: "identity"; readonly from: NodeId; readonly identity: IdentityMessage }
   | { readonly kind: "level-exchange"; readonly from: NodeId; readonly message: LevelMessage }
@@ -118,7 +135,7 @@ export type PeerMessage =
 
 const nothing: readonly never[] = [];
 
-/** Messages of clients that a server handles while it repairs its journal. */
+/** The kinds of client messages that a server still handles while it is repairing its journal. */
 const kindsWhileRepairing: readonly DatagramKind[] = [
   "status-request",
   "activity-request",
@@ -126,23 +143,29 @@ const kindsWhileRepairing: readonly DatagramKind[] = [
 ];
 
 /**
- * Maximum number of messages that are being sent in chunks to one peer. Further ones are dropped like lost datagrams,
- * and are sent again after a timeout.
+ * Maximum number of chunked messages in flight to one peer. Additional messages are dropped like
+ * lost datagrams, and are resent after a timeout.
  */
 const chunkedMessagesMax = 4;
 
-/** These kinds are sent in order whatever their size is, because their order matters, or their loss costs a timeout. */
+/**
+ * Message kinds that use ordered delivery regardless of their size, either because their order
+ * matters or because losing one would cost a timeout.
+ */
 const orderedKinds: ReadonlySet<DatagramKind> = new Set([
   "append-request",
   "snapshot-request",
   "snapshot-response",
 ]);
 
-/** A server that repairs its journal repeats its requests. The answers must not pile up. */
+/**
+ * Repair responses are dropped while more than this many bytes are queued for the peer. A repairing
+ * server keeps retrying its requests, so the responses would otherwise pile up.
+ */
 const repairBytesMax = 1 << 20;
 
 export class ReplicaTransport {
-  /** Maximum size of the entries in an append that fits one datagram. */
+  /** Maximum total size of the entries in an append that fits in one datagram. */
   readonly appendBytesMax: number;
   readonly #settings: ReplicaTransportSettings;
   readonly #codec: ServerCodec;
@@ -151,22 +174,31 @@ export class ReplicaTransport {
   readonly #report: (event: NodeEvent) => void;
   readonly #servesClients: boolean;
   readonly peers: Peers;
-  /** Maximum size of a message that fits one datagram. */
+  /** Maximum size of a message body that fits in one datagram. */
   readonly bodyBytesMax: number;
   readonly #peerRoutes: Routes<NodeId, NodeId>;
   readonly clients: Routes<Address, string>;
-  /** See `MachineDefinition.responseTrailer`. */
+  /**
+   * Encoded response to append to every batch of responses. See
+   * `MachineDefinition.responseTrailer`.
+   */
   responseTrailer: Uint8Array | null = null;
-  /** The responses of this turn, by client. `Address` works as a key, because a socket reuses one object per sender. */
+  /**
+   * Responses queued in this turn, by client. Comparing addresses by identity works because the
+   * socket reuses a single `Address` object per sender.
+   */
   #responses = new Map<Address, ResponseOf<unknown>[]>();
-  /** When this server next tells the other members the address at which clients reach it. `noDeadline` if `clientAddress` is not set. */
+  /**
+   * The time at which this server next announces its client-facing address to the other members, or
+   * `noDeadline` if `clientAddress` is not set.
+   */
   #clientAddressDueAt: Millis;
   #outgoing: DatagramToSend[] = [];
 
   constructor(options: {
     settings: ReplicaTransportSettings;
     codec: ServerCodec;
-    /** Incarnations of peers from the journal. */
+    /** Peer incarnations recovered from the journal. */
     incarnations: ReadonlyMap<NodeId, number>;
     configuration: Configuration;
     random: Random;
@@ -174,8 +206,9 @@ export class ReplicaTransport {
     /** Called for each event that the operator should see. */
     report: (event: NodeEvent) => void;
     /**
-     * False while the journal is repaired. Clients then get only status and activity. Chunks of their requests are not
-     * acknowledged, so they try another node.
+     * False while the journal is being repaired, in which case clients can only request status and
+     * activity. Chunks of their other requests are not acknowledged, so they move on to another
+     * node.
      */
     servesClients: boolean;
   }) {
@@ -225,14 +258,14 @@ export class ReplicaTransport {
     this.peers.applyConfiguration(configuration);
   }
 
-  /** Address and incarnation of a member, this server included. */
+  /** Returns the address and incarnation of a member, which may be this server. */
   memberInfo(node: NodeId): MemberInfo | null {
     const member = this.peers.memberInfo(node);
     const { me, incarnation } = this.#settings;
     return member !== null && node === me ? { ...member, incarnation } : member;
   }
 
-  /** The `host:port` at which clients reach the node; null if unknown. */
+  /** Returns the `host:port` at which clients can reach the node, or null if it is unknown. */
   addressText(node: NodeId | null): string | null {
     return this.peers.addressText(node);
   }
@@ -249,7 +282,7 @@ export class ReplicaTransport {
     };
   };
 
-  // Receiving.
+  // Receiving messages.
 
   receive(now: Millis, datagram: ReceivedDatagram): readonly IncomingMessage[] {
     return groupOfKind(datagram.kind) === "peer"
@@ -260,7 +293,7 @@ export class ReplicaTransport {
   receiveFromPeer(now: Millis, datagram: ReceivedDatagram): readonly PeerMessage[] {
     this.peers.addresses.advanceTo(now);
     const { from, sender, kind, body } = datagram;
-    const peer = sender.node as NodeId; // Only servers can send peer messages, so it is not 0.
+    const peer = sender.node as NodeId; // Only servers can send peer messages, so this is never 0.
     const check = this.peers.validateSender(peer, sender.incarnation, from);
     if (check.kind === "refused") {
       this.#counters.add("dropped-wrong-incarnation");
@@ -282,8 +315,9 @@ export class ReplicaTransport {
   }
 
   /**
-   * A peer with a changed incarnation may only ask which incarnation this server has stored for it. The answer tells
-   * the peer why it is ignored (identity-handshake.ts).
+   * Decodes a message from a peer whose incarnation has changed. Such a peer may only ask which
+   * incarnation this server has on record for it. The response tells the peer why it is being
+   * ignored (see identity-handshake.ts).
    */
   #decodeIdentityRequest(
     kind: DatagramKind,
@@ -332,7 +366,8 @@ export class ReplicaTransport {
   receiveFromClient(now: Millis, datagram: ReceivedDatagram): readonly ClientMessage[] {
     this.peers.addresses.advanceTo(now);
     const { from, sender, kind, body } = datagram;
-    // Without its state, a server cannot tell whether a named key is valid.
+    // A repairing server has no state machine and cannot validate named keys, so it ignores them
+    // entirely.
     if (!this.#servesClients && (sender.role === "named" || !kindsWhileRepairing.includes(kind))) {
       this.#counters.add("ignored-while-repairing");
       return nothing;
@@ -342,7 +377,10 @@ export class ReplicaTransport {
     return this.#decodeClientMessage(received.message, from);
   }
 
-  /** A request of a later release is refused, so that its client does not wait for a timeout. */
+  /**
+   * Decodes a message from a client. An unrecognized request, such as one from a later release, is
+   * rejected explicitly so that the client does not have to wait for a timeout.
+   */
   #decodeClientMessage({ kind, body }: TransferMessage, from: Address): readonly ClientMessage[] {
     if (kind === "request-batch") {
       const requests = this.#codec.decodeRequests(body, (id) => {
@@ -377,7 +415,7 @@ export class ReplicaTransport {
     return nothing;
   }
 
-  // Sending.
+  // Sending messages.
 
   sendMessage(message: Message): void {
     this.#sendToPeer(message.to, message.kind, encodeMessage(message, this.#appendCache));
@@ -427,7 +465,10 @@ export class ReplicaTransport {
       if (id !== this.#settings.me) this.#sendPeerDatagram(id, "client-address", body);
   }
 
-  /** Responses to one client share datagrams, which are sent at the end of the turn. */
+  /**
+   * Queues a response. Responses to the same client are batched into shared datagrams at the end of
+   * the turn.
+   */
   respond(to: Address, response: ResponseOf<unknown>): void {
     const responses = this.#responses.get(to);
     if (responses === undefined) this.#responses.set(to, [response]);
@@ -447,9 +488,9 @@ export class ReplicaTransport {
       );
       for (const body of smallFirst(bodies)) this.clients.send(to, "response-batch", body);
     }
-    // A new Map, not `clear()`: after `clear()`, the runtime links the Map's old hash table to the new one. Once one of
-    // these tables is in the garbage collector's old generation, all later tables and their responses survive until a
-    // full collection.
+    // Allocate a new Map instead of calling `clear()`. After `clear()`, the runtime links the Map's
+    // old hash table to the new one. Once any of those tables reaches the garbage collector's old
+    // generation, all later tables and their responses survive until the next full collection.
     this.#responses = new Map();
   }
 
@@ -457,7 +498,10 @@ export class ReplicaTransport {
     this.clients.send(status.to, "status-response", statusResponseSchema.encode(status));
   }
 
-  /** The notice follows the responses of this turn. */
+  /**
+   * Tells the clients that this server is stopping and which node to use next. Queued responses are
+   * sent first.
+   */
   sendStopNotice(clients: ReadonlySet<Address>, leader: NodeId | null): void {
     this.#sendResponses();
     const body = stopNoticeSchema.encode({ leader, address: this.addressText(leader) });
@@ -472,7 +516,7 @@ export class ReplicaTransport {
     this.clients.send(to, "admin-response", adminResponseSchema.encode(response));
   }
 
-  /** Returns all datagrams to send now. */
+  /** Flushes all queued messages and returns the datagrams to send now. */
   drainDatagrams(now: Millis): readonly DatagramToSend[] {
     this.peers.addresses.advanceTo(now);
     if (now >= this.#clientAddressDueAt) this.#announceClientAddress(now);
@@ -491,8 +535,9 @@ export class ReplicaTransport {
 }
 
 /**
- * Identifies a client in chunked transfers. `addressOfClientKey` converts the key back, so the transport needs no table of
- * addresses, whose entries could be evicted during a transfer.
+ * Returns a string that identifies a client in chunked transfers. `addressOfClientKey` converts it
+ * back, so the transport does not need an address table whose entries could be evicted in the
+ * middle of a transfer.
  */
 const clientKey = ({ host, port, holder = "" }: Address): string => `${port} ${host} ${holder}`;
 

@@ -1,6 +1,7 @@
 /**
- * Receives a snapshot in chunks: from the leader, or from another server during a repair. The state machine is built while the
- * chunks arrive. So corruption is found early, and the snapshot can be installed as soon as its file is durable.
+ * Receives a snapshot in chunks, either from the leader or from another server during a repair. The
+ * state machine is built as the chunks arrive, so corruption is detected early and the snapshot can
+ * be installed as soon as its file is durable.
  */
 import type { FeatureLevel } from "../../base/ids.ts";
 import { firstLevel } from "../../machine/feature-level.ts";
@@ -8,13 +9,16 @@ import type { Restore } from "../../machine/state-machine.ts";
 import type { SnapshotId, SnapshotMetadata } from "../../raft/types.ts";
 import { SnapshotLoader } from "../../storage/snapshot.ts";
 
-/** "unexpected-offset": the chunk does not start where the previous one ended. "too-new": only a later release can read the snapshot. */
+/**
+ * The result of adding a chunk. "unexpected-offset" means that the chunk does not start where the
+ * previous one ended. "too-new" means that only a later release can read the snapshot.
+ */
 type ChunkResult = "accepted" | "complete" | "unexpected-offset" | "invalid" | "too-new";
 
 export class SnapshotReceiver<Machine = unknown> {
   readonly id: SnapshotId;
   receivedBytes = 0;
-  /** The snapshot, when it is complete. */
+  /** The decoded snapshot, or null until it has been received in full. */
   content: {
     readonly metadata: SnapshotMetadata;
     readonly machine: Machine;
@@ -28,7 +32,7 @@ export class SnapshotReceiver<Machine = unknown> {
     readonly id: SnapshotId;
     readonly cluster: number;
     readonly restore: Restore<Machine>;
-    /** Stores an accepted chunk. */
+    /** Called with each accepted chunk so that the caller can store it. */
     readonly append: (chunk: Uint8Array) => void;
   }) {
     this.id = options.id;
@@ -37,7 +41,10 @@ export class SnapshotReceiver<Machine = unknown> {
     this.#append = options.append;
   }
 
-  /** The complete snapshot is verified. It must have the expected id and belong to this cluster. */
+  /**
+   * Adds the next chunk. After the last chunk, verifies that the snapshot has the expected ID and
+   * belongs to this cluster.
+   */
   addChunk({
     offset,
     chunk,

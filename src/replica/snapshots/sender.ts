@@ -1,7 +1,9 @@
 /**
- * The snapshots that are being sent to followers. Until a transfer ends, the log keeps all entries after that
- * snapshot, and its file is not removed. Otherwise the follower would need the next snapshot right after installing
- * this one. If a follower makes no progress for some time, the transfer restarts with the newest snapshot.
+ * Manages the snapshot transfers from the leader to its followers.
+ *
+ * While a transfer is running, its snapshot file is kept, and so are all log entries after that
+ * snapshot. Otherwise the follower would need another snapshot right after installing this one. If
+ * a follower makes no progress for a while, its transfer restarts with the newest snapshot.
  */
 import { assert } from "../../base/assert.ts";
 import {
@@ -49,7 +51,10 @@ export class SnapshotSenderPool {
     return this.#senders.size === 0;
   }
 
-  /** The receivers, and the last index of each snapshot. */
+  /**
+   * The running transfers, each with the follower, the snapshot's last index and the bytes
+   * acknowledged so far.
+   */
   get targets(): readonly { to: NodeId; last: LogIndex; receivedBytes: number }[] {
     return [...this.#senders.values()].map(({ to, source, receivedBytes }) => ({
       to,
@@ -87,10 +92,13 @@ export class SnapshotSenderPool {
     if (outcome === "unexpected-offset") this.#counters.add("snapshots-resumed");
   }
 
-  /** Returns the chunks to send now. `current` is the snapshot for transfers that restart. */
+  /**
+   * Advances all transfers and returns the chunks to send now. Stalled transfers restart with the
+   * `current` snapshot.
+   */
   advance(current: SnapshotFile | null): {
     readonly messages: readonly Message[];
-    /** Whether a transfer has ended, so that its file may be obsolete. */
+    /** True if a transfer has ended, in which case its snapshot file may now be removable. */
     readonly hasEnded: boolean;
   } {
     const messages: Message[] = [];
@@ -119,7 +127,10 @@ export class SnapshotSenderPool {
     return { messages, hasEnded };
   }
 
-  /** Followers that are receiving a snapshot need the entries after this index. */
+  /**
+   * Returns the highest index up to which the log can be compacted without dropping entries that a
+   * running transfer's follower will need. The result is at most `limit`.
+   */
   oldestNeededIndex(limit: LogIndex): LogIndex {
     let lowest = limit;
     for (const { source } of this.#senders.values()) {
@@ -140,7 +151,7 @@ export class SnapshotSenderPool {
     return deadline;
   }
 
-  /** When the follower has responded last, to any message. */
+  /** Returns the time of the follower's last response to any message. */
   #contactAt(to: NodeId): Millis {
     return followerProgress(this.#state, to)?.lastContactAt ?? this.#state.now;
   }
@@ -154,16 +165,19 @@ export class SnapshotSenderPool {
 
 type Chunk = {
   readonly offset: number;
-  /** Null while it is read. */
+  /** The chunk's contents, or null while it is still being read from disk. */
   bytes: Uint8Array | null;
   sentAt: Millis | null;
 };
 
 /**
- * Sends a snapshot to one follower. A further chunk is sent when an earlier one is acknowledged, so a slow follower is not
- * flooded. If the route keeps their order, several chunks are in flight; otherwise one. Lost chunks are sent
- * again, to a follower that is down as soon as it responds to a heartbeat. Chunks are read from the file when they are
- * needed, because a snapshot may be larger than memory.
+ * Sends a snapshot to one follower. Chunks are read from the file on demand, because a snapshot may
+ * be larger than memory.
+ *
+ * A new chunk is sent only when an earlier one is acknowledged, so a slow follower is never
+ * flooded. Several chunks can be in flight if the route preserves their order, and only one
+ * otherwise. Lost chunks are resent. If the follower is down, they are resent as soon as it
+ * responds to a heartbeat.
  */
 export class SnapshotSender {
   readonly source: SnapshotFile;
@@ -173,11 +187,17 @@ export class SnapshotSender {
   readonly #reader: ChunkReader;
   /** Number of bytes that the follower has acknowledged. */
   #offset = 0;
-  /** Consecutive chunks, from `#nextOffset()` on. */
+  /** The send window: consecutive chunks starting at `#nextOffset()`. */
   #chunks: Chunk[] = [];
-  /** 1 until the follower has accepted a chunk: it may have a part of the file already. */
+  /**
+   * Size of the send window, in chunks. It stays at 1 until the follower accepts a chunk, because
+   * the follower may already have part of the file.
+   */
   #chunksMax = 1;
-  /** The timeout of the first chunk counts from this time. Null if it is not sent. */
+  /**
+   * Start of the retransmission timeout for the first chunk in the window. Null if that chunk has
+   * not been sent.
+   */
   #waitingSince: Millis | null = null;
   #resendMs: number;
   #progressAt: Millis;
@@ -200,7 +220,7 @@ export class SnapshotSender {
     this.#progressAt = options.now;
   }
 
-  /** The most that the follower has acknowledged. */
+  /** The highest offset that the follower has acknowledged in this transfer. */
   get receivedBytes(): number {
     return this.#highestOffset;
   }
@@ -209,14 +229,21 @@ export class SnapshotSender {
     return this.#progressAt;
   }
 
-  /** `contactAt`: when the follower has responded last, to any message. */
+  /**
+   * Returns the time at which to resend the first unacknowledged chunk. `contactAt` is the time of
+   * the follower's last response to any message.
+   */
   nextDeadline(contactAt: Millis): Millis {
-    // Without a response since the last chunk, the follower is down. Its next response wakes the leader.
+    // A follower that has not responded to anything since the last chunk is presumably down. No
+    // timer is needed, because its next response will wake the leader.
     if (this.#waitingSince === null || contactAt <= this.#waitingSince) return noDeadline;
     return addMs(this.#waitingSince, this.#resendMs);
   }
 
-  /** "unexpected-offset": the follower lost chunks, or received some from another leader. */
+  /**
+   * Handles a follower's acknowledgement. "unexpected-offset" means that the follower has lost
+   * chunks or has received some from another leader.
+   */
   onResponse(
     now: Millis,
     { snapshot, receivedBytes }: SnapshotResponse,
@@ -226,7 +253,8 @@ export class SnapshotSender {
     if (!snapshotIdsEqual(snapshot, this.source.id) || receivedBytes === offset) return "ignored";
     if (since !== null) this.#resendMs = Math.max(this.#initialResendMs, 3 * (now - since));
     this.#offset = receivedBytes;
-    // A follower that finds corruption starts again from offset 0. That is not progress.
+    // A follower that detects corruption restarts from offset 0, so only a new highest offset
+    // counts as progress.
     if (receivedBytes > this.#highestOffset) {
       this.#highestOffset = receivedBytes;
       this.#progressAt = now;
@@ -240,7 +268,10 @@ export class SnapshotSender {
     return last < 0 ? "unexpected-offset" : "accepted";
   }
 
-  /** Returns the next chunks, or the first one again if its response is overdue. */
+  /**
+   * Returns the chunks to send now. If an acknowledgement is overdue, resends the first
+   * unacknowledged chunk.
+   */
   nextMessages(
     now: Millis,
     { from, term, contactAt }: { from: NodeId; term: Term; contactAt: Millis },
@@ -270,7 +301,7 @@ export class SnapshotSender {
     return messages;
   }
 
-  /** Starts to read the chunks for which the window has room. */
+  /** Starts reading as many chunks from disk as fit in the send window. */
   readAhead(): void {
     const { file, id } = this.source;
     while (this.#chunks.length < this.#chunksMax) {
@@ -287,8 +318,8 @@ export class SnapshotSender {
   }
 
   /**
-   * When the follower has received all bytes, the last chunk is sent again until the follower reports that its log
-   * contains the snapshot.
+   * Returns the offset of the next chunk to send. Once the follower has received every byte, the
+   * last chunk is resent until the follower reports that it has installed the snapshot.
    */
   #nextOffset(): number {
     const { bytes } = this.source.id;

@@ -1,21 +1,25 @@
 /**
- * Decides when the state has shrunk so much that it deserves a snapshot. Deletes write little to the journal, so without
- * this the files, and the memory for a start, would keep the size of the deleted data.
+ * Triggers a snapshot when the state has shrunk substantially. Deletes add little to the journal,
+ * so they would not trigger one on their own. Without this, disk usage and the memory needed at
+ * startup would still include the deleted data.
  */
 import { addMs, type Millis, noDeadline } from "../../base/ids.ts";
 
 export const shrinkLimits = {
-  /** The state must lose this share of its remaining size. */
+  /** Minimum amount by which the state must shrink, as a fraction of its remaining size. */
   shareMin: 1 / 5,
-  /** A large delete consists of many entries. Most of them should come before the snapshot. */
+  /**
+   * Delay before the snapshot starts. A large delete spans many entries, and the snapshot should
+   * include most of them.
+   */
   delayMs: 5000,
 } as const;
 
 export class ShrinkDetector {
-  /** When the snapshot should start. */
+  /** The time at which the snapshot should start, or `noDeadline` if none is needed. */
   dueAt: Millis = noDeadline;
   readonly #lostBytesMin: number;
-  /** The largest size since the last snapshot. */
+  /** The largest size that the state has had since the last snapshot. */
   #peakBytes: number;
 
   constructor(options: { readonly snapshotBytes: number; readonly lostBytesMin: number }) {
@@ -30,7 +34,10 @@ export class ShrinkDetector {
     else if (this.dueAt === noDeadline) this.dueAt = addMs(now, shrinkLimits.delayMs);
   }
 
-  /** A snapshot of the state with this size will replace the files. */
+  /**
+   * Resets the baseline to `bytes`, the size of the state in the snapshot that is about to replace
+   * the current files.
+   */
   reset(bytes: number): void {
     this.#peakBytes = bytes;
     this.dueAt = noDeadline;

@@ -1,4 +1,4 @@
-/** Snapshot files: their names and limits, and how they are written and read. */
+/** Settings and limits for snapshots, and helpers for naming, writing and reading their files. */
 import { assert } from "../../base/assert.ts";
 import type { NodeId } from "../../base/ids.ts";
 import type { SnapshotId, SnapshotMetadata } from "../../raft/types.ts";
@@ -23,33 +23,53 @@ export const snapshotFile = (
 });
 
 export type SnapshotSettings = {
-  /** A snapshot is taken after this many log entries, */
+  /** Number of log entries after which a snapshot is taken. */
   readonly everyEntries: number;
-  /** or after this many bytes of the journal. */
+  /**
+   * Number of journal bytes after which a snapshot is taken, even if `everyEntries` has not been
+   * reached.
+   */
   readonly everyBytes: number;
-  /** When to take a snapshot earlier than that. null: never. */
+  /**
+   * Rule for taking snapshots earlier, based on the estimated cost of replaying the log. Null
+   * disables it.
+   */
   readonly costRule: CostRule | null;
   /**
-   * Maximum number and size of the entries that stay in the log although a snapshot contains them. Followers that lag a
-   * little need them. They cover some seconds at full load. The size also bounds the applied entries after the snapshot.
+   * Maximum number of entries to keep in the log even though a snapshot covers them, for followers
+   * that are slightly behind. `keptBytesMax` limits their size, and also limits the applied entries
+   * kept after the snapshot. The defaults cover a few seconds at full load.
    */
   readonly keptEntriesMax: number;
   readonly keptBytesMax: number;
-  /** Room for the backlog (backlog.ts) if the state is full. Default: unlimited. */
+  /**
+   * Memory available to the backlog (backlog.ts) when the state is at its maximum size. Unlimited
+   * by default.
+   */
   readonly backlogBytesMax?: number;
-  /** The size of a full state. The backlog may use a part of what the state leaves free. Default: 0. */
+  /**
+   * Maximum size of the state. The backlog may borrow part of whatever the state is not using.
+   * Defaults to 0.
+   */
   readonly stateBytesMax?: number;
-  /** Approximate size of a block, which is encoded at once. */
+  /** Approximate size of a block, the unit in which the state is encoded. */
   readonly blockBytes: number;
-  /** A snapshot is written in slices of this size. The server handles other inputs between two slices. */
+  /**
+   * Snapshots are written in slices of this size, and the server handles other inputs between
+   * slices.
+   */
   readonly sliceBytes: number;
-  /** Their size under a heavy load. The buffer for a slice can take twice as much. */
+  /**
+   * Maximum size to which slices can grow under heavy load. The buffer for a slice can be up to
+   * twice this size.
+   */
   readonly sliceBytesMax: number;
   /** Size of the chunks in which a snapshot is sent. */
   readonly chunkBytes: number;
   /**
-   * A received snapshot up to this size is loaded while it arrives, besides the old state. A larger one is loaded from its file
-   * after the old state was dropped, and the server answers no reads meanwhile.
+   * Largest received snapshot that is loaded during the transfer, alongside the old state. A larger
+   * snapshot is loaded from its file after the old state has been dropped, and the server cannot
+   * serve reads during that time.
    */
   readonly secondStateBytesMax: number;
 };
@@ -67,7 +87,10 @@ export const defaultSnapshotSettings: SnapshotSettings = {
   secondStateBytesMax: 4 << 20,
 };
 
-/** Fills in the defaults. An operator who has chosen a number of entries gets snapshots at that interval, and none by cost. */
+/**
+ * Fills in defaults for missing settings. If the operator has set a custom `everyEntries`,
+ * cost-based snapshots are disabled so that snapshots follow that interval.
+ */
 export function completeSnapshotSettings(given: Partial<SnapshotSettings> = {}): SnapshotSettings {
   const { everyEntries } = defaultSnapshotSettings;
   const costRule = (given.everyEntries ?? everyEntries) === everyEntries ? defaultCostRule : null;
@@ -75,36 +98,62 @@ export function completeSnapshotSettings(given: Partial<SnapshotSettings> = {}):
 }
 
 export const snapshotLimits = {
-  /** Interval between the slices of a snapshot that is written. */
+  /** Interval between slices while a snapshot is being written. */
   sliceMs: 2,
   /**
-   * While a snapshot is written, the server keeps the new log entries and the versions that they replace. So under a heavy load, slices
-   * grow up to `sliceBytesMax`, until the snapshot is written this many times as fast as the journal.
+   * Target ratio of snapshot bytes written to journal bytes written. While a snapshot is in
+   * progress, the server must retain new log entries and the versions that they replace. Under
+   * heavy load, slices therefore grow up to `sliceBytesMax` to maintain this ratio.
    */
   bytesPerJournalByte: 16,
-  /** While writes are slowed for a snapshot, its slices are this many times the usual size. */
+  /**
+   * Factor by which slices grow while writes are throttled for a snapshot, or a shutdown is waiting
+   * for it.
+   */
   hurryFactor: 8,
-  /** With a large state, the log in memory may have this share of its size, so that a restarted follower rarely needs a snapshot. */
+  /**
+   * For a large state, the in-memory log may grow to this fraction of the state's size, so that a
+   * restarted follower rarely needs a snapshot.
+   */
   logShareMax: 1 / 8,
-  /** A file is synced after this many bytes, because a sync of the journal can wait for it on the same disk. */
+  /**
+   * A snapshot file is synced every time this many bytes have been written. Journal fsyncs on the
+   * same disk may have to wait for it, so each fsync must be short.
+   */
   syncBytes: 1 << 20,
-  /** Unacknowledged chunks for a follower with a stream. They cover the round trips in which it repairs a loss. */
+  /**
+   * Maximum number of unacknowledged chunks when the follower is reached over a stream. It is
+   * enough to keep sending during the round trips that the stream needs to recover from packet
+   * loss.
+   */
   streamedChunksMax: 16,
   /** Maximum interval between retries of a chunk. */
   resendMsMax: 5000,
-  /** Number of election timeouts without progress after which a transfer restarts with the newest snapshot. */
+  /**
+   * Number of election timeouts without progress after which a transfer restarts with the newest
+   * snapshot.
+   */
   stalledElectionTimeouts: 10,
 } as const;
 
 /**
- * A snapshot file until it is activated. It is written under a temporary name, synced, and renamed; then the folder is synced.
- * Intermediate fsyncs keep the last one short, and writing pauses while too many bytes wait for the disk. A discarded file is
- * removed after its fsync has completed.
+ * A snapshot file that is being written and has not been activated yet. It is written under a
+ * temporary name, synced and renamed, and then its directory is synced.
+ *
+ * Intermediate fsyncs keep the final fsync short, and writing pauses while too many bytes are
+ * unsynced. A discarded file is removed once any fsync in flight has completed.
  */
 export class TemporaryFile {
   /**
-   * "complete": all bytes are written; "synced": they are durable; "renamed": the file has its final name; "durable": that
-   * name is durable; "discarded": the file will be removed; "removed": the removal was returned as an effect.
+   * The file's stage in its lifecycle:
+   *
+   * - "open": bytes can be appended.
+   * - "complete": all bytes have been written.
+   * - "synced": all bytes are durable.
+   * - "renamed": the file has its final name.
+   * - "durable": the final name is durable.
+   * - "discarded": the file will be removed.
+   * - "removed": the removal has been returned as a disk effect.
    */
   state: "open" | "complete" | "synced" | "renamed" | "durable" | "discarded" | "removed" = "open";
   #name: string;
@@ -112,7 +161,7 @@ export class TemporaryFile {
   readonly #nextOperationId: () => number;
   #effects: DiskEffect[];
   #unsyncedBytes = 0;
-  /** The fsync in flight, and the state in which it began. */
+  /** The fsync in flight, and the file's state when that fsync started. */
   #sync: { readonly operationId: number; readonly state: TemporaryFile["state"] } | null = null;
 
   constructor(
@@ -144,7 +193,7 @@ export class TemporaryFile {
     this.state = "discarded";
   }
 
-  /** Called for every fsync. Ignores those of other files. */
+  /** Handles a completed fsync. Fsyncs that belong to other files are ignored. */
   onSynced(operationId: number): void {
     if (this.#sync?.operationId !== operationId) return;
     if (this.state === "complete" && this.#sync.state === "complete") this.state = "synced";
@@ -174,13 +223,14 @@ export class TemporaryFile {
       this.state = "renamed";
       this.#effects.push({ kind: "sync-folder", operationId: this.#beginSync() });
     } else if (state === "discarded") {
-      // The removal need not be durable: a node that starts removes every snapshot that its journal does not refer to.
+      // The removal does not need to be durable, because at startup a node deletes every snapshot
+      // that its journal does not refer to.
       this.#effects.push({ kind: "remove", file: this.#name });
       this.state = "removed";
     }
   }
 
-  /** Returns the operation id. */
+  /** Marks an fsync as in flight and returns its operation ID. */
   #beginSync(): number {
     this.#sync = { operationId: this.#nextOperationId(), state: this.state };
     return this.#sync.operationId;
@@ -189,7 +239,10 @@ export class TemporaryFile {
 
 const none: readonly DiskEffect[] = [];
 
-/** Reads chunks of snapshot files for other servers. */
+/**
+ * Reads chunks of snapshot files asynchronously, for sending to peers and backups or for loading
+ * locally.
+ */
 export class ChunkReader {
   readonly #nextOperationId: () => number;
   readonly #pending = new Map<number, (bytes: Uint8Array) => void>();
@@ -199,7 +252,10 @@ export class ChunkReader {
     this.#nextOperationId = nextOperationId;
   }
 
-  /** `onRead` is called in a later turn. It gets fewer bytes at the end of the file. */
+  /**
+   * Queues a read. `onRead` is called in a later replica turn, and receives fewer than `length`
+   * bytes at the end of the file.
+   */
   read(
     chunk: { readonly file: string; readonly offset: number; readonly length: number },
     onRead: (bytes: Uint8Array) => void,
@@ -214,7 +270,7 @@ export class ChunkReader {
     this.#pending.delete(operationId);
   }
 
-  /** The caller must perform these reads before it removes files. */
+  /** Returns the queued reads. The caller must perform them before it removes any files. */
   drainDiskEffects(): readonly DiskEffect[] {
     if (this.#effects.length === 0) return none;
     const effects = this.#effects;

@@ -1,6 +1,7 @@
 /**
- * Takes a snapshot of the state machine as it is at the start. Each turn writes only a slice, so that no turn takes long.
- * The file has a temporary name until it is complete and durable.
+ * Writes a snapshot of the state machine as it was when the writer was created. Each replica turn
+ * writes only one slice, so that no turn blocks for long. The file has a temporary name until it is
+ * complete and durable.
  */
 
 import type { FeatureLevel } from "../../base/ids.ts";
@@ -65,7 +66,10 @@ export class SnapshotWriter {
     return this.file.state === "open" && this.file.canAppend() ? this.#nextSliceAt : noDeadline;
   }
 
-  /** `dueBytes`: how much should be written by now. If the file is shorter, the slice is larger. */
+  /**
+   * Writes the next slice if it is due, and returns the disk operations. `dueBytes` is how much
+   * should have been written by now, and the slice grows if the writer is behind that target.
+   */
   advance(now: Millis, dueBytes = 0): readonly DiskEffect[] {
     if (now >= this.nextDeadline()) {
       this.#nextSliceAt = addMs(now, snapshotLimits.sliceMs);
@@ -75,13 +79,13 @@ export class SnapshotWriter {
     return this.file.drainDiskEffects();
   }
 
-  /** The snapshot, when it is complete and durable. */
+  /** Returns the snapshot once it is complete and durable, and null before that. */
   completed(): SnapshotFile | null {
     if (this.file.state !== "durable") return null;
     return snapshotFile(this.#me, this.#encoder.id(), this.metadata);
   }
 
-  /** Discards the file. */
+  /** Aborts the snapshot and discards its file. */
   cancel(): void {
     this.#sections.end?.();
     this.file.discard();
@@ -95,7 +99,8 @@ export class SnapshotWriter {
     while (this.#bytes < end) {
       const block = this.#sections.next();
       this.#bytes += (block === null ? encoder.end() : encoder.section(block)).length;
-      // An empty block has taken the time of a usual slice.
+      // An empty block means that the state machine spent about one slice's worth of time without
+      // producing output, so count it as a full slice.
       if (block?.bytes.length === 0) end -= this.#sliceBytes;
       if (block !== null) continue;
       file.append(encoder.drain());
