@@ -1,4 +1,4 @@
-/** The messages between the application's thread and the node's thread. */
+/** The messages exchanged between the application's thread and the node's thread. */
 import type { OperatorErrorDetails } from "../base/error.ts";
 import type { NodeId } from "../base/ids.ts";
 import type { NodeAddress } from "../client/nodes.ts";
@@ -7,23 +7,29 @@ import type { Batch, DirectAccess } from "./direct-route.ts";
 import type { Settings } from "./options.ts";
 import type { NetworkSettings, Tuning } from "./sharing/folder-settings.ts";
 
-/** The work of a thread: the function that the application has called, and its options. */
+/** The job given to a node's thread: the function that the application called, and its options. */
 export type Task = {
   readonly call: "open" | "acceptCopiedData";
   readonly settings: Settings;
-  /** A folder that is held is no error. */
+  /** If true, it is not an error for another process to hold the folder's lock. */
   readonly isShared?: boolean;
-  /** The target of the application's backup. */
+  /** The location of the application's backup, if it has one. */
   readonly backup?: string | null;
-  /** At a take-over: the cluster whose journal the folder must still have. */
+  /** During a takeover, the ID of the cluster whose journal must still be in the folder. */
   readonly cluster?: number | null;
-  /** At a take-over: the node's options under the last serving process. */
+  /** During a takeover, the tuning options that the node had in the previous serving process. */
   readonly lastTuning?: Tuning;
-  /** The serving process checks or restores the store first. Other openers wait for "admit-openers". */
+  /**
+   * Whether the serving process must check or restore the store first. If so, other callers of
+   * `open` wait until the "admit-openers" message.
+   */
   readonly awaitsRestore?: boolean;
 };
 
-/** `inputs`: what the application's thread has read from pipes. */
+/**
+ * The data passed to the node's thread. `inputs` holds content that the application's thread has
+ * already read from pipes.
+ */
 export type WorkerData = Task & { readonly inputs?: KeptInputs };
 
 export type Access = {
@@ -35,32 +41,38 @@ export type Access = {
   readonly datagramBytesMax: number;
 };
 
-/** The options that a caller of `open` has given, for the serving process. */
+/** The options that a caller of `open` passes on to the process that runs the shared node. */
 export type Opener = {
   readonly tuning: Tuning;
   readonly network: NetworkSettings;
   readonly backup: string | null;
 };
 
-/** What the serving process tells a guest (sharing/greeting.ts). It is JSON, and the two processes can be of different releases. */
+/**
+ * The message in which the serving process tells a client how to reach the shared node (see
+ * sharing/greeting.ts). It is sent as JSON, and the two processes may run different releases.
+ */
 export type Welcome = {
   readonly access: Access;
-  /** The serving process's options for addresses and the secret. */
+  /** The serving process's address and secret options. */
   readonly settings: NetworkSettings;
-  /** Missing up to release 0.3.0. */
+  /** The node's tuning options. Not sent by release 0.3.0 and earlier. */
   readonly tuning?: Tuning;
-  /** The target whose backup another opener makes. */
+  /** A backup location that another caller of `open` is already writing to, or null. */
   readonly backup: string | null;
 };
 
-/** With `shared`: another caller runs the node. `access` follows from the options alone. */
+/**
+ * The result of opening with `shared` when another caller is already running the node. `access` is
+ * derived from this caller's options alone.
+ */
 export type Held = {
   readonly kind: "held";
   readonly node: NodeId;
   readonly access: Omit<Access, "cluster" | "hasPeers">;
 };
 
-/** The result of each call to the node's thread. */
+/** The result type of each kind of call to the node's thread. */
 export type Results = {
   readonly open:
     | { readonly kind: "serving"; readonly access: Access; readonly direct: DirectAccess }
@@ -68,7 +80,10 @@ export type Results = {
   readonly acceptCopiedData: boolean;
 };
 
-/** An error as data, because a copy for another thread would lose its class and its fields. */
+/**
+ * An error as plain data. An error object would lose its class and fields when it is copied to
+ * another thread.
+ */
 export type Failure =
   | { readonly kind: "operator"; readonly details: OperatorErrorDetails }
   | { readonly kind: "bug"; readonly message: string; readonly stack: string };
@@ -79,5 +94,5 @@ export type FromNode =
   | Batch
   | { readonly kind: "log"; readonly level: "info" | "warn"; readonly message: string }
   | { readonly kind: "ready"; readonly result: Results[keyof Results] }
-  /** The last message. The files, the lock and the socket are released. */
+  /** The final message, sent after the files, the lock and the socket have been released. */
   | { readonly kind: "stopped"; readonly failure: Failure | null };

@@ -1,4 +1,7 @@
-/** The application's side of the thread in which its node runs (worker.ts). A failure of the node ends only that thread. */
+/**
+ * The application's handle on the worker thread that runs its node (see worker.ts). If the node
+ * fails, only that thread exits.
+ */
 
 import type { Worker } from "node:worker_threads";
 import { startWorker } from "#start-worker";
@@ -15,17 +18,31 @@ import type { LogEntry, OpenOptions } from "./options.ts";
 
 export type Listeners = Pick<OpenOptions, "log" | "signal">;
 
-/** The node of a client: a thread of this process, or of the process that serves the folder (sharing/shared-node.ts). */
+/**
+ * The node behind an embedded client. It runs in a thread of this process, or of another process
+ * that serves the shared folder (see sharing/shared-node.ts).
+ */
 export type RunningNode = {
-  /** Resolves with the cause if the node fails after it was ready. The folder is free by then. */
+  /**
+   * Resolves with the cause if the node fails after it became ready. The folder has been unlocked
+   * by then.
+   */
   readonly failed: Promise<BoatError>;
-  /** The store is checked or restored, so other callers of `open` may use it. */
+  /**
+   * Lets other callers of `open` use the node. Call it once the store has been checked or restored.
+   */
   readonly admitOpeners: () => void;
-  /** After `lastWork`, a leader hands over its leadership. Resolves when both have ended, and never rejects. */
+  /**
+   * Waits for `lastWork`, then stops the node, which first transfers leadership if it is the
+   * leader. Resolves once the node has stopped, and never rejects.
+   */
   readonly stop: (lastWork?: Promise<void>) => Promise<void>;
 };
 
-/** `close` does not wait for the node. So `open` waits for the thread that still has its folder. */
+/**
+ * The threads that are still shutting down, by data folder. `close` does not wait for the node, so
+ * the next `open` has to wait for the thread that still holds its folder.
+ */
 const stoppingThreads = new Map<string, Promise<void>>();
 
 export function printProblems({ level, message }: LogEntry): void {
@@ -41,17 +58,22 @@ export class NodeThread implements RunningNode {
   readonly #failed = deferred<BoatError>();
   readonly #exited = deferred<void>();
   #isReady = false;
-  /** undefined: the thread has not said why it ends. */
+  /**
+   * Why the thread is exiting: a failure, null for a clean stop, or undefined if no reason has been
+   * reported yet.
+   */
   #failure: Failure | null | undefined;
 
   private constructor(task: Task, listeners: Listeners, clients: DirectClients | null) {
     this.#clients = clients;
     this.#folder = task.settings.data;
     this.#listeners = listeners;
-    // Without the application's flags, which can load its instrumentation, or change how the program is read.
-    // With the second variable, which `node --watch` sets, the runtime sends messages of its own from each thread.
+    // Do not pass on the application's Node.js flags, which could load its instrumentation or
+    // change how the worker's code is parsed. Also drop WATCH_REPORT_DEPENDENCIES, which
+    // `node --watch` sets and which makes the runtime post its own messages from every thread.
     const { NODE_OPTIONS: _, WATCH_REPORT_DEPENDENCIES: __, ...env } = process.env;
-    // On Node.js, the young generation alone would grow to 48 MiB. `smol` has a similar effect on Bun.
+    // Without this limit, the young generation alone would grow to 48 MiB on Node.js. The `smol`
+    // option has a similar effect on Bun.
     const resourceLimits = { maxYoungGenerationSizeMb: 6 };
     const workerData: WorkerData = { ...task, inputs: exportKeptInputs("thread") };
     const options = { workerData, execArgv: [], env, name: "rusty-boat", resourceLimits };
@@ -61,7 +83,10 @@ export class NodeThread implements RunningNode {
     this.#worker.on("exit", () => this.#onExit());
   }
 
-  /** Resolves when the node serves, and is connected to `clients`. Otherwise it rejects with a BoatError, after the thread has ended. */
+  /**
+   * Starts the thread, and resolves once the node is serving and connected to `clients`. On
+   * failure, rejects with a BoatError after the thread has exited.
+   */
   static async start<Call extends Task["call"]>(
     task: Task & { readonly call: Call },
     listeners: Listeners,
@@ -110,7 +135,10 @@ export class NodeThread implements RunningNode {
     if (this.#failure === undefined) this.#worker.postMessage(message, transfer);
   };
 
-  /** Other messages are from the runtime, or from a tool that it has loaded into the thread. */
+  /**
+   * Handles a message from the node's thread. Unknown messages are ignored, since they come from
+   * the runtime or from a tool that it loaded into the thread.
+   */
   #onMessage(message: FromNode | null): void {
     if (isBatch(message)) return this.#clients?.receive(message);
     switch (message?.kind) {
@@ -138,13 +166,19 @@ export class NodeThread implements RunningNode {
     this.#clients?.connect(direct, addresses, { postMessage: this.#post });
   }
 
-  /** A request to join can still be under way, and would keep the thread alive. */
+  /**
+   * Records why the node stopped and terminates the thread, which a pending join request could
+   * otherwise keep alive.
+   */
   #end(failure: Failure | null): void {
     if (this.#failure === undefined) this.#failure = failure;
     void this.#worker.terminate();
   }
 
-  /** The application learns of a failure only now, so that it can open the folder again at once. */
+  /**
+   * Handles the thread's exit. A failure is only reported to the application at this point, so that
+   * it can reopen the folder immediately.
+   */
   #onExit(): void {
     const unexplained = describeFailure(new Error("the thread of the node has ended"));
     if (this.#failure === undefined) this.#failure = unexplained;

@@ -1,6 +1,7 @@
 /**
- * The options of `open`. The application's thread checks the options that it uses. The node's thread checks the rest (config.ts), so
- * that the application does not load the code of a node.
+ * The options of `open`. The application's thread validates only the options that it uses itself.
+ * The node's thread validates the rest (see config.ts), so that the application's thread does not
+ * have to load the node's code.
  */
 import { resolve } from "node:path";
 import { isTargetLocation } from "../backup/location.ts";
@@ -8,66 +9,140 @@ import { describeValue } from "../base/describe-value.ts";
 import { Boat, BoatError } from "../index.ts";
 import { exportSecretFile } from "../platform/secret-file.ts";
 
-/** A line of the log of an embedded node. */
+/** A log message from an embedded node, as passed to the `log` option of `open`. */
 export type LogEntry = { readonly level: "info" | "warn" | "error"; readonly message: string };
 
-/** Options of `open`. Without `peers`, `join`, `listen` and `advertise`, the node is alone and opens no port. */
+/**
+ * Options for `open`, which runs a node inside the application's process.
+ *
+ * If none of `peers`, `join`, `listen` and `advertise` is set, the node runs as a single-node
+ * cluster and opens no network port.
+ */
 export type OpenOptions = {
-  /** The folder of the node's files, on a disk that persists. It is created if it does not exist. */
+  /**
+   * Path of the data folder, where the node stores its files. It must be on persistent storage, and
+   * is created if it does not exist.
+   */
   readonly data: string;
   /**
-   * The folder may be open already, in this process or in another one. Then the client uses that node, and runs it when its
-   * process ends or closes it. Default: `open` fails with `folder-locked`.
+   * Allows the folder to be opened more than once, from this process or from others. If it is
+   * already open, the client uses the running node, and takes over running it when its current
+   * owner exits or closes it.
+   *
+   * Defaults to false, in which case `open` fails with `folder-locked` if the folder is in use.
    */
   readonly shared?: boolean;
-  /** From 1 to 65535, and different for each member. Required with `peers` or `join`. Default: the id of the node in the folder, or 1. */
+  /**
+   * The node's ID, from 1 to 65535, which must be unique in the cluster. Required with `peers` or
+   * `join`. Defaults to the ID of the node already in the data folder, or 1 for a new folder.
+   */
   readonly id?: number;
-  /** All initial members, including this node. Each member gets the same list: `1=a:7101,2=b:7101,3=c:7101`. */
+  /**
+   * The IDs and addresses of all initial cluster members, including this node, for example
+   * `1=a:7101,2=b:7101,3=c:7101`. Pass the same list to every member.
+   */
   readonly peers?: string;
-  /** Instead of `peers`: the addresses of some members of a running cluster, which this node joins. */
+  /**
+   * The `host:port` addresses of one or more members of a running cluster for this node to join.
+   * Requires `id`, and either `listen` or `advertise`. Cannot be combined with `peers`.
+   */
   readonly join?: string | readonly string[];
-  /** With `join`: the node gets the log, but does not vote. */
+  /**
+   * Joins as a learner, which replicates the log but does not vote. Requires `join`. Defaults to
+   * false.
+   */
   readonly learner?: boolean;
-  /** With `join`: the id of a member that is removed when this node becomes a voter. */
+  /**
+   * The ID of the member that this node replaces. That member is removed from the cluster when this
+   * node becomes a voter. Requires `join`.
+   */
   readonly replaces?: number;
-  /** The UDP address to bind to. Default: the node's own address, or all interfaces if that is a name. */
+  /**
+   * The UDP address to bind to, as `host:port`. Defaults to the node's own address from `advertise`
+   * or `peers`, or to all interfaces if that address is a host name.
+   */
   readonly listen?: string;
-  /** Where the other nodes reach this node. Default: its address in `peers`, or `listen`. */
+  /**
+   * The address at which other nodes reach this node, as `host:port`. Defaults to the node's
+   * address in `peers`, or else to `listen`.
+   */
   readonly advertise?: string;
-  /** File with the secret of the cluster. A node with a port needs it. Default: the file `secret` in the folder. */
+  /**
+   * Path of the file that contains the cluster secret. A node that opens a port needs one, unless
+   * `insecure` is set. Defaults to the file `secret` in the data folder.
+   */
   readonly secretFile?: string;
-  /** Runs without a secret, on loopback only. Every process of the machine can then control the node. */
+  /**
+   * Allows a node with a port to run without a secret, on a loopback address only. Any process on
+   * the machine can then control the node. Defaults to false.
+   */
   readonly insecure?: boolean;
-  /** Twelve hex digits. Default: a hash of `peers`. Pass the old id if the addresses in `peers` change. */
+  /**
+   * The cluster ID, as 12 hexadecimal digits. Defaults to a hash of `peers`, so pass the existing
+   * ID if you change the addresses in `peers`.
+   */
   readonly clusterId?: string;
-  /** If the journal is damaged, the node fetches the lost entries from the other nodes. Default: `open` fails. */
+  /**
+   * Repairs a corrupt journal (the write-ahead log) by fetching the lost entries from the other
+   * nodes. Defaults to false, in which case `open` fails if the journal is corrupt.
+   */
   readonly repair?: boolean;
-  /** What the node may add to the memory of the process. The quota of the store follows from it. Default: a quarter of the container's limit, or of the machine. */
+  /**
+   * How much memory the node may add to the process, in bytes. It also determines the store's
+   * quota. Defaults to a quarter of the container's memory limit or the machine's memory. The
+   * minimum is 128 MiB.
+   */
   readonly memoryBytes?: number;
-  /** A folder or `s3://BUCKET/PREFIX`, the same for all instances. It gets a full copy, and then each change within about a second. */
+  /**
+   * Enables continuous backup to a folder or to `s3://BUCKET/PREFIX`. A full copy is written first,
+   * and after that each change is saved within about a second. Use the same location for all
+   * instances.
+   */
   readonly backup?: string;
-  /** Removes the files of the backup that no restore to a time within this period needs. Default: all stay. */
+  /**
+   * The backup retention period in milliseconds, at least 1000. Backup files are deleted once they
+   * are no longer needed to restore to any time within this period. By default, all files are kept.
+   * Requires `backup`.
+   */
   readonly backupKeepMs?: number;
   /**
-   * The store has the data of `backup` when `open` returns, or `open` fails. Another store in the
-   * folder is replaced only if it has no keys.
+   * Restores from `backup` on startup if the store is empty. When `open` resolves, the store
+   * contains the backup's data, if there is a backup yet.
+   *
+   * If the folder holds a different store, it is replaced only if it has no keys. Otherwise `open`
+   * fails. Requires `backup`. Defaults to false.
    */
   readonly restoreIfEmpty?: boolean;
-  /** Interval between the heartbeats of a leader. Default: 60. */
+  /** Interval between the leader's heartbeats, in milliseconds. Defaults to 60. */
   readonly heartbeatMs?: number;
-  /** Shortest election timeout, at least ten heartbeats. Default: 600. */
+  /**
+   * Minimum election timeout in milliseconds, which must be at least ten times `heartbeatMs`.
+   * Defaults to 600.
+   */
   readonly electionMs?: number;
-  /** Timeout of calls without the option `timeoutMs`. Default: 5000. */
+  /** Timeout in milliseconds for calls that do not set their own `timeoutMs`. Defaults to 5000. */
   readonly timeoutMs?: number;
-  /** Ends `open` while it waits, for a join, a repair or a restore. It has no effect afterwards. */
+  /**
+   * Aborts `open` while it is waiting, for example for a join, a repair or a restore. It has no
+   * effect once `open` has resolved.
+   */
   readonly signal?: AbortSignal;
-  /** Gets the log of the node and its backup. Default: warnings and errors go to `process.emitWarning`. */
+  /**
+   * Receives the log messages of the node and its backup. By default, warnings and errors are
+   * passed to `process.emitWarning`, and other messages are dropped.
+   */
   readonly log?: (entry: LogEntry) => void;
-  /** Called once if the node fails after `open`, for example because its disk is full. All calls fail with this error from then on. */
+  /**
+   * Called once if the node fails after `open` has resolved, for example because its disk is full.
+   * From then on, every call fails with this error.
+   */
   readonly onFailure?: (error: BoatError) => void;
 };
 
-/** @internal The options that the node's thread gets. Their values are not checked yet. */
+/**
+ * @internal The options that are passed to the node's thread. Their values have not been validated
+ * yet.
+ */
 export type Settings = Omit<OpenOptions, keyof typeof ownRules>;
 
 const isFunction = (value: unknown): boolean => typeof value === "function";
@@ -99,7 +174,10 @@ const settingNames: readonly (keyof Settings)[] = [
   ...(["heartbeatMs", "electionMs"] as const),
 ];
 
-/** @internal Throws a BoatError. */
+/**
+ * @internal Validates the options that the application's thread uses, and returns the rest for the
+ * node's thread. Throws a BoatError if an option is invalid.
+ */
 export function toSettings(options: OpenOptions, call: string): Settings {
   Boat.checkFields(options, [...settingNames, ...Object.keys(ownRules)], call, "the options");
   const invalid = (problem: string): BoatError =>
@@ -120,21 +198,30 @@ export function toSettings(options: OpenOptions, call: string): Settings {
   };
 }
 
-/** A pipe can be read only once. This thread reads it, and each thread of the node gets its content. */
+/**
+ * Prepares the secret file for use by the node's threads. If it is a pipe, it can only be read
+ * once, so this thread reads it and passes the content on.
+ */
 function prepareSecretFile(path: string): string {
   try {
     return exportSecretFile(path);
   } catch {
-    // The node's thread reports what is wrong with the file.
+    // Let the node's thread report what is wrong with the file.
     return path;
   }
 }
 
-/** @internal The application may change its working directory. */
+/**
+ * @internal Makes a backup folder's path absolute, because the application may change its working
+ * directory later.
+ */
 export const resolveLocation = (backup: string): string =>
   backup.startsWith("s3://") ? backup : resolve(backup);
 
-/** @internal Replaces an option value that cannot be sent to the node's thread. No option accepts it. */
+/**
+ * @internal Replaces an option value that cannot be sent to the node's thread. No option accepts
+ * it.
+ */
 export type Uncopyable = { readonly description: string };
 
 /** Functions and many objects cannot be sent to a thread, so only their description is sent. */

@@ -1,7 +1,10 @@
 /**
- * Raises the feature level of a folder that an earlier release has written, if its node is the only member. The lock of the folder
- * shows that no other node runs. But a guest of an earlier release may have to take over, which it cannot do at a higher level.
- * So the level rises only while the node has no such guest.
+ * Raises the feature level of a data folder written by an earlier release, if its node is the only
+ * member of its cluster.
+ *
+ * The folder's lock proves that no other node is running. However, a client of the shared node may
+ * be running an earlier release, and could not take over the node at a higher level. The level is
+ * therefore only raised while no such client is connected.
  */
 import type { FeatureLevel } from "../base/ids.ts";
 import { latestLevel } from "../machine/feature-level.ts";
@@ -13,12 +16,20 @@ import { pause } from "./sharing/greeting.ts";
 import type { Guests } from "./sharing/guests.ts";
 
 const timing = {
-  /** The guests of a serving process that has just ended connect within this time: they retry at least once a second. */
+  /**
+   * How long to wait for the clients of a previous serving process to reconnect. They retry at
+   * least once a second.
+   */
   reconnectMs: 1500,
-  /** After this time, a guest that has not named its level is assumed to run an earlier release. */
+  /**
+   * A client that has not reported its feature level after this long is assumed to run an earlier
+   * release.
+   */
   silentMs: 4000,
   pollMs: 50,
-  /** The interval while a guest holds the level back. */
+  /**
+   * The polling interval while a client of an earlier release prevents the level from being raised.
+   */
   heldBackPollMs: 500,
 } as const;
 
@@ -30,7 +41,11 @@ type Parts = {
   readonly level: FeatureLevel;
 };
 
-/** Resolves when the level is raised, or the log says why it is not. The wait for guests then continues until the thread ends. */
+/**
+ * Raises the feature level. Resolves once the level has been raised, or a warning has been logged
+ * that says why it was not. If a client is holding it back, the wait continues in the background
+ * for as long as the thread runs.
+ */
 export function raiseLevel({ node, guests, log, folder, level }: Parts): Promise<void> {
   const decided = deferred<void>();
   const stays = `${folder} stays at feature level ${level} of ${latestLevel}, so newer calls fail with level-too-low`;

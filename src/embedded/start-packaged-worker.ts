@@ -1,9 +1,15 @@
-/** `#start-worker` in the npm package. The program of the worker is a string in a module, so a bundler has no second file to find. */
+/**
+ * The implementation of `#start-worker` in the npm package. The worker's code is shipped as a
+ * string inside a module, so bundlers do not have to find a separate file.
+ */
 import { existsSync } from "node:fs";
 import { Worker } from "node:worker_threads";
 import type { startWorker as startFromSource } from "./start-worker.ts";
 
-/** The build defines both. Bun keeps several copies of such a string, so it runs the same program from this file, if that is at its place. */
+/**
+ * Both constants are defined at build time. Bun would keep several copies of the worker's source
+ * string in memory, so on Bun the same code is run from `bunWorkerFile` if that file exists.
+ */
 declare const moduleFolder: string;
 declare const bunWorkerFile: string;
 

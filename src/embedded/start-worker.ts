@@ -1,4 +1,6 @@
-/** `#start-worker` when this program runs from its source: starts worker.ts. */
+/**
+ * The implementation of `#start-worker` when running from source. It starts worker.ts in a thread.
+ */
 import { existsSync } from "node:fs";
 import { Worker, type WorkerOptions } from "node:worker_threads";
 
@@ -8,7 +10,10 @@ export function startWorker(options: WorkerOptions): Worker {
   return new Worker(builtProgram(), { ...options, eval: true });
 }
 
-/** A bundle has no worker.ts. But the bundler has added the program of the built package, if that was there. */
+/**
+ * Returns the worker's code from the built package. This is the fallback in a bundle, which has no
+ * worker.ts, but does include the built code if it existed at bundling time.
+ */
 function builtProgram(): string {
   try {
     return require("../../dist/library/embedded-worker.cjs") as string;

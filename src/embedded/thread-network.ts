@@ -1,16 +1,23 @@
 /**
- * Carries the datagrams between a node without a port and its guests (sharing/). A *link* takes batches of them through the folder's
- * socket. Both sides run their usual code on it, with channels, sessions and retries. So when another process takes over the node, the
- * clients only get another link. The clients of the node's own process use direct-route.ts.
+ * Carries datagrams between a node that has no port and the other clients of that shared node (see
+ * sharing/). A *link* sends batches of datagrams through the data folder's socket.
  *
- * A batch has the datagrams of one `send`, each as: port of the client (u16), length (u32), bytes.
+ * Both sides run their usual code on top of it, including channels, sessions and retries, so when
+ * another process takes over the node, the clients only need a new link. Clients in the node's own
+ * process use direct-route.ts instead.
+ *
+ * A batch holds the datagrams of one `send` call. Each datagram is: client port (u16), length
+ * (u32), bytes.
  */
 import { type Address, formatAddress } from "../base/address.ts";
 import { readU16, readU32, writeU16, writeU32 } from "../base/little-endian.ts";
 import type { Network, OnDatagram, OutgoingDatagram } from "../base/network.ts";
 import type { SocketEvents, UdpSocket } from "../platform/udp-socket.ts";
 
-/** The batch fills its buffer, which the link may keep or transfer. */
+/**
+ * Sends a batch over a link. The batch spans its entire underlying buffer, which the link may keep
+ * or transfer.
+ */
 export type SendBatch = (batch: Uint8Array<ArrayBuffer>) => void;
 
 const headerBytes = 6;
@@ -40,9 +47,12 @@ function forEachIn(batch: Uint8Array, use: (port: number, bytes: Uint8Array) => 
   }
 }
 
-/** The side of the node. It sees each link as a loopback address, and each client as a port of that address. */
+/**
+ * The node's side of the links. Each link appears as a loopback address, and each client as a port
+ * on that address.
+ */
 export class NodeNetwork {
-  /** By host. */
+  /** The links, by the loopback address assigned to each. */
   readonly #links = new Map<string, SendBatch>();
   #lastLink = 0;
   #onDatagram: OnDatagram | null = null;
@@ -91,17 +101,25 @@ export class NodeNetwork {
   }
 }
 
-/** The side of the clients. The node answers at every address, because its log can have one from a time when it had a port. */
+/**
+ * The clients' side of a link. Datagrams go to the node whatever their destination address, because
+ * the node's log may still contain an address from when it had a port.
+ */
 export class ClientNetwork {
-  /** See `Network`. The owner of the link sets it. */
+  /**
+   * Returns true while the node is replaying its log at startup (see `Network`). Set by the owner
+   * of the link.
+   */
   isNodeReplaying = (): boolean => false;
   #send: SendBatch | null = null;
-  /** Each socket has a port for each address that it has sent to. */
+  /**
+   * The receivers by port. Each socket is assigned one port for each address that it has sent to.
+   */
   readonly #receivers = new Map<number, (bytes: Uint8Array) => void>();
   readonly #sockets = new Set<SocketEvents>();
   #lastPort = 0;
 
-  /** Sets the link to the node. While there is none, datagrams are lost. */
+  /** Sets the link to the node. While it is null, datagrams are dropped. */
   link(send: SendBatch | null): void {
     this.#send = send;
   }
@@ -131,12 +149,15 @@ export class ClientNetwork {
   readonly receive = (batch: Uint8Array): void =>
     forEachIn(batch, (port, bytes) => this.#receivers.get(port)?.(bytes));
 
-  /** Tells the clients that no node runs, as the kernel does for a closed port. */
+  /** Tells the clients that no node is running, as the kernel would for a closed port. */
   reportRefusal(): void {
     for (const events of this.#sockets) events.onConnectionRefused?.();
   }
 
-  /** If all ports are in use, it returns 0, whose answers are lost. */
+  /**
+   * Assigns a free port to `receiver` and returns it. If all ports are in use, returns 0, and
+   * responses to that port are dropped.
+   */
   #addReceiver(receiver: (bytes: Uint8Array) => void): number {
     if (this.#receivers.size === portMax) return 0;
     do this.#lastPort = (this.#lastPort % portMax) + 1;

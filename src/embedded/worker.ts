@@ -1,4 +1,7 @@
-/** The program of the thread in which an embedded node runs. The application's side is node-thread.ts. */
+/**
+ * The entry point of the worker thread that runs an embedded node. The application's side is in
+ * node-thread.ts.
+ */
 
 import { existsSync } from "node:fs";
 import { parentPort, workerData } from "node:worker_threads";
@@ -61,7 +64,8 @@ async function runNode(
 ): Promise<void> {
   const { backup = null, cluster: expected = null } = task;
   const hasPort = config.listen.port !== 0;
-  // A take-over must not replace the store that its clients know with an empty store.
+  // A takeover must not replace the store that the clients know with an empty one, so the node's
+  // files must still exist.
   if (expected !== null && !nodesInFolder(listFolder(config.dataFolder)).includes(config.id))
     throw folderLostError(config.dataFolder);
   const place = { folder: config.dataFolder, node: config.id };
@@ -94,7 +98,8 @@ async function runNode(
   if (isAlone && level !== null && level < latestLevel) {
     const current = { raiseLevel: () => node.run.admission.raiseLevel() };
     const raised = raiseLevel({ node: current, guests, log, folder: config.dataFolder, level });
-    // At a take-over, calls are waiting.
+    // Do not wait for the level to be raised during a takeover, because client calls are already
+    // waiting for the node.
     if (expected === null && (await Promise.race([raised.then(() => true), node.ended])) !== true)
       return;
   }

@@ -1,4 +1,7 @@
-/** How the command line reaches the embedded node of a folder. It is a guest that never takes over, and connects again after a restart. */
+/**
+ * Connects the CLI to the embedded node that serves a data folder. The CLI acts as a client of the
+ * shared node, but never takes it over, and reconnects if the node restarts.
+ */
 import { type ClientMachine, realMachine } from "../../connection/client.ts";
 import { listFolder } from "../../platform/disk.ts";
 import { isSealed } from "../../platform/locks/journal-lock.ts";
@@ -11,15 +14,18 @@ import { enter, findServingProcess, type Place } from "./greeting.ts";
 
 export type FolderNode = Pick<Access, "nodes" | "cluster" | "secretFile"> & {
   readonly id: Place["node"];
-  /** Only for a node without a port. */
+  /** The machine that reaches the node through the folder's socket. Null if the node has a port. */
   readonly machine: ClientMachine | null;
-  /** For error messages. It describes the latest attempt to connect, because the folder can change hands during a command. */
+  /**
+   * Describes the folder's state for error messages. It reflects the latest connection attempt,
+   * because the folder can change owners while a command runs.
+   */
   readonly source: string;
-  /** Whether that attempt has found a node that is still starting. */
+  /** Whether the latest connection attempt found a node that is still starting. */
   readonly isReplaying: boolean;
 };
 
-/** What an attempt to connect has found. */
+/** The state of a data folder, as found by a connection attempt. */
 type FolderState = "free" | "silent" | "replaying" | "serving";
 
 type Visit = { state: FolderState };
@@ -35,8 +41,11 @@ const describeFolder = (folder: string, state: FolderState): string =>
 const defaultGreetingMs = 5000;
 
 /**
- * Returns null if no application has used the folder, or the executable has it now. If no application answers, the node counts as one
- * without a port: the folder may be changing hands, and some commands need only its files.
+ * Finds the embedded node of a data folder. Returns null if no application has ever used the
+ * folder, or if a standalone node holds it now.
+ *
+ * If no application answers, the node is assumed to have no port. That is not an error, because the
+ * folder may be changing owners, and some commands only need its files.
  */
 export async function findFolderNode(
   folder: string,
@@ -74,7 +83,10 @@ export async function findFolderNode(
   });
 }
 
-/** Returns null if the folder is free, or after `signal`. Keeps `visit` current while it waits. */
+/**
+ * Connects to the process that serves the folder, updating `visit` along the way. Returns null if
+ * no process holds the folder or `signal` is aborted.
+ */
 async function enterFolder(
   place: Place,
   signal: AbortSignal,
@@ -96,7 +108,10 @@ async function enterFolder(
   return { frames: serving.frames, access: welcome.access };
 }
 
-/** An unreadable folder counts as empty: the path is often only the flag's default. */
+/**
+ * Returns the IDs of the embedded nodes in a folder. An unreadable folder is treated as empty,
+ * because the path is often just the flag's default value.
+ */
 function embeddedNodesIn(folder: string): readonly Place["node"][] {
   try {
     return nodesInFolder(listFolder(folder)).filter((node) => isSealed(folder, node));
@@ -105,7 +120,10 @@ function embeddedNodesIn(folder: string): readonly Place["node"][] {
   }
 }
 
-/** Each socket has its own connection, which opens at the first send. */
+/**
+ * Returns a machine whose sockets reach the node through the folder's socket. Each one has its own
+ * connection, which is opened on the first send.
+ */
 const folderMachine = (place: Place, visit: Visit): ClientMachine => ({
   ...realMachine,
   async openSocket(address, events) {

@@ -1,6 +1,6 @@
 /**
- * The options that belong to the node of a folder, and so to all its openers. An option that one
- * opener gives applies to the node, whichever opener runs it.
+ * The options that configure a folder's node, and so affect every process that opens the folder. An
+ * option set by any one of them applies to the node, no matter which process runs it.
  */
 import type { OpenOptions, Settings } from "../options.ts";
 
@@ -11,7 +11,7 @@ const networkNames = [
 
 const tuningNames = ["memoryBytes", "heartbeatMs", "electionMs"] as const;
 
-/** The options for addresses and the secret. They apply together. */
+/** The address and secret options, which are always applied as a group. */
 export type NetworkSettings = Pick<OpenOptions, (typeof networkNames)[number]>;
 
 export type Tuning = Pick<OpenOptions, (typeof tuningNames)[number]>;
@@ -29,10 +29,13 @@ export const hasNetworkSettings = (settings: NetworkSettings): boolean =>
 
 export const tuningOf = (settings: Tuning): Tuning => given(settings, tuningNames);
 
-/** The two are valid only as a pair. */
+/** Picks the heartbeat and election options, which are only valid as a pair. */
 const timingOf = (settings: Tuning): Tuning => given(settings, ["heartbeatMs", "electionMs"]);
 
-/** The larger memory and the slower timing, so that the order of the arguments does not matter. */
+/**
+ * Merges two sets of tuning options by taking the larger memory limit and the slower timing, so the
+ * order of the arguments does not matter.
+ */
 export function mergeTuning(one: Tuning, other: Tuning): Tuning {
   const difference = (name: keyof Tuning): number => (one[name] ?? 0) - (other[name] ?? 0);
   const slower = (difference("electionMs") || difference("heartbeatMs")) > 0 ? one : other;
@@ -40,7 +43,9 @@ export function mergeTuning(one: Tuning, other: Tuning): Tuning {
   return { ...timingOf(slower), ...given(larger, ["memoryBytes"]) };
 }
 
-/** An option that no current opener gives keeps its value from the last serving process. */
+/**
+ * Fills in the options that `own` leaves unset with their values from the previous serving process.
+ */
 export function inheritTuning(own: Tuning, { last }: { readonly last: Tuning }): Tuning {
   const hasTiming = Object.keys(timingOf(own)).length > 0;
   return { ...given(last, hasTiming ? ["memoryBytes"] : tuningNames), ...own };

@@ -1,6 +1,7 @@
 /**
- * A connection to the socket of a folder. Each frame is: length of the body (u32), kind (u8), body. The body is a message of the
- * greeting as JSON (greeting.ts), or a batch of datagrams (thread-network.ts).
+ * A framed connection to a data folder's socket. Each frame is: body length (u32), kind (u8), body.
+ * The body is either a JSON handshake message (see greeting.ts) or a batch of datagrams (see
+ * thread-network.ts).
  */
 import type { Socket } from "node:net";
 import { readU32, writeU32 } from "../../base/little-endian.ts";
@@ -11,19 +12,26 @@ const kinds = { message: 0, datagrams: 1 } as const;
 
 export const frameLimits = {
   messageBytesMax: 64 << 10,
-  /** Datagrams beyond this wait for a process that does not read, and are dropped as on a network. No batch is larger. */
+  /**
+   * Maximum number of bytes buffered for a peer that is not reading. Further datagrams are dropped,
+   * as they would be on a network. This is also the maximum size of a batch.
+   */
   waitingBytesMax: 32 << 20,
 } as const;
 
 export class Frames {
-  /** Until it is set, datagrams end the connection. */
+  /**
+   * Receives batches of datagrams. If a batch arrives before this is set, the connection is closed.
+   */
   onDatagrams: ((batch: Uint8Array) => void) | null = null;
   readonly #socket: Socket;
   readonly #closed = deferred<null>();
-  /** The two sides alternate, so at most one message waits. */
+  /**
+   * The next incoming message. The two sides take turns, so at most one message is ever waiting.
+   */
   #message = deferred<unknown>();
   readonly #header = new Uint8Array(headerBytes);
-  /** What is being received: the header, or a body. */
+  /** The buffer currently being filled: either the header or a frame's body. */
   #part = this.#header;
   #filled = 0;
 
@@ -39,7 +47,7 @@ export class Frames {
     return this.#closed.promise;
   }
 
-  /** Returns null if the connection ends first. */
+  /** Resolves with the next message, or with null if the connection closes first. */
   async nextMessage(): Promise<unknown> {
     const message = await Promise.race([this.#message.promise, this.closed]);
     this.#message = deferred();
@@ -55,7 +63,7 @@ export class Frames {
       this.#send(kinds.datagrams, batch);
   };
 
-  /** Drops what the kernel has not taken yet. */
+  /** Closes the connection, discarding any data that has not been handed to the kernel yet. */
   close(): void {
     this.#socket.destroy();
   }

@@ -1,16 +1,19 @@
 /**
- * How a guest (another opener of a folder, or the command line) begins to use the node of the serving process. It connects to the
- * socket that is the folder's lock (platform/locks/socket-lock.ts):
+ * The handshake through which a guest (another caller of `open`, or the CLI) starts using the node
+ * that a serving process runs. The guest connects to the socket that also acts as the folder's lock
+ * (see platform/locks/socket-lock.ts):
  *
- *    server ──▶ hello     version, its process, a random number, and whether its node is still starting
- *    server ◀── enter     the highest feature level that the guest supports, and its options
- *    server ──▶ welcome   when its node serves: how a client reaches it
+ *     server ──▶ hello     version, process, random challenge, whether the node is still starting
+ *     server ◀── enter     the guest's highest supported feature level, and its options
+ *     server ──▶ welcome   sent once the node is serving: how a client can reach it
  *
- * Then both send datagrams, unless the node has a port. The connection lasts as long as the node, so its end calls for a take-over.
+ * Both sides then exchange datagrams over the connection, unless the node has a port. The
+ * connection lasts as long as the node does, so when it closes, the guests attempt a takeover.
  *
- * Only the owner of the node's files can enter the folder that has the socket. Other users can open a named pipe of Windows, or
- * take its name. So there, both sides prove that they may write the folder: the guest creates a file that is named by the random
- * number before `enter`, and the serving process removes it before `welcome`.
+ * Only the owner of the node's files can access the folder that contains the socket. On Windows,
+ * however, other users can open a named pipe or claim its name, so both sides must prove that they
+ * can write to the folder. The guest creates a file named after the challenge before sending
+ * `enter`, and the serving process deletes it before sending `welcome`.
  */
 import { randomBytes } from "node:crypto";
 import { existsSync, rmSync, unlinkSync, writeFileSync } from "node:fs";
@@ -25,23 +28,32 @@ import { systemClock } from "../../platform/system.ts";
 import type { Opener, Welcome } from "../messages.ts";
 import { Frames } from "./frames.ts";
 
-/** A release that changes the frames or the meaning of a field raises it. Fields can be added. */
+/**
+ * The handshake version. Increment it when the frame format or the meaning of a field changes.
+ * Adding a field does not require a new version.
+ */
 const version = 1;
 
 type Hello = {
   readonly version: number;
   readonly pid: number;
-  /** Processes in two containers can have the same pid. */
+  /** Distinguishes processes in different containers, which can have the same PID. */
   readonly identity: string;
   readonly challenge: string;
-  /** Whether the node is still loading its snapshot and replaying its log. Missing up to release 0.4.0. */
+  /**
+   * Whether the node is still loading its snapshot and replaying its log. Not sent by release 0.4.0
+   * and earlier.
+   */
   readonly isStarting?: boolean;
 };
 
 export type Place = {
   readonly folder: string;
   readonly node: NodeId;
-  /** Whether both sides prove their rights by a file. Default: on Windows. */
+  /**
+   * Whether both sides must use a file to prove that they can write to the folder. Defaults to true
+   * on Windows only.
+   */
   readonly needsProof?: boolean;
 };
 
@@ -50,10 +62,16 @@ const proofFile = ({ folder, node, needsProof }: Place, { challenge }: Hello): s
     ? join(folder, `${socketLockName(node)}.${challenge}`)
     : null;
 
-/** Releases up to feature level 3 send neither field. The command line is no opener. */
+/**
+ * The guest's `enter` message. Releases up to feature level 3 send neither field, and the CLI sends
+ * no `opener`.
+ */
 type Enter = { readonly supportedLevel?: number; readonly opener?: Opener | undefined };
 
-/** The side of the serving process. Resolves when the guest has entered; with null if it has left, or has no right to enter. */
+/**
+ * Performs the serving process's side of the handshake. Resolves with the guest's `enter` message,
+ * or with null if the guest disconnected or failed to prove its write access.
+ */
 export async function receiveGuest(
   frames: Frames,
   place: Place,
@@ -85,13 +103,23 @@ export type ServingProcess = {
   readonly hello: Hello;
 };
 
-/** "unshared": the executable has the folder, or a release that accepts no guests. */
+/**
+ * The result when no process is sharing the folder. "unshared" means that it is held by a
+ * standalone node, or by a release that does not support sharing.
+ */
 type NoServingProcess = { readonly kind: "free" | "unshared" };
 
-/** A process that accepts no guests closes every connection. A process that is ending closes only one, so a guest tries again. */
+/**
+ * Number of closed connections after which the folder counts as unshared. A process that does not
+ * share closes every connection, whereas a process that is exiting closes only one, so it is worth
+ * retrying.
+ */
 const attemptsMax = 3;
 
-/** Waits for the `hello` of the serving process, also while that process is suspended. After `signal`, the folder counts as free. */
+/**
+ * Connects to the folder's serving process and waits for its `hello`, even if that process is
+ * suspended. If `signal` is aborted, the folder is reported as free.
+ */
 export async function findServingProcess(
   place: Place,
   signal: AbortSignal,
@@ -122,7 +150,7 @@ async function connectWhenReady(place: Place, signal: AbortSignal) {
   return "free";
 }
 
-/** Waits in real time, also under the fake timers of a test runner. */
+/** Sleeps in real time, even if a test runner has installed fake timers. */
 export const pause = (ms: number): Promise<void> =>
   new Promise((resolve) => systemClock.scheduleAt(addMs(systemClock.now(), ms), resolve));
 
@@ -132,7 +160,11 @@ const isHello = (message: unknown): message is Hello =>
 export const isThisProcess = ({ hello }: ServingProcess): boolean =>
   hello.pid === process.pid && hello.identity === ownIdentity();
 
-/** The guest's side. Waits until the node serves. Returns null if the serving process ends first, or after `signal`. Throws an OperatorError. */
+/**
+ * Performs the guest's side of the handshake, and waits until the node is serving. Returns null if
+ * the serving process exits first or `signal` is aborted. Throws an OperatorError if the handshake
+ * fails.
+ */
 export async function enter(
   { frames, hello }: ServingProcess,
   place: Place,

@@ -1,4 +1,8 @@
-/** The connections to the folder's socket. They end in the node's thread, so a serving process whose event loop is blocked still serves them. */
+/**
+ * Manages the connections that other clients of the shared node (guests) make to the folder's
+ * socket. They are handled on the node's thread, so they are served even while the application's
+ * event loop is blocked.
+ */
 import type { Socket } from "node:net";
 import { latestLevel } from "../../machine/feature-level.ts";
 import { deferred } from "../../platform/deferred.ts";
@@ -7,13 +11,16 @@ import type { NodeNetwork } from "../thread-network.ts";
 import { Frames } from "./frames.ts";
 import { type Place, receiveGuest } from "./greeting.ts";
 
-/** The release of a guest, compared with the node's release. "unknown": the guest has not entered yet. */
+/**
+ * How a guest's release compares with the node's. It is "unknown" until the guest has sent its
+ * `enter` message.
+ */
 type Release = "current" | "earlier" | "unknown";
 
-/** The node, once it serves. */
+/** The interface to the node, available once it is serving. */
 type Host = {
   readonly welcome: () => Welcome;
-  /** Returns whether the options of the node have changed. */
+  /** Applies a guest's options to the node, and returns whether the node's options changed. */
   readonly adopt: (opener: Opener) => Promise<boolean>;
 };
 
@@ -24,11 +31,17 @@ export class Guests {
   readonly #host = deferred<Host>();
   #isStarting = true;
   readonly #restored = deferred<void>();
-  /** The guests that have got a welcome. null: the command line, or an earlier release. */
+  /**
+   * The guests that have been sent a welcome, with their options. The value is null for the CLI and
+   * for earlier releases.
+   */
   readonly #welcomed = new Map<Frames, Opener | null>();
-  /** For each target that the serving process does not have, the guest that makes its backup. */
+  /**
+   * Maps each backup location that the serving process does not write to itself to the guest that
+   * runs that backup.
+   */
   readonly #backupMakers = new Map<string, Frames>();
-  /** A guest can restart the node, so one is welcomed at a time. */
+  /** Serializes the welcomes, because a guest's options can cause the node to restart. */
   #lastWelcome = Promise.resolve();
 
   constructor(place: Place, network: NodeNetwork) {
@@ -38,25 +51,34 @@ export class Guests {
 
   readonly accept = (socket: Socket): void => void this.#serve(new Frames(socket));
 
-  /** "current" only if that holds for all guests. */
+  /** The combined release status of all guests. It is "current" only if every guest is current. */
   get releases(): Release {
     const releases = new Set(this.#connections.values());
     if (releases.has("earlier")) return "earlier";
     return releases.has("unknown") ? "unknown" : "current";
   }
 
-  /** The node serves. Guests that came earlier have waited for this. */
+  /**
+   * Starts welcoming guests, including those that are already waiting. Call it once the node is
+   * serving.
+   */
   admit(host: Host): void {
     this.#isStarting = false;
     this.#host.resolve(host);
   }
 
-  /** Callers of `open` also wait for this, so that no write precedes the restore. */
+  /**
+   * Starts welcoming callers of `open`. They wait for this as well as `admit`, so that they cannot
+   * write before a restore has finished.
+   */
   admitOpeners(): void {
     this.#restored.resolve();
   }
 
-  /** Call this after releasing the lock: disconnected guests try to take the lock. */
+  /**
+   * Disconnects all guests. Call it only after releasing the folder's lock, because disconnected
+   * guests try to acquire it.
+   */
   close(): void {
     for (const frames of this.#connections.keys()) frames.close();
   }
@@ -80,7 +102,8 @@ export class Guests {
 
   async #welcome(frames: Frames, opener: Opener | null, host: Host): Promise<void> {
     if (!this.#connections.has(frames)) return;
-    // Connected guests cannot switch to a new port or secret, so only the first guest may set these.
+    // Only the first guest may set the port or the secret, because guests that are already
+    // connected could not switch to new ones.
     const network = this.#welcomed.size === 0 ? opener?.network : undefined;
     if (opener !== null && (await host.adopt({ ...opener, network: network ?? {} })))
       this.#greetAgain(() => true);
@@ -102,7 +125,10 @@ export class Guests {
     });
   }
 
-  /** An opener whose connection ends connects again, and gets a new welcome. */
+  /**
+   * Disconnects the callers of `open` that match `isOutdated`, so that they reconnect and receive a
+   * fresh welcome.
+   */
   #greetAgain(isOutdated: (opener: Opener) => boolean): void {
     for (const [frames, opener] of this.#welcomed)
       if (opener !== null && isOutdated(opener)) frames.close();

@@ -1,7 +1,9 @@
 /**
- * `open({ shared: true })`: runs the node if the folder is free, and otherwise is a guest of its
- * serving process. When the serving process ends, the guest that gets the lock for the take-over starts the node. For
- * the clients, that is a restart of the node: their sessions and leases are in its journal.
+ * Implements `open({ shared: true })`. It runs the node if the folder is free, and otherwise
+ * connects as a guest to the process that does.
+ *
+ * When that process exits, the guest that wins the takeover lock starts the node. To clients this
+ * looks like a node restart, since their sessions and leases are stored in the journal.
  */
 import { formatAddress } from "../../base/address.ts";
 import { exitCodes, OperatorError } from "../../base/error.ts";
@@ -29,17 +31,26 @@ import type { Frames } from "./frames.ts";
 import { enter, findServingProcess, type Place, pause } from "./greeting.ts";
 
 const timing = {
-  /** Pause after the folder was held, but its serving process accepted no connection. Doubles up to the maximum. */
+  /**
+   * Delay before retrying if the folder was locked but its serving process accepted no connection.
+   * It doubles up to `retryMsMax`.
+   */
   retryMsMin: 10,
   retryMsMax: 1000,
-  /** While another guest takes over: the interval of checks, and a limit if it is suspended. */
+  /**
+   * The polling interval while another guest is taking over. `takeOverMsMax` limits the wait, in
+   * case that guest is suspended.
+   */
   takeOverPollMs: 15,
   takeOverMsMax: 3000,
-  /** A longer wait for the serving process is logged. */
+  /** A warning is logged if the wait for the serving process takes longer than this. */
   warningMs: 5000,
 } as const;
 
-/** How the clients reach the node: as its guests, and when this process holds the folder. */
+/**
+ * The two ways in which clients reach the node: `network` while another process runs it, and
+ * `direct` while this process does.
+ */
 export type ClientWays = { readonly network: ClientNetwork; readonly direct: DirectClients };
 
 type Role =
@@ -57,14 +68,23 @@ export class SharedNode implements RunningNode {
   #awaitsRestore: boolean;
   readonly #stopping = new AbortController();
   readonly #failed = deferred<BoatError>();
-  /** null during a take-over of the folder. */
+  /** Whether this process runs the node or is a guest. Null while a takeover is in progress. */
   #role: Role | null = null;
-  /** The result of this opener's options, once a thread has checked them. */
+  /**
+   * The node ID and access settings derived from this caller's own options. Set once a thread has
+   * validated them and found the folder locked.
+   */
   #own: Held | null = null;
-  /** The access that the clients were given. Every later node must match it. */
+  /**
+   * The access settings that were given to the clients. Any node that takes over later must match
+   * them.
+   */
   #access: Access | null = null;
   #ended = Promise.resolve();
-  /** Whether this opener waits for a node that is starting, in this process or in the one that it has greeted. */
+  /**
+   * Whether this caller is waiting for a node to start, either in this process or in the serving
+   * process.
+   */
   #isNodeStarting = false;
 
   constructor(
@@ -86,7 +106,10 @@ export class SharedNode implements RunningNode {
     this.#listeners = listeners;
   }
 
-  /** Resolves when the node serves. Otherwise it rejects with a BoatError. */
+  /**
+   * Resolves once the node is serving, in this process or another. Rejects with a BoatError on
+   * failure.
+   */
   async start(): Promise<Access> {
     const { signal } = this.#listeners;
     const abort = (): void => this.#stopping.abort(signal?.reason);
@@ -101,7 +124,10 @@ export class SharedNode implements RunningNode {
     return this.#failed.promise;
   }
 
-  /** If the serving process lacks this `backup` option, one of its guests makes the backup. */
+  /**
+   * Returns whether this caller is responsible for its backup. If the serving process does not have
+   * the same `backup` option, one of the guests runs that backup.
+   */
   readonly makesBackup = (): boolean =>
     this.#role?.kind === "serving" || (this.#role !== null && this.#role.backup !== this.#backup);
 
@@ -111,7 +137,8 @@ export class SharedNode implements RunningNode {
   }
 
   async stop(lastWork?: Promise<void>): Promise<void> {
-    // Before the first `await`, so that the next `open` waits for the thread.
+    // Stop the thread before any other `await`, so that the next `open` sees it stopping and waits
+    // for it.
     if (this.#role?.kind === "serving") await this.#role.thread.stop(lastWork);
     else await lastWork;
     this.#stopping.abort();
@@ -124,7 +151,10 @@ export class SharedNode implements RunningNode {
     else await this.#role?.thread.stop();
   }
 
-  /** Ends when this opener stops or fails, or has become the serving process. */
+  /**
+   * Reconnects or takes over whenever the connection to the serving process closes. Returns once
+   * this caller has stopped, failed or become the serving process.
+   */
   async #follow(first: Role): Promise<void> {
     const { signal } = this.#stopping;
     try {
@@ -174,7 +204,8 @@ export class SharedNode implements RunningNode {
       const lock = await lockTakeOver(this.#settings.data, node);
       if (lock === null && systemClock.now() < patientUntil) continue;
       try {
-        // Another guest may have finished its take-over since the first visit.
+        // Check again, because another guest may have completed its takeover since the first
+        // attempt.
         return (await this.#visit(false)) ?? (await this.#hold());
       } finally {
         lock?.release();
@@ -182,7 +213,10 @@ export class SharedNode implements RunningNode {
     }
   }
 
-  /** Returns null if the folder was held, and its serving process has ended since. */
+  /**
+   * Tries to start the node in this process, and connects as a guest if the folder is locked.
+   * Returns null if the folder was locked but its serving process has exited since.
+   */
   async #hold(): Promise<Role | null> {
     const task = {
       call: "open",
@@ -204,7 +238,10 @@ export class SharedNode implements RunningNode {
     return this.#visit(true);
   }
 
-  /** `isHeld`: a thread has just found the folder locked. */
+  /**
+   * Tries to connect as a guest, and returns null if no process is serving the folder. `isHeld`
+   * means that a thread has just found the folder locked.
+   */
   async #visit(isHeld: boolean): Promise<Role | null> {
     if (this.#own === null) return null;
     const place: Place = { folder: this.#settings.data, node: this.#own.node };
@@ -228,7 +265,10 @@ export class SharedNode implements RunningNode {
     }
   }
 
-  /** Throws if the clients cannot use this node as the options say, or as they have used the previous node. */
+  /**
+   * Switches the clients over to the node behind `role`. Throws if that node does not match this
+   * caller's options, or the node that the clients used before.
+   */
   #adopt(role: Role): void {
     const { data } = this.#settings;
     if (this.#access !== null && this.#access.cluster !== role.access.cluster)
@@ -236,7 +276,8 @@ export class SharedNode implements RunningNode {
     if (role.kind === "guest") {
       this.#lastTuning = role.tuning ?? this.#lastTuning;
       const inherits = this.#access === null && !hasNetworkSettings(this.#settings);
-      // A script beside a member of a cluster must run that member when it takes over.
+      // Inherit the serving process's network options, so that a script that shares a cluster
+      // member's folder runs that same member if it takes over.
       if (inherits)
         this.#settings = { ...this.#settings, ...role.settings, id: this.#own?.node ?? 1 };
       const expected = inherits ? role.access : (this.#access ?? this.#own?.access ?? role.access);
@@ -249,14 +290,18 @@ export class SharedNode implements RunningNode {
   }
 
   #log(level: "info" | "warn", message: string): void {
-    // An exception of the application's function does not end the take-over.
+    // Log from a microtask, so that an exception in the application's `log` function cannot abort
+    // the takeover.
     queueMicrotask(() => (this.#listeners.log ?? printProblems)({ level, message }));
   }
 }
 
 type Way = Pick<Access, "nodes" | "hasPort" | "secretFile">;
 
-/** What a client depends on. The path of the secret can differ between two releases of an application. */
+/**
+ * Describes the settings that a client depends on, for comparison and for error messages. The
+ * secret's path is left out, because it can differ between two releases of an application.
+ */
 const describeWay = ({ nodes: [own], hasPort, secretFile }: Way): string =>
   `${hasPort && own !== undefined ? `the address ${formatAddress(own.address)}` : "no port"} and ${secretFile === null ? "no" : "a"} secret`;
 
