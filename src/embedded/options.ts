@@ -219,12 +219,15 @@ export const resolveLocation = (backup: string): string =>
   backup.startsWith("s3://") ? backup : resolve(backup);
 
 /**
- * @internal Replaces an option value that cannot be sent to the node's thread. No option accepts
- * it.
+ * @internal A placeholder for an option value that cannot be sent to the node's thread. No option
+ * accepts it, so it always fails validation.
  */
 export type Uncopyable = { readonly description: string };
 
-/** Functions and many objects cannot be sent to a thread, so only their description is sent. */
+/**
+ * Makes an option value safe to send to a thread. Functions and many objects cannot be copied, so
+ * they are replaced with a description.
+ */
 function toCopyable(value: unknown): unknown {
   if (Array.isArray(value)) return value.map((item) => (typeof item === "string" ? item : null));
   return ["undefined", "string", "number", "boolean"].includes(typeof value)
