@@ -1,4 +1,7 @@
-/** The new id and the jump (jump.ts) of a recovered store. They are written into the log, so no client can see the store before them. */
+/**
+ * Builds the log entries that give a recovered store its new ID and revision jump (jump.ts). They
+ * are written directly into the log, so no client can see the store before they are applied.
+ */
 
 import { must } from "../base/assert.ts";
 import { addToIndex } from "../base/ids.ts";
@@ -13,7 +16,7 @@ import { viewPlainPut } from "./operations/plain-put.ts";
 
 type Recovery = {
   readonly snapshotRevision: number;
-  /** `Leases.idOffset` of the snapshot. */
+  /** The value of `Leases.idOffset` in the snapshot. */
   readonly snapshotLeaseOffset?: number;
   readonly snapshotHasKeys?: boolean;
   readonly unixMs: number;
@@ -21,8 +24,11 @@ type Recovery = {
 };
 
 /**
- * Returns the entries to append to `entries`: the latest feature level, a new store id, a session, and the jump. If the cluster has had
- * named keys, a last one revokes them all: the entries that were lost may have revoked any of them.
+ * Returns the entries to append to a recovered log. They raise the feature level to the latest,
+ * assign a new store ID, register a session, and perform the revision jump.
+ *
+ * If the cluster has had named keys, a final entry revokes all of them, because the lost entries
+ * may have revoked any of them.
  */
 export function recoveryJumpEntries(
   entries: readonly Entry[],
@@ -33,7 +39,8 @@ export function recoveryJumpEntries(
     (max, entry) => Math.max(max, jumpTarget(entry)),
     snapshotRevision,
   );
-  // Lease ids follow the log index, and each entry can have added a revision.
+  // The bound covers both lease IDs, which are derived from the log index, and revisions, which
+  // each entry may have raised by one.
   const knownRevision = Math.max(snapshotLeaseOffset + index, highest + entries.length);
   const jump = { ...chooseJump({ unixMs, knownRevision }), compactsAlways: true };
   const id = randomStoreId(random);
@@ -63,11 +70,14 @@ export function recoveryJumpEntries(
   ];
 }
 
-/** Whether the last of the entries from `recoveryJumpEntries` revokes the named keys. */
+/** Returns true if the entries from `recoveryJumpEntries` end by revoking all named keys. */
 export const revokesKeys = (entries: readonly Entry[]): boolean =>
   entries.slice(-1).some((entry) => operationIn(entry)?.kind === "access");
 
-/** Only those of role keys and of the leader, and no plain put. */
+/**
+ * Decodes the command in a log entry. Returns null for other entries, for plain puts, and for
+ * commands with an author.
+ */
 const commandIn = (entry: Entry): StoreCommand | null =>
   entry.kind !== "command" || hasAuthor(entry.body) || viewPlainPut(entry.body) !== null
     ? null
@@ -83,7 +93,10 @@ function createsKey(entry: Entry): boolean {
   return operation?.kind === "access" && operation.change.kind === "create-key";
 }
 
-/** The number above which revisions or lease ids continue after the entry; 0 if it is no jump. */
+/**
+ * Returns the number that revisions or lease IDs jump to in this entry, or 0 if the entry is not a
+ * jump.
+ */
 function jumpTarget(entry: Entry): number {
   const command = commandIn(entry);
   if (command?.kind !== "request") return command?.kind === "store-id" ? command.leasesAbove : 0;

@@ -1,4 +1,7 @@
-/** Approximate size of a reply. It decides which replies the sessions keep, so it must not change. */
+/**
+ * Estimates the size of a reply. The result determines which replies stay in the session cache, so
+ * the formula must never change.
+ */
 
 import { replyBytesMin } from "../machine/sessions.ts";
 import type { Reply } from "./operations/command.ts";

@@ -1,16 +1,25 @@
 /**
- * Keys in the order in which they are due: the steps "schedule" and "take". All numbers are hexadecimal, with a fixed width.
+ * Implements the "schedule" and "take" steps, which keep keys sorted by the time at which they are
+ * due. All numbers in the keys are fixed-width hexadecimal.
  *
- *    scheduled key    PREFIX due-revision-position     `position` orders the keys of one transaction; "take" changes only `due`
- *    with a label     PREFIX due-revision-position~earlierDue~label
- *    ranked key       PREFIX later/due-revision-position-rank, and once it is due: PREFIX ready/rank-due-revision-position
- *    clock value      now clusterTime revision         as of the last write of the clock
+ * ```
+ * scheduled key      PREFIX due-revision-position
+ * with a label       PREFIX due-revision-position~earlierDue~label
+ * ranked, not due    PREFIX later/due-revision-position-rank
+ * ranked, once due   PREFIX ready/rank-due-revision-position
+ * clock value        now clusterTime revision   (as of the clock's last write)
+ * ```
  *
- * From feature level 3 on, a `due` from `realTimeMin` on is real time (time/clock.ts). A prefix can have keys of both scales.
+ * `position` orders the keys created by one transaction. "take" changes only the `due` part of a
+ * stamp.
  *
- * A lower `due` is a time of the clock key, which runs with cluster time; without that key, it is cluster time. Only steps of level 2
- * create the key. It is for a restore into a cluster of another age: it then has another revision than its value says, and continues
- * from `now`.
+ * At feature level 3 and above, a `due` of at least `realTimeMin` is in real time (time/clock.ts).
+ * One prefix can hold keys on both time scales.
+ *
+ * A lower `due` is on the scale of the clock key, which advances with cluster time. If there is no
+ * clock key, it is plain cluster time. Only level 2 steps create a clock key. Its purpose is to
+ * survive a restore into a cluster with a different cluster time. After a restore, the key's
+ * revision differs from the one in its value, so the clock resumes from `now`.
  */
 
 import { emptyBytes, fromBinaryString } from "../base/bytes.ts";
@@ -36,7 +45,7 @@ import {
 } from "./operations/timed-command.ts";
 import { deadlineAt, realTime, type StoreClock } from "./time/clock.ts";
 
-/** The store inside a transaction. */
+/** A transaction's read-write view of the store. */
 export type WritableView = KeyView & {
   readonly level: number;
   readonly writeRevision: Revision;
@@ -49,9 +58,9 @@ type Schedule = Extract<TimedStep, { kind: "schedule" }>;
 export type Take = Extract<TimedStep, { kind: "take" }>;
 export type Item = { readonly key: string; readonly value: Uint8Array | null };
 export type Outcome = Omit<Extract<TimedReply, { kind: "scheduled" }>, "kind" | "revision">;
-/** The time on both scales. `cluster` is the time of the clock key. */
+/** The current time on both scales. `cluster` is the time according to the clock key. */
 export type Now = { readonly cluster: number; readonly real: number; readonly clock: StoreClock };
-/** `stamp` is the part of the key that begins with its time. */
+/** A scheduled key and its value. `stamp` is the part of the key that starts with its due time. */
 export type Scheduled = {
   readonly key: string;
   readonly stamp: string;
@@ -64,14 +73,22 @@ const arrivalPattern = /^-[0-9a-f]{12}-[0-9a-f]{4}$/;
 const labelledPattern = /^-[0-9a-f]{12}-[0-9a-f]{4}~/;
 const rankPattern = /-([0-9a-f]{8})$/;
 const rankBytes = 9;
-/** A worker of level 2 does not notice that a key is deleted. So it is told to ask again. */
+/**
+ * Retry delay for a blocked level 2 worker. Such workers do not notice deleted keys, so they have
+ * to poll.
+ */
 const blockedRetryMs = 1000;
 
-/** `nextMs` for a step that is held back by a pause or by running jobs. */
+/**
+ * Returns the `nextMs` to report for a step that is blocked by a pause or by a concurrency limit.
+ */
 export const retryMsOfBlocked = (step: Take): number | null =>
   hasThirdLevelField(step) ? null : blockedRetryMs;
 
-/** `takeKeys` replaces `take` for the jobs of a queue. */
+/**
+ * Applies a "schedule" or "take" step. `takeKeys` overrides the default `take` when the keys are a
+ * queue's jobs.
+ */
 export function applyScheduleStep(
   view: WritableView,
   step: Schedule | Take,
@@ -95,7 +112,7 @@ export function applyScheduleStep(
   return { kind: "scheduled", revision: view.revision, ...outcome };
 }
 
-/** When the keys that the step creates are due. */
+/** Returns the due time for the keys that a step creates. */
 export function dueOf(step: Schedule | Take, now: Now): number {
   const onCluster = now.cluster + step.delayMs;
   if (step.time !== "real" && (onCluster < realTimeMin || !now.clock.isSet)) return onCluster;
@@ -103,14 +120,20 @@ export function dueOf(step: Schedule | Take, now: Now): number {
   return Math.max(now.real + step.delayMs, runAt === undefined ? 0 : deadlineAt(now.clock, runAt));
 }
 
-/** The time until `due`; negative if it has passed. */
+/** Returns the time remaining until `due`, which is negative if it has passed. */
 export const waitMs = (due: number, now: Now): number =>
   due - (due >= realTimeMin && now.clock.isSet ? now.real : now.cluster);
 
-/** The time with which the stamps below `later/` are compared, from feature level 5 on. */
+/**
+ * Returns the current time on the scale used for stamps under `later/`, at feature level 5 and
+ * above.
+ */
 export const laterTime = ({ clock, real, cluster }: Now): number => (clock.isSet ? real : cluster);
 
-/** The ranges of the stamps that are due, or of those that are not: one for each scale. */
+/**
+ * Returns the ranges of stamps that are due, or that are not yet due if `isDue` is false. There is
+ * one range per time scale.
+ */
 export function stampRanges(now: Now, isDue: boolean): readonly Record<"from" | "to", string>[] {
   const end = "\u0100";
   const cluster = formatDue(now.cluster + 1);
@@ -138,7 +161,7 @@ export function take(view: WritableView, step: Take, now: Now): Outcome {
   const { prefix, into, ranked, limit } = step;
   if (view.level >= 3 && view.peek(prefix + pauseMark) !== undefined)
     return { items: [], nextMs: retryMsOfBlocked(step) };
-  // Until all due keys are in the order of their ranks, the first one is not known.
+  // No key can be taken until all due keys have been sorted by rank.
   const isSorted = ranked === undefined || limit === 0 || sortDue(view, ranked, now);
   const candidates =
     ranked === undefined ? dueBelow(view, prefix, now) : byRank(view, { prefix, ranked }, now);
@@ -147,7 +170,7 @@ export function take(view: WritableView, step: Take, now: Now): Outcome {
   return { items, nextMs: nextDueMs(view, step, now) };
 }
 
-/** Takes one key. */
+/** Takes one key by moving it under the step's `into` prefix with a new due time. */
 export function moveInto(view: WritableView, step: Take, entry: Scheduled, now: Now): Item {
   const { into } = step;
   const { value } = entry;
@@ -156,7 +179,10 @@ export function moveInto(view: WritableView, step: Take, entry: Scheduled, now: 
   return { key: into + putDue(view, (stamp) => into + stamp, next), value };
 }
 
-/** The time until the first key of the step, or of the `others` prefixes, is due; null: there is none. */
+/**
+ * Returns the time until the next key is due under the step's prefixes or under `others`. Returns
+ * null if there are no such keys.
+ */
 export function nextDueMs(
   view: KeyView,
   { prefix, ranked }: Take,
@@ -171,7 +197,10 @@ export function nextDueMs(
   return waits.length === 0 ? null : Math.max(0, Math.min(...waits));
 }
 
-/** What follows the new time of a key that is taken; undefined: a new arrival. */
+/**
+ * Returns the suffix that follows the new due time in a taken key, or undefined if a new arrival
+ * should be generated.
+ */
 function arrivalAfter(
   { label, prefix, into }: Take,
   { stamp, due }: Scheduled,
@@ -180,14 +209,18 @@ function arrivalAfter(
   const arrival = stamp.slice(digits);
   if (arrivalPattern.test(arrival))
     return label ? `${arrival}~${formatDue(due)}~${label}` : arrival;
-  // A job of a group whose lease has ended keeps its group when a worker takes it to return it.
+  // A longer suffix is allowed so that a grouped job keeps its group when a worker takes it in
+  // order to requeue it after its lease has expired.
   const bytesMax =
     level >= queueLimitsLevel && prefix === into ? groupedArrivalBytesMax : arrivalBytesMax;
   const isKept = label !== undefined && labelledPattern.test(arrival) && arrival.length <= bytesMax;
   return isKept ? arrival : undefined;
 }
 
-/** Moves a page of the ranked keys that have become due. Returns whether these were all. */
+/**
+ * Moves one page of ranked keys that have become due from `later/` to `ready/`. Returns true if
+ * none remain.
+ */
 export function sortDue(view: WritableView, ranked: string, now: Now): boolean {
   const later = ranked + rankedLater;
   const into = ranked + rankedReady;
@@ -202,7 +235,10 @@ export function sortDue(view: WritableView, ranked: string, now: Now): boolean {
   return page.length === 0 || dueBelow(view, later, now).next().done === true;
 }
 
-/** A key that does not begin with a time is due. `skipped`: the bytes between the prefix and the stamp. */
+/**
+ * Yields the scheduled keys under a prefix. A key whose stamp does not start with a time is treated
+ * as due. `skipped` is the number of bytes between the prefix and the stamp.
+ */
 function* entriesBelow(
   view: KeyView,
   prefix: string,
@@ -217,7 +253,10 @@ function* entriesBelow(
   }
 }
 
-/** Merges the keys of both scales, so that neither can starve the other. */
+/**
+ * Yields the keys under a prefix in due order, merging both time scales so that neither can starve
+ * the other.
+ */
 function* inTimeOrder(view: KeyView, prefix: string, now: Now): Generator<Scheduled, undefined> {
   if (!now.clock.isSet) return yield* entriesBelow(view, prefix);
   const border = prefix + formatDue(realTimeMin);
@@ -243,7 +282,10 @@ export function* dueBelow(
   }
 }
 
-/** The due keys of both prefixes, by rank and then by stamp. */
+/**
+ * Yields the due keys under both the plain and the ranked prefix, ordered by rank and then by
+ * stamp.
+ */
 export function* byRank(
   view: KeyView,
   { prefix, ranked }: { readonly prefix: string; readonly ranked: string },
@@ -261,7 +303,10 @@ export function* byRank(
   for (; other !== undefined; other = others.next().value) yield other;
 }
 
-/** At most the size of a page, but at least one. The values are copies, because the commit can reuse the stored bytes. */
+/**
+ * Returns the first candidates that fit in one page. The first one is included regardless of its
+ * size. The values are copied, because the commit may overwrite the stored bytes.
+ */
 export function firstPage<Entry extends Pick<Scheduled, "key" | "value">>(
   view: KeyView,
   candidates: Iterable<Entry>,
@@ -278,7 +323,7 @@ export function firstPage<Entry extends Pick<Scheduled, "key" | "value">>(
   return entries;
 }
 
-/** Returns the stamp of the new key. */
+/** Writes a scheduled key and returns its stamp. */
 function putDue(
   view: WritableView,
   keyOf: (stamp: string) => string,
@@ -290,7 +335,8 @@ function putDue(
 ): string {
   const start = formatDue(due);
   let stamp = arrival === undefined ? null : start + arrival;
-  // An import from another cluster can contain the same key.
+  // The loop skips stamps that are in use, because an import from another cluster may have created
+  // the same key.
   for (
     let position = view.writes.size;
     stamp === null || view.peek(keyOf(stamp)) !== undefined;

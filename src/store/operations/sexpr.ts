@@ -1,18 +1,23 @@
 /**
- * Operations, commands and replies as s-expressions, for the prompt, `inspect` and transactions:
+ * Parses and formats operations, commands and replies as s-expressions. They are used by the
+ * interactive prompt, by `inspect`, and for writing transactions.
  *
- *   (put "k" "v" (if-revision 3) (ttl 5000))  (delete "k")  (cas "k" "old" "new")  (incr "k" -5)
- *   (get "k" (at 42))  (list "prefix" (from "a") (to "m") (after "k") (limit 10) (values) (at 42))
- *   (if (and (= (revision "k") 3) (exists "l")) (put "k" "v") (do (get "k") (get "l")))
- *   (do (put "k" "v") (delete-range "prefix"))
- *   (register (nonce 7))  (request (session 12) (sequence 3) (acknowledged 2) (put …))  (expire 12 15)
+ * ```
+ * (put "k" "v" (if-revision 3) (ttl 5000))  (delete "k")  (cas "k" "old" "new")  (incr "k" -5)
+ * (get "k" (at 42))  (list "prefix" (from "a") (to "m") (after "k") (limit 10) (values) (at 42))
+ * (if (and (= (revision "k") 3) (exists "l")) (put "k" "v") (do (get "k") (get "l")))
+ * (do (put "k" "v") (delete-range "prefix"))
+ * (register (nonce 7))  (expire 12 15)
+ * (request (session 12) (sequence 3) (acknowledged 2) (put …))
+ * ```
  *
- * A condition compares with = != < <= > >=, the `revision`, `created`, `version`, `lease`, `count` or `value` of a key or of
- * `(range "prefix" (from "a") (to "m"))`. Further conditions are `(exists "k")`, `(absent "k")`, `(not C)`, `(and C …)` and
- * `(or C …)`.
+ * A condition uses = != < <= > or >= to compare the `revision`, `created`, `version`, `lease`,
+ * `count` or `value` of a key or of a `(range "prefix" (from "a") (to "m"))`. The other conditions
+ * are `(exists "k")`, `(absent "k")`, `(not C)`, `(and C …)` and `(or C …)`.
  *
- * The parser also accepts the short names of the command line (`del`, `ls`), and the commands of the original rusty-boat:
- * `(Set "k" "v")`, `(Get . "k")`, `(Delete "k")`, `(Noop)`. It does not check sizes; the encoder checks them for all clients.
+ * The parser also accepts the CLI's short names (`del`, `ls`) and the commands of the original
+ * rusty-boat: `(Set "k" "v")`, `(Get . "k")`, `(Delete "k")` and `(Noop)`. It does not check size
+ * limits, because the encoder checks them for all clients.
  */
 
 import { unreachable } from "../../base/assert.ts";
@@ -53,15 +58,21 @@ import { queueTopics, sweptStates } from "./queue-operations.ts";
 import { admitModes } from "./timed-command.ts";
 import type { UserChange } from "./user-commands.ts";
 
-/** How the value of a field is written. */
+/** Describes how to parse and format the value of one field. */
 type Field<Value = unknown> = {
-  /** The option has no value: `(values)`. */
+  /** Set if the option takes no value, as in `(values)`. */
   readonly isFlag?: true;
-  /** The field is an array of all remaining values: `(leases-keep-alive 12 15)`. */
+  /**
+   * Set if the field collects all remaining values into an array, as in
+   * `(leases-keep-alive 12 15)`.
+   */
   readonly isRepeated?: true;
-  /** `where` names the option that contains the value, for errors. */
+  /** Parses the field's value. `where` identifies the enclosing option in error messages. */
   parse(value: Sexp | undefined, where: string): Value;
-  /** null: the option is left out, because the field has a value of another kind. */
+  /**
+   * Formats the field's value. Returns null to omit the option, because the value belongs to a
+   * different variant.
+   */
   format(value: Value): readonly SexpInput[] | null;
 };
 
@@ -92,7 +103,7 @@ const flagField: Field<boolean> = {
   format: (isSet) => (isSet ? [] : null),
 };
 
-/** One of several flags that set the same field. */
+/** Creates a flag that sets its field to `choice`. Several such flags can share one field. */
 const choiceFlag = (choice: string): Field<string | undefined> => ({
   isFlag: true,
   parse: () => choice,
@@ -108,7 +119,10 @@ const repeatedField = (field: Field): Field => ({
   format: (values) => (values as readonly unknown[]).flatMap((value) => field.format(value) ?? []),
 });
 
-/** A field that is a union. The option selects the kind, and contains its only field. */
+/**
+ * Creates an option for one variant of a union-typed field. The option's name selects the variant,
+ * and its argument is the variant's only field.
+ */
 const variantField = (kind: string, name: string, field: Field): Field => ({
   ...field,
   parse: (value, where) => ({ kind, [name]: field.parse(value, where) }),
@@ -118,7 +132,7 @@ const variantField = (kind: string, name: string, field: Field): Field => ({
   },
 });
 
-/** Like `variantField`, for a kind without a field. */
+/** Like `variantField`, but for a variant that has no fields. */
 const variantFlag = (kind: string): Field<{ readonly kind: string } | null> => ({
   isFlag: true,
   parse: () => ({ kind }),
@@ -126,9 +140,12 @@ const variantFlag = (kind: string): Field<{ readonly kind: string } | null> => (
 });
 
 type Syntax = {
-  /** Values in this order. Those with a default can be left out. */
+  /** The positional arguments, in order. An argument that has a default can be omitted. */
   readonly values: Readonly<Record<string, Field>>;
-  /** By the name of the option: the name of its field. All have a default. */
+  /**
+   * The optional arguments, mapping each option's name to the name and type of the field that it
+   * sets.
+   */
   readonly options: Readonly<Record<string, readonly [name: string, field: Field]>>;
   readonly defaults: Readonly<Record<string, unknown>>;
 };
@@ -143,7 +160,10 @@ const limit = integerField(`limit from 1 to ${listKeysMax}`, 1, listKeysMax);
 const ttlMs = integerField(`TTL from ${leaseMsMin} to ${leaseMsMax} ms`, leaseMsMin, leaseMsMax);
 const { kind: _, ...listDefaults } = listAllKeys;
 
-/** For the store, an empty end means no end. That is written by leaving out the option. */
+/**
+ * The upper bound of a range. An empty key is rejected, because the store would treat it as no
+ * bound. To get an unbounded range, omit the option.
+ */
 const rangeEnd: typeof key = {
   ...key,
   parse: (value, where) => {
@@ -202,7 +222,7 @@ const syntaxes: Readonly<
     options: putOptions,
     defaults: { condition: { kind: "always" }, expiry: null },
   },
-  // Without a value, the key keeps its own.
+  // If the value is omitted, the key keeps its current value.
   update: {
     usage: '(update "key" "value" (keep-lease))  (update "key" (lease 12))',
     values: { key, value: bytesField("the value") },
@@ -210,7 +230,7 @@ const syntaxes: Readonly<
     defaults: { value: null, condition: { kind: "always" }, expiry: null },
   },
   delete: { usage: '(delete "key")', values: { key }, options: {}, defaults: {} },
-  // The prefix is required, so that no key is deleted by mistake.
+  // The prefix is required, to prevent deleting all keys by accident.
   "delete-range": {
     usage: '(delete-range "prefix")  (delete-range "prefix" (from "a") (to "m") (unbounded))',
     ...range,
@@ -394,12 +414,18 @@ const transactionUsage = {
 
 const otherNames: Readonly<Record<string, string>> = { set: "put", del: "delete", ls: "list" };
 
-/** Thrown by the parsing functions. The message is the predicate of a sentence whose subject is the expression. */
+/**
+ * Thrown by the parsing functions. The message completes a sentence that starts with the
+ * expression, for example "lacks a condition".
+ */
 class CommandSyntaxError extends Error {}
 
 type ParsedOperation =
   | { readonly kind: "parsed"; readonly operation: Operation }
-  /** `problem` is the predicate of a sentence whose subject is the expression; `usage` shows the correct syntax. */
+  /**
+   * The expression is invalid. `problem` completes a sentence that starts with the expression, and
+   * `usage` shows the correct syntax.
+   */
   | { readonly kind: "refused"; readonly problem: string; readonly usage: string };
 
 export function parseOperation(value: Sexp): ParsedOperation {
@@ -429,7 +455,10 @@ const isKeyOf = <Key extends string>(
   name: string,
 ): name is Key => Object.hasOwn(record, name);
 
-/** The name may begin with a capital letter, as in the original rusty-boat. */
+/**
+ * Returns the canonical name of the operation in an expression. The name may be capitalized, as in
+ * the original rusty-boat.
+ */
 function operationName(value: Sexp): string | null {
   const typed = headSymbol(value);
   if (typed === null) return null;
@@ -437,7 +466,10 @@ function operationName(value: Sexp): string | null {
   return isKeyOf(otherNames, name) ? otherNames[name]! : name;
 }
 
-/** An error is reported for the whole operation, also if it is in a transaction. */
+/**
+ * Parses an operation, which may be nested in a transaction. Throws `CommandSyntaxError`, which
+ * `parseOperation` reports for the outermost expression.
+ */
 function parseInner(value: Sexp): Operation {
   const name = operationName(value);
   const parts = argumentsOf(value);
@@ -481,7 +513,7 @@ function parseFields(parts: readonly Sexp[], { values, options, defaults }: Synt
   return { ...defaults, ...fields };
 }
 
-/** Leaves out the fields with the default value. */
+/** Formats an operation's arguments and options, omitting fields that have their default value. */
 function formatFields(value: object, { values, options, defaults }: Syntax): readonly SexpInput[] {
   const fields = value as Readonly<Record<string, unknown>>;
   const isGiven = (name: string): boolean => fields[name] !== defaults[name];
@@ -496,7 +528,10 @@ function formatFields(value: object, { values, options, defaults }: Syntax): rea
   ];
 }
 
-/** A dotted argument, `(Get . "k")`, is equal to `(Get "k")`. */
+/**
+ * Returns the arguments of an expression. The dotted form `(Get . "k")` is equivalent to
+ * `(Get "k")`.
+ */
 function argumentsOf(value: Sexp): readonly Sexp[] {
   if (value.kind === "list") return value.items.slice(1);
   return value.kind === "dotted" ? [...value.items.slice(1), value.tail] : [];
@@ -508,7 +543,10 @@ function expectAtMost(parts: readonly Sexp[], count: number): void {
     throw new CommandSyntaxError(`has an unexpected argument ${formatSexp(surplus)}`);
 }
 
-/** Accepts only strings and bytes, because a symbol or number is ambiguous (`007`). */
+/**
+ * Parses a key or value. Only strings and byte literals are accepted, because a symbol or number
+ * such as `007` would be ambiguous.
+ */
 function parseBytes(value: Sexp | undefined, what: string): Uint8Array {
   if (value === undefined) throw new CommandSyntaxError(`lacks ${what}`);
   switch (value.kind) {
@@ -542,7 +580,10 @@ function parseIf(parts: readonly Sexp[]): Transaction {
   };
 }
 
-/** `(txn X)` is equal to `X`. */
+/**
+ * Parses the arguments of `(txn X)`, which is equivalent to `X` unless it has the `(unbounded)`
+ * option.
+ */
 function parseTxn(parts: readonly Sexp[]): Operation {
   const [inner, option] = parts;
   const isUnbounded = option !== undefined && formatSexp(option) === "(unbounded)";
@@ -607,7 +648,10 @@ function parseComparison(value: Sexp, relation: ComparisonOperator): Compare {
   throw new CommandSyntaxError(`has ${formatSexp(left)} instead of ${expected}`);
 }
 
-/** One key, or `(range "prefix" …)`. `whole` is the expression that contains it. */
+/**
+ * Parses a single key or a `(range "prefix" …)`. `whole` is the enclosing expression, for error
+ * messages.
+ */
 const parseSelection = (value: Sexp | undefined, whole: Sexp): string | KeyRange =>
   value !== undefined && headSymbol(value) === "range"
     ? (parseFields(argumentsOf(value), range) as KeyRange)
@@ -622,7 +666,10 @@ export function operationToSexp(operation: Operation): Sexp {
   return tagged(operation.kind, ...formatFields(operation, syntaxes[operation.kind]));
 }
 
-/** The result cannot be parsed: only a restore chooses a mark and a store id. */
+/**
+ * Formats a restore step for display only. The parser does not accept it, because only a restore
+ * may choose a mark and a store ID.
+ */
 function restoreStepToSexp(step: RestoreStep): Sexp {
   if (step.kind === "restore-end" && step.parent !== undefined)
     return tagged(step.kind, step.mark, tagged("parent", formatStoreId(step.parent)));
@@ -632,7 +679,7 @@ function restoreStepToSexp(step: RestoreStep): Sexp {
   return tagged(step.kind, step.mark, ...ids, tagged("revision", target));
 }
 
-/** Uses the short form `(do …)` if there is no condition. */
+/** Formats a transaction, using the short form `(do …)` if it has no condition. */
 function transactionToSexp({ isUnbounded, ...transaction }: Transaction): Sexp {
   if (isUnbounded === true)
     return tagged("txn", transactionToSexp(transaction), tagged("unbounded"));
@@ -645,7 +692,8 @@ function transactionToSexp({ isUnbounded, ...transaction }: Transaction): Sexp {
 
 function branchToSexp(operations: readonly TxnOperation[]): Sexp {
   const [only] = operations;
-  // A `(do …)` that is alone would be taken for the operations of the branch.
+  // A lone nested transaction stays wrapped, because its `(do …)` would otherwise be parsed as the
+  // branch's own list of operations.
   if (only !== undefined && operations.length === 1 && only.kind !== "txn")
     return operationToSexp(only);
   return tagged("do", ...operations.map(operationToSexp));
@@ -728,8 +776,12 @@ function authorToSexp(author: Author | undefined): readonly Sexp[] {
   return [tagged("author", author.name, ...how.map(symbol))];
 }
 
-/** `(create-key "billing" (readwrite "billing/" "billing0"))`. It cannot be parsed: a key needs a secret. */
-/** Without the hash of a password. */
+/**
+ * Access changes are formatted for display only, for example `(create-key "billing" (readwrite
+ * "billing/" "billing0"))`. The parser does not accept them, because creating a key requires a
+ * secret.
+ */
+/** Formats a change to users or roles, omitting any password hash. */
 function userChangeToSexp(change: UserChange): Sexp {
   const names = [
     ...("name" in change ? [change.name] : []),
@@ -752,7 +804,10 @@ function accessToSexp(change: AccessChange): Sexp {
   return tagged(change.kind, ...name, ...grants, ...quota);
 }
 
-/** `(session 12) (revision 3)`: those of the fields that the object has. */
+/**
+ * Formats the named numeric fields that are present in `value`, for example
+ * `(session 12) (revision 3)`.
+ */
 const numberFields = (value: object, names: readonly string[]): readonly Sexp[] =>
   names.flatMap((name) => {
     const number = (value as Readonly<Record<string, unknown>>)[name];
@@ -880,7 +935,7 @@ export function replyToSexp(reply: Reply): Sexp {
   }
 }
 
-/** `(lease (id 12) (grant) (ttl 5000) (deadline 9000) (keys 2))`. */
+/** Formats a lease, for example `(lease (id 12) (grant) (ttl 5000) (deadline 9000) (keys 2))`. */
 const listedLeaseToSexp = ({ lease: id, origin, ...fields }: ListedLease): Sexp =>
   tagged(
     "lease",
@@ -889,7 +944,10 @@ const listedLeaseToSexp = ({ lease: id, origin, ...fields }: ListedLease): Sexp 
     ...numberFields(fields, ["leaseTag", "ttlMs", "deadline", "keys"]),
   );
 
-/** `(item (key "k") (revision 7) (created 3) (version 2) (value "v"))`. */
+/**
+ * Formats a key version, for example `(item (key "k") (revision 7) (created 3) (version 2) (value
+ * "v"))`.
+ */
 function versionToSexp({ key: name, value, author, ...metadata }: HistoryItem): Sexp {
   const values = value === null ? [] : [tagged("value", stringOrBytes(value))];
   const fields = numberFields(metadata, metadataFields);

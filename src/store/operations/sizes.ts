@@ -1,6 +1,12 @@
-/** The read "sizes" (feature level 3): how much the keys of a range take, by the next part of their names. */
+/**
+ * Defines the "sizes" read (feature level 3), which reports how much space the keys in a range use,
+ * grouped by the next segment of their names.
+ */
 
-/** Continues like a list, but each page shows the current revision. */
+/**
+ * Requests one page of sizes. It is paginated like a list, except that each page is read at the
+ * then-current revision.
+ */
 export type SizesOperation = {
   readonly kind: "sizes";
   readonly prefix: string;
@@ -9,23 +15,29 @@ export type SizesOperation = {
   readonly after: string;
 };
 
-/** `bytes`: as the quota counts them, without leases. */
+/**
+ * The number and total size of the keys under a prefix. `bytes` is measured as for the quota,
+ * excluding leases.
+ */
 export type PrefixSize = { readonly prefix: string; readonly keys: number; readonly bytes: number };
 
-/** A prefix can be in several pages. */
+/** One page of sizes. The same prefix can appear on several pages. */
 export type SizesReply = {
   readonly kind: "sizes-listed";
   readonly items: readonly PrefixSize[];
   readonly continueAfter: string | null;
 };
 
-/** The key up to its first "/" after `prefix`. A key without one counts for `prefix` itself. */
+/**
+ * Returns the prefix that a key is grouped under, which is the key up to and including the first
+ * "/" after `prefix`. A key with no such "/" is grouped under `prefix` itself.
+ */
 export function groupOf(prefix: string, key: string): string {
   const end = key.indexOf("/", prefix.length);
   return end < 0 ? prefix : key.slice(0, end + 1);
 }
 
-/** What is below `total` and not among `items`. */
+/** Returns the part of `total` that `items` do not account for. */
 export const remainderOf = (total: PrefixSize, items: readonly PrefixSize[]): PrefixSize =>
   items.reduce(
     (rest, { keys, bytes }) => ({
@@ -36,13 +48,16 @@ export const remainderOf = (total: PrefixSize, items: readonly PrefixSize[]): Pr
     total,
   );
 
-/** Adds up the items of pages. Its memory is bounded, also if each of a million keys has a prefix of its own. */
+/**
+ * Sums the pages of a "sizes" read and keeps the largest prefixes. Memory use is bounded even if a
+ * million keys each have their own prefix.
+ */
 export class LargestPrefixes {
   total: PrefixSize;
   readonly #count: number;
   #sizes = new Map<string, PrefixSize>();
 
-  /** Keeps the `count` largest groups below `prefix`. */
+  /** Tracks the `count` largest groups of keys under `prefix`. */
   constructor(prefix: string, count: number) {
     this.total = { prefix, keys: 0, bytes: 0 };
     this.#count = count;
@@ -50,7 +65,8 @@ export class LargestPrefixes {
 
   add(item: PrefixSize): void {
     const { prefix } = item;
-    // The keys of a group follow each other. So a new group ends all others, except that of the prefix itself.
+    // A group's keys are contiguous, so when a new group starts, all earlier groups are complete
+    // and can be pruned. The exception is the group for the prefix itself.
     const isNew = prefix !== this.total.prefix && !this.#sizes.has(prefix);
     if (isNew && this.#sizes.size > 2 * this.#count + 100) {
       const own = this.#sizes.get(this.total.prefix);
@@ -62,7 +78,7 @@ export class LargestPrefixes {
     this.total = sumOf(this.total, item);
   }
 
-  /** The largest one first. */
+  /** Returns the largest groups in descending order of size. */
   largest(): readonly PrefixSize[] {
     const sizes = [...this.#sizes.values()];
     return sizes

@@ -1,32 +1,50 @@
-/** The command and the read that concern the time of day (feature level 3). store/time/clock.ts has its scales. */
+/**
+ * Defines the command that sets the store's wall-clock time and the read that returns it (feature
+ * level 3). The time scales are explained in store/time/clock.ts.
+ */
 import { formatRoughly } from "../../base/duration.ts";
 
-/** Real time is never below this (November 2004), and cluster time never reaches it. So a number tells its scale. */
+/**
+ * Lower bound of real time (November 2004). Cluster time never gets this high, so a timestamp's
+ * magnitude shows which scale it is on.
+ */
 export const realTimeMin = 2 ** 40;
 
-/** Proposed by the leader, never by a client: the time of day at this entry. It can be later by `doubtMs`. */
+/**
+ * Records the wall-clock time at this log entry. The true time may be up to `doubtMs` later. Only
+ * the leader proposes this command.
+ */
 export type TimeCommand = {
   readonly kind: "time";
   readonly unixMs: number;
   readonly doubtMs: number;
 };
 
-/** `withShifts` needs feature level 4. */
+/** Reads the store's current time. `withShifts` requires feature level 4. */
 export type TimeOperation = { readonly kind: "time"; readonly withShifts?: boolean | undefined };
 
-/** `realTime`: the same moment on the scale of deadlines. */
+/**
+ * The store's current time. `unixMs` is wall-clock time, and `realTime` is the same instant on the
+ * scale used for deadlines.
+ */
 export type TimeReply = {
   readonly kind: "time";
   readonly unixMs: number;
   readonly realTime: number;
-  /** Only for `withShifts`. It grows when the deadlines of moments change (store/time/clock.ts). */
+  /**
+   * A running total that increases whenever fixed-time deadlines are shifted (store/time/clock.ts).
+   * Present only if `withShifts` was set.
+   */
   readonly shiftedMs?: number | undefined;
 };
 
-/** `stepMs` is negative for a step back. `isCorrection`: a step forward undoes an earlier step back. */
+/**
+ * A jump in wall-clock time. `stepMs` is negative for a backward jump. `isCorrection` is true if a
+ * forward jump undoes an earlier backward one.
+ */
 export type ClockStep = { readonly stepMs: number; readonly isCorrection: boolean };
 
-/** For the log of a node and for `cluster doctor`. */
+/** Describes a clock jump and its consequences, for the node's log and for `cluster doctor`. */
 export function describeClockJump({ stepMs, isCorrection }: ClockStep): string {
   const start = `the time of day jumped ${formatRoughly(Math.abs(stepMs))}`;
   if (stepMs < 0) return `${start} back, because clocks were set; TTLs and delays keep running`;

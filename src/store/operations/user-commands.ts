@@ -1,4 +1,7 @@
-/** The operations on the users and roles of etcd's Auth API (user-table.ts), their answers, and their encodings (feature level 2). */
+/**
+ * Defines the operations on the users and roles of etcd's Auth API (user-table.ts), their answers,
+ * and their encodings (feature level 2).
+ */
 import { encodeUtf8 } from "../../base/bytes.ts";
 import {
   array,
@@ -17,13 +20,16 @@ export const userLimits = {
   nameBytesMax: 128,
   rolesMax: 10_000,
   userRolesMax: 64,
-  /** The key, and the end of the range, of a permission. */
+  /** Maximum length of a permission's key, and of its range end. */
   boundBytesMax: 4096,
-  /** The permissions of one role, and of all. Each counts with its bounds and `permissionHeaderBytes`. */
+  /**
+   * Maximum size of one role's permissions. `permissionBytesMax` is the limit for all roles
+   * together. Each permission counts its bounds plus `permissionHeaderBytes`.
+   */
   roleBytesMax: 256 << 10,
   permissionBytesMax: 16 << 20,
   permissionHeaderBytes: 32,
-  /** Users or roles in one answer, and ranges in one query. */
+  /** Maximum number of users or roles in one answer, and of ranges in one query. */
   pageLength: 100,
 } as const;
 
@@ -34,7 +40,10 @@ export const userName = text.where(isUserName);
 const name = userName;
 const bound = byteString(userLimits.boundBytesMax);
 
-/** As etcd's clients state it. An empty range end selects one key, "\0" all keys from the first one on. */
+/**
+ * A permission in the form that etcd clients use. An empty `rangeEnd` selects only `key`, and "\0"
+ * selects all keys >= `key`.
+ */
 export const permissionSchema = struct({
   access: oneOf({ read: 0, write: 1, readwrite: 2 }),
   key: bound,
@@ -42,7 +51,10 @@ export const permissionSchema = struct({
 });
 export type Permission = ValueOf<typeof permissionSchema>;
 
-/** A bcrypt hash. "": no password matches. null: the user was created without a password, and never gets one. */
+/**
+ * A user's bcrypt password hash. An empty string matches no password. Null means that the user was
+ * created without a password and can never have one.
+ */
 export const passwordHash = nullable(text.where(({ length }) => length <= 60));
 export const roleNames = array(name, userLimits.userRolesMax);
 
@@ -64,7 +76,10 @@ export type UserChange = ValueOf<typeof userChangeSchema>;
 const anyBound = byteString(Number.POSITIVE_INFINITY);
 
 export const userQuerySchema = union({
-  /** Whether authentication is enabled, and which of the ranges the caller may read. It is denied if the caller is not valid. */
+  /**
+   * Reports whether authentication is enabled and which of the `reads` ranges the caller may read.
+   * The query is denied if the caller's credentials are invalid.
+   */
   status: [
     0,
     {
@@ -72,18 +87,27 @@ export const userQuerySchema = union({
       reads: array(struct({ from: anyBound, to: anyBound }), userLimits.pageLength),
     },
   ],
-  /** What a gateway needs to check a password. Only for operators. */
+  /**
+   * Returns the data that a gateway needs to verify a user's password. Only operators may send this
+   * query.
+   */
   password: [1, { name }],
   user: [2, { name }],
   role: [3, { role: name }],
   users: [4, { after: name }],
   roles: [5, { after: name }],
-  /** Like "password", also while authentication is disabled. For backups, from feature level 3 on. */
+  /**
+   * Like "password", but also works while authentication is disabled. Used for backups. Requires
+   * feature level 3.
+   */
   hash: [6, { name }],
 });
 export type UserQuery = ValueOf<typeof userQuerySchema>;
 
-/** The names of etcd's errors (gateway/etcd/errors.ts), and of the limits. */
+/**
+ * The reasons for rejecting a user or role operation. Most are named after etcd's errors
+ * (gateway/etcd/errors.ts), and the rest report an exceeded limit.
+ */
 const refusal = oneOf({
   rootUserNotFound: 0,
   rootRoleNotFound: 1,
@@ -111,12 +135,12 @@ export type ListedUser = ValueOf<typeof listedUser>;
 export const userAnswerSchema = union({
   changed: [0, {}],
   refused: [1, { refusal }],
-  /** `revision` counts the changes as etcd does: all but "enable-auth". */
+  /** The authentication status. As in etcd, `revision` counts every change except "enable-auth". */
   status: [
     2,
     { isEnabled: boolean, revision: uint, mayRead: array(boolean, userLimits.pageLength) },
   ],
-  /** See user-table.ts for the digest. */
+  /** A user's password hash, and the digest used in the user's tokens (see user-table.ts). */
   password: [3, { hash: text, digest: text }],
   user: [4, { roles: roleNames }],
   role: [5, { permissions: array(permissionSchema, Number.POSITIVE_INFINITY) }],

@@ -1,4 +1,7 @@
-/** The limits of operations. They are checked before an operation is encoded, and after it is decoded. */
+/**
+ * Checks operations against the store's limits. The checks run before an operation is encoded and
+ * again after it is decoded.
+ */
 
 import { assert, unreachable } from "../../base/assert.ts";
 import { formatDuration } from "../../base/duration.ts";
@@ -46,7 +49,10 @@ const { keyBytesMax, valueBytesMax, requestBytesMax, listKeysMax, txnOperationsM
 
 export const expiryRule = "from 1974 to 3999";
 
-/** Why an operation is invalid. Clients and servers make the same checks. */
+/**
+ * The error message for each reason why an operation can be invalid. Clients and nodes run the same
+ * checks.
+ */
 export const invalidOperationReasons = {
   "key-empty": "a key must have at least 1 byte",
   "key-too-long": `a key can have at most ${keyBytesMax} bytes`,
@@ -239,7 +245,8 @@ function validateSelection(
   limits: StoreLimits,
 ): InvalidOperationReason | null {
   const { prefix, after, group = "" } = selection;
-  // The keys that a sweep writes are the prefix and a part of another key, or a position.
+  // The prefix may use only half of the key length, because a sweep writes keys that consist of the
+  // prefix plus either part of another key or a position.
   if (Math.max(2 * prefix.length, after.length) > limits.keyBytesMax) return "key-too-long";
   const queue = queueNameOf(prefix);
   const isOfQueue = queue !== undefined && queueKeysOf(queue).all === prefix;
@@ -263,23 +270,29 @@ const isEncodable = <Value>(schema: Schema<Value>, value: Value): boolean =>
 type Transaction = Extract<Operation, { kind: "txn" }>;
 type Part = Compare | TxnOperation;
 
-/** The step of a transaction that has nothing else, as `add` of a queue sends it. */
+/**
+ * Returns the only step of an unconditional single-step transaction, which is what a queue's `add`
+ * sends. Returns null for any other transaction.
+ */
 function loneStepOf({ compare, success, failure }: Transaction): TxnOperation | null {
   const isUnconditional = compare.kind === "and" && compare.operands.length === 0;
   return isUnconditional && success.length === 1 && failure.length === 0 ? success[0]! : null;
 }
 
-/** The limits apply to the transaction with all nested ones. */
+/**
+ * Validates a transaction. The limits apply to the transaction and all of its nested transactions
+ * combined.
+ */
 function validateTransaction(
   transaction: Transaction,
   limits: StoreLimits,
 ): InvalidOperationReason | null {
   const step = loneStepOf(transaction);
-  // Such a step checks the size of the request itself.
+  // For a lone timed step, `validateTimedStep` already checks the size of the whole request.
   if (step !== null && isTimedStep(step)) return validateTimedStep(step, limits);
   const comparisons: Compare[] = [];
   const operations: TxnOperation[] = [];
-  // Both return false at the limit of the depth, so deep nesting cannot overflow the stack.
+  // Both functions stop at the depth limit, so deeply nested input cannot overflow the stack.
   const addCompare = (compare: Compare, depth: number): boolean =>
     depth <= limits.compareDepthMax &&
     comparisons.push(compare) <= limits.compareNodesMax &&
@@ -397,7 +410,10 @@ function validateExpiry(
 const validateTtl = (ttlMs: number, limits: StoreLimits): InvalidOperationReason | null =>
   isValidTtl(ttlMs, limits) ? null : "ttl-out-of-range";
 
-/** The one thing that the role "client" may not do in the store. */
+/**
+ * Returns true for operations that manage or inspect access control. These are the only store
+ * operations that the "client" role may not perform.
+ */
 export const needsOperator = (operation: Operation): boolean =>
   operation.kind === "access" ||
   (operation.kind === "access-read" && isOperatorQuery(operation.query));

@@ -1,4 +1,7 @@
-/** The messages of a watch: the subscription of a client, and the events that a node sends to it. */
+/**
+ * Defines the watch protocol's messages: a client's subscription, and the events that a node sends
+ * back.
+ */
 
 import { assert } from "../../base/assert.ts";
 import { idLimits, type Revision } from "../../base/ids.ts";
@@ -23,18 +26,24 @@ import { key, keyVersion } from "./encoding.ts";
 
 const positiveRevision = integer<Revision>(1, idLimits.uint48Max);
 
-/** Starts a watch of the keys with a prefix, acknowledges events, and keeps the watch alive. */
+/**
+ * A request that starts a watch on a key prefix. The same message also acknowledges events and
+ * keeps the watch alive.
+ */
 export const watchRequestSchema = struct({
   id: uint,
   /** The client has received all changes before this revision. */
   next: positiveRevision,
-  /** Bytes of events that the client accepts now. */
+  /** Number of bytes of events that the client can currently accept. */
   receiveWindow: uint,
   prefix: key,
 });
 export type WatchRequest = ValueOf<typeof watchRequestSchema>;
 
-/** A request that also says which of the keys with its prefix the client needs. For one id, the client only removes filters. */
+/**
+ * A watch request with filters that select which keys under its prefix the client needs. Later
+ * requests with the same ID can only remove filters.
+ */
 export const watchFiltersSchema = struct({
   request: watchRequestSchema,
   filters: array(struct({ prefix: key, isExact: boolean }), Number.POSITIVE_INFINITY),
@@ -43,14 +52,20 @@ export type WatchFilters = ValueOf<typeof watchFiltersSchema>;
 
 export const watchCancelSchema = struct({ id: uint });
 
-/** All changes of the prefix at the revisions from `from` to `to`. Without new revisions, `to` is `from` - 1. */
+/**
+ * A batch with all changes under the prefix in the revisions from `from` through `to`. If there are
+ * no new revisions, `to` is `from - 1`.
+ */
 export const watchEventsSchema = struct({
   id: uint,
   from: positiveRevision,
   to: revision,
   /** The current revision of the node's store. */
   current: revision,
-  /** Everything that was committed `ageMs` milliseconds ago is applied. null: unknown. */
+  /**
+   * Staleness of the node's store. Everything that was committed more than `ageMs` milliseconds ago
+   * has been applied. Null if unknown.
+   */
   ageMs: nullable(uint),
   events: array(keyVersion, Number.POSITIVE_INFINITY),
 }).where(({ from, to, current, events }) => {
@@ -62,8 +77,12 @@ export const watchEventsSchema = struct({
 export type WatchEvents = ValueOf<typeof watchEventsSchema>;
 
 /**
- * A batch with one large revision travels through the stream in parts. A part covers its changes from `position` to before `next`;
- * null: to the last one. The client delivers them when all have arrived, because a watch can only continue at the next revision.
+ * One part of a large revision, which is sent over the stream in several parts. A part contains the
+ * revision's changes from `position` up to but excluding `next`, and `next` is null in the last
+ * part.
+ *
+ * The client delivers the changes only after all parts have arrived, because a watch can resume
+ * only at a revision boundary.
  */
 export const watchPartSchema = struct({
   revision,
@@ -76,17 +95,23 @@ export type WatchPart = ValueOf<typeof watchPartSchema>;
 export const watchEndSchema = struct({
   id: uint,
   reason: oneOf({ compacted: 0, busy: 1, denied: 2 }),
-  /** First revision whose changes the node still has; 0 for the other reasons. */
+  /**
+   * If the reason is "compacted", the oldest revision whose changes the node still has.
+   * Otherwise 0.
+   */
   firstAvailable: revision,
-  /** If it is denied: the first filter, or the prefix, that the key may not read; or why the key is not valid. */
+  /**
+   * If the reason is "denied", the first filter or prefix that the caller may not read, or the
+   * reason why its credential is invalid.
+   */
   denial: optional(denialSchema),
 });
 export type WatchEnd = ValueOf<typeof watchEndSchema>;
 
-/** Largest size of a watch-events message without its events. */
+/** Maximum encoded size of a watch events message, excluding the events. */
 export const watchHeaderBytesMax = 2 * headerBytesMax.array + 5 * headerBytesMax.number;
 
-/** Upper bound of the encoded size of one event. */
+/** Returns an upper bound on the encoded size of one event. */
 export const watchEventBytesMax = ({ key, value }: Pick<KeyVersion, "key" | "value">): number =>
   eventHeaderBytesMax + key.length + (value?.length ?? 0);
 
@@ -103,56 +128,84 @@ assert(
 );
 
 export const watcherLimits = {
-  /** Watchers per server, and their filters together. Further ones are refused as "busy". */
+  /**
+   * Maximum number of watchers per node. `filtersMax` limits their total number of filters.
+   * Watchers beyond either limit are rejected as "busy".
+   */
   watchersMax: 8192,
   filtersMax: 200_000,
-  /** The keys of the filters may have this length together, or that of the budget for compacted changes if it is larger. */
+  /**
+   * Limit on the total length of all filter keys. If the budget for retained compacted changes is
+   * larger, that budget is the limit instead.
+   */
   filterBytesMin: 12 << 20,
-  /** Unacknowledged revisions per watcher. */
+  /** Maximum number of unacknowledged revisions queued per watcher. */
   queueMax: 1024,
-  /** Maximum size and number of unacknowledged batches per watcher. */
+  /** Maximum total size and number of unacknowledged batches per watcher. */
   windowBytesMax: 256 << 10,
   windowBatchesMax: 64,
-  /** Maximum size of a batch, except for a single revision. */
+  /** Maximum size of a batch. A batch with a single revision may be larger. */
   batchBytesMax: 8 << 10,
-  /** A revision with more changes or bytes is sent in parts. The stream holds about `windowBytesMax` of them at a time. */
+  /**
+   * A revision with more than this many changes, or more than `partBytesMax` bytes, is sent in
+   * parts. About `windowBytesMax` bytes of parts are in the stream at a time.
+   */
   partChangesMax: 4096,
   partBytesMax: 128 << 10,
-  /** Compacted changes that are kept for watchers. */
+  /** Maximum size of the compacted changes that are retained for watchers. */
   keptBytesMax: 64 << 20,
-  /** Limit per turn for each scan: changes that are read, and watchers that they are offered to. */
+  /**
+   * Work limit for each scan in one replica turn. A step is reading one change or offering it to
+   * one watcher.
+   */
   scanStepsPerTurn: 4096,
   nearlyCurrentRevisions: 256,
-  /** Limits per turn for the batches of all watchers together: changes read, bytes sent and batches. */
+  /**
+   * Limits per replica turn on the changes read, bytes sent and batches sent, for all watchers
+   * combined.
+   */
   changesPerTurn: 512,
   bytesPerTurn: 64 << 10,
   batchesPerTurn: 32,
   /**
-   * After a turn that reached a limit, watchers wait for this many times its duration. So watchers that are far behind
-   * leave three quarters of the time to requests and heartbeats, on a slow machine too.
+   * After a replica turn that hit a limit, watchers pause for this multiple of the turn's duration.
+   * Even on a slow machine, lagging watchers thus leave three quarters of the time for requests and
+   * heartbeats.
    */
   pauseTurns: 3,
   pauseMsMax: 50,
-  /** A watcher that sends nothing for this long is removed. */
+  /** A watcher is removed if its client sends nothing for this long. */
   expiryMs: 15_000,
-  /** Initial and maximum timeout for a batch without an acknowledgement. Doubles with each retry. */
+  /**
+   * Initial and maximum timeout before an unacknowledged batch is resent. The timeout doubles with
+   * each retry.
+   */
   resendMsMin: 200,
   resendMsMax: 2_000,
-  /** Timeout for a batch that is sent in chunks: slightly longer than that of the transfer. */
+  /**
+   * Resend timeout for a batch that is sent in chunks. It is slightly longer than the timeout of
+   * the chunked transfer itself.
+   */
   chunkedResendMs: 12_000,
-  /** Time between two checks of all watchers for timeouts. */
+  /** Minimum and maximum interval between checks of all watchers for timeouts. */
   checkMsMin: 50,
   checkMsMax: 1_000,
-  /** While there are watchers, the staleness of the store is updated at this interval. */
+  /**
+   * Interval at which the node refreshes its measure of the store's staleness while it has
+   * watchers.
+   */
   ageRefreshMs: 400,
 } as const;
 
-/** Versions of keys, and the TTLs of their leases, as far as they are known. */
+/** Schema fields for a list of key versions, together with the TTLs of their leases where known. */
 export const versionsWithLeases = {
   leases: array(struct({ lease: positive, ttlMs: positive }), Number.POSITIVE_INFINITY),
   items: array(keyVersion, Number.POSITIVE_INFINITY),
 } as const;
 
-/** All changes from the requested revision up to `to`. A part of a large revision has the `to` before it, except for the last part. */
+/**
+ * A page with all changes from the requested revision through `to`. If a large revision is split
+ * across pages, `to` is the preceding revision on every page but the last.
+ */
 export const changePageSchema = struct({ to: revision, ...versionsWithLeases });
 export type ChangePage = ValueOf<typeof changePageSchema>;

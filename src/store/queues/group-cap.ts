@@ -1,4 +1,4 @@
-/** The limit `waitingPerGroup` of a queue, from feature level 5 on. */
+/** Enforces a queue's `waitingPerGroup` limit, at feature level 5 and above. */
 import { RecordFields } from "../operations/job-record.ts";
 import {
   isGroupOfSchedule,
@@ -11,7 +11,7 @@ import { decodeLimits } from "../operations/throttling/queue-limits.ts";
 import type { TimedStep } from "../operations/timed-command.ts";
 import type { QueueView } from "./queue-view.ts";
 
-/** Counts the new jobs of one transaction. */
+/** Checks the jobs that one transaction adds against the `waitingPerGroup` limit. */
 export class GroupCaps {
   readonly #view: QueueView;
   readonly #caps = new Map<string, number | undefined>();
@@ -21,7 +21,7 @@ export class GroupCaps {
     this.#view = view;
   }
 
-  /** Returns false if the step would add a job to a group that has reached the limit. */
+  /** Counts the job that a step adds. Returns false if the job's group has reached its limit. */
   admit({ prefix, group, unique, value }: Extract<TimedStep, { kind: "schedule" }>): boolean {
     const view = this.#view;
     const queue = queueNameOf(prefix);
@@ -32,14 +32,16 @@ export class GroupCaps {
         decodeLimits(view.peek(queueKeysOf(queue).limits)?.value).waitingPerGroup,
       );
     const cap = this.#caps.get(queue);
-    // A known id is a duplicate, or a job that waits again after an attempt or with another time.
+    // A job whose ID already exists is not new. It is a duplicate, a retry after a failed attempt,
+    // or a rescheduled job.
     if (cap === undefined || view.committed.has(unique) || view.peek(unique) !== undefined)
       return true;
     const name = queuesPrefix + queue + nameEnd + group;
     const added = this.#added.get(name) ?? 0;
     const { ready = 0, later = 0 } = view.queues.indexOf(queue)?.groups.get(group) ?? {};
     this.#added.set(name, added + 1);
-    // A worker adds the jobs of schedules, and has no caller to report a refusal to.
+    // Jobs from schedules are exempt, because they are added by a worker, which has no caller to
+    // report a rejection to.
     return ready + later + added < cap || new RecordFields(value).lengthOf("schedule") > 0;
   }
 }

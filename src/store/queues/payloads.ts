@@ -1,7 +1,8 @@
 /**
- * When space runs short, completed jobs lose their data and keep their ids and results (feature
- * level 5). For the store's quota, the leader proposes "expire" entries until there is enough
- * space. For the quota of a named key, each transaction of that key drops some.
+ * Drops the data of completed jobs when space runs low, keeping their IDs and results (feature
+ * level 5). If the store's quota is nearly full, the leader proposes "expire" entries until there
+ * is enough space. If a named key's quota is nearly full, each transaction sent with that key drops
+ * some data.
  */
 import type { Revision } from "../../base/ids.ts";
 import { quotaBytesOf } from "../../machine/quota.ts";
@@ -12,7 +13,10 @@ import { queueIndexLevel, queuesPrefix } from "../operations/queue-keys.ts";
 import { type Intervals, prefixInterval } from "../operations/rights.ts";
 import type { QueueView } from "./queue-view.ts";
 
-/** Space is short above this share of a quota. The rest is for the writes that arrive meanwhile. */
+/**
+ * Job data is dropped once usage exceeds this fraction of a quota. The remainder is headroom for
+ * writes that arrive in the meantime.
+ */
 const shortShare = 3 / 4;
 const pageJobsMax = 1000;
 
@@ -25,14 +29,20 @@ const excessBytes = (store: Keyspace): number =>
 export const mustDropPayloads = (store: Keyspace): boolean =>
   hasPayloads(store) && excessBytes(store) > 0;
 
-/** Drops a whole page, so that not every write is followed by another entry. */
+/**
+ * Drops the data of completed jobs if the store is low on space. It always processes a full page,
+ * so that not every write triggers another log entry.
+ */
 export function dropPayloads(store: Keyspace, revision: Revision): void {
   if (!mustDropPayloads(store)) return;
   for (const { key, value, lease } of choose(store, [prefixInterval(queuesPrefix)], Infinity))
     putValue(store, key, value, { revision, lease });
 }
 
-/** Adds the writes to a transaction that the quotas have accepted. */
+/**
+ * Drops the data of completed jobs if the sender's named key is close to its quota. The writes are
+ * added to a transaction that has already passed the quota checks.
+ */
 export function dropPayloadsOfAuthor(store: Keyspace, view: QueueView): void {
   const { keyQuota, keys } = store;
   if (keyQuota === null || !hasPayloads(store)) return;
@@ -45,7 +55,8 @@ export function dropPayloadsOfAuthor(store: Keyspace, view: QueueView): void {
 function choose({ keys, queues }: Keyspace, intervals: Intervals, wantedBytes: number) {
   const chosen: { key: string; value: Uint8Array; lease: number }[] = [];
   let freedBytes = 0;
-  // Results are written again, and can be far larger than the data that is dropped.
+  // The bytes read are limited too, because each job's result is rewritten and can be far larger
+  // than the dropped data.
   let readBytes = 0;
   for (const { from, to } of intervals)
     for (const key of queues.payloads.keysFrom(from)) {

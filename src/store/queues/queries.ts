@@ -1,4 +1,4 @@
-/** Answers the read "queue-query" (operations/queue-operations.ts). */
+/** Answers "queue-query" reads (operations/queue-operations.ts). */
 
 import { ownSlice } from "../../base/bytes.ts";
 import { type Millis, noRevision } from "../../base/ids.ts";
@@ -25,9 +25,14 @@ import { realTime, type StoreClock } from "../time/clock.ts";
 import { type Group, type JobIndex, noGroup } from "./job-index.ts";
 import { selectJobs } from "./select-jobs.ts";
 
-/** Positions that one page of jobs passes, in about 10 ms. */
+/**
+ * Maximum number of positions scanned for one page of jobs. Scanning this many takes about 10 ms.
+ */
 const passedMax = 5000;
-/** Lanes that have become due since the last "take", and that the numbers of groups consider. */
+/**
+ * Maximum number of lanes that have become due since the last "take" to include when counting
+ * groups by state.
+ */
 const sampledTimersMax = 100;
 
 export function answerQueueQuery(
@@ -63,7 +68,7 @@ export function answerQueueQuery(
   return { kind: "listed", revision, items, continueAfter: null };
 }
 
-/** The first `limit` items in the given order, without sorting all of them. */
+/** Returns the first `limit` items in `compare` order, without sorting the whole input. */
 function firstOf<Item>(
   items: Iterable<Item>,
   limit: number,
@@ -87,7 +92,10 @@ function measureQueues(store: Keyspace, { prefix, limit }: QueueQuery): UsageRep
   return { kind: "queues-measured", items };
 }
 
-/** `isWanted` gets the prefix of a queue's keys. */
+/**
+ * Returns the `limit` largest queues for which `isWanted` returns true. `isWanted` is called with
+ * each queue's key prefix.
+ */
 export function largestQueues(
   { queues }: Keyspace,
   isWanted: (prefix: string) => boolean,
@@ -112,9 +120,10 @@ export const largestGroup = (index: JobIndex | null): Group | undefined =>
   index === null ? undefined : firstOf(namedGroups(index), 1, byBacklog)[0];
 
 /**
- * `summary` of release 0.4.0 finds the groups with a due job by listing `turn/open/` and
- * `turn/full/` at a revision, without values. From feature level 5 on, these keys are not stored, so
- * the index answers with the groups that have waited longest. Returns null for any other list.
+ * Emulates the `turn/open/` and `turn/full/` keys for clients of release 0.4.0, whose `summary`
+ * finds the groups with due jobs by listing those keys at a revision, without values. At feature
+ * level 5 and above the keys are not stored, so this answers from the index with the groups that
+ * have waited longest. Returns null for any other list.
  */
 export function listTurns(store: Keyspace, list: ListOperation): Reply | null {
   const { prefix, from, to, after, limit, revision } = list;
@@ -125,7 +134,8 @@ export function listTurns(store: Keyspace, list: ListOperation): Reply | null {
   const state = (["open", "full"] as const).find((one) => turnPrefix(index.keys, one) === prefix);
   if (state === undefined) return null;
   index.refresh();
-  // That release knows no paused groups. Like full ones, they start no job.
+  // Release 0.4.0 has no paused groups. They are reported as full, because they cannot start a job
+  // either.
   const groups = [...index.groups.values()].filter(
     (group) => group.state !== "idle" && (group.state === "open") === (state === "open"),
   );

@@ -1,25 +1,31 @@
-/** The store inside a transaction, with what the steps of queues need. */
+/** A transaction's view of the store, extended with the operations that queue steps need. */
 import type { KeyTable } from "../keys/key-table.ts";
 import type { WritableView } from "../schedule.ts";
 import type { QueueTable } from "./queue-table.ts";
 
 export type QueueView = WritableView & {
-  /** The keys and the queues as they were before the transaction. */
+  /** The keys as they were before the transaction. `queues` also reflects that state. */
   readonly committed: KeyTable;
   readonly queues: QueueTable;
-  /** What the quota had left before the transaction; negative if the reserve is in use. */
+  /** Bytes of quota that were free before the transaction. Negative if the reserve is in use. */
   readonly roomBytes: number;
   /**
-   * The keys for which `affectsPlaces` holds that were written or deleted. A key can occur several
-   * times. The index of level 4 removes the keys that it has handled.
+   * The written or deleted keys for which `affectsPlaces` is true, possibly with duplicates. The
+   * level 4 index removes keys from this list as it processes them.
    */
   readonly jobKeys: string[];
-  /** The number of keys with the prefix, found without visiting them. */
+  /** Returns the number of keys with the prefix, without scanning them. */
   countBelow(prefix: string): number;
-  /** The same before the transaction. */
+  /** Like `countBelow`, but counts the keys as they were before the transaction. */
   countCommitted(prefix: string): number;
-  /** A take with groups and a sweep are bounded by their pages, which can exceed the limits of a request. */
+  /**
+   * Lets the transaction exceed the normal request limits. Sweeps and takes with groups need this,
+   * and are bounded by their own page sizes instead.
+   */
   allowIndexWork(): void;
-  /** Calls the function after the writes are applied, and never if the transaction is refused. */
+  /**
+   * Registers a function to call after the writes have been applied. It is not called if the
+   * transaction is rejected.
+   */
   afterCommit(call: () => void): void;
 };

@@ -1,4 +1,7 @@
-/** Finds the keys of a queue's jobs by state and group, for lists and sweeps. It reads only committed keys. */
+/**
+ * Finds the keys of a queue's jobs by state and group, for lists and sweeps. Only committed keys
+ * are read.
+ */
 import type { KeyTable } from "../keys/key-table.ts";
 import { parseRunning, parseTimedName, type QueueKeys } from "../operations/queue-keys.ts";
 import type { SweptState } from "../operations/queue-operations.ts";
@@ -11,12 +14,15 @@ export type Selection = {
   readonly keys: QueueKeys;
   readonly index: JobIndex | null;
   readonly group: string | undefined;
-  /** A `position` that was yielded before, or "". */
+  /** A previously yielded `position` to resume after, or "" to start from the beginning. */
   readonly after: string;
   readonly now: Now;
 };
 
-/** `key` is null for a position that holds no selected job. Callers count these too, to bound their work. */
+/**
+ * One position visited by a selection. `key` is null if there is no matching job at that position.
+ * Callers count those positions too, in order to bound their work.
+ */
 export type Selected = { readonly key: string | null; readonly position: string };
 
 export function selectJobs(
@@ -28,7 +34,10 @@ export function selectJobs(
   return queuedJobs(selection, state === "waiting");
 }
 
-/** The position of a key is its rest after the prefix. */
+/**
+ * Yields the keys under `prefix` whose position is greater than `after`. A key's position is the
+ * part that follows the prefix.
+ */
 export function* keysAfter(
   table: KeyTable,
   prefix: string,
@@ -40,7 +49,10 @@ export function* keysAfter(
   }
 }
 
-/** A renewal moves a key forward, so no job slips behind the position. */
+/**
+ * Yields the running jobs in key order. A renewal only moves a key forward, so paging never misses
+ * a job.
+ */
 function* runningJobs({ table, keys, group, after }: Selection): Generator<Selected> {
   for (const { key, position } of keysAfter(table, keys.anyRunning, after)) {
     const isSelected = group === undefined || parseRunning(keys, key).group === group;
@@ -48,14 +60,20 @@ function* runningJobs({ table, keys, group, after }: Selection): Generator<Selec
   }
 }
 
-/** By id, or the latest first for a group. A job that fails again after a retry is not met twice. */
+/**
+ * Yields the failed jobs in ID order, or newest first if a group is selected. A job that is retried
+ * and fails again is not visited twice.
+ */
 function* failedJobs({ table, keys, index, group, after }: Selection): Generator<Selected> {
   if (group === undefined) return yield* keysAfter(table, keys.failed, after);
   for (const position of index?.failuresOf(group, after) ?? [])
     yield { key: keys.failed + parseTimedName("", position).name, position };
 }
 
-/** By rank, then by group, then by time. The position of a job does not depend on other jobs. */
+/**
+ * Yields the waiting or delayed jobs, ordered by rank, group and time. A job's position does not
+ * depend on any other job.
+ */
 function* queuedJobs(selection: Selection, isDue: boolean): Generator<Selected> {
   const plain = selection.group === undefined ? plainJobs(selection, isDue) : null;
   let other = plain?.next().value;
@@ -83,7 +101,10 @@ function* rankedJobs({ index, group, after, now }: Selection, isDue: boolean): G
 
 const plainLane = formatListedLane({ rank: formatRank(plainRank), group: noGroup });
 
-/** The keys below `waiting/`. On each of the two time scales, the due ones come first. */
+/**
+ * Yields the due or not-yet-due jobs under `waiting/`. Each of the two time scales is scanned
+ * separately, because due keys sort first within each.
+ */
 function* plainJobs(
   { table, keys, after, now }: Selection,
   isDue: boolean,

@@ -1,7 +1,7 @@
 /**
- * The step "sweep" (feature level 5): deletes, retries or counts one page of a queue's jobs, or
- * removes a page of the queue itself. A job goes with all its keys in one step, so between two steps
- * it is either whole or gone.
+ * Implements the "sweep" step (feature level 5), which deletes, retries or counts one page of a
+ * queue's jobs, or removes one page of the whole queue. All of a job's keys are deleted in the same
+ * step, so a job is never left half deleted.
  */
 import { fromBinaryString, toBinaryString } from "../../base/bytes.ts";
 import { noLease, type StoredValue } from "../operations/command.ts";
@@ -29,7 +29,10 @@ import { realTime, type StoreClock, timeOfDay } from "../time/clock.ts";
 import type { QueueView } from "./queue-view.ts";
 import { keysAfter, selectJobs } from "./select-jobs.ts";
 
-/** One step takes about 10 ms, and other requests run between the steps. */
+/**
+ * Limits on one page of a sweep. They keep a step to about 10 ms, so that other requests can run
+ * between steps.
+ */
 const pageLimits = { writes: 2000, passed: 5000, bytes: 2 << 20 } as const;
 
 export function sweep(
@@ -52,7 +55,7 @@ export function sweep(
   return { kind: "swept", revision: view.revision, jobs, keys: deletedKeys, continueAfter };
 }
 
-/** `time` is cluster time. */
+/** The current time on each scale that a sweep needs. `time` is cluster time. */
 type Times = { readonly now: Now; readonly time: number; readonly unixMs: number };
 
 class SweptPage {
@@ -62,7 +65,7 @@ class SweptPage {
   readonly #keys: QueueKeys;
   readonly #step: SweepStep;
   readonly #times: Times;
-  /** The ids of the running jobs that were deleted, as JSON. */
+  /** The JSON-encoded IDs of the running jobs that this page has deleted. */
   readonly #cancelled: string[] = [];
   #passed = 0;
   #bytes = 0;
@@ -93,7 +96,10 @@ class SweptPage {
     this.deletedKeys += 1;
   }
 
-  /** Returns the position to continue after, or null. */
+  /**
+   * Sweeps one page of the jobs in a state. Returns the position to continue after, or null if the
+   * sweep is finished.
+   */
   sweepState(state: SweptState): string | null {
     const { committed: table, queues } = this.#view;
     const keys = this.#keys;
@@ -114,8 +120,11 @@ class SweptPage {
   }
 
   /**
-   * Every step begins at the top, because workers and producers continue meanwhile. The pause and the
-   * limits go last, so they hold as long as a job is left. Returns null if nothing remains.
+   * Deletes one page of the queue's keys. Returns null if nothing remains.
+   *
+   * Each step starts from the beginning, because workers and producers keep running between steps.
+   * The pause and the limits are deleted last, so that they stay in effect as long as any job
+   * remains.
    */
   removeQueue(): string | null {
     const keys = this.#keys;
@@ -154,11 +163,13 @@ class SweptPage {
     const record = new RecordFields(stored.value);
     const id = state === "failed" ? key.slice(keys.failed.length) : record.text("id");
     const hasIdKey = id !== undefined && record.lengthOf("keepIdMs") > 0;
-    // An open job gets a new key with each start, renewal and backoff, but keeps its key `id/ID`.
+    // The `id/ID` key shows when an unfinished job was added. The job's own key does not, because
+    // it is replaced on every start, renewal and backoff.
     const idKey = hasIdKey && state !== "failed" ? this.#view.peek(keys.id + id) : undefined;
     const since = idKey?.created ?? (state === "running" ? 0 : stored.revision);
     if (since > untilRevision || !this.#isOldEnough(record)) return;
-    // Another program has written this value. Editing it would cut off what cannot be parsed.
+    // A value without `failures` was not written by the library. Editing it would truncate whatever
+    // cannot be parsed, so it is not retried.
     if (action === "retry" && record.number("failures") === undefined) return;
     this.jobs += 1;
     if (action === "count") return;
@@ -167,7 +178,8 @@ class SweptPage {
     if (state === "running" && id !== undefined) {
       const json = record.json("id")!;
       this.#cancelled.push(json);
-      // Counting the id again keeps `signal` below half a page, which fits into a value.
+      // Counting the ID a second time keeps `signal` below half a page, which is small enough to
+      // fit in a value.
       this.#bytes += json.length;
     }
     const finishedAt = state === "failed" ? finishedAtOf(record) : undefined;
@@ -178,12 +190,13 @@ class SweptPage {
   #isOldEnough(record: RecordFields): boolean {
     const { olderThanMs } = this.#step;
     if (olderThanMs === undefined) return true;
-    // Releases that store neither time are older than any job that has one.
+    // A job with neither timestamp was written by an older release, so it is treated as older than
+    // every job that has one.
     const since = finishedAtOf(record) ?? record.number("addedAt") ?? 0;
     return since <= this.#times.unixMs - olderThanMs;
   }
 
-  /** A failed job goes to the end of the queue, with all its attempts. */
+  /** Adds a failed job back to the end of the queue, with its attempt counters reset. */
   #enqueue(record: RecordFields, unique: string): void {
     const placement = readPlacement(record);
     const position = { rank: rankOf(placement), group: groupOf(placement) };
@@ -204,9 +217,11 @@ class SweptPage {
       value,
       ...position,
       prefix: waitingPrefix(this.#keys, position),
-      // Only a delayed run of a schedule keeps the next run from passing it.
+      // A run of a non-overlapping schedule gets a minimal delay, because only a delayed run keeps
+      // the next run from overtaking it.
       delayMs: placement.overlap === undefined ? 0 : 1,
-      // Lookups find a job without `id/ID` only on the scale of the clock key.
+      // A job without an `id/ID` key must use the clock key's time scale, because lookups search
+      // only that scale for such jobs.
       time: unique === "" ? undefined : ("real" as const),
     };
     applyScheduleStep(this.#view, step, { time: this.#times.time, clock: this.#times.now.clock });
@@ -223,7 +238,10 @@ class SweptPage {
     }
   }
 
-  /** A key below `done/` or `recent/` names completed jobs. It keeps the ids that are not selected. */
+  /**
+   * Sweeps the completed jobs listed in a key under `done/` or `recent/`. The IDs of jobs that are
+   * not selected stay in the key.
+   */
   #sweepNote(key: string): void {
     const { action, untilRevision = Number.POSITIVE_INFINITY } = this.#step;
     const note = this.#read(key);
@@ -237,7 +255,10 @@ class SweptPage {
     else this.#view.put(key, fromBinaryString(JSON.stringify(kept)), noLease);
   }
 
-  /** Returns false if the job is not selected. */
+  /**
+   * Sweeps one completed job. Returns false if the job does not match the selection and must be
+   * kept.
+   */
   #sweepCompleted(idKey: string): boolean {
     const { action, group } = this.#step;
     const stored = this.#read(idKey);
@@ -252,8 +273,10 @@ class SweptPage {
   }
 
   /**
-   * Workers abort the running jobs that `signal` names. A cancellation writes it in any case: an
-   * import skips a queue that has keys, so it cannot bring the cancelled jobs back.
+   * Writes the queue's `signal` key, which tells workers to abort the running jobs that it lists.
+   *
+   * A cancellation writes the key even if no running job was cancelled. An import skips any queue
+   * that has keys, so this prevents an import from bringing the cancelled jobs back.
    */
   signalWorkers(): void {
     const { action, state } = this.#step;

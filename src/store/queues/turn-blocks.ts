@@ -1,4 +1,7 @@
-/** The snapshot section with the `Turns` of the queues (job-index.ts), from feature level 5 on. */
+/**
+ * Encodes and decodes the snapshot section that holds each queue's round-robin state (`Turns` in
+ * job-index.ts), at feature level 5 and above.
+ */
 import { array, byteString, struct } from "../../protocol/schema.ts";
 import { storeLimits } from "../operations/limits.ts";
 import type { QueueTable } from "./queue-table.ts";
@@ -13,7 +16,10 @@ const blockSchema = struct({
 
 const groupsPerBlock = 500;
 
-/** Copies the turns at once, because they change while the keys are written. Queues and groups are sorted by name. */
+/**
+ * Returns the snapshot blocks for the round-robin state, with queues and groups sorted by name. The
+ * state is copied immediately, because it can change while the snapshot's keys are being written.
+ */
 export function serializeTurns({ queues }: { readonly queues: QueueTable }): Iterator<Uint8Array> {
   const saved = [...queues.byName.values()]
     .flatMap(({ name: queue, index }) => (index === null ? [] : { queue, ...index.turns }))
@@ -37,7 +43,10 @@ export function deserializeTurns(
   return turns !== null;
 }
 
-/** Call this when all keys are loaded. Returns false if the snapshot has turns of a queue without groups. */
+/**
+ * Applies the loaded round-robin state to the queues. Must be called after all keys are loaded.
+ * Returns false if the snapshot has state for a queue without groups.
+ */
 export const restoreTurns = ({ queues }: { readonly queues: QueueTable }): boolean =>
   queues.loadedTurns.splice(0).every((turns) => {
     const index = queues.indexOf(turns.queue);

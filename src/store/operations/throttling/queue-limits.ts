@@ -1,23 +1,34 @@
-/** The value of a queue's key `limits`: JSON. From feature level 4 on, the step "take" obeys it. */
+/**
+ * Decodes the JSON value of a queue's `limits` key. The "take" step enforces these limits at
+ * feature level 4 and above.
+ */
 import { toBinaryString } from "../../../base/bytes.ts";
 import { secondLevelLimits } from "../limits.ts";
 
-/** The limits of a queue, for all its workers together. A limit that is left out does not apply. */
+/**
+ * Concurrency, backlog and rate limits for a queue, shared by all of its workers. An omitted limit
+ * does not apply.
+ */
 export type QueueLimits = {
-  /** The most jobs that run at the same time. */
+  /** Maximum number of jobs that can run at the same time, across all workers. */
   readonly running?: number;
-  /** The same for the jobs of each `group`. It does not apply to jobs without one. */
+  /**
+   * Maximum number of jobs in each `group` that can run at the same time. Jobs without a group are
+   * not affected.
+   */
   readonly runningPerGroup?: number;
   /**
-   * The most waiting and delayed jobs of each `group`. Beyond that, adding a job to the group fails
-   * with the code "group-full". Needs feature level 5.
+   * Maximum number of waiting and delayed jobs in each `group`. Once a group reaches this limit,
+   * adding a job to it fails with the error code "group-full". Requires feature level 5.
    */
   readonly waitingPerGroup?: number;
-  /** At most `jobs` start in any `windowMs`. */
+  /**
+   * Rate limit for the queue. At most `jobs` jobs start in any window of `windowMs` milliseconds.
+   */
   readonly rate?: { readonly jobs: number; readonly windowMs: number };
 };
 
-/** The maximum of every job count in `QueueLimits`. */
+/** Largest allowed value for any job count in `QueueLimits`. */
 export const queueLimitMax = 1_000_000_000;
 
 const valueBytesMax = 1024;
@@ -27,7 +38,7 @@ const isBetween = (value: unknown, min: number, max: number): value is number =>
 
 const isCount = (value: unknown): value is number => isBetween(value, 1, queueLimitMax);
 
-/** A malformed limit is ignored. */
+/** Decodes the value of a `limits` key. Malformed limits are ignored. */
 export function decodeLimits(value: Uint8Array | undefined): QueueLimits {
   if (value === undefined || value.length > valueBytesMax) return {};
   let fields: QueueLimits | null;

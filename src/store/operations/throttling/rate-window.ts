@@ -1,20 +1,31 @@
 /**
- * The sliding windows of the step "admit". The value of its key is text: `age:cost` for each admission in the window, the oldest first.
- * An age is the milliseconds before the last write. That one has started the TTL of the key, which ends with its last admission. So the
- * value contains no time that a restore could make wrong.
+ * Implements the sliding windows of the "admit" step.
  *
- * From feature level 3 on, each length of window has its own admissions: `900:1 0:2/1000|900:1/60000`. Below it, the key has one list
- * without a length, and a short window forgets the admissions of a long one.
+ * The key's value is text, with one `age:cost` pair for each admission in the window, oldest first.
+ * Ages are in milliseconds before the key's last write. That write also started the key's TTL,
+ * which expires when the last admission leaves the window. The value therefore contains no absolute
+ * times that a restore could invalidate.
  *
- * From level 4 on, the window of a queue begins with its limit, so that a reader can tell whether it is full: `limit=10 900:1/1000`.
+ * At feature level 3 and above, each window length has its own list of admissions, as in
+ * `900:1 0:2/1000|900:1/60000`. Below level 3 there is a single list without a length, so a short
+ * window discards the admissions of a longer one.
+ *
+ * At level 4 and above, a queue's window starts with its limit, so that a reader can tell whether
+ * it is full, as in `limit=10 900:1/1000`.
  */
 import { fromBinaryString, toBinaryString } from "../../../base/bytes.ts";
 import { secondLevelLimits } from "../limits.ts";
 import type { TimedReply, TimedStep } from "../timed-command.ts";
 
-/** Beyond this number, an admission is counted with the next one. It then leaves the window later, by at most 1/63 of its length. */
+/**
+ * Maximum number of admissions stored per window. Beyond this, an admission is merged into the next
+ * one, so it leaves the window late by at most 1/63 of the window's length.
+ */
 export const admissionsMax = 128;
-/** A further window shares the admissions of the one with the nearest length. */
+/**
+ * Maximum number of window lengths per key. Any further window shares the admissions of the window
+ * with the closest length.
+ */
 export const windowsMax = 8;
 
 const admissionBytesMax = 32;
@@ -23,10 +34,13 @@ type Step = Extract<TimedStep, { kind: "admit" }>;
 type Admission = { readonly ageMs: number; cost: number };
 type Window = { lengthMs: number; admissions: Admission[] };
 
-/** `elapsedMs`: the time since the value was written. */
+/** The current value of a window's key, and the time that has elapsed since it was written. */
 type Stored = { readonly value: Uint8Array; readonly elapsedMs: number };
 
-/** `value` is null if the key stays as it is, and empty if the key is to be deleted. */
+/**
+ * The result of an "admit" step. `value` is the key's new value. It is null if the key is
+ * unchanged, and empty if the key should be deleted.
+ */
 type Outcome = {
   readonly reply: Extract<TimedReply, { kind: "admitted" }>;
   readonly value: Uint8Array | null;
@@ -68,7 +82,10 @@ function ttlMsOf(windows: readonly Window[]): number {
   return Math.max(secondLevelLimits.leaseMsMin, ...endsMs);
 }
 
-/** For a reader of a queue's window, whose key expires after `remainingMs`. `limit` replaces the stated one. */
+/**
+ * Returns true if a queue's rate window has no capacity left. `remainingMs` is the remaining TTL of
+ * the window's key. If `limit` is given, it overrides the limit stored in the value.
+ */
 export function isWindowFull(
   { value, remainingMs }: { readonly value: Uint8Array; readonly remainingMs: number },
   { windowMs, limit }: { readonly windowMs: number; readonly limit?: number },
@@ -81,7 +98,7 @@ export function isWindowFull(
   return admit(look, { value, elapsedMs }, 3).reply.retryAfterMs > 0;
 }
 
-/** Adds the window if it is new. */
+/** Returns the window to use for this length, adding one to `windows` if necessary. */
 function windowFor(windows: Window[], lengthMs: number): Window {
   const distance = (window: Window): number => Math.abs(window.lengthMs - lengthMs);
   const [nearest] = windows.toSorted((a, b) => distance(a) - distance(b));
@@ -93,7 +110,9 @@ function windowFor(windows: Window[], lengthMs: number): Window {
   return windows.at(-1)!;
 }
 
-/** The time until admissions with the `missing` cost have left the window. */
+/**
+ * Returns the time until admissions with a total cost of at least `missing` have left the window.
+ */
 function waitMs(
   admissions: readonly Admission[],
   { missing, windowMs }: Readonly<Record<"missing" | "windowMs", number>>,
@@ -113,7 +132,7 @@ function record(admissions: Admission[], cost: number): void {
   if (admissions.length > admissionsMax) mergeClosest(admissions);
 }
 
-/** From the newest admissions. */
+/** Refunds `cost`, starting with the newest admissions. */
 function takeBack(
   admissions: Admission[],
   { cost, windowMs }: Pick<Step, "cost" | "windowMs">,
@@ -131,7 +150,10 @@ function takeBack(
 const formatAdmissions = ({ admissions }: Window): string =>
   admissions.map(({ ageMs, cost }) => `${ageMs}:${cost}`).join(" ");
 
-/** What is malformed is no admission. A list without a length belongs to `windowMs`. Leaves out what has left its window. */
+/**
+ * Parses a key's value into windows, dropping admissions that are malformed or have left their
+ * window. A list without a length is assigned to `windowMs`.
+ */
 function parseWindows(
   { value, elapsedMs }: Stored,
   { windowMs, hasLengths }: { readonly windowMs: number; readonly hasLengths: boolean },
@@ -150,7 +172,10 @@ function parseWindows(
   });
 }
 
-/** An admission stands for those since the one before it. This merges the two that together stand for the shortest time. */
+/**
+ * Merges two adjacent admissions. Each entry represents everything admitted since the previous
+ * entry, so this picks the pair that covers the shortest time span.
+ */
 function mergeClosest(admissions: Admission[]): void {
   const spanAt = (at: number): number => admissions[at - 1]!.ageMs - admissions[at + 1]!.ageMs;
   let best = 1;

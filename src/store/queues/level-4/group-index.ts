@@ -1,11 +1,12 @@
 /**
- * The stored index of a queue's groups, which only feature level 4 has. Each group that has a due job has one key below
- * `turn/`. The open ones are sorted by the rank of their first job and then by their turn, so "take"
- * finds the next job without passing a full group.
+ * The stored index of a queue's groups, used only at feature level 4. Each group with a due job has
+ * one key under `turn/`. Open groups are sorted by the rank of their first job and then by
+ * round-robin turn, so "take" finds the next job without scanning past full groups.
  *
- * The store updates the index in each transaction that writes or deletes the key of a job. So a worker
- * ends a job with a plain delete, and no client can forget a step. The index consists of ordinary keys,
- * which snapshots and backups carry. "take" checks each key before it relies on it.
+ * The store updates the index in every transaction that writes or deletes a job's key. A worker can
+ * therefore finish a job with a plain delete, and no client can forget to update the index. The
+ * index consists of ordinary keys, so it is included in snapshots and backups. "take" verifies each
+ * index key before relying on it.
  */
 import { emptyBytes, fromBinaryString, toBinaryString } from "../../../base/bytes.ts";
 import { noLease } from "../../operations/command.ts";
@@ -33,7 +34,10 @@ export type ReadyJob = JobPosition & {
   readonly rank: number;
 };
 
-/** The last turn that was given, and the turn of the jobs without a group. */
+/**
+ * A queue's round-robin counters. `last` is the most recently assigned turn, and `plain` is the
+ * turn of the ungrouped jobs.
+ */
 export type LastTurns = { last: number; plain: number };
 
 const turnsPattern = /^([0-9a-f]{12}) ([0-9a-f]{12})$/;
@@ -50,19 +54,22 @@ export class GroupIndex {
     this.limits = decodeLimits(view.peek(this.keys.limits)?.value);
   }
 
-  /** A full group whose `order` is lower was full under an earlier limit. */
+  /**
+   * The `order` of a group that is full under the current limit. A full group with a lower `order`
+   * filled up under an earlier, lower limit.
+   */
   get fullOrder(): number {
     return this.limits.runningPerGroup ?? rankMax;
   }
 
-  /** The number of free places; negative after the limit was lowered. */
+  /** Returns the number of free slots in a group. It can be negative after the limit is lowered. */
   roomOf(group: string): number {
     const limit = isGroupOfSchedule(group) ? 1 : this.limits.runningPerGroup;
     if (limit === undefined) return Number.POSITIVE_INFINITY;
     return limit - this.#view.countBelow(placePrefix(this.keys, group));
   }
 
-  /** The due jobs of a group, in the order of their start. */
+  /** Yields a group's due jobs in the order in which they should start. */
   *jobsOf(group: string): Generator<ReadyJob, undefined> {
     const prefix = readyPrefix(this.keys, group);
     for (const key of this.#view.keysFrom(prefix)) {
@@ -73,7 +80,7 @@ export class GroupIndex {
     }
   }
 
-  /** Returns null if the group has no key below `turn/`. */
+  /** Returns a group's index entry, or null if it has no key under `turn/`. */
   turnOf(group: string): GroupTurn | null {
     const rest = this.#textOf(this.keys.group + group);
     const turn = parseTurn(rest);
@@ -89,7 +96,10 @@ export class GroupIndex {
     this.#put(this.keys.lastTurns, `${formatDue(last)} ${formatDue(plain)}`);
   }
 
-  /** Brings the index of one group up to date. It keeps its turn, unless it gets `newTurn`. */
+  /**
+   * Brings one group's index keys up to date. The group keeps its round-robin turn unless `newTurn`
+   * is given.
+   */
   update(group: string, newTurn?: number): void {
     const { keys } = this;
     const before = this.turnOf(group);
@@ -108,7 +118,7 @@ export class GroupIndex {
     if (before?.state === "full" && after?.state === "open") this.#put(keys.wake, "");
   }
 
-  /** For a key below `turn/` that no longer describes its group, or never did. */
+  /** Fixes or deletes a key under `turn/` that is outdated or invalid. */
   repair(key: string): void {
     const rest = key.slice(this.keys.turns.length);
     const group = parseTurn(rest)?.group;
@@ -117,12 +127,16 @@ export class GroupIndex {
       this.#deleteIfPresent(key);
   }
 
-  /** `changed`: keys of this queue. `newTurns`: the turns of the groups that have started a job. */
+  /**
+   * Updates the index after job keys have changed. `changed` lists the affected keys of this queue,
+   * and `newTurns` holds the new turn of each group that has started a job.
+   */
   onJobsChanged(changed: readonly string[], newTurns?: ReadonlyMap<string, number>): void {
     const view = this.#view;
     const { keys } = this;
     const groups = new Set<string>();
-    // A renewal deletes one key of a job and writes another, so the job keeps its place.
+    // Changes are collected per slot, because a renewal deletes one key and writes another while
+    // the job keeps its slot.
     const places = new Map<string, { readonly group: string; readonly isHeld: boolean }>();
     for (const key of changed) {
       const isRunning = key.startsWith(keys.groupedRunning);
@@ -130,7 +144,7 @@ export class GroupIndex {
       const position = isRunning ? positionOfRunning(keys, key) : parseWaiting(keys, key);
       if (position?.group === undefined) continue;
       const { group, stamp } = position;
-      // The run of a schedule stays open during its backoff.
+      // A schedule's run keeps its slot while it waits to be retried.
       if (!isRunning && !key.startsWith(keys.grouped + rankedLater)) groups.add(group);
       else if (isRunning || isGroupOfSchedule(group)) {
         const place = placePrefix(keys, group) + stamp;
@@ -139,7 +153,8 @@ export class GroupIndex {
       }
     }
     for (const [place, { group, isHeld }] of places) {
-      // Neither a renewal nor an import, which has written the place before, changes the group.
+      // If the slot's key already exists, the group is unchanged. This happens for a renewal, and
+      // for an import that wrote the slot's key earlier.
       if (isHeld && view.peek(place) !== undefined) continue;
       if (isHeld) this.#put(place, "");
       else this.#deleteIfPresent(place);

@@ -1,8 +1,9 @@
 /**
- * How "take" chooses among groups at feature level 4, with the stored index. Logs of that level are
- * replayed with this code, so its behavior must not change.
+ * Chooses jobs among groups for "take" at feature level 4, using the stored index. Logs from that
+ * level are replayed with this code, so its behavior must not change.
  *
- * A lower rank starts first. Within a rank, the groups take turns; the jobs without a group count as one.
+ * Lower ranks start first. Within a rank, groups are served round-robin, and the ungrouped jobs
+ * count as one group.
  */
 import { noLease } from "../../operations/command.ts";
 import { itemBytes } from "../../operations/limits.ts";
@@ -35,10 +36,16 @@ import {
 import type { QueueView } from "../queue-view.ts";
 import type { GroupIndex, LastTurns, ReadyJob } from "./group-index.ts";
 
-/** The keys of the index that one step repairs. If there are more, the reply says to ask again at once. */
+/**
+ * Maximum number of index keys that one step repairs. If more remain, the reply tells the worker to
+ * retry immediately.
+ */
 const repairedKeysMax = 1000;
 
-/** Maximum grouped jobs that one step moves in a full store, where the group index uses the reserve. */
+/**
+ * Maximum number of grouped jobs that one step moves in a full store, where the group index has to
+ * use the reserve.
+ */
 const fullStorePageJobs = 16;
 
 export const hasFullGroup = (view: QueueView, keys: QueueKeys): boolean =>
@@ -52,11 +59,12 @@ export function takeWithGroups(view: QueueView, index: GroupIndex, step: Take, n
   const pageJobs = Math.min(view.limits.listKeysMax, Math.max(fullStorePageJobs, fittingJobs));
   const sortGroups = (): boolean => {
     if (fittingJobs >= fullStorePageJobs) return sortDueOfGroups(view, index, pageJobs, now);
-    // The index of all due jobs may not fit. So that the queue can still be emptied, some start first.
+    // There may not be space to index all due jobs. Jobs that are already indexed start first, so
+    // that the queue can still drain.
     if (!hasOpenGroup()) sortDueOfGroups(view, index, pageJobs, now);
     return true;
   };
-  // The first job is known only when all jobs that may start are sorted.
+  // No job can be chosen until all eligible jobs have been sorted into place.
   const isReady =
     step.limit > 0 && sortDue(view, keys.ranked, now) && sortGroups() && reopenGroups(view, index);
   const limit = step.limit > pageJobs && hasOpenGroup() ? pageJobs : step.limit;
@@ -65,11 +73,16 @@ export function takeWithGroups(view: QueueView, index: GroupIndex, step: Take, n
   return { items, nextMs: nextDueMs(view, step, now, [keys.grouped + rankedLater]) };
 }
 
-/** By how much one job of a group can grow the store when it becomes due and starts. */
+/**
+ * Returns an upper bound on how much the store grows when one grouped job becomes due and starts.
+ */
 const indexBytesMax = ({ all }: QueueKeys): number =>
   3 * itemBytes(all.length + groupedArrivalBytesMax, 0);
 
-/** Moves a page of the delayed jobs of groups that have become due. Returns whether this was the last page. */
+/**
+ * Moves one page of grouped jobs that have become due from `later/` to `ready/`. Returns true if
+ * none remain.
+ */
 function sortDueOfGroups(view: QueueView, index: GroupIndex, limit: number, now: Now): boolean {
   const { keys } = index;
   const due = (): Iterator<Scheduled> & Iterable<Scheduled> =>
@@ -80,11 +93,12 @@ function sortDueOfGroups(view: QueueView, index: GroupIndex, limit: number, now:
     view.delete(key);
     const position = parseWaiting(keys, key);
     if (position === null) {
-      // No key is lost. A worker finds out whether the value is a job.
+      // A malformed key is moved to `waiting/` instead of being dropped. A worker will find out
+      // whether its value is a job.
       view.put(keys.waiting + key.slice(keys.grouped.length), value, noLease);
       continue;
     }
-    // After its backoff, the run of a schedule goes on before the next run begins.
+    // A schedule's retried run goes to the front, so that it continues before the next run starts.
     const isFirst = isGroupOfSchedule(position.group!);
     const stamp = isFirst ? withTime(position.stamp, 0) : position.stamp;
     view.put(waitingKey(keys, { ...position, stamp }, "ready"), value, noLease);
@@ -93,7 +107,10 @@ function sortDueOfGroups(view: QueueView, index: GroupIndex, limit: number, now:
   return due().next().done === true;
 }
 
-/** Looks at a page of the groups that were full under a lower limit. Returns whether this was the last page. */
+/**
+ * Re-evaluates one page of the groups that were full under an earlier, lower limit. Returns true if
+ * this was the last page.
+ */
 function reopenGroups(view: QueueView, index: GroupIndex): boolean {
   const page = firstReopened(view, index, repairedKeysMax);
   for (const key of page) index.repair(key);
@@ -116,7 +133,10 @@ function* keysBelow(view: QueueView, prefix: string): Generator<string, undefine
   }
 }
 
-/** A job, and the turns after its start. The last turn belongs to the job's group. */
+/**
+ * A job to start, with the round-robin counters as they will be after it starts. For a grouped job,
+ * `turns.last` is the new turn of its group.
+ */
 type Start = { readonly key: string; readonly value: Uint8Array; readonly turns: LastTurns } & (
   | { readonly kind: "plain"; readonly entry: Scheduled }
   | { readonly kind: "grouped"; readonly job: ReadyJob }
@@ -145,7 +165,7 @@ function startJobs(view: QueueView, index: GroupIndex, step: Take, now: Now): It
   return items;
 }
 
-/** A group that may start `room` further jobs, of which `first` is the next. */
+/** A group that may start `room` more jobs, beginning with `first`. */
 type OpenGroup = {
   readonly turn: number;
   readonly room: number;
@@ -153,7 +173,10 @@ type OpenGroup = {
   readonly others: Iterator<ReadyJob, undefined>;
 };
 
-/** Adds the keys that must be repaired to `stale`. After too many, the next group is "unknown". */
+/**
+ * Yields the open groups in index order, and adds any index keys that need repair to `stale`. If it
+ * finds too many of those, it stops and returns "unknown".
+ */
 function* openGroups(
   view: QueueView,
   index: GroupIndex,
@@ -178,7 +201,10 @@ function* openGroups(
   return undefined;
 }
 
-/** The jobs in the order of their start. A group that starts a job goes behind the other groups of its rank. */
+/**
+ * Yields jobs in the order in which they should start. After a group starts a job, it moves behind
+ * the other groups of the same rank.
+ */
 function* inTurns(
   index: GroupIndex,
   plainJobs: Iterator<Scheduled, undefined>,
@@ -188,7 +214,7 @@ function* inTurns(
   let turns = index.readTurns();
   let plain = plainJobs.next().value;
   let next = stored.next().value;
-  // The groups that have started a job in this step, by rank and turn.
+  // This holds the groups that have already started a job in this step, ordered by rank and turn.
   const again: OpenGroup[] = [];
   while (next !== "unknown") {
     const group =
