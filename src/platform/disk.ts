@@ -40,6 +40,7 @@ import { type DriveFlush, systemDriveFlush } from "./drive-flush.ts";
 import { readFully, writeFully } from "./file-io.ts";
 import { createFolders, inheritOwner } from "./file-owner.ts";
 import { garbageCollector } from "./garbage-collector.ts";
+import { countCpuThrottles } from "./resources.ts";
 
 const fileMode = 0o600;
 /**
@@ -503,6 +504,8 @@ export const fsyncLimits = {
    * pool.
    */
   slowMs: 30,
+  /** A CPU limit can explain a slow sync of up to this length: two of the kernel's 100 ms periods. */
+  throttledMsMax: 200,
   /**
    * Number of consecutive syncs faster than `slowMs` that are required before syncs run inline. One
    * count applies at startup, the other after a slow sync.
@@ -521,8 +524,11 @@ export const fsyncLimits = {
  * they are small. A single slow sync switches back to the thread pool. A disk that stalls can
  * therefore block the event loop once, and to the other nodes this looks like a paused process.
  *
- * There are three special cases:
+ * There are four special cases:
  *
+ * - A container that has used up its CPU quota is paused, often in the middle of a sync. That says
+ *   nothing about the disk, and the thread pool would use up the quota even sooner. So a slow sync
+ *   is ignored if the process has been paused since the previous slow one.
  * - On macOS, each sync is followed by a slow flush of the drive's cache (drive-flush.ts), so syncs
  *   use the thread pool.
  * - An embedded node shares the thread pool with its application, which can keep the pool busy for
@@ -535,8 +541,16 @@ export class FsyncPolicy {
   #averageMs = 0;
   #fastShare = 0;
   #fastSyncsLeft: number = fsyncLimits.fastSyncsNeeded.atFirst;
+  readonly #countThrottles: () => number;
+  /** The result of `#countThrottles` at the previous slow sync. */
+  #throttleCount = 0;
 
-  constructor({ isAlwaysInline = false, isNeverInline = false } = {}) {
+  constructor({
+    isAlwaysInline = false,
+    isNeverInline = false,
+    countThrottles = (): number => countCpuThrottles(),
+  } = {}) {
+    this.#countThrottles = countThrottles;
     this.#isNeverInline = isNeverInline;
     this.isAlwaysInline = isAlwaysInline;
   }
@@ -553,12 +567,21 @@ export class FsyncPolicy {
    * Records how long a sync took, including any time spent switching to the thread pool and back.
    */
   record(ms: number, bytes: number): void {
-    if (bytes > fsyncLimits.bytesMax) return;
+    if (bytes > fsyncLimits.bytesMax || this.isAlwaysInline || this.#isNeverInline) return;
+    if (ms >= fsyncLimits.slowMs && this.#wasThrottled() && ms <= fsyncLimits.throttledMsMax)
+      return;
     const { fastMs, smoothing } = fsyncLimits;
     this.#averageMs += (ms - this.#averageMs) * smoothing;
     this.#fastShare += (Number(ms <= fastMs) - this.#fastShare) * smoothing;
     if (ms >= fsyncLimits.slowMs) this.#fastSyncsLeft = fsyncLimits.fastSyncsNeeded.afterSlowSync;
     else if (this.#fastSyncsLeft > 0) this.#fastSyncsLeft -= 1;
+  }
+
+  /** Returns whether the process was throttled since the previous call. */
+  #wasThrottled(): boolean {
+    const before = this.#throttleCount;
+    this.#throttleCount = this.#countThrottles();
+    return this.#throttleCount > before;
   }
 }
 

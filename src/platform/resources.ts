@@ -1,4 +1,4 @@
-/** Determines how much memory and disk space are available to this process. */
+/** Determines how much memory, CPU time and disk space are available to this process. */
 import { readFileSync, type StatsFs, statfsSync } from "node:fs";
 import { readdir, stat, statfs } from "node:fs/promises";
 import { totalmem } from "node:os";
@@ -9,23 +9,42 @@ import { dirname, join } from "node:path";
  * memory if that is lower. Tests pass a different `root`.
  */
 export function memoryLimitBytes(root = "/"): number {
-  const limits = readOrEmpty(join(root, "proc/self/cgroup"))
+  const limits = cgroupFolders("memory", root).flatMap(({ folder, isVersion2 }) => {
+    // `memory.high` counts as a limit because above it, the kernel throttles the process until it
+    // misses heartbeats.
+    const files = isVersion2 ? ["memory.max", "memory.high"] : ["memory.limit_in_bytes"];
+    return files.map((file) => Number(readOrEmpty(join(folder, file))));
+  });
+  return Math.min(totalmem(), ...limits.filter((bytes) => bytes > 0));
+}
+
+/**
+ * Returns how often the kernel has paused the process's cgroup or one of its ancestors for using up
+ * its CPU quota. Without such a limit, the result is always 0.
+ */
+export function countCpuThrottles(root = "/"): number {
+  let count = 0;
+  for (const { folder } of cgroupFolders("cpu", root))
+    count += Number(/^nr_throttled (\d+)$/m.exec(readOrEmpty(join(folder, "cpu.stat")))?.[1] ?? 0);
+  return count;
+}
+
+type CgroupFolder = { readonly folder: string; readonly isVersion2: boolean };
+
+/**
+ * Returns the folders of the process's cgroup and of all its ancestors. The root is included because
+ * in a container, the process's own cgroup may be mounted there regardless of its path.
+ */
+function cgroupFolders(controller: "memory" | "cpu", root: string): readonly CgroupFolder[] {
+  return readOrEmpty(join(root, "proc/self/cgroup"))
     .split("\n")
     .flatMap((line) => {
       const [, controllers, path = "/"] = /^\d+:([^:]*):(\/.*)$/.exec(line) ?? [];
       const isVersion2 = controllers === "";
-      if (!isVersion2 && controllers?.split(",").includes("memory") !== true) return [];
-      const mount = join(root, "sys/fs/cgroup", isVersion2 ? "" : "memory");
-      // `memory.high` counts as a limit because above it, the kernel throttles the process until it
-      // misses heartbeats.
-      const files = isVersion2 ? ["memory.max", "memory.high"] : ["memory.limit_in_bytes"];
-      // Check every ancestor up to the root, because in a container the process's own cgroup may be
-      // mounted at the root regardless of `path`.
-      return withAncestors(path).flatMap((group) =>
-        files.map((file) => Number(readOrEmpty(join(mount, group, file)))),
-      );
+      if (!isVersion2 && controllers?.split(",").includes(controller) !== true) return [];
+      const mount = join(root, "sys/fs/cgroup", isVersion2 ? "" : controller);
+      return withAncestors(path).map((group) => ({ folder: join(mount, group), isVersion2 }));
     });
-  return Math.min(totalmem(), ...limits.filter((bytes) => bytes > 0));
 }
 
 const withAncestors = (path: string): readonly string[] =>

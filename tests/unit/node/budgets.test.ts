@@ -6,7 +6,7 @@ import { dirname, join } from "node:path";
 import { formatBytes } from "../../../src/base/byte-size.ts";
 import { budgetsFor, capacityOf } from "../../../src/node/budgets.ts";
 import { memoryShare } from "../../../src/node/config.ts";
-import { memoryLimitBytes } from "../../../src/platform/resources.ts";
+import { countCpuThrottles, memoryLimitBytes } from "../../../src/platform/resources.ts";
 
 const mib = 2 ** 20;
 const budgets = (memoryMib: number, diskMib = Number.POSITIVE_INFINITY) =>
@@ -114,12 +114,41 @@ test.each<[string, Record<string, string>, number]>([
     5000,
   ],
 ])("the memory of a process with %s", (_, files, expected) => {
+  expect(readFromFiles(files, memoryLimitBytes)).toBe(expected);
+});
+
+test.each([
+  ["no cgroups", {}, 0],
+  [
+    "version 2, and a limit on its parent",
+    {
+      "proc/self/cgroup": "0::/a/b\n",
+      "sys/fs/cgroup/a/b/cpu.stat": "nr_periods 90\nnr_throttled 3\nthrottled_usec 700\n",
+      "sys/fs/cgroup/a/cpu.stat": "nr_periods 90\nnr_throttled 40\n",
+      "sys/fs/cgroup/cpu.stat": "usage_usec 500\n",
+    },
+    43,
+  ],
+  [
+    "version 1 in a container",
+    {
+      "proc/self/cgroup": "11:cpu,cpuacct:/docker/1f\n10:cpuset:/\n",
+      "sys/fs/cgroup/cpu/cpu.stat": "nr_periods 90\nnr_throttled 12\n",
+    },
+    12,
+  ],
+])("the number of CPU throttles of a process with %s", (_, files, expected) => {
+  expect(readFromFiles(files, countCpuThrottles)).toBe(expected);
+});
+
+/** Calls `read` with the root of a temporary file tree. */
+function readFromFiles(files: Record<string, string>, read: (root: string) => number): number {
   const root = mkdtempSync(join(tmpdir(), "cgroup-"));
   for (const [name, text] of Object.entries(files)) {
     mkdirSync(dirname(join(root, name)), { recursive: true });
     writeFileSync(join(root, name), text);
   }
-  const bytes = memoryLimitBytes(root);
+  const result = read(root);
   rmSync(root, { recursive: true });
-  expect(bytes).toBe(expected);
-});
+  return result;
+}

@@ -5,7 +5,11 @@ import { FsyncPolicy, fsyncLimits } from "../../../src/platform/disk.ts";
 const { fastSyncsNeeded, bytesMax } = fsyncLimits;
 const smallBytes = 4096;
 
-function recordSyncs(count: number, ms: number, policy = new FsyncPolicy()): FsyncPolicy {
+function recordSyncs(
+  count: number,
+  ms: number,
+  policy = new FsyncPolicy({ countThrottles: () => 0 }),
+): FsyncPolicy {
   for (let sync = 0; sync < count; sync++) policy.record(ms, smallBytes);
   return policy;
 }
@@ -44,4 +48,39 @@ test.each([
   for (let round = 0; round < 100; round++)
     for (const ms of durationsMs) policy.record(ms, smallBytes);
   expect(policy.modeFor(smallBytes)).toBe(mode);
+});
+
+/** A policy that runs syncs inline, in a process with a CPU limit. */
+function policyInContainer() {
+  const container = { throttles: 0 };
+  const policy = new FsyncPolicy({ countThrottles: () => container.throttles });
+  return { container, policy: recordSyncs(100, 0.2, policy) };
+}
+
+test("syncs that a CPU limit has prolonged stay inline", () => {
+  const { container, policy } = policyInContainer();
+  for (let period = 0; period < 100; period++) {
+    container.throttles += 1;
+    policy.record(fsyncLimits.throttledMsMax, smallBytes);
+    expect(recordSyncs(5, 0.2, policy).modeFor(smallBytes)).toBe("inline");
+  }
+});
+
+test("a slow disk is detected under a CPU limit too, at its second slow sync", () => {
+  const { container, policy } = policyInContainer();
+  container.throttles += 50;
+  expect(recordSyncs(2, 90, policy).modeFor(smallBytes)).toBe("thread-pool");
+});
+
+test("a CPU limit does not excuse a sync that stalls for longer than it pauses a process", () => {
+  const { container, policy } = policyInContainer();
+  container.throttles += 1;
+  policy.record(fsyncLimits.throttledMsMax + 1, smallBytes);
+  expect(policy.modeFor(smallBytes)).toBe("thread-pool");
+});
+
+test("fast syncs do not read the cgroup's files", () => {
+  let reads = 0;
+  recordSyncs(100, fsyncLimits.slowMs - 1, new FsyncPolicy({ countThrottles: () => ++reads }));
+  expect(reads).toBe(0);
 });
