@@ -27,7 +27,8 @@ export class SequentialMap<Value extends object> {
     this.#size += 1;
     if (2 * this.#size > this.#keys.length && this.#keys.length < slotsMax)
       this.#resize(2 * this.#keys.length);
-    const slot = this.#slotOf(key);
+    // Masking with `&` is correct even for keys above 2^32.
+    const slot = key & (this.#keys.length - 1);
     const previous = this.#values[slot]!;
     if (previous !== null) this.#overflow.set(this.#keys[slot]!, previous);
     this.#keys[slot] = key;
@@ -35,14 +36,14 @@ export class SequentialMap<Value extends object> {
   }
 
   get(key: number): Value | null {
-    const slot = this.#slotOf(key);
+    const slot = key & (this.#keys.length - 1);
     if (this.#keys[slot] === key) return this.#values[slot]!;
     return this.#overflow.size === 0 ? null : (this.#overflow.get(key) ?? null);
   }
 
   /** Removes a key and returns its value, or null if the key is not in the map. */
   remove(key: number): Value | null {
-    const slot = this.#slotOf(key);
+    const slot = key & (this.#keys.length - 1);
     const isInSlot = this.#keys[slot] === key;
     const value = isInSlot ? this.#values[slot]! : this.get(key);
     if (value === null) return null;
@@ -50,6 +51,15 @@ export class SequentialMap<Value extends object> {
     else this.#overflow.delete(key);
     this.#size -= 1;
     return value;
+  }
+
+  /** Returns the lowest result of `measure` for any value, or Infinity. Unlike an iteration, this does not sort. */
+  minOf(measure: (value: Value) => number): number {
+    let min = Number.POSITIVE_INFINITY;
+    for (const value of this.#values) if (value !== null) min = Math.min(min, measure(value));
+    if (this.#overflow.size === 0) return min;
+    for (const value of this.#overflow.values()) min = Math.min(min, measure(value));
+    return min;
   }
 
   /** Returns all key-value pairs, sorted by key. */
@@ -70,11 +80,6 @@ export class SequentialMap<Value extends object> {
     let slots = slotsMin;
     while (slots < 2 * this.#size) slots *= 2;
     if (4 * slots <= this.#keys.length) this.#resize(slots);
-  }
-
-  /** Returns the slot for a key. Masking with `&` is correct even for keys above 2^32. */
-  #slotOf(key: number): number {
-    return key & (this.#keys.length - 1);
   }
 
   #resize(slots: number): void {

@@ -288,16 +288,26 @@ type Cursor = { readonly text: string; at: number };
 
 const currentCharacter = (cursor: Cursor): string => cursor.text.charAt(cursor.at);
 
-function skipWhitespace(cursor: Cursor): void {
-  while (cursor.at < cursor.text.length) {
-    if (currentCharacter(cursor) === ";") {
-      const lineEnd = cursor.text.indexOf("\n", cursor.at);
-      cursor.at = lineEnd < 0 ? cursor.text.length : lineEnd;
-    } else if (isWhitespace(currentCharacter(cursor))) {
-      cursor.at++;
-    } else {
-      return;
-    }
+/** Moves the cursor past the characters that a sticky pattern matches. The pattern must accept an empty text. */
+function skip(cursor: Cursor, pattern: RegExp): void {
+  pattern.lastIndex = cursor.at;
+  pattern.test(cursor.text);
+  cursor.at = pattern.lastIndex;
+}
+
+// Every client parses a status once a second, mostly with unoptimized code. There a pattern is much faster than a loop.
+const whitespacePattern = /[ \n\t\r]*/y;
+const restOfLinePattern = /[^\n]*/y;
+const tokenPattern = /[^ \n\t\r()";]*/y;
+const unescapedPattern = /[^"\\]*/y;
+
+/** Skips comments too. Returns the next character, or "" at the end of the text. */
+function skipWhitespace(cursor: Cursor): string {
+  for (;;) {
+    skip(cursor, whitespacePattern);
+    const character = cursor.text.charAt(cursor.at);
+    if (character !== ";") return character;
+    skip(cursor, restOfLinePattern);
   }
 }
 
@@ -325,20 +335,19 @@ function parseList(cursor: Cursor, depth: number): Sexp {
   cursor.at++;
   const items: Sexp[] = [];
   for (;;) {
-    skipWhitespace(cursor);
-    if (cursor.at >= cursor.text.length) throw incomplete(cursor, expectedClosing(cursor, open));
-    if (currentCharacter(cursor) === ")") {
+    const character = skipWhitespace(cursor);
+    if (character === "") throw incomplete(cursor, expectedClosing(cursor, open));
+    if (character === ")") {
       cursor.at++;
       return { kind: "list", items };
     }
-    if (isDot(cursor)) return parseTail(cursor, { items, open, depth });
+    if (character === "." && isLoneDot(cursor)) return parseTail(cursor, { items, open, depth });
     items.push(parseValue(cursor, depth));
   }
 }
 
-/** Returns whether the next token is a lone dot. Tokens such as `.5` and `...` are symbols. */
-function isDot(cursor: Cursor): boolean {
-  if (currentCharacter(cursor) !== ".") return false;
+/** Returns whether the dot at the cursor is a token by itself. Tokens such as `.5` and `...` are symbols. */
+function isLoneDot(cursor: Cursor): boolean {
   const next = cursor.text.charAt(cursor.at + 1);
   return next === "" || isDelimiter(next);
 }
@@ -371,21 +380,17 @@ function expectedClosing(cursor: Cursor, open: number): string {
 function parseString(cursor: Cursor): string {
   const { text } = cursor;
   let out = "";
-  cursor.at++;
-  let from = cursor.at;
-  for (; cursor.at < text.length; cursor.at++) {
-    const character = currentCharacter(cursor);
-    if (character === '"') {
-      out += text.slice(from, cursor.at);
-      cursor.at++;
-      return out;
-    }
-    if (character === "\\") {
-      out += text.slice(from, cursor.at) + parseEscape(cursor);
-      from = cursor.at + 1;
-    }
+  // The cursor is on the opening quote, or on the last character of an escape.
+  for (;;) {
+    const from = ++cursor.at;
+    skip(cursor, unescapedPattern);
+    if (cursor.at >= text.length) throw incomplete(cursor, "a closing quote");
+    out += text.slice(from, cursor.at);
+    if (currentCharacter(cursor) === '"') break;
+    out += parseEscape(cursor);
   }
-  throw incomplete(cursor, "a closing quote");
+  cursor.at++;
+  return out;
 }
 
 const simpleEscapes: ReadonlyMap<string, string> = new Map([
@@ -436,8 +441,9 @@ function parseBytes(cursor: Cursor): Sexp {
 
 function parseToken(cursor: Cursor): Sexp {
   const start = cursor.at;
-  while (cursor.at < cursor.text.length && !isDelimiter(currentCharacter(cursor))) cursor.at++;
+  skip(cursor, tokenPattern);
   const token = cursor.text.slice(start, cursor.at);
+  if (simpleSymbolPattern.test(token)) return { kind: "symbol", name: token };
   if (isIntegerToken(token)) {
     const value = Number(token);
     if (Number.isSafeInteger(value)) return integer(value);

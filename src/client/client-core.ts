@@ -12,7 +12,15 @@
 import type { Address } from "../base/address.ts";
 import { must, unreachable } from "../base/assert.ts";
 import { exponentialBackoff } from "../base/duration.ts";
-import { addMs, type Millis, millis, minTime, noDeadline, noStore } from "../base/ids.ts";
+import {
+  addMs,
+  distantPast,
+  type Millis,
+  millis,
+  minTime,
+  noDeadline,
+  noStore,
+} from "../base/ids.ts";
 import type { Random } from "../base/random.ts";
 import type { DatagramToSend, ReceivedDatagram } from "../protocol/datagram.ts";
 import { entryLimits } from "../protocol/entry.ts";
@@ -52,6 +60,7 @@ import {
 } from "./pending-requests.ts";
 import type {
   CompletedRequest,
+  NodeQuery,
   NodeReport,
   NodeRequest,
   NodeResponse,
@@ -94,7 +103,8 @@ type ClientOutput = {
 };
 
 type SendBatch = {
-  readonly requests: Map<Node, OutgoingRequest[]>;
+  /** The requests for each node. Usually there is one node, for which a `Map` would cost more than a search. */
+  readonly groups: { readonly node: Node; readonly requests: OutgoingRequest[] }[];
   /** Random factor for the response timeouts, so that clients do not retry together. */
   readonly jitter: number;
   /**
@@ -139,6 +149,10 @@ export class ClientCore {
   #resumeAt: Millis = noDeadline;
   /** Reads whose last attempt was a request for the node's status. */
   readonly #waitingForLevel = new Set<PendingRequest>();
+  /** Queries for a short status. All of them have the same id on the wire, so a response is matched by its sender. */
+  readonly #shortStatusQueries = new Set<PendingRequest>();
+  /** When the leader last replied with the confirmation of a quorum. */
+  #confirmedAt: Millis = distantPast;
   readonly #stores = new StoreTracker(() => this.#nodes.all.length);
   readonly #storeChanges: StoreChanges;
   readonly #isNodeReplaying: ClientCoreOptions["isNodeReplaying"];
@@ -299,11 +313,15 @@ export class ClientCore {
   tick(now: Millis): void {
     this.#advanceTo(now);
     if (this.#now < this.#requests.nextTimeoutAt) return;
+    if (this.#requests.hasTimeouts(this.#now)) this.#handleTimeouts();
+    this.#requests.updateNextTimeout(this.#now);
+  }
+
+  #handleTimeouts(): void {
     for (const pending of this.#requests.active) {
       if (pending.deadline <= this.#now) this.#onDeadline(pending);
       else if (pending.state === "waiting" && pending.retryAt <= this.#now) this.#retry(pending);
     }
-    this.#requests.updateNextTimeout(this.#now);
   }
 
   /** Completes all requests at once, as if their deadlines had passed. */
@@ -327,9 +345,9 @@ export class ClientCore {
     this.#sendQueued();
     const watchesAt = this.watches.step(this.#now);
     const datagrams = this.#transport.drainDatagrams(this.#now);
-    const timeoutAt = minTime(this.#requests.nextTimeoutAt, this.#resumeAt);
-    const wakeAt = minTime(minTime(timeoutAt, watchesAt), this.#transport.nextDeadline());
-    return { datagrams, wakeAt };
+    const transportAt = this.#transport.routes.nextDeadline();
+    const wakeAt = Math.min(this.#requests.nextTimeoutAt, this.#resumeAt, watchesAt, transportAt);
+    return { datagrams, wakeAt: millis(wakeAt) };
   }
 
   /**
@@ -357,6 +375,11 @@ export class ClientCore {
     return this.#nodes.levelMax;
   }
 
+  /** See `Client.confirmedAt`. */
+  get confirmedAt(): Millis {
+    return this.#confirmedAt;
+  }
+
   counters(): Readonly<{ attempts: number; retries: number }> {
     return { ...this.#counters };
   }
@@ -373,17 +396,20 @@ export class ClientCore {
     if (queue.length === 0) return;
     // From 1 to 1.25.
     const jitter = 1 + this.#random.below(100) / 400;
-    const batch: SendBatch = { requests: new Map(), jitter, largeBytes: 0 };
+    const batch: SendBatch = { groups: [], jitter, largeBytes: 0 };
     const blocked: PendingRequest[] = [];
     // #nextNode can append an internal request to `queue`. This loop then sends that request too.
-    for (const pending of queue) {
+    for (let at = 0; at < queue.length; at++) {
+      const pending = queue[at]!;
       if (pending.state !== "queued" || this.#storeChanges.rejectIfOutdated(pending)) continue;
       const node = this.#nextNode(pending, batch);
       if (node === null) blocked.push(pending);
       else this.#send(node, pending, batch);
     }
     this.#requests.queue = blocked;
-    for (const [node, requests] of batch.requests) this.#transport.sendRequests(node, requests);
+    const { groups } = batch;
+    for (let at = 0; at < groups.length; at++)
+      this.#transport.sendRequests(groups[at]!.node, groups[at]!.requests);
   }
 
   /** The node to which the request is sent now; null if it must wait. */
@@ -487,11 +513,7 @@ export class ClientCore {
     const body = spec.kind === "node-query" ? null : bodyOf(pending, this.#random);
     this.#counters.attempts++;
     if (pending.attemptCount > 0) this.#counters.retries++;
-    const backoff = {
-      min: this.#rtt.timeoutMs(responseTimeoutBounds),
-      max: clientTiming.retryMsMax,
-    };
-    const timeoutMs = exponentialBackoff(backoff, pending.timeouts) * batch.jitter;
+    const timeoutMs = this.#responseTimeoutMs(pending) * batch.jitter;
     const bytes = commandBytes(pending);
     const sizeMs = (bytes / 1024) * clientTiming.timeoutMsPerKiB;
     this.#requests.scheduleRetry(pending, addMs(this.#now, timeoutMs + sizeMs));
@@ -507,33 +529,50 @@ export class ClientCore {
       storeId: this.#stores.current?.id ?? noStore,
       mayArriveTwice,
     });
-    if (spec.kind === "node-query") this.#transport.sendNodeQuery(node, id, spec.query);
+    if (spec.kind === "node-query") this.#sendNodeQuery(node, { id, pending }, spec.query);
     if (body === null) return;
     if (verdict === "ask-status") {
       this.#waitingForLevel.add(pending);
       return this.#transport.requestMembers(node);
     }
-    const requests = batch.requests.get(node);
     const onBehalfOf = verdict === "send-without-user" ? undefined : pending.onBehalfOf;
     const request = onBehalfOf === undefined ? { id, body } : { id, body, onBehalfOf };
-    if (requests === undefined) batch.requests.set(node, [request]);
-    else requests.push(request);
+    addToBatch(batch, node, request);
+  }
+
+  #responseTimeoutMs({ timeouts }: PendingRequest): number {
+    const min = this.#rtt.timeoutMs(responseTimeoutBounds);
+    return timeouts === 0
+      ? min
+      : exponentialBackoff({ min, max: clientTiming.retryMsMax }, timeouts);
+  }
+
+  #sendNodeQuery(
+    node: Node,
+    { id, pending }: Pick<Attempt, "id" | "pending">,
+    query: NodeQuery,
+  ): void {
+    if (query.kind !== "status" || query.isShort !== true)
+      return this.#transport.sendNodeQuery(node, id, query);
+    this.#shortStatusQueries.add(pending);
+    this.#transport.refreshMembers(node, this.#now);
+  }
+
+  /** The queries that a short status of `sender` answers. A node can be known under several addresses. */
+  #shortStatusQueriesTo(sender: Node): readonly PendingRequest[] {
+    return [...this.#shortStatusQueries].filter(
+      ({ spec }) => spec.kind === "node-query" && spec.node.id === sender.id,
+    );
   }
 
   #onMessage(node: Node, store: NodeStore, message: ServerMessage): void {
     switch (message.kind) {
       case "responses":
-        for (const response of message.responses) this.#onResponse(node, store, response);
+        for (let at = 0; at < message.responses.length; at++)
+          this.#onResponse(node, store, message.responses[at]!);
         return;
       case "node-response":
-        this.#onNodeResponse(message.id, message.response);
-        if (message.status === null) return this.#onUnreadableStatus(node);
-        for (const pending of this.#waitingForLevel)
-          if (pending.state === "waiting") this.#requests.enqueue(pending);
-        this.#waitingForLevel.clear();
-        if (message.status !== undefined)
-          this.#storeChanges.onStatus(node, store, message.status, this.#now);
-        return this.watches.onMessage(node, message, this.#now);
+        return this.#onNodeResponse(node, store, message);
       case "chunk":
         node.lastChunkAt = this.#now;
         return this.watches.onMessage(node, message, this.#now);
@@ -561,7 +600,30 @@ export class ClientCore {
     }
   }
 
-  #onNodeResponse(attemptId: number, response: NodeResponse): void {
+  #onShortStatus(node: Node, response: NodeResponse): void {
+    for (const pending of this.#shortStatusQueriesTo(node)) {
+      this.#shortStatusQueries.delete(pending);
+      this.#requests.complete(pending, { kind: "node-response", response });
+    }
+  }
+
+  #onNodeResponse(
+    node: Node,
+    store: NodeStore,
+    message: Extract<ServerMessage, { kind: "node-response" }>,
+  ): void {
+    const { id, response, status } = message;
+    if (id === membersRequestId) this.#onShortStatus(node, response);
+    else this.#completeQuery(id, response);
+    if (status === null) return this.#onUnreadableStatus(node);
+    for (const pending of this.#waitingForLevel)
+      if (pending.state === "waiting") this.#requests.enqueue(pending);
+    this.#waitingForLevel.clear();
+    if (status !== undefined) this.#storeChanges.onStatus(node, store, status, this.#now);
+    this.watches.onMessage(node, message, this.#now);
+  }
+
+  #completeQuery(attemptId: number, response: NodeResponse): void {
     const pending = this.#requests.finishAttempt(attemptId)?.pending;
     if (pending?.spec.kind !== "node-query" || pending.spec.query.kind !== response.kind) return;
     this.#requests.complete(pending, { kind: "node-response", response });
@@ -569,7 +631,7 @@ export class ClientCore {
 
   #onResponse(node: Node, store: NodeStore, { id, outcome }: ClientResponse): void {
     if (id === membersRequestId && outcome.kind === "denied") {
-      for (const pending of this.#waitingForLevel)
+      for (const pending of [...this.#waitingForLevel, ...this.#shortStatusQueriesTo(node)])
         if (pending.state !== "completed") this.#reject(pending, outcome);
       return;
     }
@@ -730,6 +792,7 @@ export class ClientCore {
     // A stale read can be served by any node, so its response does not confirm the leader.
     if (outcome.kind === "replied" && (spec.kind !== "read" || spec.consistency !== "stale")) {
       this.#leaderFinder.onConfirmed(epoch);
+      this.#confirmedAt = this.#now;
       if (spec.kind === "command" || spec.kind === "register")
         node.reportedRole = { kind: "leads" };
     }
@@ -902,6 +965,7 @@ export class ClientCore {
     if (reason.kind === "level-too-low" && pending.spec.kind === "command")
       this.#nodes.levelMax = Math.min(this.#nodes.levelMax, reason.level - 1);
     this.#waitingForLevel.delete(pending);
+    this.#shortStatusQueries.delete(pending);
     acknowledgeSequence(pending);
     const nodes = this.#reports();
     const { requestId } = pending;
@@ -979,6 +1043,13 @@ export class ClientCore {
       now: this.#now,
     });
   }
+}
+
+function addToBatch({ groups }: SendBatch, node: Node, request: OutgoingRequest): void {
+  let at = 0;
+  while (at < groups.length && groups[at]!.node !== node) at++;
+  if (at === groups.length) groups.push({ node, requests: [request] });
+  else groups[at]!.requests.push(request);
 }
 
 /** A read goes through the log, as a command, only if it is "logged" or reuses a request id. */

@@ -3,7 +3,7 @@
  * a response. So the client checks the request against the node's status first.
  */
 import type { Millis } from "../base/ids.ts";
-import { firstLevel } from "../machine/feature-level.ts";
+import { firstLevel, latestLevel } from "../machine/feature-level.ts";
 import type { RequestRefusalReason } from "../protocol/requests.ts";
 import { levelOfOperation } from "../store/operations/levels.ts";
 import { isEtcdCaller } from "../store/operations/rights.ts";
@@ -24,6 +24,7 @@ export function checkRequest(
   now: Millis,
 ): Verdict | "send-without-user" {
   const supportedLevel = node.supportedLevel ?? firstLevel;
+  if (supportedLevel >= latestLevel) return "send";
   // An old release drops a whole batch that contains a read of a later level.
   const level = spec.kind === "read" ? levelOfOperation(spec.operation) : firstLevel;
   if (level > supportedLevel)

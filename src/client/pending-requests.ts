@@ -190,15 +190,15 @@ export class PendingRequests {
     if (until < this.nextTimeoutAt) this.nextTimeoutAt = until;
   }
 
+  /** Usually false even at `nextTimeoutAt`, because the request that has set that time is complete by then. */
+  hasTimeouts(now: Millis): boolean {
+    return this.active.minOf(timeoutOf) <= now;
+  }
+
   /** Called after all timeouts up to `now` were handled. */
   updateNextTimeout(now: Millis): void {
-    let next: Millis = noDeadline;
-    for (const { deadline, state, retryAt } of this.active) {
-      if (deadline < next) next = deadline;
-      if (state === "waiting" && retryAt < next) next = retryAt;
-    }
-    this.nextTimeoutAt =
-      next === noDeadline ? next : millis(Math.max(next, now + clientTiming.timeoutCheckMsMin));
+    const next = this.active.minOf(timeoutOf);
+    this.nextTimeoutAt = millis(Math.max(next, now + clientTiming.timeoutCheckMsMin));
   }
 
   addAttempt(
@@ -253,10 +253,14 @@ export class PendingRequests {
     assert(pending.state !== "completed", "a request is completed once");
     pending.state = "completed";
     this.active.remove(pending.handle);
-    for (const attempt of pending.openAttempts) this.#attempts.remove(attempt.id);
+    if (pending.openAttempts !== noAttempts)
+      for (const attempt of pending.openAttempts) this.#attempts.remove(attempt.id);
     if (result !== null) this.completed.push({ handle: pending.handle, result });
   }
 }
+
+const timeoutOf = ({ deadline, state, retryAt }: PendingRequest): Millis =>
+  state === "waiting" && retryAt < deadline ? retryAt : deadline;
 
 /** Whether one of the attempts may have been applied, or may still be. */
 export const hasUnknownOutcome = (pending: PendingRequest): boolean =>

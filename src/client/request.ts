@@ -185,7 +185,8 @@ export type NodeRequest = {
 };
 
 export type NodeQuery =
-  | { readonly kind: "status" }
+  /** `isShort`: only the members and the other fields that every client reads (protocol/short-status.ts). */
+  | { readonly kind: "status"; readonly isShort?: true }
   /** The node's events and log entries since the previous such query (protocol/activity.ts). */
   | ({ readonly kind: "activity" } & Omit<ActivityRequest, "id">)
   /** A part of the node's snapshot, or changes (protocol/backup-messages.ts). */

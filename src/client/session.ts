@@ -59,7 +59,8 @@ export class ClientSession {
     // Replies usually arrive in order.
     if (sequence === this.acknowledged) this.acknowledged++;
     else this.#completed.add(sequence);
-    while (this.#completed.delete(this.acknowledged)) this.acknowledged++;
+    while (this.#completed.size > 0 && this.#completed.delete(this.acknowledged))
+      this.acknowledged++;
   }
 
   /** The write has timed out with an unknown outcome. */

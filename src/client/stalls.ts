@@ -1,5 +1,5 @@
 /** The times in which a client could not work, because its process was busy or suspended. A timeout in them says nothing about the nodes. */
-import { type Millis, minTime, noDeadline } from "../base/ids.ts";
+import { type Millis, noDeadline } from "../base/ids.ts";
 
 const limits = { stallMsMin: 100, stallsMax: 64 } as const;
 
@@ -9,11 +9,11 @@ export class Stalls {
   #recent: { readonly from: Millis; readonly to: Millis }[] = [];
 
   expectTurnAt(time: Millis): void {
-    this.#dueAt = minTime(this.#dueAt, time);
+    if (time < this.#dueAt) this.#dueAt = time;
   }
 
   onTurn(now: Millis): void {
-    this.#recent = this.#including(now);
+    if (now - this.#dueAt >= limits.stallMsMin) this.#recent = this.#including(now);
     this.#dueAt = noDeadline;
   }
 

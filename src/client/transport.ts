@@ -144,8 +144,9 @@ export class ClientTransport {
   sendRequests(node: Node, requests: readonly OutgoingRequest[]): void {
     const batchBytes = requests.length > 1 ? this.routes.batchBytesTo(node) : this.#bodyBytes;
     const bodies = packRequests(requests, batchBytes, splitMessageBytes);
+    if (bodies.length === 1) return void this.routes.send(node, "request-batch", bodies[0]!);
     // A last batch that fits a datagram would overtake the others.
-    const inOrder = bodies.length > 1 && batchBytes > this.#bodyBytes;
+    const inOrder = batchBytes > this.#bodyBytes;
     for (const body of smallFirst(bodies)) this.routes.send(node, "request-batch", body, inOrder);
   }
 
@@ -158,6 +159,12 @@ export class ClientTransport {
     if (this.#askedForMembers.has(node)) return;
     this.#askedForMembers.add(node);
     this.sendNodeQuery(node, membersRequestId, { kind: "status" });
+  }
+
+  /** Like `requestMembers`, and restarts the interval after which the node is asked again. */
+  refreshMembers(node: Node, now: Millis): void {
+    node.membersRequestedAt = now;
+    this.requestMembers(node);
   }
 
   /** If the node's process has ended, its kernel says so sooner than a further timeout would. */
@@ -197,15 +204,16 @@ export class ClientTransport {
 
   /** Returns null if the datagram is from an unknown node. */
   receive(
-    { from, sender, kind, body, isStreamed }: ReceivedDatagram,
+    datagram: ReceivedDatagram,
     now: Millis,
   ): { readonly node: Node; readonly message: ServerMessage } | null {
+    const { from, sender, body, isStreamed } = datagram;
     const { cluster } = sender;
     const id = sender.node as NodeId; // Clients have channels to nodes only.
     const node = this.#nodes.findSender(from, id);
     if (node === null) return null;
     if (this.#cluster === 0) this.#cluster = cluster;
-    const message = this.#decodeMessage(node, { kind, body }, now);
+    const message = this.#decodeMessage(node, datagram, now);
     if (cluster !== this.#cluster) {
       node.otherCluster = cluster;
       const parent = statusIn(message)?.identity?.parent ?? noStore;
@@ -246,9 +254,7 @@ export class ClientTransport {
   #requestMembersIfDue(node: Node, now: Millis): void {
     this.#firstResponseAt ??= now;
     const since = node.membersRequestedAt ?? this.#firstResponseAt;
-    if (now < addMs(since, clientTiming.membersMs)) return;
-    node.membersRequestedAt = now;
-    this.requestMembers(node);
+    if (now - since >= clientTiming.membersMs) this.refreshMembers(node, now);
   }
 
   #decodeMessage(node: Node, datagram: TransferMessage, now: Millis): ServerMessage {
@@ -277,10 +283,6 @@ export class ClientTransport {
     this.#datagrams = [];
     if (this.#askedForMembers.size > 0) this.#askedForMembers.clear();
     return datagrams;
-  }
-
-  nextDeadline(): Millis {
-    return this.routes.nextDeadline();
   }
 }
 

@@ -140,6 +140,11 @@ export class Client {
     return this.#core.levelMax;
   }
 
+  /** When the leader last replied to a write or a linearizable read. */
+  get confirmedAt(): Millis {
+    return this.#core.confirmedAt;
+  }
+
   /** null until a node has said which store it has. */
   get store(): KnownStore | null {
     return this.#core.store;
@@ -268,7 +273,7 @@ export class Client {
     this.#core.stalls.onTurn(now);
     const isReplaced = this.#store?.isReplaced === true;
     this.#store = this.#core.store;
-    if (isReplaced) for (const listener of [...this.#storeListeners]) listener();
+    if (isReplaced) this.#notifyStoreListeners();
     this.#core.tick(now);
     this.#deliverResults(this.#core.drainCompleted());
     if (this.#isClosed) return noDeadline;
@@ -285,7 +290,12 @@ export class Client {
     return wakeAt;
   }
 
+  #notifyStoreListeners(): void {
+    for (const listener of [...this.#storeListeners]) listener();
+  }
+
   #deliverUpdates(): void {
+    if (!this.#core.watches.hasUpdates) return;
     for (const watch of this.#core.watches.drainUpdated()) this.#streams.get(watch)?.onUpdate();
   }
 
@@ -294,12 +304,11 @@ export class Client {
     this.#lastResultCount = completed.length;
     this.#frozenNow = this.clock.now();
     try {
-      for (const { handle, result } of completed)
-        this.#waiting.remove(handle)?.(
-          result.kind === "rejected" || result.kind === "unknown"
-            ? ownFailure(result, this.#keyInfo)
-            : result,
-        );
+      for (let at = 0; at < completed.length; at++) {
+        const { handle, result } = completed[at]!;
+        const hasFailed = result.kind === "rejected" || result.kind === "unknown";
+        this.#waiting.remove(handle)?.(hasFailed ? ownFailure(result, this.#keyInfo) : result);
+      }
     } finally {
       this.#frozenNow = null;
     }
@@ -332,8 +341,8 @@ const openSocket = (
     me: { cluster: 0, node: 0, incarnation: randomId(machine.random()) },
     keys: target.keys,
     datagramBytesMax: target.datagramBytesMax,
-    onDatagram: (datagram) => {
-      core.receive(datagram, machine.clock.now());
+    onDatagram: (datagram, now = machine.clock.now()) => {
+      core.receive(datagram, now);
       onInput();
     },
     onDropped: (reason, from) => {

@@ -1,7 +1,8 @@
 /** The members that a client has learned, for all parts of its process. */
 import { formatAddress } from "../base/address.ts";
-import { addMs } from "../base/ids.ts";
+import { addMs, type Millis } from "../base/ids.ts";
 import type { NodeReport } from "../client/request.ts";
+import { clientTiming } from "../client/timing.ts";
 import type { Client } from "./client.ts";
 
 const membersTiming = { intervalMs: 2000, responseMs: 1000 } as const;
@@ -14,7 +15,7 @@ export class Members {
 
   constructor(client: Client, { asksAtOnce = true } = {}) {
     this.#client = client;
-    this.#cancelTimer = this.#schedule();
+    this.#cancelTimer = this.#schedule(addMs(client.clock.now(), membersTiming.intervalMs));
     if (asksAtOnce) void this.refresh();
   }
 
@@ -43,19 +44,25 @@ export class Members {
       const result = await this.#client.submitToNode({
         address,
         deadline,
-        query: { kind: "status" },
+        query: { kind: "status", isShort: true },
       });
       return result.kind === "node-response" ? result : Promise.reject(result);
     });
     return Promise.any(responses).catch(() => null);
   }
 
-  #schedule(): () => void {
-    const { clock } = this.#client;
-    return clock.scheduleAt(addMs(clock.now(), membersTiming.intervalMs), () => {
-      this.#cancelTimer = this.#schedule();
-      void this.refresh();
-    });
+  #schedule(time: Millis): () => void {
+    return this.#client.clock.scheduleAt(time, () => this.#refreshIfIdle());
+  }
+
+  /** While the leader replies, the client itself asks it for the members, every `membersMs`. */
+  #refreshIfIdle(): void {
+    const { clock, confirmedAt } = this.#client;
+    const now = clock.now();
+    const dueAt = addMs(confirmedAt, membersTiming.intervalMs - clientTiming.membersMs);
+    const isIdle = dueAt <= now;
+    this.#cancelTimer = this.#schedule(isIdle ? addMs(now, membersTiming.intervalMs) : dueAt);
+    if (isIdle) void this.refresh();
   }
 
   close(): void {

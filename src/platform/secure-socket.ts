@@ -3,7 +3,7 @@
 import { openUdpSocket } from "#udp-socket";
 import type { Address } from "../base/address.ts";
 import type { Clock } from "../base/clock.ts";
-import type { NodeId } from "../base/ids.ts";
+import type { Millis, NodeId } from "../base/ids.ts";
 import { type Network, type OutgoingDatagram, portProbeBytes } from "../base/network.ts";
 import type { Random } from "../base/random.ts";
 import type { DatagramToSend, ReceivedDatagram } from "../protocol/datagram.ts";
@@ -53,7 +53,8 @@ export type SecureSocket<Socket extends Network = Network> = Omit<Socket, "send"
 
 type SecureSocketOptions = Omit<SecureChannelsOptions, "random" | "transmit" | "streams"> &
   Pick<SocketEvents, "onConnectionRefused"> & {
-    readonly onDatagram: (datagram: ReceivedDatagram) => void;
+    /** `now`: the time of arrival, if the socket has read the clock. */
+    readonly onDatagram: (datagram: ReceivedDatagram, now?: Millis) => void;
     /** The size of datagrams that is assumed to work. */
     readonly datagramBytesMax: number;
     /** If true, streams do not try larger datagrams. */
@@ -81,7 +82,9 @@ export async function openSecureSocket<Socket extends Network>(
     keepsBytes: false,
     onDatagram: (from, bytes) => {
       if (bytes.length === portProbeBytes || links?.acceptsFrom(from) === false) return;
-      for (const datagram of channels.receive(clock.now(), from, bytes)) onDatagram(datagram);
+      const now = clock.now();
+      const datagrams = channels.receive(now, from, bytes);
+      for (let at = 0; at < datagrams.length; at++) onDatagram(datagrams[at]!, now);
       loop.wakeAt(channels.nextDeadline);
     },
   });

@@ -2,7 +2,7 @@
 import { randomBytes } from "node:crypto";
 import { hostname } from "node:os";
 import type { Clock } from "../base/clock.ts";
-import { idLimits, type Millis, millis } from "../base/ids.ts";
+import { idLimits, type Millis } from "../base/ids.ts";
 import { readU48 } from "../base/little-endian.ts";
 import type { Random } from "../base/random.ts";
 import { RealTime } from "./real-time.ts";
@@ -14,7 +14,7 @@ const resolved = Promise.resolve();
 const realTime = new RealTime();
 
 /** Milliseconds since the process started. Not affected by changes of the system time. */
-const monotonic = (): Millis => millis(realTime.now());
+const monotonic = realTime.now as () => Millis;
 
 export const systemClock: Clock = {
   now: monotonic,

@@ -49,7 +49,7 @@ export async function openUdpSocket(listen: Address, events: SocketEvents): Prom
     socket: {
       data: (_socket, bytes, port, host) => {
         // Bun does not reuse the buffer, so the bytes can be kept.
-        events.onDatagram(sources.intern(unmapIpv4(host), port), bytes);
+        events.onDatagram(sources.intern(host, port), bytes);
         if (events.keepsBytes === false) freeBytes(bytes);
       },
       // The runtime passes only the error, whatever its types say. EMSGSIZE is the answer to a probe of the MTU.
@@ -78,6 +78,11 @@ export async function openUdpSocket(listen: Address, events: SocketEvents): Prom
       udp.close();
     },
     send(given) {
+      // A client sends one small datagram at a time.
+      if (given.length === 1 && !mapsIpv4 && isOrdinary(given[0]!)) {
+        if (!sendOne(udp, given[0]!)) refused += 1;
+        return;
+      }
       const datagrams = mapsIpv4 ? given.map(mapIpv4) : given;
       const isLimited = datagrams.some(isForUnauthenticated) && isSendBufferFilling(udp);
       const allowed = isLimited ? datagrams.filter((one) => !isForUnauthenticated(one)) : datagrams;
@@ -88,6 +93,12 @@ export async function openUdpSocket(listen: Address, events: SocketEvents): Prom
 
 const isForUnauthenticated = (datagram: OutgoingDatagram): boolean =>
   datagram.isForUnauthenticated === true;
+
+/** Whether the datagram needs neither an option of the socket nor a check of its send buffer. */
+const isOrdinary = (datagram: OutgoingDatagram): boolean =>
+  datagram.segmentBytes === undefined &&
+  datagram.isMtuProbe !== true &&
+  datagram.isForUnauthenticated !== true;
 
 type BunUdpSocket = Bun.udp.Socket<"uint8array">;
 
@@ -196,8 +207,16 @@ class AddressCache {
   static readonly #sizeMax = 4096;
   readonly #known = new Map<string, Map<number, Address>>();
   #size = 0;
+  #last: Address | null = null;
 
+  /** `host` is the text that the socket reports. */
   intern(host: string, port: number): Address {
+    if (this.#last?.port !== port || this.#last.host !== host)
+      this.#last = this.#find(unmapIpv4(host), port);
+    return this.#last;
+  }
+
+  #find(host: string, port: number): Address {
     let ports = this.#known.get(host);
     if (ports === undefined) {
       ports = new Map();

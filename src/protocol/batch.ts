@@ -23,12 +23,12 @@ export function packBatch<Element>(
   let count = 0;
   let hasLargeElements = false;
   packer.beginBatch();
-  for (const element of elements) {
+  for (let at = 0; at < elements.length; at++) {
     const from = packer.offset();
-    write(element);
-    const isLarge = headerBytesMax.array + packer.offset() - from > bodyBytes;
-    const isFull =
-      packer.offset() > (isLarge ? largeBodyBytes : bodyBytes) || count === elementsMax;
+    write(elements[at]!);
+    const to = packer.offset();
+    const isLarge = headerBytesMax.array + to - from > bodyBytes;
+    const isFull = to > (isLarge ? largeBodyBytes : bodyBytes) || count === elementsMax;
     if (count > 0 && (isFull || isLarge !== hasLargeElements)) {
       bodies.push(packer.endBatch(count, from, trailer));
       count = 0;
@@ -64,7 +64,7 @@ export function decodeBatch<Element>(
     else return null;
   }
   if (!unpacker.isAtEnd()) return null;
-  for (const id of unknownIds) onUnknown?.(id);
+  for (let at = 0; at < unknownIds.length; at++) onUnknown?.(unknownIds[at]!);
   return elements;
 }
 

@@ -34,10 +34,14 @@ export const datagramLimits = {
 
 /**
  * The cipher's nonce, not that of the handshake. It is bytes 2 to 13 of the header: version, kind, channel id and
- * datagram number.
+ * datagram number. The result is a shared array, valid until the next call.
  */
-export const nonceIn = (datagram: Uint8Array, at = 0): Uint8Array =>
-  datagram.slice(at + 2, at + 2 + cipherNonceBytes);
+export function nonceIn(datagram: Uint8Array, at = 0): Uint8Array {
+  for (let byte = 0; byte < cipherNonceBytes; byte++) sharedNonce[byte] = datagram[at + 2 + byte]!;
+  return sharedNonce;
+}
+
+const sharedNonce = new Uint8Array(cipherNonceBytes);
 
 export function writeHeader(bytes: Uint8Array, code: number, id: number, number: number): void {
   writeU16(bytes, 0, datagramMagic);
@@ -118,9 +122,8 @@ export const codeOfKind = (kind: DatagramKind): number => codes[kind];
 /** Returns null if this version does not know the code. */
 export const kindOfCode = (code: number): DatagramKind | null => kindsByCode.get(code) ?? null;
 
-const groupOfCode = (code: number): DatagramGroup => (code < firstClientCode ? "peer" : "client");
-
-export const groupOfKind = (kind: DatagramKind): DatagramGroup => groupOfCode(codes[kind]);
+export const groupOfKind = (kind: DatagramKind): DatagramGroup =>
+  codes[kind] < firstClientCode ? "peer" : "client";
 
 /** Codes of the datagrams that carry a stream, in both groups. The kinds of its messages are encrypted. */
 export const streamCodes = { stream: 0xf6, "stream-ack": 0xf7 } as const;

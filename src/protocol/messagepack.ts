@@ -40,6 +40,7 @@ export function unpackValue(bytes: Uint8Array): unknown {
 
 /** The body that is being written. */
 let buffer = new Uint8Array(1 << 16);
+let bufferView = new DataView(buffer.buffer);
 let end = 0;
 
 /** Header size of a binary value of less than 256 bytes. */
@@ -104,7 +105,7 @@ export const packer = {
     writeArrayHeader(count);
     const batch = buffer.slice(end - headerBytes, to + lastBytes);
     if (last !== null) batch.set(last, batch.length - lastBytes);
-    buffer.copyWithin(end, to, restEnd);
+    if (to < restEnd) buffer.copyWithin(end, to, restEnd);
     end += restEnd - to;
     return batch;
   },
@@ -132,7 +133,8 @@ function writeValue(value: unknown): void {
 
 function writeBinary(bytes: Uint8Array): void {
   writeBinaryHeader(bytes.length);
-  writeBytes(bytes);
+  buffer.set(bytes, end);
+  end += bytes.length;
 }
 
 function writeBytes(bytes: Uint8Array): void {
@@ -142,10 +144,14 @@ function writeBytes(bytes: Uint8Array): void {
 }
 
 function ensureCapacity(bytes: number): void {
-  if (end + bytes <= buffer.length) return;
+  if (end + bytes > buffer.length) grow(bytes);
+}
+
+function grow(bytes: number): void {
   const larger = new Uint8Array(2 * (end + bytes));
   larger.set(buffer.subarray(0, end));
   buffer = larger;
+  bufferView = new DataView(larger.buffer);
 }
 
 function writeArrayHeader(count: number): void {
@@ -179,31 +185,25 @@ function writeUint8(token: number, value: number): void {
 function writeUint16Or32(token: number, value: number): void {
   if (value < 0x10000) {
     buffer[end] = token;
-    buffer[end + 1] = value >>> 8;
-    buffer[end + 2] = value;
+    bufferView.setUint16(end + 1, value);
     end += 3;
     return;
   }
   buffer[end] = token + 1;
-  buffer[end + 1] = value >>> 24;
-  buffer[end + 2] = value >>> 16;
-  buffer[end + 3] = value >>> 8;
-  buffer[end + 4] = value;
+  bufferView.setUint32(end + 1, value);
   end += 5;
 }
 
-const float = new DataView(new ArrayBuffer(8));
-
 function writeFloat(value: number): void {
-  float.setFloat64(0, value);
   buffer[end] = 0xcb;
-  for (let byte = 0; byte < 8; byte++) buffer[end + 1 + byte] = float.getUint8(byte);
+  bufferView.setFloat64(end + 1, value);
   end += 9;
 }
 
 /** The body that is being read, and the position in it. */
 let source = emptyBytes;
 let offset = 0;
+const float = new DataView(new ArrayBuffer(8));
 
 /** Reads one body, value by value. Every method returns null if the next value has a different type. */
 export const unpacker = {
@@ -214,10 +214,10 @@ export const unpacker = {
     return readArrayLength();
   },
   arrayLength: readArrayLength,
-  uint48: (): number | null => readUint48(),
+  uint48: readInteger,
   /** Like uint48, with the type of a term or log index. */
-  termOrIndex: readUint48,
-  revision: (): Revision | null => readUint48(),
+  termOrIndex: readInteger as () => (Term & LogIndex) | null,
+  revision: readInteger as () => Revision | null,
   boolean(): boolean | null {
     const token = source[offset++];
     return token === 0xc2 || token === 0xc3 ? token === 0xc3 : null;
@@ -254,13 +254,10 @@ function readArrayLength(): number | null {
   return token === 0xdd ? readUint(4) : null;
 }
 
-function readUint48(): (Term & LogIndex & Revision) | null {
-  return readInteger(source[offset++] ?? nilToken) as (Term & LogIndex & Revision) | null;
-}
-
 const nilToken = 0xc0;
 
-function readInteger(token: number): number | null {
+function readInteger(): number | null {
+  const token = source[offset++] ?? nilToken;
   if (token < 0x80) return token;
   if (token >= 0xcc && token <= 0xce) return readUint(token === 0xcc ? 1 : token === 0xcd ? 2 : 4);
   return token === 0xcb ? readLargeInteger() : null;
@@ -327,7 +324,8 @@ function readValue(depth: number): unknown {
     case 0xcc:
     case 0xcd:
     case 0xce: {
-      const value = readInteger(token);
+      offset = from;
+      const value = readInteger();
       return offset <= source.length ? value : undefined;
     }
     case 0xcb: // float 64

@@ -259,6 +259,7 @@ export class ReliableTransfer<Peer extends string | number> {
   /** Time of the next `drainDatagrams` call. It may be in the past. `noDeadline` if nothing is pending. */
   nextDeadline(): Millis {
     let deadline = this.#pendingAcks.size > 0 ? immediately : this.#nextCleanupAt;
+    if (this.#outgoing.size === 0) return deadline;
     for (const [first] of this.#outgoing.values()) {
       deadline = minTime(deadline, first!.nextDeadline());
     }

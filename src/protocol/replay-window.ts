@@ -1,8 +1,9 @@
 /**
  * Recognizes datagrams that have already arrived: a sliding window over their numbers, as in IPsec (RFC 6479). Numbers
- * below the window count as repeated.
+ * below the window count as repeated. Numbers have 32 bits.
  */
-const wordBits = 32;
+const wordShift = 5;
+const wordBits = 1 << wordShift;
 const words = 64;
 
 /** Datagrams that arrive later than this many others are dropped. */
@@ -21,8 +22,8 @@ export class ReplayWindow {
 
   /** Called for valid datagrams only: a forged number would move the window. */
   add(number: number): void {
-    const added = Math.floor(number / wordBits) - Math.floor(this.#highest / wordBits);
-    for (let step = 0; step < Math.min(added, words); step++) {
+    const added = (number >>> wordShift) - (this.#highest >>> wordShift);
+    for (let step = 0; step < added && step < words; step++) {
       this.#seen[wordOf(number - step * wordBits)] = 0;
     }
     this.#seen[wordOf(number)]! |= bitOf(number);
@@ -30,5 +31,5 @@ export class ReplayWindow {
   }
 }
 
-const wordOf = (number: number): number => Math.floor(number / wordBits) % words;
+const wordOf = (number: number): number => (number >>> wordShift) % words;
 const bitOf = (number: number): number => 1 << (number % wordBits);

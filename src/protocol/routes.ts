@@ -114,11 +114,15 @@ export class Routes<To, Key extends string | number> {
 
   /** Emits chunks and streamed messages. Called at the end of a turn, so that they do not delay small messages. */
   flush(now: Millis): void {
+    const chunks = this.#transfers.drainDatagrams(now);
+    if (chunks.length > 0 || this.#streamed.length > 0) this.#emitLarge(chunks, now);
+  }
+
+  #emitLarge(chunks: readonly TransferDatagram<Key>[], now: Millis): void {
     const { emit, destinationOf } = this.#options;
-    for (const { to, kind, body } of this.#transfers.drainDatagrams(now))
-      emit(destinationOf(to), kind, body);
+    for (const { to, kind, body } of chunks) emit(destinationOf(to), kind, body);
     for (const { to, kind, body } of this.#streamed) emit(to, kind, body, now);
-    if (this.#streamed.length > 0) this.#streamed = [];
+    this.#streamed = [];
   }
 
   nextDeadline(): Millis {

@@ -321,7 +321,7 @@ export class SecureChannels {
   /** Datagrams for a destination without a channel wait until there is one. */
   send(now: Millis, datagrams: readonly DatagramToSend[]): void {
     this.#advanceTo(now);
-    for (const datagram of datagrams) this.#send(datagram);
+    for (let at = 0; at < datagrams.length; at++) this.#send(datagrams[at]!);
     this.#transmit();
   }
 
@@ -357,14 +357,16 @@ export class SecureChannels {
 
   #advanceTo(now: Millis): void {
     if (now > this.#now) this.#now = now;
-    if (this.#now >= addMs(this.#keysCheckedAt, channelLimits.keysMs)) this.#checkKeys();
+    if (this.#now - this.#keysCheckedAt >= channelLimits.keysMs) this.#checkKeys();
   }
 
   /** Closes the channels whose role key is not accepted any more. */
   #checkKeys(): void {
     this.#keysCheckedAt = this.#now;
-    const { keys } = this.#options;
-    const accepted = new Set(keyKinds.flatMap((role) => keys.of(role)).map(({ id }) => id));
+    const { keys, me } = this.#options;
+    // Each call of `of` can look at the key file, and a client has channels of only one role.
+    const kinds = me.node === 0 ? [this.#role] : keyKinds;
+    const accepted = new Set(kinds.flatMap((role) => keys.of(role)).map(({ id }) => id));
     for (const channel of this.#channels.values()) {
       if (accepted.has(channel.roleKey.id)) continue;
       this.#channels.delete(channel.id);
@@ -525,8 +527,13 @@ export class SecureChannels {
     if (code === streamCodes.stream) return this.#onPartOfBurst(from, range);
     const bytes =
       length === range.bytes.length ? range.bytes : range.bytes.subarray(range.from, range.to);
-    if (length !== (handshakeBytesOf(code) ?? length)) return "wrong-length";
-    switch (code) {
+    const handshakeBytes = handshakeBytesOf(code);
+    if (handshakeBytes === undefined) return this.#onDatagram(from, bytes);
+    return length === handshakeBytes ? this.#onHandshakeMessage(from, bytes) : "wrong-length";
+  }
+
+  #onHandshakeMessage(from: Address, bytes: Uint8Array): DropReason | null {
+    switch (bytes[3]) {
       case codes.hello:
         return this.#mayAnswer(from) ? this.#onHello(from, bytes) : "too-many-from-source";
       case codes.challenge:
@@ -538,7 +545,7 @@ export class SecureChannels {
       case codes.unknown:
         return this.#onUnknownChannel(bytes);
       default:
-        return this.#onDatagram(from, bytes);
+        return "unknown-kind";
     }
   }
 
@@ -946,8 +953,9 @@ function decryptSealed(
   at: number,
 ): Uint8Array | null {
   const tagAt = bytes.length - tagBytes;
-  return decrypt(key, nonce, {
-    ciphertext: sliceForReading(bytes, at, tagAt),
-    tag: bytes.slice(tagAt),
-  });
+  for (let byte = 0; byte < tagBytes; byte++) receivedTag[byte] = bytes[tagAt + byte]!;
+  return decrypt(key, nonce, { ciphertext: sliceForReading(bytes, at, tagAt), tag: receivedTag });
 }
+
+/** Reused for all datagrams. The cipher does not keep it. */
+const receivedTag = new Uint8Array(tagBytes);

@@ -28,9 +28,13 @@ export async function openUdpSocket(listen: Address, events: SocketEvents): Prom
     if (error !== null) refused += 1;
     if (errorCode(error) === "ECONNREFUSED") events.onConnectionRefused?.();
   };
-  socket.on("message", (bytes, { address, port }) =>
-    events.onDatagram({ host: address.replace(/^::ffff:(?=.*\.)/, ""), port }, bytes),
-  );
+  // With the same object as last time, the layers above find the sender without a lookup.
+  let source: Address | null = null;
+  socket.on("message", (bytes, { address, port }) => {
+    if (source?.port !== port || source.host !== address)
+      source = { host: address.replace(/^::ffff:(?=.*\.)/, ""), port };
+    events.onDatagram(source, bytes);
+  });
   socket.on("error", onError);
   return {
     address: { host: local.host, port: socket.address().port },

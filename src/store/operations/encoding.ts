@@ -505,12 +505,12 @@ export function encodeCommand(toEncode: StoreCommand): Uint8Array {
     const { author, ...sent } = toEncode;
     return withAuthor(encodeAuthor(author), encodeCommand(sent));
   }
+  if (toEncode.kind === "request") assertValid(toEncode.operation);
   if (isPlainPut(toEncode)) {
     packer.begin();
     writePut(toEncode);
     return packer.toBytes();
   }
-  if (toEncode.kind === "request") assertValid(toEncode.operation);
   return command.encode(toEncode);
 }
 

@@ -46,7 +46,7 @@ import { keyVersion, operationSchema, replySchema } from "./encoding.ts";
 import { mayNeedLaterRelease, outcomeForFirstRelease } from "./first-release.ts";
 import { noIdentity, type StoreTag, storeIdRange } from "./identity.ts";
 import { type PlainPut, writePut } from "./plain-put.ts";
-import { hasTimes, replyHasTimes, replyWithoutTimes, withChangedAt } from "./times.ts";
+import { hasTimes, replyHasTimes, replyWithoutTimes } from "./times.ts";
 import { validateOperation } from "./validation.ts";
 
 export type RequestBody = RequestBodyOf<ReadOperation>;
@@ -85,14 +85,20 @@ class StoreCodec extends RequestCodec<ReadOperation, Reply, Denial> {
   }
 
   decodeTagged(body: Uint8Array, onUnknown?: OnUnknown): TaggedResponses | null {
-    const responses = super.decodeResponses(body, onUnknown)?.map(decodeStoreFull);
-    if (responses === undefined) return null;
-    const { id, outcome } = responses.at(-1) ?? {};
-    if (id !== 0 || outcome?.kind !== "replied" || outcome.index < storeIdRange.min)
-      return { responses, tag: noIdentity };
-    responses.pop();
-    return { responses, tag: { id: outcome.index, unnamedUntil: toRevision(outcome.term) } };
+    const decoded = super.decodeResponses(body, onUnknown);
+    if (decoded === null) return null;
+    const tag = tagIn(decoded[decoded.length - 1]);
+    const count = tag === null ? decoded.length : decoded.length - 1;
+    const responses: ClientResponse[] = [];
+    for (let at = 0; at < count; at++) responses.push(decodeStoreFull(decoded[at]!));
+    return { responses, tag: tag ?? noIdentity };
   }
+}
+
+function tagIn(last: ClientResponse | undefined): StoreTag | null {
+  if (last?.id !== 0 || last.outcome.kind !== "replied") return null;
+  const { index, term } = last.outcome;
+  return index < storeIdRange.min ? null : { id: index, unnamedUntil: toRevision(term) };
 }
 
 function withKnownTimes(response: ClientResponse, features: () => PeerFeatures): ClientResponse {
@@ -349,8 +355,11 @@ function readResponse(id: number, fieldCount: number | null): ClientResponse | n
   if (version >= 2 ** 32 || value.length > storeLimits.valueBytesMax) return null;
   const changedAt = fieldCount === 9 ? unpacker.uint48() : undefined;
   if (changedAt === null) return null;
-  const found = { kind: "found", revision, created, version, lease, value } as const;
-  const reply = withChangedAt(found, changedAt);
+  // Two literals, because adding the field to a copy takes longer than all the rest of this function.
+  const reply: Reply =
+    changedAt === undefined
+      ? { kind: "found", revision, created, version, lease, value }
+      : { kind: "found", revision, created, version, lease, value, changedAt };
   return { id, outcome: { kind: "replied", reply, index, term } };
 }
 

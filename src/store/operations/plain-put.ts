@@ -9,7 +9,6 @@ import { emptyBytes, toBinaryString } from "../../base/bytes.ts";
 import type { SessionId } from "../../machine/sessions.ts";
 import { packer, unpacker } from "../../protocol/messagepack.ts";
 import { firstLevelLimits, type StoreCommand } from "./command.ts";
-import { assertValid } from "./validation.ts";
 
 /** A larger put needs a higher feature level, and has the general encoding. */
 const { keyBytesMax, valueBytesMax } = firstLevelLimits;
@@ -34,16 +33,9 @@ export const isPlainPut = (some: StoreCommand): some is PlainPut =>
   some.operation.key.length <= keyBytesMax &&
   some.operation.value.length <= valueBytesMax;
 
-/** Writes the command with `packer` (messagepack.ts). */
+/** Writes the command with `packer` (messagepack.ts). The caller has validated the operation. */
 export function writePut({ session, sequence, acknowledged, operation }: PlainPut): void {
-  assertValid(operation);
-  // Separate calls are faster than an array of numbers.
-  packer.array(putFieldCount, []);
-  packer.number(requestCode);
-  packer.number(session);
-  packer.number(sequence);
-  packer.number(acknowledged);
-  packer.number(putCode);
+  packer.array(putFieldCount, [requestCode, session, sequence, acknowledged, putCode]);
   packer.byteString(operation.key);
   packer.binary(operation.value);
 }

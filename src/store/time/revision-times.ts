@@ -82,9 +82,21 @@ export const withTimeOfChange = <Item extends { readonly revision: number }>(
   item: Item,
 ): Item => withChangedAt(item, timeOfRevision(store, item.revision));
 
+/** For the usual key, a literal is several times as fast as a copy with one more field. */
+function foundWithTime(
+  store: Pick<TimedStore, "revisionTimes">,
+  found: Extract<Reply, { kind: "found" }>,
+): Reply {
+  const { kind, revision, created, version, lease, value, leaseTag, expiresAt } = found;
+  const changedAt = timeOfRevision(store, revision);
+  if (changedAt === undefined || leaseTag !== undefined || expiresAt !== undefined)
+    return withChangedAt(found, changedAt);
+  return { kind, revision, created, version, lease, value, changedAt };
+}
+
 /** For the reply to a read. */
 export function withTimesOfChanges(store: Pick<TimedStore, "revisionTimes">, reply: Reply): Reply {
-  if (reply.kind === "found") return withTimeOfChange(store, reply);
+  if (reply.kind === "found") return foundWithTime(store, reply);
   if (reply.kind !== "listed" && reply.kind !== "history") return reply;
   return { ...reply, items: reply.items.map((item) => withTimeOfChange(store, item)) };
 }

@@ -99,6 +99,8 @@ export class FakeCluster {
   readonly requestIds = new Map<LogIndex, RequestId>();
   /** Number of received requests by node. */
   readonly requestCounts = new Map<NodeId, number>();
+  /** The ids of the status requests that have arrived. */
+  readonly statusRequestIds: number[] = [];
   registrations = 0;
   /** Sent by the client. */
   bytesSent = 0;
@@ -172,10 +174,10 @@ export class FakeCluster {
     return handle;
   }
 
-  submitStatus(id: number, timeoutMs: number): RequestHandle {
+  submitStatus(id: number, timeoutMs: number, form: { isShort?: true } = {}): RequestHandle {
     const { address } = this.node(id);
     const deadline = millis(this.now + timeoutMs);
-    const query = { kind: "status" } as const;
+    const query = { kind: "status", ...form } as const;
     const handle = this.client.submitToNode({ address, deadline, query }, this.now);
     this.#drain();
     return handle;
@@ -271,6 +273,7 @@ export class FakeCluster {
         this.#handle(node, received.message.kind, received.message.body);
     } else if (kind === "status-request") {
       const id = must(statusRequestSchema.decode(body), "a status request").id;
+      this.statusRequestIds.push(id);
       const addresses = this.nodes.map(({ id, address }) => `(${id} "${formatAddress(address)}")`);
       const text = `(node ${node.id} (addresses ${addresses.join(" ")}))`;
       this.#reply(node, "status-response", statusResponseSchema.encode({ id, text }));

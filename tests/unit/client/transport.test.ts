@@ -33,9 +33,9 @@ function connect() {
 
 test("the chunks of a response are reported as progress and acknowledged at once to their node", () => {
   const { transport, node, receive, chunks } = connect();
-  expect(transport.nextDeadline()).toBe(noDeadline);
+  expect(transport.routes.nextDeadline()).toBe(noDeadline);
   expect(chunks.map((chunk) => receive(chunk))).toEqual(["chunk", "node-response"]);
-  expect(transport.nextDeadline()).toBeLessThanOrEqual(now);
+  expect(transport.routes.nextDeadline()).toBeLessThanOrEqual(now);
   expect(transport.drainDatagrams(now)).toMatchObject([
     { to: node.address, kind: "client-chunk-ack" },
   ]);

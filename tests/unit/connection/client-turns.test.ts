@@ -22,6 +22,9 @@ async function open(target = {}) {
     watches: {
       ...mocks("remove askForProgress drainEvents"),
       add: () => watch,
+      get hasUpdates() {
+        return updated.length > 0;
+      },
       drainUpdated: () => updated.splice(0),
       subscriptionCount: 0,
     },

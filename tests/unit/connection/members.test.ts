@@ -17,10 +17,12 @@ describe("the members", () => {
     const clock = new SimClock();
     const asked = [];
     const submitToNode = ({ address, deadline, query }) => {
-      asked.push(`${query.kind} of ${address.port} until ${deadline}`);
+      asked.push(
+        `${query.isShort ? "short" : "full"} ${query.kind} of ${address.port} until ${deadline}`,
+      );
       return responseOf(address.port);
     };
-    return { clock, asked, now: 0, report: () => nodes, submitToNode };
+    return { clock, asked, now: 0, confirmedAt: -Infinity, report: () => nodes, submitToNode };
   }
 
   test("have one address each, one that responds if there is one", () => {
@@ -39,12 +41,25 @@ describe("the members", () => {
     expect(client.asked).toEqual([]);
     client.clock.advance(2);
     expect(await members.refresh()).toEqual(client.report());
-    expect(client.asked).toEqual(["status of 1 until 1000"]);
+    expect(client.asked).toEqual(["short status of 1 until 1000"]);
     client.clock.advance(2000);
     await members.refresh();
     members.close();
     client.clock.advance(10_000);
     expect(client.asked).toHaveLength(2);
+  });
+
+  test("are not asked for while the leader replies, and again a second after its last reply", () => {
+    const client = clientOf([node(1, 1, "silent")]);
+    new Members(client, { asksAtOnce: false });
+    for (let step = 0; step < 100; step++) {
+      client.clock.advance(100);
+      client.confirmedAt = client.clock.now();
+    }
+    client.clock.advance(999);
+    expect(client.asked).toEqual([]);
+    client.clock.advance(2);
+    expect(client.asked).toHaveLength(1);
   });
 
   test("are known after the first response, and not after the first failure", async () => {

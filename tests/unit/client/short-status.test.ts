@@ -1,0 +1,52 @@
+/** Queries for the short status, which all have the same id on the wire. */
+import { expect, test } from "bun:test";
+import { membersRequestId } from "../../../src/protocol/status-messages.ts";
+import { FakeCluster } from "./fake-cluster.ts";
+import { get } from "./support.ts";
+
+const short = { isShort: true };
+
+test("a query is answered by its own node only, and teaches the client the members", () => {
+  const cluster = new FakeCluster({ size: 3 });
+  cluster.newClient(undefined, cluster.nodes.slice(0, 2));
+  cluster.node(2).behavior = { kind: "down", port: "silent" };
+  const handles = [1, 2].map((id) => cluster.submitStatus(id, 1000, short));
+  cluster.advance(1100);
+  expect(handles.map((handle) => cluster.results.get(handle).kind)).toEqual([
+    "node-response",
+    "rejected",
+  ]);
+  expect(cluster.statusRequestIds).toEqual([membersRequestId]);
+  expect(cluster.client.report(cluster.now)).toHaveLength(3);
+});
+
+test("a lost query is repeated, and one that has timed out is not completed again", () => {
+  const cluster = new FakeCluster({ size: 1 });
+  cluster.node(1).behavior = { kind: "down", port: "silent" };
+  const [early, late] = [50, 2000].map((timeoutMs) => cluster.submitStatus(1, timeoutMs, short));
+  cluster.advance(100);
+  cluster.node(1).behavior = { kind: "normal" };
+  cluster.advance(1000);
+  expect(cluster.results.get(early).kind).toBe("rejected");
+  expect(cluster.results.get(late).kind).toBe("node-response");
+});
+
+test("the response to a query does not cause a second status request", () => {
+  const cluster = new FakeCluster({ size: 1 });
+  for (let round = 0; round < 5; round++) {
+    cluster.submitStatus(1, 1000, short);
+    cluster.advance(2000);
+  }
+  expect(cluster.statusRequestIds).toHaveLength(5);
+});
+
+test("only a reply that needs a quorum counts as a confirmation of the leader", () => {
+  const cluster = new FakeCluster({ size: 1 });
+  cluster.elect(1);
+  cluster.submit({ operation: get, consistency: "stale" });
+  cluster.advance(100);
+  expect(cluster.client.confirmedAt).toBe(-Infinity);
+  const handle = cluster.submit({ operation: get });
+  cluster.advance(100);
+  expect(cluster.client.confirmedAt).toBe(cluster.completedAt.get(handle));
+});
