@@ -1,12 +1,14 @@
 /**
- * The logic of the client: finds the leader, retries unanswered requests, and uses a session so that a retried write is
- * applied once. Deterministic and without I/O: the caller passes in datagrams and the time. One instance serves
- * thousands of concurrent requests.
+ * The client's core logic. It finds the leader, retries unanswered requests, and uses a session so
+ * that a retried write is applied only once. It is deterministic and performs no I/O: the caller
+ * passes in datagrams and the current time. One instance can serve thousands of concurrent
+ * requests.
  *
- * Use: after any call, call drainOutput(), send the datagrams and deliver the results; call tick() at `wakeAt`.
+ * After any call, the caller must call drainOutput(), send the datagrams and deliver the results.
+ * It must also call tick() at `wakeAt`.
  *
- * A request is queued until nextNode() finds a node for it, and then waits for the response. After a timeout, or a
- * response such as "not-leader" or "busy", the request is queued again.
+ * A request stays queued until nextNode() finds a node for it, and then waits for the response.
+ * After a timeout, or a response such as "not-leader" or "busy", the request is queued again.
  */
 
 import type { Address } from "../base/address.ts";
@@ -84,15 +86,27 @@ import {
 import { Watches } from "./watches/watches.ts";
 
 type ClientCoreOptions = ClientTransportOptions & {
-  /** See `Network`. */
+  /** Returns true while the node is known to be replaying its log at startup. See `Network`. */
   readonly isNodeReplaying?: (() => boolean) | undefined;
-  /** At least one. Numeric addresses, not host names: responses are matched by address. */
+  /**
+   * The addresses of one or more nodes. They must be numeric rather than host names, because
+   * responses are matched to nodes by address.
+   */
   readonly nodes: readonly NodeAddress[];
-  /** Size of the session window, which limits the writes in flight. Default: the cluster's limit. Tests use less. */
+  /**
+   * Size of the session window, which limits the number of writes in flight. Defaults to the
+   * cluster's limit. Tests use a smaller window.
+   */
   readonly sessionWindow?: number;
-  /** If a session has been idle for this time, new writes register another one. Tests use a shorter time. */
+  /**
+   * Once a session has been idle for this long, the next write registers a new session. Tests use a
+   * shorter time.
+   */
   readonly sessionIdleMsMax?: number;
-  /** Whether the client may change to this cluster, when it has taken over the addresses. Default: never. */
+  /**
+   * Decides whether the client may switch to a different cluster that has taken over the nodes'
+   * addresses. By default it never switches.
+   */
   readonly mayFollow?: ((cluster: number) => boolean) | undefined;
 };
 
@@ -103,12 +117,16 @@ type ClientOutput = {
 };
 
 type SendBatch = {
-  /** The requests for each node. Usually there is one node, for which a `Map` would cost more than a search. */
+  /**
+   * The requests for each node. Usually there is one node, for which a `Map` would cost more than a
+   * search.
+   */
   readonly groups: { readonly node: Node; readonly requests: OutgoingRequest[] }[];
   /** Random factor for the response timeouts, so that clients do not retry together. */
   readonly jitter: number;
   /**
-   * Total size of the large requests in this batch. A request is large if it does not fit one datagram.
+   * Total size of the large requests in this batch. A request is large if it does not fit in one
+   * datagram.
    */
   largeBytes: number;
 };
@@ -116,9 +134,15 @@ type SendBatch = {
 type Replied = Extract<RequestOutcome, { kind: "replied" | "stale-read" }>;
 
 export class ClientCore {
-  /** After calling a method of `watches`, call drainOutput(). The updates are then ready. */
+  /**
+   * The client's watches. After calling one of their methods, call drainOutput() before collecting
+   * the updates.
+   */
   readonly watches: Watches;
-  /** The caller reports each turn to `stalls`. */
+  /**
+   * Tracks periods in which this process was blocked. The caller must report every turn of the
+   * client to it.
+   */
   readonly stalls = new Stalls();
   readonly #nodes: Nodes;
   readonly #leaderFinder: LeaderFinder;
@@ -127,29 +151,38 @@ export class ClientCore {
   readonly #rtt = new RoundTrip();
   readonly #random: Random;
   readonly #sessionLimits: ClientSessionLimits;
-  /** For diagnosing slow requests. */
+  /** Attempt and retry counts, for diagnosing slow requests. */
   readonly #counters = { attempts: 0, retries: 0 };
   #now: Millis;
-  /** Session of new writes. */
+  /** The session that new writes use. Null until one is registered. */
   #session: ClientSession | null = null;
-  /** For locks and renewals, while writes that a busy leader delays fill the window of `#session`. */
+  /**
+   * A second session for lock operations and lease renewals. It is used when the window of
+   * `#session` is full of writes that a busy leader is delaying.
+   */
   #spareSession: ClientSession | null = null;
   readonly #busyLeader = new BusyLeader();
   /**
-   * The pending requests that the client makes for itself: "register" creates a session, and "probe" is a read that
-   * confirms the leader.
+   * The client's own pending requests: "register" creates a session, and "probe" is a read that
+   * confirms which node is the leader.
    */
   readonly #internal: Record<"register" | "probe", PendingRequest | null> = {
     register: null,
     probe: null,
   };
-  /** Node for reads that any node may serve. */
+  /** The node that currently receives the reads that do not need the leader. */
   #readNode: Node;
-  /** The earliest time at which a queued request that waits for a backoff can be sent. */
+  /** The earliest time at which the backoff of a queued request ends. */
   #resumeAt: Millis = noDeadline;
-  /** Reads whose last attempt was a request for the node's status. */
+  /**
+   * Requests that are held back until a node's status reveals its feature level. Their last attempt
+   * asked for that status instead of sending the request.
+   */
   readonly #waitingForLevel = new Set<PendingRequest>();
-  /** Queries for a short status. All of them have the same id on the wire, so a response is matched by its sender. */
+  /**
+   * Queries for a short status. All of them have the same id on the wire, so a response is matched
+   * by its sender.
+   */
   readonly #shortStatusQueries = new Set<PendingRequest>();
   /** When the leader last replied with the confirmation of a quorum. */
   #confirmedAt: Millis = distantPast;
@@ -200,8 +233,8 @@ export class ClientCore {
   }
 
   /**
-   * Queues the request. drainOutput() or drainCompleted() returns its result once, with the returned handle, at the
-   * deadline at the latest.
+   * Queues a request and returns its handle. The result is delivered exactly once, under that
+   * handle, by drainOutput() or drainCompleted(), no later than the request's deadline.
    */
   submit(request: Request, now: Millis): RequestHandle {
     this.#advanceTo(now);
@@ -216,7 +249,10 @@ export class ClientCore {
     return pending.handle;
   }
 
-  /** Sends a request to one node and retries until the deadline, or until the node refuses it. */
+  /**
+   * Sends a request to one specific node, and retries until the deadline passes or the node rejects
+   * it.
+   */
   submitToNode({ address, deadline, query }: NodeRequest, now: Millis): RequestHandle {
     this.#advanceTo(now);
     const spec = { kind: "node-query", node: this.#nodes.getOrAdd(address), query } as const;
@@ -235,15 +271,18 @@ export class ClientCore {
     this.#onMessage(node, store, message);
   }
 
-  /** null until a node has said which store it has. */
+  /** The store that the client is talking to, or null until a node has identified its store. */
   get store(): KnownStore | null {
     return this.#stores.current;
   }
 
   /**
-   * The kernel reported that no process listens at `address` (ICMP port unreachable). `address` is null if the socket
-   * does not report it. Then the candidates are the nodes with a recent unanswered request. A single candidate counts
-   * as down; with several, their requests are retried soon.
+   * Handles a report from the kernel that no process is listening at `address` (ICMP port
+   * unreachable).
+   *
+   * `address` is null if the socket does not report it. In that case, any node with a recent
+   * unanswered request could be the cause. If there is only one such node, it is treated as down.
+   * If there are several, their requests are retried soon.
    */
   onConnectionRefused(address: Address | null, now: Millis): void {
     this.#advanceTo(now);
@@ -267,7 +306,10 @@ export class ClientCore {
     }
   }
 
-  /** The node has restarted, and could not decrypt the last datagrams. */
+  /**
+   * Resends the pending requests to a node that has restarted and so could not decrypt our most
+   * recent datagrams.
+   */
   onChannelLost(address: Address): void {
     const node = this.#transport.nodeAt(address);
     if (node !== null) this.#resendTo(node);
@@ -282,20 +324,24 @@ export class ClientCore {
     this.#resendTo(node);
   }
 
-  /** The node will not answer its pending requests. They may have had an effect, so their attempts stay open. */
+  /**
+   * Requeues the requests that were sent to `node`, which is not going to answer them. Their
+   * attempts stay open, because they may have taken effect.
+   */
   #resendTo(node: Node): void {
     for (const pending of this.#requests.active) {
       const { state, lastAttempt, openAttempts } = pending;
       if (state !== "waiting" || lastAttempt?.node !== node) continue;
-      // A query has no other node to go to, and would be refused again at once.
+      // A node query cannot be sent to any other node, and this node would refuse the connection
+      // again immediately.
       if (pending.spec.kind === "node-query" && isSuspect(node, this.#now)) continue;
       if (openAttempts.includes(lastAttempt)) this.#requests.enqueue(pending);
     }
   }
 
   /**
-   * The handshake with the node at `from` failed, because that node has a different cluster secret. Error messages
-   * report this.
+   * Records that the handshake with the node at `from` failed because the node has a different
+   * cluster secret, so that error messages can mention it.
    */
   onOtherSecret(from: Address, lacksNamedKeys = false): void {
     this.#nodes.onOtherSecret(from, lacksNamedKeys);
@@ -324,7 +370,7 @@ export class ClientCore {
     }
   }
 
-  /** Completes all requests at once, as if their deadlines had passed. */
+  /** Completes all requests immediately, as if their deadlines had passed. */
   timeOutAll(now: Millis): void {
     this.#advanceTo(now);
     for (const pending of this.#requests.active) this.#timeOut(pending);
@@ -335,12 +381,12 @@ export class ClientCore {
     return { datagrams, completed: this.drainCompleted(), wakeAt };
   }
 
-  /** Whether results or updates of watches wait for the caller. */
+  /** Whether any request results or watch updates are ready for the caller to collect. */
   get hasResults(): boolean {
     return this.#requests.completed.length > 0 || this.watches.hasUpdates;
   }
 
-  /** Like drainOutput(), but the results stay. */
+  /** Like drainOutput(), but leaves the results of completed requests for a later call. */
   drainDatagrams(): Omit<ClientOutput, "completed"> {
     this.#sendQueued();
     const watchesAt = this.watches.step(this.#now);
@@ -351,8 +397,9 @@ export class ClientCore {
   }
 
   /**
-   * Returns only the results. If the caller delivers them before it calls drainOutput(), that call also sends the
-   * requests that the callbacks submit.
+   * Returns and clears the results of completed requests, without sending anything. If the caller
+   * delivers them before calling drainOutput(), any requests that their callbacks submit are sent
+   * by that same drainOutput() call.
    */
   drainCompleted(): readonly CompletedRequest[] {
     const { completed } = this.#requests;
@@ -384,17 +431,20 @@ export class ClientCore {
     return { ...this.#counters };
   }
 
-  /** The client's time never goes back, even if the caller's clock does. */
+  /**
+   * Advances the client's time to `now`. The time never moves backward, even if the caller's clock
+   * does.
+   */
   #advanceTo(now: Millis): void {
     if (now > this.#now) this.#now = now;
   }
 
-  /** Sends the queued requests for which there is a node now. */
+  /** Sends every queued request that can be sent now. The rest stay in the queue. */
   #sendQueued(): void {
     this.#resumeAt = noDeadline;
     const { queue } = this.#requests;
     if (queue.length === 0) return;
-    // From 1 to 1.25.
+    // The jitter factor is between 1 and 1.25.
     const jitter = 1 + this.#random.below(100) / 400;
     const batch: SendBatch = { groups: [], jitter, largeBytes: 0 };
     const blocked: PendingRequest[] = [];
@@ -412,14 +462,14 @@ export class ClientCore {
       this.#transport.sendRequests(groups[at]!.node, groups[at]!.requests);
   }
 
-  /** The node to which the request is sent now; null if it must wait. */
+  /** Returns the node to send the request to now, or null if the request must wait. */
   #nextNode(pending: PendingRequest, batch: SendBatch): Node | null {
     const { spec } = pending;
     if (spec.kind === "node-query") return spec.node;
     if (!requiresLeader(spec)) {
       if (isSuspect(this.#readNode, this.#now)) this.#switchReadNode();
-      // If no process listens, "connection refused" arrives at once. Without a pause, the client would
-      // retry in a busy loop.
+      // If no process is listening, "connection refused" arrives immediately. Without a delay, the
+      // client would retry in a busy loop.
       const resumeAt = addMs(this.#readNode.refusedAt, clientTiming.suspicionMsMin);
       return this.#hasPassed(resumeAt) ? this.#readNode : null;
     }
@@ -428,7 +478,7 @@ export class ClientCore {
     return this.#leaderFinder.target;
   }
 
-  /** If `time` has not passed, also schedules a wake-up for it. */
+  /** Returns whether `time` has passed. If it has not, schedules a wake-up for that time. */
   #hasPassed(time: Millis): boolean {
     if (time <= this.#now) return true;
     this.#resumeAt = minTime(this.#resumeAt, time);
@@ -436,9 +486,11 @@ export class ClientCore {
   }
 
   /**
-   * Returns whether the command can be sent to the leader now. If so, the command has a request id and a body. Commands
-   * are sent only to a confirmed leader (`LeaderFinder.isConfirmed`). So during an outage a write usually stays
-   * unsent, and can be reported as rejected instead of unknown.
+   * Assigns the command a request ID and a body when possible, and returns whether it can be sent
+   * to the leader now.
+   *
+   * Commands are only sent to a confirmed leader (`LeaderFinder.isConfirmed`). During an outage a
+   * write therefore usually stays unsent, and can be reported as rejected rather than unknown.
    */
   #prepareCommand(pending: PendingRequest, batch: SendBatch): boolean {
     if (
@@ -467,7 +519,8 @@ export class ClientCore {
     const { routes } = this.#transport;
     const { target } = this.#leaderFinder;
     if (routes.pendingBytesTo(target) + batch.largeBytes >= routes.routeTo(target).windowBytes)
-      // The acknowledgements of a stream do not wake the client.
+      // The send window is full. Poll for free space, because stream acknowledgements do not wake
+      // the client.
       return this.#hasPassed(addMs(this.#now, clientTiming.timeoutCheckMsMin));
     const isSlowed = target.slowdown !== null;
     if (!this.#hasPassed(this.#busyLeader.pace(pending, isSlowed, this.#now))) return false;
@@ -496,7 +549,10 @@ export class ClientCore {
     return this.#hasPassed(addMs(this.#now, clientTiming.timeoutMsMin));
   }
 
-  /** Starts the internal request unless it is already pending. Always returns false, as the result of #prepareCommand. */
+  /**
+   * Starts the given internal request unless it is already pending. Always returns false, which
+   * #prepareCommand passes on to mean "cannot send yet".
+   */
   #waitForInternal(
     kind: "register" | "probe",
     { deadline }: Pick<PendingRequest, "deadline">,
@@ -558,7 +614,10 @@ export class ClientCore {
     this.#transport.refreshMembers(node, this.#now);
   }
 
-  /** The queries that a short status of `sender` answers. A node can be known under several addresses. */
+  /**
+   * The queries that a short status of `sender` answers. A node can be known under several
+   * addresses.
+   */
   #shortStatusQueriesTo(sender: Node): readonly PendingRequest[] {
     return [...this.#shortStatusQueries].filter(
       ({ spec }) => spec.kind === "node-query" && spec.node.id === sender.id,
@@ -590,10 +649,14 @@ export class ClientCore {
     }
   }
 
-  /** The requests that have waited for the status are not sent on a guess. */
+  /**
+   * Rejects the requests that were waiting for a node's status when that status cannot be parsed.
+   * Sending them would mean guessing the node's feature level.
+   */
   #onUnreadableStatus(node: Node): void {
     for (const pending of this.#waitingForLevel) {
-      // After an earlier attempt, a write may have been applied. It continues until its deadline.
+      // A write with an earlier attempt may already have been applied, so it cannot be rejected. It
+      // keeps retrying until its deadline.
       const hasNoEffect = !isWrite(pending.spec) || pending.attemptCount === 1;
       if (pending.state === "waiting" && pending.lastAttempt?.node === node && hasNoEffect)
         this.#reject(pending, unreadableStatus);
@@ -646,13 +709,14 @@ export class ClientCore {
       return;
     }
     const { pending, epoch } = attempt;
-    // The remaining outcomes say that the copy which the node received had no effect. If there can be a second copy,
-    // that one may be applied, unless the node refuses the request for a lasting reason. The feature level can be raised
-    // between the two copies.
+    // All remaining outcomes mean that the copy of the request that the node answered had no
+    // effect. If the network may have delivered a second copy, that copy could still be applied,
+    // unless the reason for the rejection is permanent. A feature level that is too low is not
+    // permanent, because it can be raised between the two copies.
     const isAlwaysRefused =
       outcome.kind === "refused" && rejectionOf(pending.spec, outcome.reason).kind === "refused";
     if (!isAlwaysRefused && attempt.mayArriveTwice) pending.mayHaveApplied = true;
-    // Only the response to the newest attempt causes a retry.
+    // Only a response to the most recent attempt triggers a retry.
     const isLastAttempt = pending.lastAttempt === attempt && pending.state === "waiting";
     const isForLeader = requiresLeader(pending.spec);
     switch (outcome.kind) {
@@ -664,7 +728,8 @@ export class ClientCore {
         node.reportedRole = { kind: "busy" };
         pending.wasBusy = true;
         this.#busyLeader.onBusy(this.#now);
-        // The status tells a restore and a slowdown from an overload.
+        // Fetch the node's status, which shows whether it is busy because of a restore, a write
+        // slowdown or an overload.
         if (pending.pauses >= 2 && this.#now - node.statusAt > clientTiming.busyStatusMs)
           this.#transport.requestMembers(node);
         if (isLastAttempt && !isForLeader) return this.#tryAnotherNode(node, pending);
@@ -682,7 +747,10 @@ export class ClientCore {
     }
   }
 
-  /** The node cannot serve the read now, because it knows no leader or is overloaded. */
+  /**
+   * Retries a read on another node after a delay. Used when `node` cannot serve it because it has
+   * no leader or is overloaded.
+   */
   #tryAnotherNode(node: Node, pending: PendingRequest): void {
     if (this.#readNode === node) this.#switchReadNode();
     this.#retryLater(pending);
@@ -693,7 +761,8 @@ export class ClientCore {
   }
 
   /**
-   * Retries after a random delay, so that clients that were rejected together do not retry together.
+   * Retries the request after a random backoff, so that clients that were rejected together do not
+   * retry together.
    */
   #retryLater(pending: PendingRequest): void {
     const range = { min: clientTiming.busyMsMin, max: clientTiming.busyMsMax };
@@ -715,14 +784,17 @@ export class ClientCore {
     const previous = this.#leaderFinder.epoch;
     const knownCount = this.#nodes.all.length;
     const hint = this.#nodes.addFromHint(outcome, this.#now);
-    // The leader was unknown to this client, so the members may have changed. Fetch them now, before the known nodes
-    // leave the cluster.
+    // The client did not know this leader, so the membership may have changed. Fetch the member
+    // list now, before the nodes that we do know leave the cluster.
     if (hint !== null && this.#nodes.all.length > knownCount) this.#transport.requestMembers(hint);
     this.#leaderFinder.onRedirect(epoch, hint, this.#now);
     if (this.#leaderFinder.epoch !== previous) this.#requeueLarge(node);
   }
 
-  /** Cancels large transfers to a node that is not the leader and queues their requests again. */
+  /**
+   * Cancels the large transfers to a node that turned out not to be the leader, and requeues their
+   * requests.
+   */
   #requeueLarge(node: Node): void {
     if (this.#transport.routes.pendingBytesTo(node) === 0) return;
     this.#transport.routes.cancel(node);
@@ -732,10 +804,14 @@ export class ClientCore {
     }
   }
 
-  /** This attempt had no effect, and the store has not looked for the reply to an earlier attempt. */
+  /**
+   * Handles an attempt that was denied permission. The attempt itself had no effect, but the store
+   * did not check for a cached reply, so an earlier attempt may still have been applied.
+   */
   #onDenied(pending: PendingRequest, denial: Denial, isLastAttempt: boolean): void {
     const isForOtherKey = denial.kind === "session" && pending.session !== null;
-    // The key file has changed since the session began.
+    // The session belongs to a different credential, which means that the key file has changed
+    // since it was registered. Stop using that session.
     if (isForOtherKey && this.#session === pending.session) this.#session = null;
     if (isForOtherKey && this.#spareSession === pending.session) this.#spareSession = null;
     const mayBeApplied = isWrite(pending.spec) && hasUnknownOutcome(pending);
@@ -751,7 +827,7 @@ export class ClientCore {
     const { spec } = pending;
     switch (spec.kind) {
       case "register":
-        // The writes that wait for the session are rejected too.
+        // Registration failed, so reject the writes that are waiting for the session as well.
         for (const other of this.#requests.queue) {
           const needsSession = other.state === "queued" && other.spec.kind === "command";
           if (needsSession && other.requestId === null) this.#reject(other, rejection);
@@ -773,9 +849,11 @@ export class ClientCore {
   }
 
   /**
-   * A node has refused the write, but another node, such as a leader that runs a newer release, may have accepted an
-   * earlier attempt. Sends a no-op with the same request id to find out. If the write was applied, the store returns
-   * its cached reply. Otherwise the no-op uses up the id, so the write can never be applied.
+   * Determines the outcome of a write that one node rejected, when another node (such as a leader
+   * running a newer release) may have accepted an earlier attempt.
+   *
+   * It sends a no-op with the same request ID. If the write was applied, the store returns its
+   * cached reply. Otherwise the no-op uses up the ID, so the write can never be applied.
    */
   #cancelRefused(pending: PendingRequest, refusal: Rejection): void {
     if (pending.spec.kind === "command" && pending.spec.operation.kind !== "noop") {
@@ -789,7 +867,7 @@ export class ClientCore {
   #onReply(attempt: Attempt, outcome: Replied): void {
     const { pending, node, epoch } = attempt;
     const { spec } = pending;
-    // A stale read can be served by any node, so its response does not confirm the leader.
+    // Any node can serve a stale read, so the response to one does not confirm the leader.
     if (outcome.kind === "replied" && (spec.kind !== "read" || spec.consistency !== "stale")) {
       this.#leaderFinder.onConfirmed(epoch);
       this.#confirmedAt = this.#now;
@@ -833,37 +911,44 @@ export class ClientCore {
       this.#session = null;
     if (reply.kind === "session-unknown" && this.#spareSession?.id === requestId?.session)
       this.#spareSession = null;
-    // If the request got a new request id after this attempt was sent, the reply belongs to the old id.
+    // Ignore the reply if the request was assigned a new request ID after this attempt was sent.
     if (requestId !== pending.requestId) return;
     if (reply.kind === "session-unknown" && this.#storeChanges.onSessionUnknown(attempt)) return;
     if (reply.kind === "session-unknown") this.#onReplyLost(pending, "session-expired");
     else if (reply.kind === "already-acknowledged") this.#onReplyLost(pending, "reply-deleted");
     else if (reply.kind === "window-exceeded") {
-      // The sequence number is beyond the session window. This happens only with `retryOf`. The request is repeated
-      // until the session's owner has acknowledged enough replies.
+      // The sequence number is beyond the session window, which can only happen with `retryOf`.
+      // Keep retrying until the session's owner has acknowledged enough replies.
       if (pending.state === "waiting") this.#retryLater(pending);
     } else if (reply.kind === "denied") {
-      // The store caches the denial of a right like any reply, so such a denial is final.
+      // The store caches a denial for a missing right like any other reply, so that kind of denial
+      // is final.
       const { kind } = reply.denial;
       if (kind !== "unknown" && kind !== "session") this.#reject(pending, reply);
       else this.#onDenied(pending, reply.denial, pending.lastAttempt === attempt);
     } else if (reply.kind === "done" && pending.refusal !== null) {
-      // The no-op of `#cancelRefused` was applied, so the refused write never was.
+      // The no-op sent by `#cancelRefused` was applied, which proves that the rejected write was
+      // not.
       this.#reject(pending, pending.refusal);
     } else this.#completeWithReply(pending, outcome);
   }
 
   /**
-   * The session has expired, or the cluster has deleted the reply. A write may have been applied before that, by this
-   * or an earlier attempt, so its outcome is unknown. A read that went through the log had no effect, and continues
-   * with a new request id.
+   * Handles a request whose reply can no longer be retrieved, for example because the session
+   * expired or the cluster deleted the cached reply.
+   *
+   * A write may already have been applied by this or an earlier attempt, so its outcome is unknown.
+   * A read that went through the log had no effect, so it is retried with a new request ID.
    */
   #onReplyLost(pending: PendingRequest, reason: Exclude<UnknownReason, "deadline">): void {
     if (isWrite(pending.spec)) return this.#completeUnknown(pending, reason);
     this.#restart(pending);
   }
 
-  /** No attempt has had an effect, and no attempt still can. The request gets a new id. */
+  /**
+   * Starts the request over with a new request ID. This is only safe if no earlier attempt has
+   * taken effect or still can.
+   */
   #restart(pending: PendingRequest): void {
     acknowledgeSequence(pending);
     pending.session = null;
@@ -872,7 +957,7 @@ export class ClientCore {
     if (pending.state === "waiting") this.#requests.enqueue(pending);
   }
 
-  /** No response has arrived in time, or the pause before the next attempt has ended. */
+  /** Retries a request whose response timed out or whose backoff has ended. */
   #retry(pending: PendingRequest): void {
     const { lastAttempt } = pending;
     if (lastAttempt === null || !pending.openAttempts.includes(lastAttempt))
@@ -884,14 +969,18 @@ export class ClientCore {
     this.#requests.enqueue(pending);
     const { node, sentAt } = lastAttempt;
     if (node.lastResponseAt < sentAt) return this.#onSilence(lastAttempt);
-    // The node responds to other requests but not to this one.
+    // The node is responding to other requests, but not to this one.
     pending.timeouts++;
     if (pending.timeouts % clientLimits.attemptsPerNode !== 0) return;
     if (requiresLeader(pending.spec)) this.#leaderFinder.onTimeout(node, this.#now);
     else if (this.#readNode === node) this.#switchReadNode();
   }
 
-  /** Requests whose deadlines are shorter than the response timeout are never retried. Together they must find a dead node too. */
+  /**
+   * Times out a request that has reached its deadline, and checks whether its node has gone silent.
+   * Requests with deadlines shorter than the response timeout are never retried, so without this
+   * check a client that only sends such requests would never detect a dead node.
+   */
   #onDeadline(pending: PendingRequest): void {
     const { lastAttempt } = pending;
     this.#timeOut(pending);
@@ -904,27 +993,33 @@ export class ClientCore {
       this.#onSilence(lastAttempt);
   }
 
-  /** The node has sent nothing since this attempt. */
+  /**
+   * Handles a node that has sent nothing since the given attempt: probes its port, and moves on to
+   * other nodes if it appears to be down.
+   */
   #onSilence({ node, sentAt }: Attempt): void {
     this.#transport.probePort(node, this.#now);
     if (!this.#nodes.onTimeout(node, sentAt, this.#now)) return;
-    // Another cluster may now run at this address and ignore our requests. It would still answer `requestMembers`,
-    // which sends a status request.
+    // A different cluster may now be running at this address and ignoring our requests. It would
+    // still answer the status request that `requestMembers` sends.
     this.#transport.requestMembers(node);
     this.#abandonNode(node);
   }
 
-  /** Whether the request or its response may still be in a transfer that makes progress. Then a retry would only add traffic. */
+  /**
+   * Returns whether the request or its response may still be part of a transfer that is making
+   * progress. In that case a retry would only add traffic.
+   */
   #isInTransfer({ id, node, sentAt, pending }: Attempt): boolean {
     const isRecent = (at: Millis, ms: number): boolean => at >= sentAt && this.#now - at < ms;
     const isTooLong = this.#now - sentAt >= clientTiming.chunksMsMax;
     if (!isTooLong && isRecent(node.lastChunkAt, clientTiming.timeoutMsMin)) return true;
     const route = this.#transport.routes.routeTo(node);
-    // A lost packet stops the stream for two round trips.
+    // A lost packet stalls the stream for two round trips.
     const pauseMs = 2 * Math.max(route.timeoutMs, this.#rtt.timeoutMs(responseTimeoutBounds));
     if (route.pendingSince <= sentAt && isRecent(route.acknowledgedAt, pauseMs))
       pending.inTransferAt = this.#now;
-    // After the request has arrived, the node needs time for its response.
+    // Once the request has arrived, allow the node some time to respond.
     if (isRecent(pending.inTransferAt, pauseMs + clientTiming.timeoutMsMin)) return true;
     const isLarge = route.receivingBytes > smallBatchBytes;
     const answeredUpTo = isLarge ? node.lastLargeAttempt : node.lastStreamedAttempt;
@@ -932,7 +1027,10 @@ export class ClientCore {
     return mayBeQueued && isRecent(route.receivedAt, pauseMs);
   }
 
-  /** The node seems to be down. Requests that wait for its response are queued again, to be sent to other nodes. */
+  /**
+   * Stops using a node that appears to be down. Requests that are waiting for its response are
+   * requeued so that they can be sent to other nodes.
+   */
   #abandonNode(node: Node): void {
     this.#transport.routes.cancel(node);
     this.#leaderFinder.onTimeout(node, this.#now);
@@ -949,8 +1047,8 @@ export class ClientCore {
     acknowledgeSequence(pending);
     const { session, requestId, spec, pin } = pending;
     if (pin !== undefined) pin.store ??= pending.store ?? undefined;
-    // A `retryOf` request has resolved an unknown write of our own session, so that write no longer blocks the session
-    // window.
+    // This `retryOf` request has resolved a write in our own session whose outcome was unknown, so
+    // that write can stop blocking the session window.
     if (session === null && requestId !== null && this.#session?.id === requestId.session) {
       this.#session.resolveUnknown(requestId.sequence);
     }
@@ -973,8 +1071,9 @@ export class ClientCore {
   }
 
   /**
-   * If the deadline has passed, the sequence number is not acknowledged. So the store keeps the cached reply, and the
-   * caller can retry the write with the same request id.
+   * Completes a write with an unknown outcome. If the cause is the deadline, the sequence number is
+   * left unacknowledged, so that the store keeps the cached reply and the caller can retry the
+   * write with the same request ID.
    */
   #completeUnknown(pending: PendingRequest, reason: UnknownReason, denial?: Denial): void {
     const { session, requestId } = pending;
@@ -997,7 +1096,10 @@ export class ClientCore {
     this.#requests.complete(pending, null);
   }
 
-  /** Completes the request without a response: its deadline has passed, or the caller cancels it. */
+  /**
+   * Completes a request without a response, because its deadline has passed or the caller canceled
+   * it.
+   */
   #timeOut(pending: PendingRequest): void {
     const { spec } = pending;
     if (spec.kind === "register" || spec.kind === "probe") this.#extendInternal(pending, spec.kind);
@@ -1007,8 +1109,8 @@ export class ClientCore {
   }
 
   /**
-   * An internal request has reached its deadline. If another request is still queued, the internal request continues until
-   * that request's deadline.
+   * Handles an internal request that has reached its deadline. If another request is still queued,
+   * the deadline is extended to match that request's. Otherwise the internal request is dropped.
    */
   #extendInternal(pending: PendingRequest, kind: "register" | "probe"): void {
     const waiting = this.#requests.queue.find(
@@ -1052,7 +1154,10 @@ function addToBatch({ groups }: SendBatch, node: Node, request: OutgoingRequest)
   else groups[at]!.requests.push(request);
 }
 
-/** A read goes through the log, as a command, only if it is "logged" or reuses a request id. */
+/**
+ * Classifies a request as a read or a command. A read is treated as a command, and goes through the
+ * log, only if its consistency is "logged" or it reuses a request ID.
+ */
 function specOf({ operation, consistency, ageMsMax, retryOf }: Request): RequestSpec {
   if (isReadOperation(operation) && consistency !== "logged" && retryOf === null) {
     return { kind: "read", operation, consistency, ageMsMax: ageMsMax ?? null };
@@ -1061,8 +1166,8 @@ function specOf({ operation, consistency, ageMsMax, retryOf }: Request): Request
 }
 
 /**
- * No further attempt uses this request id. The cluster may delete the cached reply and must ignore
- * late duplicates.
+ * Tells the session that no further attempt will use this request ID. The cluster may then delete
+ * the cached reply, and must ignore late duplicates.
  */
 function acknowledgeSequence({ session, requestId }: PendingRequest): void {
   if (session !== null && requestId !== null) session.acknowledge(requestId.sequence);

@@ -1,6 +1,6 @@
 /**
- * What a client knows about the nodes: their addresses, which of them seem to be down, and which one is probably the leader.
- * The known nodes are the configured ones and the members that other nodes have named.
+ * A client's view of the nodes: their addresses, which of them appear to be down, and which is
+ * probably the leader. It covers the configured nodes and any members learned from other nodes.
  */
 
 import { type Address, parseAddress } from "../base/address.ts";
@@ -18,51 +18,66 @@ export type NodeAddress = { readonly id: NodeId | null; readonly address: Addres
 export type Node = {
   readonly index: number;
   address: Address;
-  /** From the configuration, a list of members, or the node's datagrams; null while unknown. */
+  /**
+   * The node's ID, learned from the configuration, a member list or the node's own datagrams. Null
+   * while unknown.
+   */
   id: NodeId | null;
   lastResponseAt: Millis;
   reportedRole: ReportedRole | null;
-  /** When the first request since the node's last response was sent; null if there was no such request. */
+  /**
+   * When the first request after the node's last response was sent. Null if nothing has been sent
+   * since that response.
+   */
   waitingSince: Millis | null;
   lastRequestAt: Millis;
-  /** Consecutive timeouts. Attempts that were in flight at the same time count as one. */
+  /** Number of consecutive timeouts. Attempts that were in flight at the same time count as one. */
   timeouts: number;
   lastTimeoutAt: Millis;
-  /** The node is suspected to be down until this time. */
+  /** The time until which the node is suspected to be down. */
   suspectUntil: Millis;
-  /** When the last chunk, or acknowledgement of a chunk, arrived from this node. */
+  /** When a chunk or a chunk acknowledgement last arrived from this node. */
   lastChunkAt: Millis;
   /**
-   * The id of the newest attempt whose response came through the stream, and of the newest with a large response. Small
-   * responses overtake large ones, but otherwise those of older attempts are not waiting there.
+   * The ID of the newest attempt whose response arrived over the stream. `lastLargeAttempt` is the
+   * same for large responses only.
+   *
+   * Small responses can overtake large ones, but otherwise the stream keeps its order, so responses
+   * to older attempts cannot still be queued in it.
    */
   lastStreamedAttempt: number;
   lastLargeAttempt: number;
-  /** Whether the host is known to be no name. */
+  /** Whether the host is known to be an IP address rather than a host name. */
   isNumeric: boolean;
-  /** When the kernel last reported that no process listens at the address. */
+  /** When the kernel last reported that no process is listening at the address. */
   refusedAt: Millis;
   probedAt: Millis;
-  /** When the periodic refresh of the member list last asked this node. */
+  /** When the periodic member list refresh last queried this node. */
   membersRequestedAt: Millis | null;
-  /** The highest feature level of its release, according to the status that arrived at `statusAt`. */
+  /**
+   * The highest feature level that the node's release supports, according to the status received at
+   * `statusAt`. Null if unknown.
+   */
   supportedLevel: number | null;
   statusAt: Millis;
-  /** When a status last arrived that this client cannot read. It has changed no other field. */
+  /**
+   * When the node last sent a status that this client could not parse. Such a status updates no
+   * other field.
+   */
   unreadableStatusAt: Millis;
-  /** According to its last status, a restore into the store has not finished. */
+  /** Whether the node's last status reported an unfinished restore. */
   isRestoring: boolean;
-  /** Why the node slows writes, according to its last status. */
+  /** Why the node is slowing down writes, according to its last status. Null if it is not. */
   slowdown: Slowdown | null;
-  /** If a node of another cluster responds at this address, the id of that cluster; otherwise null. */
+  /** The ID of the cluster that responds at this address if it is not ours, otherwise null. */
   otherCluster: number | null;
   /** Whether the handshake failed because the node has a different cluster secret. */
   hasOtherSecret: boolean;
-  /** The handshake failed because the node's release has no named keys. */
+  /** Whether the handshake failed because the node's release does not support named keys. */
   lacksNamedKeys: boolean;
   /**
-   * Whether this address is missing from the last list of members. That list may be outdated, so the address is still
-   * tried.
+   * Whether this address was missing from the most recent member list. The client still tries it,
+   * because that list may be outdated.
    */
   isFormer: boolean;
 };
@@ -97,7 +112,10 @@ export class Nodes {
   readonly all: Node[] = [];
   readonly #byAddress = new AddressMap<Node>();
   membersKnownAt = distantPast;
-  /** The highest feature level that the cluster can have: the leader has refused the next level, and no status has shown it since. */
+  /**
+   * An upper bound on the cluster's feature level. It is set when the leader rejects a command that
+   * needs a higher level, and holds until a status shows that the level was raised.
+   */
   levelMax = Number.POSITIVE_INFINITY;
 
   constructor(configured: readonly NodeAddress[]) {
@@ -106,25 +124,25 @@ export class Nodes {
   }
 
   /**
-   * A node has sent its list of members. Known nodes that are missing from the list are kept, because the list may be
-   * outdated.
+   * Updates the known nodes from a member list. Nodes that are missing from the list are kept,
+   * because the list may be outdated.
    */
   onMembers(members: readonly NodeAddress[], now: Millis): void {
     if (members.length === 0) return;
     this.membersKnownAt = now;
     const ids = new Set(members.map(({ id }) => id));
     for (const node of this.all) {
-      // Marks the addresses as former; `addMember` below clears the mark of the listed ones. A member that has just
-      // responded is not marked: the client may reach it at an address that is not in the list, such as a forwarded
-      // port.
+      // Mark the addresses as former, and let `addMember` below clear the mark on those in the
+      // list. A member that has just responded is not marked, because the client may reach it at an
+      // unlisted address, such as a forwarded port.
       node.isFormer = node.id === null || !ids.has(node.id) || node.lastResponseAt < now;
     }
     for (const { id, address } of members) this.addMember({ id, address });
   }
 
   /**
-   * Adds a node that another node named. At `nodesMax`, it replaces a former member; if there is no former member,
-   * returns null.
+   * Adds a member learned from another node, and returns it. If `nodesMax` nodes are already known,
+   * it replaces a former member, or returns null if there is none.
    */
   addMember({ id, address }: NodeAddress): Node | null {
     const known = this.findByAddress(address);
@@ -160,24 +178,29 @@ export class Nodes {
     return this.#byAddress.get(address, 0) ?? null;
   }
 
-  /** After a node has moved, its id has several addresses. Returns the address that responded last. */
+  /**
+   * Returns the node with the given ID, or null. A node that has moved is known under several
+   * addresses, in which case the one that responded last is returned.
+   */
   findById(id: NodeId): Node | null {
     const nodes = this.all.filter((node) => node.id === id);
     return nodes.sort((a, b) => b.lastResponseAt - a.lastResponseAt)[0] ?? null;
   }
 
   /**
-   * Finds the sender of a datagram by address, otherwise by node id: a node with several addresses
-   * may respond from another one.
+   * Finds the sender of a datagram by its address, falling back to its node ID, because a node with
+   * several addresses may respond from a different one.
    */
   findSender(from: Address, id: NodeId): Node | null {
     return this.findByAddress(from) ?? this.findById(id);
   }
 
   /**
-   * `hint` is the leader that a "not-leader" response names. Returns that node, and adds it if it is unknown. Returns
-   * null if the hint names neither a known node nor a usable address. If the leader does not respond at its known
-   * address, it may have moved, so the address in the hint is preferred.
+   * Returns the leader named in a "not-leader" response, adding it if it is unknown. Returns null
+   * if the hint contains neither a known node nor a usable address.
+   *
+   * If the leader is not responding at its known address, it may have moved, so the address in the
+   * hint takes precedence.
    */
   addFromHint(
     hint: { readonly leader: NodeId | null; readonly address: string | null },
@@ -212,9 +235,10 @@ export class Nodes {
   }
 
   /**
-   * Called when an attempt times out; returns whether the node is now suspected to be down. A single timeout may be a
-   * lost datagram, so it causes suspicion only if the node has never responded. Attempts sent before the last timeout
-   * do not count again.
+   * Records a timed-out attempt, and returns whether the node is now suspected to be down.
+   *
+   * A single timeout may just be a lost datagram, so it only raises suspicion if the node has never
+   * responded. Attempts that were sent before the previous timeout are not counted again.
    */
   onTimeout(node: Node, sentAt: Millis, now: Millis): boolean {
     if (sentAt >= node.lastTimeoutAt) {
@@ -231,8 +255,8 @@ export class Nodes {
   }
 
   /**
-   * Returns the next node after `node` that is not suspected to be down. If all nodes are suspected,
-   * returns the node whose suspicion ends first.
+   * Returns the next node after `node` that is not suspected to be down. If all nodes are
+   * suspected, returns the node whose suspicion ends first.
    */
   nextAvailable(node: Node, now: Millis): Node {
     const start = node.index + 1;
@@ -251,7 +275,7 @@ export class Nodes {
   reports(now: Millis): readonly NodeReport[] {
     const members = this.all.filter(({ isFormer }) => !isFormer);
     const known = members.length === 0 ? this.all : members;
-    // A node with several addresses counts once, with the one that has responded last.
+    // Report a node with several addresses only once, under the address that responded last.
     const latestOf = (id: NodeId): Node =>
       known
         .filter((node) => node.id === id)
@@ -269,8 +293,8 @@ export class Nodes {
 }
 
 /**
- * Whether an ICMP error without an address (port unreachable) can refer to this node: a request was
- * sent to it just now, and it has not responded.
+ * Returns whether an ICMP "port unreachable" error that carries no address could refer to this
+ * node. It could if a request was just sent to the node and has not been answered.
  */
 export const mayHaveRefusedConnection = (node: Node, now: Millis): boolean =>
   node.waitingSince !== null &&
@@ -293,31 +317,36 @@ function reachabilityOf(node: Node, now: Millis): Reachability {
 }
 
 /**
- * Tracks the target: the node that is probably the leader. The target changes if it answers "not-leader" (a redirect)
- * or does not respond. Each change starts a new epoch, and responses to attempts of older epochs do not change the
- * target. So a thousand redirects in one datagram count as one.
+ * Tracks the target, which is the node that the client believes to be the leader. The target
+ * changes when it answers "not-leader" (a redirect) or stops responding.
+ *
+ * Each change starts a new epoch, and responses to attempts from older epochs cannot change the
+ * target. A thousand redirects in one datagram therefore count as one.
  */
 export class LeaderFinder {
   target: Node;
   /**
-   * Whether the target has responded as a leader with a quorum since it became the target. Writes are
-   * sent only to a confirmed leader. So during an outage most writes are never sent, and the client
-   * can report that they had no effect.
+   * Whether the target has responded as a leader with a quorum since it became the target. Writes
+   * are only sent to a confirmed leader, so during an outage most writes are never sent, and the
+   * client can report that they had no effect.
    */
   isConfirmed = false;
-  /** Number of target changes. Each attempt remembers the epoch in which it was sent. */
+  /**
+   * The number of times the target has changed. Each attempt records the epoch in which it was
+   * sent.
+   */
   epoch = 0;
   /** No request is sent to the target before this time. */
   resumeAt: Millis = distantPast;
   /**
-   * Redirects followed since the last confirmation. Limited, because nodes can redirect to each
-   * other.
+   * Number of redirects followed since a leader was last confirmed. It is limited because nodes can
+   * redirect to each other in a loop.
    */
   #redirects = 0;
-  /** Backoffs since the last confirmation. Each one doubles the next pause. */
+  /** Number of backoffs since a leader was last confirmed. Each one doubles the next delay. */
   #backoffs = 0;
   #lastConfirmed: Node | null = null;
-  /** Last node that was chosen by round robin, not by a redirect. */
+  /** The last node that was chosen by round robin rather than by a redirect. */
   #roundRobinNode: Node;
   readonly #nodes: Nodes;
   readonly #random: Random;
@@ -329,7 +358,7 @@ export class LeaderFinder {
     this.#roundRobinNode = this.target;
   }
 
-  /** The target responded as a leader with a quorum. */
+  /** Records that the target has responded as a leader with a quorum. */
   onConfirmed(epoch: number): void {
     if (epoch !== this.epoch) return;
     this.isConfirmed = true;
@@ -338,7 +367,9 @@ export class LeaderFinder {
     this.#backoffs = 0;
   }
 
-  /** The target is not the leader. `hint`: the leader that it named, or null. */
+  /**
+   * Handles a "not-leader" response from the target. `hint` is the leader that it named, or null.
+   */
   onRedirect(epoch: number, hint: Node | null, now: Millis): void {
     if (epoch !== this.epoch) return;
     if (hint === null || hint === this.target || this.#redirects >= this.#nodes.all.length) {
@@ -346,29 +377,35 @@ export class LeaderFinder {
       return;
     }
     this.#redirects++;
-    // The named leader is suspected to be down. Try it nevertheless after a pause: lost datagrams
-    // also cause suspicion, and skipping a live leader would cost more than one request.
+    // Even if the named leader is suspected to be down, try it after a delay. Lost datagrams also
+    // raise suspicion, and skipping a live leader would cost more than one wasted request.
     if (isSuspect(hint, now)) this.#backOff(now);
     this.#setTarget(hint);
   }
 
-  /** A node that stops has named the leader. */
+  /**
+   * Switches to the leader named by a node that is shutting down, unless another node is already
+   * the confirmed leader.
+   */
   onNextLeader(stopping: Node, leader: Node): void {
     if (this.isConfirmed && this.target !== stopping) return;
     this.resumeAt = distantPast;
     if (this.target !== leader) this.#setTarget(leader);
-    // The leader has just handed over, so a probe would only delay the writes.
+    // The previous leader has just handed over to this node, so a probe to confirm it would only
+    // delay writes.
     if (this.#lastConfirmed === stopping) this.onConfirmed(this.epoch);
   }
 
-  /** The node does not respond. */
+  /** Moves on to the next node if `node`, which is not responding, is the current target. */
   onTimeout(node: Node, now: Millis): void {
     if (node !== this.target) return;
     this.#tryNext(now);
     if (isSuspect(this.target, now)) this.#backOff(now);
   }
 
-  /** Tries the next node after a pause: more requests do not speed up an election. */
+  /**
+   * Tries the next node after a backoff, since sending more requests does not speed up an election.
+   */
   #tryNextLater(now: Millis): void {
     this.#redirects = 0;
     this.#backOff(now);
@@ -376,8 +413,9 @@ export class LeaderFinder {
   }
 
   /**
-   * Continues the round robin where it stopped, not at the target: if all nodes redirect to the
-   * same node, each of them is still tried.
+   * Makes the next node in the round robin the target. The round robin resumes where it left off
+   * rather than at the current target, so every node is still tried even if they all redirect to
+   * the same one.
    */
   #tryNext(now: Millis): void {
     const next = this.#nodes.nextAvailable(this.#roundRobinNode, now);

@@ -1,6 +1,7 @@
 /**
- * What a client sends to a node of an older release. Such a node drops what it cannot decode, without
- * a response. So the client checks the request against the node's status first.
+ * Decides what a client may send to a node that runs an older release. Such a node silently drops
+ * messages that it cannot decode, so the client first checks each request against the node's
+ * status.
  */
 import type { Millis } from "../base/ids.ts";
 import { firstLevel, latestLevel } from "../machine/feature-level.ts";
@@ -12,12 +13,19 @@ import { hasUnknownOutcome, type PendingRequest, type RequestSpec } from "./pend
 import type { Rejection } from "./request.ts";
 import { clientTiming } from "./timing.ts";
 
-/** "ask-status": the request waits for the next status of the node. */
+/**
+ * Whether to send a request, reject it, or hold it back until the node's next status arrives
+ * ("ask-status").
+ */
 type Verdict = "send" | "ask-status" | Rejection;
 
 export const unreadableStatus: Rejection = { kind: "refused", refusal: "unreadable-status" };
 
-/** "send-without-user": the release has no users of etcd, and cannot decode their names. */
+/**
+ * Decides whether a request can be sent to `node`. Returns "send-without-user" if the request is
+ * made on behalf of an etcd user, but the node's release has no such users and could not decode the
+ * name.
+ */
 export function checkRequest(
   node: Node,
   { spec, submittedAt, onBehalfOf }: PendingRequest,
@@ -25,16 +33,19 @@ export function checkRequest(
 ): Verdict | "send-without-user" {
   const supportedLevel = node.supportedLevel ?? firstLevel;
   if (supportedLevel >= latestLevel) return "send";
-  // An old release drops a whole batch that contains a read of a later level.
+  // An older release drops the whole batch if it contains a read that needs a higher feature level.
   const level = spec.kind === "read" ? levelOfOperation(spec.operation) : firstLevel;
   if (level > supportedLevel)
     return node.statusAt >= submittedAt ? { kind: "level-too-low", level } : "ask-status";
   if (supportedLevel > firstLevel || !isEtcdCaller(onBehalfOf)) return "send";
-  // The release can have been replaced since its last status.
+  // The node may have been upgraded since its last status, so refresh a status that is too old.
   return now - node.statusAt > clientTiming.oldReleaseMs ? "ask-status" : "send-without-user";
 }
 
-/** For a command that is too large for level 1. */
+/**
+ * Decides whether a command that exceeds the size limit of feature level 1 can be sent to the
+ * leader.
+ */
 export function checkLargeCommand(leader: Node, pending: PendingRequest): Verdict {
   if ((leader.supportedLevel ?? firstLevel) > firstLevel) return "send";
   const hasStatus = leader.statusAt >= pending.submittedAt;
@@ -43,7 +54,10 @@ export function checkLargeCommand(leader: Node, pending: PendingRequest): Verdic
   return hasStatus ? rejectionOf(pending.spec, "level-too-low") : unreadableStatus;
 }
 
-/** A release without feature levels calls every command of a later level malformed. */
+/**
+ * Converts a node's refusal into a `Rejection`. A release that predates feature levels reports
+ * every higher-level command as "malformed", which is translated to "level-too-low".
+ */
 export function rejectionOf(spec: RequestSpec, refusal: RequestRefusalReason): Rejection {
   const level = "operation" in spec ? levelOfOperation(spec.operation) : firstLevel;
   return refusal === "level-too-low" || (refusal === "malformed" && level > firstLevel)

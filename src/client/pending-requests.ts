@@ -1,7 +1,9 @@
 /**
- * Pending requests, their attempts (transmissions), and the bodies that are sent. Each attempt has its own id on the
- * wire, so a response can be matched to an attempt. A write is rejected only if every one of its attempts is known to
- * have no effect, now or later.
+ * Tracks pending requests and their attempts (individual transmissions), and builds the request
+ * bodies.
+ *
+ * Each attempt has its own ID on the wire, so a response can be matched to the attempt that caused
+ * it. A write is reported as rejected only if none of its attempts has taken effect or still can.
  */
 
 import { assert, must, unreachable } from "../base/assert.ts";
@@ -32,7 +34,7 @@ import type { ClientSession } from "./session.ts";
 import { clientLimits, clientTiming } from "./timing.ts";
 
 export type RequestSpec =
-  /** Goes through the log, within a session. */
+  /** An operation that goes through the log as part of a session. */
   | { readonly kind: "command"; readonly operation: Operation }
   | {
       readonly kind: "read";
@@ -41,9 +43,9 @@ export type RequestSpec =
       readonly ageMsMax: number | null;
     }
   | { readonly kind: "node-query"; readonly node: Node; readonly query: NodeQuery }
-  /** Internal: registers a session. */
+  /** An internal request that registers a session. */
   | { readonly kind: "register" }
-  /** Internal: a read that confirms the leader before writes are sent to it. */
+  /** An internal read that confirms the leader before any writes are sent to it. */
   | { readonly kind: "probe" };
 
 export type Attempt = {
@@ -51,62 +53,90 @@ export type Attempt = {
   readonly pending: PendingRequest;
   readonly node: Node;
   readonly sentAt: Millis;
-  /** `LeaderFinder.epoch` when the attempt was sent. */
+  /** The value of `LeaderFinder.epoch` when the attempt was sent. */
   readonly epoch: number;
-  /** The store that the client knew then, and the id that it had. */
+  /**
+   * The client's current store when the attempt was sent. `storeId` is that store's ID at the time.
+   */
   readonly store: KnownStore | null;
   readonly storeId: StoreId;
-  /** The node can receive this one attempt twice (`Route.keepsOrder`). */
+  /** Whether the network could deliver this single attempt twice (see `Route.keepsOrder`). */
   readonly mayArriveTwice: boolean;
   /**
-   * Request id when the attempt was sent. A read that goes through the log can get a new one, see
-   * ClientCore.#onReplyLost().
+   * The request ID that this attempt was sent with. A read that goes through the log can be given a
+   * new ID later, see ClientCore.#onReplyLost().
    */
   readonly requestId: RequestId | null;
 };
 
 export type PendingRequest = {
   readonly handle: RequestHandle;
-  /** A refused write that may have been applied becomes a no-op, see ClientCore.#cancelRefused(). */
+  /**
+   * Describes the request. A rejected write that may have been applied by an earlier attempt is
+   * replaced with a no-op, see ClientCore.#cancelRefused().
+   */
   spec: RequestSpec;
   readonly onBehalfOf: string | undefined;
   readonly pin: StorePin | undefined;
   readonly takesToken: boolean;
-  /** The store that the client knew when the request was submitted; later, the store of its session. */
+  /**
+   * The store that the request belongs to: initially the client's current store at submission, and
+   * later the store of the request's session.
+   */
   store: KnownStore | null;
   readonly submittedAt: Millis;
   deadline: Millis;
-  /** Set when a new write is first sent. Null for a retry by request id (`retryOf`): its session may belong to another client. */
+  /**
+   * The write's session, assigned when it is first sent. Null for a retry by request ID
+   * (`retryOf`), whose session may belong to another client.
+   */
   session: ClientSession | null;
   requestId: RequestId | null;
-  /** Built once and reused by retries. Always null for a "read" and a "node-query". */
+  /**
+   * The request body, built once and reused for retries. Always null for a "read" or a
+   * "node-query".
+   */
   body: OutgoingRequest["body"] | null;
-  /** `queued`: ready to be sent. `waiting`: waits for a response, or until `retryAt`, when it is queued again. */
+  /**
+   * A "queued" request is ready to be sent. A "waiting" request is waiting for a response or for
+   * `retryAt`, when it is queued again.
+   */
   state: "queued" | "waiting" | "completed";
   retryAt: Millis;
-  /** When the route was last seen to be still delivering the request. */
+  /** The last time the request was observed to still be in transit. */
   inTransferAt: Millis;
   attemptCount: number;
   /**
-   * Consecutive attempts without a response from a node that responded to other requests. Each one doubles the response
-   * timeout.
+   * Number of consecutive attempts that went unanswered while the node was responding to other
+   * requests. Each one doubles the response timeout.
    */
   timeouts: number;
-  /** How often a response, such as "busy", has delayed the next attempt. Each time doubles the delay. */
+  /**
+   * Number of times that a response such as "busy" has delayed the next attempt. The delay doubles
+   * each time.
+   */
   pauses: number;
-  /** Whether a node has answered "busy". If the deadline passes, that is reported as the reason. */
+  /**
+   * Whether a node has answered "busy". If so, that is the reason reported when the deadline
+   * passes.
+   */
   wasBusy: boolean;
-  /** Unanswered attempts whose response is still accepted, oldest first. Usually at most one. */
+  /**
+   * The unanswered attempts for which a response is still accepted, oldest first. There is usually
+   * at most one.
+   */
   openAttempts: readonly Attempt[];
   lastAttempt: Attempt | null;
   /** Whether an attempt that is no longer in `openAttempts` may have been applied. */
   mayHaveApplied: boolean;
-  /** Why a node refused the write. Set when the write is replaced by a no-op (see `spec`). */
+  /**
+   * The reason a node rejected the write. Set when the write is replaced with a no-op (see `spec`).
+   */
   refusal: Rejection | null;
 };
 
 type NewRequest = Pick<PendingRequest, "spec" | "deadline"> & {
-  /** Id of an earlier write that this request retries; null for a new request. */
+  /** The ID of the earlier write that this request retries, or null for a new request. */
   readonly retryOf: RequestId | null;
   readonly onBehalfOf?: string | undefined;
   readonly pin?: StorePin | undefined;
@@ -117,22 +147,22 @@ type NewRequest = Pick<PendingRequest, "spec" | "deadline"> & {
 const noAttempts: readonly Attempt[] = [];
 
 /**
- * Attempt ids start at a random number, so that responses to an earlier process on the same port
- * match nothing.
+ * Upper bound for the first attempt ID. IDs start at a random number so that responses meant for an
+ * earlier process on the same port do not match any attempt.
  */
 const firstAttemptIdMax = 2 ** 40;
 
 export class PendingRequests {
-  /** Incomplete requests by handle. */
+  /** The requests that have not completed yet, by handle. */
   readonly active = new SequentialMap<PendingRequest>();
   /**
-   * Requests to send, roughly in submission order. A request that completes while it is queued stays here until the
-   * queue is next processed.
+   * The requests waiting to be sent, roughly in submission order. A request that completes while
+   * queued stays here until the queue is next processed.
    */
   queue: PendingRequest[] = [];
   /** Results that the caller has not collected yet. */
   completed: CompletedRequest[] = [];
-  /** Lower bound for the next deadline or retry. */
+  /** A lower bound on the time of the next deadline or retry. */
   nextTimeoutAt: Millis = noDeadline;
   #nextHandle = 1;
   #nextAttemptId: number;
@@ -176,26 +206,29 @@ export class PendingRequests {
     return pending;
   }
 
-  /** Queues the request to be sent, or to be sent again. */
+  /** Queues a request for its first or next attempt. */
   enqueue(pending: PendingRequest): void {
     assert(pending.state === "waiting", "a request is queued once");
     pending.state = "queued";
     this.queue.push(pending);
   }
 
-  /** Sends the request again at `until` if no response arrives before. */
+  /** Schedules the request to be sent again at `until`, unless a response arrives first. */
   scheduleRetry(pending: PendingRequest, until: Millis): void {
     pending.state = "waiting";
     pending.retryAt = until;
     if (until < this.nextTimeoutAt) this.nextTimeoutAt = until;
   }
 
-  /** Usually false even at `nextTimeoutAt`, because the request that has set that time is complete by then. */
+  /**
+   * Usually false even at `nextTimeoutAt`, because the request that has set that time is complete
+   * by then.
+   */
   hasTimeouts(now: Millis): boolean {
     return this.active.minOf(timeoutOf) <= now;
   }
 
-  /** Called after all timeouts up to `now` were handled. */
+  /** Recomputes `nextTimeoutAt`. Call it after handling all timeouts up to `now`. */
   updateNextTimeout(now: Millis): void {
     const next = this.active.minOf(timeoutOf);
     this.nextTimeoutAt = millis(Math.max(next, now + clientTiming.timeoutCheckMsMin));
@@ -233,8 +266,8 @@ export class PendingRequests {
   }
 
   /**
-   * Removes and returns the attempt with this id; null if the request is complete or the attempt was dropped because of
-   * `openAttemptsMax`.
+   * Removes and returns the attempt with this ID. Returns null if its request has completed or the
+   * attempt was dropped because of `openAttemptsMax`.
    */
   finishAttempt(id: number): Attempt | null {
     const attempt = this.#attempts.remove(id);
@@ -262,7 +295,7 @@ export class PendingRequests {
 const timeoutOf = ({ deadline, state, retryAt }: PendingRequest): Millis =>
   state === "waiting" && retryAt < deadline ? retryAt : deadline;
 
-/** Whether one of the attempts may have been applied, or may still be. */
+/** Returns whether any attempt of the request may have been applied, or still could be. */
 export const hasUnknownOutcome = (pending: PendingRequest): boolean =>
   pending.mayHaveApplied || pending.openAttempts.length > 0;
 
@@ -273,8 +306,8 @@ export const isWrite = (spec: RequestSpec): boolean =>
   spec.kind === "command" && canChangeStore(spec.operation);
 
 /**
- * Size of the request's command. For a plain put, which is encoded later, the size of its key and value. 0 for a read,
- * or if there is no body yet.
+ * Returns the size of the request's command in bytes. For a plain put, which is encoded later, this
+ * is the size of its key and value. Returns 0 for a read, or if the body has not been built yet.
  */
 export function commandBytes({ body }: PendingRequest): number {
   if (body?.kind === "plain-put")
@@ -283,8 +316,8 @@ export function commandBytes({ body }: PendingRequest): number {
 }
 
 /**
- * Returns the body of the next attempt. All attempts of a write have the same body, unless a no-op has replaced it (see
- * `spec`). For reads, see bodyOfRead().
+ * Returns the body for the next attempt. Every attempt of a write has the same body, unless the
+ * write was replaced with a no-op (see `spec`). For reads, see bodyOfRead().
  */
 export function bodyOf(pending: PendingRequest, random: Random): OutgoingRequest["body"] {
   const { spec } = pending;
@@ -305,8 +338,8 @@ function commandBody(
         requestId,
         "a write has a request id before it is sent",
       );
-      // A retry by request id (`retryOf`) acknowledges nothing: the session may belong to another client,
-      // which may still wait for replies.
+      // A retry by request ID (`retryOf`) must not acknowledge any replies, because the session may
+      // belong to another client that is still waiting for them.
       const acknowledged = session?.acknowledged ?? 1;
       const { operation } = spec;
       const command: StoreCommand = {
@@ -332,13 +365,19 @@ function commandBody(
 }
 
 const nonceMax = 2 ** 48;
-/** The key is arbitrary: a reply to any linearizable read confirms the leader. */
+/**
+ * The read that confirms the leader. The key is arbitrary, since a reply to any linearizable read
+ * will do.
+ */
 const probe = getOperation("\0");
 
 /**
- * A "bounded-staleness-read" with `ageMsMax` 0 is a linearizable read that a follower may serve too, after it has
- * obtained a read index. Retries use that form, so that they succeed at any node that knows the leader. A list of
- * leases never does, because only the leader knows their remaining TTL.
+ * Builds the body for an attempt of a read.
+ *
+ * A "bounded-staleness-read" with an `ageMsMax` of 0 is a linearizable read that a follower can
+ * also serve, once it has obtained a read index. Retries use this form so that they succeed on any
+ * node that knows the leader. Lease listings never use it, because only the leader knows the
+ * remaining TTLs.
  */
 function bodyOfRead(
   { operation, consistency, ageMsMax }: Extract<RequestSpec, { kind: "read" }>,

@@ -1,6 +1,8 @@
 /**
- * Requests, their results, and the text that says which nodes responded. The result of a request is "committed" (the
- * store has replied, also to a read), "rejected" (it had no effect and never will), or "unknown".
+ * Types for requests and their results, and formatting of the report on which nodes responded.
+ *
+ * A request ends as "committed" (the store replied, which includes reads), "rejected" (it had no
+ * effect and never will) or "unknown" (it may have had an effect).
  */
 
 import { type Address, formatAddress } from "../base/address.ts";
@@ -27,14 +29,14 @@ import type { StorePin } from "./known-store.ts";
 export type RequestHandle = number;
 
 /**
- * Identifies a write to the cluster while its session exists. A write that is sent twice with the
- * same id is applied once.
+ * Identifies a write for as long as its session exists. A write that is sent twice with the same ID
+ * is applied only once.
  */
 export type RequestId = { readonly session: number; readonly sequence: number };
 
 export const formatRequestId = (id: RequestId): string => `${id.session}-${id.sequence}`;
 
-/** Parses `12-3`. Returns null for anything else. */
+/** Parses a request ID such as `12-3`. Returns null if the text is not a valid ID. */
 export function parseRequestId(text: string): RequestId | null {
   const match = /^([1-9]\d{0,14})-([1-9]\d{0,14})$/.exec(text);
   const session = Number(match?.[1]);
@@ -43,106 +45,125 @@ export function parseRequestId(text: string): RequestId | null {
 }
 
 /**
- * Consistency of a get or list; writes ignore it.
+ * The consistency level of a get or list. Writes ignore it.
  *
- * `linearizable`: sees every write acknowledged before. Sent to the leader, which saves one round
- * trip; if the leader does not respond, any node may serve it.
- *
- * `anywhere` (`--any`): linearizable too, but sent to any node. A follower asks the leader for a read index.
- *
- * `stale`: the state that the node has applied so far.
- *
- * `logged`: goes through the log like a write.
+ * - `linearizable`: sees every previously acknowledged write. It is sent to the leader, which saves
+ *   a round trip, but any node may serve it if the leader does not respond.
+ * - `anywhere` (`--any`): also linearizable, but sent to any node. A follower asks the leader for a
+ *   read index.
+ * - `stale`: sees whatever the node has applied so far.
+ * - `logged`: goes through the log like a write.
  */
 export type ReadConsistency = "linearizable" | "anywhere" | "stale" | "logged";
 
 export type Request = {
   /**
-   * The caller must not change the value bytes before the result arrives: they are read for each
-   * attempt.
+   * The operation to perform. The caller must not modify its value bytes until the result arrives,
+   * because they are read again for each attempt.
    */
   readonly operation: Operation;
   readonly consistency: ReadConsistency;
   /**
-   * Maximum staleness of a stale read. A node that cannot guarantee it first obtains a read index, as for a
-   * linearizable read.
+   * Maximum staleness allowed for a stale read. A node that cannot guarantee it obtains a read
+   * index first, as it would for a linearizable read.
    */
   readonly ageMsMax?: number | undefined;
-  /** A request without a response by then is completed as rejected or unknown. */
+  /** The time at which the request completes as rejected or unknown if no response has arrived. */
   readonly deadline: Millis;
   /**
-   * To retry an earlier write of this or another process: its request id. null for a new request.
+   * The request ID of an earlier write to retry, which may come from another process. Null for a
+   * new request.
    */
   readonly retryOf: RequestId | null;
   /**
-   * For a client with an operator key that serves others, such as the etcd gateway: the name of a principal (store/operations/access-commands.ts).
-   * The node checks the request against the rights of that principal, which is the author of its writes. Requests for different
-   * principals share the session. A shared watch has the client's own rights: check a range with a list of one key on behalf of each watcher.
+   * The name of the principal on whose behalf the request is made (see
+   * store/operations/access-commands.ts). This is for clients that hold an operator key and serve
+   * other users, such as the etcd gateway.
+   *
+   * The node checks the request against that principal's rights, and records the principal as the
+   * author of its writes. Requests for different principals share one session.
+   *
+   * A shared watch runs with the client's own rights. To authorize a watcher, list one key of the
+   * range on its behalf.
    */
   readonly onBehalfOf?: string | undefined;
   /**
-   * Without a pin, a request that contains a revision or a lease id belongs to the store that the client knows when it is submitted.
-   * Any other request goes to the store that is there.
+   * Ties the request to a particular store. Without a pin, a request that contains a revision or a
+   * lease ID is tied to the client's current store at submission, and any other request goes to
+   * whichever store is running.
    */
   readonly pin?: StorePin | undefined;
-  /** The revision of this write is a fencing token. The write is not sent to a store that would issue a lower token. */
+  /**
+   * Set if the revision of this write will be used as a fencing token. The write is then never sent
+   * to a store that could issue a lower token than an earlier store did.
+   */
   readonly takesToken?: boolean | undefined;
 };
 
-/** Why a request had no effect. */
+/** The reason a request had no effect. */
 export type Rejection =
-  /** The operation exceeds a limit. It was not sent. */
+  /** The operation exceeds a limit, so it was never sent. */
   | { readonly kind: "invalid"; readonly problem: InvalidOperationReason }
   /**
-   * A node cannot decode the request, or the role of the client does not permit it.
-   * "unreadable-status": the request depends on the node's release, which its status does not tell.
+   * A node cannot decode the request, or the client's role does not permit it. "unreadable-status"
+   * means that the request depends on the node's release, which is unknown because the node's
+   * status could not be parsed.
    */
   | {
       readonly kind: "refused";
       readonly refusal: Exclude<RequestRefusalReason, "level-too-low"> | "unreadable-status";
     }
-  /** The key is not valid, or lacks a right. */
+  /** The client's credential is invalid or lacks a required right. */
   | { readonly kind: "denied"; readonly denial: Denial }
-  /** The operation needs this feature level, and the cluster has a lower one. */
+  /** The operation needs feature level `level`, and the cluster is at a lower level. */
   | { readonly kind: "level-too-low"; readonly level: FeatureLevel }
-  /** The request belongs to a store that was replaced, or it `takesToken` in a store that is not restored. */
+  /**
+   * The request is tied to a store that has been replaced. With `wouldTokenFall`, it is a
+   * `takesToken` write to a new store that has not been restored yet.
+   */
   | { readonly kind: "store-replaced"; readonly wouldTokenFall?: true }
   /** No node has responded since the request was submitted. */
   | { readonly kind: "unreachable" }
-  /** The nodes that respond deny that they lead, or a majority does not respond. */
+  /** None of the responding nodes is the leader, or a majority of the nodes is not responding. */
   | { readonly kind: "no-leader" }
-  /** Nodes are overloaded. */
+  /** The nodes are overloaded. */
   | { readonly kind: "busy" }
-  /** The deadline has passed although the cluster responds. `leader` is null if no node is known to lead. */
+  /**
+   * The deadline passed even though the cluster is responding. `leader` is null if no leader is
+   * known.
+   */
   | {
       readonly kind: "no-answer";
       readonly stage: RequestStage;
       readonly leader: NodeId | null;
-      /** The process of the client has not let it work for most of the time. Then nothing is known of the cluster. */
+      /**
+       * How long the client's own process was blocked. Set only if that was most of the request's
+       * lifetime, in which case the timeout says nothing about the cluster.
+       */
       readonly blockedMs?: number;
     };
 
-/** What a request waits for. */
+/** How far a request had progressed when it timed out. */
 export type RequestStage =
   | "unsent"
-  /** The registration of a session. */
+  /** Waiting for a session to be registered. */
   | "session"
-  /** Room in the window of the session. */
+  /** Waiting for space in the session window. */
   | "window"
-  /** The chunks of a large request or response. */
+  /** Waiting for a large request or response to be transferred. */
   | "transfer"
   | "sent";
 
 export type UnknownReason =
-  /** The request was sent, and the deadline passed without a conclusive response. */
+  /** The request was sent, but the deadline passed without a conclusive response. */
   | "deadline"
-  /** The session has expired. An earlier attempt may have been applied before that. */
+  /** The session has expired, and an earlier attempt may have been applied before it did. */
   | "session-expired"
-  /** Another store has replaced the one to which the request was sent. */
+  /** The store that the request was sent to has been replaced. */
   | "store-replaced"
   /**
-   * The cluster has deleted the reply: the client has acknowledged it, or the replies of all clients
-   * took too much memory (machine/sessions.ts).
+   * The cluster deleted the cached reply, because the client had acknowledged it or because cached
+   * replies were using too much memory overall (see machine/sessions.ts).
    */
   | "reply-deleted";
 
@@ -154,8 +175,8 @@ export type RequestResult =
       readonly term: Term;
       readonly requestId: RequestId | null;
       /**
-       * Only for stale reads: upper bound for the staleness, or null if the node has not completed a
-       * read index request since it started.
+       * For stale reads only: an upper bound on the staleness, or null if the node has not
+       * completed a read index request since it started.
        */
       readonly ageMs?: number | null;
     }
@@ -168,16 +189,24 @@ export type RequestResult =
   | {
       readonly kind: "unknown";
       readonly reason: UnknownReason;
-      /** Why the key may not ask for the reply, although the session may still have it. */
+      /**
+       * Set if the client's credential was denied access to the reply, which may still be cached in
+       * the session.
+       */
       readonly denial?: Denial;
-      /** As in a rejection. */
+      /**
+       * How long the client's own process was blocked, if that was most of the request's lifetime.
+       */
       readonly blockedMs?: number;
       readonly requestId: RequestId | null;
       readonly nodes: readonly NodeReport[];
     }
   | { readonly kind: "node-response"; readonly response: NodeResponse };
 
-/** A request to one node. Any node answers `status`, in every state; only the leader changes members. */
+/**
+ * A request addressed to one specific node. Any node answers `status` in any state, but only the
+ * leader performs membership changes.
+ */
 export type NodeRequest = {
   readonly address: Address;
   readonly deadline: Millis;
@@ -185,17 +214,25 @@ export type NodeRequest = {
 };
 
 export type NodeQuery =
-  /** `isShort`: only the members and the other fields that every client reads (protocol/short-status.ts). */
+  /**
+   * `isShort`: only the members and the other fields that every client reads
+   * (protocol/short-status.ts).
+   */
   | { readonly kind: "status"; readonly isShort?: true }
-  /** The node's events and log entries since the previous such query (protocol/activity.ts). */
+  /**
+   * Fetches the node's events and log entries since the previous activity query (see
+   * protocol/activity.ts).
+   */
   | ({ readonly kind: "activity" } & Omit<ActivityRequest, "id">)
-  /** A part of the node's snapshot, or changes (protocol/backup-messages.ts). */
+  /**
+   * Fetches part of the node's snapshot, or changes to the store (see protocol/backup-messages.ts).
+   */
   | { readonly kind: "backup"; readonly query: BackupQuery }
-  /** A membership change or a leadership transfer. */
+  /** Requests a membership change or a leadership transfer. */
   | { readonly kind: "admin"; readonly command: AdminCommand };
 
 export type NodeResponse =
-  /** `text` is one s-expression, `cluster` the id of the node's cluster. */
+  /** The node's status as a single s-expression (`text`), and the ID of its cluster. */
   | { readonly kind: "status"; readonly text: string; readonly cluster: number }
   | { readonly kind: "activity"; readonly activity: NodeActivity }
   | { readonly kind: "backup"; readonly answer: BackupAnswer }
@@ -203,40 +240,45 @@ export type NodeResponse =
 
 export type CompletedRequest = { readonly handle: RequestHandle; readonly result: RequestResult };
 
-/** What a node last reported about itself. */
+/** The role that a node last reported for itself. */
 export type ReportedRole =
   | { readonly kind: "leads" }
   | { readonly kind: "follows"; readonly leader: NodeId }
   | { readonly kind: "knows-no-leader" }
-  /** The node is starting. It knows no leader either. */
+  /** The node is replaying its log at startup, and does not know a leader yet. */
   | { readonly kind: "replaying" }
   | { readonly kind: "busy" }
   /** The node responded, but the response did not reveal its role. */
   | { readonly kind: "alive" };
 
-/** Whether a node responds, for error messages and `client status`. */
+/** Whether and how a node is responding. Shown in error messages and by `client status`. */
 export type Reachability =
   | { readonly kind: "not-asked" }
   | { readonly kind: "answered"; readonly role: ReportedRole }
-  /** No process listens at its address (ICMP port unreachable). */
+  /** No process is listening at the node's address (ICMP port unreachable). */
   | { readonly kind: "refused" }
   | { readonly kind: "silent"; readonly forMs: number }
-  /** An embedded node without a port cannot answer yet, but its folder shows that it is replaying its log. */
+  /**
+   * An embedded node without a port cannot answer yet, but its data folder shows that it is
+   * replaying its log.
+   */
   | { readonly kind: "replaying" }
-  /** A node of another cluster responds at its address. */
+  /** A node from a different cluster responds at this address. */
   | { readonly kind: "other-cluster"; readonly cluster: number }
-  /** A node responds, but its secret differs from the client's. */
+  /** The node responds, but has a different cluster secret than the client. */
   | { readonly kind: "other-secret"; readonly lacksNamedKeys?: true };
 
 export type NodeReport = {
   readonly id: NodeId | null;
   readonly address: Address;
   readonly reachability: Reachability;
-  /** The named key of this client, if the node has another secret. */
+  /**
+   * This client's named key. Set if the node rejected it because the node has a different secret.
+   */
   readonly rejectedKey?: { readonly name: string; readonly isChild: boolean };
-  /** The node is busy because a restore into the store has not finished. */
+  /** Set if the node is busy because a restore has not finished. */
   readonly isRestoring?: true;
-  /** The node has reported that it slows writes. */
+  /** Set if the node has reported that it is slowing down writes. */
   readonly slowdown?: Slowdown;
 };
 
@@ -254,13 +296,15 @@ const appliedReplies: readonly Reply["kind"][] = [
 ];
 
 /**
- * Whether the reply says that the store executed the write, and did not refuse it, for example because of a condition.
+ * Returns whether the reply means that the store carried out the write, as opposed to declining it,
+ * for example because a condition failed.
  */
 export const isAppliedReply = ({ kind }: Reply): boolean => appliedReplies.includes(kind);
 
 /**
- * Example, with node ids in the parentheses:
- * `2 of 5 nodes answered and 3 are needed (1 follows 3; 4 knows no leader; 2 refused; 3, 5 silent for 2 s)`.
+ * Summarizes which nodes responded, for error messages. In this example, the numbers in parentheses
+ * are node IDs: `2 of 5 nodes answered and 3 are needed (1 follows 3; 4 knows no leader; 2 refused;
+ * 3, 5 silent for 2 s)`.
  */
 export function formatNodeReports(nodes: readonly NodeReport[]): string {
   const answered = nodes.filter((node) => node.reachability.kind === "answered").length;
@@ -271,7 +315,10 @@ export function formatNodeReports(nodes: readonly NodeReport[]): string {
   return `${answered} of ${nodes.length} ${noun} answered${missing} (${formatGroups(nodes)})`;
 }
 
-/** Groups nodes with equal reports. Silent nodes form one group, with the longest silence. */
+/**
+ * Formats the reports, grouping nodes whose reports are identical. All silent nodes form one group,
+ * which shows the longest silence.
+ */
 function formatGroups(nodes: readonly NodeReport[]): string {
   const groups = new Map<string, { readonly names: string[]; reachability: Reachability }>();
   for (const { id, address, reachability } of nodes) {
@@ -315,7 +362,10 @@ export function formatReachability(reachability: Reachability): string {
   }
 }
 
-/** Describes a node that rejects the client's key. The web UI looks for it to explain a failed sign-in. */
+/**
+ * The phrase that describes a node that rejects the client's key. The web UI searches error
+ * messages for it to explain a failed sign-in.
+ */
 export const otherSecretText = "has another secret";
 
 function formatReportedRole(role: ReportedRole): string {
@@ -340,7 +390,10 @@ function formatReportedRole(role: ReportedRole): string {
 export const formatRoundedDuration = (ms: number): string =>
   ms < 1_000 ? `${Math.round(ms)} ms` : `${Math.round(ms / 1_000)} s`;
 
-/** Why the key of the client may not do this, also if an earlier attempt may have been applied. A retry cannot change that. */
+/**
+ * Returns the permission denial in a result, or null if there is none. This includes unknown
+ * results, where an earlier attempt may have been applied. Retrying does not help after a denial.
+ */
 export function denialIn(result: RequestResult): Denial | null {
   if (result.kind === "unknown") return result.denial ?? null;
   return result.kind === "rejected" && result.reason.kind === "denied"

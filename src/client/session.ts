@@ -1,21 +1,23 @@
 /**
- * Client side of a session (dissertation 6.3). Numbers the writes and tells the cluster up to which
- * number all replies have arrived. A write that has timed out with an unknown outcome stays unacknowledged,
- * so it can be retried with the same id while the session exists. If such a write blocks the
- * window, the client registers a new session.
+ * The client side of a session (dissertation 6.3). It assigns sequence numbers to writes, and tells
+ * the cluster up to which number all replies have arrived.
+ *
+ * A write that times out with an unknown outcome stays unacknowledged, so it can be retried with
+ * the same ID for as long as the session exists. If such a write blocks the window, the client
+ * registers a new session.
  */
 import { assert } from "../base/assert.ts";
 import type { Millis } from "../base/ids.ts";
 
 export type ClientSessionLimits = {
   readonly window: number;
-  /** After this idle time the session is not used for new writes. */
+  /** A session that has been idle for this long is not used for new writes. */
   readonly idleMsMax: number;
 };
 
 export class ClientSession {
   readonly id: number;
-  /** All sequence numbers below this one are complete. */
+  /** The lowest sequence number that has not completed yet. */
   acknowledged = 1;
   usedAt: Millis;
   #next = 1;
@@ -34,14 +36,15 @@ export class ClientSession {
   }
 
   /**
-   * Whether a new write can be numbered now. `full`: wait for replies. `exhausted`: register a new
-   * session.
+   * Returns whether the session can accept a new write. If it is "full", the caller must wait for
+   * replies. If it is "exhausted", the caller must register a new session.
    */
   state(now: Millis): "open" | "full" | "exhausted" {
     const pending = this.#next - this.acknowledged - this.#completed.size - this.#unknown.size;
     if (pending === 0 && now - this.usedAt >= this.#idleMsMax) return "exhausted";
     if (this.#next < this.acknowledged + this.#window) return "open";
-    // A full window drains as replies arrive. A write that has timed out leaves it only if the caller retries that write.
+    // A full window normally drains as replies arrive. A timed-out write at its start would block
+    // it until the caller retries that write, which may never happen.
     return this.#unknown.has(this.acknowledged) ? "exhausted" : "full";
   }
 
@@ -53,7 +56,10 @@ export class ClientSession {
     return sequence;
   }
 
-  /** The client no longer needs this reply: it has arrived, the write had no effect, or the cluster has lost the reply. */
+  /**
+   * Marks a reply as no longer needed, because it has arrived, the write had no effect, or the
+   * cluster has lost it.
+   */
   acknowledge(sequence: number): void {
     assert(sequence >= this.acknowledged, "a sequence number is completed once");
     // Replies usually arrive in order.
@@ -63,12 +69,12 @@ export class ClientSession {
       this.acknowledged++;
   }
 
-  /** The write has timed out with an unknown outcome. */
+  /** Records that a write timed out with an unknown outcome. */
   markUnknown(sequence: number): void {
     this.#unknown.add(sequence);
   }
 
-  /** A write with an unknown outcome was retried and is complete now. */
+  /** Acknowledges a write whose unknown outcome has been resolved by a retry. */
   resolveUnknown(sequence: number): void {
     if (this.#unknown.delete(sequence)) this.acknowledge(sequence);
   }

@@ -1,10 +1,13 @@
-/** The times in which a client could not work, because its process was busy or suspended. A timeout in them says nothing about the nodes. */
+/**
+ * Tracks the periods in which the client could not run because its process was busy or suspended. A
+ * timeout during such a stall says nothing about the health of the nodes.
+ */
 import { type Millis, noDeadline } from "../base/ids.ts";
 
 const limits = { stallMsMin: 100, stallsMax: 64 } as const;
 
 export class Stalls {
-  /** From this time on, the client has work. */
+  /** When the client was due to run next. Any delay beyond this time may be a stall. */
   #dueAt: Millis = noDeadline;
   #recent: { readonly from: Millis; readonly to: Millis }[] = [];
 
@@ -17,7 +20,10 @@ export class Stalls {
     this.#dueAt = noDeadline;
   }
 
-  /** Returns how long the client was blocked since `start`, if that was most of the time; otherwise 0. */
+  /**
+   * Returns how long the client has been blocked since `start`, or 0 unless it was blocked for most
+   * of that time.
+   */
   blockedMsSince(start: Millis, now: Millis): number {
     let ms = 0;
     for (const { from, to } of this.#including(now)) ms += Math.max(0, to - Math.max(from, start));

@@ -1,7 +1,7 @@
 /**
- * What a client does when nodes have another store than the one that it knows (known-store.ts): it
- * holds back their messages, changes to their store once a quorum has it, and takes no fencing
- * token there that would be lower than an earlier one.
+ * Handles nodes that report a different store from the one the client knows (see known-store.ts).
+ * The client holds back their messages, switches to the new store once a quorum confirms it, and
+ * never takes a fencing token from it that would be lower than an earlier token.
  */
 import { addMs, distantPast, type Millis, noStore } from "../base/ids.ts";
 import type { Reply } from "../store/operations/command.ts";
@@ -30,30 +30,41 @@ type StoreChangesOptions = {
   readonly core: CoreActions;
 };
 
-/** What client-core.ts does on behalf of this file. */
+/** The actions that client-core.ts provides to `StoreChanges`. */
 type CoreActions = {
-  /** Sends a linearizable read. Its reply tells whether a node lags, or has another store. */
+  /**
+   * Sends a linearizable read, whose reply reveals whether a node is merely lagging or really has a
+   * different store.
+   */
   probe(deadline: Millis): void;
   wakeAt(time: Millis): void;
   hasSession(): boolean;
   endSessions(): void;
   restart(pending: PendingRequest): void;
   reject(pending: PendingRequest, reason: Rejection): void;
-  /** Completes a write with an unknown outcome, and restarts a read. */
+  /** Completes a write as having an unknown outcome, or restarts a read. */
   onReplyLost(pending: PendingRequest): void;
 };
 
-/** As many messages as a node has in flight for a subscription. The node repeats any further message. */
+/**
+ * Maximum number of watch messages held back per node, which matches the number that a node keeps
+ * in flight for a subscription. Any further messages are dropped, and the node resends them.
+ */
 const heldMessagesMax = 64;
 
 export class StoreChanges {
   readonly #options: StoreChangesOptions;
   readonly #stores: StoreTracker;
-  /** Messages of watches that wait until their node has said which store it has. */
+  /** Watch messages that are held back until their node has reported which store it has. */
   readonly #held = new WeakMap<NodeStore, ServerMessage[]>();
-  /** Since when only nodes of other clusters have responded. */
+  /**
+   * The start of the current period in which only nodes of other clusters have responded, or null.
+   */
   #otherClusterSince: Millis | null = null;
-  /** When the revision of the current store was last asked for, and when a status last had it. */
+  /**
+   * When the client last asked for the current store's revision. `#reportedAt` is when a status
+   * last reported it.
+   */
   #askedAt: Millis = distantPast;
   #reportedAt: Millis = distantPast;
 
@@ -62,12 +73,15 @@ export class StoreChanges {
     this.#stores = options.stores;
   }
 
-  /** A node of the client's cluster has responded. */
+  /** Records that a node in the client's own cluster has responded. */
   onOwnCluster(): void {
     this.#otherClusterSince = null;
   }
 
-  /** One stray node must not take the client away from its cluster, so the other nodes get time to respond. */
+  /**
+   * Handles a message from a node of another cluster. A single stray node must not pull the client
+   * away from its own cluster, so the other nodes are given time to respond first.
+   */
   onOtherCluster(
     { cluster, parent }: Extract<ServerMessage, { kind: "other-cluster" }>,
     now: Millis,
@@ -97,7 +111,7 @@ export class StoreChanges {
     this.#stores.onRevision(status.revision ?? 0);
     this.#reportedAt = now;
     for (const message of held) this.onWatchMessage(node, store, message, now);
-    // The status may have named further nodes.
+    // The status may have revealed more nodes, so try again to hear from a second one.
     if (core.hasSession() && this.#stores.needsSecondNode)
       for (const other of nodes.all) if (other !== node) transport.requestMembers(other);
   }
@@ -106,17 +120,24 @@ export class StoreChanges {
     if (this.#stores.needsSecondNode) this.#askAllNodes();
   }
 
-  /** Returns false if the session belongs to the current store. Then it has expired. */
+  /**
+   * Handles a "session-unknown" reply if the session belonged to a store that has been replaced,
+   * and returns true. Otherwise returns false, which means that the session has expired.
+   */
   onSessionUnknown({ pending, mayArriveTwice }: Attempt): boolean {
     if (pending.session === null || pending.store?.isReplaced !== true) return false;
     const { core } = this.#options;
-    // The new store has applied nothing of this session. The earlier store can have got only other copies.
+    // The new store has applied nothing from this session. The write can only have taken effect if
+    // another copy of it reached the old store.
     if (hasUnknownOutcome(pending) || mayArriveTwice) core.onReplyLost(pending);
     else core.restart(pending);
     return true;
   }
 
-  /** Rejects a request that has had no effect, and that belongs to an earlier store. Returns whether it did. */
+  /**
+   * Rejects a request if it belongs to a replaced store and has had no effect. Returns whether it
+   * was rejected.
+   */
   rejectIfOutdated(pending: PendingRequest): boolean {
     if (!isOutdated(pending)) return false;
     this.#options.core.reject(pending, { kind: "store-replaced" });
@@ -128,9 +149,13 @@ export class StoreChanges {
   }
 
   /**
-   * These messages have no tag. A node's store changes only with its data folder, or by a restore,
-   * which ends its watchers. The store may have got an id since the last tag, so these revisions must not
-   * go to `onRevision`.
+   * Passes a watch message on if the node has the current store. Otherwise holds it back and
+   * requests the node's status.
+   *
+   * Watch messages carry no store tag, so the node's last tag is used. That is safe because a
+   * node's store only changes along with its data folder, or through a restore, which closes its
+   * watchers. However, the store may have been assigned an ID since that tag, so the revisions in
+   * these messages must not be passed to `onRevision`.
    */
   onWatchMessage(node: Node, store: NodeStore, message: ServerMessage, now: Millis): void {
     const { watches, transport } = this.#options;
@@ -155,9 +180,11 @@ export class StoreChanges {
     const { spec } = pending;
     const isStale = spec.kind === "read" && spec.consistency === "stale";
     const { current } = this.#stores;
-    // The reply can be older than the store, or than its id.
+    // The attempt may have been sent before the client switched to the current store, or before
+    // that store was assigned its ID.
     const isLate = attempt.store !== current || attempt.storeId !== (current?.id ?? noStore);
-    // Two stores without an id give out the same session ids.
+    // Two stores without an ID hand out the same session IDs, so the reply could be meant for
+    // another client.
     const mayBeForeign = pending.store?.id === noStore && store.tag?.id === noStore;
     const isOwnReply = spec.kind === "command" && !mayBeForeign;
     if (isWrite(spec) && (mayBeForeign || reply.kind !== "session-unknown"))
@@ -174,13 +201,16 @@ export class StoreChanges {
   }
 
   /**
-   * For a request that takes a fencing token. A restore can have ended since the last response, so
-   * only a status that is newer than the request rejects it. Until then, the request waits.
+   * Returns whether a request that takes a fencing token can be sent now.
+   *
+   * If the token could be lower than an earlier one, the request waits for a fresh status, because
+   * a restore may have finished since the last response. It is only rejected on the basis of a
+   * status that is newer than the request.
    */
   canTakeToken(pending: PendingRequest, now: Millis): boolean {
     if (!this.#stores.isBehindEarlierStores) return true;
     const { core } = this.#options;
-    // The first status can come from a node that lags.
+    // Give all nodes time to answer, because the first status may come from a lagging node.
     const haveAllAnswered = now >= addMs(pending.submittedAt, clientTiming.timeoutMsMin);
     if (haveAllAnswered && this.#reportedAt >= pending.submittedAt) {
       core.reject(pending, { kind: "store-replaced", wouldTokenFall: true });
@@ -207,11 +237,15 @@ export class StoreChanges {
     watches.onStoreReplaced();
     const isUnnamed = (this.#stores.current?.id ?? noStore) === noStore;
     core.endSessions();
-    // A store with an id rejects the earlier sessions by itself.
+    // A store with an ID rejects sessions from earlier stores itself, so this is only needed if
+    // neither store has one.
     if (wasUnnamed && isUnnamed) this.#dropRequestIds();
   }
 
-  /** Two stores without an id give out the same session ids, so a request id can now belong to another client. */
+  /**
+   * Discards the request IDs of all pending requests. Two stores without an ID hand out the same
+   * session IDs, so these request IDs could now belong to another client.
+   */
   #dropRequestIds(): void {
     const { requests, core } = this.#options;
     for (const pending of requests.active) {
@@ -227,7 +261,7 @@ export class StoreChanges {
 
 type ReplyVerdict = "counts" | "ignored" | "ask-another-node";
 
-/** Whether the request has had no effect, and belongs to an earlier store. */
+/** Returns whether the request belongs to a replaced store and has had no effect. */
 const isOutdated = ({ pin, store, spec, requestId }: PendingRequest): boolean =>
   requestId === null &&
   (pin?.store?.isReplaced === true ||

@@ -1,8 +1,8 @@
 /**
- * Encodes requests and decodes responses. Does not know about leaders and sessions.
+ * Encodes requests and decodes responses. It knows nothing about leaders or sessions.
  *
- * Also keeps the list of nodes up to date: each node that responds is asked for its status
- * from time to time, which contains the addresses of the members.
+ * It also keeps the list of nodes up to date by periodically asking each responding node for its
+ * status, which contains the members' addresses.
  */
 
 import { type Address, addressesEqual, type ResolveHost } from "../base/address.ts";
@@ -53,15 +53,21 @@ import { parseStoreStatus, type StoreStatus } from "./status/node-status.ts";
 import { clientLimits, clientTiming } from "./timing.ts";
 
 export type ClientTransportOptions = {
-  /** 0: use the cluster of the first node that responds. */
+  /** The cluster ID, or 0 to adopt the cluster of the first node that responds. */
   readonly cluster: number;
   readonly datagramBytesMax: number;
-  /** Default: no channel has a stream. */
+  /** Returns the stream of the channel to an address. By default, no channel has a stream. */
   readonly streamTo?: StreamTo;
-  /** See `Network`. The refusal goes to `ClientCore.onConnectionRefused`. */
+  /**
+   * Checks whether a process is listening at an address (see `Network`). If none is, that is
+   * reported to `ClientCore.onConnectionRefused`.
+   */
   readonly probePort?: ((address: Address) => void) | undefined;
   readonly random: Random;
-  /** Nodes given by host name. If such a node moves, its name resolves to a new address. */
+  /**
+   * The nodes that were configured by host name. If one of them moves, its name resolves to a new
+   * address.
+   */
   readonly namedNodes?: {
     readonly addresses: readonly Address[];
     readonly resolveHost: ResolveHost;
@@ -70,13 +76,18 @@ export type ClientTransportOptions = {
 
 export type ServerMessage =
   | ({ readonly kind: "responses" } & TaggedResponses)
-  /** Any message from a node of another cluster. `parent`: the parent of its store, if reported. */
+  /**
+   * Any message from a node of another cluster. `parent` is the ID of the store from which that
+   * node's store was restored or recovered, if the message reports it.
+   */
   | { readonly kind: "other-cluster"; readonly cluster: number; readonly parent: StoreId }
   | {
       readonly kind: "node-response";
       readonly id: number;
       readonly response: NodeResponse;
-      /** Only with a status. null: its text cannot be read. */
+      /**
+       * The parsed status, present only in a status response. Null if the text could not be parsed.
+       */
       readonly status?: StoreStatus | null;
     }
   | { readonly kind: "watch-events"; readonly batch: WatchEvents }
@@ -87,11 +98,11 @@ export type ServerMessage =
       readonly leader: NodeId | null;
       readonly address: string | null;
     }
-  /** A chunk of an incomplete message, or the acknowledgement of a chunk. */
+  /** A chunk of a message that is not complete yet, or the acknowledgement of a chunk. */
   | { readonly kind: "chunk" }
   | { readonly kind: "dropped" };
 
-/** Bytes reserved in a batch for the fields around one request. */
+/** Bytes reserved in a batch for the framing of each request. */
 const requestHeaderBytes = 64;
 
 export class ClientTransport {
@@ -100,11 +111,11 @@ export class ClientTransport {
   readonly #bodyBytes: number;
   readonly routes: Routes<Node, number>;
   #datagrams: DatagramToSend[] = [];
-  /** The nodes for which `#datagrams` contains that request. */
+  /** The nodes that already have a member list request queued in `#datagrams`. */
   readonly #askedForMembers = new Set<Node>();
   /**
-   * Only nodes of this cluster get requests: at the address of a node, another cluster may run
-   * later. 0: unknown.
+   * The ID of the cluster that requests are addressed to, or 0 if it is not known yet. Requests
+   * carry it because a different cluster may later run at a node's address.
    */
   #cluster: number;
   #firstResponseAt: Millis | null = null;
@@ -130,22 +141,26 @@ export class ClientTransport {
     });
   }
 
-  /** From now on, requests go to this cluster. */
+  /** Addresses all further requests to the given cluster. */
   changeCluster(cluster: number): void {
     this.#cluster = cluster;
   }
 
-  /** Whether a command of this size does not fit in one datagram. */
+  /** Returns whether a command of this size is too large for one datagram. */
   isLarge(bytes: number): boolean {
     return bytes + requestHeaderBytes > this.#bodyBytes;
   }
 
-  /** A batch that is dropped because too many wait counts as a lost attempt. */
+  /**
+   * Packs requests into batches and sends them to a node. If a batch is dropped because too many
+   * are already queued, its attempts are treated as lost.
+   */
   sendRequests(node: Node, requests: readonly OutgoingRequest[]): void {
     const batchBytes = requests.length > 1 ? this.routes.batchBytesTo(node) : this.#bodyBytes;
     const bodies = packRequests(requests, batchBytes, splitMessageBytes);
     if (bodies.length === 1) return void this.routes.send(node, "request-batch", bodies[0]!);
-    // A last batch that fits a datagram would overtake the others.
+    // Force in-order delivery, or else a final batch that fits in one datagram would overtake the
+    // others.
     const inOrder = batchBytes > this.#bodyBytes;
     for (const body of smallFirst(bodies)) this.routes.send(node, "request-batch", body, inOrder);
   }
@@ -154,7 +169,10 @@ export class ClientTransport {
     this.routes.send(node, `${query.kind}-request`, encodeNodeQuery(id, query));
   }
 
-  /** The response updates the list of nodes. It also shows if the node belongs to another cluster. */
+  /**
+   * Requests a node's status. The response updates the list of nodes, and reveals whether the node
+   * belongs to another cluster.
+   */
   requestMembers(node: Node): void {
     if (this.#askedForMembers.has(node)) return;
     this.#askedForMembers.add(node);
@@ -167,7 +185,10 @@ export class ClientTransport {
     this.requestMembers(node);
   }
 
-  /** If the node's process has ended, its kernel says so sooner than a further timeout would. */
+  /**
+   * Checks whether a process is still listening on the node's port. If the process has exited, its
+   * kernel reports that sooner than another timeout would.
+   */
   probePort(node: Node, now: Millis): void {
     if (now < addMs(node.probedAt, clientTiming.timeoutMsMin)) return;
     node.probedAt = now;
@@ -193,7 +214,10 @@ export class ClientTransport {
     this.routes.send(node, "watch-cancel", watchCancelSchema.encode({ id }));
   }
 
-  /** An address from the list of members can contain a host name. */
+  /**
+   * Returns the node's address with any host name resolved. Addresses from the member list can
+   * contain host names.
+   */
   #numericAddress(node: Node): Address {
     const { address } = node;
     if (node.isNumeric) return address;
@@ -202,14 +226,17 @@ export class ClientTransport {
     return host === undefined ? address : { host, port: address.port };
   }
 
-  /** Returns null if the datagram is from an unknown node. */
+  /**
+   * Decodes a datagram and updates the state of the node that sent it. Returns null if the sender
+   * is unknown.
+   */
   receive(
     datagram: ReceivedDatagram,
     now: Millis,
   ): { readonly node: Node; readonly message: ServerMessage } | null {
     const { from, sender, body, isStreamed } = datagram;
     const { cluster } = sender;
-    const id = sender.node as NodeId; // Clients have channels to nodes only.
+    const id = sender.node as NodeId; // Clients only have channels to nodes.
     const node = this.#nodes.findSender(from, id);
     if (node === null) return null;
     if (this.#cluster === 0) this.#cluster = cluster;
@@ -248,8 +275,11 @@ export class ClientTransport {
   }
 
   /**
-   * Each node has its own interval. With a common one, the client could ask the same removed node again and again, and never
-   * the one that knows the new members. A short-lived client asks no node.
+   * Requests the member list from a node if its refresh interval has elapsed. The first interval
+   * starts at the client's first response, so a short-lived client never asks.
+   *
+   * The interval is tracked per node. With a shared one, the client could keep asking the same
+   * removed node and never the node that knows the new members.
    */
   #requestMembersIfDue(node: Node, now: Millis): void {
     this.#firstResponseAt ??= now;
@@ -263,7 +293,10 @@ export class ClientTransport {
     return received.kind === "incomplete" ? { kind: "chunk" } : dropped;
   }
 
-  /** Finds nodes that have moved although no other node responds. */
+  /**
+   * Periodically resolves the configured host names and adds any new addresses. This finds nodes
+   * that have moved even when no other node responds.
+   */
   #addNamedNodes(now: Millis): void {
     const { namedNodes } = this.#options;
     if (namedNodes === undefined || (this.#namesDueAt !== null && now < this.#namesDueAt)) return;
@@ -286,7 +319,10 @@ export class ClientTransport {
   }
 }
 
-/** Nodes of any cluster answer these kinds, so the client can recognize another cluster. */
+/**
+ * The kinds of message that nodes accept regardless of cluster ID, which lets the client detect a
+ * different cluster.
+ */
 const kindsForAnyCluster: readonly DatagramKind[] = ["status-request", "client-chunk-ack"];
 
 function encodeNodeQuery(id: number, query: NodeQuery): Uint8Array {
@@ -307,7 +343,9 @@ function encodeNodeQuery(id: number, query: NodeQuery): Uint8Array {
 const statusIn = (message: ServerMessage): StoreStatus | null =>
   message.kind === "node-response" ? (message.status ?? null) : null;
 
-/** Which store the sender has; null if the message does not say it. */
+/**
+ * Returns the tag that identifies the sender's store, or null if the message does not include one.
+ */
 export function storeTagIn(message: ServerMessage): StoreTag | null {
   if (message.kind === "responses") return message.tag;
   const status = statusIn(message);
@@ -319,7 +357,8 @@ const dropped: ServerMessage = { kind: "dropped" };
 function decodeServerMessage({ kind, body }: TransferMessage, cluster: number): ServerMessage {
   switch (kind) {
     case "response-batch": {
-      // A response that only a later release can decode counts as lost. The rest of its batch is used.
+      // A response that only a later release can decode is treated as lost. The rest of the batch
+      // is still used.
       const batch = storeCodec.decodeTagged(body, () => undefined);
       if (batch === null) return dropped;
       return { kind: "responses", responses: batch.responses, tag: batch.tag };

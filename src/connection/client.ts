@@ -1,6 +1,8 @@
 /**
- * Connects `ClientCore`, the client's logic without I/O, to a socket and a clock. Requests that are submitted in the
- * same turn of the event loop share datagrams. A lone request does not wait for the end of that turn.
+ * Connects `ClientCore`, the client's I/O-free logic, to a socket and a clock.
+ *
+ * Requests submitted in the same event loop iteration share datagrams. A lone request is sent
+ * without waiting for the end of the iteration.
  */
 
 import { type Address, isLoopback } from "../base/address.ts";
@@ -33,24 +35,35 @@ import type { RoleKeys } from "../protocol/encryption.ts";
 import type { StreamTo } from "../protocol/stream/status.ts";
 import { WatchStream } from "./watch-stream.ts";
 
-/** What a client uses of the machine that it runs on. */
+/** The services that a client needs from the machine it runs on, which can be real or simulated. */
 export type ClientMachine = Machine & {
   /**
-   * Wraps a promise that the caller awaits. The real machine returns `promise` unchanged. `testCluster` advances
-   * simulated time only while a wrapped promise is pending. A watch passes `nextChange`, which returns the revision that
-   * it waits for; its promise advances simulated time only after the store has reached that revision.
+   * Wraps a promise that the caller is going to await. The real machine returns `promise`
+   * unchanged, while `testCluster` advances simulated time only as long as a wrapped promise is
+   * pending.
+   *
+   * A watch also passes `nextChange`, which returns the revision it is waiting for. Its promise
+   * only advances simulated time once the store has reached that revision.
    */
   readonly wait: <T>(promise: Promise<T>, nextChange?: () => Revision) => Promise<T>;
-  /** The time of day, by which named keys expire. Default: `Date.now`. */
+  /**
+   * Returns the wall-clock time, which is used for the expiry of named keys. Defaults to
+   * `Date.now`.
+   */
   readonly unixMs?: () => number;
-  /** Names the holder of a lock or a job. Default: the host and the id of this process. */
+  /**
+   * The name recorded as the holder of a lock or a job. Defaults to the host name and process ID.
+   */
   readonly holder?: string;
   /**
-   * Calls the listener when a test has changed the time of day, which the timers of `clock` do not notice. What waits for a
-   * deadline in real time then asks the store again. Returns a function that removes the listener.
+   * Registers a listener that is called when a test changes the wall-clock time, which the timers
+   * of `clock` do not notice. Code that waits for a real-time deadline should then query the store
+   * again. Returns a function that removes the listener.
    */
   readonly onTimeSkipped?: (listener: () => void) => () => void;
-  /** Tells `testCluster` of a new client, so that it can wait until the client has reacted. */
+  /**
+   * Notifies `testCluster` of a new client, so that it can wait for that client to process events.
+   */
   readonly onOpened?: (client: Client) => void;
 };
 
@@ -58,22 +71,25 @@ export const holderOf = (machine: ClientMachine): string => machine.holder ?? pr
 
 export const realMachine: ClientMachine = { ...thisMachine, wait: (promise) => promise };
 
-/** The cluster to connect to, and how. */
+/** The cluster to connect to, and the settings for the connection. */
 export type ClientTarget = {
-  /** At least one, each with a numeric host. */
+  /** The addresses of one or more nodes. The hosts must be IP addresses. */
   readonly nodes: readonly NodeAddress[];
   /**
-   * The addresses as they were configured, if some contain host names. The client resolves the names again while it
-   * runs.
+   * The addresses as originally configured, if any of them contain host names. The client keeps
+   * resolving these names while it runs.
    */
   readonly namedNodes?: readonly Address[];
-  /** Id of the cluster. 0: the client adopts the id of the first node that responds. */
+  /** The cluster ID, or 0 to adopt the ID of the first node that responds. */
   readonly cluster: number;
-  /** Whether the client may change to this cluster, when it has taken over the addresses. Default: never. */
+  /**
+   * Decides whether the client may switch to a different cluster that has taken over the nodes'
+   * addresses. By default it never switches.
+   */
   readonly mayFollow?: ((cluster: number) => boolean) | undefined;
   readonly keys: RoleKeys;
   readonly datagramBytesMax: number;
-  /** Default: the real one. */
+  /** The machine to run on. Defaults to the real machine. */
   readonly machine?: ClientMachine | undefined;
 };
 
@@ -86,18 +102,21 @@ export class Client {
   readonly #core: ClientCore;
   readonly #socket: SecureSocket;
   readonly #loop: EventLoop;
-  /** Callbacks by request handle. */
+  /** The result callbacks of pending requests, by request handle. */
   readonly #waiting = new SequentialMap<OnResult>();
-  /** The number of requests in `#waiting` that ask a single node. */
+  /** The number of requests in `#waiting` that are addressed to one specific node. */
   #nodeRequestCount = 0;
   readonly #streams = new Map<Watch, WatchStream>();
-  /** The value of `now` while results are delivered; otherwise null. */
+  /** The fixed value of `now` while results are being delivered, and null at other times. */
   #frozenNow: Millis | null = null;
   #isClosed = false;
-  /** After several results, their callers submit again, and should share a batch. */
+  /**
+   * The number of results in the last delivery. If there were several, their callers will probably
+   * all submit again, so the next request waits to share a batch with theirs.
+   */
   #lastResultCount = 0;
   readonly #storeListeners = new Set<() => void>();
-  /** The store at the start of the last turn. */
+  /** The current store as of the start of the last turn, used to detect a replacement. */
   #store: KnownStore | null = null;
 
   readonly #keys: RoleKeys;
@@ -124,14 +143,17 @@ export class Client {
   }
 
   /**
-   * The current time. It is constant while results are delivered, so that callbacks that submit new requests do not
-   * each read the clock.
+   * The current time. It is frozen while results are being delivered, so that callbacks that submit
+   * new requests do not each have to read the clock.
    */
   get now(): Millis {
     return this.#frozenNow ?? this.clock.now();
   }
 
-  /** Only for a named key. It can change with the key file. */
+  /**
+   * Information about the client's named key, or undefined if it does not use one. It can change
+   * when the key file does.
+   */
   get #keyInfo(): KeyInfo | undefined {
     return this.#keys.of("named")[0]?.keyInfo;
   }
@@ -145,30 +167,38 @@ export class Client {
     return this.#core.confirmedAt;
   }
 
-  /** null until a node has said which store it has. */
+  /** The store that the client is talking to, or null until a node has identified its store. */
   get store(): KnownStore | null {
     return this.#core.store;
   }
 
-  /** Calls the listener when another store has taken over, before any result of the new store is delivered. Returns a function that removes the listener. */
+  /**
+   * Registers a listener that is called when a different store takes over, before any result from
+   * the new store is delivered. Returns a function that removes the listener.
+   */
   onStoreReplaced(listener: () => void): () => void {
     this.#storeListeners.add(listener);
     return () => void this.#storeListeners.delete(listener);
   }
 
-  /** Calls `onResult` once, at the request's deadline at the latest. */
+  /** Submits a request. `onResult` is called exactly once, no later than the request's deadline. */
   submit(request: Request, onResult: OnResult): void {
     const { now } = this;
     this.#waiting.add(this.#core.submit(request, now), onResult);
     this.#core.stalls.expectTurnAt(now);
-    // While results are delivered, the request is sent at the end of the same turn.
+    // A request submitted while results are being delivered is sent at the end of the current turn
+    // anyway.
     if (this.#frozenNow !== null) return;
     const isLone = this.#waiting.size === 1 && this.#lastResultCount <= 1;
     if (isLone && this.clock.beforeInput !== undefined) this.clock.beforeInput(this.#sendLone);
     else this.#loop.schedule();
   }
 
-  /** It delivers no result: a caller who repeats a call that fails at once would keep the process from reading its inputs. */
+  /**
+   * Sends a lone request without waiting for the next turn. It never delivers results, because a
+   * caller that keeps retrying a call that fails immediately would then prevent the process from
+   * reading any input.
+   */
   readonly #sendLone = (): void => {
     if (this.#loop.isScheduled || this.#isClosed) return;
     const now = this.clock.now();
@@ -196,7 +226,7 @@ export class Client {
     });
   }
 
-  /** Begins a watch. Close the stream when it is no longer needed. */
+  /** Starts a watch. The caller must close the returned stream when it is no longer needed. */
   watch(options: WatchOptions): WatchStream {
     const { watches } = this.#core;
     const watch = watches.add(options, this.now);
@@ -224,23 +254,26 @@ export class Client {
     return stream;
   }
 
-  /** Whether a request to the cluster has no result yet. */
+  /**
+   * Whether any request to the cluster is still waiting for its result. Requests to a specific node
+   * do not count.
+   */
   get hasPendingRequests(): boolean {
     return !this.#isClosed && this.#waiting.size > this.#nodeRequestCount;
   }
 
-  /** See `WatchStream.askForProgress`. */
+  /** Calls `WatchStream.askForProgress` on every open watch. */
   askForProgress(): void {
     for (const stream of this.#streams.values()) stream.askForProgress();
   }
 
-  /** Completes all requests at once, as if their deadlines had passed. */
+  /** Completes all requests immediately, as if their deadlines had passed. */
   timeOutAll(): void {
     this.#core.timeOutAll(this.now);
     this.#loop.run();
   }
 
-  /** Returns for each known node whether it responds. */
+  /** Returns a report for each known node that says whether it is responding. */
   report(): readonly NodeReport[] {
     return this.#core.report(this.now);
   }
@@ -257,7 +290,7 @@ export class Client {
   close(): void {
     if (this.#isClosed) return;
     for (const stream of this.#streams.values()) stream.close();
-    // Cancels the subscriptions.
+    // Send the messages that cancel the subscriptions before closing the socket.
     if (this.#core.watches.subscriptionCount > 0)
       this.#socket.send(this.#core.drainOutput().datagrams);
     this.#isClosed = true;
@@ -266,8 +299,9 @@ export class Client {
   }
 
   /**
-   * Delivers results first: callbacks usually submit the next request, which is then sent in this turn. Returns the
-   * time of the next turn.
+   * Runs one turn of the client and returns the time of the next one. Results are delivered first,
+   * because their callbacks usually submit another request, which can then be sent in the same
+   * turn.
    */
   #turn(now: Millis): Millis {
     this.#core.stalls.onTurn(now);
@@ -277,7 +311,8 @@ export class Client {
     this.#core.tick(now);
     this.#deliverResults(this.#core.drainCompleted());
     if (this.#isClosed) return noDeadline;
-    // Before the acknowledgements are sent, so that they tell the room that is left afterwards.
+    // Deliver watch events before sending the acknowledgements, so that those advertise the buffer
+    // space that delivery frees up.
     this.#deliverUpdates();
     const { datagrams, completed, wakeAt } = this.#core.drainOutput();
     this.#socket.send(datagrams);
@@ -329,7 +364,7 @@ const coreOptions = (target: ClientTarget) => {
   };
 };
 
-/** Opens a socket whose datagrams go to `core`. `onInput` is called after each of them. */
+/** Opens a socket that passes incoming datagrams to `core`, and calls `onInput` after each one. */
 const openSocket = (
   target: ClientTarget,
   core: Pick<ClientCore, "receive" | "onConnectionRefused" | "onChannelLost" | "onOtherSecret">,
@@ -337,7 +372,7 @@ const openSocket = (
 ): Promise<SecureSocket> => {
   const machine = machineOf(target);
   return openSecureSocket(machine, localAddressFor(target), {
-    // Node id 0 identifies a client (`Endpoint` in protocol/datagram.ts).
+    // Node ID 0 identifies a client (see `Endpoint` in protocol/datagram.ts).
     me: { cluster: 0, node: 0, incarnation: randomId(machine.random()) },
     keys: target.keys,
     datagramBytesMax: target.datagramBytesMax,
@@ -361,9 +396,12 @@ const openSocket = (
 };
 
 /**
- * Returns the address to bind to: loopback if all nodes are on loopback, otherwise the wildcard address. With both IPv4
- * and IPv6 nodes it is always `::`, because an IPv6 socket that is bound to `::1` cannot send to IPv4 addresses. So it is
- * with host names, which can get addresses of either family.
+ * Returns the local address to bind to: loopback if all nodes are on loopback, and the wildcard
+ * address otherwise.
+ *
+ * With a mix of IPv4 and IPv6 nodes it is always `::`, because an IPv6 socket bound to `::1` cannot
+ * send to IPv4 addresses. Host names also get `::`, since they can resolve to either address
+ * family.
  */
 export function localAddressFor({
   nodes,

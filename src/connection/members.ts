@@ -1,4 +1,4 @@
-/** The members that a client has learned, for all parts of its process. */
+/** Shares the cluster members that a client has discovered with the rest of its process. */
 import { formatAddress } from "../base/address.ts";
 import { addMs, type Millis } from "../base/ids.ts";
 import type { NodeReport } from "../client/request.ts";
@@ -7,7 +7,11 @@ import type { Client } from "./client.ts";
 
 const membersTiming = { intervalMs: 2000, responseMs: 1000 } as const;
 
-/** A client learns them from responses, so an idle one would be left with nodes that have failed or were removed. This class keeps asking. */
+/**
+ * Keeps a client's member list fresh by polling the nodes. A client normally learns about members
+ * from responses, so an idle client could otherwise be left knowing only nodes that have failed or
+ * been removed.
+ */
 export class Members {
   readonly #client: Client;
   #cancelTimer: () => void;
@@ -19,7 +23,7 @@ export class Members {
     if (asksAtOnce) void this.refresh();
   }
 
-  /** One address for each member; one at which it has responded, if there is one. */
+  /** One report per member, preferring an address at which the member has responded. */
   get known(): readonly NodeReport[] {
     const byMember = new Map<number | string, NodeReport>();
     for (const node of this.#client.report()) {
@@ -29,7 +33,10 @@ export class Members {
     return [...byMember.values()];
   }
 
-  /** Asks the nodes for the members. Resolves after the first response, or when all nodes have failed. */
+  /**
+   * Asks the nodes for the member list. Resolves after the first response, or once all requests
+   * have failed.
+   */
   async refresh(): Promise<readonly NodeReport[]> {
     this.#answered ??= this.#ask().finally(() => {
       this.#answered = null;

@@ -1,21 +1,27 @@
 /**
- * Timers and a clock that keep running when a test runner fakes the global ones. The nodes keep real time, so a client with a frozen
- * clock would never repeat a request, nor renew its locks.
+ * Timers and a clock that keep running when a test runner fakes the global ones. The nodes still
+ * run in real time, so a client whose clock was frozen would never retry a request or renew its
+ * locks.
  *
- * Most runners replace the global functions, so it is enough to keep the originals. That fails if they are replaced before this
- * module is loaded, and on Bun, which fakes them in place. Then `Atomics.waitAsync`, which no runner fakes, is the timer, and the clock counts its waits.
+ * Most test runners replace the global functions, so it is usually enough to save the originals.
+ * That does not work if they were replaced before this module was loaded, or on Bun, which fakes
+ * them in place. In those cases the timers use `Atomics.waitAsync`, which no runner fakes, and the
+ * clock advances by counting these waits.
  */
 
 const clockStepMs = 10;
 
-/** The marks of Jest, Vitest, Sinon and Bun, and the name that `node:test` gives its function. */
+/**
+ * Detects a fake timer function by the properties that Jest, Vitest, Sinon and Bun add to it, or by
+ * the name that `node:test` gives it.
+ */
 const isFake = (timer: object & { readonly name: string }): boolean =>
   "clock" in timer || "_isMockFunction" in timer || timer.name.startsWith("bound #");
 
 const globalTimers = () => ({
   setTimeout,
   clearTimeout,
-  // Jest with jsdom has none.
+  // Jest's jsdom environment has no `setImmediate`.
   setImmediate: typeof setImmediate === "function" && !isFake(setImmediate) ? setImmediate : null,
   now: performance.now.bind(performance),
   wereFake: isFake(setTimeout),
@@ -27,14 +33,17 @@ export class RealTime {
   #isCounting = false;
   #deferred: (() => void)[] = [];
 
-  /** Milliseconds since the process started. It lags after fake timers, until they are removed. */
+  /**
+   * Returns the milliseconds since the process started. While timers are faked the clock can fall
+   * behind, and it catches up when they are restored.
+   */
   readonly now = (): number => {
     if (!this.#isFaked()) this.#now = this.#timers.now();
     else if (!this.#isCounting) this.#countTime();
     return this.#now;
   };
 
-  /** Returns a function that cancels the call. */
+  /** Calls `callback` after `ms` milliseconds. Returns a function that cancels the call. */
   after(ms: number, callback: () => void): () => void {
     if (this.#isFaked()) return afterWait(ms, callback);
     const { setTimeout, clearTimeout } = this.#timers;
@@ -43,8 +52,12 @@ export class RealTime {
   }
 
   /**
-   * All callbacks of a turn run together, before any promise that they resolve continues. Bun's `expect().rejects` waits in a nested
-   * event loop, which lacks the remaining immediates of the outer one: another client whose turn was among them would stop for good.
+   * Runs `callback` as an immediate. All pending callbacks share one immediate, so they all run
+   * before any promise that they resolve can continue.
+   *
+   * This matters because Bun's `expect().rejects` waits in a nested event loop, which does not run
+   * the outer loop's remaining immediates. Another client whose turn was among those immediates
+   * would stall forever.
    */
   readonly defer = (callback: () => void): void => {
     if (this.#deferred.push(callback) > 1) return;
@@ -82,7 +95,7 @@ export class RealTime {
 
 function afterWait(ms: number, callback: () => void): () => void {
   const cell = new Int32Array(new SharedArrayBuffer(4));
-  // With 0, the call would return at once.
+  // With a timeout of 0, `waitAsync` would return synchronously.
   const { value } = Atomics.waitAsync(cell, 0, 0, Math.max(1, ms));
   void Promise.resolve(value).then(() => cell[0] === 0 && callback());
   if (ms === 0) Atomics.notify(cell, 0);

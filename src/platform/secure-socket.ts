@@ -1,4 +1,4 @@
-/** A socket with encrypted channels (protocol/secure-channels.ts). */
+/** Combines a socket with the encrypted channels of protocol/secure-channels.ts. */
 
 import { openUdpSocket } from "#udp-socket";
 import type { Address } from "../base/address.ts";
@@ -17,9 +17,12 @@ import { EventLoop } from "./event-loop.ts";
 import { systemClock, systemRandom } from "./system.ts";
 import type { SocketEvents, UdpSocket } from "./udp-socket.ts";
 
-/** A way to some destinations that needs no channel, because they are in this process (embedded/direct-route.ts). */
+/**
+ * A shortcut to destinations inside this process, which need no encrypted channel (see
+ * embedded/direct-route.ts).
+ */
 export type DirectRoute = {
-  /** Returns null for other destinations. */
+  /** Returns the route to a destination in this process, or null for any other destination. */
   readonly routeTo: (to: Address, receiver: NodeId | 0) => Route | null;
   readonly send: (datagrams: readonly DatagramToSend[]) => void;
   readonly close: () => void;
@@ -29,7 +32,10 @@ export type OpenDirectRoute = (
   socket: Pick<SecureSocketOptions, "me" | "onDatagram">,
 ) => DirectRoute;
 
-/** What a process uses of the machine that it runs on. */
+/**
+ * The facilities that a process needs from the machine it runs on: a clock, randomness and
+ * networking.
+ */
 export type Machine<Socket extends Network = Network> = {
   readonly clock: Clock;
   readonly random: () => Random;
@@ -55,13 +61,13 @@ type SecureSocketOptions = Omit<SecureChannelsOptions, "random" | "transmit" | "
   Pick<SocketEvents, "onConnectionRefused"> & {
     /** `now`: the time of arrival, if the socket has read the clock. */
     readonly onDatagram: (datagram: ReceivedDatagram, now?: Millis) => void;
-    /** The size of datagrams that is assumed to work. */
+    /** The datagram size that the network is assumed to support, in bytes. */
     readonly datagramBytesMax: number;
-    /** If true, streams do not try larger datagrams. */
+    /** If true, streams do not probe for larger datagram sizes. */
     readonly isMtuFixed?: boolean;
-    /** Memory for the streams of all clients, in each direction. */
+    /** Memory limit for all client streams combined. It applies to each direction separately. */
     readonly clientBytesMax?: number;
-    /** Simulates a network partition. */
+    /** Filters for incoming and outgoing datagrams, used to simulate network partitions. */
     readonly links?: {
       readonly acceptsFrom: (from: Address) => boolean;
       readonly filterOutgoing: (
@@ -70,7 +76,7 @@ type SecureSocketOptions = Omit<SecureChannelsOptions, "random" | "transmit" | "
     };
   };
 
-/** Port 0 selects any free port. */
+/** Opens a socket that encrypts its traffic, bound to `listen`. Port 0 selects any free port. */
 export async function openSecureSocket<Socket extends Network>(
   { clock, random, openSocket, openChannels, openDirectRoute }: Machine<Socket>,
   listen: Address,
@@ -146,5 +152,8 @@ function withDirectRoute<Socket extends Network>(
   };
 }
 
-/** If IP may fragment a probe, every size seems to work. Then none above the usual MTU is tried. */
+/**
+ * The datagram size that fits a standard Ethernet MTU. It is the upper limit for sockets that
+ * cannot disable IP fragmentation, because on those every MTU probe would appear to succeed.
+ */
 const ethernetBytes = 1452;

@@ -1,4 +1,4 @@
-/** Time, random numbers and the name of this machine. */
+/** The system's clock, random numbers and host name. */
 import { randomBytes } from "node:crypto";
 import { hostname } from "node:os";
 import type { Clock } from "../base/clock.ts";
@@ -7,13 +7,18 @@ import { readU48 } from "../base/little-endian.ts";
 import type { Random } from "../base/random.ts";
 import { RealTime } from "./real-time.ts";
 
-/** `setTimeout` does not support more than 2^31 - 1 ms. */
+/**
+ * The longest single timeout. Longer delays are split up, because `setTimeout` supports at most
+ * 2^31 - 1 ms.
+ */
 const timeoutMsMax = 2 ** 30;
 
 const resolved = Promise.resolve();
 const realTime = new RealTime();
 
-/** Milliseconds since the process started. Not affected by changes of the system time. */
+/**
+ * Returns the milliseconds since the process started. Changes to the system clock do not affect it.
+ */
 const monotonic = realTime.now as () => Millis;
 
 export const systemClock: Clock = {
@@ -29,11 +34,14 @@ export const systemClock: Clock = {
     return () => cancel();
   },
   defer: realTime.defer,
-  // Test runners fake `queueMicrotask`.
+  // This uses a promise because test runners fake `queueMicrotask`.
   beforeInput: (callback) => void resolved.then(callback),
 };
 
-/** Random numbers of the operating system, for timeouts and for cryptography. */
+/**
+ * Returns a generator backed by the operating system's secure random numbers. It is used for both
+ * timeouts and cryptography.
+ */
 export function systemRandom(): Random {
   let pool = new Uint8Array(0);
   let used = 0;
@@ -52,11 +60,14 @@ export function systemRandom(): Random {
 
 const randomPoolBytes = 6 * 256;
 
-/** Returns a random 48-bit id, for example for a cluster or an incarnation. Never 0. */
+/** Returns a random, nonzero 48-bit ID, for example for a cluster or an incarnation. */
 export const randomId = (random: Random = systemRandom()): number =>
   1 + random.below(idLimits.uint48Max - 1);
 
-/** `HOST/PID`. A runtime that does not tell its host is named by the process alone. */
+/**
+ * Returns a name for this process in the form `HOST/PID`, or `process PID` if the runtime does not
+ * reveal the host name.
+ */
 export function processName(): string {
   const pid = globalThis.process?.pid;
   try {

@@ -1,6 +1,6 @@
 /**
- * A UDP socket. `send` never fails, because a successful send on UDP does not mean that the
- * datagram arrives. Datagrams that the kernel rejects are counted.
+ * A UDP socket. `send` never throws, since even a successful UDP send does not guarantee delivery.
+ * Datagrams that the kernel rejects are counted instead.
  */
 
 import type { Address } from "../base/address.ts";
@@ -21,24 +21,36 @@ import { UdpOffload } from "./sockets/udp-offload.ts";
 
 export type UdpSocket = Network & {
   readonly receiveBuffer: ReceiveBuffer;
-  /** Number of datagrams that the kernel rejected. */
+  /** Returns the number of datagrams that the kernel has rejected. */
   readonly refused: () => number;
 };
 
-/** Maximum number of pending ECONNREFUSED reports before a datagram is dropped. */
+/**
+ * How often a send is retried after an ECONNREFUSED caused by an earlier datagram, before the
+ * datagram is dropped.
+ */
 const pendingErrorsMax = 8;
 
 export type SocketEvents = {
   readonly onDatagram: OnDatagram;
-  /** Whether `onDatagram` can take several datagrams in one buffer (protocol/joined-datagrams.ts). */
+  /**
+   * Whether `onDatagram` can handle several datagrams joined in one buffer (see
+   * protocol/joined-datagrams.ts).
+   */
   readonly acceptsJoined?: boolean;
-  /** If false, the bytes are valid only during the call of `onDatagram`. Default: true. */
+  /**
+   * Whether `onDatagram` may retain the bytes. If false, they are valid only until it returns.
+   * Defaults to true.
+   */
   readonly keepsBytes?: boolean;
-  /** The kernel reports that no process listens at one of the addresses. It tells which only after `probePort`. */
+  /**
+   * Called when the kernel reports that nothing is listening at one of our destinations. `address`
+   * is known only if the refusal was for a `probePort` probe.
+   */
   readonly onConnectionRefused?: (address?: Address) => void;
 };
 
-/** Port 0 selects any free port. */
+/** Opens a UDP socket bound to `listen`. Port 0 selects any free port. */
 export async function openUdpSocket(listen: Address, events: SocketEvents): Promise<UdpSocket> {
   const sources = new AddressCache();
   const hostname = hostToBind(listen.host);
@@ -48,11 +60,12 @@ export async function openUdpSocket(listen: Address, events: SocketEvents): Prom
     binaryType: "uint8array",
     socket: {
       data: (_socket, bytes, port, host) => {
-        // Bun does not reuse the buffer, so the bytes can be kept.
+        // Bun does not reuse the buffer, so the callback may retain the bytes.
         events.onDatagram(sources.intern(host, port), bytes);
         if (events.keepsBytes === false) freeBytes(bytes);
       },
-      // The runtime passes only the error, whatever its types say. EMSGSIZE is the answer to a probe of the MTU.
+      // Despite its type declarations, Bun passes only the error. EMSGSIZE is the result of an MTU
+      // probe and does not mean that a peer refused anything.
       error: (...args: readonly unknown[]) => {
         if (!args.some((arg) => errorCode(arg) === "EMSGSIZE")) events.onConnectionRefused?.();
       },
@@ -61,7 +74,7 @@ export async function openUdpSocket(listen: Address, events: SocketEvents): Prom
   const receiveBuffer = enlargeBuffers(udp);
   const isIpv6 = udp.address.family === "IPv6";
   const offload = UdpOffload.open(descriptorOf(udp), { isIpv6 });
-  // Only Linux lets an IPv6 socket send to a plain IPv4 address.
+  // Only Linux lets an IPv6 socket send to an unmapped IPv4 address.
   const mapsIpv4 = isIpv6 && process.platform !== "linux";
   if (events.acceptsJoined === true) offload?.joinReceived();
   const probes = new PortProbes((address) => events.onConnectionRefused?.(address));
@@ -113,7 +126,10 @@ async function bind(
   }
 }
 
-/** An IPv6 socket reports IPv4 sources as `::ffff:10.0.0.1`. Returns `10.0.0.1`. */
+/**
+ * Converts `::ffff:10.0.0.1`, the form in which an IPv6 socket reports an IPv4 source, to
+ * `10.0.0.1`.
+ */
 const unmapIpv4 = (host: string): string =>
   host.startsWith(mappedPrefix) && host.includes(".") ? host.slice(mappedPrefix.length) : host;
 const mappedPrefix = "::ffff:";
@@ -123,11 +139,17 @@ function mapIpv4(datagram: OutgoingDatagram): OutgoingDatagram {
   return host.includes(":") ? datagram : { ...datagram, to: { host: mappedPrefix + host, port } };
 }
 
-/** The size of the segments that the kernel has to cut; 0 for one datagram. */
+/**
+ * Returns the size of the segments into which the kernel must split the buffer, or 0 if the buffer
+ * is a single datagram.
+ */
 const segmentsOf = ({ bytes, segmentBytes = 0 }: OutgoingDatagram): number =>
   bytes.length > segmentBytes ? segmentBytes : 0;
 
-/** Like `sendAll`. Both options belong to the socket, so they are set for each run of datagrams that need the same. */
+/**
+ * Like `sendAll`, but with support for segmentation and MTU probes. Both are socket-wide options,
+ * so they are set once for each run of consecutive datagrams that need the same settings.
+ */
 function sendWithOffload(
   udp: BunUdpSocket,
   offload: UdpOffload,
@@ -141,12 +163,14 @@ function sendWithOffload(
       segmentsOf(other) === segmentBytes && other.isMtuProbe === first.isMtuProbe;
     while (to < datagrams.length && isAlike(datagrams[to]!)) to += 1;
     const run = to - from === datagrams.length ? datagrams : datagrams.slice(from, to);
-    // A probe that the device refuses has given its answer.
+    // A rejected MTU probe is not counted as a failure, because it just means that the size is too
+    // large.
     if (first.isMtuProbe) offload.withoutFragments(() => sendAll(udp, run));
     else if (segmentBytes === 0) rejected += sendAll(udp, run);
     else {
       const sentCount = offload.withSegments(segmentBytes, () => sendMany(udp, run, 1));
-      // The device or the route cannot segment, or the kernel has reported an earlier error.
+      // Either the device or route does not support segmentation, or the kernel reported an error
+      // from an earlier send. Send the rest as individual datagrams.
       if (sentCount < run.length)
         rejected += sendAll(udp, run.slice(sentCount).flatMap(splitSegments));
     }
@@ -155,8 +179,9 @@ function sendWithOffload(
 }
 
 /**
- * Returns how many datagrams the kernel has rejected. One system call for many datagrams takes a third less time than one for
- * each. It ends at a datagram that fails, which `sendOne` then sends again.
+ * Sends the datagrams and returns how many the kernel rejected. A single system call for many
+ * datagrams takes a third less time than one call each. That call stops at the first datagram that
+ * fails, which is then retried with `sendOne`.
  */
 function sendAll(udp: BunUdpSocket, datagrams: readonly OutgoingDatagram[]): number {
   let rejected = 0;
@@ -170,7 +195,10 @@ function sendAll(udp: BunUdpSocket, datagrams: readonly OutgoingDatagram[]): num
   return rejected;
 }
 
-/** Returns how many datagrams were sent: none if there are fewer than `countMin`. */
+/**
+ * Sends datagrams with a single system call and returns how many were sent. Sends nothing if there
+ * are fewer than `countMin`.
+ */
 function sendMany(
   udp: BunUdpSocket,
   datagrams: readonly OutgoingDatagram[],
@@ -187,8 +215,9 @@ function sendMany(
 }
 
 /**
- * The kernel reports ECONNREFUSED or EMSGSIZE for one peer on the next send to any peer. That datagram was not
- * sent, so it is sent again.
+ * Sends one datagram and returns true on success. The kernel reports an ECONNREFUSED or EMSGSIZE
+ * error for one peer by failing the next send to any peer, so a send that fails this way is
+ * retried.
  */
 function sendOne(udp: BunUdpSocket, { to, bytes }: OutgoingDatagram): boolean {
   for (let attempt = 0; attempt <= pendingErrorsMax; attempt++) {
@@ -237,7 +266,7 @@ class AddressCache {
   }
 }
 
-/** SOL_SOCKET, SO_RCVBUF and SO_SNDBUF, which differ between systems. */
+/** The values of SOL_SOCKET, SO_RCVBUF and SO_SNDBUF on each operating system. */
 const bufferOptions: Readonly<
   Partial<Record<NodeJS.Platform, { level: number; receive: number; send: number }>>
 > = {
@@ -249,7 +278,10 @@ const bufferOptions: Readonly<
 const descriptorOf = (socket: object): number =>
   "fd" in socket && typeof socket.fd === "number" ? socket.fd : -1;
 
-/** Bun has no function for it, so the C library is used if available; otherwise the default sizes remain. */
+/**
+ * Enlarges the socket's send and receive buffers. Bun has no API for this, so it needs the C
+ * library. If that is unavailable, the default sizes remain.
+ */
 function enlargeBuffers(socket: object): ReceiveBuffer {
   const library = process.platform === "win32" ? winsock() : libc();
   const options = bufferOptions[process.platform];
@@ -271,12 +303,16 @@ function enlargeBuffers(socket: object): ReceiveBuffer {
   return { kind: "enlarged", bytes: value[0] ?? 0 };
 }
 
-/** SO_MEMINFO of Linux: an array of numbers. */
+/**
+ * Constants for Linux's SO_MEMINFO option, which returns an array of `count` numbers. `sendBytes`
+ * and `sendBytesMax` are indexes into that array.
+ */
 const memoryInfo = { level: 1, option: 55, sendBytes: 2, sendBytesMax: 3, count: 9 } as const;
 
 /**
- * Whether a quarter of the send buffer is in use. Then unauthenticated senders get no answers. Answers to forged
- * addresses of hosts that do not exist would fill it.
+ * Returns true if more than a quarter of the send buffer is in use. We then stop answering
+ * unauthenticated senders, because replies to spoofed addresses of nonexistent hosts could fill the
+ * buffer.
  */
 function isSendBufferFilling(socket: object): boolean {
   const library = process.platform === "linux" ? libc() : null;

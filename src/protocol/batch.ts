@@ -1,4 +1,7 @@
-/** A batch: the requests or replies that share one message, each of which is encoded by itself. */
+/**
+ * Encodes and decodes batches. A batch is a message that carries several requests or replies, each
+ * encoded separately.
+ */
 
 import { headerBytesMax, packer, unpacker } from "./messagepack.ts";
 import { uint } from "./schema.ts";
@@ -6,9 +9,12 @@ import { uint } from "./schema.ts";
 const batchLimits = { elementsMax: 4096 } as const;
 
 /**
- * Packs the elements, in order, into as few bodies of up to `bodyBytesMax` as possible. Elements that are larger than
- * that are packed into bodies of up to `largeBodyBytes`, or into one of their own if they are larger still. The
- * caller sends such bodies through the stream, or in chunks. `trailer` is an encoded element with which each body ends.
+ * Packs the elements, in order, into as few message bodies of up to `bodyBytesMax` bytes as
+ * possible. If `trailer` is given, it is an already encoded element that is appended to every body.
+ *
+ * Elements too large for such a body are packed into bodies of up to `largeBodyBytes`, and even
+ * larger elements each get their own body. The caller must send these large bodies through the
+ * stream or in chunks.
  */
 export function packBatch<Element>(
   elements: readonly Element[],
@@ -41,8 +47,9 @@ export function packBatch<Element>(
 }
 
 /**
- * Called with the id of each element that is well-formed, but that this release cannot decode. Such an element is left out
- * of the batch. Without this function, it makes the batch malformed.
+ * Called with the ID of each batch element that is well-formed but that this release cannot decode.
+ * The element is then left out of the batch. If no callback is given, such an element makes the
+ * whole batch malformed.
  */
 export type OnUnknown = (id: number) => void;
 
@@ -68,7 +75,7 @@ export function decodeBatch<Element>(
   return elements;
 }
 
-/** Moves to the end of the element that begins at `from`. Returns its id, or null if it is not well-formed. */
+/** Skips the element that begins at `from`. Returns its ID, or null if it is not well-formed. */
 function skipElement(from: number): number | null {
   unpacker.seek(from);
   const element = unpacker.value();

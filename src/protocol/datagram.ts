@@ -1,18 +1,21 @@
 /**
- * The format of datagrams, and the kinds of messages in them. secure-channels.ts encrypts and decrypts them.
+ * Defines the datagram format and the kinds of messages that datagrams carry. Encryption and
+ * decryption are done in secure-channels.ts.
  *
- * DATAGRAM, version 1. All integers little-endian.
+ * ```
+ * DATAGRAM, version 1. All integers are little-endian.
  *    0  u16  magic 0x4252 (the bytes "RB")
  *    2  u8   version 1
  *    3  u8   kind (see `codes`): below 0x80 between servers, from 0x80 between clients and servers
- *    4  u48  channel id
- *   10  u32  number of this datagram in its channel and direction, from 1
+ *    4  u48  channel ID
+ *   10  u32  datagram number, counted from 1 for each channel and direction
  *   14       body, MessagePack, encrypted with AES-256-GCM
- *   end-16   tag
+ *   end-16   authentication tag
+ * ```
  *
- * The nonce of the cipher is byte 2 to 13, so the tag also covers the header. The keys of a channel belong to one pair of
- * processes. So a datagram needs no cluster id, sender or receiver.
- * The first three bytes have the same meaning in every version.
+ * Bytes 2 to 13 are the cipher's nonce, so the tag also authenticates the header. A channel's keys
+ * are specific to one pair of processes, so a datagram does not need to name its cluster, sender or
+ * receiver. The first three bytes have the same meaning in every version.
  */
 
 import type { Address } from "../base/address.ts";
@@ -33,8 +36,8 @@ export const datagramLimits = {
 } as const;
 
 /**
- * The cipher's nonce, not that of the handshake. It is bytes 2 to 13 of the header: version, kind, channel id and
- * datagram number. The result is a shared array, valid until the next call.
+ * The cipher's nonce, not that of the handshake. It is bytes 2 to 13 of the header: version, kind,
+ * channel id and datagram number. The result is a shared array, valid until the next call.
  */
 export function nonceIn(datagram: Uint8Array, at = 0): Uint8Array {
   for (let byte = 0; byte < cipherNonceBytes; byte++) sharedNonce[byte] = datagram[at + 2 + byte]!;
@@ -51,21 +54,25 @@ export function writeHeader(bytes: Uint8Array, code: number, id: number, number:
   writeU32(bytes, 10, number);
 }
 
-/** Largest body that fits a datagram of this size. */
+/** Returns the largest body size that fits in a datagram of the given size. */
 export const bodyBytesMax = (datagramBytes: number): number =>
   Math.min(datagramBytes, datagramLimits.datagramBytesMax) -
   datagramLimits.headerBytes -
   datagramLimits.tagBytes;
 
 /**
- * Messages between servers are in the group "peer", those between clients and servers in the group "client". A channel
- * carries messages of one group, so a client cannot forge a Raft message.
+ * Messages between servers belong to the "peer" group, and messages between clients and servers to
+ * the "client" group. A channel carries messages of only one group, so a client cannot forge a Raft
+ * message.
  */
 export type DatagramGroup = "peer" | "client";
 
 const firstClientCode = 0x80;
 
-/** Codes are never reused, in any version: if a kind is removed, its code stays unassigned. */
+/**
+ * The wire code of each message kind. Codes are never reused in any version, so the code of a
+ * removed kind must stay unassigned.
+ */
 const codes = {
   "pre-vote-request": 0x01,
   "pre-vote-response": 0x02,
@@ -119,19 +126,25 @@ assert(kindsByCode.size === datagramKinds.length, "every datagram kind has a cod
 
 export const codeOfKind = (kind: DatagramKind): number => codes[kind];
 
-/** Returns null if this version does not know the code. */
+/** Returns the message kind for a wire code, or null if this release does not know the code. */
 export const kindOfCode = (code: number): DatagramKind | null => kindsByCode.get(code) ?? null;
 
 export const groupOfKind = (kind: DatagramKind): DatagramGroup =>
   codes[kind] < firstClientCode ? "peer" : "client";
 
-/** Codes of the datagrams that carry a stream, in both groups. The kinds of its messages are encrypted. */
+/**
+ * Wire codes of the datagrams that carry a stream, on both peer and client channels. The kinds of
+ * the messages inside a stream are encrypted.
+ */
 export const streamCodes = { stream: 0xf6, "stream-ack": 0xf7 } as const;
 
-/** What the header of a datagram shows. */
+/** The kind of a datagram as it appears in the unencrypted header. */
 export type VisibleKind = DatagramKind | keyof typeof streamCodes;
 
-/** The kind of a datagram, without decrypting it. Null: part of a handshake, or unknown. */
+/**
+ * Returns a datagram's kind without decrypting it. Returns null for handshake messages and unknown
+ * kinds.
+ */
 export function kindOfDatagram(datagram: Uint8Array): VisibleKind | null {
   if (datagram.length <= 3 || readU16(datagram, 0) !== datagramMagic) return null;
   const code = datagram[3]!;
@@ -139,17 +152,17 @@ export function kindOfDatagram(datagram: Uint8Array): VisibleKind | null {
   return code === streamCodes["stream-ack"] ? "stream-ack" : kindOfCode(code);
 }
 
-/** Identifies one process: a server, or a client. */
+/** Identifies a server or client process. */
 export type Endpoint = {
-  /** 0: a client does not know it. */
+  /** The cluster ID, or 0 for a client that does not know it. */
   readonly cluster: number;
-  /** 0: a client. */
+  /** The node ID, or 0 for a client. */
   readonly node: NodeId | 0;
-  /** Of a server: random number of its data folder. Of a client: random number of the process. */
+  /** A random number that identifies a server's data folder or a client's process. */
   readonly incarnation: number;
 };
 
-/** The other process of a channel, and the key that the channel was opened with. */
+/** The process at the other end of a channel, and the key with which it opened the channel. */
 export type Sender = Endpoint &
   (
     | { readonly role: "peer" }
@@ -157,52 +170,66 @@ export type Sender = Endpoint &
     | { readonly role: "named"; readonly keyInfo: KeyInfo }
   );
 
-/** A decrypted datagram, or a message of a stream. The channel proves who has sent it. */
+/**
+ * A decrypted datagram, or a message received through a stream. The channel has authenticated its
+ * sender.
+ */
 export type ReceivedDatagram = {
   readonly from: Address;
   readonly sender: Sender;
   readonly kind: DatagramKind;
   readonly body: Uint8Array;
-  /** The message came through the stream of the channel. */
+  /** Set if the message arrived through the channel's stream. */
   readonly isStreamed?: true;
 };
 
 export type DatagramToSend = {
   readonly to: Address;
-  /** The datagram is sent only if this node is at the address. 0: a client, or any node. */
+  /**
+   * The node expected at `to`. The datagram is not sent if a different node is there. 0 for a
+   * client, or if any node will do.
+   */
   readonly receiver: NodeId | 0;
-  /** The datagram is sent only if the node belongs to this cluster. Default: the cluster is not checked. */
+  /** If set, the datagram is sent only if the receiving node belongs to this cluster. */
   readonly cluster?: number;
   readonly kind: DatagramKind;
   readonly body: Uint8Array;
   /**
-   * If set, the message goes through the stream of the channel (stream/streams.ts), and is dropped if there is none. It may
-   * be larger than a datagram, and its body must never change. `Route.pendingSince` reports this time.
+   * If set, the message is sent through the channel's stream (stream/streams.ts), or dropped if the
+   * channel has no stream. The value is the send time, which `Route.pendingSince` later reports. A
+   * streamed message may be larger than a datagram, and its body must never be modified.
    */
   readonly streamedAt?: Millis | undefined;
 };
 
-/** Shorter datagrams get an array of their own, which the runtime allocates cheaply. */
+/**
+ * Datagrams shorter than this bypass the shared buffer, because the runtime allocates small arrays
+ * cheaply.
+ */
 const pooledBytesMin = 1000;
 const initialBytes = 1 << 13;
 const bytesMax = 1 << 20;
 
 /**
- * Buffer for the datagrams of one turn of the event loop, reused in the next turn: by then they have been sent. Without it, a
- * busy leader would allocate megabytes per second.
+ * A buffer for the datagrams produced in one event loop iteration. It is reused in the next
+ * iteration, when they have all been sent. Without it, a busy leader would allocate megabytes per
+ * second.
  */
 export class SendBuffer {
   #bytes = new Uint8Array(0);
   #used = 0;
   #isInUse = false;
 
-  /** Returns `length` bytes to write to. They stay valid until the first call after `endTurn`. */
+  /**
+   * Returns a writable buffer of `length` bytes. It stays valid until the first `allocate` call
+   * after `endTurn`.
+   */
   allocate(length: number): Uint8Array {
     if (length < pooledBytesMin) return new Uint8Array(length);
     if (!this.#isInUse) this.#startTurn();
     const from = this.#used;
     this.#used += length;
-    // If the buffer is full, the next turn gets a larger one.
+    // The buffer is full, so allocate separately. The next turn will get a larger buffer.
     if (this.#used > this.#bytes.length) return new Uint8Array(length);
     return this.#bytes.subarray(from, this.#used);
   }

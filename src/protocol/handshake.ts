@@ -1,22 +1,31 @@
 /**
- * The messages that open a channel (secure-channels.ts). Magic and version as in datagram.ts, then u8 code, and these
- * fields (a bare number counts bytes):
- *    f0 hello      u8 role, 16 nonce, u32 ids of up to two keys (0: none), u8 features, 32 ticket or zeros, zeros up to 68 bytes
- *    f1 challenge  16 nonce, 16 cookie, u48 cluster, u16 node, u48 incarnation, 16 MAC over all bytes before it
- *    f5            the same, if the hello has announced streams and the responder has them too
- *    f2 open       u48 channel id, u32 features, u8 role, 16 nonce, 16 cookie, u16 node, u48 incarnation, 16 tag of an empty body
- *    f8            the same for a named key, with these before the tag: 32 ticket, and as the encrypted body u8 length of the
- *                  name, u16 length of the child, 64 name, 768 child, both filled with zeros
- *    f3 accepted   a datagram of the channel with an empty body
- *    f4 unknown    u48 channel id
+ * The handshake messages that open a channel (see secure-channels.ts). Each starts with the magic
+ * and version from datagram.ts and a u8 code, followed by the fields below. A bare number is a
+ * length in bytes.
  *
- * Bit 0 of the features announces streams. A release without them sends 0 and ignores the field. The MAC covers the code of
- * the challenge, and the tag covers the features of the open, so both processes agree on them.
+ *    f0 hello      u8 role, 16 nonce, u32 IDs of up to two keys (0 if unused), u8 features,
+ *                  32 ticket or zeros, zero padding up to 68 bytes
+ *    f1 challenge  16 nonce, 16 cookie, u48 cluster, u16 node, u48 incarnation,
+ *                  16 MAC over all preceding bytes
+ *    f5            Like f1. Used if the hello announced streams and the responder supports them.
+ *    f2 open       u48 channel ID, u32 features, u8 role, 16 nonce, 16 cookie, u16 node,
+ *                  u48 incarnation, 16 tag of an empty body
+ *    f8            Like f2, for a named key. The tag is preceded by a 32-byte ticket and an
+ *                  encrypted body: u8 name length, u16 child length, 64 name, 768 child.
+ *                  The name and the child are padded with zeros.
+ *    f3 accepted   an ordinary datagram on the channel, with an empty body
+ *    f4 unknown    u48 channel ID
  *
- * Bit 2 in the open of a client announces that it decodes the times of keys (`PeerFeatures.knowsTimes`).
+ * The feature bits are:
  *
- * Bit 1 in a hello announces the ticket of a named key (named-keys.ts). Its role is then "reader", so that a release without named
- * keys answers too, and the client can report that.
+ * - Bit 0 announces support for streams. A release without streams sends 0 and ignores the field.
+ *   The challenge's MAC covers its code and the open's tag covers its features, so both processes
+ *   agree on whether streams are used.
+ * - Bit 1, in a hello, announces the ticket of a named key (named-keys.ts). The role is then
+ *   "reader", so that a release without named keys still answers and the client can report that
+ *   they are unsupported.
+ * - Bit 2, in a client's open, announces that the client can decode key timestamps
+ *   (`PeerFeatures.knowsTimes`).
  */
 
 import { type Address, formatAddress } from "../base/address.ts";
@@ -49,7 +58,7 @@ import type { PeerFeatures } from "./peer-features.ts";
 
 const { headerBytes, tagBytes } = datagramLimits;
 export const nonceBytes = 16;
-/** Offset of the first field of a handshake message, after magic, version and code. */
+/** Offset of a handshake message's first field, after the magic, version and code. */
 export const handshakeAt = 4;
 export const keyIdsAt = handshakeAt + 1 + nonceBytes;
 export const helloFeaturesAt = keyIdsAt + 4 * acceptedSecretsMax;
@@ -63,17 +72,20 @@ export const codes = {
   challengeWithStream: 0xf5,
   openNamed: 0xf8,
 } as const;
-/** A bit of the features in `hello` and `open`. */
+/** The feature bit in `hello` and `open` that announces support for streams. */
 export const streamFeature = 1;
 export const namedKeyFeature = 2;
 const timesFeature = 4;
 
 export const identityBytes = 14;
 export const challengeBytes = handshakeAt + nonceBytes + macBytes + identityBytes + macBytes;
-/** A hello is longer than its answer, so that a forged source address cannot amplify traffic. */
+/**
+ * Size of a hello. It is longer than the challenge that answers it, so a spoofed source address
+ * cannot be used to amplify traffic.
+ */
 export const helloBytes = challengeBytes + 2;
 export const openBytes = headerBytes + 1 + nonceBytes + macBytes + 8 + tagBytes;
-/** Where the fields end that every `open` has. */
+/** End offset of the fields that are common to both forms of `open`. */
 const openFieldsEnd = openBytes - tagBytes;
 const keyInfoNameAt = 3;
 const keyInfoChildAt = keyInfoNameAt + namedKeyLimits.nameBytesMax;
@@ -81,7 +93,10 @@ const keyInfoBytes = keyInfoChildAt + namedKeyLimits.childBytesMax;
 export const openNamedBytes = openBytes + ticketBytes + keyInfoBytes;
 export const unknownBytes = handshakeAt + 6;
 
-/** The length of the handshake message with this code; undefined for a datagram of a channel. */
+/**
+ * Returns the fixed length of the handshake message with this code, or undefined if the code
+ * belongs to an ordinary datagram on a channel.
+ */
 export const handshakeBytesOf = (code: number): number | undefined => lengthsByCode.get(code);
 
 const lengthsByCode: ReadonlyMap<number, number> = new Map([
@@ -116,7 +131,7 @@ export const readEndpoint = (bytes: Uint8Array, at: number): Endpoint => ({
   incarnation: readU48(bytes, at + 8),
 });
 
-/** The keys of a channel between these two processes. */
+/** Derives the keys for a channel between `initiator` and `responder`. */
 export function deriveKeys(
   roleKey: RoleKey,
   { nonce, cookie }: Pick<OpenProof, "nonce" | "cookie">,
@@ -133,7 +148,7 @@ export function deriveKeys(
   return deriveChannelKeys(roleKey.bytes, transcript);
 }
 
-/** The fields of an `open` that repeat the hello and the challenge. */
+/** The fields of an `open` message that echo the hello and the challenge. */
 export type OpenProof = {
   readonly role: Role;
   readonly nonce: Uint8Array;
@@ -142,7 +157,7 @@ export type OpenProof = {
   readonly knowsTimes?: boolean;
 };
 
-/** The features of an initiator whose channel has a stream. */
+/** Returns the initiator's features, for a channel that has a stream. */
 export const featuresOf = ({
   knowsTimes = false,
 }: Pick<OpenProof, "knowsTimes">): PeerFeatures => ({
@@ -181,11 +196,14 @@ function encodeKeyInfo({ name, child }: KeyInfo): Uint8Array {
   return bytes;
 }
 
-/** Returns null for the `open` of a role key. */
+/** Returns the named-key ticket in an `open` message, or null if the message uses a role key. */
 export const ticketInOpen = (bytes: Uint8Array): Uint8Array | null =>
   bytes[3] === codes.openNamed ? bytes.subarray(openFieldsEnd, openFieldsEnd + ticketBytes) : null;
 
-/** Returns null unless the sender has these keys, and its `KeyInfo` matches the ticket from which the keys were derived. */
+/**
+ * Authenticates an `open` message. Returns null if the sender does not have these channel keys, or
+ * if its `KeyInfo` does not match the ticket from which the keys were derived.
+ */
 export function verifyOpen(
   { id, toResponder }: ChannelKeys,
   bytes: Uint8Array,

@@ -1,28 +1,32 @@
 /**
- * Encodes and decodes message bodies in MessagePack. Most messages are declared in schema.ts. The
- * frequent ones (puts, gets, appends, heartbeats) use `packer` and `unpacker` directly.
+ * Encodes and decodes message bodies as MessagePack. Most messages are declared with the schemas of
+ * schema.ts. The frequent ones (puts, gets, appends, heartbeats) use `packer` and `unpacker`
+ * directly.
  *
- * Only these types are accepted: nil, booleans, integers of up to 32 bits, float 64 (also for
- * larger integers), strings, binary values and arrays. `msgpackr` gets only the rare ones, strings
- * and signed integers, after their length is checked. So decoding never throws, and allocates in
- * proportion to the message.
+ * Only these types are accepted: nil, booleans, integers of up to 32 bits, float 64 (also used for
+ * larger integers), strings, binary values and arrays. `msgpackr` handles only the rare ones,
+ * strings and signed integers, and only after their length has been checked. As a result, decoding
+ * never throws, and its allocations are proportional to the message size.
  */
 import { Packr, RESET_BUFFER_MODE } from "msgpackr/pack";
 import { assert } from "../base/assert.ts";
 import { emptyBytes, toBinaryString, viewBytesMin } from "../base/bytes.ts";
 import { isUint48, type LogIndex, type Revision, type Term } from "../base/ids.ts";
 
-/** Depth of the deepest message: a transaction with the largest nesting of transactions and comparisons. */
+/**
+ * Maximum nesting depth. It accommodates the deepest valid message, a transaction with maximally
+ * nested transactions and comparisons.
+ */
 const depthMax = 300;
 
-/** Largest header of each type. For a number, this includes its value. */
+/** Maximum header size of each type, in bytes. For a number, this includes the value. */
 export const headerBytesMax = { array: 5, number: 9, binary: 5 } as const;
 
 const library = new Packr({ useRecords: false, moreTypes: false, copyBuffers: true });
 
 /** Encodes numbers, booleans, strings, bytes, null, and arrays of these. */
 export function packValue(value: unknown): Uint8Array {
-  // A body may be in progress before `from`.
+  // Write after the current end of the buffer, because another body may be partly written there.
   const from = end;
   writeValue(value);
   const bytes = buffer.slice(from, end);
@@ -30,7 +34,10 @@ export function packValue(value: unknown): Uint8Array {
   return bytes;
 }
 
-/** Returns `undefined` if the bytes are malformed. Never throws. The result does not refer to `bytes`. */
+/**
+ * Decodes one value, or returns `undefined` if the bytes are malformed. Never throws. The result
+ * does not share memory with `bytes`.
+ */
 export function unpackValue(bytes: Uint8Array): unknown {
   source = asUint8Array(bytes);
   offset = 0;
@@ -38,23 +45,26 @@ export function unpackValue(bytes: Uint8Array): unknown {
   return offset === source.length ? value : undefined;
 }
 
-/** The body that is being written. */
+/** Scratch buffer for the body that is being written. */
 let buffer = new Uint8Array(1 << 16);
 let bufferView = new DataView(buffer.buffer);
 let end = 0;
 
-/** Header size of a binary value of less than 256 bytes. */
+/** Header size of a binary value shorter than 256 bytes. */
 const shortBinaryHeaderBytes = 2;
 
-/** Writes one body, value by value. Begin with `begin`, end with `toBytes`. */
+/** Writes a message body one value at a time. Call `begin` first and `toBytes` last. */
 export const packer = {
   begin(): void {
     end = 0;
   },
-  /** Begins an array of `count` elements. The first ones are numbers; the caller writes the others. */
+  /**
+   * Begins an array of `count` elements and writes `numbers` as its first elements. The caller
+   * writes the rest.
+   */
   array(count: number, numbers: readonly number[]): void {
     writeArrayHeader(count);
-    // Faster than an iterator.
+    // An indexed loop is faster than an iterator.
     for (let at = 0; at < numbers.length; at++) writeNumber(numbers[at]!);
   },
   number: writeNumber,
@@ -71,14 +81,20 @@ export const packer = {
     }
     assert(combined <= 0xff, "a byte string has one character per byte");
   },
-  /** Everything written until `endBinary` becomes one binary value. Pass the returned offset to `endBinary`. */
+  /**
+   * Begins a binary value that consists of everything written until `endBinary`. Returns the offset
+   * to pass to `endBinary`.
+   */
   beginBinary(): number {
     ensureCapacity(headerBytesMax.binary);
     const from = end;
     end += shortBinaryHeaderBytes;
     return from;
   },
-  /** Writes the header, now that the length is known. If the header is longer than reserved, the value is moved. */
+  /**
+   * Finishes a binary value by writing its header, now that the length is known. The value is moved
+   * if the header needs more space than was reserved.
+   */
   endBinary(from: number): void {
     const valueAt = from + shortBinaryHeaderBytes;
     const length = end - valueAt;
@@ -94,7 +110,11 @@ export const packer = {
   beginBatch(): void {
     end = headerBytesMax.array;
   },
-  /** Returns the array of the `elements` before the offset `to`, and `last`, an encoded one. The next array starts with the rest. */
+  /**
+   * Finishes a batch and returns it as an array. The array contains the first `elements` elements,
+   * which end at offset `to`, followed by the already encoded element `last` if given. Anything
+   * written after `to` becomes the start of the next batch.
+   */
   endBatch(elements: number, to: number, last: Uint8Array | null = null): Uint8Array {
     const restEnd = end;
     const lastBytes = last?.length ?? 0;
@@ -110,7 +130,10 @@ export const packer = {
     return batch;
   },
   toBytes: (): Uint8Array => buffer.slice(0, end),
-  /** Like toBytes, for a body that ends with a binary value of this length. The caller writes the value into the result. */
+  /**
+   * Like `toBytes`, for a body that ends with a binary value of `length` bytes. The caller writes
+   * that value directly into the result.
+   */
   toBytesWithBinary(length: number): Uint8Array {
     writeBinaryHeader(length);
     const bytes = new Uint8Array(end + length);
@@ -168,7 +191,7 @@ function writeNumber(value: number): void {
   else writeUint16Or32(0xcd, value);
 }
 
-/** Also ensures capacity for the value itself. */
+/** Writes the header of a binary value, and ensures that there is capacity for the value too. */
 function writeBinaryHeader(length: number): void {
   ensureCapacity(headerBytesMax.binary + length);
   if (length < 0x100) writeUint8(0xc4, length);
@@ -181,7 +204,9 @@ function writeUint8(token: number, value: number): void {
   end += 2;
 }
 
-/** Big-endian, in two bytes after `token` or in four bytes after `token + 1`. */
+/**
+ * Writes `token` and a big-endian u16, or `token + 1` and a big-endian u32 if the value needs it.
+ */
 function writeUint16Or32(token: number, value: number): void {
   if (value < 0x10000) {
     buffer[end] = token;
@@ -200,14 +225,17 @@ function writeFloat(value: number): void {
   end += 9;
 }
 
-/** The body that is being read, and the position in it. */
+/** The body that is being read. `offset` is the current position in it. */
 let source = emptyBytes;
 let offset = 0;
 const float = new DataView(new ArrayBuffer(8));
 
-/** Reads one body, value by value. Every method returns null if the next value has a different type. */
+/**
+ * Reads a message body one value at a time. Each typed method returns null if the next value has a
+ * different type.
+ */
 export const unpacker = {
-  /** Starts a body, which is an array. Returns the number of its elements. */
+  /** Starts reading a body, which must be an array. Returns the number of elements. */
   begin(bytes: Uint8Array, from = 0): number | null {
     source = asUint8Array(bytes);
     offset = from;
@@ -215,14 +243,14 @@ export const unpacker = {
   },
   arrayLength: readArrayLength,
   uint48: readInteger,
-  /** Like uint48, with the type of a term or log index. */
+  /** Like `uint48`, but typed as a term or log index. */
   termOrIndex: readInteger as () => (Term & LogIndex) | null,
   revision: readInteger as () => Revision | null,
   boolean(): boolean | null {
     const token = source[offset++];
     return token === 0xc2 || token === 0xc3 ? token === 0xc3 : null;
   },
-  /** The result is a copy. */
+  /** Reads a binary value and returns a copy of its bytes. */
   binary(): Uint8Array | null {
     const from = skipBinary();
     return from === null ? null : source.slice(from, offset);
@@ -231,17 +259,19 @@ export const unpacker = {
     const from = skipBinary();
     return from === null ? null : toBinaryString(source, from, offset);
   },
-  /** Skips a binary value and returns the position of its first byte. The value ends at `offset()`. */
+  /**
+   * Skips a binary value and returns the position of its first byte. The value ends at `offset()`.
+   */
   skipBinary,
   /** Reads any value. Returns `undefined` if it is malformed. */
   value: (): unknown => readValue(1),
-  /** Position of the next value. */
+  /** Returns the position of the next value. */
   offset: (): number => offset,
-  /** Returns to a position that `offset` has reported. */
+  /** Moves to a position that `offset` returned earlier. */
   seek(to: number): void {
     offset = to;
   },
-  /** The body as a plain Uint8Array. */
+  /** Returns the whole body as a plain Uint8Array. */
   bytes: (): Uint8Array => source,
   isAtEnd: (): boolean => offset === source.length,
 } as const;
@@ -263,7 +293,11 @@ function readInteger(): number | null {
   return token === 0xcb ? readLargeInteger() : null;
 }
 
-/** Integers from 2^32 on are encoded as float 64. Each put has one, its session, so they are taken apart without the slow general check. */
+/**
+ * Reads an integer that is encoded as float 64, as all integers from 2^32 up are. Every put
+ * contains one (its session ID), so there is a fast path that decodes the bits directly and skips
+ * the slow general check.
+ */
 function readLargeInteger(): number | null {
   const high = readWord(offset);
   const low = readWord(offset + 4);
@@ -280,7 +314,7 @@ function readLargeInteger(): number | null {
   return isUint48(value) && !Object.is(value, -0) ? value : null;
 }
 
-/** Big-endian and signed. Missing bytes count as 0. */
+/** Reads a big-endian signed 32-bit integer. Bytes past the end count as 0. */
 function readWord(at: number): number {
   const bytes = source;
   return (bytes[at]! << 24) | (bytes[at + 1]! << 16) | (bytes[at + 2]! << 8) | bytes[at + 3]!;
@@ -295,14 +329,20 @@ function skipBinary(): number | null {
   return offset <= source.length ? from : null;
 }
 
-/** Reads a big-endian integer. Missing bytes count as 0, because the caller checks later whether `offset` is valid. */
+/**
+ * Reads a big-endian unsigned integer. Bytes past the end count as 0, so the caller must check
+ * `offset` afterwards.
+ */
 function readUint(width: 1 | 2 | 4): number {
   let value = 0;
   for (let byte = 0; byte < width; byte++) value = value * 256 + (source[offset++] ?? 0);
   return value;
 }
 
-/** Returns `undefined` if the value is truncated, too deep, or of a type that no message has. */
+/**
+ * Reads any value. Returns `undefined` if it is truncated, nested too deeply or of an unsupported
+ * type.
+ */
 function readValue(depth: number): unknown {
   const from = offset;
   const token = source[offset++];
@@ -349,9 +389,12 @@ function readValue(depth: number): unknown {
   }
 }
 
-/** If `count` is higher than the number of elements, this fails at the end of the bytes. */
+/**
+ * Reads `count` array elements. A bogus `count` is harmless, because reading fails at the end of
+ * the input.
+ */
 function readElements(count: number, depth: number): unknown[] | undefined {
-  // The count itself can be cut off.
+  // The input may have ended in the middle of the count itself.
   if (depth > depthMax || offset > source.length) return undefined;
   const elements: unknown[] = [];
   while (elements.length < count) {
@@ -362,15 +405,19 @@ function readElements(count: number, depth: number): unknown[] | undefined {
   return elements;
 }
 
-/** Reads the value that begins at `from`, and has `length` bytes after its header. */
+/**
+ * Uses `msgpackr` to decode the value that begins at `from` and has `length` bytes after its
+ * header.
+ */
 function readWithLibrary(from: number, length: number): unknown {
   offset += length;
   return offset <= source.length ? library.unpack(source.subarray(from, offset)) : undefined;
 }
 
 /**
- * Converts a Buffer, which sockets return, to a plain Uint8Array. `slice` of a Buffer returns a view and not a copy, so
- * the result would change when the buffer is reused.
+ * Converts a Buffer, as returned by sockets, to a plain Uint8Array. This matters because a Buffer's
+ * `slice` returns a view instead of a copy, so decoded values would change when the buffer is
+ * reused.
  */
 export function asUint8Array(bytes: Uint8Array): Uint8Array {
   if (bytes.constructor === Uint8Array) return bytes;

@@ -1,16 +1,17 @@
 /**
- * Sends and receives messages that are larger than a datagram, if the other process has a release without streams
- * (stream/streams.ts), or no channel to it is open yet. They are split into chunks, which are acknowledged and
- * sent again one by one. Each endpoint has one ReliableTransfer per group (peer, client); chunks of the two groups are
- * different kinds of datagram, authenticated with different keys.
+ * Transfers messages that are larger than a datagram when no stream (stream/streams.ts) is
+ * available, either because the other process runs a release without streams or because no channel
+ * to it is open yet. A message is split into chunks, which are acknowledged and retransmitted
+ * individually. Each endpoint has one ReliableTransfer per group (peer and client). The two groups
+ * use different datagram kinds and are authenticated with different keys.
  *
- * Each message is delivered once and intact, or not at all, even if chunks are lost, duplicated or reordered. Messages
- * may overtake each other and other datagrams. The sender does not learn whether a message was processed: for that, the
- * receiver must send a response. Transfer ids start at a random number, so that a transfer from before a restart is not
- * confused with a new one.
+ * A message is delivered once and intact, or not at all, even if chunks are lost, duplicated or
+ * reordered. Messages may overtake each other and other datagrams. The sender is not told whether a
+ * message was processed, so the receiver must send a response if that matters. Transfer IDs start
+ * at a random number, so that a transfer from before a restart is not mistaken for a new one.
  *
- * Usage: pass every received datagram to `receive`. After every call, and when `nextDeadline()` has come, call
- * `drainDatagrams()` and send what it returns.
+ * To use it, pass every received datagram to `receive`. After every call, and whenever
+ * `nextDeadline()` is reached, call `drainDatagrams()` and send the result.
  */
 
 import { assert } from "../base/assert.ts";
@@ -40,53 +41,79 @@ import { streamLimits } from "./stream/packets.ts";
 
 export const transferLimits = {
   messageBytesMax: streamLimits.messageBytesMax,
-  /** The first releases drop a longer message. */
+  /** The largest message that the first releases accept. They drop longer ones. */
   firstReleaseBytesMax: (1 << 20) + (1 << 17),
   chunksMax: 0xffff,
-  /** Chunks after the first gap that one ack contains. */
+  /** Maximum number of chunks beyond the first gap that one ack can list. */
   selectiveAcksMax: 64,
 } as const;
 
 export const senderLimits = {
-  /** Unacknowledged chunks, and their bytes, per destination. */
+  /**
+   * Maximum number of unacknowledged chunks per destination. `windowBytes` limits their total size.
+   */
   windowChunks: 16,
   windowBytes: 192 << 10,
-  /** Chunks, and their bytes, per call of drainDatagrams, to all destinations together. */
+  /**
+   * Maximum number of chunks per `drainDatagrams` call, across all destinations. `burstBytes`
+   * limits their total size.
+   */
   burstChunks: 64,
   burstBytes: 512 << 10,
-  /** Destinations with transfers that have not ended. Each turn looks at all of them. */
+  /**
+   * Maximum number of destinations with unfinished transfers. It is limited because every turn
+   * iterates over all of them.
+   */
   destinationsMax: 1024,
-  /** Transfers that have not ended, per destination and in total. */
+  /**
+   * Maximum number of unfinished transfers per destination. The next two fields limit their size,
+   * per destination and in total.
+   */
   transfersPerDestinationMax: 16,
   bytesPerDestinationMax: 8 << 20,
   bytesMax: 64 << 20,
 } as const;
 
 export const senderTiming = {
-  /** Retransmission timeout before the round trip time is known, and its limits afterwards. */
+  /**
+   * Retransmission timeout until the round-trip time is known. After that, the timeout stays
+   * between `timeoutMsMin` and `timeoutMsMax`.
+   */
   firstTimeoutMs: 200,
   timeoutMsMin: 50,
   timeoutMsMax: 500,
   /** If no new chunk is acknowledged for this long, the receiver is considered unreachable. */
   silenceMsMax: 10_000,
-  /** Total time limit of a transfer. After it, the requester has retried. */
+  /** Time limit for a whole transfer. By then, the requester will have retried anyway. */
   transferMsMax: 60_000,
 } as const;
 
 export const receiverLimits = {
-  /** Incomplete messages and their bytes, per sender and in total. */
+  /**
+   * Maximum number of incomplete messages per sender. The next fields limit their size per sender,
+   * and their number and size in total.
+   */
   messagesPerSenderMax: 4,
   bytesPerSenderMax: 10 << 20,
   messagesMax: 256,
   bytesMax: 64 << 20,
-  /** Completed messages that are remembered, so that a late duplicate is not delivered again. */
+  /**
+   * Maximum number of completed messages to remember, so that a late duplicate is not delivered
+   * again.
+   */
   completedMax: 16_384,
 } as const;
 
 export const receiverTiming = {
-  /** An incomplete message without a new chunk for this long is discarded. By then, its sender has timed out. */
+  /**
+   * An incomplete message is discarded if no new chunk arrives for this long. By then, its sender
+   * has timed out.
+   */
   idleMsMax: 15_000,
-  /** If memory is exhausted, a message without a new chunk for this long may be discarded for a new one. */
+  /**
+   * When memory is exhausted, a message that has received no new chunk for this long may be evicted
+   * to make room for a new message.
+   */
   evictableAfterMs: 1_000,
   rememberCompletedMs: 30_000,
   cleanupIntervalMs: 5_000,
@@ -102,9 +129,9 @@ assert(
 );
 
 export const chunkSchema = struct({
-  /** Unique among the transfers of the sender. */
+  /** Identifies the transfer. It is unique per sender. */
   transferId: uint,
-  /** Kind and length of the complete message, and its crc32. */
+  /** The kind of the complete message. The next two fields are its length and CRC-32. */
   kind: new Schema<DatagramKind>(codeOfKind, (field) =>
     typeof field === "number" ? (kindOfCode(field) ?? undefined) : undefined,
   ),
@@ -112,7 +139,7 @@ export const chunkSchema = struct({
   checksum: uint32,
   /** Length of every chunk except the last. */
   chunkSize: positive,
-  /** Position of this chunk, from 0. */
+  /** Zero-based position of this chunk in the message. */
   index: uint,
   bytes: bytes(Number.POSITIVE_INFINITY),
 }).where((chunk) => {
@@ -127,12 +154,12 @@ export const chunkAckSchema = struct({
   transferId: uint,
   /** All chunks with a lower index have arrived. */
   cumulativeAck: uint,
-  /** Indexes of other chunks that have arrived. */
+  /** Indexes of chunks beyond `cumulativeAck` that have also arrived. */
   selectiveAcks: array(uint, transferLimits.selectiveAcksMax),
 });
 type ChunkAck = ValueOf<typeof chunkAckSchema>;
 
-/** Largest size of a chunk message without its bytes. */
+/** Maximum size of a chunk message, not counting its payload. */
 const chunkHeaderBytesMax =
   headerBytesMax.array + 6 * headerBytesMax.number + headerBytesMax.binary;
 
@@ -141,13 +168,13 @@ const chunkCount = (sizes: { readonly totalBytes: number; readonly chunkSize: nu
 
 export type TransferMessage = { readonly kind: DatagramKind; readonly body: Uint8Array };
 
-/** The caller adds the datagram header and sends it. */
+/** A chunk or ack to send. The caller adds the datagram header. */
 export type TransferDatagram<To> = TransferMessage & { readonly to: To };
 
 export type ReceiveResult =
   /** The datagram contained a complete message, or the last missing chunk of one. */
   | { readonly kind: "message"; readonly message: TransferMessage }
-  /** A chunk or an ack was accepted. There is nothing to deliver yet. */
+  /** The datagram was a valid chunk or ack, but there is no message to deliver yet. */
   | { readonly kind: "incomplete" }
   /** The datagram is malformed or inconsistent, or there is no memory for its message. */
   | { readonly kind: "dropped" };
@@ -156,24 +183,35 @@ const incomplete: ReceiveResult = { kind: "incomplete" };
 const dropped: ReceiveResult = { kind: "dropped" };
 const noDatagrams: readonly TransferDatagram<never>[] = [];
 
-/** `Peer` identifies the other endpoint: a node id, or an address as text. */
+/**
+ * Sends and receives large messages in chunks. `Peer` is the type that identifies the other
+ * endpoint: a node ID or an address string.
+ */
 export class ReliableTransfer<Peer extends string | number> {
   readonly #chunkKind: DatagramKind;
   readonly #ackKind: DatagramKind;
   readonly #group: DatagramGroup;
   readonly #chunkSize: number;
-  /** Transfers by destination. The first one of each is active. A destination without transfers is deleted. */
+  /**
+   * Queued transfers by destination. Only the first in each queue is active, and empty queues are
+   * removed.
+   */
   readonly #outgoing = new Map<Peer, OutgoingMessage[]>();
   #nextTransferId: number;
-  /** Received messages by sender and transfer id. */
+  /** Partially received messages, keyed by sender and transfer ID. */
   readonly #incomplete = new Map<string, IncomingMessage<Peer>>();
-  /** Ordered by time of completion. */
+  /** Recently completed messages, oldest first. */
   readonly #completed = new Map<string, CompletedMessage>();
-  /** Messages with chunks that were received and not acknowledged yet, by sender and transfer id. */
+  /**
+   * Messages with received chunks that have not been acknowledged yet, keyed by sender and transfer
+   * ID.
+   */
   readonly #pendingAcks = new Map<string, { readonly to: Peer; readonly transferId: number }>();
   #nextCleanupAt: Millis = noDeadline;
 
-  /** `chunkBodyBytes` is the largest body of a datagram: bodyBytesMax (datagram.ts). */
+  /**
+   * `chunkBodyBytes` is the maximum body size of a datagram (see `bodyBytesMax` in datagram.ts).
+   */
   constructor(options: {
     readonly group: DatagramGroup;
     readonly chunkBodyBytes: number;
@@ -190,7 +228,10 @@ export class ReliableTransfer<Peer extends string | number> {
     );
   }
 
-  /** Queues a message. Its body is not copied and must not change until the transfer has ended. */
+  /**
+   * Queues a message, or returns "refused" if that would exceed a limit. The body is not copied, so
+   * it must not change until the transfer has finished.
+   */
   enqueue(to: Peer, message: TransferMessage): "queued" | "refused" {
     const { kind, body } = message;
     assert(
@@ -211,7 +252,7 @@ export class ReliableTransfer<Peer extends string | number> {
     return "queued";
   }
 
-  /** Number of transfers to this peer that have not ended. */
+  /** Returns the number of unfinished transfers to this peer. */
   pendingTo(to: Peer): number {
     return this.#outgoing.get(to)?.length ?? 0;
   }
@@ -220,7 +261,10 @@ export class ReliableTransfer<Peer extends string | number> {
     this.#outgoing.delete(to);
   }
 
-  /** Handles a datagram of this group. Reassembled messages do not refer to `body`. */
+  /**
+   * Handles a received datagram of this group. Reassembled messages do not share memory with
+   * `body`.
+   */
   receive(from: Peer, { kind, body }: TransferMessage, now: Millis): ReceiveResult {
     if (kind === this.#chunkKind) {
       const chunk = chunkSchema.decode(body);
@@ -236,7 +280,7 @@ export class ReliableTransfer<Peer extends string | number> {
     return incomplete;
   }
 
-  /** Whether a message of this kind is a chunk, or the acknowledgement of chunks. */
+  /** Returns true if this kind of message is a chunk or a chunk acknowledgement. */
   isTransferKind(kind: DatagramKind): boolean {
     return kind === this.#chunkKind || kind === this.#ackKind;
   }
@@ -256,7 +300,10 @@ export class ReliableTransfer<Peer extends string | number> {
     return datagrams;
   }
 
-  /** Time of the next `drainDatagrams` call. It may be in the past. `noDeadline` if nothing is pending. */
+  /**
+   * Returns when `drainDatagrams` should be called next, which may be in the past. Returns
+   * `noDeadline` if nothing is pending.
+   */
   nextDeadline(): Millis {
     let deadline = this.#pendingAcks.size > 0 ? immediately : this.#nextCleanupAt;
     if (this.#outgoing.size === 0) return deadline;
@@ -275,7 +322,7 @@ export class ReliableTransfer<Peer extends string | number> {
   #drainChunksInto(datagrams: TransferDatagram<Peer>[], now: Millis): void {
     for (const [to, [first]] of this.#outgoing) {
       const state = first!.checkTimeout(now);
-      // All other transfers to a silent destination would time out too.
+      // Cancel every transfer to a silent destination, because the queued ones would time out too.
       if (state === "silent") this.cancelAllTo(to);
       else if (state === "expired") this.#endFirst(to);
     }
@@ -287,7 +334,8 @@ export class ReliableTransfer<Peer extends string | number> {
       if (body === null) continue;
       datagrams.push({ to, kind: this.#chunkKind, body });
       budget--;
-      // Destinations take turns: this one moves to the end, where the loop reaches it again.
+      // Serve the destinations round-robin by moving this one to the end of the map, where the loop
+      // will reach it again.
       this.#outgoing.delete(to);
       this.#outgoing.set(to, transfers);
     }
@@ -319,7 +367,11 @@ export class ReliableTransfer<Peer extends string | number> {
     return incomplete;
   }
 
-  /** A sender with too many incomplete messages loses its own. Returns null if the memory is used by other senders. */
+  /**
+   * Starts reassembling a new message. If its sender is over the per-sender limits, that sender's
+   * stalest messages are discarded. Returns null if other senders' active messages occupy all of
+   * the memory.
+   */
   #startMessage(key: string, from: Peer, chunk: Chunk, now: Millis): IncomingMessage<Peer> | null {
     const { messagesPerSenderMax, bytesPerSenderMax, messagesMax, bytesMax } = receiverLimits;
     const isFull = (messages: readonly IncomingMessage<Peer>[], countMax: number, max: number) =>
@@ -379,7 +431,7 @@ class IncomingMessage<From> {
   /** The message, with zeros in place of missing chunks. */
   readonly body: Uint8Array;
   readonly count: number;
-  /** Time of the last new chunk. */
+  /** When the last new chunk arrived. */
   progressAt: Millis;
   readonly #checksum: number;
   readonly #chunkSize: number;
@@ -389,7 +441,10 @@ class IncomingMessage<From> {
   /** Indexes of the chunks that arrived since the last ack. */
   #receivedSinceAck: number[] = [];
 
-  /** Takes the sizes from any chunk of the message. Does not add the chunk. */
+  /**
+   * Initializes the message from the metadata in any of its chunks. The chunk's data must be added
+   * separately with `addChunk`.
+   */
   constructor(key: string, from: From, chunk: Chunk, now: Millis) {
     this.key = key;
     this.from = from;
@@ -409,7 +464,7 @@ class IncomingMessage<From> {
     return crc32(this.body) === this.#checksum;
   }
 
-  /** Returns false if the chunk describes a different message than the first chunk did. */
+  /** Stores a chunk. Returns false if its metadata does not match the first chunk's. */
   addChunk({ index, kind, checksum, totalBytes, chunkSize, bytes }: Chunk, now: Millis): boolean {
     if (kind !== this.kind || checksum !== this.#checksum) return false;
     if (totalBytes !== this.body.length || chunkSize !== this.#chunkSize) return false;
@@ -423,7 +478,9 @@ class IncomingMessage<From> {
     return true;
   }
 
-  /** The selective acks contain only chunks that arrived since the last call. */
+  /**
+   * Builds an ack. Its selective acks list only the chunks that arrived since the previous call.
+   */
   createAck(transferId: number): ChunkAck {
     const cumulativeAck = this.#cumulativeAck;
     const selectiveAcks = this.#receivedSinceAck.filter((index) => index >= cumulativeAck);
@@ -432,14 +489,14 @@ class IncomingMessage<From> {
   }
 }
 
-/** A deadline that has passed. */
+/** A deadline that is always in the past. */
 const immediately = millis(Number.NEGATIVE_INFINITY);
 
 type InflightChunk = { readonly sentAt: Millis; retryAt: Millis; attempts: number };
 
 /**
- * Sends one message in chunks. Every ack allows new chunks, so the receiver controls the rate. A chunk that is not
- * acknowledged in time is sent again, with exponential backoff.
+ * Sends one message in chunks. Each ack opens the window for more chunks, so the receiver controls
+ * the rate. A chunk that is not acknowledged in time is retransmitted with exponential backoff.
  */
 class OutgoingMessage {
   readonly transferId: number;
@@ -450,14 +507,19 @@ class OutgoingMessage {
   readonly #window: number;
   readonly #checksum: number;
   readonly #count: number;
-  /** Lower chunks have been sent. Those that are not in `inFlight` are acknowledged. */
+  /**
+   * Index of the first chunk that has not been sent. Earlier chunks are either in `#inFlight` or
+   * acknowledged.
+   */
   #firstUnsent = 0;
   readonly #inFlight = new Map<number, InflightChunk>();
-  /** Time of the first chunk; `noDeadline` while the transfer is queued. */
+  /** When the first chunk was sent, or `noDeadline` while the transfer is still queued. */
   #startedAt: Millis = noDeadline;
-  /** Time of the last ack of a new chunk. */
+  /** When a chunk was last acknowledged for the first time. */
   #progressAt: Millis = noDeadline;
-  /** Smoothed round trip time. null until the first ack of a chunk that was sent only once. */
+  /**
+   * Smoothed round-trip time. Null until a chunk is acknowledged without having been retransmitted.
+   */
   #roundTripMs: number | null = null;
 
   constructor(transferId: number, { kind, body }: TransferMessage, chunkSize: number) {
@@ -490,7 +552,7 @@ class OutgoingMessage {
     return this.#encodeChunkAt(index);
   }
 
-  /** Returns whether the whole message has been delivered. */
+  /** Processes an ack. Returns true if the whole message has been delivered. */
   onAck(ack: ChunkAck, now: Millis): boolean {
     if (ack.cumulativeAck >= this.#count) return true;
     for (const [index, chunk] of this.#inFlight) {
@@ -499,20 +561,23 @@ class OutgoingMessage {
       this.#progressAt = now;
       if (chunk.attempts === 1) this.#updateRoundTrip(now - chunk.sentAt);
     }
-    // All chunks are acknowledged but the message is not: the receiver restarted and lost the first chunks. Send all
-    // of them again.
+    // If every chunk has been acknowledged but the whole message has not, the receiver must have
+    // restarted and lost the earlier chunks. Send them all again.
     if (this.#firstUnsent === this.#count && this.#inFlight.size === 0) this.#firstUnsent = 0;
     return false;
   }
 
-  /** "silent": the receiver is unreachable. "expired": the transfer takes too long. */
+  /**
+   * Returns "silent" if the receiver appears to be unreachable, "expired" if the transfer has
+   * exceeded its time limit, and "active" otherwise.
+   */
   checkTimeout(now: Millis): "active" | "silent" | "expired" {
     if (this.#startedAt === noDeadline) return "active";
     if (now - this.#progressAt >= senderTiming.silenceMsMax) return "silent";
     return now - this.#startedAt >= senderTiming.transferMsMax ? "expired" : "active";
   }
 
-  /** Time at which `nextChunk` returns a chunk. It may be in the past. */
+  /** Returns when `nextChunk` will next have a chunk to send, which may be in the past. */
   nextDeadline(): Millis {
     if (this.#canSendNew()) return immediately;
     let deadline = noDeadline;

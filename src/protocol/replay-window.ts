@@ -1,17 +1,23 @@
 /**
- * Recognizes datagrams that have already arrived: a sliding window over their numbers, as in IPsec (RFC 6479). Numbers
- * below the window count as repeated. Numbers have 32 bits.
+ * Recognizes datagrams that have already arrived: a sliding window over their numbers, as in IPsec
+ * (RFC 6479). Numbers below the window count as repeated. Numbers have 32 bits.
  */
 const wordShift = 5;
 const wordBits = 1 << wordShift;
 const words = 64;
 
-/** Datagrams that arrive later than this many others are dropped. */
+/**
+ * Size of the window. A datagram is dropped if its number is at least this far behind the highest
+ * one seen.
+ */
 export const replayWindowSize = (words - 1) * wordBits;
 
 export class ReplayWindow {
   #highest = 0;
-  /** A ring: the word of a number is reused for the number `words * wordBits` above it. */
+  /**
+   * Bitmap of the numbers seen. It is a ring buffer, so numbers that are `words * wordBits` apart
+   * share a bit.
+   */
   readonly #seen = new Uint32Array(words);
 
   isRepeated(number: number): boolean {
@@ -20,7 +26,10 @@ export class ReplayWindow {
     return (this.#seen[wordOf(number)]! & bitOf(number)) !== 0;
   }
 
-  /** Called for valid datagrams only: a forged number would move the window. */
+  /**
+   * Marks a number as seen. Call it only for authenticated datagrams, because a forged number would
+   * move the window.
+   */
   add(number: number): void {
     const added = (number >>> wordShift) - (this.#highest >>> wordShift);
     for (let step = 0; step < added && step < words; step++) {

@@ -1,6 +1,7 @@
 /**
- * The one way to send a message of any size. A message that fits travels as a datagram. A larger one, or one whose order matters, goes
- * through the stream of its channel. If there is no stream, a large message is split into chunks (reliable-transfer.ts).
+ * The single entry point for sending a message of any size. A message that fits in a datagram is
+ * sent as one. A larger message, or one whose order matters, goes through the channel's stream. If
+ * there is no stream, a large message is split into chunks (reliable-transfer.ts).
  */
 
 import type { Millis } from "../base/ids.ts";
@@ -16,21 +17,30 @@ import {
 } from "./reliable-transfer.ts";
 import { idleRoute, type Route, type StreamTo, smallBatchBytes } from "./stream/status.ts";
 
-/** Senders give a message in chunks about this size, so each one counts as that much of the window. */
+/**
+ * The approximate size that senders aim for when a message has to be sent in chunks. Each such
+ * message is counted as this many bytes of the send window.
+ */
 export const splitMessageBytes = 1 << 18;
 
-/** `Key` identifies the destination `To` while chunks are sent to it. */
+/**
+ * Options for `Routes`. `To` is the type of a destination, and `Key` is the map key that stands for
+ * a destination during a chunked transfer.
+ */
 type RoutesOptions<To, Key> = {
   readonly group: DatagramGroup;
-  /** Maximum size of a message that fits one datagram. */
+  /** Maximum size of a message body that fits in one datagram. */
   readonly bodyBytesMax: number;
   readonly random: Random;
   readonly keyOf: (to: To) => Key;
   readonly destinationOf: (key: Key) => To;
   readonly streamTo: (to: To) => ReturnType<StreamTo>;
-  /** Adds the message to the output of the turn. See `DatagramToSend`. */
+  /** Adds a message to the current turn's output. See `DatagramToSend` for the parameters. */
   readonly emit: (to: To, kind: DatagramKind, body: Uint8Array, streamedAt?: Millis) => void;
-  /** Messages in chunks per destination; further ones are refused. Default: the limits of `ReliableTransfer`. */
+  /**
+   * Maximum number of chunked messages pending per destination. Further ones are rejected. By
+   * default, only the limits of `ReliableTransfer` apply.
+   */
   readonly splitMessagesMax?: number;
   readonly onSplit?: (isAccepted: boolean) => void;
 };
@@ -65,8 +75,9 @@ export class Routes<To, Key extends string | number> {
   }
 
   /**
-   * Returns false if the message is dropped, because too many wait. `inOrder`: a small message also waits behind the earlier
-   * ones, if the route keeps the order. The body must never change.
+   * Sends a message. Returns false if it was dropped because too many are already queued. With
+   * `inOrder`, even a small message is queued behind earlier ones, provided that the route
+   * preserves order. `body` must never be modified afterwards.
    */
   send(to: To, kind: DatagramKind, body: Uint8Array, inOrder = false): boolean {
     const options = this.#options;
@@ -85,8 +96,9 @@ export class Routes<To, Key extends string | number> {
   }
 
   /**
-   * The size of the batches in which small requests or responses travel. One batch in the stream costs less than several
-   * datagrams. But small messages must not wait behind large ones, so they use datagrams while the stream has a backlog.
+   * Returns the batch size to use for small requests or responses. One batch in the stream is
+   * cheaper than several datagrams. But small messages must not wait behind large ones, so while
+   * the stream has a backlog, batches are limited to one datagram.
    */
   batchBytesTo(to: To): number {
     const { bodyBytesMax } = this.#options;
@@ -95,7 +107,7 @@ export class Routes<To, Key extends string | number> {
     return Math.max(bodyBytesMax, Math.min(wholeBytesMax, smallBatchBytes));
   }
 
-  /** The part of the window that messages on their way use. */
+  /** Returns how many bytes of the send window are taken up by undelivered messages. */
   pendingBytesTo(to: To): number {
     const splitCount = this.#transfers.pendingTo(this.#options.keyOf(to));
     return this.routeTo(to).pendingBytes + splitCount * splitMessageBytes;
@@ -107,12 +119,15 @@ export class Routes<To, Key extends string | number> {
   }
 
   receive(from: To, message: TransferMessage, now: Millis): ReceiveResult {
-    // The key of a client is a new string.
+    // Return early for ordinary messages, because `keyOf` allocates a new string for a client.
     if (!this.#transfers.isTransferKind(message.kind)) return { kind: "message", message };
     return this.#transfers.receive(this.#options.keyOf(from), message, now);
   }
 
-  /** Emits chunks and streamed messages. Called at the end of a turn, so that they do not delay small messages. */
+  /**
+   * Emits the pending chunks and streamed messages. It is called at the end of a turn, so that they
+   * do not delay small messages.
+   */
   flush(now: Millis): void {
     const chunks = this.#transfers.drainDatagrams(now);
     if (chunks.length > 0 || this.#streamed.length > 0) this.#emitLarge(chunks, now);

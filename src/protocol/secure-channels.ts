@@ -1,7 +1,8 @@
 /**
- * Encrypted channels over datagrams. A channel connects two processes and has its own keys. So a datagram that decrypts
- * proves its sender, its receiver and its cluster. Datagrams are numbered, so each is accepted once.
- * This module does no I/O: the caller passes in datagrams and the time.
+ * Encrypted channels over datagrams. A channel connects two processes and has its own keys, so a
+ * datagram that decrypts successfully is authenticated as to its sender, receiver and cluster.
+ * Datagrams are numbered, so that each is accepted only once. This module does no I/O. The caller
+ * passes in datagrams and the current time.
  *
  *    initiator                                             responder
  *       hello      role, nonce                        ──▶
@@ -10,24 +11,28 @@
  *       datagrams                                     ──▶
  *                                                     ◀──  accepted, datagrams
  *
- * - The role is peer, operator, client or reader. An identity is an `Endpoint`: cluster, node id and incarnation
- *   (`open` omits the cluster). A tag is the cipher's authentication tag.
- * - Both processes have the key of the role (encryption.ts). The responder proves that with the MAC, the initiator with the
- *   tag. The nonce and the cookie give each channel fresh keys, so a recorded handshake cannot be replayed.
- * - With a named key, hello and open also contain its ticket, from which the responder derives the key (named-keys.ts).
- * - A hello names the role keys that the initiator has, and the responder chooses one that both have. So the secret can be
- *   replaced while the cluster runs.
- * - The cookie is a MAC over the initiator's address and nonce. So the responder keeps no state until the initiator has
- *   returned the cookie, which shows that the address is not forged.
- * - `open` is repeated before every datagram until the responder has answered.
- * - After a restart, a process has no channels. It answers a datagram of an unknown channel with `unknown`, and the sender
- *   starts a new handshake. This answer is not authenticated, but a forged one costs only a handshake.
- * - A process that listens on all addresses responds from the one that its kernel chooses. For the initiator, the datagrams from
- *   the source of the challenge count as from the address to which it has sent the hello.
- * - Besides datagrams, which can be lost, a channel has a reliable stream in each direction (stream/streams.ts), if both
- *   processes announce that in the handshake.
+ * - The role is peer, operator, client or reader. An identity is an `Endpoint`: cluster, node ID
+ *   and incarnation (`open` omits the cluster). The tag is the cipher's authentication tag.
+ * - Both processes hold the role's key (encryption.ts). The responder proves this with the MAC, and
+ *   the initiator with the tag. The nonce and cookie give each channel fresh keys, so a recorded
+ *   handshake cannot be replayed.
+ * - With a named key, the hello and open also contain the key's ticket, from which the responder
+ *   derives the key (named-keys.ts).
+ * - The hello lists the IDs of the initiator's role keys, and the responder picks one that both
+ *   have. This allows the secret to be rotated while the cluster is running.
+ * - The cookie is a MAC of the initiator's address and nonce. It lets the responder stay stateless
+ *   until the initiator returns the cookie, which proves that its address is not spoofed.
+ * - The initiator resends `open` before every datagram until the responder answers.
+ * - A restarted process has lost its channels. It answers a datagram on an unknown channel with
+ *   `unknown`, and the sender starts a new handshake. That answer is not authenticated, but a
+ *   forged one costs only a handshake.
+ * - A process that listens on all addresses replies from whichever address its kernel chooses. So
+ *   the initiator treats datagrams from the challenge's source address as if they came from the
+ *   address to which it sent the hello.
+ * - Datagrams can be lost. If both processes announce support in the handshake, a channel also has
+ *   a reliable stream in each direction (stream/streams.ts).
  *
- * The formats are in handshake.ts and datagram.ts.
+ * The wire formats are in handshake.ts and datagram.ts.
  */
 
 import { type Address, addressesEqual } from "../base/address.ts";
@@ -116,7 +121,9 @@ import type { DatagramSizes } from "./stream/path-mtu.ts";
 import type { Route, StreamTo } from "./stream/status.ts";
 import { type Stream, Streams, unusedStreams } from "./stream/streams.ts";
 
-/** Why a datagram was dropped. Each reason has a counter. */
+/**
+ * The reasons for which a datagram can be dropped. Drops are counted separately for each reason.
+ */
 export const dropReasons = [
   "too-short",
   "wrong-magic",
@@ -146,23 +153,32 @@ export const dropReasons = [
 export type DropReason = (typeof dropReasons)[number];
 
 export const channelLimits = {
-  /** At this number, further clients are rejected until some channel has been idle for twice `cookieMs`. */
+  /**
+   * Maximum number of channels. At this limit, new clients are rejected until some channel has been
+   * idle for twice `cookieMs`.
+   */
   channelsMax: 8192,
-  /** Datagrams that wait for a handshake, per destination. A further one replaces the oldest. */
+  /**
+   * Maximum number of datagrams queued per destination while a handshake is in progress. On
+   * overflow, the oldest is dropped.
+   */
   waitingMax: 32,
   /** A datagram that has waited this long for a handshake is dropped. */
   waitingMsMax: 1000,
-  /** An unanswered hello is repeated, with the next datagram, after this time. */
+  /**
+   * Minimum time before an unanswered hello is resent. The resend is triggered by the next outgoing
+   * datagram.
+   */
   helloMs: 100,
-  /** If the responder has not answered an `open` after this time, the handshake starts again. */
+  /** If the responder has not answered an `open` within this time, the handshake starts over. */
   openMs: 500,
-  /** Interval at which the key for cookies is replaced. The previous key stays valid for one more interval. */
+  /** Rotation interval for the cookie key. The previous key stays valid for one more interval. */
   cookieMs: 5000,
-  /** Interval of the check that closes channels whose role key is no longer accepted. */
+  /** Interval between checks for channels whose role key is no longer accepted. */
   keysMs: 1000,
   /**
-   * Maximum number of datagrams in one direction of a channel. Their numbers must not repeat, so a new channel is
-   * needed then.
+   * Maximum number of datagrams that a channel can carry in one direction. Datagram numbers must
+   * never repeat, so a new channel is needed after that.
    */
   datagramsMax: 2 ** 32 - 1,
 } as const;
@@ -171,43 +187,61 @@ const { headerBytes, tagBytes } = datagramLimits;
 
 type Channel = {
   readonly id: number;
-  /** Channels are numbered in the order in which they began. */
+  /** A sequence number that reflects the order in which channels were created. */
   readonly order: number;
   readonly remote: Sender;
-  /** The channel ends with this key. At the responder, the `roleKey` of a named key is the peer key from which it was derived. */
+  /**
+   * The key that the channel depends on. If it is no longer accepted, the channel is closed. For a
+   * named key, the responder stores the peer key from which the named key was derived.
+   */
   readonly roleKey: RoleKey;
-  /** On a server, for the channel of a client: `Address.holder`, and the last source of its datagrams with it. */
+  /**
+   * Identifies the client's credential (see `Address.holder`). Set only on a server's channel to a
+   * client. `source` caches the client's latest address, tagged with this holder.
+   */
   readonly holder: string | null;
   source: Address | null;
   readonly sendKey: CipherKey;
   readonly receiveKey: CipherKey;
-  /** The numbers of the received datagrams, to drop duplicates. */
+  /** The numbers of the datagrams received so far, for dropping duplicates. */
   readonly received: ReplayWindow;
   readonly openedAt: Millis;
   sentCount: number;
   usedAt: Millis;
-  /** The link for the address from which the channel's last datagram came. */
+  /** The link for the source address of the channel's most recent datagram. */
   link: Link | null;
-  /** The initiator's `open`, sent before every datagram. Null once the responder has answered, and at the responder. */
+  /**
+   * The initiator's `open` message, which is resent before every datagram. Null once the responder
+   * has answered, and always null at the responder.
+   */
   openMessage: Uint8Array | null;
-  /** Where its stream sends to: the address of its last datagram, in either direction. */
+  /**
+   * The destination for the channel's stream: the remote address of the last datagram sent or
+   * received.
+   */
   address: Address;
-  /** At the initiator, if the challenge has not come from the address of the hello. */
+  /**
+   * Set at the initiator if the challenge came from a different address (`source`) than the hello
+   * was sent to (`asked`).
+   */
   readonly alias: { readonly source: Address; readonly asked: Address } | null;
   readonly hasStream: boolean;
   readonly features: PeerFeatures;
-  /** Stands for the stream while that is null. Null until it is asked for. */
+  /** A placeholder route that is reported while `stream` is null. Created on demand. */
   idleRoute: Route | null;
-  /** Null until it is used. */
+  /** The channel's stream. Null until its first use. */
   stream: Stream<Channel> | null;
-  /** A closed channel counts as unknown. It is kept, so that a recorded `open` cannot create it again. */
+  /**
+   * A closed channel is treated as unknown. It stays in the table so that a replayed `open` cannot
+   * recreate it.
+   */
   isClosed: boolean;
 };
 
-/** A destination, and the channel in which datagrams are sent to it. */
+/** A destination, and the channel that is currently used for sending to it. */
 type Link = {
   readonly to: Address;
-  /** The node that must be at `to`. 0: a client, or any node. */
+  /** The node expected at `to`. 0 for a client, or if any node will do. */
   readonly receiver: NodeId | 0;
   channel: Channel | null;
   /** Nonce of the handshake in progress. */
@@ -219,22 +253,34 @@ type Link = {
 export type SecureChannelsOptions = {
   readonly me: Endpoint;
   readonly keys: RoleKeys;
-  /** The source of nonces and cookie keys, so it must be unpredictable in production. */
+  /** The source of nonces and cookie keys. It must be unpredictable in production. */
   readonly random: Random;
   /** Sends encrypted datagrams. Their bytes are valid only during the call. */
   readonly transmit: (datagrams: readonly OutgoingDatagram[]) => void;
-  /** `address`: the source of a received datagram, or the destination of one that was not sent. */
+  /**
+   * Called for each dropped datagram. `address` is the source of an incoming datagram, or the
+   * destination of an outgoing one.
+   */
   readonly onDropped?: (reason: DropReason, address: Address) => void;
-  /** The process at this address does not know its channel, so the last datagrams were lost. That report can be forged. */
+  /**
+   * Called when the process at `address` reports that it does not know our channel, which means
+   * that recent datagrams were lost. The report is unauthenticated and could be forged.
+   */
   readonly onChannelLost?: (address: Address) => void;
-  /** Default: `channelLimits.datagramsMax`. Only tests change it. */
+  /** Overrides `channelLimits.datagramsMax`. Only tests set it. */
   readonly datagramsMax?: number;
-  /** Without it, the process announces no streams, as the releases before them. */
+  /**
+   * Stream settings. If omitted, the process does not announce streams, like the releases that
+   * predate them.
+   */
   readonly streams?: {
     readonly sizes: DatagramSizes;
-    /** See `streamBudgets`. */
+    /** Overrides `streamBudgets.clientBytesMax`, the memory limit for all client streams. */
     readonly clientBytesMax?: number | undefined;
-    /** Whether `transmit` takes several datagrams in one buffer (`OutgoingDatagram.segmentBytes`). */
+    /**
+     * Whether `transmit` accepts several datagrams in one buffer (see
+     * `OutgoingDatagram.segmentBytes`).
+     */
     readonly acceptsSegments: boolean;
   };
 };
@@ -250,7 +296,7 @@ const noMessages: readonly ReceivedDatagram[] = [];
 
 export class SecureChannels {
   readonly #options: SecureChannelsOptions;
-  /** The role in channels that this process initiates. */
+  /** The role that this process uses for the channels that it initiates. */
   readonly #role: Secret["kind"];
   readonly #channels = new Map<number, Channel>();
   readonly #links = new AddressMap<Link>();
@@ -266,7 +312,10 @@ export class SecureChannels {
   #now: Millis = distantPast;
   readonly #streams: Streams<Channel>;
   readonly #bursts = new BurstAssembler();
-  /** The messages that the current call of `receive` has found, and whether it has answered an unproven sender. */
+  /**
+   * The messages collected by the current `receive` call. `#hasAnswered` records whether that call
+   * has already answered an unauthenticated sender.
+   */
   #received: ReceivedDatagram[] | null = null;
   #hasAnswered = false;
 
@@ -292,18 +341,21 @@ export class SecureChannels {
       onFailed: (channel) => {
         options.onDropped?.("stream-failed", channel.address);
         this.#close(channel);
-        // The next datagram for it starts a handshake.
+        // The next datagram to or from that process will trigger a new handshake.
         this.#removeLink(channel);
       },
     });
   }
 
-  /** When to call `send` again, with or without datagrams: the streams have timers. */
+  /**
+   * The time at which `send` must be called again, even without any datagrams, to run the streams'
+   * timers.
+   */
   get nextDeadline(): Millis {
     return this.#streams.nextDeadline;
   }
 
-  /** For tests. */
+  /** The number of destinations being tracked. Used only by tests. */
   get linkCount(): number {
     return [...this.#links.values()].length;
   }
@@ -318,7 +370,10 @@ export class SecureChannels {
     return channel.idleRoute;
   };
 
-  /** Datagrams for a destination without a channel wait until there is one. */
+  /**
+   * Encrypts and transmits datagrams. If a destination has no channel yet, its datagrams are queued
+   * until the handshake completes.
+   */
   send(now: Millis, datagrams: readonly DatagramToSend[]): void {
     this.#advanceTo(now);
     for (let at = 0; at < datagrams.length; at++) this.#send(datagrams[at]!);
@@ -326,8 +381,9 @@ export class SecureChannels {
   }
 
   /**
-   * Returns the messages for the caller. `bytes` are one datagram, or several that the kernel has joined. Never throws,
-   * whatever the bytes are, and keeps no view of them.
+   * Processes received bytes and returns the decrypted messages. `bytes` is either one datagram or
+   * several that the kernel has joined. Never throws, regardless of the input, and does not retain
+   * a reference to `bytes`.
    */
   receive(now: Millis, from: Address, bytes: Uint8Array): readonly ReceivedDatagram[] {
     this.#advanceTo(now);
@@ -346,7 +402,7 @@ export class SecureChannels {
     return received;
   }
 
-  /** Sends the acknowledgements that wait. */
+  /** Sends any delayed acknowledgements. Call it before closing the socket. */
   prepareClose(now: Millis): void {
     this.#advanceTo(now);
     this.#streams.hurryAcks(this.#now);
@@ -360,7 +416,7 @@ export class SecureChannels {
     if (this.#now - this.#keysCheckedAt >= channelLimits.keysMs) this.#checkKeys();
   }
 
-  /** Closes the channels whose role key is not accepted any more. */
+  /** Closes the channels whose role key is no longer accepted. */
   #checkKeys(): void {
     this.#keysCheckedAt = this.#now;
     const { keys, me } = this.#options;
@@ -372,8 +428,8 @@ export class SecureChannels {
       this.#channels.delete(channel.id);
       this.#close(channel);
       this.#stopSendingIn(channel);
-      // Invalidates all cookies. Otherwise, if the role key is accepted again, a recorded `open` could recreate this
-      // channel.
+      // Invalidate all cookies. Otherwise a replayed `open` could recreate this channel if the role
+      // key became accepted again.
       this.#cookieKeysAt = distantPast;
     }
   }
@@ -384,7 +440,10 @@ export class SecureChannels {
     channel.stream = null;
   }
 
-  /** Streams come last, so that they do not delay other messages. */
+  /**
+   * Transmits all pending datagrams. Stream packets go last, so that they do not delay other
+   * messages.
+   */
   #transmit(): void {
     this.#streams.flush(this.#now);
     if (this.#outgoing.length === 0) return;
@@ -398,7 +457,7 @@ export class SecureChannels {
 
   #send(datagram: DatagramToSend): void {
     const { to, receiver } = datagram;
-    // A server cannot start a channel with a client.
+    // A server cannot initiate a channel to a client.
     const mayInitiate = receiver !== 0 || this.#options.me.node === 0;
     const link = mayInitiate ? this.#linkTo(to, receiver) : this.#links.get(to, receiver);
     const channel = link === undefined ? null : this.#usableChannel(link);
@@ -426,8 +485,9 @@ export class SecureChannels {
     if (channel === null) return null;
     const isUnanswered =
       channel.openMessage !== null && this.#now >= addMs(channel.openedAt, channelLimits.openMs);
-    // The other process gets `unknown` for its next datagram and starts a handshake. A server depends on that, because
-    // it cannot start a channel with a client.
+    // Close a channel that has run out of datagram numbers, so that the other process's next
+    // datagram is answered with `unknown` and it starts a handshake. A server relies on this,
+    // because it cannot initiate a channel to a client.
     if (this.#isUsedUp(channel)) this.#close(channel);
     if (isUnanswered || channel.isClosed) link.channel = null;
     return link.channel;
@@ -445,7 +505,8 @@ export class SecureChannels {
         ? channel.holder === null || channel.remote.role !== "named"
         : to.holder === channel.holder;
     if (!isForHolder) return this.#options.onDropped?.("unsent-other-key", to);
-    // A late datagram may have come from an old address, and the other process may now send in another channel.
+    // Refresh the stream's destination. A late datagram may have set it to an old address, and if
+    // the other process now sends on a different channel, nothing else would correct it.
     channel.address = to;
     if (channel.openMessage !== null) this.#outgoing.push({ to, bytes: channel.openMessage });
     if (streamedAt === undefined)
@@ -550,8 +611,9 @@ export class SecureChannels {
   }
 
   /**
-   * Limits the answers to hosts that have not proven a key, so that a flood of such datagrams cannot overload the
-   * process. A datagram that looks like several joined ones gets one answer.
+   * Returns true if an unauthenticated datagram from this host may be answered. Answers are
+   * rate-limited so that a flood cannot overload the process. A buffer that looks like several
+   * joined datagrams gets at most one answer.
    */
   #mayAnswer({ host }: Address): boolean {
     if (this.#hasAnswered) return false;
@@ -623,7 +685,8 @@ export class SecureChannels {
     channel.usedAt = this.#now;
     channel.openMessage = null;
     if (!this.#isFrom(channel, from)) this.#bindToAddress(channel, from);
-    // The last datagram that was sent may have gone to an old address, where acknowledgements would be lost.
+    // Our last datagram may have gone to an outdated address, so make sure that acknowledgements go
+    // to this one.
     channel.address = from;
     if (channel.stream !== null) this.#streams.onContact(channel.stream);
   }
@@ -636,7 +699,10 @@ export class SecureChannels {
     return null;
   }
 
-  /** Whether the channel is already bound to this address, so that #bindToAddress is not needed. */
+  /**
+   * Returns true if the channel is already bound to this address, so that `#bindToAddress` is not
+   * needed.
+   */
   #isFrom(channel: Channel, from: Address): boolean {
     const { link } = channel;
     if (link === null || !addressesEqual(link.to, from)) return false;
@@ -648,9 +714,10 @@ export class SecureChannels {
   }
 
   /**
-   * Links the channel to the address, and chooses the channel for sending there. If the other process is a client, that is
-   * the channel of its last datagram. If it is a server, that is the newest channel: after the server has restarted, a
-   * late datagram in its old channel must not displace the new one.
+   * Binds the channel to an address, and decides which channel to use for sending there. For a
+   * client, we use the channel of its most recent datagram. For a server, we use the newest
+   * channel, because after a restart a late datagram on its old channel must not displace the new
+   * one.
    */
   #bindToAddress(channel: Channel, from: Address): void {
     const { node, role } = channel.remote;
@@ -664,7 +731,10 @@ export class SecureChannels {
       this.#use(link, channel);
   }
 
-  /** Makes `channel` the link's channel, and sends the datagrams that waited for it. */
+  /**
+   * Makes `channel` the link's channel, and sends the datagrams that were queued during the
+   * handshake.
+   */
   #use(link: Link, channel: Channel): void {
     link.channel = channel;
     this.#endHandshake(link);
@@ -689,7 +759,8 @@ export class SecureChannels {
     const ticket = hasTicket ? bytes.subarray(helloTicketAt, helloTicketAt + ticketBytes) : null;
     const known = role === undefined ? [] : acceptedKeys(keys, role, ticket).map(({ key }) => key);
     const named = [readU32(bytes, keyIdsAt), readU32(bytes, keyIdsAt + 4)];
-    // Without a common key, any key is used: the initiator then cannot verify the MAC, and reports "wrong-key".
+    // If we have no key in common, answer with any key. The initiator will fail to verify the MAC
+    // and report "wrong-key".
     const key = known.find(({ id }) => named.includes(id)) ?? known[0];
     if (me.node === 0 || key === undefined) return "wrong-receiver";
     const nonce = bytes.subarray(handshakeAt + 1, handshakeAt + 1 + nonceBytes);
@@ -730,7 +801,8 @@ export class SecureChannels {
       .find((key) =>
         isSameMac(computeMac(key.bytes, bytes.subarray(0, macAt)), bytes.subarray(macAt)),
       );
-    // The releases without named keys have no streams either.
+    // Releases that lack named keys also lack streams, so a challenge without streams identifies
+    // them.
     const isOld = this.#options.streams !== undefined && bytes[3] === codes.challenge;
     if (roleKey === undefined)
       return isOld && this.#role === "named" ? "no-named-keys" : "wrong-key";
@@ -803,16 +875,23 @@ export class SecureChannels {
     return null;
   }
 
-  /** The other process has been restarted, or has forgotten the channel. */
+  /**
+   * Handles an `unknown` message, which means that the other process has restarted or has dropped
+   * the channel.
+   */
   #onUnknownChannel(bytes: Uint8Array): DropReason | null {
     const channel = this.#channels.get(readU48(bytes, handshakeAt));
-    // If the `open` is unanswered, a datagram may only have overtaken it, so the channel is kept.
+    // Keep the channel while its `open` is unanswered, because a datagram may simply have overtaken
+    // the `open`.
     if (channel === undefined || channel.openMessage !== null) return "unknown-channel";
     for (const address of this.#stopSendingIn(channel)) this.#options.onChannelLost?.(address);
     return null;
   }
 
-  /** Stops sending in the channel. Starts a new handshake, unless the other process is a client. Returns its destinations. */
+  /**
+   * Stops sending on the channel, and returns the destinations that were using it. Starts a new
+   * handshake with each of them, unless it is a client.
+   */
   #stopSendingIn(channel: Channel): readonly Address[] {
     const { me } = this.#options;
     const destinations: Address[] = [];
@@ -862,7 +941,10 @@ export class SecureChannels {
     return channel;
   }
 
-  /** Counts the channels that `#makeRoom` cannot remove. */
+  /**
+   * Reports how much of the channel limit is in use. Only channels that `#makeRoom` cannot evict
+   * are counted.
+   */
   readonly limitUse = (now: Millis): MeasuredUse => {
     const busy = [...this.#channels.values()].filter(
       ({ usedAt }) => now < addMs(usedAt, 2 * channelLimits.cookieMs),
@@ -872,9 +954,12 @@ export class SecureChannels {
   };
 
   /**
-   * At `channelsMax`, removes the least recently used channel. Returns whether there is room. A channel stays while its
-   * cookie may be valid: otherwise a recorded `open` would recreate it with the same keys and an empty `ReplayWindow`,
-   * and recorded datagrams would be accepted again.
+   * Evicts the least recently used channel if `channelsMax` has been reached. Returns true if there
+   * is space for a new channel.
+   *
+   * A channel is never evicted while its cookie may still be valid. Otherwise a replayed `open`
+   * would recreate it with the same keys and an empty `ReplayWindow`, and recorded datagrams would
+   * be accepted again.
    */
   #makeRoom(): boolean {
     if (this.#channels.size < channelLimits.channelsMax) return true;
@@ -890,7 +975,10 @@ export class SecureChannels {
     return true;
   }
 
-  /** Removes the link of a client's channel. So a server never has more links to clients than channels. */
+  /**
+   * Removes the link that uses a client's channel, so that a server never has more client links
+   * than channels.
+   */
   #removeLink(channel: Channel): void {
     const { link } = channel;
     if (link?.channel === channel && this.#isClient(channel))
@@ -904,7 +992,8 @@ export class SecureChannels {
       const isStillValid = ageMs < 2 * channelLimits.cookieMs;
       const previous = isStillValid ? current : this.#randomBytes(32);
       this.#cookieKeys = [this.#randomBytes(32), previous];
-      // A late replacement must not prolong the life of the previous key: `#makeRoom` depends on it.
+      // Rotating late must not extend the previous key's lifetime, because `#makeRoom` relies on
+      // that bound.
       this.#cookieKeysAt = isStillValid
         ? addMs(this.#cookieKeysAt, channelLimits.cookieMs)
         : this.#now;
@@ -922,7 +1011,10 @@ export class SecureChannels {
 const roleInHandshake = (kind: Secret["kind"]): (typeof roles)[number] =>
   kind === "named" ? "reader" : kind;
 
-/** The keys that the initiator may have, each with the key of this process that it depends on. */
+/**
+ * Returns the keys that the initiator might be using (`key`), each with the local role key that it
+ * depends on (`roleKey`).
+ */
 function acceptedKeys(
   keys: RoleKeys,
   role: (typeof roles)[number],
@@ -936,7 +1028,10 @@ function acceptedKeys(
 const askedAddressOf = ({ alias }: Channel, source: Address): Address =>
   alias !== null && addressesEqual(alias.source, source) ? alias.asked : source;
 
-/** Returns the same object while the address stays, as a socket does. */
+/**
+ * Returns the sender's address, tagged with its credential if it is a client. Like a socket, it
+ * returns the same object for as long as the address does not change.
+ */
 function sourceOf(channel: Channel, from: Address): Address {
   const { holder, source } = channel;
   if (holder === null) return from;
@@ -945,7 +1040,10 @@ function sourceOf(channel: Channel, from: Address): Address {
   return channel.source;
 }
 
-/** Decrypts the bytes from `at` on, which end with their tag. */
+/**
+ * Decrypts `bytes` from offset `at`, where the ciphertext is followed by its tag. Returns null if
+ * authentication fails.
+ */
 function decryptSealed(
   key: CipherKey,
   nonce: Uint8Array,

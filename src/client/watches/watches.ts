@@ -1,6 +1,9 @@
 /**
- * All watches of one client. They share its channel, and a few subscriptions: the watches that begin together get a new
- * subscription, and subscriptions that are current are merged. So a thousand idle watches cost the node as much as one.
+ * Manages all of a client's watches, which share the client's channel and a small number of
+ * subscriptions.
+ *
+ * Watches that start together get one new subscription, and subscriptions that have caught up are
+ * merged. A thousand idle watches therefore cost the node no more than one.
  */
 
 import { addMs, distantPast, type Millis, minTime, noDeadline, noStore } from "../../base/ids.ts";
@@ -13,13 +16,25 @@ import { Subscription, type SubscriptionHost } from "./subscription.ts";
 import { type OtherStore, Watch, type WatchOptions, watchTiming } from "./watch.ts";
 
 export const subscriptionLimits = {
-  /** Approximate size of the filters of one subscription. They are sent in one message. */
+  /**
+   * Approximate limit on the total size of a subscription's filters, which are sent in a single
+   * message.
+   */
   filterBytesMax: 512 << 10,
-  /** Above this count, subscriptions merge at once, and each new subscription waits 1 ms longer to collect more watches. */
+  /**
+   * With more subscriptions than this, merging starts immediately, and each additional subscription
+   * waits 1 ms longer to collect more watches.
+   */
   usualCount: 8,
-  /** A subscription with larger filters is merged only with half as many again. So a filter is sent a logarithmic number of times. */
+  /**
+   * A subscription whose filters are larger than this is only merged if the other subscriptions add
+   * at least half its size. Each filter is therefore resent only a logarithmic number of times.
+   */
   smallBytes: 4 << 10,
-  /** New watches that are further behind than this get a subscription of their own, so that they do not delay the others. */
+  /**
+   * New watches that start more than this many revisions behind the others get a separate
+   * subscription, so that they do not delay the rest.
+   */
   revisionsApartMax: 1_000,
 } as const;
 
@@ -36,17 +51,20 @@ export class Watches {
   readonly #options: WatchesOptions;
   readonly #host: SubscriptionHost;
   readonly #subscriptions = new Map<number, Subscription>();
-  /** The watches without a subscription. */
+  /** The watches that are waiting for a subscription. */
   readonly #waiting = new Set<Watch>();
-  /** The watches without a store. */
+  /** The watches that are not tied to a store yet. */
   readonly #unbound = new Set<Watch>();
   #updated = new Set<Watch>();
-  /** The parts continue until the merged subscription is current, because the node may refuse it. */
+  /**
+   * The merge in progress, if any. The original subscriptions (`parts`) keep running until the
+   * merged one has caught up, because the node might reject it.
+   */
   #merge: { readonly merged: Subscription; readonly parts: readonly Subscription[] } | null = null;
   #mergeAt: Millis = distantPast;
   #urgentMergeAt: Millis = distantPast;
   #subscribeAt: Millis = distantPast;
-  /** The node that sent the last batch. */
+  /** The node that sent the most recent batch of events. */
   #lastNode: Node | null = null;
 
   constructor(options: WatchesOptions) {
@@ -82,7 +100,7 @@ export class Watches {
     for (const subscription of this.#subscriptionsOf(watch)) subscription.remove(watch);
   }
 
-  /** Returns the events that have arrived, in order, and frees the receive window. */
+  /** Returns a watch's buffered events in order, and frees up its receive window. */
   drainEvents(watch: Watch, now: Millis): readonly KeyVersion[] {
     const events = watch.takeEvents();
     if (events.length > 0)
@@ -121,7 +139,10 @@ export class Watches {
       for (const subscription of this.#subscriptions.values()) subscription.onStatus(node, now);
   }
 
-  /** A node with the current store serves watches. */
+  /**
+   * Ties all unbound watches to the current store. Called when a watch message arrives from a node
+   * that has that store.
+   */
   #bindAll(): void {
     for (const watch of this.#unbound) {
       watch.store = this.#options.stores.current;
@@ -156,7 +177,10 @@ export class Watches {
       subscription.onConnectionRefused(node, now);
   }
 
-  /** Handles timeouts, and passes the due requests to the transport. Returns when to call it again. */
+  /**
+   * Handles timeouts and passes any due requests to the transport. Returns the time at which to
+   * call it again.
+   */
   step(now: Millis): Millis {
     if (this.#subscriptions.size === 0 && this.#waiting.size === 0) return noDeadline;
     this.#finishMerge();
@@ -240,7 +264,10 @@ export class Watches {
       for (const watch of part.watches) if (merged.watches.has(watch)) part.remove(watch);
   }
 
-  /** A watch ends with its last subscription, unless that subscription was compacted before the position of the watch. */
+  /**
+   * Closes a subscription and ends the watches that have no other subscription. If it ended because
+   * of compaction, watches whose own position is still available are resubscribed instead.
+   */
   #end(subscription: Subscription, now: Millis): void {
     const { ended } = subscription;
     this.#subscriptions.delete(subscription.id);
@@ -261,7 +288,10 @@ export class Watches {
   }
 }
 
-/** The current subscriptions by size, up to the last that is not much larger than all smaller ones together. */
+/**
+ * Picks the caught-up subscriptions to merge. It takes them from the smallest up, through the last
+ * one that is not much larger than all the smaller ones combined.
+ */
 function partsToMerge(all: readonly Subscription[]): readonly Subscription[] {
   const { smallBytes, filterBytesMax } = subscriptionLimits;
   const current = all

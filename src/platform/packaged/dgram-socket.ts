@@ -1,6 +1,7 @@
 /**
- * The UDP socket of the npm package on Node.js and Deno, for its clients and its embedded nodes. It is udp-socket.ts without the
- * options that need the C library. The build of the library adds the choice between the two (scripts/build/library.ts).
+ * The UDP socket that the npm package uses for clients and embedded nodes on Node.js and Deno. It
+ * matches platform/udp-socket.ts, minus the options that need the C library. packaged/udp-socket.ts
+ * chooses between the two at run time.
  */
 
 import { createSocket, type Socket, type SocketOptions } from "node:dgram";
@@ -15,9 +16,9 @@ import { PortProbes } from "../sockets/port-probe.ts";
 import { bufferBytes, type ReceiveBuffer, setLargestBuffer } from "../sockets/socket-buffers.ts";
 import type { SocketEvents, UdpSocket } from "../udp-socket.ts";
 
-/** Port 0 selects any free port. */
+/** Opens a UDP socket bound to `listen`. Port 0 selects any free port. */
 export async function openUdpSocket(listen: Address, events: SocketEvents): Promise<UdpSocket> {
-  // A host name has the family of its address.
+  // Resolve a host name first, because its address determines the socket's address family.
   const local = (await resolveAddress({ ...listen, host: hostToBind(listen.host) })) ?? listen;
   const isIpv6 = local.host.includes(":");
   const socket = createSocket({ type: isIpv6 ? "udp6" : "udp4", lookup: lookupName });
@@ -49,12 +50,14 @@ export async function openUdpSocket(listen: Address, events: SocketEvents): Prom
       for (const { to, bytes, isForUnauthenticated } of datagrams) {
         const host = isIpv6 && isIP(to.host) === 4 ? `::ffff:${to.host}` : to.host;
         try {
-          // The runtime keeps datagrams without a limit while the send buffer is full. Deno does not tell how many.
+          // While the send buffer is full, the runtime queues datagrams without limit, so we
+          // enforce a limit here. Deno does not report the queue size.
           const waitingBytes = socket.getSendQueueSize?.() ?? 0;
           if (waitingBytes > (isForUnauthenticated ? 0 : bufferBytes)) refused += 1;
           else socket.send(Buffer.from(bytes), to.port, host, onError);
         } catch (error) {
-          // A received datagram can have the source port 0, to which nothing can be sent.
+          // `send` throws for port 0, which can happen when we reply to a datagram whose source
+          // port was 0.
           onError(error);
         }
       }
@@ -62,7 +65,10 @@ export async function openUdpSocket(listen: Address, events: SocketEvents): Prom
   };
 }
 
-/** Without this function, numeric addresses are looked up too. Then a datagram that is sent directly before `close` is lost. */
+/**
+ * A `lookup` function that resolves numeric addresses synchronously. The default lookup is
+ * asynchronous even for those, so a datagram sent just before `close` would be lost.
+ */
 const lookupName: NonNullable<SocketOptions["lookup"]> = (host, options, callback) => {
   const family = isIP(host);
   if (family === 0) lookup(host, options, callback);

@@ -1,11 +1,16 @@
 /**
- * Manages the snapshots of one server (dissertation ch. 5): taking, receiving, sending and removing them.
+ * Takes, receives, sends and removes a server's snapshots (dissertation ch. 5).
  *
- * A snapshot is activated in three steps: its file is durable under its final name; then a record in the journal
- * refers to it; when that record is durable, the log entries and files that it replaces may be removed.
+ * A snapshot becomes the *active* one, from which the server restarts, in three steps:
  *
- * The log in memory is bounded by itself, so it can begin after the active snapshot. If a follower or a repair then needs
- * the entries in between, the server takes a new snapshot for it.
+ * 1. Its file is made durable under its final name.
+ * 2. A record that refers to the file is written to the journal.
+ * 3. Once that record is durable, the log entries and files that the snapshot replaces can be
+ *    removed.
+ *
+ * The in-memory log has its own size limit, so there can be a gap between the active snapshot and
+ * the first entry in memory. If a follower or a repair needs entries from that gap, the server
+ * takes a new snapshot.
  */
 
 import { assert, must } from "../../base/assert.ts";
@@ -58,11 +63,13 @@ import {
 } from "./snapshot-file.ts";
 import { SnapshotWriter } from "./writer.ts";
 
-/** A snapshot whose file is durable, and whose journal record is not durable yet. */
+/** A snapshot whose file is durable but whose journal record is not durable yet. */
 export type PendingActivation = {
   readonly snapshot: SnapshotFile;
   readonly log: SnapshotRecord["log"];
-  /** Journal position after the record; null until the record is written. */
+  /**
+   * Journal position just after the snapshot's record, or null until that record has been added.
+   */
   recordPosition: JournalPosition | null;
 };
 
@@ -73,30 +80,44 @@ type SnapshotManagerOptions = {
   readonly step: typeof step;
   readonly applier: Applier;
   readonly restore: Restore<StateMachine>;
-  /** Returns an empty state machine. */
+  /** Creates an empty state machine. */
   readonly create: () => StateMachine;
   readonly journal: Journal;
   readonly counters: Counters;
-  /** Without its state machine, which must be freed when a received snapshot replaces it. */
+  /**
+   * The snapshot found at startup, if any. It deliberately excludes the state machine, so that the
+   * machine can be freed when a received snapshot replaces it.
+   */
   readonly recovered: SnapshotFile | null;
-  /** Size of the log entries after the snapshot. */
+  /** Size of the log entries that follow the recovered snapshot. */
   readonly bytesAfterSnapshot: number;
-  /** Whether the disk has room for another snapshot. If not, the server takes none merely to shorten its start. */
+  /**
+   * Returns true if the disk has space for another snapshot. If it does not, the server skips
+   * snapshots whose only purpose is a faster restart.
+   */
   readonly hasDiskRoom: () => boolean;
-  /** The state machine was replaced by the state of a received snapshot. */
+  /** Called after a received snapshot has replaced the state machine. */
   readonly onInstalled: (upTo: LogIndex) => void;
-  /** The file of an installed snapshot cannot be loaded. */
+  /** Called if the file of an installed snapshot cannot be loaded. */
   readonly onUnreadable: (file: string, failure: SnapshotLoadFailure) => void;
   readonly supportedLevel: FeatureLevel;
-  /** The leader has sent a snapshot of a higher feature level. */
+  /**
+   * Called if the leader sends a snapshot whose feature level is higher than this server supports.
+   */
   readonly onTooNew: () => void;
-  /** Until this time, a backup or a server that repairs its journal may request chunks of this file. */
+  /**
+   * Returns the time until which `file` must be kept, because a backup or a repairing peer may
+   * still request chunks of it.
+   */
   readonly pinnedUntil: (file: string) => Millis;
 };
 
-/** A snapshot that the leader sends. */
+/** A snapshot that is being received from the leader. */
 type IncomingSnapshot = {
-  /** Its machine is `true` if the sections were skipped. */
+  /**
+   * Parses the incoming chunks. For a snapshot too large to load during the transfer, it skips the
+   * contents and yields `true` in place of a state machine.
+   */
   readonly receiver: SnapshotReceiver<StateMachine | true>;
   readonly file: TemporaryFile;
 };
@@ -111,33 +132,45 @@ export class SnapshotManager {
   #currentFile: SnapshotFile | null;
   #activation: PendingActivation | null = null;
   #writer: SnapshotWriter | null = null;
-  /** Size of the state when the writer started. */
+  /** Size of the state at the time when the current snapshot writer started. */
   #writtenStateBytes = 0;
   #incoming: IncomingSnapshot | null = null;
   #loader: FileLoader<StateMachine> | null = null;
   readonly #shrinkDetector: ShrinkDetector;
   readonly #costPolicy: CostPolicy | null;
-  /** Whether a stop waits for the snapshot in progress, or for the requested one. */
+  /** True if a shutdown is waiting for a running or requested snapshot to finish. */
   #isStopWaiting = false;
-  /** Followers that need a snapshot, and wait for one that the log continues. */
+  /**
+   * Followers that need a snapshot but must wait for a newer one, because there is a gap between
+   * the active snapshot and the in-memory log.
+   */
   readonly #waitingFollowers = new Set<NodeId>();
-  /** Value of `journal.bytesWritten` when the size of the log was last checked. */
+  /** The value of `journal.bytesWritten` when the size of the in-memory log was last checked. */
   #journalBytesAtLimit = 0;
-  /** Discarded files that are not removed yet, because an fsync is in flight. */
+  /** Discarded snapshot files that cannot be removed yet because they have an fsync in flight. */
   #discarded: TemporaryFile[] = [];
-  /** Files of replaced snapshots. */
+  /** Names of superseded snapshot files that are waiting to be removed. */
   #obsoleteFiles: string[] = [];
-  /** Operation id of the folder sync that makes the last removal durable, while it is in flight. */
+  /**
+   * Operation ID of the in-flight directory fsync that makes the last file removal durable, or null
+   * if none is in flight.
+   */
   #removalSync: number | null = null;
   /**
-   * Value of `journal.bytesWritten` when the newest snapshot was started. Negative if that was before the server
-   * started.
+   * The value of `journal.bytesWritten` when the most recent snapshot was started. It is negative
+   * if that snapshot predates this server process.
    */
   #journalBytesAtSnapshot: number;
-  /** A backup, a follower or a repair waits for a snapshot that contains this entry. */
+  /**
+   * Log index that the next snapshot must cover, because a backup, a follower or a repair is
+   * waiting for it.
+   */
   #requestedIndex: LogIndex = noIndex;
   #isCleanupDue = true;
-  /** When an obsolete snapshot may be removed that a peer was fetching. */
+  /**
+   * The time at which to retry removing an obsolete snapshot that a peer or backup was still
+   * fetching.
+   */
   #cleanupAt: Millis = noDeadline;
 
   constructor(options: SnapshotManagerOptions) {
@@ -157,17 +190,17 @@ export class SnapshotManager {
     });
   }
 
-  /** The active snapshot. */
+  /** The active snapshot, from which the server would restart. Null if there is no snapshot yet. */
   get current(): SnapshotFile | null {
     return this.#currentFile;
   }
 
-  /** Whether every entry is in the active snapshot or in the log in memory. */
+  /** True if there is no gap between the active snapshot and the in-memory log. */
   get isContinuedByLog(): boolean {
     return (this.#currentFile?.id.last.index ?? noIndex) >= this.#options.state.log.base.index;
   }
 
-  /** For the status: the snapshots being taken, received and loaded. */
+  /** The snapshots that are currently being taken, received and loaded, for the node's status. */
   get inProgress(): {
     readonly taking: LogIndex | null;
     readonly receiving: SnapshotReceiver | null;
@@ -180,15 +213,21 @@ export class SnapshotManager {
     };
   }
 
-  // Inputs.
+  // Inputs from the replica.
 
-  /** Takes a snapshot as soon as possible, unless the active one contains this entry. Ignores an entry that is not applied. */
+  /**
+   * Requests a snapshot that covers `index` as soon as possible. Does nothing if the active
+   * snapshot already covers it, or if that entry has not been applied yet.
+   */
   request(index: LogIndex): void {
     if (index > this.#requestedIndex && index <= this.#options.applier.applied)
       this.#requestedIndex = index;
   }
 
-  /** Whether a stop should wait for a snapshot, because one is due or in progress, and is cheap. */
+  /**
+   * True if a shutdown should wait for a snapshot, because one is due or in progress and is cheap
+   * enough to finish.
+   */
   get hasWorkBeforeStop(): boolean {
     const { applier, hasDiskRoom } = this.#options;
     const { costs } = applier.machine;
@@ -198,7 +237,10 @@ export class SnapshotManager {
     return this.#writer !== null || this.#activation !== null || policy.isDueAtStop(costs);
   }
 
-  /** Hurries the snapshot in progress, and takes another one if the entries since its start are worth it. */
+  /**
+   * Prepares for shutdown by speeding up the snapshot in progress. Also requests a new snapshot if
+   * enough has been applied since the last one started.
+   */
   prepareStop(): void {
     const { applier, counters } = this.#options;
     const { costs } = applier.machine;
@@ -208,7 +250,10 @@ export class SnapshotManager {
     this.request(applier.applied);
   }
 
-  /** Whether the snapshots of `prepareStop` are active, and the files that they replace are removed. */
+  /**
+   * True once the snapshots that `prepareStop` was waiting for are active, and the files that they
+   * replace have been removed.
+   */
   get isReadyToStop(): boolean {
     if (!this.#isStopWaiting) return false;
     if (this.#writer !== null || this.#activation !== null) return false;
@@ -216,7 +261,10 @@ export class SnapshotManager {
     return this.#requestedIndex <= (this.#currentFile?.id.last.index ?? noIndex);
   }
 
-  /** `pinnedUntil` has become earlier for a file. */
+  /**
+   * Schedules a cleanup. Call this when a file is released before the time that `pinnedUntil`
+   * reported.
+   */
   onUnpinned(): void {
     this.#isCleanupDue = true;
   }
@@ -231,8 +279,8 @@ export class SnapshotManager {
   }
 
   /**
-   * The journal is durable up to `position`. If that includes the record of the new snapshot, the data that it
-   * replaces may be removed.
+   * Called when the journal is durable up to `position`. If that includes the new snapshot's
+   * record, the snapshot becomes active and the data it replaces can be removed.
    */
   onDurable(position: JournalPosition): void {
     const activation = this.#activation;
@@ -246,8 +294,8 @@ export class SnapshotManager {
   }
 
   /**
-   * Handles the snapshot messages that Raft has accepted, and starts sending to followers that need entries before
-   * the log.
+   * Handles the snapshot messages that Raft has accepted, and returns the responses to send. Also
+   * starts transfers to followers that need entries which have been compacted.
    */
   onRaftEffects({
     needsSnapshot,
@@ -268,13 +316,15 @@ export class SnapshotManager {
 
   #onChunk(m: SnapshotRequest): readonly Message[] {
     const { snapshot } = m;
-    // Another snapshot is being activated. The leader sends the chunk again later. If it belongs to the same snapshot,
-    // `onSnapshotRequest` (raft/snapshot.ts) then answers that the entries are committed.
+    // Drop the chunk while a snapshot is being activated. The leader will resend it later. If it
+    // belongs to that same snapshot, `onSnapshotRequest` (raft/snapshot.ts) will then reply that
+    // the entries are already committed.
     if (this.#activation !== null) return none;
     if (this.#incoming === null || !snapshotIdsEqual(this.#incoming.receiver.id, snapshot)) {
       if (m.offset > 0) return [this.#responseTo(m, 0)];
       this.#cancelReceiver();
-      // Two snapshots of the same index have the same file name, so the discarded one must be removed first.
+      // Two snapshots at the same index share a file name, so wait until the discarded file has
+      // been removed.
       if (this.#discarded.length > 0) return none;
       this.#incoming = this.#startReceiver(snapshot);
     }
@@ -295,7 +345,9 @@ export class SnapshotManager {
 
   #startReceiver(id: SnapshotId): IncomingSnapshot {
     const { cluster, counters, settings } = this.#options;
-    // The old state stays until the file is complete. So it answers stale reads, and an abandoned transfer costs nothing.
+    // The old state is kept until the file is complete, so it can still serve stale reads and an
+    // abandoned transfer does no harm. A snapshot too large to hold alongside it is only written to
+    // disk now, and is loaded later.
     const restore: Restore<StateMachine | true> =
       id.bytes > settings.secondStateBytesMax ? skipSections : this.#options.restore;
     counters.add("snapshot-receives");
@@ -318,15 +370,16 @@ export class SnapshotManager {
     };
   }
 
-  // Called once per turn.
+  // Methods called once per replica turn.
 
   /**
-   * Activates a snapshot that is complete and durable, one at a time. Called before changes are written to the
-   * journal.
+   * Starts activating a snapshot whose file is complete and durable, one snapshot at a time. Must
+   * be called before the turn's changes are recorded in the journal.
    */
   activateCompleted(now: Millis): void {
     this.#cancelObsoleteReceiver();
-    // In this order, because a transfer that starts keeps the log after its snapshot.
+    // Start transfers before trimming the log, because a transfer protects the entries that follow
+    // its snapshot.
     if (this.#waitingFollowers.size > 0) this.#serveWaitingFollowers();
     this.#limitLog(now);
     this.#finishLoading();
@@ -350,7 +403,10 @@ export class SnapshotManager {
     reportEvent(this.#options.state, "snapshot-taken", text);
   }
 
-  /** The log has caught up with the snapshot that is being received. It is not needed any more. */
+  /**
+   * Cancels the incoming snapshot if the commit index has caught up with it, since it is then
+   * redundant.
+   */
   #cancelObsoleteReceiver(): void {
     const last = this.#incoming?.receiver.id.last;
     if (last !== undefined && last.index <= this.#options.state.commitIndex) this.#cancelReceiver();
@@ -392,7 +448,10 @@ export class SnapshotManager {
     this.#loader = null;
   }
 
-  /** A follower that is down causes no snapshot. */
+  /**
+   * Starts transfers to the followers that are waiting for a snapshot, and requests a new snapshot
+   * if they need one. Followers that are down do not trigger a snapshot.
+   */
   #serveWaitingFollowers(): void {
     const { state } = this.#options;
     for (const to of this.#waitingFollowers) {
@@ -424,12 +483,18 @@ export class SnapshotManager {
     return messages;
   }
 
-  /** The snapshot whose record must be written to the journal now, or null. */
+  /**
+   * The snapshot whose activation record must be added to the journal now, or null if there is no
+   * such snapshot.
+   */
   get unrecordedActivation(): PendingActivation | null {
     return this.#activation?.recordPosition === null ? this.#activation : null;
   }
 
-  /** Returns the disk effects. They are not urgent and follow the journal writes. */
+  /**
+   * Advances snapshot writing and cleanup, and returns the resulting disk operations. They are not
+   * urgent, so they run after the journal writes.
+   */
   advance(now: Millis): readonly DiskEffect[] {
     const effects = [...this.chunkReader.drainDiskEffects()];
     for (const file of this.#discarded) effects.push(...file.drainDiskEffects());
@@ -437,7 +502,8 @@ export class SnapshotManager {
       this.#discarded = this.#discarded.filter(({ state }) => state !== "removed");
     }
     this.#followShrinking(now);
-    // A discarded file can have the name of the next snapshot, so it must be removed first.
+    // A discarded file may have the same name as the next snapshot, so wait until it has been
+    // removed.
     if (this.#writer === null && this.#discarded.length === 0 && this.isSnapshotDue())
       this.#startWriter(now);
     if (this.#writer !== null) effects.push(...this.#writer.advance(now, this.#dueSnapshotBytes));
@@ -463,12 +529,13 @@ export class SnapshotManager {
     if (now < this.#shrinkDetector.dueAt) return;
     this.#shrinkDetector.reset(bytes);
     this.request(this.#options.applier.applied);
-    // The writer holds the deleted data in memory, and its snapshot would be replaced at once.
+    // Cancel the snapshot in progress. It keeps the deleted data in memory, and would be replaced
+    // as soon as it finished.
     if (this.#writer?.file.state === "open" && bytes < this.#writtenStateBytes / 2)
       this.#cancelWriter();
   }
 
-  /** Size of the applied entries that stay in memory for followers that lag. */
+  /** Number of bytes of applied entries to keep in memory for lagging followers. */
   get #keptLogBytes(): number {
     const { keptBytesMax } = this.#options.settings;
     return Math.max(keptBytesMax, this.#stateBytes * snapshotLimits.logShareMax);
@@ -479,15 +546,16 @@ export class SnapshotManager {
     return members.length === 1 && members[0] === this.#me;
   }
 
-  /** The snapshot that this server writes or loads. */
+  /** Progress of the snapshot that this server is writing or loading, if any. */
   get #work(): SnapshotWork | null {
     if (this.#loader !== null) return { kind: "loading", bytes: this.#loader.loadedBytes };
     return this.#writer && { kind: "writing", bytes: this.#writer.writtenBytes };
   }
 
   /**
-   * Drops the oldest applied entries from memory; the journal keeps them. It spares those after a snapshot that is being
-   * taken, and those that a responsive follower needs, as far as the backlog has room.
+   * Drops the oldest applied entries from memory. They remain in the journal. Entries that follow a
+   * snapshot in progress are kept, and so are entries that a responsive follower still needs, as
+   * long as they fit in the backlog.
    */
   #limitLog(now: Millis): void {
     const { state, applier, journal, counters } = this.#options;
@@ -511,7 +579,10 @@ export class SnapshotManager {
     backlog.measure(journal.bytesWritten, this.#work);
   }
 
-  /** Lowers `compactIndex` for the followers that are worth waiting for. Other followers start again with a newer snapshot. */
+  /**
+   * Returns `compactIndex`, lowered as needed to retain entries for the followers that are worth
+   * waiting for. Any other follower has to start over from a newer snapshot.
+   */
   #holdForFollowers(compactIndex: LogIndex, last: LogIndex): LogIndex {
     const { role, log } = this.#options.state;
     const { backlog, senders } = this;
@@ -559,20 +630,21 @@ export class SnapshotManager {
   }
 
   /**
-   * A large state is not rewritten after a few changes (dissertation 5.1.2). Nor is it rewritten while
-   * it only grows, because the snapshot would be as large as the files that it replaces. That second
-   * rule needs the cost policy, which bounds the time of a restart in the meantime.
+   * A large state is not rewritten after a few changes (dissertation 5.1.2). Nor is it rewritten
+   * while it only grows, because the snapshot would be as large as the files that it replaces. That
+   * second rule needs the cost policy, which bounds the time of a restart in the meantime.
    */
   get #logBytesWorthSnapshot(): number {
     const snapshotBytes = this.#currentFile?.id.bytes ?? 0;
     return this.#costPolicy === null ? snapshotBytes : Math.max(snapshotBytes, this.#stateBytes);
   }
 
-  /** How much of the snapshot in progress should be written by now. */
+  /** Number of bytes of the snapshot in progress that should have been written by now. */
   get #dueSnapshotBytes(): number {
     const { journal, settings, applier } = this.#options;
     const { bytesPerJournalByte, hurryFactor } = snapshotLimits;
-    // A little of the journal is free, so that a small snapshot is not written in large slices.
+    // Ignore the first part of the journal's growth, so that a small snapshot is not written in
+    // large slices.
     const bytes = journal.bytesWritten - this.#journalBytesAtSnapshot - settings.everyBytes / 8;
     const { costs } = applier.machine;
     const dueShare = (costs && this.#costPolicy?.dueShare(costs)) ?? 0;
@@ -580,7 +652,7 @@ export class SnapshotManager {
     const isHurried = this.backlog.isLarge || this.#isStopWaiting;
     const sliceBytes = isHurried ? hurryFactor * settings.sliceBytes : 0;
     const writtenBytes = this.#writer?.writtenBytes ?? 0;
-    // The buffer of a slice counts on a node with little memory.
+    // Cap the slice size, because its buffer is significant on a node with little memory.
     const dueBytesMax = writtenBytes + (settings.backlogBytesMax ?? Infinity) / 16;
     return Math.max(Math.min(dueBytes, dueBytesMax), writtenBytes + sliceBytes);
   }
@@ -622,8 +694,8 @@ export class SnapshotManager {
   }
 
   /**
-   * Compacts the log and removes the oldest obsolete file. The next file waits until this removal is durable, because a
-   * crash must not leave a gap between the files.
+   * Compacts the log and removes the oldest obsolete file. The next file is removed only after this
+   * removal is durable, because a crash must not leave a gap in the sequence of files.
    */
   #collectGarbage(now: Millis): readonly DiskEffect[] {
     const { state, journal, counters } = this.#options;
@@ -639,8 +711,9 @@ export class SnapshotManager {
     }
     const snapshot = this.#findDeletableSnapshot(now);
     if (this.#removalSync !== null) return noEffects;
-    // A received snapshot replaces the log in memory before its record is durable. Until then, a restart needs the
-    // segments after the active snapshot.
+    // A received snapshot replaces the in-memory log before its journal record is durable. Until
+    // that record is durable, a restart would still need the segments that follow the active
+    // snapshot.
     const obsoleteIndex = minIndex(state.log.base.index, currentFile.id.last.index);
     const segment = snapshot === null ? journal.takeObsoleteSegment(obsoleteIndex) : null;
     const file = snapshot ?? segment;
@@ -655,7 +728,10 @@ export class SnapshotManager {
     ];
   }
 
-  /** An obsolete snapshot that is not sent or fetched any more, or null. */
+  /**
+   * Returns an obsolete snapshot file that is not being sent or fetched, or null if there is no
+   * such file.
+   */
   #findDeletableSnapshot(now: Millis): string | null {
     this.#cleanupAt = noDeadline;
     const deletable = this.#obsoleteFiles.find((file) => {
@@ -667,7 +743,10 @@ export class SnapshotManager {
     return deletable ?? null;
   }
 
-  /** The log may be compacted up to this index. The entries after it are kept for followers that lag a little. */
+  /**
+   * Returns the index up to which the log can be compacted, given a snapshot that ends at `last`.
+   * Some entries before `last` are retained for followers that are slightly behind.
+   */
   #compactionIndex(last: LogIndex): LogIndex {
     const kept = this.#options.state.log.compactionPoint(last, this.#keptBeforeSnapshot);
     return minIndex(kept, this.senders.oldestNeededIndex(last));
@@ -676,7 +755,8 @@ export class SnapshotManager {
   get #keptBeforeSnapshot(): { readonly entries: number; readonly bytes: number } {
     const { keptEntriesMax, keptBytesMax, costRule } = this.#options.settings;
     if (costRule === null) return { entries: keptEntriesMax, bytes: keptBytesMax };
-    // Snapshots by cost are frequent, so they must not drop an entry that `#limitLog` would keep for a follower or a repair.
+    // Cost-based snapshots are frequent, so they must not drop any entry that `#limitLog` would
+    // keep for a follower or a repair.
     const bytes = this.#isSoleMember ? costRule.soleKeptBytes : this.#keptLogBytes;
     return { entries: Number.POSITIVE_INFINITY, bytes };
   }

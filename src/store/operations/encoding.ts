@@ -1,8 +1,10 @@
 /**
- * Encoding of commands, of the operations in them, and of their replies. A client encodes its command. The bytes go
- * unchanged into the log, to disk and to the other servers, and are decoded when the entry is applied. Therefore the
- * encoding is part of the file format, and every later release must decode it. All servers of one release must accept
- * and reject exactly the same bytes, otherwise their stores would diverge.
+ * Encodes and decodes commands, their operations, and their replies.
+ *
+ * The client encodes each command. Those bytes go unchanged into the log, to disk and to the other
+ * nodes, and are decoded when the entry is applied. The encoding is therefore part of the file
+ * format, and every later release must be able to decode it. All nodes of a release must accept and
+ * reject exactly the same bytes, or their stores would diverge.
  */
 
 import { assert } from "../../base/assert.ts";
@@ -62,7 +64,10 @@ import { assertValid, validateOperation } from "./validation.ts";
 
 const { keyBytesMax, valueBytesMax, listKeysMax, txnOperationsMax, incrementMax } = storeLimits;
 
-/** Largest size of one part of a transaction (an operation or a comparison) without its key and value. */
+/**
+ * Maximum encoded size of one operation or comparison in a transaction, excluding its key and
+ * value.
+ */
 const partHeaderBytesMax = 64;
 assert(
   storeLimits.requestBytesMax +
@@ -156,7 +161,7 @@ const operationFields = {
   "lease-revoke": [12, { lease }],
   "lease-keep-alive": [13, { lease }],
   leases: [14, { after: lease, limit: uint }],
-  // From feature level 2 on (store/operations/levels.ts).
+  // The following operations require feature level 2 (store/operations/levels.ts).
   update: [15, { key, value: nullable(value), condition, expiry: nullable(updateExpiry) }],
   "leases-keep-alive": [16, { leases: renewedLeases }],
   count: [17, { ...range, after: key, revision }],
@@ -178,7 +183,7 @@ const operationFields = {
   ],
   access: [60, { change: accessChangeSchema }],
   "access-read": [61, { query: accessQuerySchema }],
-  // From feature level 3 on.
+  // The following operations require feature level 3.
   identity: [70, {}],
   sizes: [83, { ...range, after: key }],
   "restore-begin": [
@@ -187,7 +192,7 @@ const operationFields = {
   ],
   "restore-end": [72, { mark: markSchema, parent: optional(uint) }],
   time: [73, { withShifts: optional(boolean) }],
-  // From feature level 5 on.
+  // The following operations require feature level 5.
   sweep: [
     100,
     {
@@ -214,7 +219,10 @@ const operationFields = {
 
 export const operationKinds: readonly string[] = Object.keys(operationFields);
 
-/** Operations that are within the limits (validateOperation). */
+/**
+ * The encoding of operations. Decoding accepts only operations that are within the limits
+ * (`validateOperation`).
+ */
 export const operationSchema: Schema<Operation> = union({
   ...operationFields,
   "incr-with-ttl": [18, { key, by, ttlMs }],
@@ -228,7 +236,7 @@ export const operationSchema: Schema<Operation> = union({
       arrival: nullable(key),
       time: timeScale,
       runAt: nullable(uint),
-      // From feature level 4 on.
+      // This field requires feature level 4.
       group: optional(key),
     },
   ],
@@ -239,11 +247,11 @@ export const operationSchema: Schema<Operation> = union({
       ranked: nullable(key),
       label: nullable(key),
       time: timeScale,
-      // From feature level 4 on.
+      // The next three fields require feature level 4.
       withGroups: optional(isSet),
       rateJobs: optional(uint),
       rateWindowMs: optional(uint),
-      // From feature level 5 on.
+      // The next two fields require feature level 5.
       suspectCrashes: optional(uint),
       suspectsMax: optional(uint),
     },
@@ -276,8 +284,8 @@ export const operationSchema: Schema<Operation> = union({
   (decoded) => {
     if (decoded.kind === "schedule-3" || decoded.kind === "take-3") {
       const step = withoutNulls(decoded, decoded.kind === "take-3" ? "take" : "schedule");
-      // Without this check, a command of level 2 could have bytes that releases of level 2 cannot
-      // decode.
+      // This form is valid only with a level 3 field. Otherwise, a level 2 command could have an
+      // encoding that level 2 releases cannot decode.
       return hasThirdLevelField(step) && validateOperation(step) === null ? step : undefined;
     }
     const operation: Operation =
@@ -492,14 +500,14 @@ export const replySchema: Schema<Reply> = union({
       ),
     },
   ],
-  // Only in snapshots. A response has another form (messages.ts).
+  // This encoding is used only in snapshots. Responses encode the reply differently (messages.ts).
   "store-full": [
     31,
     { resource: oneOf({ memory: 0, disk: 1, "named-key": 2, "rate-limits": 3 }), quotaBytes: uint },
   ],
 });
 
-/** Asserts that the operation is valid (validateOperation). */
+/** Encodes a command for the log. Asserts that its operation is valid (`validateOperation`). */
 export function encodeCommand(toEncode: StoreCommand): Uint8Array {
   if ("author" in toEncode && toEncode.author !== undefined) {
     const { author, ...sent } = toEncode;
@@ -514,7 +522,10 @@ export function encodeCommand(toEncode: StoreCommand): Uint8Array {
   return command.encode(toEncode);
 }
 
-/** Returns null if the bytes are malformed. Never throws. The result does not refer to `encoded`. */
+/**
+ * Decodes a command from the log, or returns null if the bytes are malformed. Never throws. The
+ * result does not share memory with `encoded`.
+ */
 export function decodeCommand(encoded: Uint8Array): StoreCommand | null {
   if (!hasAuthor(encoded)) return decodeSent(encoded);
   const author = decodeAuthor(encoded);
@@ -523,7 +534,10 @@ export function decodeCommand(encoded: Uint8Array): StoreCommand | null {
   return author !== null && isOfClient ? { ...sent, author } : null;
 }
 
-/** A command without an author. */
+/**
+ * Decodes a command as the client sent it, without an author header. Returns null if it is
+ * malformed.
+ */
 export function decodeSent(encoded: Uint8Array): StoreCommand | null {
   const put = viewPlainPut(encoded);
   if (put === null) return command.decode(encoded);

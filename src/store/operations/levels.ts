@@ -1,16 +1,20 @@
 /**
- * What each feature level (machine/feature-level.ts) means for the store.
+ * Defines what each feature level (machine/feature-level.ts) adds to the store.
  *
- *    1  the store of the first releases
- *    2  adds "update", "leases-keep-alive", "lease-keys", "count", "jump", "abort", "keep-history", a reversed "list",
- *       `isUnbounded`, tags of leases, and a TTL in "incr" and in transactions; the quota; the client URLs of the members;
- *       larger limits (limits.ts); principals, and the authors of commands; the steps of timed-command.ts, and the comparison of a count
- *    3  adds the id of the store, from which the ids of sessions follow, and the mark of a restore (identity.ts); ranks, labels, pauses and
- *       the value of `unique` in "schedule" and "take"; "sizes"; the reserve, the share of rate limits and the quotas of
- *       named keys (keys/quota.ts); the time of day (time.ts); TTLs in real time, and moments of expiry (leases/key-ttls.ts)
- *    4  adds limits and groups of queues (queues/), moments that follow a corrected clock, and `parent` in "restore-end"
- *    5  keeps the index of groups in memory; adds "sweep" and "queue-query", suspects in "take", paused groups, `waitingPerGroup`
- *       and the totals of a queue; drops the data of completed jobs when space is short (queues/)
+ * 1. The store of the first releases.
+ * 2. "update", "leases-keep-alive", "lease-keys", "count", "jump", "abort", "keep-history",
+ *    reversed "list", `isUnbounded`, lease tags, and TTLs in "incr" and in transactions. The quota,
+ *    the members' client URLs, and larger limits (limits.ts). Principals and command authors. The
+ *    steps in timed-command.ts, and comparing a key count.
+ * 3. The store ID, from which session IDs are derived, and the restore mark (identity.ts). Ranks,
+ *    labels, pauses and the value of `unique` in "schedule" and "take". The "sizes" read. The
+ *    reserve, the cap on rate limit storage, and quotas for named keys (keys/quota.ts). Wall-clock
+ *    time (time.ts). TTLs in real time, and expiry at a fixed time (leases/key-ttls.ts).
+ * 4. Queue limits and groups (queues/), fixed-time deadlines that follow a clock correction, and
+ *    `parent` in "restore-end".
+ * 5. The in-memory index of groups, "sweep", "queue-query", suspect jobs in "take", paused groups,
+ *    `waitingPerGroup`, and queue totals. The data of completed jobs is dropped when space runs low
+ *    (queues/).
  */
 
 import { must } from "../../base/assert.ts";
@@ -64,9 +68,9 @@ const operationLevels: Readonly<Record<Operation["kind"], number>> = {
 };
 
 export type LevelTable = {
-  /** The limits of each level, from level 1 on. */
+  /** The limits for each level, starting with level 1. */
   readonly limits: readonly StoreLimits[];
-  /** The level that has introduced each kind. */
+  /** The feature level that introduced each kind of operation. */
   readonly operations: Readonly<Record<Operation["kind"], number>>;
   readonly commands: Readonly<Record<StoreCommand["kind"], number>>;
 };
@@ -91,7 +95,10 @@ export const levelTable: LevelTable = {
   },
 };
 
-/** The highest level that any part of the command needs: its kind, its author, its operation. */
+/**
+ * Returns the feature level that a command requires, taking into account its kind, its author and
+ * its operation.
+ */
 export function levelOfCommand(command: StoreCommand, table = levelTable): FeatureLevel {
   return featureLevel(
     Math.max(
@@ -105,11 +112,17 @@ export function levelOfCommand(command: StoreCommand, table = levelTable): Featu
   );
 }
 
-/** The lowest level that has the operation and accepts its size; for a transaction, all its parts. */
+/**
+ * Returns the lowest feature level that supports the operation and accepts its size. For a
+ * transaction, this includes all nested operations.
+ */
 export const levelOfOperation = (operation: Operation): FeatureLevel =>
   featureLevel(levelIn(levelTable, operation));
 
-/** The size is not checked for the last level, which accepts all that can be decoded. */
+/**
+ * Implements `levelOfOperation` for a given table. The size is not checked against the highest
+ * level, which accepts everything that can be decoded.
+ */
 function levelIn(table: LevelTable, operation: Operation): number {
   let level = levelOfParts(table, operation);
   while (level < table.limits.length && validateOperation(operation, table.limits[level - 1]))
@@ -125,7 +138,10 @@ function levelOfParts(table: LevelTable, operation: Operation): number {
   return level;
 }
 
-/** The level of the fields that an operation has got later than its kind. */
+/**
+ * Returns the feature level required by the operation's optional fields, which may have been added
+ * later than the operation itself.
+ */
 function levelOfFields(operation: Operation): number {
   if (operation.kind === "restore-end") return operation.parent === undefined ? 3 : 4;
   if (ownExpiryOf(operation)?.kind === "at") return 3;

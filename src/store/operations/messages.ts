@@ -1,26 +1,33 @@
 /**
- * The requests and responses of the store (protocol/requests.ts). The most frequent ones have short forms with a faster
- * encoder. The list operation is among them, because the etcd gateway turns every read into a list.
+ * Encodes the store's requests and responses (protocol/requests.ts). The most frequent messages
+ * have short forms with a faster encoder. Lists are among them, because the etcd gateway turns
+ * every read into a list.
  *
- *    request    id, 1, key                           linearizable get
- *               id, 2, key                           stale get
- *               id, limit, prefix, from, to          linearizable list with values: the first page, at the current revision
- *    response   id, index, term, revision            a key without a lease was written
- *               id, index, term, revision, created, version, lease, value     a key was found
- *               id, index, term                      a key was not found
- *               id, index, term, revision, items     the last page of a list with values;
- *                                                    item: revision, created, version, lease, key, value
+ * ```
+ * request    id, 1, key                        linearizable get
+ *            id, 2, key                        stale get
+ *            id, limit, prefix, from, to       first page of a linearizable list with values,
+ *                                              at the current revision
+ * response   id, index, term, revision         a key without a lease was written
+ *            id, index, term, revision,        a key was found
+ *              created, version, lease, value
+ *            id, index, term                   a key was not found
+ *            id, index, term, revision, items  last page of a list with values
+ * item       revision, created, version, lease, key, value
+ * ```
  *
- * `created` is the revision that created the key, and `version` counts its writes since then. `changedAt` can follow
- * the value, for a client that knows it (times.ts).
+ * `created` is the revision that created the key, and `version` counts its writes since then. If
+ * the client supports it, `changedAt` may follow the value (times.ts).
  *
- * If the store has an id, each batch of responses ends with its tag: 0, id, `unnamedUntil`. For earlier clients, that is
- * a response to a request that they have not made.
+ * If the store has an ID, each batch of responses ends with the store tag: 0, the store ID, and
+ * `unnamedUntil`. To older clients, this looks like a response to a request that they never sent.
  *
- * Any write can get the reply "store-full", which clients of the first release cannot decode. So it is sent as a
- * "stale-read" with the reply "lease-limit", which occurs nowhere else, and which they report as a write that a limit has
- * refused. `of` is "leases" for the memory and "keys" for the disk; `ageMs` is the quota in bytes. The quota of a named key and
- * the share of rate limits have the same two forms with the term 0, so that all releases report a full store.
+ * Any write can get a "store-full" reply, which first-release clients cannot decode. It is
+ * therefore sent as a "stale-read" outcome with a "lease-limit" reply. That combination occurs
+ * nowhere else, and those clients report it as a write that was rejected by a limit. `of` is
+ * "leases" for memory and "keys" for disk, and `ageMs` carries the quota in bytes. A named key's
+ * quota and the rate limit share use the same two forms with term 0, so that every release reports
+ * a full store.
  */
 
 import { noRevision, noStore, noTerm, revision as toRevision } from "../../base/ids.ts";
@@ -56,7 +63,10 @@ export type ClientResponse = ResponseOf<Reply, Denial>;
 
 export type OutgoingRequest = {
   readonly id: number;
-  /** A plain put is not encoded yet. It is encoded directly into the batch, which saves one buffer. */
+  /**
+   * The request body. A plain put is left unencoded, so that it can be encoded directly into the
+   * batch without an intermediate buffer.
+   */
   readonly body: RequestBody | { readonly kind: "plain-put"; readonly put: PlainPut };
   readonly onBehalfOf?: string | undefined;
 };
@@ -149,14 +159,14 @@ export const storeCodec: StoreCodec = new StoreCodec({
   shortForms: { readRequest, writeResponse, readResponse },
 });
 
-/** Packs the requests into as few bodies as possible (packBatch). */
+/** Packs the requests into as few message bodies as possible (see `packBatch`). */
 export const packRequests = (
   requests: readonly OutgoingRequest[],
   bodyBytes: number,
   largeBodyBytes?: number,
 ): readonly Uint8Array[] => packBatch(requests, writeRequest, bodyBytes, largeBodyBytes);
 
-// Requests.
+// Requests
 
 const getCodes = { linearizable: 1, stale: 2 } as const;
 
@@ -223,7 +233,7 @@ function readRequest(id: number, code: number, fieldCount: number | null): Clien
   return { id, body: { kind: "read", operation: getOperation(requestedKey), consistency } };
 }
 
-// Responses.
+// Responses
 
 function writeResponse({ id, outcome }: ClientResponse): boolean {
   const reply = outcome.kind === "replied" ? outcome.reply : null;
@@ -262,7 +272,10 @@ function writeResponse({ id, outcome }: ClientResponse): boolean {
   return true;
 }
 
-/** The bytes of the general form. Its encoder would take twice as long as the store needs to read the page. */
+/**
+ * Writes a list page by hand, producing the same bytes as the general encoder. That encoder would
+ * take twice as long as reading the page from the store.
+ */
 function writePage(
   id: number,
   { index, term }: { readonly index: number; readonly term: number },
@@ -355,7 +368,8 @@ function readResponse(id: number, fieldCount: number | null): ClientResponse | n
   if (version >= 2 ** 32 || value.length > storeLimits.valueBytesMax) return null;
   const changedAt = fieldCount === 9 ? unpacker.uint48() : undefined;
   if (changedAt === null) return null;
-  // Two literals, because adding the field to a copy takes longer than all the rest of this function.
+  // Two literals, because adding the field to a copy takes longer than all the rest of this
+  // function.
   const reply: Reply =
     changedAt === undefined
       ? { kind: "found", revision, created, version, lease, value }

@@ -1,8 +1,10 @@
 /**
- * The fast path of a plain put: one without a condition, TTL or lease, the most frequent command. It is encoded, decoded
- * and applied by hand, several times as fast, with the same bytes and results as on the general path.
+ * The fast path for plain puts, which have no condition, TTL or lease and are the most frequent
+ * command. They are encoded, decoded and applied by specialized code that is several times faster
+ * than the general path, with identical bytes and results.
  *
- * It is the MessagePack array: 1 (request), session, sequence, acknowledged, 1 (put), key, value.
+ * A plain put is the MessagePack array `[1 (request), session, sequence, acknowledged, 1 (put),
+ * key, value]`.
  */
 
 import { emptyBytes, toBinaryString } from "../../base/bytes.ts";
@@ -10,7 +12,10 @@ import type { SessionId } from "../../machine/sessions.ts";
 import { packer, unpacker } from "../../protocol/messagepack.ts";
 import { firstLevelLimits, type StoreCommand } from "./command.ts";
 
-/** A larger put needs a higher feature level, and has the general encoding. */
+/**
+ * Size limits for a plain put. A larger put requires a higher feature level and uses the general
+ * encoding.
+ */
 const { keyBytesMax, valueBytesMax } = firstLevelLimits;
 
 export type PlainPut = Extract<StoreCommand, { readonly kind: "request" }> & {
@@ -41,8 +46,8 @@ export function writePut({ session, sequence, acknowledged, operation }: PlainPu
 }
 
 /**
- * Returns the positions of key and value in an encoded put, without copying them, or null if the bytes are not a
- * plain put. The result is a shared object, valid until the next call.
+ * Locates the key and value in an encoded put without copying them. Returns null if the bytes are
+ * not a plain put. The result is a shared object that is valid only until the next call.
  */
 export function viewPlainPut(encoded: Uint8Array, from = 0): EncodedPut | null {
   if (unpacker.begin(encoded, from) !== putFieldCount || unpacker.uint48() !== requestCode)
@@ -81,8 +86,8 @@ const sharedView: EncodedPut = {
 };
 
 /**
- * A put without a condition, as offsets into its encoded command. Nearly all writes are such puts, and this form avoids
- * creating an object for each part.
+ * A plain put, represented as offsets into its encoded command. Nearly all writes are plain puts,
+ * and this form avoids allocating an object for each part.
  */
 export type EncodedPut = {
   session: SessionId;
@@ -98,6 +103,6 @@ export type EncodedPut = {
 export const decodePutKey = ({ bytes, keyFrom, keyTo }: EncodedPut): string =>
   toBinaryString(bytes, keyFrom, keyTo);
 
-/** Returns a copy. */
+/** Returns a copy of the put's value. */
 export const decodePutValue = ({ bytes, valueFrom, valueTo }: EncodedPut): Uint8Array =>
   bytes.slice(valueFrom, valueTo);

@@ -1,6 +1,6 @@
 /**
- * The times of keys are new in feature level 3. A client that has not announced them
- * (`PeerFeatures.knowsTimes`) could not decode them.
+ * Adds and strips key timestamps, which were introduced in feature level 3. A client that has not
+ * announced support for them (`PeerFeatures.knowsTimes`) cannot decode them.
  */
 import type { KeyTimes, Reply } from "./command.ts";
 
@@ -13,7 +13,10 @@ export function withoutTimes<Item extends KeyTimes>(item: Item): Item {
   return rest as Item;
 }
 
-/** Few keys expire. An item without an expiry keeps its object shape. */
+/**
+ * Adds `expiresAt` to a copy of the item if it is defined. Few keys expire, and the others are
+ * returned as is so that their object shape stays the same.
+ */
 export const withExpiry = <Item extends object>(
   item: Item,
   expiresAt: number | undefined,
