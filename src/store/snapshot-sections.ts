@@ -1,67 +1,87 @@
 /**
- * Serializes a store for a snapshot (storage/snapshot.ts) and restores it.
+ * Serializes a store into a snapshot (storage/snapshot.ts) and loads it back.
  *
- * The store is written in sections, in the order of the list `sections`. A section consists of any number of non-empty
- * blocks of its kind. Equal stores produce equal bytes on every server, because block boundaries depend only on the
- * contents. A block is valid if its items fill it exactly and the conditions below hold.
+ * The store is written as a series of sections, in the order of the `sections` list. A section
+ * consists of any number of non-empty blocks of its kind. Block boundaries depend only on the
+ * contents, so equal stores produce identical bytes on every node. A block is valid if its items
+ * fill it exactly and the conditions below hold. "Level" refers to the minimum feature level.
  *
- * STORE BLOCK (kind 19): exactly one, the first
- *    0  u48  cluster time of the last command
- *    6  u48  lowest revision that can be read, at least 1     12  u48  current revision
+ * STORE BLOCK (kind 19): exactly one, which comes first.
  *
- * IDENTITY BLOCK (kind 27): one if the store has an id or a mark, from feature level 3 on; `identitySchema` of operations/identity.ts
+ *     0  u48  cluster time of the last command
+ *     6  u48  lowest readable revision, at least 1     12  u48  current revision
  *
- * CLOCK BLOCK (kind 28): one if the store knows the time of day, from feature level 3 on; see time/time-blocks.ts
+ * IDENTITY BLOCK (kind 27, level 3): one if the store has an ID or a restore mark. See
+ * `identitySchema` in operations/identity.ts.
  *
- * REVISION TIMES BLOCK (kind 29): one for each tier of time/revision-times.ts that has marks; see time/time-blocks.ts
+ * CLOCK BLOCK (kind 28, level 3): one if the store's wall-clock time is set. See
+ * time/time-blocks.ts.
  *
- * JUMP BLOCK (kind 20): one if the store has jumped (jump.ts), from feature level 2 on
- *    0  u48  what is added to the log index for the id of a new lease, at least 1
+ * REVISION TIMES BLOCK (kind 29): one for each non-empty tier of time/revision-times.ts. See
+ * time/time-blocks.ts.
  *
- * QUOTA BLOCK (kind 21): one if the store has a quota (machine/quota.ts), from feature level 2 on
- *    0  u48  size by memory     6  u48  size by disk     12  u48  budget of the history
+ * JUMP BLOCK (kind 20, level 2): one if the store has made a revision jump (jump.ts).
  *
- * RESERVE BLOCK (kind 32): one if the store has used its reserve, from feature level 3 on
- *    0  u48  `reserveBase` of keys/quota.ts
+ *     0  u48  offset added to the log index to form a new lease's ID, at least 1
  *
- * CLIENT URLS BLOCK (kind 22): one if a member has client URLs, from feature level 2 on; `memberUrlsSchema` of encoding.ts
+ * QUOTA BLOCK (kind 21, level 2): one if the store has a quota (machine/quota.ts).
  *
- * RETENTION BLOCK (kind 24): one if the store keeps its history for a time (retention.ts), from feature level 2 on
- *    0  u48  duration in milliseconds     6  marks, each: u48 cluster time, u48 revision
+ *     0  u48  memory limit     6  u48  disk limit     12  u48  history budget
  *
- * ACCESS BLOCK (kind 25): if a principal was ever created, from feature level 2 on; see access-table.ts
+ * RESERVE BLOCK (kind 32, level 3): one if the store has used its reserve.
  *
- * USERS BLOCK (kind 30): if a user or a role was ever added, from feature level 2 on; see user-operations.ts
+ *     0  u48  `reserveBase` (keys/quota.ts)
  *
- * LEASES BLOCK (kind 18): leases, in the order in which they were created. Their ids are unique.
- *    0  u48  id     6  u8  origin: 0 grant, 1 put     7  u48  TTL     13  u48  deadline, both in milliseconds
- *    The deadline is at most one TTL after the time of the store.
+ * CLIENT URLS BLOCK (kind 22, level 2): one if any member has client URLs. See `memberUrlsSchema`
+ * in encoding.ts.
  *
- * LEASE TAGS BLOCK (kind 23): one if a lease has a tag (lease-tags.ts), from feature level 2 on
- *    0  u48  id of a lease     6  u16  its tag, at least 1
+ * RETENTION BLOCK (kind 24, level 2): one if the store retains its history by time (retention.ts).
  *
- * TTLS BLOCK (kind 31), and EXPIRIES BLOCK (kind 35) among the keys blocks: see leases/ttl-blocks.ts
+ *     0  u48  duration in milliseconds     6  marks, each a u48 cluster time and a u48 revision
  *
- * KEYS BLOCK (kind 16): versions of keys, in the order of `KeyTable.readScan`. Lengths are within the limits of
- * command.ts.
- *    0  u16  length of the key; 0: see 28
- *    2  u32  length of the value; 2^32 - 1: the key was deleted
- *    6  u48  revision, at least 1
- *   12  u48  revision at which the key was created; 0 for a deletion
- *   18  u32  number of writes since then; 0 for a deletion
- *   22  u48  lease of the key, which must exist if this is the newest version; 0: none
- *   28       from feature level 2 on, if the key is too long for 16 bits, the lease has a tag, or the version an author:
- *            u32 length of the key, u16 tag, u32 number of the author
- *            key, value
+ * ACCESS BLOCK (kind 25, level 2): present if a principal was ever created. See access-table.ts.
  *
- * SESSIONS BLOCK (kind 17): see machine/session-blocks.ts. The replies are encoded as in encoding.ts.
+ * USERS BLOCK (kind 30, level 2): present if a user or role was ever added. See user-operations.ts.
  *
- * OWNERS BLOCK (kind 26): the leases and sessions that principals have created, from feature level 2 on; `ownersSchema`
+ * LEASES BLOCK (kind 18): the leases in creation order, each with a unique ID. Times are in
+ * milliseconds, and a deadline is at most one TTL after the store's time.
  *
- * QUEUE TURNS BLOCK (kind 36): the order in which groups start their jobs, from feature level 5 on; see queues/turn-blocks.ts
+ *     0  u48  ID     6  u8  origin (0 = grant, 1 = put)     7  u48  TTL     13  u48  deadline
  *
- * To add a part to the store's state, append a section to the list, with a kind that was never used. `serialize` runs
- * between two log entries and must not copy large data. A reader rejects unknown kinds.
+ * LEASE TAGS BLOCK (kind 23, level 2): one if any lease has a tag (lease-tags.ts).
+ *
+ *     0  u48  lease ID     6  u16  tag, at least 1
+ *
+ * TTLS BLOCK (kind 31) and EXPIRIES BLOCK (kind 35): see leases/ttl-blocks.ts. Expiries blocks are
+ * interleaved with the keys blocks.
+ *
+ * KEYS BLOCK (kind 16): key versions in the order of `KeyTable.readScan`. Lengths must be within
+ * `storeLimits`.
+ *
+ * ```
+ *  0  u16  key length, or 0 if the extension at offset 28 is present
+ *  2  u32  value length, or 2^32 - 1 if the key was deleted
+ *  6  u48  revision, at least 1
+ * 12  u48  revision at which the key was created, or 0 for a deletion
+ * 18  u32  number of writes since the key was created, or 0 for a deletion
+ * 22  u48  lease ID, or 0. The lease must exist if this is the key's newest version.
+ * 28       optional extension (level 2): u32 key length, u16 lease tag, u32 author number.
+ *          Present if the key length needs more than 16 bits, or there is a tag or an author.
+ *          key, value
+ * ```
+ *
+ * SESSIONS BLOCK (kind 17): see machine/session-blocks.ts. The replies use the encoding in
+ * encoding.ts.
+ *
+ * OWNERS BLOCK (kind 26, level 2): the owners of the leases and sessions that principals created.
+ * See `ownersSchema`.
+ *
+ * QUEUE TURNS BLOCK (kind 36, level 5): the round-robin order in which groups start their jobs. See
+ * queues/turn-blocks.ts.
+ *
+ * To add new state to the store, append a section to the list, with a kind that has never been
+ * used. Its `serialize` function runs between two log entries and must not copy large amounts of
+ * data. Readers reject unknown kinds.
  */
 
 import { concat, copyRange, emptyBytes, toBinaryString } from "../base/bytes.ts";
@@ -119,26 +139,27 @@ import {
   serializeRevisionTimes,
 } from "./time/time-blocks.ts";
 
-/** Approximate length of a block. One block is encoded at a time. */
+/** Target size of a snapshot block. Blocks are encoded one at a time. */
 const blockBytesDefault = 1 << 15;
 
 type SnapshotSection = {
   readonly kind: number;
-  /** For messages. */
+  /** The section's name, as shown in messages. */
   readonly name: string;
   /**
-   * Returns the current state of this part in blocks of about `blockBytes`. A block is valid until the next one. An empty
-   * block is not written: it only bounds the time of a call.
+   * Captures the section's current state and returns it as blocks of about `blockBytes` each. A
+   * block is valid only until the next one is requested. Empty blocks are not written, and serve
+   * only to bound the time spent in one call.
    */
   readonly serialize: (
     store: Store,
     blockBytes: number,
   ) => Iterator<Uint8Array | SectionBlock, unknown>;
-  /** Adds the items of a block to a new store. Returns false if the block is malformed. */
+  /** Loads the items of one block into a new store. Returns false if the block is malformed. */
   readonly deserialize: (store: Store, block: Uint8Array, expiries: PendingExpiries) => boolean;
 };
 
-// Store.
+// Store block
 
 const storeBlockBytes = 18;
 
@@ -156,13 +177,14 @@ function deserializeHead(store: Store, block: Uint8Array): boolean {
   const compactRevision = toRevision(readU48(block, 6));
   const revision = toRevision(readU48(block, 12));
   if (compactRevision < emptyRevision || revision < compactRevision) return false;
-  // No store gets that far, and its next writes would have no revision.
+  // No real store reaches such a high revision, and this one would soon run out of 48-bit
+  // revisions.
   if (revision > 2 ** 48 - 2 ** 32) return false;
   store.keys.beginRestore(compactRevision, revision, createRestoreListener(store));
   return true;
 }
 
-// Identity.
+// Identity block
 
 const serializeIdentity = ({ identity }: Store): Iterator<Uint8Array> =>
   (identity.id === noIdentity.id && identity.restoreMark === null
@@ -176,7 +198,7 @@ function deserializeIdentity(store: Store, block: Uint8Array): boolean {
   return identity !== null;
 }
 
-// Jump.
+// Jump block
 
 const jumpBlockBytes = 6;
 
@@ -192,7 +214,7 @@ function deserializeJump({ leases }: Store, block: Uint8Array): boolean {
   return leases.idOffset > 0;
 }
 
-// Quota.
+// Quota block
 
 const quotaBlockBytes = 18;
 
@@ -213,7 +235,7 @@ function deserializeQuota(store: Store, block: Uint8Array): boolean {
   return true;
 }
 
-// Reserve.
+// Reserve block
 
 const reserveBlockBytes = 6;
 
@@ -229,7 +251,7 @@ function deserializeReserve(store: Store, block: Uint8Array): boolean {
   return true;
 }
 
-// Client URLs.
+// Client URLs block
 
 const serializeUrls = ({ clientUrls }: Store): Iterator<Uint8Array> =>
   (clientUrls.length === 0 ? [] : [memberUrlsSchema.encode(clientUrls)]).values();
@@ -240,7 +262,7 @@ function deserializeUrls(store: Store, block: Uint8Array): boolean {
   return store.clientUrls.length > 0;
 }
 
-// Retention.
+// Retention block
 
 const markBytes = 12;
 
@@ -265,12 +287,15 @@ function deserializeRetention(store: Store, block: Uint8Array): boolean {
   return store.retention.durationMs > 0;
 }
 
-// Leases.
+// Lease blocks
 
 const leaseItemBytes = 19;
 const origins = ["grant", "put"] as const;
 
-/** Encodes all leases at once, because they can change before their block is written. */
+/**
+ * Returns the blocks for all leases. They are encoded immediately, because the leases may change
+ * before their blocks are written.
+ */
 function serializeLeases({ leases }: Store, blockBytes: number): Iterator<Uint8Array> {
   const bytes = new Uint8Array(leaseItemBytes * leases.byId.size);
   let end = 0;
@@ -324,14 +349,14 @@ const deserializeLeaseTags = ({ leases }: Store, block: Uint8Array): boolean =>
     return lease.tag === 0 ? null : at + tagItemBytes;
   });
 
-// Keys.
+// Keys blocks
 
 const versionHeaderBytes = 28;
 const extensionBytes = 10;
 const isExtended = ({ keyLength, leaseTag, authorNumber }: VersionView): boolean =>
   keyLength > 0xffff || (leaseTag ?? 0) !== 0 || authorNumber !== 0;
 const expiriesKind = 35;
-/** 2^32 - 1, as a signed integer. */
+/** The value length that marks a deletion. This is 2^32 - 1 read as a signed integer. */
 const deletedLength = -1;
 
 function serializeKeys(
@@ -340,11 +365,11 @@ function serializeKeys(
 ): Iterator<Uint8Array | SectionBlock, unknown> {
   const scan = keys.beginScan();
   let buffer: Uint8Array = new Uint8Array(2 * blockBytes);
-  /** Length of the current block, and the size of its keys and values. */
+  /** Encoded length of the current block. `contentBytes` counts only its keys and values. */
   let length = 0;
   let contentBytes = 0;
   let expiries: number[] = [];
-  /** It follows the block of its expiries. */
+  /** A finished keys block, held back until its expiries block has been returned. */
   let waiting: Uint8Array | null = null;
   const add = (version: VersionView): void => {
     const itemBytes = version.keyLength + (version.valueLength ?? 0);
@@ -403,7 +428,11 @@ function writeVersion(view: VersionView, target: Uint8Array, at: number): void {
   copyRange(keyAndValue, target, restAt + extensionBytes);
 }
 
-/** Attaches keys to their TTLs during the restore and not in `finish`, because a million keys would stop the server. */
+/**
+ * Returns the callbacks that update the store's derived state as keys are loaded. Keys are attached
+ * to their TTLs here and not in `finish`, because attaching a million keys in one go would stall
+ * the node.
+ */
 const createRestoreListener = (store: Store): RestoreListener => ({
   onKeyAdded(key, lease) {
     store.keyLengths += key.length;
@@ -421,7 +450,10 @@ const createRestoreListener = (store: Store): RestoreListener => ({
 const deserializeKeys = ({ keys }: Store, block: Uint8Array, expiries: PendingExpiries): boolean =>
   readVersions(block, expiries, (version) => keys.restore(version));
 
-/** Returns false if the block is malformed, or if `add` does. */
+/**
+ * Passes each version in a keys block to `add`. Returns false if the block is malformed or `add`
+ * returns false.
+ */
 function readVersions(
   block: Uint8Array,
   expiries: PendingExpiries,
@@ -467,7 +499,7 @@ function toKeyVersion(view: VersionView): KeyVersion {
   return withLeaseTag({ key, value, revision, created, version, lease }, view.leaseTag ?? 0);
 }
 
-// Owners.
+// Owners blocks
 
 const ownersSchema = array(
   struct({ of: oneOf({ leases: 0, sessions: 1 }), id: positive, owner: text }),
@@ -489,9 +521,9 @@ const deserializeOwners = (store: Store, block: Uint8Array): boolean =>
     return owned !== undefined;
   }) ?? false;
 
-// The complete store.
+// The complete store
 
-/** In the order in which they are written. */
+/** All snapshot sections, in the order in which they are written. */
 const sections: readonly SnapshotSection[] = [
   { kind: 19, name: "store", serialize: serializeHead, deserialize: deserializeHead },
   { kind: 27, name: "identity", serialize: serializeIdentity, deserialize: deserializeIdentity },
@@ -542,7 +574,10 @@ const sections: readonly SnapshotSection[] = [
   { kind: 36, name: "queue-turns", serialize: serializeTurns, deserialize: deserializeTurns },
 ];
 
-/** Serializes the state that the store has now, while the store continues to change. */
+/**
+ * Serializes the store as it is at construction time. The store may keep changing while the blocks
+ * are read.
+ */
 export class StoreSerializer implements SectionReader {
   readonly #remaining: {
     readonly kind: number;
@@ -556,7 +591,10 @@ export class StoreSerializer implements SectionReader {
     }));
   }
 
-  /** Returns the next block, which can be empty, or null after the last one. It is valid until the next call. */
+  /**
+   * Returns the next block, which may be empty, or null after the last block. The block is valid
+   * only until the next call.
+   */
   next(): SectionBlock | null {
     for (let current = this.#remaining[0]; current !== undefined; current = this.#remaining[0]) {
       const block = current.blocks.next();
@@ -569,7 +607,9 @@ export class StoreSerializer implements SectionReader {
     return null;
   }
 
-  /** Stops before all blocks were read, so that the store need not keep versions for them. */
+  /**
+   * Abandons the serialization early, so that the store can release the versions retained for it.
+   */
   end(): void {
     for (const { blocks } of this.#remaining) blocks.return?.();
     this.#remaining.length = 0;
@@ -578,21 +618,24 @@ export class StoreSerializer implements SectionReader {
 
 export class StoreDeserializer implements SectionLoader<Store> {
   readonly store: Store;
-  /** Position in `sections` of the last block; -1 before the first one. */
+  /** Index in `sections` of the most recently added block, or -1 before the first block. */
   #at = -1;
   readonly #expiries = new PendingExpiries();
 
-  /** `store` is empty. */
+  /** Prepares to load a snapshot into `store`, which must be empty. */
   constructor(store: Store) {
     this.store = store;
   }
 
-  /** Copies the data from `bytes`. If the result is not "added", the store is incomplete and must be discarded. */
+  /**
+   * Loads one block, copying its data. If the result is not "added", the store is incomplete and
+   * must be discarded.
+   */
   add({ kind, bytes }: SectionBlock): "added" | "unknown-section" | "malformed" {
     if (kind === expiriesKind) return this.#expiries.add(bytes) ? "added" : "malformed";
     const at = sections.findIndex((section) => section.kind === kind);
     if (at < 0) return "unknown-section";
-    // The store section has exactly one block, the first one.
+    // The store section must come first and must consist of exactly one block.
     const isFirst = this.#at < 0;
     if (at < this.#at || isFirst !== (at === 0)) return "malformed";
     this.#at = at;
@@ -601,7 +644,10 @@ export class StoreDeserializer implements SectionLoader<Store> {
       : "malformed";
   }
 
-  /** Attaches the keys to their leases, after the last block. Returns null if a lease does not exist. */
+  /**
+   * Finishes loading after the last block, and attaches the keys to their leases. Returns null if
+   * the snapshot is inconsistent, for example if a key refers to a missing lease.
+   */
   finish(): Store | null {
     const { keys, leases } = this.store;
     if (this.#at >= 0) keys.endRestore();
@@ -618,7 +664,10 @@ export class StoreDeserializer implements SectionLoader<Store> {
   }
 }
 
-/** The value of a version is a view of the block. A later version of a key replaces an earlier one. */
+/**
+ * Callbacks for reading a snapshot without building a store. A version's value is a view into its
+ * block, and a later version of a key supersedes an earlier one.
+ */
 export type SectionVisitor = {
   readonly onRevision: (current: Revision) => void;
   readonly onIdentity?: (identity: StoreIdentity) => void;
@@ -627,8 +676,10 @@ export type SectionVisitor = {
 };
 
 /**
- * Returns a function that reads the next block without building a store, and returns false if it is malformed. It skips the sections
- * that the visitor has no call for. A version whose TTL exists has its present `expiresAt`.
+ * Returns a function that feeds one snapshot block at a time to `visitor`, without building a
+ * store. The function returns false if a block is malformed, and skips sections for which the
+ * visitor has no callback. If a version's TTL still exists, the version is reported with the TTL's
+ * current `expiresAt`.
  */
 export function visitSections(visitor: SectionVisitor): (block: SectionBlock) => boolean {
   const expiries = new PendingExpiries();
@@ -674,7 +725,10 @@ function visitSection({ kind, bytes }: SectionBlock, visitor: SectionVisitor): b
 
 export const storeSections = (store: Store): SectionReader => new StoreSerializer(store);
 
-/** For the tools that read snapshots. A server loads them with `storeDefinition` (machine.ts). */
+/**
+ * Creates a loader for tools that read snapshots. Nodes load snapshots through `storeDefinition`
+ * (machine.ts) instead.
+ */
 export const restoreStore: Restore<Store> = (level) => {
   const store = createStore();
   setLevel(store, level);

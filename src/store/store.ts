@@ -1,6 +1,7 @@
 /**
- * The state that Raft replicates: keys, sessions and leases. `applyCommand` depends only on the store and the entry, so
- * all replicas that have applied the same entries have equal stores. It changes the store in place, for speed.
+ * The state that Raft replicates: keys, sessions and leases. `applyCommand` depends only on the
+ * store and the log entry, so replicas that have applied the same entries have identical stores.
+ * For speed, it modifies the store in place.
  */
 
 import { assert, unreachable } from "../base/assert.ts";
@@ -114,14 +115,17 @@ export type Store = Keyspace & {
   clock: StoreClock;
   readonly revisionTimes: RevisionTimes;
   retention: Retention | null;
-  /** The limits of its level. The quota can lower some. */
+  /** The limits of the store's feature level. The quota can lower some of them further. */
   levelLimits: StoreLimits;
   clientUrls: ClientUrls;
   readonly access: AccessTable;
   identity: StoreIdentity;
 };
 
-/** `hashSeed`: see `HashIndex`. */
+/**
+ * Creates an empty store at the first feature level. `hashSeed` is the seed for hashing keys (see
+ * `HashIndex`).
+ */
 export function createStore(changedLimits: Partial<StoreLimits> = {}, hashSeed?: number): Store {
   const limits = { ...limitsAt(firstLevel), ...changedLimits };
   const sessions = createSessions<Reply>(limits, replyBytes);
@@ -145,7 +149,10 @@ export function createStore(changedLimits: Partial<StoreLimits> = {}, hashSeed?:
   return store;
 }
 
-/** From now on, the store has this level and its limits. Only the simulator and tests pass other limits. */
+/**
+ * Switches the store to a feature level and its limits. Only the simulator and tests pass custom
+ * limits.
+ */
 export function setLevel(
   store: Store,
   level: FeatureLevel,
@@ -181,7 +188,7 @@ export function applyCommand(store: Store, at: EntryPosition, command: StoreComm
   return reply;
 }
 
-/** Like `applyCommand`, but can leave work in `store.slices`. */
+/** Like `applyCommand`, but may leave unfinished work in `store.slices`. */
 export function beginCommand(
   store: Store,
   { index, time }: EntryPosition,
@@ -243,7 +250,7 @@ function applyTime(store: Store, command: TimeCommand): void {
   const shiftMs = shiftBetween(before, store.clock);
   if (shiftMs === 0 || store.level < momentsLevel) return;
   store.leases.ttls.shiftMoments(shiftMs);
-  // Clients only compare it with an earlier reading, so it can wrap around.
+  // The total may safely wrap around, because clients only compare it with an earlier reading.
   const shiftedMs = ((before.shiftedMs ?? 0) + Math.abs(shiftMs)) % idLimits.uint48Max;
   store.clock = { ...store.clock, shiftedMs };
 }
@@ -265,7 +272,7 @@ function applyRequest(
   const { operation, sequence } = command;
   const denial = actor && authorize({ actor, isOnBehalf, leases: store.leases }, operation);
   const denied: Reply | null = denial && { kind: "denied", denial };
-  // The reply to a read is not cached: it can be large, and a retry can safely read again.
+  // The reply to a read is not cached, because it can be large and a retry can safely read again.
   if (isReadOperation(operation)) return denied ?? readStore(store, operation, store.time, actor);
   const reply = denied ?? applyWrite(store, context, operation);
   if (canChangeStore(operation))
@@ -317,7 +324,8 @@ function applyWrite(store: Store, context: EntryContext, operation: WriteOperati
       }
       const value = encodeInteger(result.value);
       const expiry = ownExpiryOf(operation);
-      // The limits of a lease are not checked for a key that it has: one from format 1 can be above them.
+      // Lease limits are not checked for an existing key, because a lease imported from format 1
+      // may already exceed them.
       const lease =
         stored === undefined
           ? leaseForPut(store, context, { key, value, expiry })
@@ -378,11 +386,17 @@ function applyWrite(store: Store, context: EntryContext, operation: WriteOperati
   }
 }
 
-/** An operator who deletes jobs by their keys also frees their places. */
+/**
+ * Returns true if deleting this key must update a queue's bookkeeping. This ensures that an
+ * operator who deletes job keys directly also frees their slots.
+ */
 const needsIndexUpdate = (store: Store, key: string): boolean =>
   store.level >= queueLimitsLevel && affectsPlaces(key);
 
-/** Only a transaction updates the index of a queue. */
+/**
+ * Applies a delete as a one-step transaction, because only transactions update a queue's
+ * bookkeeping.
+ */
 function applyAsStep(
   store: Store,
   context: EntryContext,
@@ -420,7 +434,10 @@ function applyConditionalPut(
 const expiryOf = (lease: LeaseId): KeyExpiry | null =>
   lease === noLease ? null : { kind: "lease", lease };
 
-/** As in etcd, an unknown lease is reported before a missing key. */
+/**
+ * Applies an "update" operation. As in etcd, an unknown lease is reported in preference to a
+ * missing key.
+ */
 function applyUpdate(store: Store, context: EntryContext, operation: UpdateOperation): Reply {
   const { key, condition, expiry } = operation;
   if (expiry?.kind === "lease" && !hasLease(store.leases, expiry.lease))
@@ -430,7 +447,7 @@ function applyUpdate(store: Store, context: EntryContext, operation: UpdateOpera
   return applyConditionalPut(store, context, {
     kind: "put",
     key,
-    // A copy, because the write can reuse the bytes of the stored value.
+    // The stored value is copied, because the write may overwrite its bytes.
     value: operation.value ?? stored.value.slice(),
     condition,
     expiry: expiry?.kind === "keep" ? expiryOf(stored.lease) : expiry,
@@ -438,8 +455,9 @@ function applyUpdate(store: Store, context: EntryContext, operation: UpdateOpera
 }
 
 /**
- * Executes a read. `now` is the current cluster time; the default is the time of the last applied command. The reply
- * contains copies of the values. The caller has checked the rights of `actor`, which sees only some leases.
+ * Executes a read and returns its reply, which contains copies of the values. `now` is the current
+ * cluster time, and defaults to the time of the last applied command. The caller must already have
+ * checked the rights of `actor`, but lease listings are filtered here.
  */
 export function readStore(
   store: Store,
@@ -459,7 +477,8 @@ export function readStore(
     return { kind: "leases-listed", now, ...listLeasesAndTtls(store, operation, reader) };
   }
   if (operation.kind === "access-read") {
-    // The other queries depend on the caller (store-access.ts).
+    // Only "users" and "principals" are answered here. The other queries depend on the caller, so
+    // store-access.ts handles them.
     const { query } = operation;
     if (query.kind === "users")
       return usersReply(answerUserQuery(store.access.users, query.query, actor));

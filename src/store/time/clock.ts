@@ -1,31 +1,47 @@
 /**
- * The time of day in the replicated state (feature level 3). Entries carry only cluster time, which stands still without a leader.
- * The rare command "time" ties two more scales to it; facts/time-of-day.ts says when the leader proposes one.
+ * The wall-clock time in the replicated state (feature level 3).
  *
- *    time of day    Unix milliseconds, as a majority of the nodes has them. It can be set back.
- *    real time      the scale of deadlines. It counts downtime, and never decreases. It equals the time of day until a clock is wrong.
+ * Log entries carry only cluster time, which pauses while there is no leader. An occasional "time"
+ * command ties two more time scales to it. See facts/time-of-day.ts for when the leader proposes
+ * one.
  *
- * The deadline of a duration is `realTime(clock, now) + durationMs`, that of a moment `deadlineAt(clock, unixMs)`.
- * A clock that is set back or corrected shifts the two scales against each other. From feature
- * level 4 on, the store then moves the TTLs that are moments, and workers move the jobs that are
- * (library/recipes/queue/moments.ts).
+ * - Wall-clock time (`timeOfDay`) is Unix time in milliseconds, according to a majority of the
+ *   nodes. It can be set back.
+ * - Real time is the scale for deadlines. It includes downtime and never decreases. It equals
+ *   wall-clock time unless a clock has been wrong.
+ *
+ * The deadline for a duration is `realTime(clock, now) + durationMs`. The deadline for a fixed
+ * wall-clock time is `deadlineAt(clock, unixMs)`.
+ *
+ * Setting a clock back, or correcting it, shifts the two scales relative to each other. At feature
+ * level 4 and above, the store then adjusts the TTLs that expire at a fixed time, and workers
+ * adjust the jobs that run at a fixed time (library/recipes/queue/moments.ts).
  */
 import type { Millis } from "../../base/ids.ts";
 import { realTimeMin, type TimeCommand } from "../operations/time.ts";
 
 export type StoreClock = {
-  /** False before the first "time" command, and so below feature level 3. Both scales then only follow cluster time. */
+  /**
+   * False until the first "time" command, and therefore always false below feature level 3. Until
+   * then, both scales simply follow cluster time.
+   */
   readonly isSet: boolean;
-  /** What is added to cluster time for each scale. */
+  /** Offset from cluster time to wall-clock time. `realOffset` is the offset to real time. */
   readonly unixOffset: number;
   readonly realOffset: number;
-  /** By how much the time of day was set back, and not forward again. */
+  /** Total amount by which wall-clock time has been set back and not yet corrected. */
   readonly setBackMs: number;
-  /** The clocks of the nodes disagreed, and the time of day can be later by this much. */
+  /**
+   * Uncertainty caused by the nodes' clocks disagreeing. The true wall-clock time may be later by
+   * up to this much.
+   */
   readonly doubtMs: number;
-  /** Whether a duration can have begun during that doubt. */
+  /** Whether a TTL or delay may have started while `doubtMs` was nonzero. */
   readonly isDoubtUsed: boolean;
-  /** The sum of the shifts in both directions, from feature level 4 on. */
+  /**
+   * Sum of the absolute sizes of all shifts between the two scales. Tracked at feature level 4 and
+   * above.
+   */
   readonly shiftedMs?: number | undefined;
 };
 
@@ -44,21 +60,28 @@ export const realTime = (clock: StoreClock, clusterTime: number): number =>
 export const timeOfDay = (clock: StoreClock, clusterTime: number): number =>
   Math.max(0, clusterTime + clock.unixOffset);
 
-/** The real time at which the time of day is `unixMs`. */
+/** Converts a wall-clock time to a deadline in real time. */
 export const deadlineAt = (clock: StoreClock, unixMs: number): number =>
   Math.max(realTimeMin, unixMs - clock.unixOffset + clock.realOffset);
 
-/** The time of day of a deadline. */
+/** Converts a deadline in real time to wall-clock time. */
 export const momentOf = (clock: StoreClock, deadline: number): number =>
   timeOfDay(clock, deadline - clock.realOffset);
 
-/** For `MachineTimer.dueAt`. The result is valid until the next "time" command. */
+/**
+ * Converts a deadline in real time to cluster time, for `MachineTimer.dueAt`. The result is valid
+ * only until the next "time" command.
+ */
 export const clusterTimeOf = (clock: StoreClock, deadline: number): Millis =>
   Math.max(0, deadline - clock.realOffset) as Millis;
 
 /**
- * Applies a "time" command. A step forward is time that has passed, unless it looks like the correction of a clock that was behind:
- * the durations that have begun meanwhile would end early. A downtime of that length cannot be told from it, and makes them late.
+ * Applies a "time" command and returns the new clock.
+ *
+ * A forward step counts as elapsed time, unless it looks like the correction of a clock that was
+ * behind. Counting a correction as elapsed time would make the durations that started in the
+ * meantime end early. A downtime of similar length is indistinguishable from a correction, and
+ * makes those durations end late.
  */
 export function setClock(
   clock: StoreClock,
@@ -76,14 +99,23 @@ export function setClock(
   return { ...next, realOffset, setBackMs: clock.setBackMs - undoneMs };
 }
 
-/** By how much the deadline of every moment is later with the second clock. */
+/**
+ * Returns how much later the deadline for any fixed wall-clock time is under `after` than under
+ * `before`.
+ */
 export const shiftBetween = (before: StoreClock, after: StoreClock): number =>
   after.realOffset - after.unixOffset - (before.realOffset - before.unixOffset);
 
-/** The part of a step forward that corrects this error. */
+/**
+ * Returns how much of a forward step is attributed to correcting a clock error of `errorMs`. A step
+ * of less than half the error is not a correction.
+ */
 const correctionIn = (stepMs: number, errorMs: number): number =>
   2 * stepMs >= errorMs ? Math.min(stepMs, errorMs) : 0;
 
-/** Called for each request that can begin a duration. */
+/**
+ * Records that a duration may have started while the time was uncertain. Called for every request
+ * that can start a TTL or delay.
+ */
 export const useClock = (clock: StoreClock): StoreClock =>
   clock.doubtMs === 0 || clock.isDoubtUsed ? clock : { ...clock, isDoubtUsed: true };

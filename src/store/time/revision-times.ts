@@ -1,6 +1,7 @@
 /**
- * When each revision was made, so that no key has to carry a time. A *mark* says that the revisions from one on, up to the next mark,
- * were made at one time of day. The table has a bounded size: older marks are merged, and their times rounded down to a larger unit.
+ * Records when each revision was created, so that keys do not have to store timestamps. A *mark*
+ * gives the wall-clock time of all revisions from its own up to the next mark. To bound the table's
+ * size, older marks are merged and their times are rounded down to a coarser unit.
  */
 
 import { type Millis, nextRevision, type Revision } from "../../base/ids.ts";
@@ -8,16 +9,22 @@ import type { Reply } from "../operations/command.ts";
 import { withChangedAt } from "../operations/times.ts";
 import { type StoreClock, timeOfDay } from "./clock.ts";
 
-/** The unit of each tier: millisecond, second, minute, hour, day. */
+/** The time resolution of each tier: millisecond, second, minute, hour and day. */
 export const tierUnitsMs: readonly number[] = [1, 1000, 60_000, 3_600_000, 86_400_000];
 
-/** A tier keeps at least `kept` marks. It passes `moved` on at once, so that the work is rare. */
+/**
+ * Each tier keeps at least its newest `kept` marks. Older marks move to the next tier in batches of
+ * `moved`, so that this happens rarely.
+ */
 export const markLimits = { kept: 8192, moved: 1024 } as const;
 
-/** Revisions ascend. Times need not, because the time of day can be set back. */
+/**
+ * The marks of one tier, as parallel arrays. Revisions are ascending, but times may not be, because
+ * the wall clock can be set back.
+ */
 export type Tier = { readonly revisions: number[]; readonly times: number[] };
 
-/** The newest tier is the first. */
+/** All tiers of marks, starting with the newest and most precise. */
 export type RevisionTimes = readonly Tier[];
 
 export const createRevisionTimes = (): RevisionTimes =>
@@ -30,7 +37,7 @@ type TimedStore = {
   readonly revisionTimes: RevisionTimes;
 };
 
-/** Called before each command. */
+/** Records the current wall-clock time for the next revision. Called before each command. */
 export function markTime({ time, clock, keys, revisionTimes }: TimedStore): void {
   if (!clock.isSet) return;
   const unixMs = timeOfDay(clock, time);
@@ -58,7 +65,10 @@ function addMark(
     addMark(tiers, at + 1, { revision: moved, unixMs: times[position]! });
 }
 
-/** Unix milliseconds. undefined for a revision from before the store knew the time of day. */
+/**
+ * Returns the time at which a revision was created, in milliseconds since the Unix epoch. Returns
+ * undefined for revisions from before the store had a wall-clock time.
+ */
 export function timeOfRevision(
   { revisionTimes }: Pick<TimedStore, "revisionTimes">,
   revision: number,
@@ -94,7 +104,7 @@ function foundWithTime(
   return { kind, revision, created, version, lease, value, changedAt };
 }
 
-/** For the reply to a read. */
+/** Adds `changedAt` timestamps to the keys in a read's reply. */
 export function withTimesOfChanges(store: Pick<TimedStore, "revisionTimes">, reply: Reply): Reply {
   if (reply.kind === "found") return foundWithTime(store, reply);
   if (reply.kind !== "listed" && reply.kind !== "history") return reply;

@@ -1,4 +1,7 @@
-/** The blocks of a snapshot that concern the time of day (snapshot-sections.ts). */
+/**
+ * Encodes and decodes the snapshot blocks (snapshot-sections.ts) for the store's clock and revision
+ * times.
+ */
 import { idLimits } from "../../base/ids.ts";
 import { array, boolean, integer, optional, struct, uint } from "../../protocol/schema.ts";
 import type { StoreClock } from "./clock.ts";
@@ -24,7 +27,10 @@ export function deserializeClock(store: { clock: StoreClock }, block: Uint8Array
   return clock !== null;
 }
 
-/** Each number is the difference to the one before it, so most take one to three bytes. */
+/**
+ * Delta encoding for an array of numbers. Each is stored as the difference from the previous one,
+ * so most take one to three bytes.
+ */
 const differences = array(offset, markLimits.kept + markLimits.moved).convert<readonly number[]>(
   (numbers) => numbers.map((number, at) => number - (numbers[at - 1] ?? 0)),
   (steps) => {
@@ -49,12 +55,15 @@ const tierSchema = struct({
 
 type WithTimes = { readonly revisionTimes: RevisionTimes };
 
-/** One block for each tier that has marks. They are copied at once, and encoded later. */
+/**
+ * Returns one snapshot block for each non-empty tier. The marks are copied immediately and encoded
+ * lazily.
+ */
 export function serializeRevisionTimes({ revisionTimes }: WithTimes): Iterator<Uint8Array> {
   const tiers = revisionTimes
     .map(({ revisions, times }, tier) => ({ tier, revisions: [...revisions], times: [...times] }))
     .filter(({ times }) => times.length > 0);
-  // Iterators have no `map` on Node.js 20.
+  // A generator is used because Node.js 20 lacks `Iterator.prototype.map`.
   return (function* () {
     for (const tier of tiers) yield tierSchema.encode(tier);
   })();

@@ -1,6 +1,7 @@
 /**
- * The changes of the store, as watchers read them. Compaction is part of `apply`, so it cannot wait for a watcher.
- * Instead, this log copies the changes that a watcher still needs, just before they are compacted.
+ * Gives watchers access to the store's changes. Compaction is part of `apply`, so it cannot wait
+ * for a slow watcher. Instead, this log copies any changes that a watcher still needs just before
+ * they are compacted.
  */
 import { nextRevision, previousRevision, type Revision } from "../../base/ids.ts";
 import type { KeyTable } from "../keys/key-table.ts";
@@ -10,19 +11,25 @@ import { watchEventBytesMax } from "../operations/watch-messages.ts";
 type KeptRevision = {
   readonly revision: Revision;
   readonly changes: KeyVersion[];
-  /** The position of each among all changes of the revision. */
+  /** For each entry in `changes`, its position among all changes of the revision. */
   readonly positions: number[];
   bytes: number;
 };
 
-/** Where a part of a revision begins among all its changes, and its limits: changes that are looked at, and bytes. */
+/**
+ * Requests one part of a revision. `position` is the index of the first change within the revision.
+ * `changesMax` limits the changes examined, and `bytesMax` the bytes returned.
+ */
 export type PartRequest = {
   readonly position: number;
   readonly changesMax: number;
   readonly bytesMax: number;
 };
 
-/** `next`: the position of the next part; null after the last one. */
+/**
+ * One part of a revision's changes. `next` is the position at which the next part starts, or null
+ * if this is the last part.
+ */
 export type RevisionPart = {
   readonly changes: readonly KeyVersion[];
   readonly bytes: number;
@@ -30,21 +37,21 @@ export type RevisionPart = {
 };
 
 export type ChangeLogOptions = {
-  /** Whether a watcher has yet to receive this change. */
+  /** Returns true if any watcher still has to receive this change. */
   readonly isNeeded: (key: string, revision: Revision) => boolean;
-  /** Called while the changes up to this revision can still be read. */
+  /** Called just before compaction, while the changes up to revision `last` are still readable. */
   readonly beforeCompaction?: (last: Revision) => void;
-  /** Size of the copies. Beyond it, the oldest ones are lost. */
+  /** Maximum total size of the copied changes. Beyond this, the oldest copies are dropped. */
   readonly keptBytesMax: number;
 };
 
 export class ChangeLog {
   readonly table: KeyTable;
   readonly #options: ChangeLogOptions;
-  /** No watcher needs an earlier revision. */
+  /** The oldest revision that any watcher needs, or null if there are no watchers. */
   #neededFrom: Revision | null = null;
   #first: Revision;
-  /** In order. The copies before `#keptBegin` were dropped. */
+  /** The copied revisions in ascending order. Entries before `#keptBegin` have been dropped. */
   #kept: (KeptRevision | null)[] = [];
   #keptBegin = 0;
   #keptBytes = 0;
@@ -56,7 +63,10 @@ export class ChangeLog {
     table.beforeCompaction = (revision) => this.#keep(revision);
   }
 
-  /** A watcher that was accepted before a compaction finds all its changes from this revision on. */
+  /**
+   * The oldest revision from which existing watchers can still receive all of their changes, even
+   * after compaction.
+   */
   get first(): Revision {
     return this.#first;
   }
@@ -65,19 +75,25 @@ export class ChangeLog {
     return this.#keptBytes;
   }
 
-  /** A new watcher needs the changes from this revision on. */
+  /** Records that a new watcher needs the changes starting at this revision. */
   need(revision: Revision): void {
     if (this.#neededFrom === null || revision < this.#neededFrom) this.#neededFrom = revision;
   }
 
-  /** No watcher needs a change before this revision any more. null: there is no watcher. */
+  /**
+   * Drops the copies before this revision, which no watcher needs anymore. Pass null if there are
+   * no watchers left.
+   */
   releaseBefore(revision: Revision | null): void {
     this.#neededFrom = revision;
     while (this.#keptBytes > 0 && (revision === null || this.#oldest.revision < revision))
       this.#dropOldest();
   }
 
-  /** Yields the changed keys of each revision from `from` on. The store must not change meanwhile. */
+  /**
+   * Yields the changed keys of each revision, starting at `from`. The store must not change during
+   * the iteration.
+   */
   *keysFrom(from: Revision): Generator<{ revision: Revision; keys: readonly string[] }> {
     for (let at = this.#findKept(from); at < this.#kept.length; at++) {
       const { revision, changes } = this.#kept[at]!;
@@ -93,7 +109,10 @@ export class ChangeLog {
     }
   }
 
-  /** The changes of one revision whose keys are wanted. They are views, valid until the store changes. */
+  /**
+   * Returns one part of a revision's changes, filtered by `isWanted`. The changes are views that
+   * are valid only until the store changes.
+   */
   changesAt(
     revision: Revision,
     part: PartRequest,
@@ -121,7 +140,10 @@ export class ChangeLog {
     }
   }
 
-  /** The table is about to lose the changes up to this revision. */
+  /**
+   * Copies the changes that watchers still need. Called just before the table compacts the changes
+   * up to revision `last`.
+   */
   #keep(last: Revision): void {
     if (this.#neededFrom === null || last < this.#neededFrom) return;
     this.#options.beforeCompaction?.(last);
@@ -130,7 +152,8 @@ export class ChangeLog {
     for (let first = at; at < table.changesEnd && table.revisionAt(at) <= last; at++) {
       const revision = table.revisionAt(at);
       if (revision !== table.revisionAt(first)) first = at;
-      // The rest of a revision is of no use if its beginning was dropped.
+      // A revision whose beginning was already dropped is skipped, because the rest of it is
+      // useless.
       if (revision < this.#first || !this.#options.isNeeded(table.keyAt(at), revision)) continue;
       this.#add(table.changeAt(at), at - first);
       while (this.#keptBytes > this.#options.keptBytesMax) this.#dropOldest();
@@ -163,7 +186,7 @@ export class ChangeLog {
     this.#keptBegin = 0;
   }
 
-  /** The position of the first copy from this revision on. */
+  /** Returns the index in `#kept` of the first copy at or after this revision. */
   #findKept(revision: Revision): number {
     let low = this.#keptBegin;
     let high = this.#kept.length;
@@ -181,5 +204,5 @@ function countBelow(ascending: readonly number[], limit: number): number {
   return at < 0 ? ascending.length : at;
 }
 
-/** Approximate size of the objects that hold one copy. */
+/** Approximate memory overhead of the objects that hold one copied change. */
 const copyOverheadBytes = 256;

@@ -1,6 +1,7 @@
 /**
- * The changes of the store in large pages, for backups. A watch is no substitute: it gives way to writers, so it falls behind
- * under full load, and its events do not have the TTLs of their leases.
+ * Reads the store's changes in large pages, for backups. A watch would not work for this, because
+ * it yields to writers and so falls behind under full load, and because its events do not include
+ * lease TTLs.
  */
 
 import { minRevision, previousRevision } from "../../base/ids.ts";
@@ -12,7 +13,10 @@ import { type KeyVersion, storeLimits } from "../operations/command.ts";
 import { withoutTimes } from "../operations/times.ts";
 import { changePageSchema } from "../operations/watch-messages.ts";
 
-/** A page has whole revisions, or a part of one. The limits keep a turn of the node below about 5 ms. */
+/**
+ * Limits on one page of changes, chosen to keep a replica turn under about 5 ms. A page contains
+ * either whole revisions or a part of a single revision.
+ */
 const pageLimits = { bytesMax: 1 << 20, changesMax: 4096 } as const;
 
 export function readChangePage(

@@ -1,6 +1,7 @@
 /**
- * Reads the message `watch-filters` (`watchFiltersSchema`) without an object for each filter. The schema's decoder keeps four of
- * them for each, so a client that sends 100,000 filters would cost the node tens of MiB at once.
+ * Decodes the `watch-filters` message (`watchFiltersSchema`) without allocating objects for each
+ * filter. The generic decoder keeps four objects per filter, so a client that sends 100,000 filters
+ * would cost the node tens of MiB at once.
  */
 import { toBinaryString } from "../../base/bytes.ts";
 import { unpacker } from "../../protocol/messagepack.ts";
@@ -8,11 +9,11 @@ import { storeLimits } from "../operations/command.ts";
 import type { KeyFilter } from "../operations/key-filter.ts";
 import { type WatchRequest, watchRequestSchema } from "../operations/watch-messages.ts";
 
-/** The filters of one watcher, in a few typed arrays. */
+/** One watcher's filters, stored compactly in a few typed arrays. */
 export class FilterList {
-  /** All keys and prefixes, one after the other. */
+  /** The keys and prefixes of all filters, concatenated. */
   readonly keys: Uint8Array;
-  /** The offset of each key, and then the end of the last one. */
+  /** The start offset of each key in `keys`, followed by the end offset of the last key. */
   readonly offsets: Uint32Array;
   readonly isExact: Uint8Array;
 
@@ -38,7 +39,10 @@ export class FilterList {
   }
 }
 
-/** Returns null if the bytes are malformed. The result does not refer to `body`. */
+/**
+ * Decodes a `watch-filters` message, or returns null if it is malformed. The result does not share
+ * memory with `body`.
+ */
 export function decodeWatchFilters(
   body: Uint8Array,
 ): { readonly request: WatchRequest; readonly filters: FilterList } | null {
@@ -65,7 +69,10 @@ export function decodeWatchFilters(
   return { request, filters };
 }
 
-/** Passes the position of each key in the body to `onFilter`. Returns false at a malformed filter. */
+/**
+ * Calls `onFilter` with the byte range of each filter's key in the message. Returns false if a
+ * filter is malformed.
+ */
 function readFilters(
   length: number,
   onFilter: (at: number, from: number, to: number, isExact: boolean) => void,

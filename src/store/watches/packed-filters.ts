@@ -1,6 +1,7 @@
 /**
- * The filters of a watcher that has thousands, in one byte array with a sorted index. As objects in an index, they would take ten
- * times the memory. A server has few such watchers, so each of them can be asked about each key.
+ * Compact storage for a watcher with thousands of filters, as one byte array with a sorted index.
+ * As objects in the shared filter index, they would use ten times as much memory. A node has few
+ * such watchers, so it can afford to check every changed key against each of them.
  */
 import type { FilterList } from "./filter-list.ts";
 
@@ -9,8 +10,8 @@ export const packedFiltersMin = 4096;
 export class PackedFilters {
   readonly #list: FilterList;
   /**
-   * Positions in the list, sorted by key, without the filters that a prefix covers. So only the last filter that is not greater
-   * than a key can select it.
+   * Indexes into the filter list, sorted by key and excluding filters that a prefix filter already
+   * covers. As a result, only the last filter that is <= a key can match that key.
    */
   readonly #sorted: Uint32Array;
 
@@ -24,12 +25,12 @@ export class PackedFilters {
     this.#sorted = sorted.subarray(0, kept);
   }
 
-  /** The number of filters that were given. */
+  /** Number of filters in the original list, including redundant ones. */
   get length(): number {
     return this.#list.length;
   }
 
-  /** The total length of their keys. */
+  /** Total length of the filters' keys, in bytes. */
   get bytes(): number {
     return this.#list.bytes;
   }
@@ -55,7 +56,7 @@ export class PackedFilters {
 
 const keyLength = ({ offsets }: FilterList, at: number): number => offsets[at + 1]! - offsets[at]!;
 
-/** Compares the bytes that both keys have. */
+/** Compares the keys of two filters up to the length of the shorter one. */
 function compareStarts(list: FilterList, a: number, b: number): number {
   const { keys, offsets } = list;
   const length = Math.min(keyLength(list, a), keyLength(list, b));
@@ -66,12 +67,15 @@ function compareStarts(list: FilterList, a: number, b: number): number {
   return 0;
 }
 
-/** A prefix precedes the equal exact key. */
+/** Orders filters by key. A prefix filter sorts before an exact filter with the same key. */
 const compareFilters = (list: FilterList, a: number, b: number): number =>
   compareStarts(list, a, b) ||
   keyLength(list, a) - keyLength(list, b) ||
   list.isExact[a]! - list.isExact[b]!;
 
-/** `earlier` does not sort after `later`. */
+/**
+ * Returns true if `earlier` is a prefix filter that makes `later` redundant. `earlier` must not
+ * sort after `later`.
+ */
 const covers = (list: FilterList, earlier: number, later: number): boolean =>
   list.isExact[earlier] === 0 && compareStarts(list, earlier, later) === 0;

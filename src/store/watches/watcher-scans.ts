@@ -1,7 +1,10 @@
 /**
- * Finds the revisions that each watcher is to receive, by two scans of the changes that all watchers share. One scan follows
- * the store, for the watchers that are current. The other scan serves lagging watchers: it begins at the lowest
- * revision, and includes each watcher whose revision it reaches. A watcher costs nothing unless a key matches it.
+ * Determines which revisions each watcher should receive, using two scans of the changes that all
+ * watchers share.
+ *
+ * One scan follows the store and serves the watchers that are up to date. The other serves lagging
+ * watchers. It starts at the lowest revision that any of them needs, and picks up each watcher as
+ * it reaches that watcher's revision. A watcher costs nothing unless a changed key matches it.
  */
 import {
   maxRevision,
@@ -20,16 +23,18 @@ import type { Watcher } from "./watcher.ts";
 
 export class WatcherScans {
   readonly #index = new FilterIndex<Watcher>();
-  /** The watchers whose filters are not in the index. */
+  /** The watchers with packed filters, which are not in `#index`. */
   readonly #packed = new Map<Watcher, PackedFilters>();
   readonly #current = new Set<Watcher>();
-  /** The lagging watchers that have room in their queue. */
+  /** The lagging watchers that have space in their queues. */
   readonly #catchingUp = new Set<Watcher>();
-  /** Called when a watcher has something new to send, or has lost changes. */
+  /** Called when a watcher has new events to receive or has lost changes to compaction. */
   readonly #onDue: (watcher: Watcher) => void;
   readonly #keptBytesMax: number;
   #log: ChangeLog;
-  /** Next revision of the scan for the current watchers, and of the one for the lagging ones. */
+  /**
+   * The next revision to scan for up-to-date watchers. `#tail` is the same for lagging watchers.
+   */
   #head: Revision;
   #tail = noRevision;
   #filterCount = 0;
@@ -46,7 +51,7 @@ export class WatcherScans {
     return this.#filterCount;
   }
 
-  /** Total length of the keys and prefixes of the filters. */
+  /** Total length of the keys and prefixes of all filters. */
   get filterBytes(): number {
     return this.#filterBytes;
   }
@@ -55,7 +60,10 @@ export class WatcherScans {
     return this.#log.keptBytes;
   }
 
-  /** Call it before anything else in a turn: a received snapshot replaces the table. */
+  /**
+   * Synchronizes the scans with the store's current key table. Call this first in each replica
+   * turn, because installing a snapshot replaces the table.
+   */
   follow(table: KeyTable): void {
     if (table !== this.#log.table) {
       this.#log = this.#logOf(table);
@@ -71,7 +79,7 @@ export class WatcherScans {
     if (this.#current.size === 0) this.#head = nextRevision(table.revision);
   }
 
-  /** The table must have the changes from the watcher's position on. */
+  /** Adds a watcher. The table must still have the changes starting at the watcher's position. */
   add(watcher: Watcher): void {
     this.#log.need(watcher.nextToScan);
     this.#catchingUp.add(watcher);
@@ -83,7 +91,10 @@ export class WatcherScans {
     this.#catchingUp.delete(watcher);
   }
 
-  /** A client only narrows the filters of a watcher, so what was scanned stays complete. */
+  /**
+   * Replaces a watcher's filters. Clients only ever narrow their filters, so revisions that were
+   * already scanned need no rescan.
+   */
   setFilters(watcher: Watcher, filters: readonly KeyFilter[] | FilterList): void {
     if (watcher.filters instanceof PackedFilters) this.#packed.delete(watcher);
     else for (const filter of watcher.filters) this.#index.delete(filter, watcher);
@@ -97,7 +108,7 @@ export class WatcherScans {
     watcher.filters = packed ?? indexed;
   }
 
-  /** Groups that together have all watchers of the key. */
+  /** Returns sets of watchers whose union is all of the watchers that match the key. */
   #find(key: string): readonly ReadonlySet<Watcher>[] {
     const groups = this.#index.find(key);
     let selected: Set<Watcher> | undefined;
@@ -107,7 +118,7 @@ export class WatcherScans {
     return selected === undefined ? groups : [...groups, selected];
   }
 
-  /** A lagging watcher continues when half of its queue is free. */
+  /** Resumes scanning for a lagging watcher once at least half of its queue is free. */
   onAcknowledged(watcher: Watcher): void {
     if (!this.#current.has(watcher) && 2 * watcher.queueLength <= watcherLimits.queueMax)
       this.#catchingUp.add(watcher);
@@ -145,7 +156,10 @@ export class WatcherScans {
     this.#log.releaseBefore(first === null ? null : minRevision(first, this.#head));
   }
 
-  /** Continues both scans for one turn. Returns whether a scan has work left. */
+  /**
+   * Advances both scans by one replica turn's worth of work. Returns true if either scan has more
+   * to do.
+   */
   advance(): boolean {
     const end = nextRevision(this.#log.table.revision);
     if (this.#head < end) this.#head = this.#scan(this.#current, this.#head, end);
@@ -154,8 +168,9 @@ export class WatcherScans {
   }
 
   /**
-   * The scan reaches the newest revision before it restarts for a watcher behind it, so no watcher
-   * starves. Nearly current watchers, such as most new ones, do not wait for this scan.
+   * Advances the scan for lagging watchers. The scan runs up to the newest revision before it
+   * restarts for watchers that are behind it, so no watcher starves. Watchers that are nearly up to
+   * date, which includes most new ones, are served separately and do not wait for it.
    */
   #catchUp(): void {
     for (const watcher of this.#catchingUp) {
@@ -168,7 +183,10 @@ export class WatcherScans {
     this.#tail = next < this.#head ? next : noRevision;
   }
 
-  /** Scans for the lagging watchers whose position is at least `lowest`. Returns the next revision. */
+  /**
+   * Scans on behalf of the lagging watchers whose position is at least `lowest`. Returns the next
+   * revision to scan.
+   */
   #scanLagging(lowest: number): Revision {
     const readers = new Set([...this.#catchingUp].filter(({ nextToScan }) => nextToScan >= lowest));
     let from = this.#head;
@@ -185,7 +203,10 @@ export class WatcherScans {
     return next;
   }
 
-  /** Offers the revisions from `from` to before `end` to the readers, and removes those that are full. Returns the next revision. */
+  /**
+   * Offers the revisions from `from` up to but excluding `end` to the matching readers, and removes
+   * readers whose queues are full. Returns the next revision to scan.
+   */
   #scan(readers: Set<Watcher>, from: Revision, end: Revision): Revision {
     let steps = 0;
     for (const { revision, keys } of this.#log.keysFrom(from)) {
@@ -219,7 +240,8 @@ export class WatcherScans {
         for (const watcher of group) if (this.#firstNeeded(watcher) <= revision) return true;
         return false;
       });
-    // If the copies of these revisions do not fit, only the watchers that need them lose changes.
+    // These revisions are scanned before they are compacted. If their copies then do not fit, only
+    // the watchers that actually need them lose changes.
     const beforeCompaction = (last: Revision): void => {
       while (this.#current.size > 0 && this.#head >= table.firstKnownRevision && this.#head <= last)
         this.#head = this.#scan(this.#current, this.#head, nextRevision(last));

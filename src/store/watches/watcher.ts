@@ -1,4 +1,7 @@
-/** One subscription of a client, on the server: the revisions that it is to receive, and those that it has acknowledged. */
+/**
+ * The node-side state of one client subscription. It tracks the revisions that the client still has
+ * to receive and those that it has acknowledged.
+ */
 
 import type { Address } from "../../base/address.ts";
 import {
@@ -15,11 +18,11 @@ import type { WatchRequest } from "../operations/watch-messages.ts";
 import { watcherLimits } from "../operations/watch-messages.ts";
 import type { PackedFilters } from "./packed-filters.ts";
 
-/** An unacknowledged batch. */
+/** A batch of events that has been sent but not yet acknowledged. */
 type InflightBatch = {
   readonly lastRevision: Revision;
   readonly bytes: number;
-  /** See `Route.wholeBytesMax`. */
+  /** Whether the batch was too large to send in one piece (see `Route.wholeBytesMax`). */
   readonly isSplit: boolean;
   readonly sentAt: Millis;
   dueAt: Millis;
@@ -27,8 +30,9 @@ type InflightBatch = {
 };
 
 /**
- * The queue holds only the numbers of the revisions that have changes for this watcher. The changes are read from the
- * store each time that they are sent.
+ * One client subscription and its send queue. The queue holds only the numbers of the revisions
+ * that have changes for this watcher. The changes themselves are read from the store each time they
+ * are sent.
  *
  *     firstUnacked   nextToSend     nextToScan           current
  *     | in flight    | queued       | not scanned yet    |
@@ -38,16 +42,22 @@ export class Watcher {
   readonly caller: Caller;
   readonly id: number;
   readonly prefix: string;
-  /** A part of the keys with the prefix, if the client has named one. */
+  /** The filters that select which keys under the prefix the watcher receives. */
   filters: readonly KeyFilter[] | PackedFilters = [];
-  /** A scan offers it this revision and later ones. While the watcher is current, the position of that scan counts, if it is higher. */
+  /**
+   * The first revision that a scan has not yet offered to this watcher. While the watcher is up to
+   * date, the shared scan's position applies instead if it is higher.
+   */
   nextToScan: Revision;
-  /** Whether the watcher waits for a batch, even one without events. */
+  /** Whether the client is waiting for a batch, even one without events. */
   isResponseDue = true;
-  /** While the first unsent revision is sent in parts: where the next one begins. */
+  /**
+   * Where the next part starts, while the first unsent revision is being sent in parts. Null
+   * otherwise.
+   */
   part: { readonly revision: Revision; readonly position: number } | null = null;
   #queue: Revision[] = [];
-  /** Revisions at the beginning of the queue that are in flight. */
+  /** Number of revisions at the front of the queue that are in flight. */
   #sentCount = 0;
   #firstUnacked: Revision;
   #receiveWindow: number;
@@ -75,18 +85,27 @@ export class Watcher {
     return this.#queue[0];
   }
 
-  /** The queued revision that follows the sent ones at this distance. */
+  /**
+   * Returns the unsent revision at index `at`, where 0 is the first queued revision that has not
+   * been sent.
+   */
   unsent(at: number): Revision | undefined {
     return this.#queue[this.#sentCount + at];
   }
 
-  /** First revision of the next batch. A batch without events is not acknowledged, so the next one covers its revisions again. */
+  /**
+   * The first revision of the next batch. A batch without events is never acknowledged, so the next
+   * batch covers its revisions again.
+   */
   get nextToSend(): Revision {
     const last = this.#inflight.at(-1);
     return last === undefined ? this.#firstUnacked : nextRevision(last.lastRevision);
   }
 
-  /** Returns false if the queue is full. Then a later scan must offer this revision again. */
+  /**
+   * Queues a revision for sending. Returns false if the queue is full, in which case a later scan
+   * must offer the revision again.
+   */
   offer(revision: Revision): boolean {
     const hasRoom = this.#queue.length < watcherLimits.queueMax;
     if (hasRoom) this.#queue.push(revision);
@@ -94,7 +113,10 @@ export class Watcher {
     return hasRoom;
   }
 
-  /** The watcher has received everything before `next`, from this server or another one. */
+  /**
+   * Handles a client request, which acknowledges all revisions before `next`. The client may have
+   * received them from this node or from another one.
+   */
   onRequest({ next, receiveWindow }: WatchRequest, now: Millis): void {
     this.#lastRequestAt = now;
     if (next < this.#firstUnacked) return;
@@ -107,7 +129,7 @@ export class Watcher {
     this.#sentCount = Math.max(0, this.#sentCount - count);
     while (this.#inflight.length > 0 && this.#inflight[0]!.lastRevision < next)
       this.#inflightBytes -= this.#inflight.shift()!.bytes;
-    // A request that acknowledges no events asks for the progress.
+    // A request that acknowledges no events is a request for a progress report.
     if (count === 0) this.isResponseDue = true;
     else this.#resendMs = watcherLimits.resendMsMin;
   }
@@ -121,13 +143,16 @@ export class Watcher {
   }
 
   /**
-   * If the oldest batch has timed out, all batches count as lost, and this returns true. A stream repairs losses itself,
-   * so no batch times out while one is being delivered. `pendingSince`: see `Route`.
+   * Checks whether the oldest unacknowledged batch has timed out. If so, treats all in-flight
+   * batches as lost and returns true.
+   *
+   * The stream retransmits lost data itself, so no batch times out while the stream is still
+   * delivering one. `pendingSince` returns the field of that name in `Route`.
    */
   resendOverdue(now: Millis, pendingSince: () => Millis): boolean {
     const oldest = this.#inflight[0];
     if (oldest === undefined || now < oldest.dueAt) return false;
-    // After the batch has arrived, the client gets a whole timeout for its acknowledgement.
+    // Once a batch has been delivered, the client gets a full timeout period to acknowledge it.
     const wasInTransfer = oldest.isInTransfer;
     oldest.isInTransfer = pendingSince() <= this.#inflight.at(-1)!.sentAt;
     if (oldest.isInTransfer || wasInTransfer) {
@@ -141,10 +166,14 @@ export class Watcher {
     return true;
   }
 
-  /** Number of event bytes that may be sent now. One batch may exceed it if nothing else is in flight. */
+  /**
+   * Returns the number of event bytes that may be sent now. A single batch may exceed this if
+   * nothing else is in flight.
+   */
   sendWindowBytes(): number {
     if (this.#inflight.length >= watcherLimits.windowBatchesMax) return 0;
-    // A datagram would overtake the chunks, and the client would see a gap.
+    // Nothing is sent behind a split batch, because a single datagram would overtake its chunks and
+    // the client would see a gap.
     if (this.#inflight.at(-1)?.isSplit === true) return 0;
     return Math.min(watcherLimits.windowBytesMax, this.#receiveWindow) - this.#inflightBytes;
   }
@@ -153,7 +182,10 @@ export class Watcher {
     return this.#inflight.length === 0;
   }
 
-  /** A batch up to `lastRevision` was sent, with `count` revisions of the queue. */
+  /**
+   * Records that a batch was sent. It ends at `lastRevision` and contains `count` revisions from
+   * the queue.
+   */
   onSent(
     batch: Pick<InflightBatch, "lastRevision" | "bytes" | "isSplit">,
     count: number,

@@ -1,7 +1,10 @@
 /**
- * Sends the changes of its keys to each watcher, once and in order, starting at a given revision. Only changes of
- * committed and applied entries are sent. Unacknowledged events are sent again. A watcher that moves to another server
- * tells it the next revision, so servers exchange no state about watchers.
+ * Delivers changes to watchers. Each watcher receives the changes to its keys once and in order,
+ * starting at the revision that it requests. Only changes from committed and applied entries are
+ * sent, and unacknowledged events are retransmitted.
+ *
+ * A client that moves to another node tells that node which revision it needs next, so nodes never
+ * exchange watcher state.
  */
 
 import { type Address, formatAddress } from "../../base/address.ts";
@@ -47,7 +50,11 @@ import { decodeWatchFilters, type FilterList } from "./filter-list.ts";
 import { Watcher } from "./watcher.ts";
 import { WatcherScans } from "./watcher-scans.ts";
 
-/** `count`: revisions of the watcher's queue. `isFull`: the batch ended at its own limit, not at the watcher's limit. */
+/**
+ * A batch of events for one watcher. `count` is the number of queued revisions that it covers.
+ * `isFull` is true if the batch was cut short by a batch or per-turn limit, and not by the
+ * watcher's queue or send window.
+ */
 type Batch = { events: KeyVersion[]; bytes: number; count: number; isFull: boolean };
 
 type Host = ServiceHost<{ readonly store: Store; readonly access: StoreAccess }>;
@@ -57,13 +64,16 @@ export class WatcherGroup implements MachineService {
   readonly #keptBytesMax: number;
   readonly #firstPart: PartRequest;
   readonly #watchers = new Map<string, Watcher>();
-  /** null while there is no watcher. */
+  /** The scans that all watchers share, or null while there are no watchers. */
   #scans: WatcherScans | null = null;
-  /** The watchers that may have something to send. The one that waits longest comes first: a client changes to another server if it hears nothing. */
+  /**
+   * The watchers that may have events to receive. The longest-waiting one comes first, because a
+   * client switches to another node if it hears nothing.
+   */
   readonly #due = new Set<Watcher>();
-  /** What the batches have cost in this turn. */
+  /** The work spent on batches so far in this replica turn. */
   #used = { changes: 0, bytes: 0, batches: 0 };
-  /** Start of the last turn, if it left work undone. */
+  /** Start time of the previous replica turn if it left work unfinished, and null otherwise. */
   #limitReachedAt: Millis | null = null;
   /** Watchers are not served before this time. */
   #resumeAt: Millis = millis(0);
@@ -84,7 +94,10 @@ export class WatcherGroup implements MachineService {
     this.#keptBytesMax = keptBytesMax;
   }
 
-  /** Watchers are told the staleness of the store. */
+  /**
+   * How often the store's staleness must be refreshed, because it is reported to watchers. Null if
+   * there are no watchers.
+   */
   get ageMsMax(): number | null {
     return this.#watchers.size === 0 ? null : watcherLimits.ageRefreshMs;
   }
@@ -144,7 +157,7 @@ export class WatcherGroup implements MachineService {
     return null;
   }
 
-  /** Sends the due events, as far as the windows of the watchers and the limits of this turn allow. */
+  /** Sends pending events, as far as the watchers' send windows and the per-turn limits allow. */
   serve(now: Millis): void {
     const scans = this.#scans;
     if (scans === null) return;
@@ -158,7 +171,7 @@ export class WatcherGroup implements MachineService {
     if (now >= this.#checkAt) this.#checkAll(now, scans);
     const hasScanLeft = scans.advance();
     this.#used = { changes: 0, bytes: 0, batches: 0 };
-    // A watcher that is added again is visited again, after the other watchers.
+    // A watcher that is re-added to the set is visited again, after all the others.
     for (const watcher of this.#due) {
       if (this.#isLimitReached()) break;
       this.#due.delete(watcher);
@@ -170,7 +183,7 @@ export class WatcherGroup implements MachineService {
   nextDeadline(): Millis {
     if (this.#scans === null) return noDeadline;
     const now = this.#host.now();
-    // The next turn begins at once, which shows how long this turn took.
+    // The next turn is requested immediately, so that `serve` can measure how long this one took.
     if (this.#limitReachedAt !== null) return now;
     return this.#resumeAt > now ? this.#resumeAt : this.#checkAt;
   }
@@ -179,7 +192,10 @@ export class WatcherGroup implements MachineService {
     return this.#host.machine().store.keys;
   }
 
-  /** `filters` null: a new watcher gets all keys with the prefix, and an existing one keeps its filters. */
+  /**
+   * Handles a request that creates or updates a watcher. If `filters` is null, a new watcher
+   * receives all keys under the prefix, and an existing watcher keeps its filters.
+   */
   #onRequest(
     now: Millis,
     { from, caller }: { readonly from: Address; readonly caller: Caller },
@@ -223,7 +239,10 @@ export class WatcherGroup implements MachineService {
     );
   }
 
-  /** A watcher that may not read is removed. If the server cannot tell, the client's next request creates it again. */
+  /**
+   * Returns true if the watcher may read these keys, and removes the watcher otherwise. If the node
+   * cannot decide yet, the watcher is removed silently and the client's next request recreates it.
+   */
   #mayRead(watcher: Watcher, filters: Iterable<KeyFilter>): boolean {
     const { caller, id, address } = watcher;
     if (!isRestricted(caller)) return true;
@@ -267,9 +286,10 @@ export class WatcherGroup implements MachineService {
     return changes >= changesPerTurn || bytes >= bytesPerTurn || batches >= batchesPerTurn;
   }
 
-  /** Sends at most one batch. Returns whether more can be sent now. */
+  /** Sends at most one batch to a watcher. Returns true if more can be sent right away. */
   #serveWatcher(now: Millis, scans: WatcherScans, watcher: Watcher): boolean {
-    // The rights of a key never change, so its filters need no second check. But it can have ended.
+    // A named key's rights never change, so the filters need no recheck. However, the key may have
+    // expired or been revoked.
     if (!this.#mayRead(watcher, [])) return false;
     if (scans.hasLostChanges(watcher)) {
       this.#end(watcher, "compacted");
@@ -279,11 +299,12 @@ export class WatcherGroup implements MachineService {
     const route = clients.routeTo(watcher.address);
     const batch = this.#readBatch(scans, watcher, route);
     if (batch === "large" && route.features.isFirstRelease && watcher.isWindowEmpty) {
-      // The first releases know no better reason. Their programs list the keys again, and get an error if those are too large.
+      // "compacted" is the closest reason that the first releases understand. Their applications
+      // then list the keys again, and get an error if those are too large.
       this.#end(watcher, "compacted", nextRevision(watcher.unsent(0)!));
       return false;
     }
-    // The client answers each part, and the answer causes the next part.
+    // The client responds to each part, and that response triggers sending the next part.
     const isInParts = batch === "large" && !route.features.isFirstRelease;
     if (isInParts && clients.pendingBytesTo(watcher.address) < watcherLimits.windowBytesMax) {
       this.#sendPart(now, scans, watcher);
@@ -294,11 +315,12 @@ export class WatcherGroup implements MachineService {
     const message = this.#message(now, scans, watcher, { events, count });
     const lastRevision = message.to;
     const body = watchEventsSchema.encode(message);
-    // A batch without events shows that this server is alive, so it must not wait behind others.
+    // A batch without events must not queue behind other messages, because it tells the client that
+    // this node is alive.
     const isSent = clients.send(watcher.address, "watch-events", body, count > 0);
     this.#used.batches += 1;
     this.#used.bytes += body.length;
-    // The watcher's next request is the occasion for another attempt.
+    // If sending fails, it is retried when the client's next request arrives.
     if (!isSent) return false;
     const isSplit = body.length > route.wholeBytesMax;
     if (isSplit) counters.add("watch-batches-chunked");
@@ -307,7 +329,7 @@ export class WatcherGroup implements MachineService {
     return isFull;
   }
 
-  /** The events of the next `count` revisions of the watcher's queue. */
+  /** Builds the events message that covers the next `count` revisions in the watcher's queue. */
   #message(
     now: Millis,
     scans: WatcherScans,
@@ -347,12 +369,15 @@ export class WatcherGroup implements MachineService {
 
   readonly #onRead = (): void => void this.#used.changes++;
 
-  /** "large": the first unsent revision does not fit a batch, or the client cannot decode it. */
+  /**
+   * Reads the next batch for a watcher. Returns "large" if the first unsent revision does not fit
+   * in a batch or the client could not decode it.
+   */
   #readBatch(scans: WatcherScans, watcher: Watcher, route: Route): Batch | "large" {
     const { isFirstRelease } = route.features;
     const wholeBytesMax = route.wholeBytesMax - watchHeaderBytesMax;
     const bytesMax = Math.min(watcherLimits.batchBytesMax, wholeBytesMax);
-    // The first releases know no parts.
+    // The first releases do not support revisions that are split into parts.
     const part = isFirstRelease
       ? {
           position: 0,
@@ -374,7 +399,7 @@ export class WatcherGroup implements MachineService {
       if (batch.count > 0 && (isLarge || batch.bytes + bytes > bytesMax))
         return { ...batch, isFull: true };
       if (isLarge) return "large";
-      // A batch that is split travels alone.
+      // A batch that has to be split is sent only when nothing else is in flight.
       if (bytes > wholeBytesMax && !watcher.isWindowEmpty) break;
       for (const change of changes) batch.events.push(isFirstRelease ? withoutTag(change) : change);
       batch.bytes += bytes;
