@@ -92,7 +92,10 @@ export const withTimeOfChange = <Item extends { readonly revision: number }>(
   item: Item,
 ): Item => withChangedAt(item, timeOfRevision(store, item.revision));
 
-/** For the usual key, a literal is several times as fast as a copy with one more field. */
+/**
+ * Adds `changedAt` to a "found" reply. For a typical key, building an object literal is several
+ * times faster than copying the reply and adding a field.
+ */
 function foundWithTime(
   store: Pick<TimedStore, "revisionTimes">,
   found: Extract<Reply, { kind: "found" }>,
