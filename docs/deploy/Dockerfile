@@ -1,5 +1,5 @@
 # Build: docker build -t rusty-boat:local -f docs/deploy/Dockerfile .
-# The executable is built here, for the platform of the image.
+# This stage builds the executable for the image's platform.
 FROM node:24-trixie-slim AS build
 WORKDIR /source
 COPY package.json package-lock.json .npmrc ./
@@ -15,11 +15,11 @@ RUN useradd --system --uid 10001 --no-create-home rusty-boat \
   && install --directory --mode 0700 --owner rusty-boat /data
 USER 10001
 VOLUME /data
-# Every flag can be a variable: RUSTY_BOAT_ and its name. [::] is all addresses, of IPv4 too.
-# Without a certificate, this server answers only /livez and /readyz (README.md, "Metrics").
+# Every flag can be set as an environment variable, RUSTY_BOAT_<FLAG>. [::] means all IPv4 and IPv6 addresses.
+# Without a certificate, the HTTP server serves only /livez and /readyz (see "Metrics" in README.md).
 ENV RUSTY_BOAT_DATA=/data RUSTY_BOAT_HTTP=[::]:7100
 EXPOSE 7101/udp 7100/tcp
-# On SIGTERM, the gateways finish their calls, and a leader hands over before it stops.
+# SIGTERM starts a graceful shutdown: the gateways finish their requests, and a leader transfers leadership.
 STOPSIGNAL SIGTERM
 ENTRYPOINT ["rusty-boat"]
 CMD ["node"]

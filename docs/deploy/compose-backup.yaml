@@ -1,11 +1,12 @@
-# Adds the backup to compose.yaml. README.md has the steps.
+# Adds a backup service to compose.yaml. See README.md for the setup steps.
 services:
   backup:
     build: { context: ../.., dockerfile: docs/deploy/Dockerfile }
-    # The volume is on the same machine as the nodes. To survive its loss, use s3://BUCKET/PREFIX and add the variables S3_….
+    # The backup volume is on the same machine as the nodes. To survive the loss of that machine,
+    # use s3://BUCKET/PREFIX as the target and add the S3_* environment variables.
     command: [cluster, backup, /data/backups, --follow]
     restart: unless-stopped
-    # After SIGTERM, the backup has 10 s to store what it has read.
+    # After SIGTERM, the backup takes up to 10 s to save the changes that it has already read.
     stop_grace_period: 20s
     environment:
       RUSTY_BOAT_NODES: node1:7101,node2:7101,node3:7101

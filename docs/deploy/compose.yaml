@@ -1,12 +1,12 @@
-# Three nodes on one machine:
+# Runs three nodes on one machine. To create the secret and start them:
 #   (umask 027; echo "peer:$(od -An -tx1 -N32 /dev/urandom | tr -d ' \n')" > secret) && sudo chown 10001 secret
 #   docker compose -f docs/deploy/compose.yaml up --detach
 x-node: &node
   build: { context: ../.., dockerfile: docs/deploy/Dockerfile }
-  # With on-failure, the nodes would stay stopped after a restart of Docker or of the machine.
+  # With on-failure, the nodes would not come back after Docker or the machine restarts.
   restart: unless-stopped
   stop_grace_period: 15s
-  # The quota of the store follows from the limit. Without one, each node would count on the memory of the whole machine.
+  # The store's quota is derived from this limit. Without it, each node would assume that it has all of the machine's memory.
   mem_limit: 1g
   secrets: [rusty-boat]
 

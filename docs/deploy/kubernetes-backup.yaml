@@ -1,4 +1,4 @@
-# The backup of the cluster in kubernetes.yaml, to S3. README.md has the steps for its two secrets.
+# Backs up the cluster from kubernetes.yaml to S3. README.md explains how to create the two secrets that it needs.
 apiVersion: apps/v1
 kind: Deployment
 metadata: { name: rusty-boat-backup }
@@ -9,9 +9,9 @@ spec:
   template:
     metadata: { labels: { app: rusty-boat-backup } }
     spec:
-      # After SIGTERM, the backup has 10 s to store what it has read.
+      # After SIGTERM, the backup takes up to 10 s to save the changes that it has already read.
       terminationGracePeriodSeconds: 20
-      # Otherwise Kubernetes sets variables that look like flags of rusty-boat.
+      # Service links would add RUSTY_BOAT_* environment variables, which look like rusty-boat flags.
       enableServiceLinks: false
       securityContext: { runAsNonRoot: true, runAsUser: 10001, fsGroup: 10001 }
       containers:
@@ -19,7 +19,7 @@ spec:
           image: rusty-boat:local
           imagePullPolicy: IfNotPresent
           args: [cluster, backup, "$(TARGET)", --follow]
-          # TARGET and the variables S3_….
+          # Provides TARGET and the S3_* environment variables.
           envFrom: [{ secretRef: { name: rusty-boat-backup } }]
           env:
             - name: RUSTY_BOAT_NODES
@@ -37,7 +37,7 @@ spec:
             - { name: secret, mountPath: /etc/rusty-boat, readOnly: true }
             - { name: temporary, mountPath: /var/tmp }
       volumes:
-        # For the keys and values of a full copy.
+        # Temporary space for keys and values while the backup writes a full copy.
         - { name: temporary, emptyDir: {} }
         - name: secret
           secret: { secretName: rusty-boat-operator, defaultMode: 0440 }

@@ -1,12 +1,12 @@
-# Three nodes. Needs Kubernetes 1.32 or later: earlier ones do not apply fsGroup to a volume with ReadWriteOncePod.
-# README.md has the steps for the secret, the image, an upgrade, and a lost volume.
+# A three-node cluster. Requires Kubernetes 1.32 or later, because earlier versions do not apply fsGroup to ReadWriteOncePod volumes.
+# README.md explains how to create the secret, build the image, upgrade, and replace a lost volume.
 apiVersion: v1
 kind: Service
 metadata: { name: rusty-boat }
 spec:
   clusterIP: None
   ipFamilyPolicy: PreferDualStack
-  # The nodes find each other by these names before one of them is ready.
+  # The nodes must be able to resolve each other's names before any of them is ready.
   publishNotReadyAddresses: true
   selector: { app: rusty-boat }
   ports:
@@ -26,9 +26,10 @@ metadata: { name: rusty-boat }
 spec:
   serviceName: rusty-boat
   replicas: 3
-  # A new cluster needs all its nodes once, so no node waits for another one.
+  # A new cluster needs all its nodes for the first start, so the pods must start in parallel.
   podManagementPolicy: Parallel
-  # A rolling update ignores the budget above, and with Parallel it can restart a pod while another one is not ready.
+  # Rolling updates are disabled. They ignore the disruption budget above, and with Parallel they can
+  # restart one pod while another is not ready.
   updateStrategy: { type: OnDelete, rollingUpdate: null }
   ordinals: { start: 1 }
   selector: { matchLabels: { app: rusty-boat } }
@@ -36,7 +37,7 @@ spec:
     metadata: { labels: { app: rusty-boat } }
     spec:
       terminationGracePeriodSeconds: 15
-      # Otherwise Kubernetes sets variables that look like flags of rusty-boat.
+      # Service links would add RUSTY_BOAT_* environment variables, which look like rusty-boat flags.
       enableServiceLinks: false
       securityContext: { runAsNonRoot: true, runAsUser: 10001, fsGroup: 10001 }
       affinity:
@@ -50,7 +51,7 @@ spec:
         - name: node
           image: rusty-boat:local
           imagePullPolicy: IfNotPresent
-          # A pod that has lost its volume has an entry in rusty-boat-replacements, and joins with a new id.
+          # If the pod has an entry in rusty-boat-replacements, it has lost its volume and joins with a new ID.
           command:
             - sh
             - -c
@@ -74,7 +75,7 @@ spec:
           ports:
             - { name: node, containerPort: 7101, protocol: UDP }
             - { name: http, containerPort: 7100 }
-          # The quota of the store follows from the limit. A limit of the processor would delay heartbeats.
+          # The store's quota is derived from the memory limit. There is no CPU limit, because throttling would delay heartbeats.
           resources:
             requests: { cpu: 500m, memory: 1Gi }
             limits: { memory: 1Gi }
@@ -91,16 +92,16 @@ spec:
             - { name: replacements, mountPath: /etc/rusty-boat-replacements, readOnly: true }
             - { name: temporary, mountPath: /var/tmp }
       volumes:
-        # For large ranges and snapshots of etcd's API.
+        # Temporary space for large range responses and snapshots in etcd's API.
         - { name: temporary, emptyDir: {} }
         - name: replacements
           configMap: { name: rusty-boat-replacements, optional: true }
-        # With the default mode, 0644, the node would refuse the file.
+        # The node would reject the secret file if it had the default mode, 0644.
         - name: secret
           secret: { secretName: rusty-boat, defaultMode: 0440 }
   volumeClaimTemplates:
     - metadata: { name: data }
       spec:
-        # For static local volumes, kind before 0.26, and Kubernetes 1.31, write ReadWriteOnce.
+        # Use ReadWriteOnce instead with static local volumes, kind before 0.26, or Kubernetes 1.31.
         accessModes: [ReadWriteOncePod]
         resources: { requests: { storage: 10Gi } }
