@@ -205,6 +205,8 @@ export class JobsModel {
     check(this.#now[scale] >= time, `job ${name} starts before its delay has passed`);
     check(!isPaused, `job ${name} is taken from a paused queue`);
     for (const { record: other } of this.#dueJobs()) {
+      // A worker takes one suspect at a time, and other jobs pass the remaining ones.
+      if (other.expiries >= 2) continue;
       const lead = (other.priority ?? 0) - (record.priority ?? 0);
       check(lead >= 0, `job ${name} passes ${other.data.name}, which has a lower priority`);
       if (lead > 0) this.counts.passedByPriority += 1;
