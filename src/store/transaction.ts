@@ -468,6 +468,9 @@ function isCompareTrue(view: TransactionView, compare: Compare): boolean {
       return holdsSlot(view, compare.keys) ?? !valuesIn(view, compare.keys).next().done;
     case "number": {
       const { field, relation, operand } = compare;
+      // The usual condition needs no copy of the value. Conditions are evaluated before any write.
+      if (field === "revision" && typeof compare.keys === "string")
+        return satisfies(view.committed.revisionOf(compare.keys) - operand, relation);
       if (field === "count")
         return satisfies([...valuesIn(view, compare.keys)].length - operand, relation);
       const orderOf = (stored: KeyMetadata): number =>

@@ -244,6 +244,16 @@ export class KeyTable {
     return record === noRecord ? undefined : this.#storedValue(record);
   }
 
+  /** Unlike `peek`, this never copies a short value. The next write can overwrite the result, even a write of the same entry. */
+  valueViewOf(key: string): Uint8Array | undefined {
+    const record = this.#findLive(key);
+    if (record === noRecord) return undefined;
+    const range = this.#keyRange(record);
+    const length = this.#valueLength(record);
+    if (this.#externalFor(length) !== null) return this.#readValue(range, length);
+    return range.bytes.subarray(range.to, range.to + length);
+  }
+
   /** The same at a revision from `compactRevision` on. */
   peekAt(key: string, revision: Revision): StoredValue | undefined {
     const record = this.#versionAt(this.#newest.find(toScratchKey(key)), revision);

@@ -118,11 +118,15 @@ export type QueueKeys = Readonly<
 
 const allPaths = Object.entries({ ...paths, ...coveringPaths });
 
+/** Validating and applying one transaction asks for the keys of the same queue many times. */
+let lastKeys: QueueKeys | null = null;
+
 export function queueKeysOf(name: string): QueueKeys {
+  if (lastKeys !== null && lastKeys.name === name) return lastKeys;
   const start = queuesPrefix + name + nameEnd;
-  const keys: Record<string, string> = { name };
-  for (const [field, path] of allPaths) keys[field] = start + path;
-  return keys as QueueKeys;
+  const fields = allPaths.map(([field, path]) => [field, start + path]);
+  lastKeys = Object.fromEntries([["name", name], ...fields]) as QueueKeys;
+  return lastKeys;
 }
 
 /** The first key after the keys of the queue: ";" follows the ":" of `nameEnd`. */
@@ -368,12 +372,23 @@ export const stampOfRunning = (keys: QueueKeys, key: string): string =>
 export const runOfKey = (keys: QueueKeys, key: string): string =>
   key.slice(runningPrefix(keys, key).length + digits);
 
+/** Runs several times for every job, so it avoids `split`, which takes five times as long. */
 export function parseRunning(keys: QueueKeys, key: string): RunningKey {
-  const [arrival = "", due, ...label] = runOfKey(keys, key).split("~");
-  const group = key.startsWith(keys.groupedRunning) ? label.shift() || undefined : undefined;
-  const [startedAt, ...worker] = label;
+  const isGrouped = key.startsWith(keys.groupedRunning);
+  let at = (isGrouped ? keys.groupedRunning : keys.running).length + digits;
+  const nextPart = (): string | undefined => {
+    if (at > key.length) return undefined;
+    const end = key.indexOf("~", at);
+    const part = key.slice(at, end < 0 ? key.length : end);
+    at += part.length + 1;
+    return part;
+  };
+  const arrival = nextPart() ?? "";
+  const due = nextPart();
+  const group = isGrouped ? nextPart() || undefined : undefined;
+  const startedAt = nextPart();
   const start = startedAt
-    ? { startedAt: Number.parseInt(startedAt, 36), worker: worker.join("~") }
+    ? { startedAt: Number.parseInt(startedAt, 36), worker: key.slice(at) }
     : {};
   return { arrival, due, group, start };
 }

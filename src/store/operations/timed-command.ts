@@ -137,7 +137,7 @@ export const groupBytesMax = 256;
 export const groupedArrivalBytesMax = arrivalBytesMax + groupBytesMax + 1;
 export const rankMax = 2 ** 32 - 1;
 export const plainRank = 2 ** 31;
-export const formatRank = (rank: number): string => rank.toString(16).padStart(8, "0");
+export const formatRank = (rank: number): string => formatHex(rank, 8);
 /** The two parts of a prefix of ranked keys. They have the same length, so a key can move in a full store. */
 export const rankedLater = "later/";
 export const rankedReady = "ready/";
@@ -174,7 +174,19 @@ export const digits = 12;
 const clockBytes = 3 * digits + 2;
 const clockPattern = /^[0-9a-f]{12} [0-9a-f]{12} [0-9a-f]{12}$/;
 export const formatDue = (time: number): string =>
-  Math.min(time, idLimits.uint48Max).toString(16).padStart(digits, "0");
+  formatHex(Math.min(time, idLimits.uint48Max), digits);
+
+const lowDigits = 6;
+const lowRange = 16 ** lowDigits;
+
+/** Runtimes format small integers several times faster than other numbers, so a large one is formatted in two parts. */
+function formatHex(number: number, length: number): string {
+  if (number < lowRange || !Number.isInteger(number))
+    return number.toString(16).padStart(length, "0");
+  const high = Math.floor(number / lowRange);
+  const low = (number - high * lowRange) | 0;
+  return formatHex(high, length - lowDigits) + formatHex(low, lowDigits);
+}
 
 type ClockReading = { readonly now: number; readonly ageMs: number };
 

@@ -43,6 +43,8 @@ export type Group = {
   lastStart: string;
   /** The remaining fields are valid after `refresh`. */
   state: GroupState;
+  /** Its first due job; null if it has none, and undefined if its queued jobs have changed since the last lookup. */
+  next: IndexedJob | null | undefined;
   /** When its next job became due. */
   dueAt: number;
   /** Its entry in the order of the open groups. */
@@ -146,6 +148,7 @@ export class JobIndex {
     if (part === "later") this.#countLater(name, position.stamp, by);
     const group = this.#group(lane.group);
     group[part] += by;
+    group.next = undefined;
     this.#onChanged(group);
   }
 
@@ -198,6 +201,7 @@ export class JobIndex {
       isPaused: false,
       lastStart: "",
       state: "idle",
+      next: undefined,
       dueAt: 0,
       entry: "",
     };
@@ -248,7 +252,9 @@ export class JobIndex {
     for (const timer of passed) {
       this.#timers.remove(timer);
       this.#dueLanes.add(timer.slice(stampLength));
-      this.#onChanged(this.groups.get(timer.slice(stampLength, -rankLength - 1))!);
+      const group = this.groups.get(timer.slice(stampLength, -rankLength - 1))!;
+      group.next = undefined;
+      this.#onChanged(group);
     }
     return until === stamp;
   }
@@ -291,8 +297,9 @@ export class JobIndex {
       for (const group of this.#busy) this.#stale.add(group);
     this.#runningPerGroup = runningPerGroup;
     for (const group of this.#stale) {
-      const next = this.dueJobs(group).next().value;
-      const state = next === undefined ? "idle" : this.stateWhenDue(group);
+      if (group.next === undefined) group.next = this.dueJobs(group).next().value ?? null;
+      const { next } = group;
+      const state = next === null ? "idle" : this.stateWhenDue(group);
       const entry =
         state === "open" ? next!.rank + turnOf(group.lastStart, next!) + group.name : "";
       if (entry !== group.entry && group.entry !== "") this.#open.remove(group.entry);

@@ -81,8 +81,8 @@ export class QueueTable {
     if (!key.startsWith(queuesPrefix)) return;
     const index = this.#last?.index;
     if (index != null && index.staleCount > staleGroupsMax) index.refresh();
-    const stored = this.#table.peek(key);
-    if (stored !== undefined) this.count(key, stored.value, -1);
+    const stored = this.#table.valueViewOf(key);
+    if (stored !== undefined) this.count(key, stored, -1);
     if (value !== null) this.count(key, value, 1);
   }
 

@@ -9,7 +9,7 @@
 import { ownSlice } from "../../base/bytes.ts";
 import { noLease } from "../operations/command.ts";
 import { RecordFields } from "../operations/job-record.ts";
-import { groupedRunningKey, timeOfStamp } from "../operations/queue-keys.ts";
+import { groupedRunningKey, isLaterKey, timeOfStamp } from "../operations/queue-keys.ts";
 import type { QueueLimits } from "../operations/throttling/queue-limits.ts";
 import { formatDue, formatRank, plainRank, rankedLater } from "../operations/timed-command.ts";
 import {
@@ -24,7 +24,7 @@ import {
   type Take,
   waitMs,
 } from "../schedule.ts";
-import { type IndexedJob, type JobIndex, noGroup, turnOf } from "./job-index.ts";
+import { type Group, type IndexedJob, type JobIndex, noGroup, turnOf } from "./job-index.ts";
 import type { QueueView } from "./queue-view.ts";
 import { runningChanges } from "./transaction-end.ts";
 
@@ -86,7 +86,28 @@ export function startJobs(
       for (const { group, turn } of starts) current?.onStarted(group, turn);
       current?.refresh(limits);
     });
-  return { items, nextMs: hasMore || hasUnseenChanges ? 0 : nextDueMs(view, index, step, now) };
+  if (hasMore || hasUnseenChanges) return { items, nextMs: 0 };
+  const outcome = { items, nextMs: nextDueMs(view, index, step, now) };
+  const isBlocked = index !== null && leavesFullGroup(index, starts);
+  return isBlocked ? { ...outcome, blockedBy: "running" } : outcome;
+}
+
+/**
+ * Whether a due job waits for a slot of its group after these starts. In a group that these starts
+ * fill, only the jobs below `ready/` count. The result is a hint that saves the worker a round trip.
+ */
+function leavesFullGroup(index: JobIndex, starts: readonly Start[]): boolean {
+  if (index.states.full > 0) return true;
+  const after = new Map<Group, Pick<Group, "running" | "ready">>();
+  for (const { group: name, key } of starts) {
+    if (name === noGroup) continue;
+    const group = index.groups.get(name)!;
+    const { running, ready } = after.get(group) ?? group;
+    after.set(group, { running: running + 1, ready: ready - Number(!isLaterKey(index.keys, key)) });
+  }
+  return [...after].some(
+    ([group, { running, ready }]) => running >= index.limitOf(group) && ready > 0,
+  );
 }
 
 /** At most the size of a page, but at least one job. */
@@ -186,11 +207,18 @@ function* openGroups(view: QueueView, index: JobIndex): Generator<Contender, und
     const limit = index.limitOf(group);
     const room = limit - group.running - (changes.get(group.name) ?? 0);
     if (room <= 0) continue;
-    const others = index.dueJobs(group);
-    const next = others.next().value!;
+    const next = group.next!;
+    const others = jobsAfterFirst(index, group);
     const order = next.rank + turnOf(group.lastStart, next);
     yield { group: group.name, order, room, keepsOrder: limit === 1, next, others };
   }
+}
+
+/** Looks up nothing until a second job of the group is needed. */
+function* jobsAfterFirst(index: JobIndex, group: Group): Generator<IndexedJob, undefined> {
+  const jobs = index.dueJobs(group);
+  jobs.next();
+  yield* jobs;
 }
 
 /** The due jobs below `waiting/` and `waiting_ranked/`, by rank and then by stamp. */

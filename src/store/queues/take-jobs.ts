@@ -55,7 +55,7 @@ function takeWithinLimits({ view, queue, admit }: QueueTake, step: Take, now: No
       : limits.running - view.countBelow(keys.anyRunning);
   const rateRoom = Math.min(...windows.map((window) => admit(window).remaining));
   const limited = { ...step, limit: Math.max(0, Math.min(step.limit, runningRoom, rateRoom)) };
-  const { items, nextMs } = !step.withGroups
+  const { items, nextMs, blockedBy }: Outcome = !step.withGroups
     ? take(view, limited, now)
     : hasStoredIndex
       ? takeWithGroups(view, new GroupIndex(view, queue), limited, now)
@@ -65,7 +65,7 @@ function takeWithinLimits({ view, queue, admit }: QueueTake, step: Take, now: No
   const rateLeft = windows.length === 0 ? undefined : rateRoom - items.length;
   const outcome = { items, nextMs, rateRoom: rateLeft };
   if (nextMs !== 0)
-    return hasStoredIndex && hasFullGroup(view, keys)
+    return blockedBy === "running" || (hasStoredIndex && hasFullGroup(view, keys))
       ? { ...outcome, blockedBy: "running" }
       : outcome;
   // The end of a run wakes the workers (transaction-end.ts).

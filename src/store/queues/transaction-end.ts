@@ -47,10 +47,15 @@ export function runningChanges(view: QueueView, keys: QueueKeys): RunningChanges
 
 export function finishJobChanges(view: QueueView, clock: StoreClock): void {
   const queues = new Set<string>();
-  for (const key of view.jobKeys) if (view.writes.get(key) === null) queues.add(queueNameOf(key)!);
+  for (const key of view.jobKeys) {
+    if (view.writes.get(key) !== null) continue;
+    // Deleting a due job, as every "take" does, frees no slot and ends no run.
+    const keys = queueKeysOf(queueNameOf(key)!);
+    if (key.startsWith(keys.anyRunning) || isLaterKey(keys, key)) queues.add(keys.name);
+  }
   for (const queue of queues) {
     const index = view.queues.indexOf(queue);
-    const keys = index?.keys ?? queueKeysOf(queue);
+    const keys = queueKeysOf(queue);
     const changes = runningChanges(view, keys);
     if (freesSlot(view, keys, index, changes)) view.put(keys.wake, emptyBytes, noLease);
     addToTotals(view, keys, changes.deletedKeys, clock);
@@ -105,7 +110,7 @@ function addToTotals(
   const totals = { ...decodeTotals(view.peek(keys.totals)?.value) };
   const endedBefore = totals.completed + totals.failed;
   for (const key of endedRuns) {
-    const id = new RecordFields(view.committed.peek(key)!.value).text("id") ?? "";
+    const id = new RecordFields(view.committed.valueViewOf(key)!).text("id") ?? "";
     const kept = view.writes.get(keys.result + id) ?? view.writes.get(keys.id + id);
     if (view.writes.get(keys.failed + id)) totals.failed += 1;
     if (!kept || !isCompletedRecord(kept.value)) continue;

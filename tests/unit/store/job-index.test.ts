@@ -73,7 +73,7 @@ test.each(times(6, (seed) => seed))(
       },
       take() {
         const limit = pick(1, 2, 9);
-        const { ids, items, nextMs } = queue.take(limit);
+        const { ids, items, nextMs, blockedBy } = queue.take(limit);
         const now = queue.store.time;
         const started = times(limit, () => model.start(now)).filter(Boolean);
         expect(ids).toEqual(started.map((job) => job.id));
@@ -81,6 +81,14 @@ test.each(times(6, (seed) => seed))(
         const delays = model.waiting.map(({ dueAt }) => dueAt - now).filter((ms) => ms > 0);
         if (model.candidates(now).length > 0) expect(nextMs).toBe(0);
         else expect(Math.min(nextMs, 1e6)).toBe(Math.min(...delays, 1e6));
+        if (nextMs === 0) return;
+        const blocked = model.waiting.filter(
+          (job) => job.dueAt <= now && !model.paused.has(job.group),
+        );
+        // If the take itself fills a group, it does not look at the group's delayed jobs.
+        if (blocked.length === 0) expect(blockedBy).toBeUndefined();
+        else if (ids.length === 0 || blocked.every((job) => job.delayMs === 0))
+          expect(blockedBy).toBe("running");
       },
       end() {
         actions.take();

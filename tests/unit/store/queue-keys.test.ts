@@ -16,6 +16,7 @@ import {
   returnedKey,
   waitingKey,
 } from "../../../src/store/operations/queue-keys.ts";
+import { formatDue, formatRank } from "../../../src/store/operations/timed-command.ts";
 
 const keys = queueKeysOf("billing/mail");
 const { name, all, anyWaiting: _waiting, anyRunning: _running, ...kinds } = keys;
@@ -63,6 +64,26 @@ test.each([
     due: "0000000000ff",
     earlierDue: due,
   });
+});
+
+test.each([
+  ["running/", "", { arrival: "", start: {} }],
+  ["running/", stamp, { arrival, start: {} }],
+  ["running/", `${stamp}~`, { arrival, due: "", start: {} }],
+  ["running/", `${stamp}~${due}~z`, { arrival, due, start: { startedAt: 35, worker: "" } }],
+  ["running_grouped/", `${stamp}~${due}~~`, { arrival, due, start: {} }],
+  ["running_grouped/", `${stamp}~${due}~a~`, { arrival, due, group: "a", start: {} }],
+])("the incomplete key %s%s is parsed as far as it goes", (path, rest, parsed) => {
+  expect(parseRunning(keys, all + path + rest)).toEqual(parsed);
+});
+
+test("times and ranks are formatted as hexadecimal numbers of a fixed width", () => {
+  for (let bits = 0; bits < 48; bits++)
+    for (const number of [2 ** bits - 1, 2 ** bits, 2 ** bits + 10, 2 ** bits + 0.5]) {
+      expect(formatDue(number)).toBe(number.toString(16).padStart(12, "0"));
+      expect(formatRank(number)).toBe(number.toString(16).padStart(8, "0"));
+    }
+  expect(formatDue(2 ** 50)).toBe("ffffffffffff");
 });
 
 test("no name of a group stands for another group, or for a schedule", () => {

@@ -146,13 +146,13 @@ function costOfTake(queue: Queue): number {
   const scans = spyOn(KeyTable.prototype, "keysFrom").mockImplementation(function* (from) {
     for (const key of original.call(this, from)) yield ++passed && key;
   });
-  const lookups = spyOn(KeyTable.prototype, "peek");
+  const lookups = ["peek", "valueViewOf"].map((method) => spyOn(KeyTable.prototype, method));
   try {
     expect([queue.take(1).ids, queue.store.keys.has(free)]).toEqual([[-1], false]);
-    return passed + lookups.mock.calls.length;
+    return passed + lookups.flatMap((spy) => spy.mock.calls).length;
   } finally {
     scans.mockRestore();
-    lookups.mockRestore();
+    for (const spy of lookups) spy.mockRestore();
   }
 }
 
@@ -171,6 +171,29 @@ test.each([
     return costOfTake(queue);
   });
   expect([more, few > 10]).toEqual([few, true]);
+});
+
+test("a job of a full group costs one scan of the keys, and its value is copied once", () => {
+  const queue = new Queue();
+  queue.setLimits({ runningPerGroup: 1 });
+  queue.add(times(150, (id) => ({ id, group: `g${id % 50}` })));
+  const finish = ({ items }) => queue.run(...items.map(({ key }) => ({ kind: "delete", key })));
+  finish(queue.take(50));
+  const spies = ["keysFrom", "peek"].map((method) => spyOn(KeyTable.prototype, method));
+  try {
+    finish(queue.take(50));
+    const [scans, copies] = spies.map(
+      ({ mock }) =>
+        mock.calls.filter(
+          ([key], at) => key.includes("_grouped/") && mock.results[at].value !== undefined,
+        ).length,
+    );
+    // The others look for delayed jobs, and for a job that the freed slots let start.
+    expect(scans).toBeLessThan(55);
+    expect(copies).toBe(50);
+  } finally {
+    for (const spy of spies) spy.mockRestore();
+  }
 });
 
 test("after a change of the limit, the most urgent job starts first among more groups than a step sorts", () => {
