@@ -11,12 +11,12 @@ test("the jobs taken ahead double up to those of one request, and halve behind c
   };
   expect(take()).toBe(0);
   prefetch.onJobEnded(1);
-  expect(times(6, () => take())).toEqual([1, 3, 7, 15, 20, 20]);
-  expect([take(10, 22), take(10, 23), take(1000), take(1000)]).toEqual([20, 10, 21, 40]);
+  expect(times(6, () => take())).toEqual([2, 6, 14, 20, 20, 20]);
+  expect([take(10, 22), take(10, 23), take(1000), take(1000)]).toEqual([20, 10, 22, 40]);
   prefetch.onJobEnded(9);
   expect(take()).toBe(10);
   prefetch.reset();
   expect([prefetch.count, take()]).toEqual([0, 0]);
   prefetch.onJobEnded(0);
-  expect(times(7, () => take())).toEqual([1, 3, 7, 15, 31, 50, 50]);
+  expect(times(7, () => take())).toEqual([2, 6, 14, 30, 50, 50, 50]);
 });

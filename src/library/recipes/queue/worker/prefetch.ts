@@ -34,7 +34,8 @@ export class Prefetch {
     if (this.#jobMs === null) return;
     const useful =
       (this.#concurrency * Math.min(requestMs, requestMsMax)) / Math.max(this.#jobMs, 0.001);
-    const next = unsent > this.#concurrency + this.count ? this.count / 2 : 2 * this.count + 1;
+    const isBehind = unsent > this.#concurrency + this.count;
+    const next = isBehind ? this.count / 2 : 2 * this.count + this.#concurrency;
     const least = this.#jobMs < prefetchedMsMax / 4 ? 1 : 0;
     this.count = Math.floor(Math.min(Math.max(useful, least), next, this.#countMax));
   }

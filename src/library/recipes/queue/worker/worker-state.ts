@@ -52,6 +52,8 @@ export type PendingTake = {
    * the queue and must not overtake them.
    */
   isOutdated: boolean;
+  /** A handler has returned during the request, so its completion follows the request. */
+  hasHandledJob: boolean;
 };
 
 /** @internal */

@@ -27,7 +27,7 @@ type Taken<Job> = {
   readonly jobs: readonly Job[];
   /** How many of the jobs, from the first, may start. */
   readonly admittedCount: number;
-  /** Whether the request has left jobs that may start. */
+  /** Whether the request has left jobs that may start now, or after this worker's completions. */
   readonly hasBacklog: boolean;
   /** Whether a rate limit has counted the jobs. */
   readonly hasRate?: boolean;
@@ -85,6 +85,13 @@ export function jobsToTake(state: WorkerState<JobFacts>): number {
   return room > prefetch.count / 2 ? Math.min(room, takenJobsMax) : 0;
 }
 
+/**
+ * @internal Whether the worker has finished all its handlers during the pending request. The store
+ * has then answered without knowing of their completions.
+ */
+export const hasOutrunTake = (state: WorkerState<JobFacts>): boolean =>
+  state.take?.hasHandledJob === true && busyCount(state) === 0;
+
 /** @internal When the prefetched jobs go back, unless the first one has begun. */
 export function prefetchDeadline(state: WorkerState<JobFacts>): number {
   const first = state.line[0] && stateOf(state, state.line[0]);
@@ -115,7 +122,7 @@ function onEvent<Job extends JobFacts>(current: Step<Job>, event: WorkerEvent<Jo
   switch (event.kind) {
     case "take-sent":
       assert(jobsToTake(state) > 0, "a worker asks for jobs only if it has room for them");
-      state.take = { sentAt: now, signals: [], isOutdated: false };
+      state.take = { sentAt: now, signals: [], isOutdated: false, hasHandledJob: false };
       break;
     case "taken":
       onTaken(current, event);
@@ -202,6 +209,7 @@ function onHandled<Job extends JobFacts>(
 ): void {
   const { state } = current;
   recordRunTime(current, job);
+  if (state.take !== null && !waitsForSpace) state.take.hasHandledJob = true;
   setJobState(state, job, { kind: waitsForSpace ? "waiting-for-space" : "committing" });
   if (waitsForSpace) releaseSuspect(current, job);
 }

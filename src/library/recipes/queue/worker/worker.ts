@@ -34,6 +34,7 @@ import {
   type WorkerState,
 } from "./worker-state.ts";
 import {
+  hasOutrunTake,
   jobsToTake,
   prefetchDeadline,
   step,
@@ -49,6 +50,8 @@ const stopMsDefault = 10_000;
 const suspectCrashes = 2;
 /** How long a suspect waits in the queue if the store has sent it beside another one. */
 const postponedMs = 1000;
+/** With fewer jobs, overlapping their handlers with the next request saves less than its separate sync costs. */
+const overlappedJobsMin = 32;
 
 type HeldJob = JobFacts & {
   readonly taken: TakenJob;
@@ -364,8 +367,13 @@ export class Worker {
     );
     const { entries, admittedCount } = reply;
     const hasRate = reply.rateRoom !== undefined;
-    this.#hasBacklog = reply.nextMs === 0;
-    this.#due.onTaken(reply);
+    // The worker's own completions are about to free the slots. Waiting for the store to announce
+    // that would cost a round trip, and a watch that reports every job that is taken.
+    const freesSlots = reply.blockedBy === "running" && hasOutrunTake(this.#state);
+    const nextMs = freesSlots ? 0 : reply.nextMs;
+    this.#hasBacklog = nextMs === 0;
+    this.#due.onTaken({ ...reply, nextMs });
+    if (this.#hasBacklog && entries.length >= overlappedJobsMin) this.#startAfterNextTake();
     this.#upkeep.onTake();
     const jobs = entries.map((entry): HeldJob => {
       const taken = new TakenJob(host, this.#keys, entry);
@@ -376,6 +384,17 @@ export class Worker {
     const unsentCount = runner.completions.waitingCount;
     const hasBacklog = this.#hasBacklog;
     return { kind: "taken", jobs, admittedCount, hasBacklog, hasRate, unsentCount };
+  }
+
+  /**
+   * The client sends its requests at the end of a turn of the event loop. If the handlers ran
+   * first, the node would be idle while they run, and the worker while the node answers.
+   */
+  #startAfterNextTake(): void {
+    const { clock, wait } = this.#host;
+    // The next request does not exist yet, so its sending is deferred after the first callback.
+    const sent = wait(new Promise<void>((resolve) => clock.defer(() => clock.defer(resolve))));
+    this.#lastStart = this.#lastStart.then(() => sent);
   }
 
   #onTakeFailed(error: unknown): WorkerEvent<HeldJob> {

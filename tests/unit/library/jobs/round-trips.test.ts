@@ -1,0 +1,75 @@
+/** The requests that a worker needs for many short jobs, and how they overlap with the handlers. */
+import { afterEach, expect, mock, spyOn, test } from "bun:test";
+import { ClientCore } from "../../../../src/client/client-core.ts";
+import { Client } from "../../../../src/connection/client.ts";
+import { gate, requestsOf, times, useBench } from "../recipe-support.ts";
+
+const t = useBench();
+afterEach(() => mock.restore());
+
+const jobCount = 600;
+
+async function queueWithJobs(limits: object, count = jobCount) {
+  const queue = t.boat.queue("q");
+  await queue.setLimits(limits);
+  await queue.addMany(times(count, (at) => ({ data: at, group: `g${at % 50}` })));
+  return queue;
+}
+
+async function runJobs(queue, handler = () => {}, count = jobCount): Promise<void> {
+  const { opened, open } = gate();
+  let left = count;
+  await queue.work(handler, { concurrency: 50, onCompleted: () => --left || open() });
+  await opened;
+}
+
+const isTake = ({ operation }): boolean => operation?.success?.[0]?.withGroups === true;
+
+test.each([
+  [{}, 16],
+  [{ runningPerGroup: 2 }, 28],
+  [{ running: 100 }, 28],
+])("with the limits %j, 600 short jobs take at most %d transactions", async (limits, countMax) => {
+  const queue = await queueWithJobs(limits);
+  let started = 0;
+  const startedAtWatch: number[] = [];
+  const { watch } = Client.prototype;
+  spyOn(Client.prototype, "watch").mockImplementation(function (options) {
+    if (JSON.stringify(options).includes(":waiting")) startedAtWatch.push(started);
+    return watch.call(this, options);
+  });
+  const requests = await requestsOf(() => runJobs(queue, () => void started++));
+  expect(requests.filter((name) => name === "txn").length).toBeLessThanOrEqual(countMax);
+  // The worker watches for new jobs only when its last request has emptied the queue.
+  await t.cluster.advance(50);
+  expect(startedAtWatch).toHaveLength(1);
+});
+
+test("behind a limit, a worker asks once for each slow job", async () => {
+  const queue = await queueWithJobs({ running: 2 }, 20);
+  const submit = spyOn(Client.prototype, "submit");
+  let started = 0;
+  await runJobs(queue, () => t.cluster.advance(100 + 37 * (started++ % 3)), 20);
+  const takes = submit.mock.calls.filter(([request]) => isTake(request));
+  expect(takes.length).toBeLessThanOrEqual(20);
+});
+
+test("the next request for jobs is sent before the handlers of a large batch start", async () => {
+  const queue = await queueWithJobs({ runningPerGroup: 2 });
+  let hasUnsentTake = false;
+  const { submit } = Client.prototype;
+  spyOn(Client.prototype, "submit").mockImplementation(function (request, onResult) {
+    hasUnsentTake ||= isTake(request);
+    submit.call(this, request, onResult);
+  });
+  const { drainDatagrams } = ClientCore.prototype;
+  spyOn(ClientCore.prototype, "drainDatagrams").mockImplementation(function () {
+    hasUnsentTake = false;
+    return drainDatagrams.call(this);
+  });
+  let startedBeforeSend = 0;
+  await runJobs(queue, () => {
+    if (hasUnsentTake) startedBeforeSend += 1;
+  });
+  expect(startedBeforeSend).toBe(0);
+});
