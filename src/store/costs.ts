@@ -1,23 +1,30 @@
 /**
- * Estimates how long the store takes to apply commands and to write a snapshot, for replica/snapshots/cost-policy.ts. Only the
- * proportions matter much. They were measured with puts and with jobs, on Bun and on Node.js.
+ * Estimates how long the store takes to apply commands and to write a snapshot. The estimates are
+ * used by replica/snapshots/cost-policy.ts, and their ratios matter more than their absolute
+ * values. They were measured with puts and with jobs, on both Bun and Node.js.
  */
 import type { MachineCosts } from "../machine/state-machine.ts";
 import type { Store } from "./store.ts";
 
-/** In microseconds. */
+/** Estimated cost of each unit of work, in microseconds. */
 const prices = {
-  /** Lower than the measured 1 µs: at that price, the snapshots took 5 % of the throughput of puts. */
+  /**
+   * Cost of a plain put. It is deliberately below the measured 1 µs, because at that value
+   * snapshots reduce put throughput by 5%.
+   */
   plainPut: 0.3,
-  /** Any other command, which must be decoded, and each key that it changes. */
+  /**
+   * Cost of any command other than a plain put, which has to be decoded. Each key that the command
+   * modifies adds `change`.
+   */
   command: 10,
   change: 10,
   commandByte: 0.002,
-  /** The syncs that every snapshot needs. */
+  /** Fixed cost of a snapshot, which comes from its fsyncs. */
   snapshot: 5000,
-  /** A key, a lease or a session, in addition to its bytes. */
+  /** Cost per key, lease or session in a snapshot, on top of the cost of its bytes. */
   snapshotItem: 1,
-  /** Encoding a byte of the keys or their history, and writing it to the disk. */
+  /** Cost of encoding one byte of the keys or their history and writing it to disk. */
   snapshotByte: 0.0035,
 } as const;
 
@@ -37,7 +44,10 @@ export class StoreCosts implements MachineCosts {
     this.appliedUs += prices.command + bytes * prices.commandByte;
   }
 
-  /** A command of a few bytes can change many keys, such as one that takes jobs or deletes a range. */
+  /**
+   * Adds the cost of `count` changed keys. This is counted separately because a command of a few
+   * bytes can change many keys, for example by claiming jobs or deleting a range.
+   */
   addChanges(count: number): void {
     this.appliedUs += count * prices.change;
   }

@@ -1,7 +1,10 @@
 /**
- * Transactions: the conditions select the operations, and either all of them take effect or none. They run in order and
- * collect their writes, so each one sees the writes before it. If no operation fails, the writes are applied to the
- * store. A key that a transaction writes several times gets one new version.
+ * Executes transactions. The conditions select which operations run, and either all of those
+ * operations take effect or none do.
+ *
+ * The operations run in order and buffer their writes, so each one sees the earlier writes. If no
+ * operation fails, the buffered writes are applied to the store. A key that is written several
+ * times in one transaction gets only one new version.
  */
 
 import { unreachable } from "../base/assert.ts";
@@ -71,7 +74,10 @@ type Transaction = Extract<Operation, { kind: "txn" }>;
 type Refused = Extract<Reply, { kind: "txn-refused" }>;
 type Transacted = Extract<Reply, { kind: "transacted" }>;
 
-/** A transaction after its conditions were evaluated. */
+/**
+ * The branch of a transaction that its condition selected, with all nested transactions resolved in
+ * the same way.
+ */
 type SelectedBranch = {
   readonly kind: "selected";
   readonly branch: "then" | "else";
@@ -100,7 +106,7 @@ export function applyTransaction(
   if (view.hasOversizedWrite) return { kind: "range-too-large" };
   const attached = view.hasLease ? attachedKeys(view.writes) : noAttachedKeys;
   for (const [id, keys] of attached) {
-    // A new lease has room for the keys of any transaction.
+    // Only existing leases are checked, because a new lease can hold the keys of any transaction.
     const lease = store.leases.byId.get(id);
     if (lease !== undefined && !hasRoomForKeys(store.leases, lease, keys))
       return { kind: "lease-limit", of: "keys" };
@@ -115,28 +121,36 @@ export function applyTransaction(
   return reply;
 }
 
-/** The store with the writes of the transaction so far. */
+/** A view of the store with the transaction's buffered writes applied on top. */
 class TransactionView implements QueueView {
   readonly committed: KeyTable;
   readonly queues: QueueTable;
   readonly #leases: Leases;
   readonly isUnbounded: boolean;
-  /** null: the key is deleted. */
+  /** The buffered writes by key. A null value means that the key is deleted. */
   readonly writes = new Map<string, StoredValue | null>();
-  /** The writes of the steps "admit". */
+  /** The writes made by "admit" steps, which count toward the rate limits' share of the quota. */
   readonly admissions = new Map<string, KeyWrite>();
-  /** Written keys that do not exist in the store. They are sorted when a range is first read. */
+  /**
+   * Written keys that do not exist in the store yet. They are sorted only when a range is first
+   * read.
+   */
   readonly #unorderedNewKeys: string[] = [];
   #orderedNewKeys: OrderedKeys | null = null;
-  /** The keys that `writes` deletes, in order. Only `countBelow` needs them, and creates the set. */
+  /**
+   * Sorted set of the keys that `writes` deletes. It is built lazily by `countBelow`, its only
+   * reader.
+   */
   #deletedKeys: OrderedKeys | null = null;
   readonly jobKeys: string[] = [];
   readonly commitCalls: (() => void)[] = [];
   groupCaps: GroupCaps | null = null;
   hasIndexWork = false;
   /**
-   * Queues derive keys and values from stored ones, which any program can write, so validating the
-   * request is not enough. The key table asserts the length of a key, so every replica would crash.
+   * Whether the transaction has written a key or value that exceeds the size limit. Validating the
+   * request is not enough, because queue steps derive keys and values from stored data that any
+   * client can write. The key table asserts on key length, so an oversized key would crash every
+   * replica.
    */
   hasOversizedWrite = false;
   roomBytes = Number.POSITIVE_INFINITY;
@@ -144,14 +158,14 @@ class TransactionView implements QueueView {
   hasWritten = false;
   hasPut = false;
   hasLease = false;
-  /** The limit for `#rangeKeys`. */
+  /** Maximum number of keys that the transaction may visit in ranges (`#rangeKeys`). */
   rangeKeysMax: number;
-  /** Number of keys that were visited in ranges. */
+  /** Number of keys visited in ranges so far. */
   #rangeKeys = 0;
   isRangeTooLarge = false;
   /** Approximate size of the replies so far. */
   replyBytes = 0;
-  /** The share of the lists in it. */
+  /** The part of the reply size that comes from lists. */
   listBytes = 0;
 
   constructor({ keys, leases, queues }: Keyspace, isUnbounded: boolean) {
@@ -186,7 +200,7 @@ class TransactionView implements QueueView {
     return written === undefined ? this.committed.peek(key) : (written ?? undefined);
   }
 
-  /** Unlike `peek`, it copies no value. */
+  /** Returns true if the key exists. Unlike `peek`, it never copies the value. */
   has(key: string): boolean {
     const written = this.writes.get(key);
     return written === undefined ? this.committed.has(key) : written !== null;
@@ -257,7 +271,10 @@ class TransactionView implements QueueView {
   }
 }
 
-/** No byte of a key is as great as U+0100. */
+/**
+ * Returns an upper bound for the keys with this prefix. Keys are binary strings, so U+0100 sorts
+ * after every byte that they can contain.
+ */
 const afterPrefix = (prefix: string): string => `${prefix}\u0100`;
 
 function selectBranch(
@@ -295,7 +312,9 @@ function runBranch(
   return { kind: "transacted", revision: view.revision, branch, replies };
 }
 
-/** Returns the reply, or the reason why the transaction fails. */
+/**
+ * Runs one operation of a transaction. Returns its reply, or the reason why the transaction fails.
+ */
 function runOperation(
   leases: TransactionLeases,
   view: TransactionView,
@@ -325,7 +344,7 @@ function runOperation(
       const stored = view.peek(key);
       if (stored === undefined) return "no-such-key";
       const lease = expiry?.kind === "keep" ? stored.lease : given;
-      // A copy, because the commit can reuse the bytes of the stored value.
+      // The stored value is copied, because the commit may overwrite its bytes.
       put(key, value ?? stored.value.slice(), lease);
       return { kind: "written", revision, lease };
     }
@@ -354,7 +373,8 @@ function runOperation(
     case "schedule":
       if (view.level >= queueIndexLevel && operation.group !== undefined) {
         view.groupCaps ??= new GroupCaps(view);
-        // Released producers can decode this reason. No other "schedule" step is refused with it.
+        // A full group is reported as "out-of-range" because already released clients can decode
+        // that reason. It is unambiguous, since no other "schedule" step fails with it.
         if (!view.groupCaps.admit(operation)) return "out-of-range";
       }
       return applyScheduleStep(view, operation, leases);
@@ -387,7 +407,7 @@ function runAdmit(
   else if (value !== null) {
     const lease = leases.newId(key, { kind: "ttl", ttlMs });
     view.put(key, value, lease, leases.expiryOf(lease));
-    // The window of a queue takes nothing from the share that the quota has for rate limits.
+    // A queue's rate window does not count toward the share of the quota for rate limits.
     if (!isOfQueue) view.admissions.set(key, { value, lease: noLease });
   }
   return reply;
@@ -402,10 +422,17 @@ function listWithinReply(view: TransactionView, operation: ListOperation): TxnOp
   return page;
 }
 
-/** A session has room for a full window of such replies. */
+/**
+ * Size above which an unbounded transaction's reply is cached without its lists. A session's cache
+ * can hold a full window of replies of this size.
+ */
 const cachedReplyBytesMax = 2048;
 
-/** The client of an unbounded transaction can read a list again. So a retry gets a large reply without them, instead of no reply. */
+/**
+ * Returns the version of a reply to cache for retries. A large reply to an unbounded transaction is
+ * cached without its lists, which the client can read again. A retry then gets a partial reply
+ * instead of none at all.
+ */
 export function replyToCache(operation: Operation, reply: Reply): Reply {
   const isUnbounded = operation.kind === "txn" && operation.isUnbounded === true;
   if (!isUnbounded || reply.kind !== "transacted") return reply;
@@ -450,8 +477,9 @@ function commit(store: Keyspace, { writes, writeRevision, commitCalls }: Transac
 }
 
 /**
- * A worker checks whether a run of a schedule is open by asking for a key below `place/GROUP~`. From
- * feature level 5 on, these keys are not stored, so the index answers. Returns null for other keys.
+ * Answers an "exists" comparison on a `place/GROUP~` prefix, which workers use to check whether a
+ * schedule has an unfinished run. At feature level 5 and above these keys are not stored, so the
+ * answer comes from the index. Returns null for any other range.
  */
 function holdsSlot(view: TransactionView, keys: KeyRange): boolean | null {
   if (view.level < queueIndexLevel) return null;
@@ -475,7 +503,8 @@ function isCompareTrue(view: TransactionView, compare: Compare): boolean {
         return satisfies([...valuesIn(view, compare.keys)].length - operand, relation);
       const orderOf = (stored: KeyMetadata): number =>
         field === "lease" ? compareLeases(stored, compare) : stored[field] - operand;
-      // A bounded transaction passes all keys, because their number decides whether it is too large.
+      // A bounded transaction must visit all keys even after a mismatch, because their number
+      // determines whether it is too large.
       let isEmpty = true;
       let isTrue = true;
       for (const stored of valuesIn(view, compare.keys)) {
@@ -512,7 +541,10 @@ const noKey: KeyMetadata = {
   lease: noLease,
 };
 
-/** Leases with the same id in the store are equal. Others are in the order of their ids in etcd's API. */
+/**
+ * Compares a key's lease with the operand. Leases with the same internal ID are equal, and others
+ * are ordered by their 64-bit IDs in etcd's API.
+ */
 function compareLeases(
   stored: KeyMetadata,
   { operand, leaseTag }: Extract<Compare, { kind: "number" }>,
@@ -521,7 +553,7 @@ function compareLeases(
   return Number(joinLeaseId(stored) - joinLeaseId({ lease: operand, leaseTag }));
 }
 
-/** The existing keys: at most one, or those of a range. */
+/** Yields the stored value of a single key if it exists, or the values of all keys in a range. */
 function* valuesIn(view: KeyView, keys: string | KeyRange): Generator<StoredValue> {
   if (typeof keys === "string") {
     const stored = view.peek(keys);
@@ -535,7 +567,10 @@ function* valuesIn(view: KeyView, keys: string | KeyRange): Generator<StoredValu
   }
 }
 
-/** `comparison` is negative, 0 or positive if the left operand is less than, equal to or greater than the right one. */
+/**
+ * Returns true if a comparison result satisfies `relation`. `comparison` is negative, zero or
+ * positive if the left operand is less than, equal to or greater than the right one.
+ */
 function satisfies(comparison: number, relation: ComparisonOperator): boolean {
   switch (relation) {
     case "=":
@@ -555,7 +590,7 @@ function satisfies(comparison: number, relation: ComparisonOperator): boolean {
   }
 }
 
-/** Lexicographic order, as for keys. */
+/** Compares two byte arrays lexicographically, in the same order as keys. */
 function compareBytes(a: Uint8Array, b: Uint8Array): number {
   if (bytesEqual(a, b)) return 0;
   const shorter = Math.min(a.length, b.length);

@@ -1,15 +1,19 @@
 /**
- * The keys and their versions, stored in byte arrays. One JavaScript object holds kilobytes of keys or versions, so
- * millions of them cost the garbage collector little, and a put touches few cache lines.
+ * Stores the keys and their versions in byte arrays. Each JavaScript object holds kilobytes of
+ * data, so millions of keys put little load on the garbage collector, and a put touches few cache
+ * lines. See version-layout.ts for the memory layout of a version.
  *
- * Every write creates a version that links to the previous one; a deletion creates a version without a value (a tombstone).
- * So the table can be read at each revision from `compactRevision` on. A version that was replaced at or before
- * `compactRevision` is freed; each write frees a few, and `reclaim` the rest. The next version keeps a dangling pointer. That is safe, because readers stop at the
- * first version at or below `compactRevision`.
+ * Every write creates a version that links to the previous one. A deletion creates a version
+ * without a value (a tombstone). The table can therefore be read at any revision since
+ * `compactRevision`.
  *
- * If a small version is replaced by one of a similar size, the old one is copied away (`SlabAllocator.append`), and the new one
- * is written in its place. So the newest versions stay in the same memory, and old ones are written and freed sequentially.
- * version-layout.ts has the layout of a version in memory.
+ * A version is freed once it has been replaced at or before `compactRevision`. Each write frees a
+ * few such versions, and `reclaim` frees the rest. The next version is left with a dangling
+ * pointer. This is safe because readers stop at the first version at or below `compactRevision`.
+ *
+ * When a small version is replaced by one of similar size, the old version is copied elsewhere
+ * (`SlabAllocator.append`) and the new one is written in its place. This keeps the newest versions
+ * at the same addresses, while old versions are written and freed sequentially.
  */
 
 import { assert, must } from "../../base/assert.ts";
@@ -87,106 +91,163 @@ import { VersionLoader } from "./version-loader.ts";
 export type WriteOptions = LeaseTag & {
   readonly expiresAt?: number | undefined;
   readonly revision: Revision;
-  /** 0: none. */
+  /** The lease to attach the key to, or 0 for no lease. */
   readonly lease: LeaseId;
 };
 
-/** If one of these limits is exceeded, the oldest revisions are compacted. */
+/**
+ * Limits on the size of the history. When either is exceeded, the oldest revisions are compacted.
+ */
 export type HistoryLimits = {
   readonly historyChangesMax: number;
   readonly historyBytesMax: number;
 };
 
-/** Progress of reading all versions. */
+/** The state of a scan over all versions, which is used to write a snapshot. */
 export type VersionScan = {
-  /** The lowest and the highest revision that can be read when the scan begins. */
+  /** The lowest readable revision when the scan began. `revision` is the highest. */
   readonly compactRevision: Revision;
   readonly revision: Revision;
-  /** The last key that was read, or null if the scan has reached the changes. */
+  /**
+   * The last key that was read, or null once the scan has moved on from the keys to the changes.
+   */
   key: string | null;
-  /** Positions in `#changes` of the next change, and after the last one. */
+  /**
+   * Position in `#changes` of the next change to read. The scan ends at `changesEnd` (exclusive).
+   */
   change: number;
   readonly changesEnd: number;
   /** Position in `#held` of the first version that is kept for this scan. */
   readonly heldBegin: number;
-  /** The keys after `key` that were deleted during the scan. The scan must still visit them. */
+  /**
+   * Keys after `key` that were deleted while the scan was running. The scan must still visit them.
+   */
   readonly deletedKeys: OrderedKeys;
 };
 
-/** Tells the owner of the table which keys exist while a snapshot is restored. It does not report every short-lived version. */
+/**
+ * Callbacks that tell the table's owner which keys exist while a snapshot is being loaded.
+ * Short-lived versions may be skipped.
+ */
 export type RestoreListener = {
   onKeyAdded(key: string, lease: LeaseId): void;
   onKeyRemoved(key: string, lease: LeaseId): void;
-  /** Only keys with this prefix are also reported with their values: 1 if added, -1 if removed. */
+  /**
+   * `onValue` is called only for keys with this prefix. Its `by` argument is 1 when a value is
+   * added and -1 when it is removed.
+   */
   readonly valuesPrefix?: string;
   onValue?(key: string, value: Uint8Array, by: 1 | -1): void;
 };
 
-/** `authorNumber`: see `KeyTable.author`; missing if it is 0. */
+/**
+ * A key version with its author number (see `KeyTable.author`). The number is omitted if it is 0.
+ */
 export type AuthoredVersion = KeyVersion & { readonly authorNumber?: number };
 
-/** Bounds the time of a slice of a snapshot: keys that have changed since `compactRevision` are visited, but not returned. */
+/**
+ * Maximum number of keys visited per snapshot slice. A byte limit alone would not bound the time,
+ * because keys that have changed since `compactRevision` are visited without being returned.
+ */
 const scanKeysMax = 250;
-/** Versions that are freed with each write. More than one, so that a backlog shrinks. */
+/**
+ * Number of compacted versions freed on each write. It is greater than one so that a backlog
+ * shrinks.
+ */
 const releasesPerWrite = 3;
-/** Versions that one call of `reclaim` frees or moves, in about a millisecond. */
+/**
+ * Number of versions that one call of `reclaim` frees, chosen so that a call takes about a
+ * millisecond.
+ */
 const releasesPerReclaim = 1000;
 const movedSlabsPerReclaim = 4;
-/** Restored changes that one call of `reclaim` adds to `#deletedKeys`. */
+/**
+ * Number of changes loaded from a snapshot that one call of `reclaim` indexes into `#deletedKeys`.
+ */
 const indexedPerReclaim = 500;
-/** A version with more newer versions than this is not moved, because they are searched for links to it. */
+/**
+ * A version is not moved if its key has more than this many newer versions, because each of them
+ * must be checked for links to it.
+ */
 const newerVersionsMax = 16;
-/** Only records up to this size are overwritten in place. Readers get copies of such small values, so no view is overwritten. */
+/**
+ * Largest record that is overwritten in place. Readers receive copies of values this small, so
+ * overwriting never corrupts a view.
+ */
 const copiedBytesMax = viewBytesMin;
-/** Number of keys whose versions are loaded into the processor's cache together. */
+/** Number of keys whose versions are prefetched into the CPU cache in one batch. */
 export const prefetchCount = 64;
-/** Size of a record with a short key and a value of 64 bytes. It only decides how much memory is loaded ahead. */
+/**
+ * Size of a typical record, with a short key and a 64-byte value. It affects only how much memory
+ * is prefetched.
+ */
 const usualRecordBytes = 160;
-/** Receives what `prefetchKeys` loads, so that the compiler does not remove the loads. */
+/** Stores the results of prefetch loads, so that the compiler does not optimize the loads away. */
 const prefetched = new Int32Array(prefetchCount);
-/** The number of writes is stored in 32 bits. It stops at the maximum. */
+/**
+ * Increments a key's version number (its write count). The number is stored in 32 bits and
+ * saturates at the maximum.
+ */
 export const nextVersion = (version: number): number => Math.min(version + 1, uint32Range - 1);
 
 export class KeyTable {
-  /** See content-hash.ts. */
+  /** Hash of all live keys with their values and revisions (see content-hash.ts). */
   contentHash = 0;
-  /** Approximate size of the history: the changes after `compactRevision`, with the versions that they replaced. */
+  /**
+   * Approximate size of the history, which consists of the changes after `compactRevision` and the
+   * versions that they replaced.
+   */
   historyBytes = 0;
-  /** Approximate size of the keys that exist now, with their values. It depends only on the contents. */
+  /**
+   * Approximate size of the live keys and their values. It depends only on the current contents.
+   */
   liveBytes = 0;
   readonly sizes = new RangeSizes();
-  /** Size of the compacted versions that are kept for a scan, as the quota would count them. It differs between replicas. */
+  /**
+   * Size of the compacted versions that are retained for a scan, measured the same way as for the
+   * quota. It can differ between replicas.
+   */
   heldBytes = 0;
   limits: StoreLimits;
-  /** The following writes and deletions get this number (access-table.ts). It is set for each command. */
+  /**
+   * Author number (access-table.ts) recorded on subsequent writes and deletions. It is set before
+   * each command.
+   */
   author = 0;
-  /** Called while the changes up to the revision can still be read. It must not change the table. */
+  /**
+   * Hook called just before compaction, while the changes up to `revision` are still readable. It
+   * must not modify the table.
+   */
   beforeCompaction: ((revision: Revision) => void) | null = null;
-  /** The time of day at which a TTL (key-ttls.ts) ends now. A renewal changes it, and no version. */
+  /**
+   * Returns the wall-clock time at which a key's TTL (key-ttls.ts) currently expires. A renewal
+   * changes this time without writing a new version.
+   */
   expiryOf: (lease: LeaseId) => number | undefined = () => undefined;
   readonly #slabs = new SlabAllocator();
-  /** The newest version of each key. */
+  /** Index from each key to its newest version. */
   readonly #newest: HashIndex;
   readonly #liveKeys = new OrderedKeys();
-  /** Keys that do not exist now, but at an earlier revision that can be read. */
+  /** Keys that are currently deleted but still exist at an earlier readable revision. */
   readonly #deletedKeys = new OrderedKeys();
   /**
-   * Deletions before this position in `#changes` come from a snapshot, and are not in `#deletedKeys` yet. Sorting them would take
-   * longer than the rest of the restore, so `reclaim` adds them later, or the first list that needs them.
+   * Deletions before this position in `#changes` were loaded from a snapshot and are not in
+   * `#deletedKeys` yet. Sorting them would take longer than the rest of the load, so they are added
+   * later, by `reclaim` or by the first list operation that needs them.
    */
   #unindexedEnd = 0;
   #loader: VersionLoader | null = null;
   #size = 0;
   #revision = emptyRevision;
   #compactRevision = emptyRevision;
-  /** A row for each write and deletion, in their order. */
+  /** One row for each write and deletion, in the order in which they happened. */
   readonly #changes = new RowQueue(Object.keys(columns).length);
-  /** Position in `#changes` of the first change whose replaced version is not released. */
+  /** Position in `#changes` of the first change whose replaced version has not been freed yet. */
   #nextRelease = 0;
   /** Position in `#changes` of the first change after `#compactRevision`. */
   #firstChange = 0;
   #scan: VersionScan | null = null;
-  /** Compacted versions that are freed after a scan, because the scan needs them. */
+  /** Compacted versions that a scan still needs. They are freed after the scan ends. */
   readonly #held = new RowQueue(1);
   #externalValues: ExternalValues | null = null;
 
@@ -209,18 +270,24 @@ export class KeyTable {
     return this.#compactRevision;
   }
 
-  /** Ends an entry that changed keys, even if its changes cancel each other. */
+  /**
+   * Advances the current revision. A log entry that changed keys must advance it even if its
+   * changes cancel each other out.
+   */
   advanceTo(revision: Revision): void {
     assert(revision >= this.#revision, "the revision does not decrease");
     this.#revision = revision;
   }
 
-  /** For tests. */
+  /** Total size of all slabs in bytes. Used only by tests. */
   get allocatedBytes(): number {
     return this.#slabs.allocatedBytes;
   }
 
-  /** Such a table cannot be scanned. */
+  /**
+   * Makes the table store large values in `values` instead of its own memory. The table must be
+   * empty, and it cannot be scanned afterward.
+   */
   useExternalValues(values: ExternalValues): void {
     assert(this.#revision === emptyRevision, "the table is empty");
     this.#externalValues = values;
@@ -232,19 +299,22 @@ export class KeyTable {
     return this.#findLive(key) !== noRecord;
   }
 
-  /** Returns a copy of the value. */
+  /** Returns the key's current value as a copy, or undefined if the key does not exist. */
   get(key: string): StoredValue | undefined {
     const stored = this.peek(key);
     return stored === undefined ? undefined : { ...stored, value: ownSlice(stored.value) };
   }
 
-  /** Returns a view of the value, which is valid until the table changes. */
+  /** Like `get`, but the value is a view that is valid only until the table changes. */
   peek(key: string): StoredValue | undefined {
     const record = this.#findLive(key);
     return record === noRecord ? undefined : this.#storedValue(record);
   }
 
-  /** Unlike `peek`, this never copies a short value. The next write can overwrite the result, even a write of the same entry. */
+  /**
+   * Unlike `peek`, this never copies a short value. The next write can overwrite the result, even a
+   * write of the same entry.
+   */
   valueViewOf(key: string): Uint8Array | undefined {
     const record = this.#findLive(key);
     if (record === noRecord) return undefined;
@@ -254,19 +324,19 @@ export class KeyTable {
     return range.bytes.subarray(range.to, range.to + length);
   }
 
-  /** The same at a revision from `compactRevision` on. */
+  /** Like `peek`, but reads at `revision`, which must be at least `compactRevision`. */
   peekAt(key: string, revision: Revision): StoredValue | undefined {
     const record = this.#versionAt(this.#newest.find(toScratchKey(key)), revision);
     return record === noRecord || this.#isTombstone(record) ? undefined : this.#storedValue(record);
   }
 
-  /** Returns 0 if the key does not exist. */
+  /** Returns the revision of the key's last write, or 0 if the key does not exist. */
   revisionOf(key: string): Revision {
     const record = this.#findLive(key);
     return record === noRecord ? noRevision : this.#revisionOf(record);
   }
 
-  /** Returns 0 if the key does not exist or has no lease. */
+  /** Returns the key's lease ID, or 0 if the key does not exist or has no lease. */
   leaseOf(key: string): LeaseId {
     const record = this.#findLive(key);
     return record === noRecord ? 0 : this.#leaseOf(record);
@@ -276,7 +346,7 @@ export class KeyTable {
     return this.#newest.bucketHash(toScratchKey(key));
   }
 
-  /** The keys of a lease that have this `hashOf`. */
+  /** Returns the keys that are attached to `lease` and whose `hashOf` equals `hash`. */
   keysWith(hash: number, lease: LeaseId): readonly string[] {
     const keys: string[] = [];
     for (const record of this.#newest.findAll(hash)) {
@@ -287,17 +357,23 @@ export class KeyTable {
     return keys;
   }
 
-  /** Returns the keys >= `from`, in order. The table must not change before the last one is read. */
+  /**
+   * Iterates over the live keys >= `from` in ascending order. The table must not change during the
+   * iteration.
+   */
   keysFrom(from: string): Generator<string, undefined> {
     return this.#liveKeys.keysFrom(from);
   }
 
-  /** The number of keys >= `from` and < `end`. */
+  /** Returns the number of live keys >= `from` and < `end`. */
   countBetween(from: string, end: string): number {
     return this.#liveKeys.countBetween(from, end);
   }
 
-  /** Like `keysFrom`, for all revisions that can be read: also returns the keys that were deleted after the first of them. */
+  /**
+   * Like `keysFrom`, but also yields keys that were deleted after `compactRevision`, so that it
+   * covers every readable revision.
+   */
   readableKeysFrom(from: string): Generator<string, undefined> {
     this.#indexDeletedKeys(Number.POSITIVE_INFINITY);
     return mergeKeys(
@@ -306,7 +382,7 @@ export class KeyTable {
     );
   }
 
-  /** Like `readableKeysFrom`, for the keys < `end`, the last one first. */
+  /** Like `readableKeysFrom`, but yields the keys < `end` in descending order. */
   readableKeysBefore(end: string, revision: Revision): Generator<string, undefined> {
     const live = this.#liveKeys.keysBefore(end);
     if (revision === this.revision) return live;
@@ -314,7 +390,10 @@ export class KeyTable {
     return mergeKeys(live, this.#readable(this.#deletedKeys.keysBefore(end)), true);
   }
 
-  /** `#deletedKeys` also contains compacted keys that were not released yet. This differs between replicas. */
+  /**
+   * Filters out deleted keys that are compacted but not freed yet. They must be hidden because
+   * replicas free them at different times.
+   */
   *#readable(deletedKeys: Iterable<string>): Generator<string, undefined> {
     for (const key of deletedKeys) {
       const newest = this.#newest.find(toScratchKey(key));
@@ -323,7 +402,10 @@ export class KeyTable {
     return undefined;
   }
 
-  /** Continues to add restored deletions to `#deletedKeys`, the newest first. */
+  /**
+   * Adds more of the deletions loaded from a snapshot to `#deletedKeys`, newest first. Looks at no
+   * more than `changesMax` changes.
+   */
   #indexDeletedKeys(changesMax: number): void {
     for (let count = 0; count < changesMax && this.#unindexedEnd > this.#firstChange; count++) {
       const position = --this.#unindexedEnd;
@@ -334,15 +416,22 @@ export class KeyTable {
     }
   }
 
-  /** Call this before the tombstone is replaced or freed. */
+  /**
+   * Removes a key from the sets of deleted keys. Must be called before the key's tombstone is
+   * replaced or freed.
+   */
   #removeDeletedKey(tombstoneRecord: SlabPointer, key: string): void {
     if (this.#changeOf(tombstoneRecord) >= this.#unindexedEnd) this.#deletedKeys.remove(key);
     if (this.#scan?.deletedKeys.has(key) === true) this.#scan.deletedKeys.remove(key);
   }
 
-  /** Returns the versions of the key that can be read, up to `revision`, the newest first. Their values are views. */
+  /**
+   * Iterates over the key's readable versions up to `revision`, newest first. The values are views
+   * into the table.
+   */
   *versionsOf(key: string, revision: Revision): Generator<AuthoredVersion> {
-    // Older versions than the one at `compactRevision` cannot be read, but may still be in memory.
+    // Versions older than the one visible at `compactRevision` may still be in memory, but must not
+    // be read.
     const start = maxRevision(revision, this.#compactRevision);
     let record = this.#versionAt(this.#newest.find(toScratchKey(key)), start);
     while (record !== noRecord) {
@@ -365,7 +454,10 @@ export class KeyTable {
 
   // Writes
 
-  /** Copies key and value. Returns the lease that the key had before, or 0. */
+  /**
+   * Writes a key, copying both the key and the value. Returns the key's previous lease, or 0 if it
+   * had none.
+   */
   put(key: string, value: Uint8Array, options: WriteOptions): LeaseId {
     return this.putBytes(toScratchKey(key), { bytes: value, from: 0, to: value.length }, options);
   }
@@ -405,7 +497,10 @@ export class KeyTable {
     return previousLease;
   }
 
-  /** Returns the lease that the key had, or 0. Returns null if the key does not exist. */
+  /**
+   * Deletes a key and returns its lease, or 0 if it had none. Returns null if the key does not
+   * exist.
+   */
   delete(key: string, revision: Revision): LeaseId | null {
     const range = toScratchKey(key);
     const hash = this.#newest.bucketHash(range);
@@ -429,8 +524,11 @@ export class KeyTable {
   }
 
   /**
-   * Adds a row to `#changes` for the version that was just written, and adds `bytes` to `historyBytes`. A new key replaces nothing,
-   * but its `bytes` are not 0. Otherwise a million new keys would stay in the history, and one later write would compact them all.
+   * Appends a row to `#changes` for the version that was just written, and adds `bytes` to
+   * `historyBytes`.
+   *
+   * `bytes` is nonzero even for a new key, which replaces nothing. Otherwise a million new keys
+   * could accumulate in the history, and a single later write would have to compact them all.
    */
   #recordChange(record: SlabPointer, bytes: number): void {
     const revision = this.#revisionOf(record);
@@ -449,8 +547,9 @@ export class KeyTable {
   }
 
   /**
-   * Loads the newest versions of keys that will be written next into the processor's cache. In a short loop, the processor
-   * waits for many of them at once. Otherwise each write would wait. `hashes`: results of `bucketHash`.
+   * Prefetches the newest versions of keys that are about to be written into the CPU cache. In a
+   * tight loop, the CPU overlaps the cache misses, whereas each write would otherwise stall on its
+   * own miss. `hashes` are the results of `bucketHash` for those keys.
    */
   prefetchKeys(hashes: readonly number[]): void {
     const count = Math.min(prefetchCount, hashes.length);
@@ -461,7 +560,7 @@ export class KeyTable {
     prefetched[0] = this.#slabs.prefetchAppended(count * usualRecordBytes);
   }
 
-  /** Reads from the first three cache lines of a record. The result has no meaning. */
+  /** Touches the first three cache lines of a record. The return value is meaningless. */
   #load(record: SlabPointer): number {
     const words = this.#slabs.words[slabIndex(record)]!;
     const word = byteOffset(record) >> 2;
@@ -471,7 +570,10 @@ export class KeyTable {
 
   // History
 
-  /** Makes the revisions before `revision` unreadable. Their versions are freed by the next writes, or by `reclaim`. */
+  /**
+   * Makes all revisions before `revision` unreadable. Their versions are freed later, by subsequent
+   * writes or by `reclaim`.
+   */
   compact(revision: Revision): void {
     assert(revision <= this.#revision, "only revisions of the past are compacted");
     if (revision <= this.#compactRevision) return;
@@ -484,8 +586,8 @@ export class KeyTable {
   }
 
   /**
-   * Compacts the history to its limits, but not beyond the revision `last`. The result depends only on the writes, so it is the
-   * same on all replicas.
+   * Compacts the history until it is within its limits, but never past the revision `last`. The
+   * result depends only on the writes, so it is the same on all replicas.
    */
   limitHistory(last: Revision = this.#revision): void {
     const { historyBytesMax, historyChangesMax } = this.limits;
@@ -503,15 +605,18 @@ export class KeyTable {
     while (this.historyBytes > bytesMax) this.compact(this.revisionAt(this.#firstChange));
   }
 
-  /** The first revision whose changes are known. */
+  /** The oldest revision whose changes are still in the history. */
   get firstKnownRevision(): Revision {
     const { compactRevision } = this;
     return compactRevision === emptyRevision ? emptyRevision : nextRevision(compactRevision);
   }
 
-  // The changes after `compactRevision` have consecutive positions, in the order in which they were written.
+  // The methods below address changes by position. The changes after `compactRevision` have
+  // consecutive positions, in the order in which they were written.
 
-  /** Returns the position of the first change after `revision`, or `changesEnd`. */
+  /**
+   * Returns the position of the first change after `revision`, or `changesEnd` if there is none.
+   */
   findChange(revision: Revision): number {
     let low = this.#firstChange;
     let high = this.#changes.end;
@@ -537,13 +642,16 @@ export class KeyTable {
     return toBinaryString(bytes, from, to);
   }
 
-  /** 1 if the change has created its key, -1 if it has deleted it, otherwise 0. It does not read the version. */
+  /**
+   * Returns 1 if the change created its key, -1 if it deleted the key, and 0 otherwise. Does not
+   * read the version's record.
+   */
   growthAt(position: number): number {
     if (this.#changes.get(position, columns.isDeletion) === 1) return -1;
     return this.#changes.get(position, columns.bytes) === versionOverheadBytes ? 1 : 0;
   }
 
-  /** Returns a view of the change. */
+  /** Returns the version that a change wrote. Its value is a view into the table. */
   changeAt(position: number): KeyVersion {
     return this.#versionOf(this.#changes.get(position, columns.written));
   }
@@ -556,7 +664,7 @@ export class KeyTable {
     return itemBytes(this.#wordOf(record, atKeyLength), Math.max(0, this.#valueLength(record)));
   }
 
-  /** Frees a version that no readable revision shows, if there is one. */
+  /** Frees the next version that is not visible at any readable revision, if there is one. */
   #releaseNext(): void {
     if (this.#nextRelease === this.#firstChange) return this.#releaseHeld();
     const position = this.#nextRelease++;
@@ -570,7 +678,8 @@ export class KeyTable {
         this.heldBytes += this.#itemBytesOf(replaced);
         return this.#held.push([replaced]);
       }
-      // The scan still follows the links from the newest version to the one that it reads.
+      // The freed version must be unlinked, because the scan still walks the chain from the newest
+      // version back to the one that it needs.
       const written = this.#changes.get(position, columns.written);
       this.#setWord(written, atPrevious, this.#previousOf(replaced) + 1);
     }
@@ -578,7 +687,7 @@ export class KeyTable {
     this.#slabs.free(replaced);
   }
 
-  /** Frees one of the versions that an earlier scan has needed. */
+  /** Frees one of the versions that were retained for a scan that has since ended. */
   #releaseHeld(): void {
     const held = this.#held;
     if (held.begin === this.#releasableHeldEnd) return;
@@ -589,7 +698,7 @@ export class KeyTable {
     this.#slabs.free(version);
   }
 
-  /** Removes the key if it is deleted and no reader needs an earlier version of it. */
+  /** Frees the key's tombstone if the key is deleted and no reader needs an earlier version. */
   #releaseTombstone(key: ByteRange): void {
     const newest = this.#newest.find(key);
     if (newest === noRecord || !this.#isTombstone(newest)) return;
@@ -609,14 +718,15 @@ export class KeyTable {
     return this.#nextRelease < this.#firstChange || this.#held.begin < this.#releasableHeldEnd;
   }
 
-  /** Position in `#held` after the versions that no scan needs any more. */
+  /** End position (exclusive) in `#held` of the versions that no scan needs anymore. */
   get #releasableHeldEnd(): number {
     return this.#scan?.heldBegin ?? this.#held.end;
   }
 
   /**
-   * Frees some of the memory that no readable revision needs: first compacted versions, then slabs with few records. It
-   * changes nothing that a read returns, but ends the validity of views. After a restore, it also completes `#deletedKeys`.
+   * Frees some of the memory that no readable revision needs: first compacted versions, then
+   * sparsely used slabs. After a snapshot is loaded, it also fills in `#deletedKeys`. Reads return
+   * the same results afterward, but existing views become invalid.
    */
   reclaim(): void {
     this.#indexDeletedKeys(indexedPerReclaim);
@@ -628,7 +738,10 @@ export class KeyTable {
       for (const record of this.#slabs.nextRecordsToMove()) this.#move(record);
   }
 
-  /** Moves a version to another slot, and updates all links to it. No scan runs, and all compacted versions are freed. */
+  /**
+   * Moves a version to another slot and updates all links to it. Requires that no scan is running
+   * and that all compacted versions have been freed.
+   */
   #move(record: SlabPointer): void {
     const key = this.#keyRange(record);
     const hash = this.#newest.bucketHash(key);
@@ -659,15 +772,24 @@ export class KeyTable {
     return this.#scan !== null && this.#revisionOf(record) <= this.#scan.revision;
   }
 
-  /** Whether the version is newer than `compactRevision`. During a scan, the `compactRevision` of the scan counts. */
+  /**
+   * Returns true if the version is newer than `compactRevision`. During a scan, the scan's own
+   * `compactRevision` is used instead.
+   */
   #isAfterCompaction(record: SlabPointer): boolean {
     return this.#revisionOf(record) > (this.#scan?.compactRevision ?? this.#compactRevision);
   }
 
-  // Snapshots: first the keys that have not changed since `compactRevision`, sorted; then all changes since then, each
-  // preceded by the version that it replaced, if that one was not read yet.
+  // Snapshots
+  //
+  // A scan first returns the keys that have not changed since `compactRevision`, in sorted order.
+  // It then returns every change since that revision, each preceded by the version that it
+  // replaced, unless that version was already returned.
 
-  /** Starts to read all versions that can be read now. The table may change until `endScan`. One scan at a time. */
+  /**
+   * Starts a scan of all currently readable versions. The table may be modified while the scan
+   * runs. Only one scan can run at a time, and `endScan` ends it.
+   */
   beginScan(): VersionScan {
     assert(this.#scan === null, "the previous scan has ended");
     assert(this.#externalValues === null, "the values are in the table");
@@ -684,8 +806,9 @@ export class KeyTable {
   }
 
   /**
-   * Passes the next versions to `visit`, until their keys and values have `bytesMin` bytes. Looks at `scanKeysMax` keys at
-   * most, so it can pass fewer, or none, before `isScanComplete`.
+   * Passes the scan's next versions to `visit` until their keys and values total at least
+   * `bytesMin` bytes. A call examines at most `scanKeysMax` keys, so it may deliver less than that,
+   * or nothing, even though the scan is not complete (see `isScanComplete`).
    */
   readScan(scan: VersionScan, bytesMin: number, visit: (version: VersionView) => void): void {
     let bytes = 0;
@@ -718,7 +841,7 @@ export class KeyTable {
     }
   }
 
-  /** Loads the versions of the next changes, as `prefetchKeys` does. */
+  /** Prefetches the versions of the scan's next changes into the CPU cache, like `prefetchKeys`. */
   #prefetchChanges({ change, changesEnd }: VersionScan): void {
     const count = Math.min(prefetchCount, changesEnd - change);
     for (let at = 0; at < count; at++)
@@ -738,8 +861,8 @@ export class KeyTable {
   }
 
   /**
-   * Starts to load a snapshot that can be read at the revisions from `compactRevision` to `revision`. The table must not be read or
-   * written until `endRestore`.
+   * Starts loading a snapshot that covers the revisions from `compactRevision` to `revision`. The
+   * table must not be read or written until `endRestore` is called.
    */
   beginRestore(
     compactRevision: Revision,
@@ -761,7 +884,10 @@ export class KeyTable {
     });
   }
 
-  /** Adds a version in the order of `readScan`, and copies its bytes. Returns false if it is invalid. */
+  /**
+   * Loads one version and copies its bytes. Versions must arrive in the order that `readScan`
+   * produces. Returns false if the version is invalid.
+   */
   restore(version: VersionView): boolean {
     return must(this.#loader, "a restore is in progress").add(version);
   }
@@ -774,7 +900,7 @@ export class KeyTable {
     this.#loader = null;
   }
 
-  /** Makes a restored version that of a live key. */
+  /** Registers a version loaded from a snapshot as the current version of a live key. */
   #activate(record: SlabPointer, value: ByteRange, listener: RestoreListener | null): void {
     const range = this.#keyRange(record);
     const key = toBinaryString(range.bytes, range.from, range.to);
@@ -813,7 +939,10 @@ export class KeyTable {
 
   // Records
 
-  /** Returns the record for the first version of a key. The caller writes its metadata and its value. */
+  /**
+   * Allocates the record for a key's first version. The caller must write the metadata and the
+   * value.
+   */
   #createRecord(key: ByteRange, valueLength: number): SlabPointer {
     const keyLength = key.to - key.from;
     assert(keyLength <= storeLimits.keyBytesMax, "the key length was checked before");
@@ -828,8 +957,9 @@ export class KeyTable {
   }
 
   /**
-   * Returns the record for the next version of a key, which can be `newest` itself. It still has the metadata of the replaced
-   * version. The caller writes the new metadata and the value.
+   * Returns the record for a key's next version, which may be `newest` itself. The record still
+   * holds the metadata of the replaced version, so the caller must write the new metadata and the
+   * value.
    */
   #replaceRecord(newest: SlabPointer, valueLength: number): SlabPointer {
     const keyLength = this.#wordOf(newest, atKeyLength);
@@ -838,7 +968,8 @@ export class KeyTable {
     let record = newest;
     let replaced = newest;
     const fits = oldBytes <= copiedBytesMax && sizeClass(oldBytes) === sizeClass(newBytes);
-    // A copy that is held for the scan would keep its whole slab in memory.
+    // A version that the scan needs is not copied, because retaining the copy would keep its whole
+    // append slab in memory.
     if (fits && !this.#existedAtScanStart(newest)) {
       replaced = this.#slabs.append(oldBytes);
       this.#slabs.copy({ from: newest, to: replaced, length: oldBytes });
@@ -853,7 +984,10 @@ export class KeyTable {
     return record;
   }
 
-  /** Returns the position in `#changes` of the change that wrote a version after the compaction. */
+  /**
+   * Returns the position in `#changes` of the change that wrote this version. The version must be
+   * newer than `compactRevision`.
+   */
   #changeOf(record: SlabPointer): number {
     const { end } = this.#changes;
     return end - ((end - this.#wordOf(record, atChange)) >>> 0);
@@ -886,7 +1020,10 @@ export class KeyTable {
     return sliceForReading(bytes, to, to + length);
   }
 
-  /** Returns null if a value of this length is in its record. */
+  /**
+   * Returns the external storage for a value of this length, or null if such a value is stored in
+   * its record.
+   */
   #externalFor(valueLength: number): ExternalValues | null {
     const external = this.#externalValues;
     return external !== null && valueLength >= external.bytesMin ? external : null;
@@ -897,7 +1034,7 @@ export class KeyTable {
     return headerBytes + keyLength + (isExternal ? handleBytes : Math.max(0, valueLength));
   }
 
-  /** Replaces the share of the key in the content hash. */
+  /** Replaces the key's contribution to the content hash with `itemHash`. */
   #setItemHash(record: SlabPointer, itemHash: number): void {
     const removedHash = this.#wordOf(record, atItemHash) >>> 0;
     this.contentHash = addToHash(removeFromHash(this.contentHash, removedHash), itemHash);
@@ -953,7 +1090,8 @@ export class KeyTable {
   #storedValue(record: SlabPointer): StoredValue {
     const value = this.#readValue(this.#keyRange(record), this.#valueLength(record));
     const { revision, created, version, lease } = this.#metadataOf(record);
-    // Here and in `#versionOf`, a spread would be several times as slow.
+    // The fields are listed explicitly, here and in `#versionOf`, because an object spread is
+    // several times slower.
     const stored = { value, revision, created, version, lease };
     if (lease === noLease) return stored;
     const expiresAt = this.expiryOf(lease) ?? this.#writtenExpiry(record);
@@ -983,7 +1121,10 @@ export class KeyTable {
     return withExpiry(withLeaseTag(item, this.#leaseTagOf(record)), this.#writtenExpiry(record));
   }
 
-  /** Overwrites `view`. A snapshot reads every version, so this creates no object. */
+  /**
+   * Fills `view` from a record. The view is reused to avoid allocations, because a snapshot reads
+   * every version.
+   */
   #readView(record: SlabPointer, view: ReusedView): void {
     const words = this.#slabs.words[slabIndex(record)]!;
     const at = byteOffset(record) >> 2;
@@ -1001,9 +1142,10 @@ export class KeyTable {
     view.expiresAt = view.lease === noLease ? undefined : this.#writtenExpiry(record);
   }
 
-  /** Returns the version that `revision` shows, which can be a tombstone. */
+  /** Returns the version that is visible at `revision`, which may be a tombstone. */
   #versionAt(newest: SlabPointer, revision: Revision): SlabPointer {
-    // Milestones before `compactRevision` can be freed.
+    // The search must not jump to a milestone at or before `compactRevision`, because that version
+    // may have been freed.
     const skippedTo = maxRevision(revision, this.#compactRevision);
     let record = newest;
     while (record !== noRecord && this.#revisionOf(record) > revision) {
@@ -1029,7 +1171,10 @@ export class KeyTable {
   }
 }
 
-/** For `restore`, if the version does not come from a block of a snapshot. */
+/**
+ * Converts a version to the form that `restore` accepts. Used for versions that do not come from a
+ * snapshot block.
+ */
 export function toVersionView({ key, value, ...metadata }: AuthoredVersion): VersionView {
   return {
     ...metadata,
@@ -1041,12 +1186,15 @@ export function toVersionView({ key, value, ...metadata }: AuthoredVersion): Ver
   };
 }
 
-/** The bytes of a key that was passed as a string. */
+/** Scratch buffer for the bytes of a key that was passed as a string. */
 const scratchKey = new Uint8Array(4096);
-/** A key is usually looked up and then written, so consecutive calls often convert the same one. */
+/**
+ * Caches the most recent key conversion. A key is usually looked up and then written, so
+ * consecutive calls often convert the same key.
+ */
 const lastConverted = { key: "", range: { bytes: scratchKey, from: 0, to: 0 } };
 
-/** Returns the bytes of the key, valid until the next call. */
+/** Converts a key to bytes. The result is valid only until the next call. */
 function toScratchKey(key: string): ByteRange {
   if (key === lastConverted.key) return lastConverted.range;
   const bytes = key.length > scratchKey.length ? new Uint8Array(key.length) : scratchKey;

@@ -1,16 +1,24 @@
 /**
- * A sorted set of keys, stored in blocks, so that adding a key moves at most 8 KiB. A block contains the bytes
- * of its keys: with a string for each of a million keys, a garbage collection would stop the node for 50 ms.
+ * A sorted set of keys. The keys are stored in blocks, so an insertion moves at most 8 KiB. Blocks
+ * hold raw bytes instead of strings, because with a million strings a garbage collection would
+ * pause the node for 50 ms.
  *
- * How the keys are distributed over the blocks depends on the order of insertion and is not part of the replicated state.
+ * The distribution of keys across blocks depends on insertion order and is not part of the
+ * replicated state.
  */
 import { assert, must } from "../../base/assert.ts";
 import { emptyBytes, toBinaryString } from "../../base/bytes.ts";
 
-/** A block is split if its keys are longer in total, unless it has only one key. */
+/**
+ * A block is split when the total length of its keys exceeds this size, unless it holds only one
+ * key.
+ */
 const blockBytesMax = 8192;
 
-/** The key of the current search. A search reads its characters several times, which is faster from an array than from a string. */
+/**
+ * The key currently being searched for. A search reads its characters several times, which is
+ * faster from a typed array than from a string.
+ */
 const sought = { characters: new Uint16Array(256), length: 0 };
 
 function seek(key: string): void {
@@ -21,9 +29,12 @@ function seek(key: string): void {
 }
 
 export class OrderedKeys {
-  /** Blocks are not empty, and all keys of a block are less than those of the next one. */
+  /**
+   * The blocks in key order. No block is empty, and every key in a block is less than all keys in
+   * the next block.
+   */
   readonly #blocks: KeyBlock[] = [];
-  /** The `count` of each block. Summing these needs no access to the blocks, each of which would miss the cache. */
+  /** A copy of each block's `count`. Summing this array avoids a cache miss per block. */
   readonly #counts: number[] = [];
 
   get isEmpty(): boolean {
@@ -56,7 +67,10 @@ export class OrderedKeys {
     } else this.#counts[blockAt] = block.count;
   }
 
-  /** Returns the keys >= `from`, in order. The set must not change before the last one is read. */
+  /**
+   * Iterates over the keys >= `from` in ascending order. The set must not change during the
+   * iteration.
+   */
   *keysFrom(from: string): Generator<string, undefined> {
     const firstBlock = this.#findBlock(from);
     for (let blockAt = firstBlock; blockAt < this.#blocks.length; blockAt++) {
@@ -66,7 +80,7 @@ export class OrderedKeys {
     }
   }
 
-  /** Returns the keys < `end`, the last one first. */
+  /** Iterates over the keys < `end` in descending order. */
   *keysBefore(end: string): Generator<string, undefined> {
     if (this.isEmpty) return;
     const lastBlock = this.#findBlock(end);
@@ -77,7 +91,10 @@ export class OrderedKeys {
     }
   }
 
-  /** The number of keys >= `from` and < `end`. It takes one step for each block. */
+  /**
+   * Returns the number of keys >= `from` and < `end`. The cost is linear in the number of blocks in
+   * the range.
+   */
   countBetween(from: string, end: string): number {
     if (this.isEmpty || from >= end) return 0;
     const first = this.#findBlock(from);
@@ -88,14 +105,17 @@ export class OrderedKeys {
     return count;
   }
 
-  /** Returns the position of the last block whose first key is <= `key`, or 0. The methods of blocks then refer to this key. */
+  /**
+   * Returns the index of the last block whose first key is <= `key`, or 0 if there is none. Also
+   * stores `key` in `sought`, which the `KeyBlock` methods operate on.
+   */
   #findBlock(key: string): number {
     seek(key);
     let low = 0;
     let high = this.#blocks.length - 1;
     let sharedBelow = 0;
     let sharedAbove = 0;
-    // A snapshot is restored in the order of its keys, so the last block is tried first.
+    // The search probes the last block first, because a snapshot is loaded in key order.
     for (let middle = high; low < high; middle = (low + high + 1) >>> 1) {
       const order = this.#blocks[middle]!.compare(0, Math.min(sharedBelow, sharedAbove));
       if (order === 0) return middle;
@@ -111,10 +131,10 @@ export class OrderedKeys {
   }
 }
 
-/** Sorted keys, one after the other in a byte array. */
+/** A block of sorted keys, stored back to back in a byte array. */
 class KeyBlock {
   #bytes = emptyBytes;
-  /** The offset of each key in `#bytes`, and then the end of the last key. */
+  /** The start offset of each key in `#bytes`, followed by the end offset of the last key. */
   #offsets = [0];
 
   get count(): number {
@@ -130,9 +150,15 @@ class KeyBlock {
   }
 
   /**
-   * Compares the key at this position with the sought one. The result is negative if it is less, and 0 if they are equal. Its magnitude
-   * is one more than the length of their common prefix, of which `sharedBytes` are known: a binary search can skip what the sought key
-   * shares with both its bounds. `~n` is `-n - 1` without a negative zero, which would make the runtime use floating-point indexes.
+   * Compares the key at index `at` with the `sought` key. The result is negative if the stored key
+   * is less, 0 if they are equal, and positive otherwise. The magnitude of a nonzero result is the
+   * length of their common prefix plus one.
+   *
+   * The first `sharedBytes` bytes are known to match. This lets a binary search skip the prefix
+   * that the sought key shares with both of its bounds.
+   *
+   * `~n` computes `-n - 1` without ever producing a negative zero, which would make the runtime use
+   * floating-point indexes.
    */
   compare(at: number, sharedBytes = 0): number {
     const bytes = this.#bytes;
@@ -148,7 +174,10 @@ class KeyBlock {
     return length < sought.length ? ~end : end + 1;
   }
 
-  /** Returns the position of the first key that is >= the sought one. Tries the last key first, as `#findBlock` does. */
+  /**
+   * Returns the index of the first key that is >= the `sought` key. Like `#findBlock`, it probes
+   * the last key first.
+   */
   lowerBound(): number {
     let low = 0;
     let high = this.count;
@@ -195,7 +224,10 @@ class KeyBlock {
     if (4 * this.usedBytes < this.#bytes.length) this.#keepFirst(this.count);
   }
 
-  /** Moves the second half of the bytes to a new block. Both keep at least one key. */
+  /**
+   * Moves the second half of the keys, measured in bytes, to a new block. Both blocks keep at least
+   * one key.
+   */
   split(): KeyBlock {
     const half = this.#offsets.findIndex((offset) => offset >= blockBytesMax / 2);
     const at = Math.min(half, this.count - 1);
@@ -207,7 +239,7 @@ class KeyBlock {
     return second;
   }
 
-  /** Also frees the unused memory. */
+  /** Truncates the block to its first `count` keys and frees the unused memory. */
   #keepFirst(count: number): void {
     this.#offsets = this.#offsets.slice(0, count + 1);
     this.#bytes = this.#bytes.slice(0, this.usedBytes);
@@ -221,7 +253,7 @@ class KeyBlock {
   }
 }
 
-/** Merges sorted keys. No key is in both. */
+/** Merges two sorted sequences of keys, which must have no key in common. */
 export function* mergeKeys(
   left: Iterator<string, undefined>,
   right: Iterator<string, undefined>,

@@ -1,7 +1,8 @@
 /**
- * Reads and edits the value of a job, a JSON object that the library writes
- * (library/recipes/queue/jobs.ts). The store looks only at top-level fields, and never parses the
- * user's data: that can be a megabyte, and runtimes differ in how deeply it may be nested.
+ * Reads and edits a job's value, which is a JSON object written by the library
+ * (library/recipes/queue/jobs.ts). The store looks only at top-level fields and never parses the
+ * user's data. That data can be a megabyte in size, and runtimes differ in how much nesting they
+ * accept.
  */
 import {
   concat,
@@ -14,20 +15,26 @@ import {
 import { formatGroup, groupOfSchedule } from "./queue-keys.ts";
 import { plainRank } from "./timed-command.ts";
 
-/** The name begins at `start`, and the value is the bytes from `from` up to `to`. */
+/**
+ * The location of a JSON field. Its quoted name starts at `start`, and its value spans the bytes
+ * from `from` to `to` (exclusive).
+ */
 type Field = { readonly start: number; readonly from: number; readonly to: number };
 
 const [quote, backslash, comma, colon, openBrace, closeBrace, openBracket, closeBracket] =
   fromBinaryString('"\\,:{}[]');
 
-/** Returns the position after the closing quote. */
+/** Skips the JSON string at `start` and returns the position after its closing quote. */
 function skipString(bytes: Uint8Array, start: number): number {
   let at = start + 1;
   while (at < bytes.length && bytes[at] !== quote) at += bytes[at] === backslash ? 2 : 1;
   return at + 1;
 }
 
-/** Returns the position of the comma or the brace that follows the value. */
+/**
+ * Skips the JSON value at `start` and returns the position of the comma or closing brace that
+ * follows it.
+ */
 function skipValue(bytes: Uint8Array, start: number): number {
   let at = start;
   for (let depth = 0; at < bytes.length; ) {
@@ -40,7 +47,10 @@ function skipValue(bytes: Uint8Array, start: number): number {
   return at;
 }
 
-/** Returns null at the end of the object, and if it is malformed. */
+/**
+ * Locates the field after `previous`, or the first field if `previous` is null. Returns null at the
+ * end of the object or if the object is malformed.
+ */
 function nextField(bytes: Uint8Array, previous: Field | null): Field | null {
   const start = previous === null ? 1 : previous.to + 1;
   if (bytes[start - 1] !== (previous === null ? openBrace : comma)) return null;
@@ -58,7 +68,10 @@ function hasName(bytes: Uint8Array, { start, from }: Field, name: string): boole
   return true;
 }
 
-/** The argument and the result are binary strings. */
+/**
+ * Parses a JSON string literal, or returns undefined if it is not one. Both the argument and the
+ * result are binary strings.
+ */
 function parseString(json: string): string | undefined {
   if (!json.startsWith('"')) return undefined;
   if (!json.includes("\\")) return json.slice(1, -1);
@@ -69,7 +82,7 @@ function parseString(json: string): string | undefined {
   }
 }
 
-/** The strings at the beginning of a JSON array, as binary strings. */
+/** Returns the leading string elements of a JSON array, as binary strings. */
 export function parseStrings(bytes: Uint8Array): string[] {
   const strings: string[] = [];
   for (let at = 1; bytes[at] === quote; ) {
@@ -80,7 +93,10 @@ export function parseStrings(bytes: Uint8Array): string[] {
   return strings;
 }
 
-/** A JSON object without white space. Fields are located when they are first needed. */
+/**
+ * Lazy access to the top-level fields of a JSON object that contains no whitespace. Each field is
+ * located when it is first needed.
+ */
 export class RecordFields {
   readonly #bytes: Uint8Array;
   readonly #fields: Field[] = [];
@@ -104,13 +120,13 @@ export class RecordFields {
     }
   }
 
-  /** The length of the field's JSON; 0 if it is missing. */
+  /** Returns the length in bytes of the field's JSON value, or 0 if the field is missing. */
   lengthOf(name: string): number {
     const field = this.#find(name);
     return field === null ? 0 : field.to - field.from;
   }
 
-  /** The JSON of the field, as a binary string. */
+  /** Returns the field's raw JSON value as a binary string. */
   json(name: string): string | undefined {
     const field = this.#find(name);
     return field === null ? undefined : toBinaryString(this.#bytes, field.from, field.to);
@@ -121,7 +137,9 @@ export class RecordFields {
     return Number.isFinite(number) ? number : undefined;
   }
 
-  /** A string field as a binary string, which is how it appears in keys. */
+  /**
+   * Returns the value of a string field as a binary string, the form in which it appears in keys.
+   */
   text(name: string): string | undefined {
     return parseString(this.json(name) ?? "");
   }
@@ -133,7 +151,10 @@ export class RecordFields {
       : new RecordFields(sliceForReading(this.#bytes, field.from, field.to));
   }
 
-  /** A copy in which fields have new JSON, given as binary strings. undefined removes a field. */
+  /**
+   * Returns a copy of the object with some fields replaced or added. Each new value is raw JSON in
+   * a binary string, or undefined to remove the field.
+   */
   with(changes: Readonly<Record<string, string | undefined>>): Uint8Array {
     const bytes = this.#bytes;
     const changed = new Map(Object.entries(changes));
@@ -154,10 +175,13 @@ export class RecordFields {
   }
 }
 
-/** Whether the value of `id/ID` is a completed job, and not the pointer to an open one. */
+/**
+ * Returns true if the value of an `id/ID` key is a completed job's record, as opposed to a pointer
+ * to an unfinished job.
+ */
 export const isCompletedRecord = (value: Uint8Array): boolean => value[0] === openBrace;
 
-/** The fields of a record that decide where its job waits. */
+/** The fields of a job's record that determine which key the job waits under. */
 export type JobPlacement = {
   readonly priority?: number | undefined;
   readonly attempts?: number | undefined;
@@ -167,15 +191,16 @@ export type JobPlacement = {
   readonly overlap?: string | undefined;
 };
 
-/** The group in the keys of the job. */
+/** Returns the job's group as it appears in keys, or undefined if the job has no group. */
 export function groupOf({ group, schedule = "", overlap }: JobPlacement): string | undefined {
   if (overlap !== undefined) return groupOfSchedule(schedule);
   return group === undefined ? undefined : formatGroup(group);
 }
 
 /**
- * undefined: the job waits below `waiting/`. A job with rules that workers of level 2 would ignore
- * gets a rank, because those workers take no ranked job.
+ * Returns the rank for a job's key, or undefined for a plain job, which waits under `waiting/`. A
+ * job with options that level 2 workers would ignore always gets a rank, because those workers
+ * never claim ranked jobs.
  */
 export function rankOf(record: JobPlacement): number | undefined {
   const { priority, attempts, keepFailedMs, group, overlap } = record;
@@ -195,7 +220,9 @@ export function readPlacement(record: RecordFields): JobPlacement {
   };
 }
 
-/** When a failed or completed job ended, by the clock of its worker. */
+/**
+ * Returns the time at which a failed or completed job finished, according to its worker's clock.
+ */
 export function finishedAtOf(record: RecordFields): number | undefined {
   const at = record.object("end")?.number("finishedAt");
   return at === undefined ? undefined : Math.max(0, Math.floor(at));

@@ -1,55 +1,65 @@
 /**
- * The keys of a queue. This file owns their format. All begin with `queue/NAME/:`, and no name
- * contains `/:`, so no queue has keys in the ranges of another one. A STAMP is `DUE-REVISION-POSITION`
- * (store/schedule.ts); its part after DUE is the arrival. All numbers but WINDOW are hexadecimal,
- * with a fixed width.
+ * Defines the format of a queue's keys.
  *
- *    clock                            the time for the leases of jobs; below level 3, also for delays
- *    waiting/STAMP                    a job; due when it may start
- *    waiting/!paused                  exists while the queue is paused
- *    waiting_ranked/later/STAMP-RANK  a job with options that workers of level 2 do not know
- *    waiting_ranked/ready/RANK-STAMP  the same once it is due
- *    running/STAMP~DUE~LABEL          a job that a worker has taken; due when its lease ends. DUE is
- *                                     that of the waiting job, and LABEL is `START~WORKER`.
- *    failed/ID                        a job that has no attempt left
- *    failure/TIME-ID                  empty; orders the failed jobs by time
- *    id/ID                            exists while `add` with this id adds nothing: a pointer to the
- *                                     waiting job, or the completed job
- *    result/ID                        exists for a moment: a completed job that leaves no `id/ID`,
- *                                     for the callers of `result` that wait
- *    done/STAMP                       the id of a completed job; due when `id/ID` is to be deleted
- *    recent/STAMP                     the same for an array of ids that are kept only while few jobs
- *                                     are completed after them
- *    repeat/NAME                      a schedule
- *    tick/TIME-NAME                   empty; a trigger, which orders the schedules by their next run
- *    reserved/NAME                    exists while a slow `repeat` changes the schedule
- *    limit/WINDOW                     the starts in the window of a worker's `limit`
- *    signal                           tells the workers of a cancellation, a pause, or a new schedule
- *    signal/restored                  exists for a moment, after an import or a restore
- *    import                           exists while an import writes the queue (backup/live-keys.ts)
+ * Every key starts with `queue/NAME/:`. A name cannot contain `/:`, so one queue's keys never fall
+ * into another queue's ranges. A STAMP is `DUE-REVISION-POSITION` (store/schedule.ts), and its part
+ * after DUE is called the arrival. All numbers except WINDOW are fixed-width hexadecimal.
  *
- * Feature level 4 adds these. Workers of earlier releases read none of them, so they neither take
- * nor return a job of a group. The store writes the last five, and only at level 4
- * (store/queues/level-4/). From level 5 on, it keeps that index in memory.
+ * ```
+ * clock                            the time base for job leases and, below level 3, for delays
+ * waiting/STAMP                    a waiting job; DUE is when it may start
+ * waiting/!paused                  exists while the queue is paused
+ * waiting_ranked/later/STAMP-RANK  a job with options that level 2 workers do not support
+ * waiting_ranked/ready/RANK-STAMP  such a job once it is due
+ * running/STAMP~DUE~LABEL          a claimed job. STAMP is due when its lease expires, DUE is
+ *                                  when the waiting job was due, and LABEL is `START~WORKER`.
+ * failed/ID                        a job that has used up its attempts
+ * failure/TIME-ID                  empty; indexes the failed jobs by time
+ * id/ID                            deduplicates `add` calls with this ID. Holds a pointer to the
+ *                                  waiting job, or the completed job.
+ * result/ID                        exists briefly to pass a completed job without an `id/ID` key
+ *                                  to callers that are waiting in `result`
+ * done/STAMP                       a completed job's ID; due when `id/ID` should be deleted
+ * recent/STAMP                     like `done/`, for an array of IDs that are kept only until
+ *                                  enough newer jobs have completed
+ * repeat/NAME                      a schedule
+ * tick/TIME-NAME                   empty; a trigger, which indexes a schedule by its next run
+ * reserved/NAME                    exists while a slow `repeat` call is changing the schedule
+ * limit/WINDOW                     the job starts within the window of a worker's `limit`
+ * signal                           notifies workers of a cancellation, pause or new schedule
+ * signal/restored                  exists briefly after an import or restore
+ * import                           exists while an import writes the queue (backup/live-keys.ts)
+ * ```
  *
- *    limits                                  the limits of the queue (throttling/queue-limits.ts)
- *    limit/0                                 the starts in the window of its `rate`
- *    moments                                 `shiftedMs` of the store when many delayed jobs were last checked
- *    waiting_wake                            empty; is written to wake the workers
- *    waiting_grouped/later/STAMP-RANK~GROUP  a job of a group
- *    waiting_grouped/ready/GROUP~RANK-STAMP  the same once it is due
- *    running_grouped/STAMP~DUE~GROUP~LABEL   the same while it runs
- *    tick_grouped/TIME-NAME                  a trigger of a schedule whose jobs have a group
- *    place/GROUP~STAMP                       empty; a job that holds a place of its group
- *    turn/open/RANK-TURN-GROUP               empty; a group with a due job and a free place
- *    turn/full/LIMIT-TURN-GROUP              empty; a group with a due job and LIMIT places in use
- *    group/GROUP                             the rest of the group's key below `turn/`
- *    turn                                    the last TURN, and that of the jobs without a group
+ * Feature level 4 adds the keys below. Workers from earlier releases do not read them, so they
+ * never claim or requeue a job that belongs to a group. The last five are written by the store, and
+ * only at level 4 (store/queues/level-4/). At level 5 and above, the store keeps that index in
+ * memory.
  *
- * Feature level 5 adds these. A delayed job with a rank then stays below `later/` until it starts.
+ * ```
+ * limits                                  the queue's limits (throttling/queue-limits.ts)
+ * limit/0                                 the job starts within the window of the queue's `rate`
+ * moments                                 the store's `shiftedMs` when a large number of delayed
+ *                                         jobs was last checked
+ * waiting_wake                            empty; written to wake the workers
+ * waiting_grouped/later/STAMP-RANK~GROUP  a job that belongs to a group
+ * waiting_grouped/ready/GROUP~RANK-STAMP  such a job once it is due
+ * running_grouped/STAMP~DUE~GROUP~LABEL   such a job while it runs
+ * tick_grouped/TIME-NAME                  the trigger of a schedule whose jobs have a group
+ * place/GROUP~STAMP                       empty; a job that occupies one of its group's slots
+ * turn/open/RANK-TURN-GROUP               empty; a group with a due job and a free slot
+ * turn/full/LIMIT-TURN-GROUP              empty; a group with a due job and LIMIT slots in use
+ * group/GROUP                             the suffix of the group's key under `turn/`
+ * turn                                    the last TURN, and the TURN of the ungrouped jobs
+ * ```
  *
- *    paused/GROUP  exists while the group is paused
- *    totals        counters of the jobs that have ended, which the store writes (queue-totals.ts)
+ * Feature level 5 adds the keys below. At that level, a delayed job with a rank stays under
+ * `later/` until it starts.
+ *
+ * ```
+ * paused/GROUP  exists while the group is paused
+ * totals        counters of finished jobs, written by the store (queue-totals.ts)
+ * ```
  */
 
 import {
@@ -66,13 +76,19 @@ import {
 export const queuesPrefix = "queue/";
 export const nameEnd = "/:";
 
-/** From this feature level on, queues have limits and groups. */
+/** The feature level that introduces queue limits and groups. */
 export const queueLimitsLevel = 4;
 
-/** From this feature level on, the index of the groups is in memory, and jobs can be selected by group. */
+/**
+ * The feature level at which the index of groups moves into memory and jobs can be selected by
+ * group.
+ */
 export const queueIndexLevel = 5;
 
-/** A path that ends with "/" is a prefix. */
+/**
+ * The path of each kind of queue key, relative to `queue/NAME/:`. A path that ends with "/" is a
+ * prefix.
+ */
 const paths = {
   clock: "clock",
   signal: "signal",
@@ -106,12 +122,12 @@ const paths = {
   totals: "totals",
 } as const;
 
-/** Prefixes that cover several kinds. */
+/** Prefixes that each cover several kinds of queue key. */
 const coveringPaths = { all: "", anyWaiting: "waiting", anyRunning: "running" } as const;
 
 export type QueueKeyKind = keyof typeof paths;
 
-/** The keys and prefixes of the queue `name`. */
+/** The full keys and key prefixes of one queue, along with its `name`. */
 export type QueueKeys = Readonly<
   Record<QueueKeyKind | keyof typeof coveringPaths | "name", string>
 >;
@@ -129,12 +145,15 @@ export function queueKeysOf(name: string): QueueKeys {
   return lastKeys;
 }
 
-/** The first key after the keys of the queue: ";" follows the ":" of `nameEnd`. */
+/**
+ * Returns the exclusive upper bound of a queue's keys. It ends in ";", the character after the ":"
+ * in `nameEnd`.
+ */
 export const keyAfterQueue = (name: string): string => `${queuesPrefix}${name}/;`;
 
-// Which queue a key belongs to
+// Mapping keys to queues
 
-/** The longest first, so that `waiting/!paused` is no waiting job. */
+/** The paths sorted longest first, so that `waiting/!paused` is not mistaken for a waiting job. */
 const pathsByLength = (Object.entries(paths) as [QueueKeyKind, string][]).toSorted(
   ([, a], [, b]) => b.length - a.length,
 );
@@ -148,13 +167,19 @@ const pathsByInitial = new Map(
 
 export type QueueKey = { readonly queue: string; readonly kind: QueueKeyKind };
 
-/** The queue in whose range a key or a prefix lies. */
+/**
+ * Returns the name of the queue that a key or prefix belongs to, or undefined if it is outside all
+ * queues.
+ */
 export function queueNameOf(key: string): string | undefined {
   const end = key.startsWith(queuesPrefix) ? key.indexOf(nameEnd, queuesPrefix.length + 1) : -1;
   return end < 0 ? undefined : key.slice(queuesPrefix.length, end);
 }
 
-/** The queue whose jobs a step "take" starts, if it does. */
+/**
+ * Returns the name of the queue whose jobs a "take" step starts, or undefined if the step does not
+ * move keys from a queue's `waiting/` to its `running/`.
+ */
 export function queueOfTake({
   prefix,
   into,
@@ -165,7 +190,7 @@ export function queueOfTake({
   return prefix === start + paths.waiting && into === start + paths.running ? queue : undefined;
 }
 
-/** Returns null for an ordinary key. */
+/** Returns the queue and the kind of a queue key, or null for any other key. */
 export function parseQueueKey(key: string): QueueKey | null {
   const queue = queueNameOf(key);
   if (queue === undefined) return null;
@@ -173,7 +198,10 @@ export function parseQueueKey(key: string): QueueKey | null {
   return kind === null ? null : { queue, kind };
 }
 
-/** `at`: the length of `queue/NAME/:`. */
+/**
+ * Returns the kind of a queue key, or null if its path is unknown. `at` is the length of its
+ * `queue/NAME/:` prefix.
+ */
 export function queueKindOf(key: string, at: number): QueueKeyKind | null {
   for (const [kind, path] of pathsByInitial.get(key.charCodeAt(at)) ?? [])
     if (key.startsWith(path, at) && (path.endsWith("/") || key.length === at + path.length))
@@ -181,8 +209,9 @@ export function queueKindOf(key: string, at: number): QueueKeyKind | null {
   return null;
 }
 
-// How a full or slowed store classifies a key. Logs are replayed with the patterns of their level, so
-// the patterns of a released level never change, also for malformed keys.
+// These patterns classify keys when the store is full or throttled. Logs are replayed with the
+// patterns of their feature level, so a released level's patterns must never change, not even in
+// how they treat malformed keys.
 
 const jobPatterns = {
   third: /^queue\/.*?\/:(waiting|waiting_ranked|running|failed)\//s,
@@ -198,14 +227,20 @@ const controlPatterns = {
 
 const runningPattern = /^queue\/.*\/:running(?:_grouped)?\//s;
 
-/** Returns null if the key contains no job. */
+/**
+ * Returns whether a key holds a running job or a job in another state. Returns null if it does not
+ * hold a job.
+ */
 export function jobStateOfKey(key: string, level: number): "running" | "other" | null {
   const path = jobPatterns[level < queueLimitsLevel ? "third" : "fourth"].exec(key)?.[1];
   if (path === undefined) return null;
   return path.startsWith("running") ? "running" : "other";
 }
 
-/** The keys that control the workers of a queue: its pause, its signals, its limits and their windows. */
+/**
+ * Returns true if the key controls a queue's workers. These are the keys for pauses, signals,
+ * limits and rate windows.
+ */
 export const isControlKey = (key: string, level: number): boolean =>
   controlPatterns[
     level < queueLimitsLevel ? "third" : level < queueIndexLevel ? "fourth" : "fifth"
@@ -217,10 +252,15 @@ export const isRunningKey = (key: string): boolean => runningPattern.test(key);
 
 const placesPattern = /^queue\/.+?\/:(?:running|waiting_grouped|waiting$)/s;
 
-/** Whether a change of this key, or of keys with this prefix, can take or free a place of a queue or a group. */
+/**
+ * Returns true if changing this key, or keys with this prefix, can occupy or free a concurrency
+ * slot of a queue or group.
+ */
 export const affectsPlaces = (key: string): boolean => placesPattern.test(key);
 
-/** Whether the key belongs to the order in which the groups of a queue start their jobs. */
+/**
+ * Returns true if the key stores the round-robin order in which a queue's groups start their jobs.
+ */
 export function isTurnKey(key: string): boolean {
   const kind = parseQueueKey(key)?.kind;
   return kind === "turns" || kind === "group" || kind === "lastTurns";
@@ -228,7 +268,10 @@ export function isTurnKey(key: string): boolean {
 
 const scheduleMark = "%schedule:";
 
-/** The GROUP of a group that a user has named. It contains no "~". */
+/**
+ * Escapes a user-supplied group name for use as the GROUP part of a key. The result never contains
+ * "~".
+ */
 export const formatGroup = (name: string): string =>
   name.replaceAll("%", "%25").replaceAll("~", "%7e");
 
@@ -236,16 +279,19 @@ export const formatGroup = (name: string): string =>
 export const parseGroup = (group: string): string =>
   group.replaceAll("%7e", "~").replaceAll("%25", "%");
 
-/** The GROUP of a schedule whose runs must not overlap. No group of a user has this form. */
+/**
+ * Returns the GROUP key part for a schedule whose runs must not overlap. It cannot collide with a
+ * user-supplied group.
+ */
 export const groupOfSchedule = (name: string): string => scheduleMark + formatGroup(name);
 
 export const isGroupOfSchedule = (group: string): boolean => group.startsWith(scheduleMark);
 
-/** The prefix of the due jobs of a group. */
+/** Returns the key prefix of a group's due jobs. */
 export const readyPrefix = (keys: QueueKeys, group: string): string =>
   `${keys.grouped}${rankedReady}${group}~`;
 
-/** The prefix of the places that the jobs of a group hold. */
+/** Returns the key prefix of the slots that a group's jobs occupy. */
 export const placePrefix = (keys: QueueKeys, group: string): string => `${keys.place}${group}~`;
 
 /** The inverse of `placePrefix`. Returns null for any other prefix. */
@@ -255,7 +301,10 @@ export function parsePlacePrefix(prefix: string): { queue: string; group: string
   return { queue: parsed.queue, group: prefix.slice(queueKeysOf(parsed.queue).place.length, -1) };
 }
 
-/** `order` is the rank of the first job of an open group, or the limit that a full one has reached. */
+/**
+ * A group's position in its queue's round robin. For an "open" group, `order` is the rank of its
+ * first job. For a "full" group, it is the concurrency limit that the group has reached.
+ */
 export type GroupTurn = {
   readonly state: "open" | "full";
   readonly order: number;
@@ -266,7 +315,10 @@ export type GroupTurn = {
 export const turnPrefix = (keys: QueueKeys, state: GroupTurn["state"]): string =>
   `${keys.turns}${state}/`;
 
-/** The rest of a key after `keys.turns`. Its length does not depend on the state. */
+/**
+ * Returns the part of a group's turn key that follows `keys.turns`. Its length is the same in both
+ * states.
+ */
 export const formatTurn = ({ state, order, turn, group }: GroupTurn): string =>
   `${state}/${formatRank(order)}-${formatDue(turn)}-${group}`;
 
@@ -277,9 +329,12 @@ export function parseTurn(rest: string): GroupTurn | null {
   return { state: state as GroupTurn["state"], order: hex(order!), turn: hex(turn!), group };
 }
 
-// Jobs that wait
+// Waiting jobs
 
-/** `stamp` has the time at which the job is due. A job of a group has a rank. */
+/**
+ * A waiting job's position in its queue. `stamp` contains the time at which the job is due. A job
+ * with a group always has a rank.
+ */
 export type JobPosition = {
   readonly stamp: string;
   readonly rank?: number | undefined;
@@ -288,7 +343,7 @@ export type JobPosition = {
 
 const hex = (text: string): number => Number.parseInt(text, 16);
 
-/** The time with which a stamp begins; 0 if there is none. */
+/** Returns the time at the start of a stamp, or 0 if it cannot be parsed. */
 export const timeOfStamp = (stamp: string): number => hex(stamp.slice(0, digits)) || 0;
 
 export const arrivalOfStamp = (stamp: string): string => stamp.slice(digits);
@@ -296,11 +351,14 @@ export const arrivalOfStamp = (stamp: string): string => stamp.slice(digits);
 export const withTime = (stamp: string, time: number): string =>
   formatDue(time) + arrivalOfStamp(stamp);
 
-/** The value of `id/ID` while the job is open, and the rest of its key below `later/`. */
+/**
+ * Formats a pointer to a waiting job. The pointer is the value of `id/ID` until the job finishes,
+ * and also the suffix of the job's key under `later/`.
+ */
 export const formatPointer = ({ stamp, rank, group }: JobPosition): string =>
   stamp + (rank === undefined ? "" : `-${formatRank(rank)}`) + (group ? `~${group}` : "");
 
-/** The longest pointer. */
+/** Maximum length of a pointer returned by `formatPointer`. */
 export const pointerBytesMax = 40 + groupBytesMax;
 
 const stampSource = "[0-9a-f]{12}-[0-9a-f]{12}-[0-9a-f]{4}";
@@ -313,7 +371,10 @@ export function parsePointer(text: string): JobPosition | null {
   return { stamp, rank: rank === undefined ? undefined : hex(rank), group };
 }
 
-/** The rest of the key of a waiting job after its prefix: `keys.waiting`, `ranked` or `grouped`. */
+/**
+ * Returns the part of a waiting job's key that follows its prefix (`keys.waiting`, `keys.ranked` or
+ * `keys.grouped`).
+ */
 export function formatWaiting(position: JobPosition, part: "later" | "ready"): string {
   const { stamp, rank, group } = position;
   if (rank === undefined) return stamp;
@@ -330,7 +391,7 @@ export const waitingKey = (
   part: "later" | "ready",
 ): string => waitingPrefix(keys, position) + formatWaiting(position, part);
 
-/** Returns null unless the key belongs to a waiting or delayed job. */
+/** Parses the key of a waiting or delayed job. Returns null for any other key. */
 export function parseWaiting(keys: QueueKeys, key: string): JobPosition | null {
   if (key.startsWith(keys.waiting)) return { stamp: key.slice(keys.waiting.length) };
   const prefix = key.startsWith(keys.grouped) ? keys.grouped : keys.ranked;
@@ -347,15 +408,20 @@ export function parseWaiting(keys: QueueKeys, key: string): JobPosition | null {
 export const isLaterKey = (keys: QueueKeys, key: string): boolean =>
   key.startsWith(rankedLater, (key.startsWith(keys.grouped) ? keys.grouped : keys.ranked).length);
 
-/** The prefix of the due jobs that have the rank of this key below `waiting_ranked/ready/`. */
+/**
+ * Given a key under `waiting_ranked/ready/`, returns the prefix of all due jobs with the same rank.
+ */
 export const prefixOfRank = (keys: QueueKeys, key: string): string =>
   key.slice(0, key.indexOf("-", keys.ranked.length));
 
-// Jobs that run
+// Running jobs
 
 export type RunningKey = {
   readonly arrival: string;
-  /** When the waiting job was due. A key without a label has only an arrival. */
+  /**
+   * When the job was due before it started. Undefined for a key without a label, which contains
+   * only the arrival.
+   */
   readonly due: string | undefined;
   readonly group: string | undefined;
   readonly start: { readonly startedAt?: number; readonly worker?: string };
@@ -364,11 +430,11 @@ export type RunningKey = {
 const runningPrefix = (keys: QueueKeys, key: string): string =>
   key.startsWith(keys.groupedRunning) ? keys.groupedRunning : keys.running;
 
-/** The stamp of a running job, whose time is the end of the lease. */
+/** Returns a running job's stamp. Its time is when the job's lease expires. */
 export const stampOfRunning = (keys: QueueKeys, key: string): string =>
   key.slice(runningPrefix(keys, key).length).split("~")[0]!;
 
-/** The part of the key that a renewal keeps. */
+/** Returns the part of a running job's key that stays the same when its lease is renewed. */
 export const runOfKey = (keys: QueueKeys, key: string): string =>
   key.slice(runningPrefix(keys, key).length + digits);
 
@@ -393,7 +459,9 @@ export function parseRunning(keys: QueueKeys, key: string): RunningKey {
   return { arrival, due, group, start };
 }
 
-/** The key of a job of a group from its start until `leaseEnd`. */
+/**
+ * Returns the key of a running job that belongs to a group and whose lease expires at `leaseEnd`.
+ */
 export const groupedRunningKey = (
   keys: QueueKeys,
   { stamp, group }: JobPosition,
@@ -401,7 +469,7 @@ export const groupedRunningKey = (
 ): string =>
   `${keys.groupedRunning}${withTime(stamp, leaseEnd)}~${stamp.slice(0, digits)}~${group}~${label}`;
 
-/** The fields of the step "schedule" that renews the lease of a running job. */
+/** Returns the fields for the "schedule" step that renews a running job's lease. */
 export function renewalOf(
   keys: QueueKeys,
   key: string,
@@ -410,13 +478,16 @@ export function renewalOf(
   return { schedule: runningPrefix(keys, key), arrival: run.includes("~") ? run : undefined };
 }
 
-/** The position at which a running job has waited. Without a label, the time is 0: the front. */
+/**
+ * Returns the position that a running job had while it was waiting. If its key has no label, the
+ * due time is 0, which is the front of the queue.
+ */
 export function positionOfRunning(keys: QueueKeys, key: string): JobPosition {
   const { arrival, due = formatDue(0), group } = parseRunning(keys, key);
   return { stamp: due + arrival, group };
 }
 
-/** The key that puts a running job back at its place in the queue. */
+/** Returns the waiting key that requeues a running job at its original position. */
 export function returnedKey(keys: QueueKeys, key: string, rank: number | undefined): string {
   const { stamp, group } = positionOfRunning(keys, key);
   const groupRank = group === undefined ? undefined : plainRank;
@@ -425,7 +496,7 @@ export function returnedKey(keys: QueueKeys, key: string, rank: number | undefin
 
 // Other keys
 
-/** A key below `keys.trigger`, `groupedTrigger` or `failure`. */
+/** Builds a `TIME-NAME` key under `keys.trigger`, `keys.groupedTrigger` or `keys.failure`. */
 export const timedNameKey = (prefix: string, at: number, name: string): string =>
   `${prefix}${formatDue(at)}-${name}`;
 
@@ -444,20 +515,29 @@ export const limitKey = (keys: QueueKeys, windowMs: number): string => keys.limi
 export const windowOfKey = (keys: QueueKeys, key: string): number =>
   Number(key.slice(keys.limit.length));
 
-/** The window of the queue's `rate`. No `limit` has a window of this length. */
+/**
+ * Returns the key that holds the window for the queue's `rate`. It uses window length 0, which no
+ * worker's `limit` can have.
+ */
 export const rateKey = (keys: QueueKeys): string => limitKey(keys, 0);
 
-/** A key with a stamp, cut at its times: `head + due + middle + earlierDue + tail`. */
+/**
+ * A stamped key split around its timestamps. The full key is
+ * `head + due + middle + earlierDue + tail`.
+ */
 export type KeyTimes = {
   readonly head: string;
   readonly due: string;
   readonly middle: string;
-  /** "" unless the key belongs to a running job with a label. */
+  /**
+   * When a running job was originally due. Empty unless the key belongs to a running job and has a
+   * label.
+   */
   readonly earlierDue: string;
   readonly tail: string;
 };
 
-/** What comes between the prefix and the stamp. */
+/** For each kind of key, a pattern for the text between its prefix and its stamp. */
 const beforeStamp: Partial<Record<QueueKeyKind, RegExp>> = {
   waiting: /^/,
   running: /^/,
@@ -469,7 +549,7 @@ const beforeStamp: Partial<Record<QueueKeyKind, RegExp>> = {
   place: /^[^~]+~/,
 };
 
-/** Returns null if the key has no stamp. */
+/** Splits a queue key around its timestamps. Returns null if the key has no stamp. */
 export function cutAtTimes(key: string, { queue, kind }: QueueKey): KeyTimes | null {
   const start = (queuesPrefix + queue + nameEnd + paths[kind]).length;
   const skipped = beforeStamp[kind]?.exec(key.slice(start))?.[0];

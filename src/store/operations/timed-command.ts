@@ -1,7 +1,10 @@
 /**
- * The steps of a transaction that depend on time, and their replies (feature level 2). Queues and rate limits are built on them.
- * A step names every key and prefix that it reads or writes: `keysOfTimedStep`. Only the limits of a queue and the index of its groups
- * are used without that, by whichever step changes its jobs.
+ * Defines the time-dependent transaction steps and their replies (feature level 2). Queues and rate
+ * limits are built on them.
+ *
+ * A step declares every key and prefix that it reads or writes (see `keysOfTimedStep`). The only
+ * exceptions are a queue's limits and its group index, which any step that changes the queue's jobs
+ * may use.
  */
 
 import { unreachable } from "../../base/assert.ts";
@@ -10,15 +13,19 @@ import type { Revision } from "../../base/ids.ts";
 import { idLimits } from "../../base/ids.ts";
 
 /**
- * Level 3: the scale on which the keys that a step creates are due. Real time counts downtime; cluster time is for keys that a process
- * renews. A step that names one creates no clock key, and its `clock` can be "".
+ * The time scale for the due times of the keys that a step creates (feature level 3). Real time
+ * includes cluster downtime. Cluster time does not, so it suits keys that a process has to renew. A
+ * step that specifies a scale creates no clock key, and its `clock` may be "".
  */
 export type TimeScale = "real" | "cluster";
 
 export type TimedStep =
   /**
-   * Creates a key below `prefix` that is due after `delayMs` (schedule.ts). If `unique` is not "", that key is created too; if it
-   * exists, the step does nothing. From level 3 on, its value is the stamp of the new key, so that the key can be found.
+   * Creates a key under `prefix` that becomes due after `delayMs` (schedule.ts).
+   *
+   * If `unique` is not "", that key is created as well, and the step does nothing if it already
+   * exists. At level 3 and above, the `unique` key's value is the new key's stamp, so that the new
+   * key can be looked up.
    */
   | {
       readonly kind: "schedule";
@@ -27,20 +34,30 @@ export type TimedStep =
       readonly unique: string;
       readonly delayMs: number;
       readonly value: Uint8Array;
-      /** Level 3: `prefix` has ranked keys. Of those that are due, a lower rank is taken first. */
+      /**
+       * Priority of the key, for a `prefix` that holds ranked keys. Among due keys, lower ranks are
+       * taken first. Requires level 3.
+       */
       readonly rank?: number | undefined;
-      /** Level 3: the rest of the key after its time, instead of a new arrival. */
+      /**
+       * Suffix to put after the key's due time, instead of generating a new arrival. Requires
+       * level 3.
+       */
       readonly arrival?: string | undefined;
       readonly time?: TimeScale | undefined;
-      /** Level 3, with the time "real": the key is not due before this time of day. */
+      /**
+       * Earliest wall-clock time at which the key becomes due. Requires level 3 and `time: "real"`.
+       */
       readonly runAt?: number | undefined;
-      /** Level 4, with a rank: the key names this group (queue-keys.ts). */
+      /** The group to record in the key (queue-keys.ts). Requires level 4 and a `rank`. */
       readonly group?: string | undefined;
     }
   /**
-   * Deletes the first `limit` keys below `prefix` that are due, and schedules their values below `into`. The limit can be 0. From level 3
-   * on, it takes nothing while the key `prefix` + `pauseMark` exists. From level 4 on, it obeys the limits of a queue
-   * (queues/take-jobs.ts).
+   * Deletes the first `limit` due keys under `prefix` and schedules their values under `into`.
+   * `limit` may be 0.
+   *
+   * At level 3 and above, nothing is taken while the key `prefix + pauseMark` exists. At level 4
+   * and above, the step also enforces the queue's limits (queues/take-jobs.ts).
    */
   | {
       readonly kind: "take";
@@ -49,42 +66,69 @@ export type TimedStep =
       readonly into: string;
       readonly delayMs: number;
       readonly limit: number;
-      /** Level 3: also takes the ranked keys with this prefix. The keys below `prefix` have `plainRank`. */
+      /**
+       * Prefix of ranked keys to take as well. The keys under `prefix` are treated as having
+       * `plainRank`. Requires level 3.
+       */
       readonly ranked?: string | undefined;
-      /** Level 3: a key keeps its label. A key without a label gets `label`, unless that is "". */
+      /**
+       * Label for taken keys that do not have one yet, or "" to add none. If this is set, keys that
+       * already have a label keep it. Requires level 3.
+       */
       readonly label?: string | undefined;
       readonly time?: TimeScale | undefined;
-      /** Level 4, for the waiting jobs of a queue: also takes the jobs of its groups. Only then can the reply have `blockedBy` and `rateRoom`. */
+      /**
+       * Also takes jobs that belong to groups, when `prefix` holds a queue's waiting jobs. The
+       * reply includes `blockedBy` and `rateRoom` only if this is set. Requires level 4.
+       */
       readonly withGroups?: true | undefined;
-      /** With `withGroups`: at most so many jobs start in this window, by all steps that name it. */
+      /**
+       * Maximum number of jobs to start per `rateWindowMs`, shared by all steps that use the same
+       * window length. Requires `withGroups`.
+       */
       readonly rateJobs?: number | undefined;
       readonly rateWindowMs?: number | undefined;
-      /** Level 5, with `withGroups`: a job whose lease has expired this often is a suspect. The step takes at most `suspectsMax` of those. */
+      /**
+       * Number of lease expiries after which a job is suspected of crashing its workers. The step
+       * takes at most `suspectsMax` such jobs. Requires level 5 and `withGroups`.
+       */
       readonly suspectCrashes?: number | undefined;
       readonly suspectsMax?: number | undefined;
     }
-  /** Records `cost` in the key, unless the sum of the last `windowMs` would exceed `limit` (rate-window.ts). */
+  /**
+   * Records `cost` in a rate limit's key, unless the total over the last `windowMs` would then
+   * exceed `limit` (rate-window.ts).
+   */
   | {
       readonly kind: "admit";
       readonly key: string;
       readonly limit: number;
       readonly windowMs: number;
       readonly cost: number;
-      /** From feature level 3 on. The reply then has `resetMs`. */
+      /**
+       * Whether to count, check or refund the cost. If this is set, the reply includes `resetMs`.
+       * Requires feature level 3.
+       */
       readonly mode?: AdmitMode | undefined;
     };
 
-/** "look" records nothing. "refund" takes the cost back from the newest admissions. */
+/**
+ * The modes of an "admit" step. "count" records the cost, "look" only checks it, and "refund"
+ * subtracts it from the newest admissions.
+ */
 export const admitModes = ["count", "look", "refund"] as const;
 export type AdmitMode = (typeof admitModes)[number];
 
-/** Why jobs that are due do not start. "running": the limit of the queue, or the limits of the jobs' groups. */
+/**
+ * The reason why due jobs are not starting. "running" means the concurrency limit of either the
+ * queue or the jobs' groups.
+ */
 export type Blocker = "pause" | "rate" | "running";
 
 export type TimedReply =
   /**
-   * The keys that a "schedule" or a "take" has created; the former leaves out the value. `nextMs`: after a "take", the time until
-   * the first remaining key is due; null if no key remains.
+   * The keys that a "schedule" or "take" step created. "schedule" omits the value. After a "take",
+   * `nextMs` is the time until the next remaining key is due, or null if no keys remain.
    */
   | {
       readonly kind: "scheduled";
@@ -92,10 +136,16 @@ export type TimedReply =
       readonly items: readonly { readonly key: string; readonly value: Uint8Array | null }[];
       readonly nextMs: number | null;
       readonly blockedBy?: Blocker | undefined;
-      /** Only if a rate applies: the further starts that it admits now. */
+      /**
+       * Number of additional jobs that the rate limit would allow to start right now. Present only
+       * if a rate limit applies.
+       */
       readonly rateRoom?: number | undefined;
     }
-  /** `retryAfterMs` is 0 if the cost was admitted. `resetMs`: the time until the window is empty. */
+  /**
+   * The result of an "admit" step. `retryAfterMs` is 0 if the cost was admitted. `resetMs` is the
+   * time until the window is empty.
+   */
   | {
       readonly kind: "admitted";
       readonly remaining: number;
@@ -106,17 +156,20 @@ export type TimedReply =
 export const isTimedStep = (step: { readonly kind: string }): step is TimedStep =>
   step.kind === "schedule" || step.kind === "take" || step.kind === "admit";
 
-/** Room that a prefix must leave for the rest of a scheduled key. */
+/** Bytes of the maximum key length that a prefix must leave free for a scheduled key's stamp. */
 export const stampBytesMax = 32;
 
-/** Whether the step has a field of level 3. */
+/** Returns true if the step uses a field that requires feature level 3. */
 export const hasThirdLevelField = (step: { readonly kind: string }): boolean =>
   isTimedStep(step) &&
   (step.kind === "schedule"
     ? (step.rank ?? step.arrival ?? step.time ?? step.runAt) !== undefined
     : step.kind === "take" && (step.ranked ?? step.label ?? step.time) !== undefined);
 
-/** Whether the step has a field of level 4. The renewal of a job of a group has the group in its arrival. */
+/**
+ * Returns true if the step uses a field that requires feature level 4. A long `arrival` counts too,
+ * because renewing a grouped job puts the group name in it.
+ */
 export const hasFourthLevelField = (step: { readonly kind: string }): boolean =>
   isTimedStep(step) &&
   (step.kind === "schedule"
@@ -124,30 +177,33 @@ export const hasFourthLevelField = (step: { readonly kind: string }): boolean =>
     : step.kind === "take" &&
       (step.withGroups ?? step.rateJobs ?? step.rateWindowMs) !== undefined);
 
-/** Whether the step has a field of level 5. */
+/** Returns true if the step uses a field that requires feature level 5. */
 export const hasFifthLevelField = (step: { readonly kind: string }): boolean =>
   isTimedStep(step) &&
   step.kind === "take" &&
   (step.suspectCrashes ?? step.suspectsMax) !== undefined;
 
 export const labelBytesMax = 200;
-/** An arrival with a time and a label. */
+/** Maximum length of an arrival, including the original due time and a label. */
 export const arrivalBytesMax = 18 + 14 + labelBytesMax;
 export const groupBytesMax = 256;
 export const groupedArrivalBytesMax = arrivalBytesMax + groupBytesMax + 1;
 export const rankMax = 2 ** 32 - 1;
 export const plainRank = 2 ** 31;
 export const formatRank = (rank: number): string => formatHex(rank, 8);
-/** The two parts of a prefix of ranked keys. They have the same length, so a key can move in a full store. */
+/**
+ * The two subprefixes for ranked keys. They have the same length, so that moving a key between them
+ * works even in a full store.
+ */
 export const rankedLater = "later/";
 export const rankedReady = "ready/";
-/** Sorts before every stamp. */
+/** Suffix of the key that pauses a prefix. It sorts before every stamp. */
 export const pauseMark = "!paused";
 
 const clockKeys = ({ clock, time }: Exclude<TimedStep, { kind: "admit" }>): readonly string[] =>
   clock === "" && time !== undefined ? [] : [clock];
 
-/** The step can read and write these keys, and all keys with these prefixes. */
+/** Returns the keys and key prefixes that a step may read and write. */
 export function keysOfTimedStep(step: TimedStep): Record<"keys" | "prefixes", readonly string[]> {
   switch (step.kind) {
     case "schedule": {
@@ -156,7 +212,8 @@ export function keysOfTimedStep(step: TimedStep): Record<"keys" | "prefixes", re
     }
     case "take": {
       const ranked = step.ranked === undefined ? [] : [step.ranked];
-      // The keys of a queue have the beginning of its prefixes in common.
+      // A take with groups can touch any key of the queue, and all of those keys share the
+      // `queue/NAME/:` part of the step's prefix.
       const queue = step.withGroups ? [step.prefix.slice(0, step.prefix.lastIndexOf(":") + 1)] : [];
       return { keys: clockKeys(step), prefixes: [step.prefix, step.into, ...ranked, ...queue] };
     }
@@ -167,7 +224,10 @@ export function keysOfTimedStep(step: TimedStep): Record<"keys" | "prefixes", re
   }
 }
 
-/** While keys wait, a "take" writes a clock that is older than this. A restore delays the keys by the age of their clock. */
+/**
+ * While keys are waiting, a "take" rewrites the clock key once it is this old. This bounds the
+ * error after a restore, which delays the keys by the age of their clock.
+ */
 export const clockAgeMsMax = 30_000;
 
 export const digits = 12;
@@ -179,7 +239,10 @@ export const formatDue = (time: number): string =>
 const lowDigits = 6;
 const lowRange = 16 ** lowDigits;
 
-/** Runtimes format small integers several times faster than other numbers, so a large one is formatted in two parts. */
+/**
+ * Runtimes format small integers several times faster than other numbers, so a large one is
+ * formatted in two parts.
+ */
 function formatHex(number: number, length: number): string {
   if (number < lowRange || !Number.isInteger(number))
     return number.toString(16).padStart(length, "0");
@@ -190,7 +253,10 @@ function formatHex(number: number, length: number): string {
 
 type ClockReading = { readonly now: number; readonly ageMs: number };
 
-/** A clock that is missing or malformed begins at the cluster time. */
+/**
+ * Returns the current time according to a clock key, and the key's age. A missing or malformed
+ * clock starts at the cluster time.
+ */
 export function readClock(
   stored: { readonly value: Uint8Array; readonly revision: Revision } | undefined,
   clusterTime: number,

@@ -1,13 +1,14 @@
 /**
- * The in-memory index of one queue's groups and ranked jobs. From feature level 5 on, "take" uses it
- * to find the next job without passing full groups, paused groups or delayed jobs.
+ * The in-memory index of one queue's groups and ranked jobs. At feature level 5 and above, "take"
+ * uses it to find the next job without scanning past full groups, paused groups or delayed jobs.
  *
- * A *lane* is the jobs of one group with one rank. A delayed job keeps its key below `later/` until
- * it starts. Only the first delayed job of a lane has a timer, so the work when jobs become due
- * depends on the number of lanes, not on the number of jobs.
+ * A *lane* is the set of jobs that have the same group and rank. A delayed job keeps its key under
+ * `later/` until it starts. Only the first delayed job in each lane has a timer, so the cost of
+ * jobs becoming due depends on the number of lanes and not on the number of jobs.
  *
- * The index follows from the keys, except for `Turns`, which snapshots store. "take" depends on
- * nothing else: the order of the open groups is a cache, and it does not matter when `refresh` runs.
+ * The index is derived from the keys, except for `Turns`, which is stored in snapshots. The result
+ * of "take" depends on nothing else. In particular, the order of the open groups is only a cache,
+ * so it does not matter when `refresh` runs.
  */
 import type { KeyTable } from "../keys/key-table.ts";
 import { mergeKeys, OrderedKeys } from "../keys/ordered-keys.ts";
@@ -21,39 +22,57 @@ import {
 import { decodeLimits } from "../operations/throttling/queue-limits.ts";
 import { formatRank, rankedLater, rankedReady } from "../operations/timed-command.ts";
 
-/** The group of the ranked jobs that have none. */
+/** The group name used for ranked jobs that do not belong to a group. */
 export const noGroup = "";
 
-/** `rank` is formatted as in keys. */
+/**
+ * Identifies the jobs that share a group and a rank. `rank` is in the hexadecimal form used in
+ * keys.
+ */
 export type Lane = { readonly group: string; readonly rank: string };
 export type IndexedJob = { readonly key: string; readonly rank: string; readonly stamp: string };
 
-/** "idle": the group has no due job. In the other states, it has one. */
+/**
+ * Whether a group can start a job. An "idle" group has no due job, and a group in any other state
+ * has at least one.
+ */
 type GroupState = "idle" | "open" | "full" | "paused";
 
 export type Group = {
   readonly name: string;
-  /** The numbers of its keys below `ready/`, `later/`, `running_grouped/` and `failed/`. */
+  /**
+   * Number of the group's keys under `ready/`. The next three fields count its keys under `later/`,
+   * `running_grouped/` and `failed/`.
+   */
   ready: number;
   later: number;
   running: number;
   failed: number;
   isPaused: boolean;
-  /** A stamp for the last start of one of its jobs; "" before the first. */
+  /** Stamp of the group's most recent job start, or "" if none of its jobs has started yet. */
   lastStart: string;
-  /** The remaining fields are valid after `refresh`. */
+  /**
+   * Whether the group can start a job. This field and the following ones are valid only after
+   * `refresh`.
+   */
   state: GroupState;
-  /** Its first due job; null if it has none, and undefined if its queued jobs have changed since the last lookup. */
+  /**
+   * Its first due job; null if it has none, and undefined if its queued jobs have changed since the
+   * last lookup.
+   */
   next: IndexedJob | null | undefined;
-  /** When its next job became due. */
+  /** The time at which the group's next job became due. */
   dueAt: number;
-  /** Its entry in the order of the open groups. */
+  /** The group's entry in the sorted set of open groups, or "" if it is not open. */
   entry: string;
 };
 
-/** The replicated state that does not follow from the keys. */
+/**
+ * A queue's round-robin state. It is the only replicated part of the index that cannot be derived
+ * from the keys.
+ */
 export type Turns = {
-  /** Delayed jobs whose stamps are at most this string count as due. */
+  /** Delayed jobs with stamps <= this string are considered due. */
   readonly dueUntil: string;
   readonly lastStarts: readonly { readonly group: string; readonly stamp: string }[];
 };
@@ -61,18 +80,24 @@ export type Turns = {
 const rankLength = 8;
 const stampLength = 30;
 
-/** Sorts after every stamp and rank. */
+/** A string that sorts after every stamp and rank. */
 const afterStamps = "~";
 
-/** A group waits for its turn from its last start, or from when its next job became due. */
+/**
+ * Returns a group's position in the round robin. This is the later of its last job start and the
+ * time when its next job became due.
+ */
 export const turnOf = (lastStart: string, { stamp }: IndexedJob): string =>
   stamp > lastStart ? stamp : lastStart;
 
-/** Lanes in the order of `list`: by rank, then the jobs without a group, then by group. */
+/**
+ * Formats a lane so that lanes sort in `list` order: by rank, and within a rank the ungrouped jobs
+ * first, followed by the groups by name.
+ */
 export const formatListedLane = ({ rank, group }: Lane): string =>
   group === noGroup ? `${rank}-` : `${rank}g${group}~`;
 
-/** Also accepts a lane that is followed by a stamp. */
+/** Parses the output of `formatListedLane`, ignoring any stamp that follows it. */
 export const parseListedLane = (text: string): Lane => ({
   rank: text.slice(0, rankLength),
   group: text[rankLength] === "g" ? text.slice(rankLength + 1, text.indexOf("~")) : noGroup,
@@ -98,30 +123,38 @@ function* restsBelow(
 
 export class JobIndex {
   readonly keys: QueueKeys;
-  /** A group exists while it has a job or is paused. */
+  /** The groups by name. A group exists as long as it has a job or is paused. */
   readonly groups = new Map<string, Group>();
-  /** The number of groups in each state, without `noGroup`. Valid after `refresh`. */
+  /** Number of groups in each state, excluding `noGroup`. Valid only after `refresh`. */
   readonly states: Record<GroupState, number> = { idle: 0, open: 0, full: 0, paused: 0 };
-  /** `lastStart` of the jobs without a group. */
+  /** Stamp of the most recent start of an ungrouped job (see `Group.lastStart`). */
   lastPlainStart = "";
   #dueUntil = "";
   readonly #table: KeyTable;
-  /** The number of queued jobs, by `GROUP~RANK`. */
+  /** Number of waiting and delayed jobs in each lane, keyed by `GROUP~RANK`. */
   readonly #laneJobs = new Map<string, number>();
-  /** `GROUP~RANK`, and the same lanes in the form of `formatListedLane`. */
+  /** All lanes as `GROUP~RANK`. `#listedLanes` holds the same lanes in `formatListedLane` form. */
   readonly #lanes = new OrderedKeys();
   readonly #listedLanes = new OrderedKeys();
-  /** `GROUP~RANK-STAMP` for each key below `later/`. */
+  /** One `GROUP~RANK-STAMP` entry for each key under `later/`. */
   readonly #later = new OrderedKeys();
-  /** A lane with such keys is in one of these, by its first one: `GROUP~RANK`, or `STAMP` and `GROUP~RANK`. */
+  /**
+   * Lanes whose first key under `later/` is due, as `GROUP~RANK`. If that key is not due yet, the
+   * lane is in `#timers` instead, as its `STAMP` followed by `GROUP~RANK`.
+   */
   readonly #dueLanes = new OrderedKeys();
   readonly #timers = new OrderedKeys();
-  /** `GROUP~TIME-ID` */
+  /** One `GROUP~TIME-ID` entry for each failed job that has a group. */
   readonly #failed = new OrderedKeys();
-  /** `RANK`, `TURN` and `GROUP` of each open group. */
+  /**
+   * The open groups in start order. Each entry is the concatenation of `RANK`, `TURN` and `GROUP`.
+   */
   readonly #open = new OrderedKeys();
   readonly #stale = new Set<Group>();
-  /** The groups with running jobs. Only their state depends on the limit. */
+  /**
+   * The groups that have running jobs. Only these groups can change state when the per-group limit
+   * changes.
+   */
   readonly #busy = new Set<Group>();
   #runningPerGroup = Number.POSITIVE_INFINITY;
 
@@ -130,7 +163,8 @@ export class JobIndex {
     this.keys = queueKeysOf(queue);
   }
 
-  // Changes of keys. `by` is 1 for a new key, and -1 for a deleted one. They do not read the table.
+  // Updates for key changes. `by` is 1 for an added key and -1 for a deleted key. These methods do
+  // not read the key table.
 
   countQueued(position: JobPosition, part: "ready" | "later", by: number): void {
     const lane = { group: position.group ?? noGroup, rank: formatRank(position.rank!) };
@@ -174,7 +208,7 @@ export class JobIndex {
     this.#onChanged(group);
   }
 
-  /** `failure`: `TIME-ID`. */
+  /** Adds or removes a failed job in the group `name`. `failure` has the form `TIME-ID`. */
   countFailed(name: string, failure: string, by: number): void {
     if (by > 0) this.#failed.add(`${name}~${failure}`);
     else this.#failed.remove(`${name}~${failure}`);
@@ -222,7 +256,7 @@ export class JobIndex {
     if (group.entry !== "") this.#open.remove(group.entry);
   }
 
-  // Turns
+  // Round-robin state
 
   onStarted(name: string, stamp: string): void {
     if (name === noGroup) {
@@ -235,7 +269,10 @@ export class JobIndex {
     this.#stale.add(group);
   }
 
-  /** Makes the lanes due whose time has come, the earliest first. Returns false if more than `lanesMax` were waiting. */
+  /**
+   * Marks lanes as due if their first delayed job is due at `time`, earliest first. Returns false
+   * if it stopped early because it reached `lanesMax` lanes.
+   */
   advance(time: string, lanesMax: number): boolean {
     return this.#advanceTo(time + afterStamps, lanesMax);
   }
@@ -245,7 +282,7 @@ export class JobIndex {
     let until = stamp;
     for (const timer of this.#timers.keysFrom("")) {
       if (timer.slice(0, stampLength) > until) break;
-      // Lanes with equal stamps become due together.
+      // The limit is applied as a stamp, so that lanes with equal stamps become due together.
       if (passed.push(timer) === lanesMax) until = timer.slice(0, stampLength);
     }
     if (until > this.#dueUntil) this.#dueUntil = until;
@@ -259,7 +296,7 @@ export class JobIndex {
     return until === stamp;
   }
 
-  /** When the next lanes become due, with their groups. */
+  /** Yields the time and group of each lane that is not due yet, earliest first. */
   *timers(): Generator<{ readonly at: number; readonly group: Group }, undefined> {
     for (const timer of this.#timers.keysFrom("")) {
       const group = this.groups.get(timer.slice(stampLength, -rankLength - 1))!;
@@ -279,9 +316,12 @@ export class JobIndex {
     for (const { group, stamp } of lastStarts) this.onStarted(group, stamp);
   }
 
-  // The order of the groups
+  // Group order
 
-  /** The most jobs of the group that may run. Valid after `refresh`. */
+  /**
+   * Returns the maximum number of the group's jobs that may run at once. Valid only after
+   * `refresh`.
+   */
   limitOf({ name }: Group): number {
     return isGroupOfSchedule(name) ? 1 : this.#runningPerGroup;
   }
@@ -290,7 +330,10 @@ export class JobIndex {
     return this.#stale.size;
   }
 
-  /** Brings the states and the order of the groups up to date. The default is the stored limit. */
+  /**
+   * Recomputes the states and the order of the groups that have changed. `limits` defaults to the
+   * queue's stored limits.
+   */
   refresh(limits = decodeLimits(this.#table.peek(this.keys.limits)?.value)): void {
     const { runningPerGroup = Number.POSITIVE_INFINITY } = limits;
     if (runningPerGroup !== this.#runningPerGroup)
@@ -318,7 +361,10 @@ export class JobIndex {
     return group.running < this.limitOf(group) ? "open" : "full";
   }
 
-  /** By the rank of their next job, and then by turn. Call `refresh` first. */
+  /**
+   * Yields the groups that can start a job, ordered by the rank of their next job and then by
+   * round-robin turn. Call `refresh` first.
+   */
   *openGroups(): Generator<Group, undefined> {
     for (const entry of this.#open.keysFrom(""))
       yield this.groups.get(entry.slice(rankLength + stampLength))!;
@@ -326,10 +372,11 @@ export class JobIndex {
 
   // Jobs
 
-  /** The due jobs of a group, in the order of their start. */
+  /** Yields a group's due jobs in the order in which they should start. */
   *dueJobs(group: Group): Generator<IndexedJob, undefined> {
     const { name } = group;
-    // A run of a schedule stays open during its backoff, so the next run waits for it.
+    // A schedule's run is still unfinished while it waits to be retried, so the next run must wait
+    // for it.
     const skipsReady = group.ready === 0 || (group.later > 0 && isGroupOfSchedule(name));
     const prefix = this.#readyPrefix(name);
     const ready = skipsReady ? null : restsBelow(this.#table, prefix);
@@ -348,7 +395,7 @@ export class JobIndex {
     }
   }
 
-  /** The due jobs without a group that are still below `later/`. */
+  /** Yields the ungrouped jobs that are due but still stored under `later/`. */
   *dueLaterWithoutGroup(): Generator<IndexedJob, undefined> {
     for (const rest of this.#dueLater(noGroup)) {
       const rank = rest.slice(0, rankLength);
@@ -357,7 +404,7 @@ export class JobIndex {
     }
   }
 
-  /** Yields `RANK-STAMP`. */
+  /** Yields `RANK-STAMP` for each of a group's due jobs under `later/`. */
   *#dueLater(group: string): Generator<string, undefined> {
     for (const rank of restsBelow(this.#dueLanes, `${group}~`))
       for (const stamp of restsBelow(this.#later, `${group}~${rank}-`)) {
@@ -377,9 +424,13 @@ export class JobIndex {
     return `${grouped}${rankedLater}${stamp}-${rank}~${group}`;
   }
 
-  // Lists and counts. They get the present time, because reads must not change `#dueUntil`.
+  // Lists and counts. These methods take the current time as an argument, because reads must not
+  // change `#dueUntil`.
 
-  /** The lanes from `first` on, in the order of `formatListedLane`. */
+  /**
+   * Yields the lanes starting at `first`, in `formatListedLane` order. If `group` is given, yields
+   * only that group's lanes.
+   */
   *lanesFrom(first: Lane, group: string | undefined): Generator<Lane, undefined> {
     if (group === undefined)
       for (const lane of this.#listedLanes.keysFrom(formatListedLane(first)))
@@ -387,7 +438,10 @@ export class JobIndex {
     else for (const rank of restsBelow(this.#lanes, `${group}~`, first.rank)) yield { group, rank };
   }
 
-  /** The waiting or the delayed jobs of a lane whose stamps are at least `from`, by stamp. */
+  /**
+   * Yields a lane's due jobs, or its delayed jobs if `isDue` is false, in stamp order starting at
+   * `from`.
+   */
   *jobsIn(
     lane: Lane,
     {
@@ -407,7 +461,7 @@ export class JobIndex {
       for (const stamp of later) yield { key: this.#laterKey(lane, stamp), rank, stamp };
       return;
     }
-    // The last character tells the two parts apart.
+    // Each stamp gets a suffix that records whether it came from `later/` or `ready/`.
     const tagged = function* (stamps: Iterable<string>, part: "l" | "r") {
       for (const stamp of stamps) {
         if (part === "l" && stamp > border) return undefined;
@@ -434,7 +488,10 @@ export class JobIndex {
     return count;
   }
 
-  /** Yields `TIME-ID` of the group's failed jobs, the latest first. `before` is "" for all. */
+  /**
+   * Yields `TIME-ID` for each of a group's failed jobs before the position `before`, newest first.
+   * If `before` is "", yields all of them.
+   */
   *failuresOf(group: string, before: string): Generator<string, undefined> {
     const prefix = `${group}~`;
     for (const entry of this.#failed.keysBefore(prefix + (before || afterStamps))) {
@@ -444,6 +501,9 @@ export class JobIndex {
   }
 }
 
-/** Another program can write any key below `ready/`. */
+/**
+ * Returns true if a key suffix has the form `RANK-STAMP`. This must be checked because any client
+ * can write arbitrary keys under `ready/`.
+ */
 const isJobRest = (rest: string): boolean =>
   /^[0-9a-f]{8}-[0-9a-f]{12}-[0-9a-f]{12}-[0-9a-f]{4}$/.test(rest);

@@ -1,7 +1,7 @@
 /**
- * What the store knows about its queues besides their keys: their sizes, the index of their groups
- * (job-index.ts), and the completed jobs whose data can be dropped (payloads.ts). Every change of a
- * key updates it, at every feature level, so raising the level converts nothing.
+ * The store's in-memory metadata about its queues: their sizes, their group indexes (job-index.ts),
+ * and the completed jobs whose data can be dropped (payloads.ts). It is updated on every key change
+ * at every feature level, so raising the level requires no conversion.
  */
 import type { KeyTable } from "../keys/key-table.ts";
 import { OrderedKeys } from "../keys/ordered-keys.ts";
@@ -26,21 +26,27 @@ type Usage = { -readonly [Part in keyof QueueUsage]: number };
 
 export type Queue = Usage & {
   readonly name: string;
-  /** Of all its keys. */
+  /** The prefix shared by all of the queue's keys. */
   readonly prefix: string;
   keyCount: number;
-  /** The keys of the index of feature level 4 that are still there. */
+  /** Number of keys that remain from the stored index of feature level 4. */
   oldIndexKeys: number;
-  /** null while the queue has no group and no ranked job. */
+  /** The queue's job index, or null while it has no groups and no ranked jobs. */
   index: JobIndex | null;
 };
 
-/** Smaller data is not worth a write. */
+/** Minimum size of job data that is worth dropping. Smaller data would not justify the write. */
 const payloadBytesMin = 256;
-/** Every completed job also has `id`, `failures`, `expiries` and `end`. So a short record need not be scanned for its data. */
+/**
+ * Minimum size of the fields that every completed job has (`id`, `failures`, `expiries` and `end`).
+ * It allows short records to be ruled out without scanning for their data.
+ */
 const otherFieldsBytesMin = 64;
 
-/** Bounds the work that `JobIndex.refresh` leaves to one "take". */
+/**
+ * The index is refreshed early once more than this many groups are stale, which bounds the work of
+ * `JobIndex.refresh` in a single "take".
+ */
 const staleGroupsMax = 1000;
 
 const usageParts: Partial<Record<QueueKeyKind, keyof Usage>> = {
@@ -60,12 +66,18 @@ export const oldIndexKinds = ["group", "place", "lastTurns", "turns"] as const;
 
 export class QueueTable {
   readonly byName = new Map<string, Queue>();
-  /** The keys `id/ID` of the completed jobs that have data worth dropping. */
+  /** The `id/ID` keys of completed jobs whose data is large enough to be worth dropping. */
   readonly payloads = new OrderedKeys();
-  /** While a snapshot is loaded: its turns, which wait for its keys (turn-blocks.ts). */
+  /**
+   * Round-robin state read from a snapshot, held here until the snapshot's keys have been loaded
+   * (turn-blocks.ts).
+   */
   readonly loadedTurns: (Turns & { readonly queue: string })[] = [];
   readonly #table: KeyTable;
-  /** Most changes concern the same queue as the change before. */
+  /**
+   * The most recently changed queue. It is cached because consecutive changes usually affect the
+   * same queue.
+   */
   #last: Queue | null = null;
 
   constructor(table: KeyTable) {
@@ -76,7 +88,10 @@ export class QueueTable {
     return this.byName.get(queue)?.index ?? null;
   }
 
-  /** Call this before the table changes the key. `value` null: the key is deleted. */
+  /**
+   * Updates the metadata for a write, or for a deletion if `value` is null. Must be called before
+   * the key table is changed.
+   */
   beforeWrite(key: string, value: Uint8Array | null): void {
     if (!key.startsWith(queuesPrefix)) return;
     const index = this.#last?.index;
@@ -86,7 +101,10 @@ export class QueueTable {
     if (value !== null) this.count(key, value, 1);
   }
 
-  /** Adds (1) or removes (-1) a key. It does not read the table, so a snapshot can be loading. */
+  /**
+   * Accounts for a key that is added (`by` is 1) or removed (`by` is -1). It does not read the key
+   * table, so it can be called while a snapshot is loading.
+   */
   count(key: string, value: Uint8Array, by: 1 | -1): void {
     const queue = this.#queueOf(key);
     if (queue === null) return;

@@ -1,10 +1,10 @@
 /**
- * Chooses and starts the jobs of a "take" with groups, from feature level 5 on. take-jobs.ts has
- * applied the limits of the whole queue.
+ * Chooses and starts the jobs for a "take" with groups, at feature level 5 and above. The
+ * queue-wide limits have already been applied by take-jobs.ts.
  *
- * A lower rank starts first. Within a rank, the groups take turns, and the jobs without a group
- * count as one group. The index shows the store before the transaction, so a job that the same
- * transaction has added, or a slot that it has freed, is left for the next "take".
+ * Lower ranks start first. Within a rank, groups are served round-robin, and the ungrouped jobs
+ * count as one group. The index reflects the store before the transaction, so jobs added and slots
+ * freed by the same transaction are left for the next "take".
  */
 import { ownSlice } from "../../base/bytes.ts";
 import { noLease } from "../operations/command.ts";
@@ -28,19 +28,28 @@ import { type Group, type IndexedJob, type JobIndex, noGroup, turnOf } from "./j
 import type { QueueView } from "./queue-view.ts";
 import { runningChanges } from "./transaction-end.ts";
 
-/** Lanes that one step makes due, in about 20 ms. If there are more, the reply says to ask again at once. */
+/**
+ * Maximum number of lanes that one step marks as due, which takes about 20 ms. If more remain, the
+ * reply tells the worker to retry immediately.
+ */
 const advancedLanesMax = 4000;
-/** Suspects that one step passes over. Beyond that, their groups wait until some have run. */
+/**
+ * Maximum number of suspect jobs (jobs that may crash their workers) that one step skips. Beyond
+ * that, their groups wait until some of the suspects have run.
+ */
 const passedSuspectsMax = 10_000;
 const plainRankText = formatRank(plainRank);
 
-/** A group that may start `room` more jobs, of which `next` is the first. */
+/** A group that may start `room` more jobs, beginning with `next`. */
 type Contender = {
   readonly group: string;
-  /** The rank of `next`, and the turn of the group. */
+  /** Sort key, made of the rank of `next` followed by the group's round-robin turn. */
   readonly order: string;
   readonly room: number;
-  /** With one slot, the jobs of a group run in their order, so none passes a suspect. */
+  /**
+   * True if the group has only one slot. Its jobs then run strictly in order, so none of them may
+   * overtake a suspect job.
+   */
   readonly keepsOrder: boolean;
   readonly next: IndexedJob;
   readonly others: Iterator<IndexedJob, undefined>;
@@ -49,7 +58,7 @@ type Contender = {
 type Start = {
   readonly key: string;
   readonly stamp: string;
-  /** A copy, because the commit can reuse the stored bytes. */
+  /** A copy of the job's value, because the commit may overwrite the stored bytes. */
   readonly value: Uint8Array;
   readonly group: string;
   readonly turn: string;
@@ -64,7 +73,7 @@ export function startJobs(
   view.allowIndexWork();
   const index = view.queues.indexOf(queue);
   const time = laterTime(now);
-  // The first job is known only when all lanes are sorted.
+  // No job can be chosen until all due lanes have been processed.
   if (index?.advance(formatDue(time), advancedLanesMax) === false) return { items: [], nextMs: 0 };
   index?.refresh(limits);
   const hasUnseenChanges = view.jobKeys.length > 0;
@@ -81,7 +90,8 @@ export function startJobs(
   });
   if (index !== null && starts.length > 0)
     view.afterCommit(() => {
-      // An index without groups is dropped, so it can be another object by now.
+      // The index is looked up again, because it is dropped when it has no groups and may have been
+      // recreated during the commit.
       const current = view.queues.indexOf(queue);
       for (const { group, turn } of starts) current?.onStarted(group, turn);
       current?.refresh(limits);
@@ -94,7 +104,8 @@ export function startJobs(
 
 /**
  * Whether a due job waits for a slot of its group after these starts. In a group that these starts
- * fill, only the jobs below `ready/` count. The result is a hint that saves the worker a round trip.
+ * fill, only the jobs below `ready/` count. The result is a hint that saves the worker a round
+ * trip.
  */
 function leavesFullGroup(index: JobIndex, starts: readonly Start[]): boolean {
   if (index.states.full > 0) return true;
@@ -110,7 +121,10 @@ function leavesFullGroup(index: JobIndex, starts: readonly Start[]): boolean {
   );
 }
 
-/** At most the size of a page, but at least one job. */
+/**
+ * Returns the first candidates that fit in one page. The first job is included regardless of its
+ * size.
+ */
 function choosePage(
   { limits }: QueueView,
   { limit, into }: Take,
@@ -127,7 +141,10 @@ function choosePage(
   return { starts, hasMore: false };
 }
 
-/** What `inTurns` would yield for a queue without an index: with no groups, there are no turns. */
+/**
+ * The equivalent of `inTurns` for a queue without an index. Such a queue has no groups, so no round
+ * robin is needed.
+ */
 function* inOrder(view: QueueView, step: Take, now: Now): Generator<Start, undefined> {
   let { suspectsMax: suspectRoom = 0 } = step;
   let passedSuspects = 0;
@@ -143,7 +160,10 @@ function* inOrder(view: QueueView, step: Take, now: Now): Generator<Start, undef
   }
 }
 
-/** The jobs in the order of their start. A group that starts a job goes behind the others of its rank. */
+/**
+ * Yields jobs in the order in which they should start. After a group starts a job, it moves behind
+ * the other groups of the same rank.
+ */
 function* inTurns(
   view: QueueView,
   index: JobIndex,
@@ -152,7 +172,8 @@ function* inTurns(
 ): Generator<Start, undefined> {
   const stored = openGroups(view, index);
   let first = stored.next().value;
-  // The jobs without a group, and the groups that this step has visited; the next one is last.
+  // This holds the ungrouped jobs and the groups already visited in this step, sorted so that the
+  // next one to serve is last.
   const visited: Contender[] = [];
   const line = (contender: Omit<Contender, "next" | "order">, lastStart: string): void => {
     const next = contender.others.next().value;
@@ -221,7 +242,9 @@ function* jobsAfterFirst(index: JobIndex, group: Group): Generator<IndexedJob, u
   yield* jobs;
 }
 
-/** The due jobs below `waiting/` and `waiting_ranked/`, by rank and then by stamp. */
+/**
+ * Yields the due jobs under `waiting/` and `waiting_ranked/`, ordered by rank and then by stamp.
+ */
 function* jobsWithoutGroup(
   view: QueueView,
   index: JobIndex,
@@ -241,7 +264,10 @@ function* jobsWithoutGroup(
   for (; other !== undefined; other = later.next().value) yield other;
 }
 
-/** The time until a delayed job is due; null if there is none. Due jobs that remain are suspects, or wait for a slot. */
+/**
+ * Returns the time until the next delayed job is due, or null if there is none. Jobs that are
+ * already due are ignored, because they are either suspects or waiting for a slot.
+ */
 function nextDueMs(view: QueueView, index: JobIndex | null, step: Take, now: Now): number | null {
   const later = index === null ? [] : [index.keys.ranked, index.keys.grouped];
   let nextMs: number | null = null;

@@ -1,8 +1,10 @@
 /**
- * The step "take" on the waiting jobs of a queue, from feature level 4 on. It decides which jobs start:
- * a job that may not start stays waiting. The limits of the queue apply to every form of the step, so
- * workers of earlier releases obey them too. Only the form `withGroups` takes the jobs of groups.
- * start-jobs.ts chooses among those, and level-4/ does at that level.
+ * Implements the "take" step for a queue's waiting jobs, at feature level 4 and above. It decides
+ * which jobs may start, and leaves the others waiting.
+ *
+ * The queue's limits apply to every form of the step, so they also hold for workers from earlier
+ * releases. Only a step with `withGroups` takes grouped jobs. The choice among groups is made in
+ * start-jobs.ts, or in level-4/ at feature level 4.
  */
 
 import {
@@ -32,12 +34,13 @@ export type QueueTake = {
   readonly admit: (step: Admit) => Admitted;
 };
 
-/** Keys of the index of level 4 that one step deletes at a later level. */
+/** Maximum number of leftover level 4 index keys that one step deletes at higher feature levels. */
 const deletedIndexKeysMax = 1000;
 
 export function takeJobs(context: QueueTake, step: Take, now: Now): Outcome {
   const outcome = takeWithinLimits(context, step, now);
-  // Earlier releases cannot decode the other fields.
+  // Without `withGroups`, the other fields are omitted, because earlier releases cannot decode
+  // them.
   return step.withGroups ? outcome : { items: outcome.items, nextMs: outcome.nextMs };
 }
 
@@ -68,7 +71,8 @@ function takeWithinLimits({ view, queue, admit }: QueueTake, step: Take, now: No
     return blockedBy === "running" || (hasStoredIndex && hasFullGroup(view, keys))
       ? { ...outcome, blockedBy: "running" }
       : outcome;
-  // The end of a run wakes the workers (transaction-end.ts).
+  // Workers do not need to poll here, because they are woken when a running job finishes
+  // (transaction-end.ts).
   if (items.length >= runningRoom)
     return { ...outcome, nextMs: retryMsOfBlocked(step), blockedBy: "running" };
   if (rateLeft !== 0) return outcome;
@@ -76,7 +80,10 @@ function takeWithinLimits({ view, queue, admit }: QueueTake, step: Take, now: No
   return { ...outcome, nextMs: waitMs, blockedBy: "rate" };
 }
 
-/** The steps that look at the rate limit of the queue, and at the worker's rate limit. */
+/**
+ * Returns "admit" steps that check, without counting, the queue's rate limit and the worker's rate
+ * limit.
+ */
 function windowsOf(
   keys: QueueKeys,
   limits: QueueLimits,
@@ -94,7 +101,10 @@ function windowsOf(
   return windows;
 }
 
-/** An upgrade, a restore or an import can leave these keys. Nothing reads them any more. */
+/**
+ * Deletes one page of the stored level 4 index. An upgrade, restore or import can leave these keys
+ * behind, and nothing reads them at higher levels.
+ */
 function deleteStoredIndex(view: QueueView, keys: QueueKeys): void {
   if (!view.queues.byName.get(keys.name)?.oldIndexKeys) return;
   view.allowIndexWork();

@@ -1,7 +1,7 @@
 /**
- * What the store adds to a transaction that has changed jobs, from feature level 5 on: it wakes
- * the workers if a slot was freed, and counts the jobs that have ended. So a worker of any release
- * ends a job with plain writes, and no client can forget a step.
+ * The bookkeeping that the store appends to a transaction that changed jobs, at feature level 5 and
+ * above. It wakes the workers if a slot was freed, and counts the finished jobs. A worker from any
+ * release can therefore finish a job with plain writes, and no client can forget these steps.
  */
 import { emptyBytes } from "../../base/bytes.ts";
 import { noLease } from "../operations/command.ts";
@@ -23,7 +23,7 @@ import { momentOf, type StoreClock } from "../time/clock.ts";
 import type { Group, JobIndex } from "./job-index.ts";
 import type { QueueView } from "./queue-view.ts";
 
-/** How the transaction has changed the running jobs of a queue so far. */
+/** The net changes that a transaction has made so far to a queue's running jobs. */
 export type RunningChanges = {
   readonly total: number;
   readonly byGroup: ReadonlyMap<string, number>;
@@ -62,7 +62,7 @@ export function finishJobChanges(view: QueueView, clock: StoreClock): void {
   }
 }
 
-/** Whether a job that had to wait for a slot can start now. */
+/** Returns true if the transaction lets a job start that was waiting for a slot. */
 function freesSlot(
   view: QueueView,
   keys: QueueKeys,
@@ -82,7 +82,8 @@ function freesSlot(
     const isFreed = group.state === "full" && group.running + change < index.limitOf(group);
     if (isFreed && keepsQueuedJob(view, group, index)) return true;
   }
-  // The next run of a schedule also waits for the backoff of the run before it.
+  // Deleting a schedule's delayed run also frees a slot, because the next run waits while the
+  // previous one is in backoff.
   return view.jobKeys.some((key) => {
     if (view.writes.get(key) !== null || !isLaterKey(keys, key)) return false;
     const name = parseWaiting(keys, key)?.group ?? "";
@@ -91,7 +92,10 @@ function freesSlot(
   });
 }
 
-/** False if the transaction deletes the whole queue, which must leave no key. */
+/**
+ * Returns true if the group still has a queued job after the transaction. This keeps the wake key
+ * from being written when the whole queue is deleted, which must leave no keys behind.
+ */
 function keepsQueuedJob(view: QueueView, { name }: Group, index: JobIndex): boolean {
   for (const lane of index.lanesFrom({ group: name, rank: "" }, name))
     for (const { key } of index.jobsIn(lane, { isDue: true, time: "f".repeat(12), from: "" }))
@@ -105,7 +109,8 @@ function addToTotals(
   endedRuns: readonly string[],
   clock: StoreClock,
 ): void {
-  // A restore writes the totals that belong to its jobs.
+  // If the transaction writes the totals itself, as a restore does, they already account for its
+  // jobs.
   if (endedRuns.length === 0 || view.writes.has(keys.totals)) return;
   const totals = { ...decodeTotals(view.peek(keys.totals)?.value) };
   const endedBefore = totals.completed + totals.failed;

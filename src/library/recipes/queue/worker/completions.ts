@@ -1,6 +1,9 @@
 /**
- * The completions of a worker's jobs that have read nothing. One transaction is in flight at a time, and carries all completions that have
- * become ready meanwhile, in their order. If the transaction fails, its completions are sent one by one.
+ * Batches the completions of jobs whose handlers did not read anything.
+ *
+ * A worker has one batch in flight at a time. Completions that become ready in the meantime are
+ * sent in the next transaction, in order. If that transaction fails, its completions are retried
+ * one by one.
  */
 import { BoatError } from "../../../errors.ts";
 import type { KeyCalls } from "../../../key-calls.ts";
@@ -11,10 +14,16 @@ import { joinCompletions } from "./kept-jobs.ts";
 /** @internal */
 export type Change = Transaction<AnyTxnStep>;
 
-/** @internal The client repeats such a request until the cluster answers, and the cluster applies it once. */
+/**
+ * @internal Call options for a request without a timeout. The client retries it until the cluster
+ * answers, and the cluster applies it only once.
+ */
 export const untilAnswered = { timeoutMs: Number.POSITIVE_INFINITY };
 
-/** @internal A change of a job requires the key that it deletes. So if its outcome is unknown, it can be sent again. */
+/**
+ * @internal Sends a change to a job, and resends it for as long as the outcome is unknown. That is
+ * safe because every such change is conditional on the key that it deletes.
+ */
 export async function sendChange(boat: KeyCalls, change: Change): Promise<AnyTxnResult> {
   for (;;) {
     try {
@@ -35,7 +44,7 @@ type Waiting = {
 
 /** @internal */
 export class Completions {
-  /** Resolves when the completions so far have ended. */
+  /** Resolves when all completions submitted so far have settled. */
   ended: Promise<unknown> = Promise.resolve();
   readonly #boat: KeyCalls;
   readonly #keys: QueueKeys;
@@ -43,7 +52,10 @@ export class Completions {
   readonly #waiting: Waiting[] = [];
   #isSending = false;
 
-  /** Without `keepsOrder`, completions that cannot share a transaction are sent at the same time. */
+  /**
+   * If `keepsOrder` is false, completions that cannot share a transaction are sent concurrently
+   * instead of in sequence.
+   */
   constructor(boat: KeyCalls, keys: QueueKeys, { keepsOrder }: { readonly keepsOrder: boolean }) {
     this.#keys = keys;
     this.#boat = boat;
@@ -63,7 +75,8 @@ export class Completions {
 
   async #sendAll(): Promise<void> {
     this.#isSending = true;
-    // Jobs that have begun together often end together. This lets them join the first one.
+    // Jobs that started together often finish together. Yielding for one microtask lets them join
+    // the first batch.
     await Promise.resolve();
     while (this.#waiting.length > 0) {
       const sent = [this.#sendBatch(this.#nextBatch())];
@@ -95,7 +108,11 @@ export class Completions {
     }
   }
 
-  /** No key is written twice: a revision has one version of it, so watches and the history would miss a write. Increments add up. */
+  /**
+   * Removes and returns the next batch of completions. A batch never writes a key twice, because a
+   * revision holds only one version of each key, so watches and the history would miss a write.
+   * Repeated increments are allowed, since they add up.
+   */
   #nextBatch(): Waiting[] {
     const keys = new Set<unknown>();
     const counters = new Set<unknown>();

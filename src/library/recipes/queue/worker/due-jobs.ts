@@ -1,7 +1,7 @@
 /**
- * Tells a worker when a job of its queue may start: from the reply to its last request, and then
- * from a watch. The watch sees new jobs, the pause, and the key `wake`, which is written when a
- * place is freed or the limits change.
+ * Tracks when a worker should next ask for jobs, based on the reply to its last `take` and on a
+ * watch. The watch reports new jobs, pause changes, and the queue's `wake` key, which is written
+ * when a slot is freed or the limits change.
  */
 import { clockAgeMsMax } from "../../../../store/operations/timed-command.ts";
 import { hasCode } from "../../../errors.ts";
@@ -11,14 +11,14 @@ import type { QueueKeys } from "../jobs.ts";
 import type { JobReply } from "./job-source.ts";
 
 /**
- * After so many changes without an empty queue, the worker needs no watch: each request tells it
- * that more jobs wait.
+ * The watch is closed after this many changes during which the queue never ran empty. A busy worker
+ * does not need it, because every reply already says that more jobs are waiting.
  */
 const watchedChangesMax = 200;
 
 /**
- * @internal A timer does not follow the clock of the cluster when that is set. So a worker that
- * waits for a time looks again after this one.
+ * @internal The longest that a worker waits for a due time before it checks again. This is needed
+ * because local timers do not follow adjustments to the cluster's clock.
  */
 export const waitMsMax = 2 * clockAgeMsMax;
 
@@ -31,17 +31,26 @@ type DueJobsOptions = {
 
 /** @internal */
 export class DueJobs {
-  /** When the next job may start, by the local clock. */
+  /** The local clock time at which the next job may be able to start. */
   dueAt = 0;
   readonly #host: Host;
   readonly #options: DueJobsOptions;
-  /** The revision of the last request. */
+  /** The store revision of the last `take`. */
   #takenRevision = 0;
-  /** The last revisions in which the watch has seen a new job, and a pause or the key `wake`. */
+  /**
+   * The latest revisions at which the watch saw a new job (`job`), and a change to the pause or
+   * `wake` key (`control`).
+   */
   readonly #seen = { job: 0, control: 0 };
-  /** While the window of a rate is full, a new job cannot start either. */
+  /**
+   * True while a rate limit's window is full. New jobs cannot start then, so they do not wake the
+   * worker.
+   */
   #isRateReached = false;
-  /** The next reply can be from before the last call of `wake`. */
+  /**
+   * True if `wake` was called since the last reply. The next reply may predate that call, so it
+   * must not put the worker to sleep.
+   */
   #isWoken = false;
   #isWatching = false;
   #watchedChanges = 0;
@@ -62,13 +71,16 @@ export class DueJobs {
     if (!this.#isWatching) void this.#watch(revision);
   }
 
-  /** A job may start although no key has changed: the time of day has jumped, or the worker can take a suspect again. */
+  /**
+   * Makes the worker ask for jobs even though no key has changed. This is needed when wall-clock
+   * time jumps, or when the worker can accept a suspect job again.
+   */
   wake(): void {
     this.#isWoken = true;
     this.#wake();
   }
 
-  /** Whether a change after the last request may let a job start. */
+  /** True if the watch has seen a change since the last `take` that might let a job start. */
   get #hasNews(): boolean {
     const { job, control } = this.#seen;
     return Math.max(control, this.#isRateReached ? 0 : job) > this.#takenRevision;
@@ -90,7 +102,7 @@ export class DueJobs {
         await sleep(this.#host, retryMs, { signal });
       }
     }
-    // The next request that leaves no job begins another watch.
+    // A new watch is started by the next `take` that leaves no due jobs behind.
     this.#isWatching = false;
     this.#seen.job = 0;
     this.#seen.control = 0;

@@ -1,6 +1,6 @@
 /**
- * The request with which a worker gets jobs: the step `take`, in which the store applies the
- * limits of the queue and the `limit` of the worker. older-levels.ts has the fallbacks.
+ * Sends the `take` step with which a worker claims jobs. In that step, the store enforces the
+ * queue's limits and the worker's own `limit`. Fallbacks for older clusters are in older-levels.ts.
  */
 import { labelBytesMax } from "../../../../store/operations/timed-command.ts";
 import type { Scheduled, TxnTimedStep } from "../../../transaction.ts";
@@ -15,9 +15,12 @@ export type JobRequest = {
   readonly keys: QueueKeys;
   readonly count: number;
   readonly ttlMs: number;
-  /** The `limit` of the worker. */
+  /** The worker's `limit` option. */
   readonly rate: JobLimit | undefined;
-  /** The store sends at most `jobs` whose leases have expired `crashes` times. */
+  /**
+   * Limits suspect jobs: the store returns at most `jobs` jobs whose leases have expired at least
+   * `crashes` times.
+   */
   readonly suspects: { readonly crashes: number; readonly jobs: number };
 };
 
@@ -26,17 +29,20 @@ export type JobReply = Scheduled & { readonly revision: number };
 
 type TakeFields = Partial<Extract<TxnTimedStep, { readonly take: string }>>;
 
-/** @internal Every job of the reply may start. Fails below feature level 5. */
+/** @internal Claims jobs, all of which are allowed to start. Fails below feature level 5. */
 export const takeJobs = (request: JobRequest): Promise<JobReply> =>
   sendLabelledTake(request, { withGroups: true, rate: request.rate, suspects: request.suspects });
 
-/** @internal The label has the time of the start and the name of the worker. */
+/**
+ * @internal Claims jobs and labels their running keys with the start time and the worker's name.
+ */
 export async function sendLabelledTake(request: JobRequest, fields: TakeFields): Promise<JobReply> {
   const { host, keys } = request;
   const holder = host.holder.replace(/[^ -~]/g, "?");
   const label = `${Math.floor(host.unixMs()).toString(36)}~${holder}`.slice(0, labelBytesMax);
   const ranked = { ...fields, ranked: keys.ranked };
-  // Without a label and a new clock key, the store does not grow.
+  // If the store is full, retry without a label or a new clock key, so that the step does not make
+  // the store grow.
   return (
     (await unlessFull(sendTake(request, { ...ranked, label }))) ??
     (await sendTake(request, { ...ranked, label: "", time: "cluster" }))

@@ -1,4 +1,7 @@
-/** What remains of a completed job: its record under `id/ID`, and a key that says when to delete the record. */
+/**
+ * Builds what is retained of a completed job: its record under `id/ID`, and a timer key that says
+ * when to delete that record.
+ */
 import { type JsonLimit, toJson } from "../../../json-value.ts";
 import { markAbsolute } from "../../../namespace.ts";
 import type { AnyTxnStep } from "../../../transaction.ts";
@@ -14,7 +17,10 @@ const dataBytesMax = 16 << 10;
 const resultLimit: JsonLimit = { lengthMax: 262_144, rule: "at most 262144 characters of JSON" };
 const encoder = new TextEncoder();
 
-/** @internal `storedBytes`: the size of the job when it was taken. */
+/**
+ * @internal Encodes the record of a completed job, omitting its data if that is too large.
+ * `storedBytes` is the size of the job when it was claimed.
+ */
 export function encodeCompleted(
   record: JobRecord,
   {
@@ -43,7 +49,10 @@ export function encodeCompleted(
   return encoder.encode(`${JSON.stringify(fields).slice(0, -1)}${resultField(result)}}`);
 }
 
-/** A handler may return any value, even one that is not JSON. */
+/**
+ * Returns the JSON field for the handler's result. A handler may return anything, so if the value
+ * is too large or not JSON, this returns a `lostResult` field with the reason instead.
+ */
 function resultField(result: unknown): string {
   if (result === undefined) return "";
   if (typeof result === "boolean" || result === null) return `,"result":${result}`;
@@ -55,11 +64,17 @@ function resultField(result: unknown): string {
   }
 }
 
-/** @internal Smaller than the job, for a full store. */
+/**
+ * @internal Encodes a minimal completed record for use in a full store. It is smaller than the job
+ * that it replaces.
+ */
 export const encodeBare = ({ id, failures }: JobRecord): Uint8Array =>
   encoder.encode(JSON.stringify({ id, failures, expiries: 0, lostResult: "the store was full" }));
 
-/** @internal `value` null: only the id is kept, and only if the producer has asked for that. */
+/**
+ * @internal Returns the steps that retain a completed job. If `value` is null, only the ID is kept,
+ * and only if the producer asked for that.
+ */
 export function keepSteps(
   keys: QueueKeys,
   { id, keepIdMs, isRecent }: JobRecord,
@@ -78,7 +93,10 @@ export function keepSteps(
   return value === null ? [note] : [markAbsolute({ put: keys.id + id, value }), note];
 }
 
-/** @internal The steps of several completions, with one key below `recent/` for all. `at`: where the steps of each begin. */
+/**
+ * @internal Merges the steps of several completions into one list, in which they share a single key
+ * under `recent/`. `at` holds the index of each completion's first step.
+ */
 export function joinCompletions(
   keys: QueueKeys,
   completions: readonly (readonly AnyTxnStep[])[],

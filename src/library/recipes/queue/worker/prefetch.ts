@@ -1,12 +1,21 @@
 /**
- * How many jobs a worker takes ahead: as many as it can run during one request, so that short jobs do not each wait for the cluster.
- * For jobs that take longer than a request, that is one, and none if the job would not begin in time.
+ * Decides how many jobs a worker prefetches. It aims for as many as the worker can run during one
+ * request, so that short jobs do not each wait for a round trip.
+ *
+ * If jobs take longer than a request, the worker prefetches a single job, or none if that job would
+ * not start in time.
  */
 
-/** A slower request says more about a failover than about the network. */
+/**
+ * The cap on the measured request time. A slower request more likely reflects a failover than
+ * network latency.
+ */
 const requestMsMax = 20;
 
-/** @internal A job that was taken ahead and has not begun after this time goes back, because another worker may be idle. */
+/**
+ * @internal A prefetched job that has not started within this time is requeued, because another
+ * worker may be idle.
+ */
 export const prefetchedMsMax = 100;
 
 /** @internal */
@@ -14,7 +23,7 @@ export class Prefetch {
   count = 0;
   readonly #concurrency: number;
   readonly #countMax: number;
-  /** A moving average; null before the first job has ended. */
+  /** The moving average of job durations, or null until the first job finishes. */
   #jobMs: number | null = null;
 
   constructor({
@@ -29,7 +38,10 @@ export class Prefetch {
     this.#jobMs = this.#jobMs === null ? ms : this.#jobMs + (ms - this.#jobMs) / 8;
   }
 
-  /** `unsent`: the completions that wait for earlier ones. More jobs are useless if those cannot keep up. */
+  /**
+   * Adjusts the prefetch count after a `take`. `unsent` is the number of completions queued behind
+   * earlier ones. If they are piling up, the count is halved, because more jobs would not help.
+   */
   onTaken({ requestMs, unsent }: { readonly requestMs: number; readonly unsent: number }): void {
     if (this.#jobMs === null) return;
     const useful =

@@ -1,4 +1,7 @@
-/** One attempt of a job: its handler as a transaction that also completes the job; after an error, a retry or the list of failed jobs. */
+/**
+ * Runs one attempt of a job. The handler runs inside a transaction whose commit also completes the
+ * job. If the handler throws, the job is either retried or moved to the failed jobs.
+ */
 import { BoatError } from "../../../errors.ts";
 import { markAbsolute } from "../../../namespace.ts";
 import { type JobMessage, within } from "../../../tracing.ts";
@@ -22,23 +25,32 @@ import type { Rates } from "./rates.ts";
 import type { TakenJob } from "./taken-job.ts";
 import type { Settings } from "./work-options.ts";
 
-/** What a handler gets besides its job. */
+/** The second argument of a job handler. */
 export type JobContext = {
-  /** Aborted when the job is cancelled, when its `runTimeoutMs` has passed, and when another worker may get it. */
+  /**
+   * Aborted when the job is canceled, when `runTimeoutMs` elapses, or when another worker may get
+   * the job because this one has lost its lease or is shutting down.
+   */
   readonly signal: AbortSignal;
-  /** Its writes are committed with the completion of the job. */
+  /** A transaction whose writes are committed atomically with the job's completion. */
   readonly tx: Tx;
-  /** Stores a small JSON value, which `get` shows. It need not be awaited, and does not reject. */
+  /**
+   * Reports progress as a small JSON value, which `queue.get` returns. The promise never rejects,
+   * and you do not need to await it.
+   */
   readonly progress: (value: unknown) => Promise<void>;
 };
 
-/** Runs a job. What it returns is the result of the job. If it throws, nothing of `tx` is written. */
+/**
+ * A function that processes a job. Its return value becomes the job's result. If it throws, its
+ * writes through `tx` are discarded.
+ */
 export type JobHandler<Data = unknown, Result = unknown> = (
   job: Job<Data>,
   context: JobContext,
 ) => Result | PromiseLike<Result>;
 
-/** @internal What the jobs of a worker share. */
+/** @internal The dependencies shared by all jobs of one worker. */
 export type Runner = {
   readonly host: Host;
   readonly keys: QueueKeys;
@@ -51,17 +63,26 @@ export type Runner = {
   readonly onKeptRecent: (valueBytes: number) => void;
 };
 
-/** @internal Tells the worker that the handler does not run again: its job is being completed, or waits for room in the store. */
+/**
+ * @internal Tells the worker that the handler will not run again, because the job is being
+ * committed or is waiting for space in the store.
+ */
 export type OnHandled = (waitsForRoom: boolean) => void;
 
-/** After this many conflicts, an attempt has failed. */
+/** The number of conflicts after which an attempt counts as failed. */
 const conflictsMax = 10;
 const conflictBackoff = { firstMs: 4, maxMs: 1000 };
-/** A handler that has met the full store itself runs again after this time. */
+/** The delay before a job runs again after its handler threw a "store-full" error. */
 const fullStoreDelayMs = 10_000;
-/** After its job has left the worker, a handler has this time to obey its signal. Then the next job gets its slot. */
+/**
+ * How long a handler has to react to its signal after its job is canceled or lost. After that, its
+ * slot goes to the next job.
+ */
 const abandonAfterMs = 1000;
-/** Steps that delete the running job and write its completed record. */
+/**
+ * The number of transaction steps set aside for deleting the running job and writing its completed
+ * record.
+ */
 const reservedSteps = 4;
 
 /** @internal */
@@ -70,13 +91,16 @@ export class JobRun {
   readonly #taken: TakenJob;
   readonly #onHandled: OnHandled;
   readonly #hasRate: boolean;
-  /** The transaction of the handler's last run. */
+  /** The transaction passed to the most recent handler call. */
   #tx!: Tx;
   #result: unknown;
   #returnedAt = 0;
-  /** null: the run is not traced. */
+  /** The tracing message for this run, or null if the run is not traced. */
   #message: JobMessage | null = null;
-  /** Whether the handler has read `signal`. If so, it may return early after an abort. */
+  /**
+   * True once the handler has accessed `signal`. Only then could an abort have made it return
+   * early.
+   */
   #hasSignal = false;
 
   constructor(runner: Runner, taken: TakenJob, onHandled: OnHandled, hasRate = false) {
@@ -108,7 +132,10 @@ export class JobRun {
       await onCompleted(this.#result, this.#returnedAt);
   }
 
-  /** The trace includes the commit. Only the handler runs in its context, because jobs share commits. */
+  /**
+   * Runs the attempt, including its commit, in a trace. Only the handler runs in the trace's async
+   * context, because a commit can be shared by several jobs.
+   */
   #trace(attempt: () => Promise<void>): Promise<void> {
     const taken = this.#taken;
     const message = runMessage(this.#runner.keys, taken.record);
@@ -142,7 +169,10 @@ export class JobRun {
     this.#result = await this.#awaitHandler(within(this.#message, () => handler(job, context)));
   }
 
-  /** Stops waiting after `runTimeoutMs`, and soon after the job was cancelled or lost. The handler may then go on. */
+  /**
+   * Waits for the handler's result. It gives up after `runTimeoutMs`, or shortly after the job is
+   * canceled or lost, even though the handler may still be running.
+   */
   async #awaitHandler(running: unknown): Promise<unknown> {
     const { host, settings, reports } = this.#runner;
     const { runTimeoutMs } = settings;
@@ -161,7 +191,7 @@ export class JobRun {
           const text = `its handler has not returned within ${abandonAfterMs} ms of the signal, and may still be running`;
           const code = taken.loss === "cancelled" ? "job-cancelled" : "job-lost";
           const error = new BoatError(text, { code, applied: "no" });
-          // `#onThrown` reports a job that was lost.
+          // Only cancellations are reported here. `#onThrown` reports lost jobs.
           if (code === "job-cancelled" && !taken.isCut)
             reports.onSetback(error, taken, "is cancelled, and gives up its slot");
           reject(error);
@@ -177,7 +207,10 @@ export class JobRun {
     }
   }
 
-  /** Returns false after a conflict. */
+  /**
+   * Commits the handler's writes together with the job's completion. Returns false if there was a
+   * conflict and the handler should run again.
+   */
   async #commit(conditions: TxnCondition[], steps: AnyTxnStep[]): Promise<boolean> {
     const { host, keys, completions, fullStore, reports } = this.#runner;
     const taken = this.#taken;
@@ -207,7 +240,8 @@ export class JobRun {
       this.#tx.jobs.onCommitted(outcome.slice(0, before.length + steps.length));
       return "completed";
     };
-    // Without conditions there is no conflict.
+    // Batched completions have no conditions and cannot conflict, so the job's slot can be freed
+    // before the commit finishes.
     const shared = (change: Change) => {
       const result = completions.send(change);
       this.#onHandled(false);
@@ -219,7 +253,8 @@ export class JobRun {
       storedBytes: taken.original.bytes.length,
     };
     const value = encodeCompleted(record, kept);
-    // After a blocked event loop, commit alone. Otherwise this worker would take the job again.
+    // After the event loop was blocked, send the completion immediately instead of batching it.
+    // Otherwise this worker could claim the same job again.
     const isShared = conditions.length === 0 && taken.blockError === null;
     let outcome = await complete(value, isShared ? shared : alone).catch(async (error: unknown) => {
       if (!isFullError(error)) throw error;
@@ -239,7 +274,8 @@ export class JobRun {
       const retried = fullStore.retry(() => complete(value));
       this.#onHandled(true);
       outcome = await retried;
-      // The place of this job is taken, so its handler cannot run again here.
+      // The job has given up its slot, so the handler cannot run again here. Requeue the job
+      // instead.
       if (outcome === null || outcome === "conflict")
         return await taken.giveBack().then(() => true);
     }

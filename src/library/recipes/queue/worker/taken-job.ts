@@ -1,7 +1,9 @@
 /**
- * A job that a worker has taken: its key below `running/`, which is due when its lease ends. A
- * renewal replaces the key by a later key. Every change deletes the one key of the job, and
- * requires that it is still there. So only one worker can complete the job, and only once.
+ * A job that a worker has claimed. It is stored in one key under `running/`, whose due time is the
+ * end of the job's lease. Renewing the lease replaces that key with a later one.
+ *
+ * Every change to the job deletes its current key, on condition that the key still exists. This
+ * guarantees that the job is completed only once, by only one worker.
  */
 import { rankOf } from "../../../../store/operations/job-record.ts";
 import {
@@ -33,48 +35,59 @@ import type { LongLeases } from "./long-leases.ts";
 
 const progressLimit: JsonLimit = { lengthMax: 10_000, rule: "at most 10000 characters of JSON" };
 const lateText = "its lease was not renewed in time";
-/** A timer that is late by this part of the lease shows that the event loop was blocked. */
+/**
+ * If a timer fires late by at least this fraction of the lease, the event loop is considered to
+ * have been blocked.
+ */
 const blockedFractionMin = 1 / 10;
 
 type Send = (change: Change) => Promise<AnyTxnResult>;
 
-/** "left": another worker may have the job, or it is cancelled. Otherwise the results of the steps. */
+/**
+ * The outcome of a change: the results of its steps, "conflict" if one of the extra conditions
+ * failed, or "left" if the job was canceled or may belong to another worker.
+ */
 type Outcome = "left" | "conflict" | AnyTxnResult["results"];
 
 type Replacement = {
   readonly conditions?: TxnCondition[];
-  /** The job stays with this worker. Returns its key. */
+  /** Set if the worker keeps the job after the change. Returns the job's new key. */
   readonly keeps?: (results: AnyTxnResult["results"], key: string) => string;
   readonly send?: Send;
 };
 
 /** @internal */
 export class TakenJob {
-  /** Has an `error` if the value is no job. */
+  /** The job's record. Its `error` is set if the stored value is not a valid job. */
   record: JobRecord;
-  /** Why the job has left this worker, or must leave it. */
+  /**
+   * The reason why this worker no longer owns the job or must give it up, or null if there is none.
+   */
   loss: "lost" | "cancelled" | null = null;
-  /** The worker stops, and has aborted the job. */
+  /** True if the job was aborted because the worker is stopping. */
   isCut = false;
-  /** Set if the lease has ended while the event loop was blocked. */
+  /** The error to report if the lease expired while the event loop was blocked, otherwise null. */
   blockError: BoatError | null = null;
   isCompleted = false;
-  /** Whether the handler has been called. */
+  /** True once the handler has been called. */
   hasStarted = false;
-  /** Called once when the job leaves this worker. */
+  /** Called once, when this worker stops owning the job. */
   onLeft: (() => void) | null = null;
   readonly original: Entry;
   readonly #host: Host;
   readonly #keys: QueueKeys;
   readonly #aborted = new AbortController();
-  /** null: the job has left this worker. */
+  /** The job's current key and revision, or null once this worker no longer owns the job. */
   #entry: Pick<Entry, "key" | "revision"> | null;
-  /** The value of the key, which a renewal copies. */
+  /** The value currently stored in the job's key. A renewal copies it to the new key. */
   #stored: Uint8Array | JobRecord;
-  /** The last change. Changes are sent in sequence, because each replaces the job's key. */
+  /**
+   * Settles when the latest change has finished. Changes are sent one at a time, because each
+   * replaces the job's key.
+   */
   #change: Promise<unknown> = Promise.resolve();
   #unsentProgress: Promise<unknown> | null = null;
-  /** By the local clock. */
+  /** When the lease expires, on the local clock. */
   #leaseEndsAt = Number.POSITIVE_INFINITY;
   #timerAt = Number.POSITIVE_INFINITY;
   #cancelTimer = (): void => undefined;
@@ -102,11 +115,15 @@ export class TakenJob {
     return failures + 1 >= attempts;
   }
 
-  /** Each call copies the data, because a handler can change it. */
+  /**
+   * Returns the public view of the job. Each call makes a fresh copy of the data, because a handler
+   * may mutate it.
+   */
   toJob({ isLastAttempt }: { readonly isLastAttempt: boolean }): Job {
     const { id, failures, group } = this.record;
     const job = { id, data: this.#copyOfData(), attempt: failures + 1 };
-    // Not enumerable: programs compare a job with `{ id, data, attempt }`.
+    // `isLastAttempt` is non-enumerable because applications compare jobs with
+    // `{ id, data, attempt }`.
     return Object.defineProperty(group === undefined ? job : { ...job, group }, "isLastAttempt", {
       value: isLastAttempt,
     });
@@ -119,8 +136,11 @@ export class TakenJob {
   }
 
   /**
-   * Renews the lease, which has begun no earlier than `since`, until the job leaves. If the lease
-   * is old or too short, returns the promise of a first renewal.
+   * Keeps renewing the lease for as long as this worker owns the job. `since` is the earliest time
+   * at which the lease can have started.
+   *
+   * If the lease is already half used or the job needs a longer one, this renews it immediately and
+   * returns that renewal's promise. Otherwise it returns null.
    */
   hold(workerTtlMs: number, since: number, longLeases: LongLeases): Promise<void> | null {
     const now = this.#host.clock.now();
@@ -156,17 +176,23 @@ export class TakenJob {
     });
   }
 
-  /** Whether the store may return the job, although this worker can still renew or complete it. */
+  /**
+   * Returns whether the lease has run out on the local clock. The job may then be requeued, but
+   * until that happens this worker can still renew or complete it.
+   */
   isLate(now: number): boolean {
     return now >= this.#leaseEndsAt;
   }
 
-  /** Resolves when the changes so far have their replies. */
+  /** Resolves when all changes made so far have been answered. */
   get settled(): Promise<unknown> {
     return this.#change;
   }
 
-  /** After a pause of the process, other code can run before the timer of the lease. */
+  /**
+   * Aborts the job if its lease has run out. Callers cannot rely on the lease timer for this,
+   * because after a process pause other code may run before the timer fires.
+   */
   abortIfLate(): void {
     const now = this.#host.clock.now();
     if (this.#lease === null || !this.isLate(now)) return;
@@ -189,7 +215,10 @@ export class TakenJob {
     return new BoatError(text, { code: "job-lost", applied: "no" });
   }
 
-  /** The job has no key any more. */
+  /**
+   * Handles the job's cancellation. Its key is already deleted, so this only stops renewals and
+   * aborts the signal.
+   */
   onCancelled(): void {
     this.loss = "cancelled";
     this.drop();
@@ -198,12 +227,15 @@ export class TakenJob {
     );
   }
 
-  /** Ends the attempt. The job stays with this worker. */
+  /** Aborts the current attempt's signal. This worker still owns the job. */
   abortAttempt(reason: Error): void {
     this.#aborted.abort(reason);
   }
 
-  /** Ends the renewals. If the job has not left this worker yet, it returns when its lease ends. */
+  /**
+   * Stops renewing the lease and lets go of the job. If its running key still exists, the job is
+   * requeued when the lease expires.
+   */
   drop(): void {
     if (this.#entry !== null) this.onLeft?.();
     this.#entry = null;
@@ -211,7 +243,10 @@ export class TakenJob {
     this.#cancelTimer();
   }
 
-  /** While a request is in flight, only the latest value is kept for the next request. */
+  /**
+   * Stores a progress value. Updates made while a request is in flight are coalesced, so only the
+   * latest one is sent next.
+   */
   setProgress(value: unknown): Promise<unknown> {
     const json = toJson(value, { call: "progress", name: "value" }, progressLimit);
     this.record = { ...this.record, progress: JSON.parse(json) };
@@ -227,7 +262,7 @@ export class TakenJob {
     return this.#unsentProgress;
   }
 
-  /** The fields of the record that describe this run, which ends now. */
+  /** Returns the record's `end` field for this run, with the current time as the finish time. */
   end(): JobEnd {
     return {
       ...parseRunning(this.#keys, this.original.key).start,
@@ -236,8 +271,8 @@ export class TakenJob {
   }
 
   /**
-   * Commits the steps with the deletion of the job. `isWhole`: the handler has not ended early
-   * because of its signal.
+   * Atomically deletes the running job and commits `steps`. `isWhole` must be false if the handler
+   * may have returned early because its signal was aborted.
    */
   complete(
     conditions: TxnCondition[],
@@ -254,7 +289,10 @@ export class TakenJob {
     return completion;
   }
 
-  /** A job that was returned after its lease can be completed as long as no worker takes it. */
+  /**
+   * Completes a job that was requeued after its lease expired. This succeeds as long as no worker
+   * has claimed the job again.
+   */
   async #completeReturned(conditions: TxnCondition[], steps: AnyTxnStep[]): Promise<Outcome> {
     const { root, boat } = this.#host;
     const key = this.#returnedKey;
@@ -271,13 +309,16 @@ export class TakenJob {
     return returnedKey(this.#keys, this.original.key, rankOf(this.record));
   }
 
-  /** Puts the job back at its place in the queue. */
+  /** Requeues the job at its original position. */
   async giveBack(changes: Partial<JobRecord> = {}): Promise<void> {
     const value = { ...this.record, progress: undefined, ...changes };
     await this.#replace(() => [{ put: this.#returnedKey, value }]);
   }
 
-  /** `error`: why the attempt has failed. */
+  /**
+   * Requeues the job to run again after `delayMs`. If `error` is given, it is recorded as a failed
+   * attempt.
+   */
   async retryAfter(delayMs: number, error?: JobError): Promise<void> {
     const record = {
       ...this.record,
@@ -287,7 +328,8 @@ export class TakenJob {
     const retry = (next: JobRecord) =>
       this.#replace(() => enqueueAgain(this.#keys, next, { delayMs }));
     const errors = error && withError(record.errors, error);
-    // In a full store without a reserve, the record must not grow.
+    // If the store is full and its reserve is unavailable, the record cannot grow, so retry without
+    // recording the error.
     if (errors === undefined || (await unlessFull(retry({ ...record, errors }))) === null)
       await retry(record);
   }
@@ -327,7 +369,10 @@ export class TakenJob {
     });
   }
 
-  /** Deletes the key of the job and executes the steps, if this worker still has the job and the conditions hold. */
+  /**
+   * Atomically deletes the job's key and executes the steps, provided that this worker still owns
+   * the job and the conditions hold.
+   */
   #replace(stepsFor: (key: string) => AnyTxnStep[], how: Replacement = {}): Promise<Outcome> {
     const { conditions = [], keeps, send = (one) => sendChange(this.#host.root, one) } = how;
     const replace = async (): Promise<Outcome> => {

@@ -1,6 +1,7 @@
 /**
- * The decisions of a worker: how many jobs it takes, and which of them start or go back. `step`
- * does no I/O and reads no clock. worker.ts reports the events and carries out the effects.
+ * A worker's decision logic: how many jobs to claim, and which of them to start or requeue. `step`
+ * performs no I/O and reads no clock. worker.ts feeds it events and carries out the effects that it
+ * returns.
  */
 import { assert, must, unreachable } from "../../../../base/assert.ts";
 import { prefetchedMsMax } from "./prefetch.ts";
@@ -17,21 +18,21 @@ import {
 
 const takenJobsMax = 500;
 /**
- * If this many jobs wait for space, the worker takes no more. Until then, jobs that write nothing
- * can pass them, and free space.
+ * The worker stops claiming jobs once this many are waiting for space in a full store. Below the
+ * limit, jobs that write nothing can overtake them and free up space.
  */
 const waitingForSpaceMax = 1000;
 
 type Taken<Job> = {
   readonly kind: "taken";
   readonly jobs: readonly Job[];
-  /** How many of the jobs, from the first, may start. */
+  /** The number of jobs at the start of `jobs` that are allowed to start. */
   readonly admittedCount: number;
   /** Whether the request has left jobs that may start now, or after this worker's completions. */
   readonly hasBacklog: boolean;
-  /** Whether a rate limit has counted the jobs. */
+  /** True if the jobs were counted against a rate limit. */
   readonly hasRate?: boolean;
-  /** The number of completions that are not sent yet. */
+  /** The number of completions that have not been sent yet. */
   readonly unsentCount: number;
 };
 
@@ -40,27 +41,30 @@ export type WorkerEvent<Job> =
   | { readonly kind: "take-sent" }
   | Taken<Job>
   | { readonly kind: "take-failed" }
-  /** The handler does not run again. */
+  /** The job's handler has returned and will not run again. */
   | { readonly kind: "handled"; readonly job: Job; readonly waitsForSpace: boolean }
-  /** The job has left the worker, with any outcome. */
+  /** The worker is done with the job, whatever the outcome. */
   | { readonly kind: "ended"; readonly job: Job }
   | ({ readonly kind: "signal" } & SeenSignal)
-  /** The time of `prefetchDeadline` may have come. */
+  /** A timer fired, so the `prefetchDeadline` may have been reached. */
   | { readonly kind: "timer" }
   | { readonly kind: "store-replaced" }
   | { readonly kind: "stop" };
 
-/** @internal After "run", "return" and "postpone", the driver reports the event "ended". */
+/**
+ * @internal An action for worker.ts to perform. When "run", "return" or "postpone" has finished, it
+ * must report an "ended" event.
+ */
 export type WorkerEffect<Job> =
-  /** Renew the lease, and run the handler. */
+  /** Start renewing the job's lease, and run its handler. */
   | { readonly kind: "run"; readonly job: Job }
   | { readonly kind: "return"; readonly job: Job }
-  /** Put the job back with a short delay. */
+  /** Requeue the job with a short delay. */
   | { readonly kind: "postpone"; readonly job: Job }
-  /** The store may have suspects that it has held back from this worker. */
+  /** Ask for jobs again, because the store may have withheld suspect jobs from this worker. */
   | { readonly kind: "ask-again" }
   | { readonly kind: "cancel"; readonly job: Job }
-  /** Abort the job, and send nothing more for it. */
+  /** Abort the job, and send no further requests for it. */
   | { readonly kind: "abandon"; readonly job: Job }
   | { readonly kind: "stopped" };
 
@@ -70,11 +74,14 @@ type Step<Job extends JobFacts> = {
   readonly effects: WorkerEffect<Job>[];
 };
 
-/** @internal The number of jobs to ask for now. As many again can wait for their completion. */
+/**
+ * @internal Returns how many jobs to request now. The worker aims to hold `concurrency` jobs plus
+ * the prefetch count, and allows the same number again to be waiting for their completions.
+ */
 export function jobsToTake(state: WorkerState<JobFacts>): number {
   const { counts, prefetch } = state;
   if (state.phase !== "working" || state.take !== null) return 0;
-  // Later jobs must not pass the jobs that are on their way back.
+  // Wait until requeued jobs are back in the queue, so that later jobs do not overtake them.
   if (counts.returning > 0) return 0;
   if (counts["waiting-for-space"] >= waitingForSpaceMax) return 0;
   const wanted = state.concurrency + prefetch.count;
@@ -92,7 +99,10 @@ export function jobsToTake(state: WorkerState<JobFacts>): number {
 export const hasOutrunTake = (state: WorkerState<JobFacts>): boolean =>
   state.take?.hasHandledJob === true && busyCount(state) === 0;
 
-/** @internal When the prefetched jobs go back, unless the first one has begun. */
+/**
+ * @internal Returns the time at which the prefetched jobs are requeued if the first of them has
+ * still not started.
+ */
 export function prefetchDeadline(state: WorkerState<JobFacts>): number {
   const first = state.line[0] && stateOf(state, state.line[0]);
   return first?.kind === "prefetched"
@@ -146,7 +156,8 @@ function onEvent<Job extends JobFacts>(current: Step<Job>, event: WorkerEvent<Jo
       if (prefetchDeadline(state) <= now) returnPrefetched(current);
       break;
     case "store-replaced":
-      // If the new store has these jobs too, they return there when their leases expire.
+      // If the new store also contains these jobs, they are requeued there when their leases
+      // expire.
       for (const job of state.jobs.keys()) effects.push({ kind: "abandon", job });
       returnPrefetched(current);
       break;
@@ -163,7 +174,7 @@ function onTaken<Job extends JobFacts>(current: Step<Job>, taken: Taken<Job>): v
   const { state, now } = current;
   const take = must(state.take, "a reply follows a request");
   state.take = null;
-  // Without a backlog, prefetched jobs would be missing at idle workers.
+  // Do not prefetch without a backlog, because that would take jobs away from idle workers.
   if (!taken.hasBacklog) state.prefetch.count = 0;
   else state.prefetch.onTaken({ requestMs: now - take.sentAt, unsent: taken.unsentCount });
   const earlierCount = state.line.length;
@@ -171,7 +182,7 @@ function onTaken<Job extends JobFacts>(current: Step<Job>, taken: Taken<Job>): v
   for (const [at, job] of taken.jobs.entries()) {
     setJobState(state, job, { kind: "prefetched", arrivedAt: now });
     if (job.isSuspect && state.suspect !== null) {
-      // Only a store below feature level 5 sends a second suspect.
+      // Only a store below feature level 5 returns a second suspect job.
       setJobState(state, job, { kind: "returning" });
       current.effects.push({ kind: "postpone", job });
       continue;
@@ -187,9 +198,12 @@ function onTaken<Job extends JobFacts>(current: Step<Job>, taken: Taken<Job>): v
     returnPrefetched(current, earlierCount + admittedCount);
   for (const seen of take.signals) obey(current, seen);
   startJobs(current);
-  // A rate has counted the jobs, so they must start now. And a job whose lease has expired before may
-  // crash this process, which must not count against jobs that have not begun. A suspect keeps its
-  // place: back in the queue, it would have used the turn of its group, and might never start.
+  // There are two reasons not to keep prefetched jobs. Jobs that a rate limit has counted must
+  // either start now or be requeued. And a job whose lease has expired before may crash this
+  // process, which must not count against jobs that never started.
+  //
+  // A prefetched suspect is kept, though. If it were requeued, it would have used up its group's
+  // turn and might never start.
   const { suspect, line } = state;
   const isRisky = suspect !== null || line.some((job) => job.expiries > 0);
   if (taken.hasRate) returnPrefetched(current);
@@ -219,7 +233,10 @@ function recordRunTime<Job extends JobFacts>({ state, now }: Step<Job>, job: Job
   if (jobState.kind === "running") state.prefetch.onJobEnded(now - jobState.startedAt);
 }
 
-/** A signal concerns only the jobs that were taken before it. */
+/**
+ * Applies a cancellation or pause signal. A signal only affects jobs that were claimed before it
+ * was written.
+ */
 function obey<Job extends JobFacts>(current: Step<Job>, { signal, revision }: SeenSignal): void {
   const { state, effects } = current;
   const isEarlier = (job: Job): boolean => job.revision < revision;

@@ -1,8 +1,9 @@
 /**
- * A worker of a queue: the I/O around the decisions of worker-steps.ts. One step of a transaction
- * takes the first jobs that are due, so workers never conflict. due-jobs.ts wakes the worker,
- * run-job.ts runs a job, upkeep.ts returns the jobs of dead workers, and scheduler.ts adds the jobs
- * of schedules.
+ * A queue worker. It performs the I/O for the decisions made in worker-steps.ts. Workers claim the
+ * first due jobs in a single transaction step, so they never conflict with each other.
+ *
+ * due-jobs.ts wakes the worker, run-job.ts runs each job, upkeep.ts requeues the jobs of dead
+ * workers, and scheduler.ts adds scheduled jobs.
  */
 import { unreachable } from "../../../../base/assert.ts";
 import type { StorePin } from "../../../../client/known-store.ts";
@@ -44,31 +45,40 @@ import {
 
 const stopMsDefault = 10_000;
 /**
- * A job whose lease has expired this often is a suspect, or earlier if the next crash would fail it.
- * With 1, all jobs of a process that was killed for another reason would be suspects.
+ * The number of lease expiries after which a job is suspected of crashing its worker. The threshold
+ * is lower if the next crash would fail the job. A value of 1 would turn every job of a process
+ * that died for an unrelated reason into a suspect.
  */
 const suspectCrashes = 2;
-/** How long a suspect waits in the queue if the store has sent it beside another one. */
+/**
+ * How long a suspect job is delayed if it arrives while the worker already holds another suspect.
+ */
 const postponedMs = 1000;
-/** With fewer jobs, overlapping their handlers with the next request saves less than its separate sync costs. */
+/**
+ * With fewer jobs, overlapping their handlers with the next request saves less than its separate
+ * sync costs.
+ */
 const overlappedJobsMin = 32;
 
 type HeldJob = JobFacts & {
   readonly taken: TakenJob;
   readonly runner: Runner;
-  /** The lease has begun no earlier than this. */
+  /** When the job was requested. Its lease cannot have started earlier. */
   readonly requestedAt: number;
-  /** Whether a rate limit has counted the job. */
+  /** True if the job was counted against a rate limit. */
   readonly hasRate: boolean;
 };
 
-/** Takes jobs from a queue and runs them, from `work`. */
+/** A worker that claims jobs from a queue and runs them. Returned by `queue.work`. */
 export class Worker {
   readonly #host: Host;
   readonly #keys: QueueKeys;
   readonly #settings: Settings;
   readonly #state: WorkerState<HeldJob>;
-  /** For the jobs of the current store, which `#pin` names. */
+  /**
+   * The dependencies for running jobs from the store that `#pin` identifies. Recreated when that
+   * store is replaced.
+   */
   #runner: Runner;
   #pin: StorePin = {};
   readonly #stopping = new AbortController();
@@ -131,14 +141,15 @@ export class Worker {
   ): Promise<Worker> {
     checkArgument(typeof handler === "function", "`handler` must be a function", "work");
     const { settings, limits } = checkWorkOptions(options);
-    // This request writes nothing. It fails if the cluster does not answer, has too low a level,
-    // or permits this client only to read.
+    // Probe the cluster with a request that writes nothing. It fails if the cluster is unreachable,
+    // its feature level is too low, or this client has read-only access.
     const probe = () =>
       host.root.txn(
         { do: [], else: [{ take: keys.waiting, clock: keys.clock, into: keys.running, limit: 0 }] },
         { ...limits, timeoutMs: limits.timeoutMs ?? host.startTimeoutMs() },
       );
-    // The first write of an idle client after a restore fails, because its session is gone.
+    // Retry the probe if the store was replaced. An idle client's first write after a restore fails
+    // because its session no longer exists.
     let isStoreReplaced = false;
     const stopListening = host.onStoreReplaced(() => (isStoreReplaced = true));
     const { revision } = await probe()
@@ -161,7 +172,8 @@ export class Worker {
     void this.#upkeep.run();
     void this.#scheduler.run();
     const stopFollowingTime = host.onTimeSkipped(() => this.#onTimeSkipped());
-    // The jobs of a worker that stops can still be cancelled.
+    // Keep following signals until the worker has fully stopped, because its jobs can still be
+    // canceled during shutdown.
     void followSignals(host, this.#keys, {
       after: revision,
       signal: this.#ended.signal,
@@ -177,10 +189,12 @@ export class Worker {
   }
 
   /**
-   * Takes no more jobs, and waits for those that run, at most for `timeoutMs` (default: 10000) or
-   * until `signal` is aborted. Then it aborts the rest, gives their handlers a second to end, puts
-   * them back at the front of the queue, and reports each. Does not fail: what cannot be put back
-   * returns after its lease.
+   * Stops the worker gracefully. It claims no more jobs, and waits for the running ones until
+   * `timeoutMs` (default: 10000) elapses or `signal` is aborted.
+   *
+   * Any jobs still running are then aborted, given one more second to finish, put back at the front
+   * of the queue, and reported to `onError`. The call succeeds even if a job cannot be put back;
+   * such a job is requeued when its lease expires.
    */
   async stop(options: CallOptions = {}): Promise<void> {
     checkOptions(options, callOptions, "stop");
@@ -219,7 +233,10 @@ export class Worker {
     ];
   }
 
-  /** Aborts the jobs in these states, once, and returns them. */
+  /**
+   * Aborts and returns the jobs in the given states, skipping any that an earlier call already
+   * aborted.
+   */
   #cut(kinds: readonly JobState["kind"][]): HeldJob[] {
     const cut: HeldJob[] = [];
     for (const [job, { kind }] of this.#state.jobs) {
@@ -234,11 +251,12 @@ export class Worker {
   async #putJobsBack(requestMs: number): Promise<void> {
     const host = this.#host;
     const { jobs } = this.#state;
-    // A job keeps its lease while its handler ends, so that it does not run twice at the same time.
+    // Keep the leases while the aborted handlers wind down, so that no job runs in two places at
+    // once.
     await host.wait(sleep(host, lastStepMs, { until: this.#stopped.promise }));
     const giveBack = (): Promise<unknown> =>
       Promise.allSettled(Array.from(jobs.keys(), ({ taken }) => taken.giveBack()));
-    // The last request can still bring jobs.
+    // A `take` may still be in flight, so requeue its jobs as well once it returns.
     const until = Promise.all([giveBack(), this.#taking.then(giveBack)]);
     await host.wait(sleep(host, requestMs, { until }));
     for (const { taken } of jobs.keys()) taken.drop();
@@ -302,7 +320,8 @@ export class Worker {
   async #run(job: HeldJob): Promise<void> {
     const renewal = job.taken.hold(this.#settings.ttlMs, job.requestedAt, this.#longLeases);
     if (job.isSuspect) job.runner.reports.onSuspect(job.taken);
-    // A job that renews its lease first must not be passed by later jobs.
+    // If a job must renew its lease before it starts, later jobs wait for it so that they start in
+    // order.
     if (renewal !== null) this.#lastStart = this.#lastStart.then(() => renewal);
     await this.#lastStart;
     const onHandled = (waitsForSpace: boolean): void =>
@@ -322,15 +341,15 @@ export class Worker {
   }
 
   /**
-   * After the event loop was blocked, the renewals and completions of this worker go first.
-   * Otherwise it would return its own jobs, or take them a second time.
+   * Waits for this worker's overdue renewals and completions after the event loop was blocked.
+   * Otherwise the worker could requeue its own jobs, or claim them a second time.
    */
   async #awaitLateJobs(): Promise<void> {
     const now = this.#host.clock.now();
     const late: TakenJob[] = [];
     for (const { taken } of this.#state.jobs.keys()) if (taken.isLate(now)) late.push(taken);
     if (late.length === 0) return;
-    // The timers of the lease renewals are due, and run before the timer of this sleep.
+    // The renewal timers are overdue, so they fire before this zero-length sleep ends.
     await this.#host.wait(sleep(this.#host, 0, {}));
     await Promise.all(late.map(({ settled }) => settled));
   }
