@@ -1,9 +1,9 @@
-/** The Keyv adapter on a simulated cluster, without the Keyv package. */
+/** Tests the Keyv adapter on a simulated cluster, without the Keyv package. */
 import { expect, test } from "bun:test";
 import { KeyvBoat } from "../../../src/adapters/keyv.ts";
 import { testCluster } from "../../../src/testing.ts";
 
-test("keyv: clearing a namespace keeps the others, and a TTL deletes the key", async () => {
+test("keyv: clear() leaves other namespaces intact, and a key is deleted when its TTL expires", async () => {
   await using cluster = await testCluster();
   const boat = await cluster.connect();
   const store = new KeyvBoat(boat);
@@ -16,7 +16,7 @@ test("keyv: clearing a namespace keeps the others, and a TTL deletes the key", a
   expect((await boat.list()).map(({ key }) => key)).toEqual(["keyv/ab:k"]);
 });
 
-test("keyv: a TTL may have a fraction", async () => {
+test("keyv: a fractional TTL is accepted", async () => {
   await using cluster = await testCluster();
   expect(await new KeyvBoat(await cluster.connect()).set("k", "v", 1500.5)).toBe(true);
 });

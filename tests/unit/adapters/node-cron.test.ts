@@ -1,9 +1,9 @@
-/** The node-cron adapter on a simulated cluster, without the node-cron package. */
+/** Tests the node-cron adapter on a simulated cluster, without the node-cron package. */
 import { expect, test } from "bun:test";
 import { runCoordinator } from "../../../src/adapters/node-cron.ts";
 import { testCluster } from "../../../src/testing.ts";
 
-test("node-cron: one instance executes each run, also if its clock is slow", async () => {
+test("node-cron: only one instance executes each run, even if another instance asks a minute late", async () => {
   await using cluster = await testCluster();
   const [first, second] = [await cluster.connect(), await cluster.connect()].map((boat) =>
     runCoordinator(boat),
@@ -19,7 +19,7 @@ test.each([
   ["the first one to ask", true],
   ["not the first one", false],
 ])(
-  "node-cron: an instance that lost the response still learns that it is %s",
+  "node-cron: an instance whose response was lost still finds out that it was %s",
   async (_, isFirst) => {
     await using cluster = await testCluster();
     const [boat, other] = [await cluster.connect(), await cluster.connect()];

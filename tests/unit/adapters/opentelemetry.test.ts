@@ -1,4 +1,6 @@
-/** The spans of jobs and calls, with the SDK of OpenTelemetry and a simulated cluster. */
+/**
+ * Tests the spans created for jobs and calls, using the OpenTelemetry SDK and a simulated cluster.
+ */
 import { afterEach, beforeEach, expect, test } from "bun:test";
 import { tracingChannel } from "node:diagnostics_channel";
 import {
@@ -44,7 +46,10 @@ const inSpan = <T>(name: string, work: () => Promise<T>): Promise<T> =>
   trace.getTracer("test").startActiveSpan(name, (span) => work().finally(() => span.end()));
 const named = (name: string) => exporter.getFinishedSpans().filter((span) => span.name === name);
 
-/** "request > send q > process q": the names from the root of its trace to a span. */
+/**
+ * Returns the span names from the trace's root to this span, such as "request > send q > process
+ * q".
+ */
 function pathOf(spanContext): string {
   const span = exporter
     .getFinishedSpans()
@@ -56,7 +61,9 @@ function pathOf(spanContext): string {
 
 const pathsOf = (name: string): string[] => named(name).map((span) => pathOf(span.spanContext()));
 
-/** For each run: its path, and those of its links. */
+/**
+ * Returns, for each job run, the path of its span followed by the paths of the spans it links to.
+ */
 const runs = (): string[][] =>
   named("process q").map((span) =>
     [span.spanContext(), ...span.links.map((link) => link.context)].map(pathOf),
@@ -72,7 +79,7 @@ async function work(handler = (_job, _context): unknown => undefined, ms = 500):
 const storedTraces = async (): Promise<unknown[]> =>
   (await t.boat.list({ prefix: "queue/q/:waiting/" })).map((entry) => entry.json().trace);
 
-test("a request, its job and the calls of the handler are one trace, and a retry links to it", async () => {
+test("a request, its job and the handler's calls share one trace, and a retry links to that trace", async () => {
   const { id } = await inSpan("request", () => t.boat.queue("q").add(0));
   await work(async ({ attempt }, { tx }) => {
     await t.other.put("key", "value");
@@ -134,20 +141,23 @@ test.each([
     async (q) => q.reschedule((await q.add(0)).id, { delayMs: 100 }),
     linked("request > send q"),
   ],
-])("the run of a job with %s", async (_, add, expected) => {
-  await inSpan("request", () => add(t.boat.queue("q")));
-  await work();
-  expect(runs()).toEqual([expected]);
-});
+])(
+  "a job's run continues the producer's trace, or links to it if the job was deferred: %s",
+  async (_, add, expected) => {
+    await inSpan("request", () => add(t.boat.queue("q")));
+    await work();
+    expect(runs()).toEqual([expected]);
+  },
+);
 
-test("`addMany` has one span, which each job continues or links to", async () => {
+test("`addMany` creates one span, which each job either continues or links to", async () => {
   await inSpan("request", () => t.boat.queue("q").addMany([{ data: 0 }, { data: 1, delayMs: 99 }]));
   await work();
   expect(runs()).toEqual([continued("request > send q"), linked("request > send q")]);
   expect(named("send q")[0]!.attributes["messaging.batch.message_count"]).toBe(2);
 });
 
-test("the runs of a schedule link to the call that has changed it", async () => {
+test("scheduled runs link to the call that last changed the schedule", async () => {
   const repeat = () => t.boat.queue("q").repeat("s", 0, { everyMs: 1000 });
   const { nextAt } = await inSpan("first start", repeat);
   expect(await inSpan("second start", repeat)).toEqual({ changed: false, nextAt });
@@ -155,7 +165,7 @@ test("the runs of a schedule link to the call that has changed it", async () => 
   expect(runs()).toEqual(times(2, () => linked("first start > create q")));
 });
 
-test("jobs of jobs link, so a chain is no endless trace", async () => {
+test("a job added by another job starts a linked trace, so a chain of jobs is not one endless trace", async () => {
   const queue = t.boat.queue("q");
   await queue.add(0);
   await work(async ({ data }, { tx }) => {
@@ -169,7 +179,7 @@ test("jobs of jobs link, so a chain is no endless trace", async () => {
   ]);
 });
 
-test("a failed job that is retried by hand links", async () => {
+test("a manual retry of a failed job starts a new trace that links to the producer", async () => {
   await t.boat.queue("q").add(0, { id: "a" });
   await work(() => Promise.reject(new PermanentError("no")));
   await t.boat.queue("q").retry("a");
@@ -177,7 +187,7 @@ test("a failed job that is retried by hand links", async () => {
   expect(runs()).toEqual([continued("send q"), linked("send q")]);
 });
 
-test("a job that returns after its worker was killed links", async () => {
+test("a job that is requeued after its worker is lost starts a new trace that links to the producer", async () => {
   await t.boat.queue("q").add(0);
   await t.boat.queue("q").work(() => gate().opened, { ttlMs: 1000 });
   await t.cluster.advance(100);
@@ -186,7 +196,7 @@ test("a job that returns after its worker was killed links", async () => {
   expect(runs()).toEqual([linked("send q")]);
 });
 
-test("workers of earlier releases keep the trace of a job", async () => {
+test("a job keeps its trace context when a worker from an earlier release retries it", async () => {
   const earlier = earlierRelease(t.boat);
   await t.boat.queue("q").add(0);
   const [entry] = (await earlier.take()).entries;
@@ -196,7 +206,7 @@ test("workers of earlier releases keep the trace of a job", async () => {
   expect(runs()).toEqual([linked("send q")]);
 });
 
-test("neither runs nor the requests of a worker descend from the span around `work`", async () => {
+test("job runs and a worker's own requests are not children of the span around `work`", async () => {
   const done = gate();
   await inSpan("main", async () => {
     await t.other.queue("q").work(() => done.opened, { ttlMs: 1000 });
@@ -211,7 +221,7 @@ test("neither runs nor the requests of a worker descend from the span around `wo
   expect(paths).toEqual(["process q", "main"]);
 });
 
-test("a run whose job is cancelled has that error, also if its handler returns", async () => {
+test("the span of a cancelled job records job-cancelled, even if the handler returns normally", async () => {
   await t.boat.queue("q").add(0, { id: "a" });
   await work(async (_, { signal }) => {
     await t.boat.queue("q").cancel("a");
@@ -224,7 +234,7 @@ test("a run whose job is cancelled has that error, also if its handler returns",
   ]);
 });
 
-test("a failed `add` has the code of its error, and a thrown text has no type", async () => {
+test("error.type is the error code for a failed `add`, and _OTHER for a thrown string", async () => {
   await t.boat.queue("q").add(0, { attempts: 1 });
   await work(() => Promise.reject("text"));
   await errorOf(t.boat.queue("other").add(0, { signal: AbortSignal.abort() }));
@@ -232,27 +242,30 @@ test("a failed `add` has the code of its error, and a thrown text has no type", 
   expect(spans.map(({ attributes }) => attributes["error.type"])).toEqual(["aborted", "_OTHER"]);
 });
 
-test.each([0, 1])("the job keeps the flags %d and the state of the trace", async (traceFlags) => {
-  const traceId = "4bf92f3577b34da6a3ce929d0e0e4736";
-  const traceState = createTraceState("vendor=7");
-  const remote = { traceId, spanId: "00f067aa0ba902b7", traceFlags, traceState, isRemote: true };
-  await context.with(trace.setSpanContext(ROOT_CONTEXT, remote), () => t.boat.queue("q").add(0));
-  const traceparent = expect.stringMatching(
-    new RegExp(`^00-${traceId}-[0-9a-f]{16}-0${traceFlags}$`),
-  );
-  expect(await storedTraces()).toEqual([{ traceparent, tracestate: "vendor=7" }]);
-  let seen: unknown[] = [];
-  await work(() => {
-    const own = trace.getActiveSpan()!.spanContext();
-    seen = [own.traceId, own.traceFlags, own.traceState!.serialize()];
-  });
-  expect(seen).toEqual([traceId, traceFlags, "vendor=7"]);
-  expect(named("process q").map((span) => span.parentSpanContext!.isRemote)).toEqual(
-    times(traceFlags, () => true),
-  );
-});
+test.each([0, 1])(
+  "a job preserves the trace state and the trace flags (%d)",
+  async (traceFlags) => {
+    const traceId = "4bf92f3577b34da6a3ce929d0e0e4736";
+    const traceState = createTraceState("vendor=7");
+    const remote = { traceId, spanId: "00f067aa0ba902b7", traceFlags, traceState, isRemote: true };
+    await context.with(trace.setSpanContext(ROOT_CONTEXT, remote), () => t.boat.queue("q").add(0));
+    const traceparent = expect.stringMatching(
+      new RegExp(`^00-${traceId}-[0-9a-f]{16}-0${traceFlags}$`),
+    );
+    expect(await storedTraces()).toEqual([{ traceparent, tracestate: "vendor=7" }]);
+    let seen: unknown[] = [];
+    await work(() => {
+      const own = trace.getActiveSpan()!.spanContext();
+      seen = [own.traceId, own.traceFlags, own.traceState!.serialize()];
+    });
+    expect(seen).toEqual([traceId, traceFlags, "vendor=7"]);
+    expect(named("process q").map((span) => span.parentSpanContext!.isRemote)).toEqual(
+      times(traceFlags, () => true),
+    );
+  },
+);
 
-test("below feature level 4, jobs are added without their traces, after one refused request", async () => {
+test("below feature level 4, jobs are added without trace context, and only the first request is rejected", async () => {
   await t.restart({ prepare: (server) => server.changeRelease(featureLevel(3)) });
   const queue = t.boat.queue("q");
   expect(await requestsOf(() => queue.add(0))).toEqual(["txn", "txn"]);
@@ -263,7 +276,7 @@ test("below feature level 4, jobs are added without their traces, after one refu
   expect(runs()).toEqual(times(3, () => ["process q"]));
 });
 
-test("a trace makes no job and no transaction too large", async () => {
+test("trace context never pushes a job or a transaction over its size limit", async () => {
   const queue = t.boat.queue("q");
   await t.boat.transact((tx) => {
     for (let at = 0; at < 9999; at++) tx.delete(`${at}`);
@@ -273,7 +286,7 @@ test("a trace makes no job and no transaction too large", async () => {
   expect(await storedTraces()).toEqual([undefined, { traceparent: expect.any(String) }]);
 });
 
-test("a transaction with a traced job runs again after a conflict, and adds it once", async () => {
+test("a transaction that adds a traced job is retried after a conflict and adds the job only once", async () => {
   const queue = t.boat.queue("q");
   await t.boat.namespace("app/").transact(async (tx) => {
     if ((await tx.get("key")) === null) await t.other.put("app/key", "changed");
@@ -285,15 +298,18 @@ test("a transaction with a traced job runs again after a conflict, and adds it o
 test.each([
   ["after its end", () => stop()],
   ["without a provider", () => trace.disable()],
-])("%s, a job has no trace, and takes one request", async (_, prepare) => {
-  prepare();
-  expect(await requestsOf(() => t.boat.queue("q").add(0))).toEqual(["txn"]);
-  expect(await storedTraces()).toEqual([undefined]);
-  await work();
-  expect(exporter.getFinishedSpans()).toEqual([]);
-});
+])(
+  "the instrumentation stores no trace context and sends no extra request %s",
+  async (_, prepare) => {
+    prepare();
+    expect(await requestsOf(() => t.boat.queue("q").add(0))).toEqual(["txn"]);
+    expect(await storedTraces()).toEqual([undefined]);
+    await work();
+    expect(exporter.getFinishedSpans()).toEqual([]);
+  },
+);
 
-test("a second `instrument` makes no further spans", async () => {
+test("calling `instrument` twice does not duplicate spans", async () => {
   const stopSecond = instrument();
   await t.boat.queue("q").add(0).finally(stopSecond);
   expect(exporter.getFinishedSpans().map(({ name }) => name)).toEqual(["txn", "send q"]);
@@ -304,7 +320,7 @@ test.each([
   [{ traceparent: "p".repeat(513) }, undefined],
   [null, undefined],
 ])(
-  "a subscriber's trace is limited, and a malformed one gives a new trace: %#",
+  "oversized trace context from a subscriber is dropped, and an invalid one starts a new trace: %#",
   async (given, stored) => {
     const subscribers = { start: (message) => Object.assign(message, { trace: given }) };
     const channel = tracingChannel("rusty-boat:add");
@@ -319,7 +335,7 @@ test.each([
   },
 );
 
-test("under a named key, a job has its trace; in a full store, the error stays", async () => {
+test("a job added with a named key has trace context, and exceeding the quota still fails with store-full", async () => {
   const secret = await t.boat.createKey("app", { write: "app/", quotaBytes: 200_000 });
   const queue = (await t.cluster.connect({ secret })).queue("app/q");
   await queue.add(0);

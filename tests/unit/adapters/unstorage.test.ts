@@ -1,10 +1,10 @@
-/** The unstorage driver on a simulated cluster, without the unstorage package. */
+/** Tests the unstorage driver on a simulated cluster, without the unstorage package. */
 import { expect, spyOn, test } from "bun:test";
 import { boatDriver } from "../../../src/adapters/unstorage.ts";
 import { type Boat, BoatError } from "../../../src/index.ts";
 import { testCluster } from "../../../src/testing.ts";
 
-test("unstorage: a watch reports writes of other clients, and the end of a TTL", async () => {
+test("unstorage: a watch reports other clients' writes and expired keys", async () => {
   await using cluster = await testCluster();
   const [boat, other] = [await cluster.connect(), await cluster.connect()];
   const driver = boatDriver({ boat });
@@ -19,7 +19,7 @@ test("unstorage: a watch reports writes of other clients, and the end of a TTL",
   expect(events).toEqual(["update a", "update b", "remove b"]);
 });
 
-test("unstorage: a watch ends with its storage, although the client remains open", async () => {
+test("unstorage: disposing of the driver stops its watch but leaves the client open", async () => {
   await using cluster = await testCluster();
   const boat = await cluster.connect();
   const driver = boatDriver({ boat });
@@ -33,7 +33,7 @@ test("unstorage: a watch ends with its storage, although the client remains open
   expect(keys).toEqual(["a"]);
 });
 
-test("unstorage: after a compaction, a watch reports every key and continues", async () => {
+test("unstorage: after a compaction, a watch reports every key as updated and then continues", async () => {
   const compacted = new BoatError("compacted", { code: "compacted", applied: "no" });
   let watches = 0;
   const boat = {
@@ -54,7 +54,7 @@ test("unstorage: after a compaction, a watch reports every key and continues", a
   expect(events).toEqual(["remove after-0", "update a", "update b", "remove after-1"]);
 });
 
-test("unstorage: an error of the callback is reported, and does not end the watch", async () => {
+test("unstorage: an error thrown by the callback is reported and does not stop the watch", async () => {
   await using cluster = await testCluster();
   const driver = boatDriver({ boat: await cluster.connect() });
   const uncaught: unknown[] = [];

@@ -1,4 +1,6 @@
-/** AddressMap remembers its last lookup, which must never give an outdated result. */
+/**
+ * AddressMap caches its last lookup. These tests check that the cache never returns a stale result.
+ */
 import { expect, test } from "bun:test";
 import { AddressMap } from "../../../src/base/address-map.ts";
 import { seededRandom } from "../../../src/base/random.ts";

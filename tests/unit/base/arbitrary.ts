@@ -1,4 +1,4 @@
-/** Any s-expression, for properties. */
+/** Generates arbitrary s-expressions for property-based tests. */
 
 import {
   bytes,

@@ -1,11 +1,11 @@
-/** Memory that received bytes and their slices keep alive. */
+/** Tests how much memory stays allocated for received bytes and slices of them. */
 import { expect, test } from "bun:test";
 import { freeBytes, freedBytesMin, sliceForKeeping } from "../../../src/base/bytes.ts";
 
 const retainedBytes = (all: number, length: number): number =>
   sliceForKeeping(new Uint8Array(all), 7, 7 + length).buffer.byteLength;
 
-test("a long slice of a datagram is a view, a short one is a copy", () => {
+test("a long slice of a datagram is a view, but a short slice is a copy", () => {
   expect(retainedBytes(60_000, 1000)).toBe(60_000);
   expect(retainedBytes(60_000, 100)).toBeLessThan(1000);
 });
@@ -20,8 +20,11 @@ test.each([
   ["a small one", [freedBytesMin - 1, 0, freedBytesMin - 1], false],
   ["the beginning of a larger one", [freedBytesMin + 2, 0, freedBytesMin], false],
   ["the end of a larger one", [freedBytesMin + 1, 1, freedBytesMin + 1], false],
-])("%s, %j, is freed: %p", (_, [length, from, to], isFreed) => {
-  const bytes = new Uint8Array(length);
-  freeBytes(bytes.subarray(from, to));
-  expect(bytes.length).toBe(isFreed ? 0 : length);
-});
+])(
+  "freeBytes frees only a large buffer that is passed whole: %s %j -> %p",
+  (_, [length, from, to], isFreed) => {
+    const bytes = new Uint8Array(length);
+    freeBytes(bytes.subarray(from, to));
+    expect(bytes.length).toBe(isFreed ? 0 : length);
+  },
+);

@@ -18,7 +18,7 @@ test.each([
   [{}, "an object"],
   [{ password: "hunter2" }, 'an object with the field "password"'],
   [{ a: 1, b: 1, c: 1, d: 1, e: 1 }, 'an object with the fields "a", "b", "c", "d", …'],
-])("describes value %#", (value, expected) => {
+])("describeValue returns a short description of a value (case %#)", (value, expected) => {
   expect(describeValue(value)).toBe(expected);
 });
 
@@ -30,6 +30,6 @@ test.each([
   [`peer:${digits.slice(0, 40)}`, '"peer:<hidden>"'],
   ["https://ann:hunter2@host/a", '"https://ann:<hidden>@host/a"'],
   [`${"x".repeat(30)} ${digits}`, `"${"x".repeat(30)} <hidden>"`],
-])("hides the secret in string %#", (text, expected) => {
+])("describeValue hides a secret inside a string (case %#)", (text, expected) => {
   expect(describeValue(text)).toBe(expected);
 });

@@ -1,4 +1,4 @@
-/** A sample of `bun run verify fuzz`: s-expressions and lines of the prompt. */
+/** Runs a short sample of `bun run verify fuzz` on s-expressions and interactive prompt lines. */
 import { testTargets } from "../../fuzz/sample.ts";
 import { prompt, sexpr } from "../../fuzz/targets/text.ts";
 

@@ -1,4 +1,4 @@
-/** SequentialMap behaves like a Map, also for values that remain for a long time. */
+/** Checks that SequentialMap behaves like a Map, even when some entries are long-lived. */
 import { expect, test } from "bun:test";
 import { seededRandom } from "../../../src/base/random.ts";
 import { SequentialMap } from "../../../src/base/sequential-map.ts";
@@ -6,7 +6,7 @@ import { SequentialMap } from "../../../src/base/sequential-map.ts";
 type Value = { readonly key: number };
 
 for (const first of [1, 2 ** 31 - 5_000, 2 ** 40]) {
-  test(`keys from ${first} on: the same as a Map, in the same order`, () => {
+  test(`matches a Map's contents and order for keys starting at ${first}`, () => {
     const random = seededRandom(first);
     const some = new SequentialMap<Value>();
     const all = new Map<number, Value>();
@@ -14,7 +14,7 @@ for (const first of [1, 2 ** 31 - 5_000, 2 ** 40]) {
       const value = { key };
       some.add(key, value);
       all.set(key, value);
-      // One of two hundred values remains, the others are removed within about fifty keys.
+      // Every 200th value is never removed. Most others are removed within about 50 keys.
       const asked = key - random.below(50);
       if (asked % 200 === 0) continue;
       expect(some.remove(asked)).toBe(all.get(asked) ?? null);
@@ -32,7 +32,7 @@ for (const first of [1, 2 ** 31 - 5_000, 2 ** 40]) {
   });
 }
 
-test("values can be removed during an iteration, which then skips them", () => {
+test("an iteration skips values that are removed while it runs", () => {
   const some = new SequentialMap<Value>();
   for (let key = 1; key <= 5_000; key++) some.add(key, { key });
   const keys: number[] = [];
@@ -44,7 +44,7 @@ test("values can be removed during an iteration, which then skips them", () => {
   expect(keys).toEqual(Array.from({ length: 2_500 }, (_, at) => 2 * at + 1));
 });
 
-test("keys in any order: the same as a sorted Map, also while the ring buffer grows", () => {
+test("matches a sorted Map when keys arrive in any order, even while the ring buffer grows", () => {
   const random = seededRandom(1);
   const some = new SequentialMap<Value>();
   const all = new Map<number, Value>();

@@ -41,13 +41,13 @@ const cases: readonly (readonly [claim: string, value: Sexp, text: string])[] = 
 ];
 
 for (const [claim, value, text] of cases) {
-  test(`print: ${claim}`, () => {
+  test(`formatting: ${claim}`, () => {
     expect(formatSexp(value)).toBe(text);
     expect(formatSexp(parseSexp(text))).toBe(text);
   });
 }
 
-test("a name that would be parsed as something else cannot be a symbol", () => {
+test("symbol() rejects a name that would not parse back as a symbol", () => {
   for (const name of [
     "",
     ".",
@@ -66,7 +66,7 @@ test("a name that would be parsed as something else cannot be a symbol", () => {
   }
 });
 
-test("a formatted value is parsed as the same value", () => {
+test("any value survives a round trip through formatting and parsing", () => {
   fc.assert(
     fc.property(anySexp, (value) => {
       const text = formatSexp(value);

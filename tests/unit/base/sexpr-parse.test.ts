@@ -37,7 +37,7 @@ const accepted: readonly (readonly [claim: string, text: string, canonical: stri
 ];
 
 for (const [claim, text, canonical] of accepted) {
-  test(`read: ${claim}`, () => expect(formatSexp(parseSexp(text))).toBe(canonical));
+  test(`parsing: ${claim}`, () => expect(formatSexp(parseSexp(text))).toBe(canonical));
 }
 
 function errorOf(text: string): SexpErrorDetails {
@@ -91,7 +91,7 @@ for (const [text, kind, position, expected] of refused) {
   });
 }
 
-test("an error message contains the position, and what was expected and found", () => {
+test("an error message reports the position, what was expected and what was found", () => {
   expect(() => parseSexp("(a\n  #oops)")).toThrow('2:3: expected bytes as #x"00ff", found "#oops"');
 });
 
@@ -102,7 +102,7 @@ test("the nesting depth of lists is limited", () => {
   expect(errorOf("(".repeat(1_000_000)).kind).toBe("malformed");
 });
 
-test("any text is either parsed or rejected with a valid position", () => {
+test("any input is either parsed or rejected with a valid position", () => {
   const letter = fc.constantFrom(
     "(",
     ")",
@@ -133,7 +133,7 @@ test("any text is either parsed or rejected with a valid position", () => {
   );
 });
 
-test("fields are found by name, and only with the requested type", () => {
+test("a field is found by name, but only if it has the requested type", () => {
   const node = parseSexp(
     '(node 1 (role leader) (term 3) (address "h:1") (log (first 1) (last 45)))',
   );

@@ -1,11 +1,14 @@
-/** Calls of the recipes whose keys need several requests; namespaces in nested steps; the end of a mirror. */
+/**
+ * Tests recipe calls that need more than one request, namespaces in nested transaction steps, and
+ * closing a mirror.
+ */
 import { expect, test } from "bun:test";
 import { none } from "./jobs/support.ts";
 import { errorOf, requestsOf, times, useBench } from "./recipe-support.ts";
 
 const t = useBench();
 
-test("`queues` reads one page for a large queue, and skips keys that are of no queue", async () => {
+test("`queues` reads only one page of a large queue and skips keys that belong to no queue", async () => {
   await Promise.all([
     ...times(450, (at) => t.boat.queue("a").add(at)),
     ...["a/b", "a0", "z"].map((name) => t.boat.queue(name).add("")),
@@ -28,7 +31,7 @@ async function failJobs(count: number) {
   return queue;
 }
 
-test("a retry of all failed jobs that loses its cluster says how many are done, and can be repeated", async () => {
+test("retrying all failed jobs reports its progress if the cluster stops responding, and can be called again", async () => {
   const queue = await failJobs(520);
   const counts = [];
   const onProgress = (count: number) => counts.push(count) === 1 && t.cluster.pause(1);
@@ -36,12 +39,12 @@ test("a retry of all failed jobs that loses its cluster says how many are done, 
   expect([counts, error.applied]).toEqual([[500], "unknown"]);
   expect(error.message).toStartWith("retry: at least 500 jobs are done, and a new call does the");
   t.cluster.resume(1);
-  // The step that was under way may have been applied by now.
+  // The request that was in flight may have been applied by now.
   expect([0, 20]).toContain(await queue.retry({ all: true }));
   expect(await queue.counts()).toMatchObject({ ...none, waiting: 520 });
 });
 
-test("a namespace reaches into negations, and into the steps that schedule and take keys", async () => {
+test("a namespace prefixes the keys in negated conditions and in schedule and take steps", async () => {
   const app = t.boat.namespace("app/");
   await t.boat.put("k", "outside");
   const { succeeded } = await app.txn({
@@ -53,7 +56,7 @@ test("a namespace reaches into negations, and into the steps that schedule and t
   expect([succeeded, keys]).toEqual([true, ["app/c", "app/r/", "k"]]);
 });
 
-test("a mirror calls no removed listener, refuses keys outside it, and stays readable after its end", async () => {
+test("a mirror stops calling removed listeners, rejects keys outside its prefix, and stays readable once closed", async () => {
   const mirror = await t.boat.mirror({ prefix: "c/" });
   const seen = [];
   const listener = ({ changes }) => seen.push(changes[0].key);

@@ -1,4 +1,4 @@
-/** The calls of the library, on a simulated cluster. */
+/** Tests the library's public calls on a simulated cluster. */
 import { afterEach, beforeEach, describe, expect, test } from "bun:test";
 import { tracingChannel } from "node:diagnostics_channel";
 import { getEventListeners } from "node:events";
@@ -22,7 +22,7 @@ beforeEach(async () => {
 
 afterEach(() => cluster.close());
 
-/** The error with which the call fails. */
+/** Returns the error that the call rejects with. */
 const errorOf = (call: Promise<unknown>): Promise<BoatError> =>
   call.then(
     () => expect.unreachable(),
@@ -30,7 +30,7 @@ const errorOf = (call: Promise<unknown>): Promise<BoatError> =>
   );
 
 describe("keys and values", () => {
-  test("text, bytes and JSON are returned as they were stored", async () => {
+  test("text, bytes and JSON are read back unchanged", async () => {
     const { revision } = await boat.put("text", "blau\nü");
     await boat.put("bytes", new Uint8Array([0, 255]));
     await boat.put("json", { list: [1, null] });
@@ -41,7 +41,7 @@ describe("keys and values", () => {
     expect(await boat.get("missing")).toBeNull();
   });
 
-  test("bytes are stored as they were at the call, from any view of a buffer", async () => {
+  test("put copies bytes at call time, from a Buffer, an ArrayBuffer or a DataView", async () => {
     const bytes = Buffer.from("abcd");
     const views = [bytes, bytes.buffer.slice(bytes.byteOffset, bytes.byteOffset + 4)];
     const writes = [...views, new DataView(bytes.buffer, bytes.byteOffset, 4)].map((value, at) =>
@@ -52,7 +52,7 @@ describe("keys and values", () => {
     expect((await boat.list()).map((entry) => entry.text())).toEqual(["abcd", "abcd", "abcd"]);
   });
 
-  test("a condition that does not hold is an error with the current revision", async () => {
+  test("a failed condition throws an error that contains the current revision", async () => {
     const { revision } = await boat.put("guarded", "1");
     const taken = await errorOf(boat.put("guarded", "2", { ifAbsent: true }));
     expect(taken).toMatchObject({ name: "ConditionFailedError", revision, applied: "no" });
@@ -61,7 +61,7 @@ describe("keys and values", () => {
     expect((await boat.get("guarded"))?.text()).toBe("2");
   });
 
-  test("a list has all pages at one moment", async () => {
+  test("a list that spans several pages is a consistent snapshot", async () => {
     await Promise.all(Array.from({ length: 1200 }, (_, at) => boat.put(`many/${at}`, "")));
     let isListing = true;
     const write = async (): Promise<void> => {
@@ -93,7 +93,7 @@ describe("keys and values", () => {
     expect(await errorOf(boat.compact(1000))).toMatchObject(unavailable);
   });
 
-  test("a transaction executes one of its lists", async () => {
+  test("a transaction runs either its `do` steps or its `else` steps", async () => {
     const claim = (value: string) =>
       boat.txn({
         if: [{ key: "owner", exists: false }],
@@ -117,7 +117,7 @@ describe("a watch", () => {
     return seen;
   };
 
-  test("reports every change once, although leaders are killed", async () => {
+  test("reports every change exactly once, even when leaders are killed", async () => {
     const watching = collect(boat.watch({ prefix: "w/" }), 41);
     const written = Array.from({ length: 40 }, (_, at) => `${at}`);
     for (const text of written) {
@@ -128,7 +128,7 @@ describe("a watch", () => {
     expect(await watching).toEqual([...written, "deleted"]);
   });
 
-  test("reports the writes that the same client has sent after it", async () => {
+  test("reports writes that the same client sends right after starting the watch", async () => {
     for (let seed = 1; seed <= 8; seed++) {
       await using other = await testCluster({ seed });
       const client = await other.connect();
@@ -141,7 +141,7 @@ describe("a watch", () => {
     }
   });
 
-  test("ends when its signal is aborted, and when the client is closed", async () => {
+  test("ends when its signal is aborted or the client is closed", async () => {
     const stop = new AbortController();
     const aborted = collect(boat.watch({ signal: stop.signal }), 1);
     const closed = collect(boat.watch(), 1);
@@ -152,7 +152,7 @@ describe("a watch", () => {
     expect(await closed).toEqual([]);
   });
 
-  test("ends also if it is aborted or closed before its first response", async () => {
+  test("ends even if it is aborted or closed before the first response", async () => {
     const stop = new AbortController();
     const watches = [boat.watch({ signal: stop.signal }), boat.watch()];
     const ends = watches.map((changes) => collect(changes, 1));
@@ -161,7 +161,7 @@ describe("a watch", () => {
     expect(await Promise.all(ends)).toEqual([[], []]);
   });
 
-  test("reports nothing after it was aborted, also if more changes have arrived", async () => {
+  test("reports nothing after an abort, even if more changes have already arrived", async () => {
     const { revision: after } = await boat.put("k", "");
     await boat.txn({ do: ["1", "2"].map((value) => ({ put: value, value })) });
     const stop = new AbortController();
@@ -175,7 +175,7 @@ describe("a watch", () => {
 });
 
 describe("a lock", () => {
-  test("is held by one client at a time, in the order of the tokens", async () => {
+  test("is held by one client at a time, in fencing token order", async () => {
     let holders = 0;
     const tokens: number[] = [];
     const work = async ({ token }: Held) => {
@@ -191,7 +191,7 @@ describe("a lock", () => {
     expect(new Set(tokens).size).toBe(4);
   });
 
-  test("is refused at once if the caller does not wait, or after the time that it waits", async () => {
+  test("that is already held fails immediately with waitMs 0, and otherwise after waitMs", async () => {
     await using _ = await boat.lock("taken");
     expect(await errorOf(boat.lock("taken", { waitMs: 0 }))).toMatchObject({ applied: "no" });
     const began = cluster.now;
@@ -201,7 +201,7 @@ describe("a lock", () => {
     expect(cluster.now - began).toBeWithin(3000, 3100);
   });
 
-  test("is not acquired after the wait was aborted", async () => {
+  test("is not acquired after the wait is aborted", async () => {
     const lock = await boat.lock("taken");
     const stop = new AbortController();
     const waiting = errorOf(boat.lock("taken", { signal: stop.signal }));
@@ -212,7 +212,7 @@ describe("a lock", () => {
     expect(await boat.lock("taken", () => "free")).toBe("free");
   });
 
-  test("is not waited for after the client was closed", async () => {
+  test("request stops waiting when the client is closed", async () => {
     await using _ = await boat.lock("taken");
     const other = await cluster.connect();
     const { signal } = new AbortController();
@@ -223,7 +223,7 @@ describe("a lock", () => {
     expect(getEventListeners(signal, "abort")).toEqual([]);
   });
 
-  test("is refused within the timeout if the connection fails while the lock is requested", async () => {
+  test("request ends within the timeout if the connection fails partway through", async () => {
     await boat.put("k", "");
     for (let ms = 6; ms <= 14; ms += 2) {
       const began = cluster.now;
@@ -237,7 +237,7 @@ describe("a lock", () => {
     }
   });
 
-  test("is free after the function has failed", async () => {
+  test("is released when its callback throws", async () => {
     const failing = boat.lock("failing", () => {
       throw new RangeError("mine");
     });
@@ -245,10 +245,10 @@ describe("a lock", () => {
     expect(await boat.lock("failing", { waitMs: 0 }, () => "done")).toBe("done");
   });
 
-  test("fails if no node answers, with the advice that other calls give", async () => {
+  test("request fails with the same advice as other calls if no node responds", async () => {
     for (const node of [1, 2, 3]) cluster.kill(node);
     expect(await errorOf(boat.lock("k"))).toMatchObject({ name: "TimeoutError", applied: "no" });
-    // The client of a folder without a cluster has no secret.
+    // A client started in a folder that contains no cluster finds no secret.
     const previousFolder = process.cwd();
     process.chdir("/");
     const other = await connect({ nodes: "127.0.0.1:1", timeoutMs: 100 });
@@ -258,7 +258,7 @@ describe("a lock", () => {
     other.close();
   });
 
-  test("aborts its signal before another client can hold it", async () => {
+  test("aborts its signal before another client can acquire it", async () => {
     const other = await cluster.connect();
     const ttlMs = 5000;
     const lock = await boat.lock("one", { ttlMs });
@@ -273,7 +273,7 @@ describe("a lock", () => {
     await lock.release();
   });
 
-  test("that was lost makes the call fail, although the function has succeeded", async () => {
+  test("that is lost fails the call, even though the callback succeeded", async () => {
     const work = async ({ signal }: Held) => {
       cluster.partition([boat], [1, 2, 3]);
       await cluster.advance("20s");
@@ -282,7 +282,7 @@ describe("a lock", () => {
     expect(await errorOf(boat.lock("one", work))).toMatchObject({ name: "LockLostError" });
   });
 
-  test("has a token that exposes a holder that was paused", async () => {
+  test("has a fencing token that identifies a paused holder as stale", async () => {
     const other = await cluster.connect();
     const lock = await boat.lock("one");
     cluster.pause(boat);
@@ -296,7 +296,7 @@ describe("a lock", () => {
 });
 
 describe("a semaphore", () => {
-  test("has at most `limit` holders, who get it in order, although a holder and a leader fail", async () => {
+  test("admits at most `limit` holders, in order, even when a client and the leader fail", async () => {
     for (let seed = 1; seed <= 10; seed++) {
       await using other = await testCluster({ seed });
       const clients = await Promise.all(Array.from({ length: 9 }, () => other.connect()));
@@ -324,7 +324,7 @@ describe("a semaphore", () => {
     }
   });
 
-  test("is free when any of its holders releases it, or dies", async () => {
+  test("frees a slot when any holder releases it or dies", async () => {
     const other = await cluster.connect();
     const first = await boat.semaphore("two", 2);
     const second = await other.semaphore("two", 2);
@@ -343,20 +343,20 @@ describe("a semaphore", () => {
     expect(await boat.semaphore("two", 2, () => "free")).toBe("free");
   });
 
-  test("with an invalid limit is refused", async () => {
+  test("rejects an invalid limit", async () => {
     for (const limit of [0, 1.5, Number.NaN])
       expect(await errorOf(boat.semaphore("s", limit))).toMatchObject({ code: "invalid-limit" });
   });
 });
 
-test("the candidate of an election is its leader while it works", async () => {
+test("an elected candidate is reported as the leader only while its callback runs", async () => {
   await boat.put("elect/job/comment", "not a candidate");
   expect(await boat.elect("job", "worker-1", () => boat.leader("job"))).toBe("worker-1");
   expect(await boat.leader("job")).toBeNull();
 });
 
 describe("a lease", () => {
-  test("keeps its keys while its process lives, also without a leader for a while", async () => {
+  test("keeps its keys while its process is alive, even across a leader failure", async () => {
     const lease = await boat.lease({ ttlMs: 10_000 });
     await boat.put("worker", "1", { lease });
     await cluster.killLeader();
@@ -367,7 +367,7 @@ describe("a lease", () => {
     expect(await boat.get("worker")).toBeNull();
   });
 
-  test("ends after its process has died", async () => {
+  test("expires after its process dies", async () => {
     const other = await cluster.connect();
     const lease = await other.lease({ ttlMs: 10_000 });
     await other.put("worker", "1", { lease });
@@ -387,7 +387,7 @@ describe("a lease", () => {
   });
 });
 
-test("the status names the leader and the nodes that do not answer", async () => {
+test("status() reports the leader and the nodes that do not respond", async () => {
   const leader = await cluster.leader();
   const follower = (leader % 3) + 1;
   cluster.kill(follower);
@@ -399,7 +399,7 @@ test("the status names the leader and the nodes that do not answer", async () =>
 });
 
 describe("a failed call", () => {
-  test("says whether it took effect, and can be settled later", async () => {
+  test("reports an unknown outcome, which settle() resolves later", async () => {
     await boat.put("k", "1");
     const leader = await cluster.leader();
     cluster.partition(
@@ -413,7 +413,7 @@ describe("a failed call", () => {
     expect((await boat.get("k"))?.text()).toBe(applied ? "2" : "1");
   });
 
-  test("that the cluster has refused is not reported as applied", async () => {
+  test("that the cluster rejected settles as not applied", async () => {
     const other = await cluster.connect();
     await other.put("text", "no number");
     await boat.put("k", "");
@@ -426,7 +426,7 @@ describe("a failed call", () => {
     expect(await error.settle()).toEqual({ applied: false });
   });
 
-  test("can be settled after it was aborted", async () => {
+  test("can be settled after an abort", async () => {
     const stop = new AbortController();
     const call = errorOf(boat.put("k", "1", { signal: stop.signal }));
     stop.abort();
@@ -434,14 +434,14 @@ describe("a failed call", () => {
     expect((await boat.get("k"))?.text()).toBe("1");
   });
 
-  test("ends when the client is closed, also if it waits for the start of a watch", async () => {
+  test("rejects when the client is closed, even while it waits for a watch to start", async () => {
     boat.watch();
     const write = errorOf(boat.put("k", "1"));
     boat.close();
     expect(await write).toMatchObject({ code: "closed", applied: "no" });
   });
 
-  test("is rejected when its signal is aborted or its client is closed", async () => {
+  test("rejects when its signal is aborted or its client is closed", async () => {
     for (const node of [1, 2, 3]) cluster.kill(node);
     expect(await errorOf(boat.put("k", "", { signal: AbortSignal.abort() }))).toMatchObject({
       ...{ name: "AbortError", applied: "no" },
@@ -457,7 +457,7 @@ describe("a failed call", () => {
   });
 });
 
-test("a write ends at its timeout, also while a watch waits for the cluster", async () => {
+test("a write times out on schedule, even while a watch is waiting for the cluster", async () => {
   for (const node of [1, 2, 3]) cluster.kill(node);
   const changes = boat.watch();
   const began = cluster.now;
@@ -466,7 +466,7 @@ test("a write ends at its timeout, also while a watch waits for the cluster", as
   expect(await errorOf(changes.next())).toMatchObject({ name: "TimeoutError" });
 });
 
-test("calls are published with the attribute names of OpenTelemetry", async () => {
+test("calls are published on a tracing channel with OpenTelemetry attribute names", async () => {
   const channel = tracingChannel<CallMessage>("rusty-boat:call");
   const ended: CallMessage["attributes"][] = [];
   const subscribers = {
@@ -486,13 +486,13 @@ test("calls are published with the attribute names of OpenTelemetry", async () =
   ]);
 });
 
-test("a byte order mark belongs to the key and to the text, but not to JSON", async () => {
+test("a byte order mark is preserved in keys and text(), but ignored by json()", async () => {
   await boat.put("\ufeffid", "\ufeff1");
   const [entry] = await boat.list();
   expect([entry?.key, entry?.text(), entry?.json<number>()]).toEqual(["\ufeffid", "\ufeff1", 1]);
 });
 
-test("if `settle` fails, the outcome stays unknown", async () => {
+test("the outcome stays unknown if `settle` fails", async () => {
   await boat.put("session", "");
   const sent = errorOf(boat.increment("n"));
   await cluster.advance(0.5);
@@ -504,22 +504,22 @@ test("if `settle` fails, the outcome stays unknown", async () => {
   expect(failure).toMatchObject({ code: "closed", applied: "unknown" });
 });
 
-test("if the wait ends before the first response, a free lock is not reported as held", async () => {
+test("a free lock is not reported as held if waitMs elapses before the first response", async () => {
   const error = await errorOf(boat.lock("free", { waitMs: 0.01 }));
   expect(error.message).toStartWith("no response");
 });
 
-test("a node that runs can be restarted", async () => {
+test("the test cluster can restart a node that is still running", async () => {
   cluster.restart(await cluster.leader());
   expect(await boat.increment("n")).toBe(1);
 });
 
-test("a negative time limit has passed", async () => {
+test("a negative timeout counts as already expired", async () => {
   expect(await errorOf(boat.get("k", { timeoutMs: -1 }))).toMatchObject({ name: "TimeoutError" });
   expect(await boat.lock("free", { waitMs: -1 }, () => "held")).toBe("held");
 });
 
-test("a put with keepLease changes the value of a key that exists, which expires when it would have", async () => {
+test("a put with keepLease updates an existing key without changing when it expires", async () => {
   const cluster = await testCluster({ nodes: 1 });
   const boat = await cluster.connect();
   await expect(boat.put("k", "v", { keepLease: true })).rejects.toThrow('"k" does not exist');
@@ -532,7 +532,7 @@ test("a put with keepLease changes the value of a key that exists, which expires
   await expect(boat.put("k", "v", { keepLease: true, ttlMs: 500 })).rejects.toThrow("excludes");
 });
 
-test("calls with a timeout below that of a retry still find the next leader", async () => {
+test("calls whose timeout is shorter than the retry interval still find the new leader", async () => {
   await boat.put("k", "1");
   cluster.pause(await cluster.leader());
   await cluster.advance("5s");

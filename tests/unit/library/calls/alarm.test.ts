@@ -1,4 +1,4 @@
-/** The alarm on which a recipe waits for a time or a wake-up. */
+/** Tests the alarm that recipes use to sleep until a deadline or a wake-up. */
 import { afterEach, expect, test } from "bun:test";
 import { Alarm } from "../../../../src/library/recipes/alarm.ts";
 import { restoreStubs } from "../../../harness/stubs.ts";
@@ -6,7 +6,7 @@ import { ManualClock } from "./support.ts";
 
 afterEach(restoreStubs);
 
-test("an alarm rings at an abort, and cancels its timer", async () => {
+test("an abort ends an alarm's wait and cancels its timer", async () => {
   const [clock, aborting] = [new ManualClock(), new AbortController()];
   const rung = new Alarm({ clock }, aborting.signal).wait(1070);
   expect(clock.delays).toEqual([70]);

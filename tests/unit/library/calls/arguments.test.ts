@@ -1,4 +1,7 @@
-/** The whole text of the error for each wrong argument: the call, the place of the argument, and the rule. */
+/**
+ * Checks the full error message for each invalid argument. A message names the call, the argument
+ * and the rule that was broken.
+ */
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import type { Boat } from "../../../../src/index.ts";
 import { checkArgument } from "../../../../src/library/arguments.ts";
@@ -55,14 +58,17 @@ const keyPlaces = {
   "tx.increment: `key`": (key) => inTx((tx) => tx.increment(key)),
 };
 
-test.each(Object.entries(keyPlaces))("%s is a key", async (place, call) => {
-  await expectError(() => call(""), `${place} must be at least 1 byte long, not ""`, "key-empty");
-  await expectError(() => call(5), `${place} must be a string, not 5`);
-  await expectError(
-    () => call("\ud800"),
-    `${place} must be a string without lone surrogates, not "\\ud800"`,
-  );
-});
+test.each(Object.entries(keyPlaces))(
+  "%s must be a non-empty, well-formed string",
+  async (place, call) => {
+    await expectError(() => call(""), `${place} must be at least 1 byte long, not ""`, "key-empty");
+    await expectError(() => call(5), `${place} must be a string, not 5`);
+    await expectError(
+      () => call("\ud800"),
+      `${place} must be a string without lone surrogates, not "\\ud800"`,
+    );
+  },
+);
 
 const textPlaces = {
   "delete: `key`": (key) => boat.delete(key),
@@ -87,7 +93,7 @@ const textPlaces = {
   "txn: `do[0].arrival`": (arrival) => step({ ...schedule, arrival }),
 };
 
-test.each(Object.entries(textPlaces))("%s is well-formed text", (place, call) =>
+test.each(Object.entries(textPlaces))("%s must not contain lone surrogates", (place, call) =>
   expectError(
     () => call("\ud800"),
     `${place} must be a string without lone surrogates, not "${place.includes("NAME") ? "rate-limit/" : ""}\\ud800"`,
@@ -103,19 +109,22 @@ const valuePlaces = {
   "tx.put: `value`": (value) => inTx((tx) => tx.put("k", value)),
 };
 
-test.each(Object.entries(valuePlaces))("%s is a value", async (place, call) => {
-  const tooLong = (value, size) =>
-    expectError(
-      () => call(value),
-      `${place} must be at most 1572864 bytes long; received ${size}`,
-      "value-too-long",
-    );
-  await tooLong("a".repeat(1_572_865), "1572865 characters");
-  await tooLong("ä".repeat(786_433), "1572866 bytes");
-  await tooLong(new SharedArrayBuffer(1_572_865), "1572865 bytes");
-  const rule = "text without lone surrogates, which UTF-8 cannot represent";
-  await expectError(() => call("\ud800"), `${place} must be ${rule}: pass value.toWellFormed()`);
-});
+test.each(Object.entries(valuePlaces))(
+  "%s must fit the value size limit and contain no lone surrogates",
+  async (place, call) => {
+    const tooLong = (value, size) =>
+      expectError(
+        () => call(value),
+        `${place} must be at most 1572864 bytes long; received ${size}`,
+        "value-too-long",
+      );
+    await tooLong("a".repeat(1_572_865), "1572865 characters");
+    await tooLong("ä".repeat(786_433), "1572866 bytes");
+    await tooLong(new SharedArrayBuffer(1_572_865), "1572865 bytes");
+    const rule = "text without lone surrogates, which UTF-8 cannot represent";
+    await expectError(() => call("\ud800"), `${place} must be ${rule}: pass value.toWellFormed()`);
+  },
+);
 
 const revision = ["a revision (an integer from 0 to 2^48 - 1), not -1", "number-out-of-range"];
 const ttl = ["a duration in milliseconds from 100ms to 2500000h, not -1", "ttl-out-of-range"];
@@ -154,7 +163,7 @@ test.each([
   ["txn: `do[0].cost`", (cost) => step({ admit: "k", ...rate, cost }), count("from 1 to 1")],
   ["txn: `if[0].count`", (count) => condition({ prefix: "k", count }), uint48],
   ["rateLimit: `limit`", (limit) => boat.rateLimit("r", { ...rate, limit }), uint48],
-])("%s is not -1", (place, call, [rule, code]) =>
+])("%s rejects -1", (place, call, [rule, code]) =>
   expectError(() => call(-1), `${place} must be ${rule}`, code),
 );
 
@@ -195,7 +204,7 @@ test.each([
     [take, "take, clock, into, delayMs, limit, ranked, label, time, withGroups, rate, suspects"],
     [schedule, "schedule, clock, value, delayMs, unique, rank, arrival, time, runAt, group"],
   ].map(([one, fields]) => ["txn", () => step({ ...one, ...x }), "`do[0]`", fields]),
-])("%s names its fields (%#)", (name, call, what, fields) =>
+])("%s rejects an unknown field and lists the valid ones (%#)", (name, call, what, fields) =>
   expectError(call, `${name}: ${only(what, fields)}`),
 );
 
@@ -341,7 +350,7 @@ test.each([
   ["increment: `by`", (by) => boat.increment("k", by)],
   ["txn: `do[0].by`", (by) => step({ increment: "k", by })],
   ["tx.increment: `by`", (by) => inTx((tx) => tx.increment("k", by))],
-])("%s is an integer", async (place, call) => {
+])("%s must be an integer", async (place, call) => {
   const { message, code } = await errorOf(() => call(0.5));
   expect([message.replaceAll(/\d{9,}/g, "N"), code]).toEqual([
     `${place} must be an integer from -N to N, not 0.5`,
@@ -350,7 +359,7 @@ test.each([
 });
 
 test.each(["get", "list", "put", "delete", "increment", "add", "cancel"])(
-  "tx.%s is refused after its transaction",
+  "tx.%s throws after the transaction has ended",
   async (call) => {
     const tx = await inTx((tx) => tx);
     const rule = "the transaction has ended; use `tx` only until its function returns";
@@ -358,12 +367,12 @@ test.each(["get", "list", "put", "delete", "increment", "add", "cancel"])(
   },
 );
 
-test("options may be an object of a class, or one without a prototype", async () => {
+test("options may be a class instance or an object without a prototype", async () => {
   for (const options of [new (class {})(), Object.create(null)])
     expect(await boat.get("k", options)).toBeNull();
 });
 
-test("a named key keeps its limits, and its name is taken", async () => {
+test("a named key keeps the limits it was created with, and a duplicate name is rejected", async () => {
   const options = { read: "r/", write: "w/", ttlMs: 60_000, timeoutMs: 5000 };
   await boat.createKey("largest", { ...options, quotaBytes: 2 ** 44 });
   await boat.createKey("smallest", { write: "s/", quotaBytes: 1 });
@@ -376,7 +385,7 @@ test("a named key keeps its limits, and its name is taken", async () => {
   expect((await errorOf(boat.namedKeys({ signal: AbortSignal.abort() }))).code).toBe("aborted");
 });
 
-test("the prefixes of a child key must fit its text", async () => {
+test("childKey rejects prefixes that are too long to fit in the credential", async () => {
   const parent = await cluster.connect({ secret: await boat.createKey("parent", { read: "" }) });
   const read = times(5, (at) => `${at}`.repeat(100));
   const message = "childKey: the prefixes are too long: use about 350 bytes in all";

@@ -1,4 +1,4 @@
-/** What all calls have in common, on a client whose results the test gives. */
+/** Tests behavior common to all calls, using a fake client whose results the test supplies. */
 
 import { afterEach, expect, mock, test } from "bun:test";
 import { Client } from "../../../../src/connection/client.ts";
@@ -23,7 +23,10 @@ const [write, read] = [
 const closedText = "BoatError closed no: the client is closed";
 const abortedText = "AbortError aborted no: the call was aborted";
 
-/** `embedded`: fields of an embedded node. */
+/**
+ * Creates `Calls` on a fake client. If `embedded` is given, the calls adopt a fake embedded node
+ * with those fields.
+ */
 function play(embedded?) {
   const clock = new ManualClock();
   const requests = [];
@@ -97,7 +100,7 @@ const requiredOptions = {
 };
 
 test.each(Object.entries(argumentsByCall))(
-  "%s obeys its timeout and its signal, and refuses other options",
+  "%s honors its timeout and signal, and rejects unknown options",
   async (name, given) => {
     const { open, requests } = play();
     const boat = (await open()).namespace("n/");
@@ -118,7 +121,7 @@ test.each(Object.entries(argumentsByCall))(
   },
 );
 
-test("the key calls of the command line need no options", async () => {
+test("the key calls that the CLI uses work without options", async () => {
   const { calls } = createMemoryStore({ epoch: 2 ** 41 });
   await calls.txn({ do: [{ put: "k", value: "v" }] });
   expect((await calls.get("k")).text()).toBe("v");
@@ -126,7 +129,7 @@ test("the key calls of the command line need no options", async () => {
   expect([await calls.readClock("c"), (await calls.readTime()).unixMs]).toEqual([0, 2 ** 41]);
 });
 
-test("a new client asks each node for the members", async () => {
+test("a new client asks every node for the cluster's members", async () => {
   const { open, client, target } = play();
   await open();
   expect(client.submitToNode.mock.calls.flat()).toMatchObject(
@@ -139,7 +142,7 @@ test("a new client asks each node for the members", async () => {
   );
 });
 
-test("`compact` throws a refusal, and `dispose` has a result only with options", async () => {
+test("`compact` throws if the store rejects it, and `dispose` returns a result only when given options", async () => {
   const { open, answer, client } = play();
   const boat = await open();
   expect(
@@ -156,7 +159,7 @@ test("`compact` throws a refusal, and `dispose` has a result only with options",
   ]);
 });
 
-test("writes wait for the last watch that starts, and reads do not", async () => {
+test("writes wait until the most recent watch has started, but reads do not", async () => {
   const { calls, clock, requests } = play();
   const [first, second] = [gate(), gate()];
   calls.holdWritesUntil(first.opened);
@@ -171,7 +174,7 @@ test("writes wait for the last watch that starts, and reads do not", async () =>
 });
 
 test.each([abortedText, closedText])(
-  "a write that waits for a watch is not sent after %s",
+  "a write that is waiting for a watch is never sent once it fails with: %s",
   async (text) => {
     const { calls, clock, requests } = play();
     const aborting = new AbortController();
@@ -185,7 +188,7 @@ test.each([abortedText, closedText])(
   },
 );
 
-test("an aborted write is settled by its result", async () => {
+test("settle() on an aborted write uses the result of the original request", async () => {
   const { calls, answer } = play();
   const aborting = new AbortController();
   const results = [read, write].map((operation) =>
@@ -197,7 +200,7 @@ test("an aborted write is settled by its result", async () => {
   expect(await answer(errors[1].settle(), rejected)).toEqual({ applied: false });
 });
 
-test("an outcome stays unknown until a no-op with the same id has a reply", async () => {
+test("an outcome stays unknown until a no-op with the same request ID gets a reply", async () => {
   const { calls, answer, requests } = play();
   let error = await errorOf(answer(calls.send(write, {}), unknown));
   error = await errorOf(answer(error.settle(), unknown));
@@ -215,18 +218,21 @@ test("an outcome stays unknown until a no-op with the same id has a reply", asyn
 test.each([
   ["no", rejected],
   ["unknown", unknown],
-])("a failed node gives its error to a call with `applied` %p", async (applied, result) => {
-  const { calls, answer, fail } = play({});
-  const call = calls.send(write, {});
-  calls.throwIfFailed();
-  await settle(fail(failure("disk-full")));
-  expect(await refusalOf(answer(call, result))).toBe(`BoatError disk-full ${applied}: disk-full`);
-  expect(() => calls.throwIfFailed()).toThrow("disk-full");
-  expect(calls.nodeStopped).toBe("stopped");
-});
+])(
+  "when the embedded node fails, a pending call gets the node's error with `applied` %p",
+  async (applied, result) => {
+    const { calls, answer, fail } = play({});
+    const call = calls.send(write, {});
+    calls.throwIfFailed();
+    await settle(fail(failure("disk-full")));
+    expect(await refusalOf(answer(call, result))).toBe(`BoatError disk-full ${applied}: disk-full`);
+    expect(() => calls.throwIfFailed()).toThrow("disk-full");
+    expect(calls.nodeStopped).toBe("stopped");
+  },
+);
 
 test.each([[undefined], [{}], [{ hasPeers: true }]])(
-  "the advice fits the embedded node %j",
+  "the advice in errors depends on the kind of embedded node: %j",
   async (node) => {
     const { calls, answer, requests } = play(node);
     const send = (result) => answer(calls.send(write, {}), result);
@@ -248,7 +254,7 @@ test.each([[undefined], [{}], [{ hasPeers: true }]])(
   },
 );
 
-test("the status has each node, with null for what a silent one does not tell", async () => {
+test("status() lists every node, with null fields for a node that does not respond", async () => {
   const cluster = { leader: 1, term: 2, quorum: "yes" };
   const status = { role: "leader", applied: 5 };
   const query = stub(nodeClients, "queryCluster", async () => ({
@@ -269,7 +275,7 @@ test("the status has each node, with null for what a silent one does not tell", 
 });
 
 test.each(["status", "metrics", "health"])(
-  "%s ends by its signal, and refuses other options",
+  "%s can be aborted by its signal, and rejects unknown options",
   async (name) => {
     stub(nodeClients, "queryCluster", () => gate().opened);
     stub(observers, "ClusterObserver", () => ({ observe: () => gate().opened }));
@@ -284,7 +290,7 @@ test.each(["status", "metrics", "health"])(
 );
 
 test.each([[undefined], [{}]])(
-  "the monitor observes only the embedded node, if there is one: %j",
+  "the monitor observes only the embedded node if there is one, and all nodes otherwise: %j",
   async (node) => {
     const close = mock();
     const create = stub(observers, "ClusterObserver", () => ({ observe: async () => [], close }));

@@ -1,4 +1,4 @@
-/** How the time for disposing of a client is shared between workers and locks. */
+/** Tests how workers and locks share the time allowed for disposing of a client. */
 import { afterEach, expect, mock, test } from "bun:test";
 import { windDown } from "../../../../src/library/recipes/disposal.ts";
 import { restoreStubs, stub } from "../../../harness/stubs.ts";
@@ -14,7 +14,7 @@ test.each([
   ["no SIG", undefined, 1],
   [["SIG"], undefined, 1],
 ])(
-  "a disposal with %j whose workers take 300 ms gives locks %p ms",
+  "disposing with %j leaves locks %p ms after workers take 300 ms to stop",
   async (options, workMs, warningCount) => {
     const warnings = stub(process, "emitWarning", () => {});
     const clock = new ManualClock();
