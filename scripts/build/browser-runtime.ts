@@ -1,4 +1,7 @@
-/** The plugin that bundles the pages and the library for browsers. It replaces the modules and globals of Node.js by src/platform/browser/. */
+/**
+ * A bundler plugin for building the web pages and the library for browsers. It replaces Node.js
+ * modules and globals with the implementations in src/platform/browser/.
+ */
 
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
@@ -7,7 +10,7 @@ import { root } from "../shared/programs.ts";
 
 const src = join(root, "src");
 
-/** For an import as it is written, the path of its replacement, relative to src. */
+/** Maps an import specifier to the path of its replacement, relative to src. */
 type Replacements = Readonly<Record<string, string>>;
 
 const defaults: Replacements = {

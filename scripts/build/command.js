@@ -1,5 +1,8 @@
 #!/usr/bin/env node
-/** The command `rusty-boat` of an installation from git. If the package manager ran no build script, the first call builds. */
+/**
+ * The `rusty-boat` command when the package is installed from git. If the package manager skipped
+ * the build script, the first invocation runs the build.
+ */
 import { runExecutable } from "../../src/platform/run-executable.js";
 import { build, executable, isBuilt } from "./source-package.js";
 

@@ -1,11 +1,16 @@
-/** Compiles src/main.ts into an executable, which contains Bun, for this or for another platform. */
+/**
+ * Compiles src/main.ts into a standalone executable that embeds Bun, for any supported platform.
+ */
 
 import { chmodSync } from "node:fs";
 import { join } from "node:path";
 import { root } from "../shared/programs.ts";
 import { buildLivePage, livePage } from "./pages.ts";
 
-/** The platforms of releases: operating system and processor as Node.js names them, and the C library if it is not glibc. */
+/**
+ * The platforms that releases are built for. Each name consists of the operating system and CPU
+ * architecture as Node.js spells them, plus the C library if it is not glibc.
+ */
 export const platforms = [
   ...(["linux-x64", "linux-arm64", "linux-x64-musl", "linux-arm64-musl"] as const),
   ...(["darwin-x64", "darwin-arm64", "win32-x64", "win32-arm64"] as const),
@@ -13,8 +18,11 @@ export const platforms = [
 export type Platform = (typeof platforms)[number];
 
 /**
- * Returns null, or the output of the compiler if it failed. For another platform, Bun downloads its runtime, unless `runtime` is
- * the path of it. Default: this platform.
+ * Compiles the executable to `outfile`. Returns null on success, or the compiler's output on
+ * failure.
+ *
+ * `platform` defaults to the current platform. When cross-compiling, Bun downloads the target's
+ * runtime unless `runtime` gives the path to a local copy.
  */
 export async function compileExecutable(
   outfile: string,
@@ -22,18 +30,18 @@ export async function compileExecutable(
   runtime?: string,
 ): Promise<string | null> {
   await buildLivePage();
-  // The current bun executable, which need not be on the PATH.
+  // Use the running Bun executable, because Bun may not be on the PATH.
   const child = Bun.spawn(
     [
       ...[process.execPath, "build", "--compile"],
       ...(platform === undefined ? [] : [`--target=bun-${platform.replace("win32", "windows")}`]),
       ...(runtime === undefined ? [] : [`--compile-executable-path=${runtime}`]),
       ...["--minify-syntax", "--minify-whitespace", "--sourcemap=inline"],
-      // Otherwise each command begins with 0.2 s in which it parses the code of all commands.
+      // Without these flags, every invocation spends 0.2 s parsing the code of all commands.
       ...["--bytecode", "--format=esm", "--splitting"],
       // The program must not read `.env` or `bunfig.toml` from its working directory.
       ...["--no-compile-autoload-dotenv", "--no-compile-autoload-bunfig"],
-      // See src/gateway/server.ts.
+      // Embed the web UI, which src/gateway/server.ts serves.
       `--asset=${livePage}`,
       ...[join(root, "src", "main.ts"), `--outfile=${outfile}`],
     ],

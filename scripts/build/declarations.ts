@@ -1,10 +1,13 @@
-/** The type declarations of the npm package. */
+/** Generates the npm package's type declarations. */
 
 import { existsSync, globSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { root } from "../shared/programs.ts";
 
-/** What programs can import, and the file below src that exports it. src/library/tsconfig.json lists the same files. */
+/**
+ * Maps each of the package's entry points to its source file in src. The same files are listed in
+ * src/library/tsconfig.json.
+ */
 export const entryPoints: Readonly<Record<string, string>> = {
   ".": "index",
   "./embedded": "embedded",
@@ -17,14 +20,17 @@ export const entryPoints: Readonly<Record<string, string>> = {
 
 const tsc = join(root, "node_modules", "typescript", "bin", "tsc");
 
-/** False in an installation from git that got no development dependencies. */
+/** Whether TypeScript is installed. False after an install from git without dev dependencies. */
 export const hasCompiler = existsSync(tsc);
 
-/** Writes the declarations of the entry points of src/library, of the options of `open`, and of the limits of a queue. They refer to no other file. */
+/**
+ * Writes the declarations for the entry points, src/library, the options of `open` and the queue
+ * limits to `folder`. These files refer to no others, so all other declarations are deleted.
+ */
 export function writeDeclarations(folder: string): void {
   const compiler = [process.execPath, tsc];
   const { exitCode, stdout } = Bun.spawnSync(
-    // `npm run check` checks the types. Here that would take twice as long as writing them.
+    // Skip type checking, which takes twice as long as emitting. `npm run check` covers it.
     [...compiler, "-p", "src/library", "--noCheck", "--outDir", folder],
     { cwd: root },
   );

@@ -20,7 +20,7 @@ const executable = join(root, "dist", executableName);
 
 async function build(): Promise<string | null> {
   mkdirSync(dirname(executable), { recursive: true });
-  // Built in a temporary directory and renamed, so that running processes are not disturbed.
+  // Build in a temporary folder and rename the result, so running processes are not disturbed.
   const folder = mkdtempSync(join(dirname(executable), ".build-"));
   try {
     const built = join(folder, executableName);

@@ -1,6 +1,8 @@
 /**
- * `bun run build library`: the npm package. Code with classes exists once, as CommonJS, and the ES modules export it again. So
- * `import` and `require` give the same classes, and the same types.
+ * `bun run build library`: builds the npm package.
+ *
+ * Code that defines classes is emitted only once, as CommonJS, and the ES modules re-export it.
+ * This way `import` and `require` return the same classes and the same types.
  */
 
 import {
@@ -42,7 +44,7 @@ if (flags["if-stale"] && !lacksTypes && !isStale(library, sources)) process.exit
 
 const load = createRequire(import.meta.url);
 
-/** The packages for which there are adapters, and the versions that these support. */
+/** The packages that we provide adapters for, with the supported version ranges. */
 const adapted: Readonly<Record<string, string>> = {
   "@opentelemetry/api": "^1.1",
   keyv: ">=5",
@@ -50,28 +52,40 @@ const adapted: Readonly<Record<string, string>> = {
   unstorage: ">=1.10",
 };
 
-/** The packages whose code is part of the modules. */
+/** Third-party packages whose code is bundled into the library. */
 const bundled = ["@noble/ciphers", "@noble/hashes", "aws4fetch", "croner", "msgpackr"];
 
-/** Selects the modules for Node.js, Deno and Bun in the `imports` of package.json. */
+/** The condition that selects the Node.js, Deno and Bun modules in package.json's `imports`. */
 const conditions = ["rusty-boat-package"];
 
-/** src/embedded/start-packaged-worker.ts starts the program of an embedded node from one of these two files. */
+/**
+ * The embedded node's worker code for Node.js. src/embedded/start-packaged-worker.ts starts the
+ * worker from either this file or `bunWorkerFile`.
+ */
 const workerModule = "embedded-worker.cjs";
 
-/** src/embedded/backup/load-packaged.ts loads it, for an application with the option `backup`. */
+/**
+ * The backup code, which src/embedded/backup/load-packaged.ts loads if the `backup` option is set.
+ */
 const backupModule = "embedded-backup.cjs";
 
-/** It needs no transpiler. The hash keeps the bundle of an application from finding the file of another release. */
+/**
+ * The embedded node's worker code for Bun, which runs without transpiling. Its file name contains a
+ * hash so that a bundled application cannot pick up the file from a different release.
+ */
 const bunWorker = await bundleWorker("bun");
 const bunWorkerFile = `embedded-worker-${Bun.hash(bunWorker).toString(36)}.cjs`;
 
-/** The bundler would replace `__dirname` by the folder of the source. */
+/**
+ * Code that defines `moduleFolder`. It is injected as a banner, because the bundler would replace
+ * `__dirname` with the path of the source folder.
+ */
 const folderOfModule = 'var moduleFolder = typeof __dirname === "string" ? __dirname : "";';
 
 /**
- * The other entry points import the classes of the library by the name of the package, so that `instanceof` works. Chunks that Bun creates for
- * shared modules would change the names of the classes.
+ * A plugin that makes the other entry points import the library's classes by package name, so that
+ * `instanceof` works across entry points. Bun's code splitting is not an option, because its shared
+ * chunks rename the classes.
  */
 const sharesIndex: BunPlugin = {
   name: "shares-index",
@@ -84,7 +98,8 @@ const sharesIndex: BunPlugin = {
 };
 
 mkdirSync(join(root, "dist"), { recursive: true });
-// Built aside and renamed, because the first commands of an installation from git may build at the same time.
+// Build in a temporary folder and rename the result. After an install from git, several commands
+// may trigger the first build concurrently.
 const aside = mkdtempSync(join(root, "dist", ".build-"));
 const folder = join(aside, "library");
 try {
@@ -110,7 +125,7 @@ function write(file: string, text: string): void {
   writeFileSync(join(folder, file), text);
 }
 
-/** Bundles a file below src, and returns the code. */
+/** Bundles a module, given by its path in src, and returns the code. */
 async function bundle(path: string, options: Partial<BuildConfig>): Promise<string> {
   const { outputs } = await Bun.build({
     entrypoints: [join(root, "src", `${path}.ts`)],
@@ -119,7 +134,7 @@ async function bundle(path: string, options: Partial<BuildConfig>): Promise<stri
   return outputs[0]!.text();
 }
 
-/** On Node.js, names remain for the stack of a failure. The second copy drops them for its size. */
+/** Returns the minified code of the embedded node's worker for the given runtime. */
 function bundleWorker(target: "node" | "bun"): Promise<string> {
   return bundle("embedded/worker", {
     ...{ target, format: "cjs", banner: '"use strict";', conditions },
@@ -135,12 +150,18 @@ async function bundleBackup(): Promise<string> {
   );
 }
 
-/** An application that esbuild bundles as an ES module has no `require` for the modules of Node.js. */
+/**
+ * Rewrites `require("node:…")` calls to prefer `process.getBuiltinModule`. An application that
+ * esbuild bundles as an ES module cannot `require` built-in modules.
+ */
 function withBuiltins(code: string): string {
   return code.replaceAll(/\brequire\(("node:[\w/]+")\)/g, "(process.getBuiltinModule?.($1) ?? $&)");
 }
 
-/** Only ASCII: with one other character, the runtime needs two bytes for each. */
+/**
+ * Returns the worker code as an ASCII-only string literal. A single non-ASCII character would make
+ * the runtime store the source with two bytes per character.
+ */
 async function workerLiteral(): Promise<string> {
   const code = await bundleWorker("node");
   const escaped = (unit: string): string =>
@@ -148,7 +169,10 @@ async function workerLiteral(): Promise<string> {
   return JSON.stringify(code.replaceAll(/[\u0080-\uffff]/g, escaped));
 }
 
-/** Starts a line for each declaration in minified code, because Node.js prints the whole line of an uncaught error. */
+/**
+ * Puts each declaration in minified code on its own line, because Node.js prints the entire source
+ * line when it reports an uncaught error.
+ */
 function breakLines(code: string): string {
   return code.replaceAll(/(?<=[;}])(?=(?:async )?function[ *]|class |var )/g, "\n");
 }
@@ -157,7 +181,7 @@ async function writeEntryPoint(path: string): Promise<void> {
   const isAdapter = path.startsWith("adapters/");
   const options: Partial<BuildConfig> = {
     target: "node",
-    // Function names remain for stack traces, except in the largest file.
+    // Keep function names for stack traces, except in the largest bundle.
     minify: { syntax: true, whitespace: !isAdapter, identifiers: path === "testing" },
     plugins: path === "index" ? [] : [sharesIndex],
     conditions,
@@ -170,17 +194,20 @@ async function writeEntryPoint(path: string): Promise<void> {
   );
   write(`${path}.cjs`, commonJs);
   if (isAdapter) {
-    // Adapters are small and most also run in browsers, so they are ES modules of their own.
+    // Adapters are small and most of them also run in browsers, so they get real ES module builds.
     write(`${path}.js`, await bundle(path, options));
     return;
   }
   const names = Object.keys(load(join(folder, `${path}.cjs`))).join(", ");
-  // Node.js finds the names that an ES module may import by this pattern.
+  // Node.js looks for this pattern to detect the named exports of a CommonJS module.
   write(`${path}.cjs`, `${commonJs}0 && (module.exports = { ${names} });\n`);
   write(`${path}.js`, `export { ${names} } from "./${posix.basename(path)}.cjs";\n`);
 }
 
-/** The declarations are in types/, as CommonJS. Beside each module is a file that exports them again. */
+/**
+ * Writes the declarations to types/ as CommonJS, plus files next to each entry point that re-export
+ * them.
+ */
 function writeTypes(): void {
   writeDeclarations(join(folder, "types"));
   write("types/package.json", '{ "type": "commonjs" }\n');
@@ -196,7 +223,8 @@ function writeTypes(): void {
 function writeManifest(): void {
   const { name, version, description, license, engines } = project;
   const entries = Object.entries(entryPoints);
-  // Jest with jsdom has the condition `browser` and cannot load an ES module; it has neither `module` nor `import`.
+  // Jest with jsdom sets the `browser` condition but cannot load ES modules. It sets neither
+  // `module` nor `import`, so the browser build is nested under those conditions.
   const browser = { types: "./index.d.ts", default: "./browser.js" };
   const conditionsOf = (path: string): object => ({
     ...(path === "index" ? { browser: { module: browser.default, import: browser } } : {}),
@@ -209,7 +237,7 @@ function writeManifest(): void {
       ...Object.fromEntries(entries.map(([entry, path]) => [entry, conditionsOf(path)])),
       "./package.json": "./package.json",
     },
-    // For TypeScript's resolution `node10`, which does not read `exports`.
+    // These fields support TypeScript's `node10` module resolution, which ignores `exports`.
     ...{ main: "./index.cjs", types: "./index.d.cts" },
     typesVersions: {
       "*": Object.fromEntries(
@@ -229,10 +257,11 @@ function writeManifest(): void {
 }
 
 function writeDocuments(): void {
-  // The pages keep their paths, because they link to each other. The screenshots are left out for their size.
+  // Remove the screenshot from the README, because the images are too large to ship.
   const readme = readFileSync(join(root, "README.md"), "utf8");
   write("README.md", readme.replace(/<picture>.*?<\/picture>\n\n/s, ""));
-  // The package has the text of the manual, without the screenshots and the TLA+ specification.
+  // Ship the manual without the screenshots and the TLA+ specification. The pages keep their paths,
+  // because they link to each other.
   const filter = (path: string): boolean => !/\.(webp|tla)$/.test(path);
   for (const name of copiedPaths)
     cpSync(join(root, name), join(folder, name), { recursive: true, filter });
@@ -250,7 +279,7 @@ function hashOfFolder(cwd: string): string {
 
 function replaceLibrary(): void {
   try {
-    // A test or a command may be reading it.
+    // Leave an identical build in place, because a test or a command may be reading it.
     if (existsSync(library) && hashOfFolder(library) === hashOfFolder(folder)) {
       utimesSync(library, new Date(), new Date());
       return;
@@ -258,7 +287,7 @@ function replaceLibrary(): void {
     if (existsSync(library)) renameSync(library, join(aside, "previous"));
     renameSync(folder, library);
   } catch (error) {
-    // Another build was faster, and its result is the same.
+    // These errors mean that a concurrent build finished first, with the same result.
     const { code } = error as NodeJS.ErrnoException;
     if (code !== "ENOENT" && code !== "ENOTEMPTY") throw error;
   }

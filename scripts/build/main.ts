@@ -1,4 +1,4 @@
-/** `bun run build`: everything that is generated from the source. */
+/** `bun run build`: the entry point for building everything that is generated from the source. */
 import { runSubcommand } from "../shared/command-line.ts";
 
 await runSubcommand({

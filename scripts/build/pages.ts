@@ -1,8 +1,8 @@
 /**
- * Builds the web pages, each as one file of HTML without requests to other files.
+ * Builds each web page as a single, self-contained HTML file.
  *
- * simulator.html runs the replicas and the simulator in the browser. The few functions of Bun and Node.js that they use are
- * replaced by those in src/platform/browser/.
+ * simulator.html runs the replicas and the simulator in the browser. The few Bun and Node.js
+ * functions that they use are replaced with the implementations in src/platform/browser/.
  */
 
 import { mkdirSync } from "node:fs";
@@ -16,12 +16,12 @@ const sources = {
 };
 
 export const simulatorPage = join(root, "dist", "simulator.html");
-/** The page that the gateway serves (src/gateway/server.ts). */
+/** Path of the built web UI, which the gateway serves (src/gateway/server.ts). */
 export const livePage = join(root, "dist", "page.html");
 
 const withoutEncryption = { "node:crypto": "../tests/simulator/page/checksum-crypto.ts" };
 
-/** Returns the HTML, or throws an error with the messages of the bundler. */
+/** Bundles a page and returns its HTML. Throws with the bundler's messages if the build fails. */
 export async function buildPage(name: "simulator" | "index"): Promise<string> {
   const built = await Bun.build({
     entrypoints: [sources[name]],

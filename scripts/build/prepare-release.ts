@@ -1,4 +1,6 @@
-/** `bun run release:prepare VERSION`: checks a commit, builds its release, and records its fixtures. */
+/**
+ * `bun run release:prepare VERSION`: checks a commit, builds its release, and records its fixtures.
+ */
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import manifest from "../../package.json";
@@ -29,7 +31,7 @@ for (const name of wantedPlatforms)
   if (!platforms.some((platform) => platform === name))
     usageError(`unknown platform "${name}"; choose from: ${platforms.join(" ")}`);
 
-/** Returns null if git fails. */
+/** Runs git and returns its trimmed output, or null if it fails. */
 function git(...words: readonly string[]): string | null {
   const { success, stdout } = Bun.spawnSync(["git", ...words], { cwd: root });
   return success ? stdout.toString().trim() : null;
@@ -54,9 +56,12 @@ function versionProblems(): readonly string[] {
   return problems;
 }
 
-/** The packages are built from the working tree, and the fixtures from the commit. */
+/**
+ * Reports uncommitted changes and missing tools. The working tree must be clean, because the
+ * packages are built from it while the fixtures are recorded from the commit.
+ */
 function checkoutProblems(): readonly string[] {
-  // An earlier run has changed these paths, and no package contains them.
+  // Ignore the paths that an earlier run may have changed. They are not part of any package.
   const ignored = recordedPaths.map((path) => `:!${path}`);
   const changes = git("status", "--porcelain", "--", ...ignored);
   const tools = flags["no-fixtures"] ? [] : missingRecordingTools();
@@ -66,7 +71,7 @@ function checkoutProblems(): readonly string[] {
   ];
 }
 
-// The latest date on Earth, so that the check also passes on a machine in another time zone.
+// Use the date in the easternmost time zone, so that the check passes wherever it runs.
 const today = new Date().toLocaleDateString("sv", { timeZone: "Etc/GMT-14" });
 const problems = [
   ...versionProblems(),

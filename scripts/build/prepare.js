@@ -1,4 +1,7 @@
-/** The script `prepare`, which npm runs after `npm install` in a clone, before `npm pack`, and for an installation from git. */
+/**
+ * The `prepare` script. npm runs it after `npm install` in a clone, before `npm pack`, and when it
+ * installs the package from git.
+ */
 import { spawnSync } from "node:child_process";
 import { existsSync, mkdirSync, readdirSync, realpathSync, renameSync, unlinkSync } from "node:fs";
 import { join } from "node:path";
@@ -9,9 +12,12 @@ const { env } = process;
 const npm = env["npm_execpath"] ?? "";
 
 /**
- * To prepare a package from git, npm runs a second `npm install` in a temporary clone. That one inherits `--global`: it moves
- * aside the folder that the first is filling, and puts a link to the clone there, which is deleted a moment later. This undoes
- * it, and returns whether it had happened.
+ * Repairs a side effect of a global install from git. Returns true if a repair was needed.
+ *
+ * To prepare a package from git, npm runs a second `npm install` in a temporary clone, which
+ * inherits `--global`. The inner install moves aside the folder that the outer install is filling,
+ * and replaces it with a symlink to the clone. The clone is then deleted, which would leave a
+ * dangling link.
  */
 function undoGlobalLink() {
   const prefix = env["npm_config_global_prefix"];
@@ -27,7 +33,7 @@ function undoGlobalLink() {
 }
 
 /**
- * Runs npm in the root of the repository, whatever flags the calling npm has passed on.
+ * Runs npm in the repository root, overriding any flags inherited from the calling npm.
  * @param {...string} words
  */
 function runNpm(...words) {
@@ -40,15 +46,18 @@ function runNpm(...words) {
   if (status !== 0) fail(`rusty-boat cannot be built: npm ${words[0]} failed in ${root}`);
 }
 
-/** npm installs no dependencies before `npm pack`, nor in the clone of a global installation. */
+/**
+ * Installs the dependencies needed for the build. npm does not install them before `npm pack`, or
+ * in the temporary clone of a global install.
+ */
 function installBuildTools() {
   process.stderr.write("installing the tools for the build …\n");
   runNpm("ci", "--include=dev", "--include=optional");
 }
 
 /**
- * Whether a person has run `npm install` or `npm ci` in a clone. In the temporary clone of an
- * installation from git, npm or pnpm has set one of these variables.
+ * Returns true if a developer ran `npm install` or `npm ci` in their own clone. In the temporary
+ * clone of an install from git, npm or pnpm sets one of the environment variables listed here.
  */
 const isWorkingClone = () =>
   /^(install|ci)/.test(env["npm_command"] ?? "") &&
@@ -57,15 +66,15 @@ const isWorkingClone = () =>
   );
 
 /**
- * To install from git, npm first installs all development dependencies, and no option prevents
- * that. So the test tools, which are most of them, are in a workspace that `.npmrc` turns off.
+ * Installs the test tools, which live in a workspace that `.npmrc` disables. They make up most of
+ * the dev dependencies, and npm always installs all dev dependencies when it installs from git.
  */
 function installTestTools() {
   process.stderr.write("installing the tools for the tests …\n");
   runNpm("install", "--workspaces", "--include-workspace-root", "--no-save");
 }
 
-// After the link is undone, the first npm runs this script again.
+// If the link had to be undone, skip the build, because the outer npm runs this script again.
 if (!undoGlobalLink()) {
   if (npm.endsWith("npm-cli.js")) {
     if (!existsSync(join(root, "node_modules"))) installBuildTools();

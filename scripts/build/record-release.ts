@@ -1,4 +1,6 @@
-/** Adds a commit to the releases that the tests know, and records its results and its data. */
+/**
+ * Adds a commit to the releases known to the tests, and records its results and data as fixtures.
+ */
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { latestLevel } from "../../src/machine/feature-level.ts";
@@ -11,10 +13,13 @@ const fixturesFolder = "tests/fixtures/";
 /** The files and folders that `recordRelease` changes. */
 export const recordedPaths: readonly string[] = [releasesFile, recordingsFile, fixturesFolder];
 
-/** Stored data changes only with the feature level, so each level is recorded once. */
+/**
+ * Whether the latest feature level has no fixtures yet. Stored data changes only with the feature
+ * level, so each level is recorded once.
+ */
 const hasNewLevel = !existsSync(join(root, fixturesFolder, `level-${latestLevel}`));
 
-/** Programs that the recording needs, and this machine lacks. */
+/** Returns the programs that are needed for recording but are not installed. */
 export const missingRecordingTools = (): readonly string[] =>
   hasNewLevel ? ["unshare", "faketime"].filter((name) => Bun.which(name) === null) : [];
 
@@ -23,7 +28,7 @@ function run(...words: readonly string[]): void {
   if (!success) fail(`the fixtures cannot be recorded: ${words.join(" ")} failed`);
 }
 
-/** Appends an item to the array or object literal of a constant, unless the file has it already. */
+/** Appends an item to a constant's array or object literal, unless the item is already there. */
 function appendItem(file: string, { constant, item }: { constant: string; item: string }): void {
   const path = join(root, file);
   const source = readFileSync(path, "utf8");
@@ -32,14 +37,17 @@ function appendItem(file: string, { constant, item }: { constant: string; item: 
     "s",
   );
   const [found] = literal.exec(source) ?? fail(`${file} has no constant ${constant}`);
-  // The formatter may have changed the quotes and the line breaks of an item.
+  // Ignore quotes and whitespace, which the formatter may have changed.
   const bare = (code: string): string => code.replaceAll(/[\s"]/g, "");
   if (bare(found).includes(bare(item))) return;
   writeFileSync(path, source.replace(literal, `$1, ${item}$2`));
   run(process.execPath, "run", "biome", "format", "--write", file);
 }
 
-/** It is idempotent, so a run that has failed can be repeated. */
+/**
+ * Registers the commit as a release and records its fixtures. It is idempotent, so a failed run can
+ * be retried.
+ */
 export function recordRelease(commit: string): void {
   const name = commit.slice(0, 8);
   appendItem(releasesFile, { constant: "releaseNames", item: `"${name}"` });
@@ -52,7 +60,7 @@ export function recordRelease(commit: string): void {
   const item = `{ level: ${latestLevel}, release: "${name}", folder: ${folder} }`;
   appendItem(recordingsFile, { constant: "recordings", item });
   say(`recording the data of feature level ${latestLevel} …`);
-  // The header of record.ts explains the host name and the date.
+  // The header of record.ts explains why the host name and the date are faked.
   const script = 'hostname host && FAKETIME_DONT_FAKE_MONOTONIC=1 faketime 2025-06-01 "$@"';
   const record = [process.execPath, join(fixturesFolder, "record.ts")];
   run("unshare", "--map-root-user", "--uts", "sh", "-c", script, "sh", ...record);

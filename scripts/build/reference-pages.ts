@@ -1,4 +1,7 @@
-/** The reference pages on commands and metrics, as blocks of Markdown, from the definitions that the program uses. */
+/**
+ * Generates the command and metric reference pages, as blocks of Markdown, from the same
+ * definitions that the executable uses.
+ */
 import type { ArgDef, ArgsDef } from "citty";
 import { noRevision } from "../../src/base/ids.ts";
 import { placeholder, usageLine } from "../../src/cli/args/syntax-errors.ts";
@@ -22,7 +25,7 @@ function syntaxOf(name: string, definition: ArgDef): string {
   return definition.type === "boolean" ? `--${name}` : `--${name} ${placeholder(name, definition)}`;
 }
 
-/** The syntax, and the meaning with the default. */
+/** Returns a row for each argument, with its syntax and its description, including any default. */
 const argumentRows = (args: ArgsDef): readonly Row[] =>
   Object.entries(args).flatMap(([name, definition]) => {
     const { description = "", default: value } = definition;
@@ -38,7 +41,7 @@ const argumentRows = (args: ArgsDef): readonly Row[] =>
 const argumentList = (rows: readonly Row[]): readonly string[] =>
   rows.length === 0 ? [] : [rows.map((row) => `- ${row.join(": ")}`).join("\n")];
 
-/** `rows` are those that no group above the command has. */
+/** One command's section of the page. `rows` omits the arguments inherited from parent commands. */
 type Section = { readonly command: NamedCommand; readonly rows: readonly Row[] };
 
 const hasRow = (rows: readonly Row[], row: Row): boolean =>
@@ -60,7 +63,10 @@ async function sectionsBelow(group: NamedCommand, inherited: readonly Row[]): Pr
 
 const headingOf = ({ name }: NamedCommand): string => name.replace(/^\S+ /, "");
 
-/** A flag is described at the first command that has it. Later commands link there. */
+/**
+ * Renders a command's section. A flag is described under the first command that accepts it, and
+ * later commands link to that description.
+ */
 function describeSection(section: Section, all: readonly Section[]): readonly string[] {
   const { command, rows } = section;
   const byOwner = Map.groupBy(rows, (row) =>

@@ -1,4 +1,4 @@
-/** `bun run build reference`: writes the pages of docs/reference that follow from the source. */
+/** `bun run build reference`: generates pages in docs/reference from the source code. */
 
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -39,14 +39,17 @@ async function exportsOf(project: Project, file: string): Promise<readonly Expor
 const textOfComment = (comment: string): string =>
   comment.replaceAll(/^\/\*\* ?|\s*\*\/$|^ *\*(?!\/) ?/gm, "").trim();
 
-/** The declaration without its comment. TypeScript indents it by four spaces a level. */
+/** Returns a declaration without its comment, with TypeScript's four-space indentation halved. */
 function codeOf(node: Node): string {
   const text = node.getText(node.getSourceFile()).replace(/^export (declare )?/, "");
   const [, indent = ""] = /\n( *).*$/.exec(text) ?? [];
   return text.replaceAll(`\n${indent}`, "\n").replaceAll(/^( +)\1/gm, "$1");
 }
 
-/** Leaves out what the introduction says once, and gives the fields line comments. */
+/**
+ * Shortens a declaration for display. It drops `readonly` and the `CallOptions` type, which the
+ * introduction explains once, and turns doc comments on fields into line comments.
+ */
 const shorten = (code: string): string =>
   code
     .replaceAll(/^( *)readonly (?=[\w"])/gm, "$1")
@@ -55,7 +58,7 @@ const shorten = (code: string): string =>
       textOfComment(comment).replaceAll(/^/gm, `${indent}// `),
     );
 
-/** Null if there is no comment. */
+/** Returns the text of a declaration's doc comment, or null if it has none. */
 function commentOf(node: Node): string | null {
   const comment = node.jsDoc?.at(-1)?.getText(node.getSourceFile());
   return comment === undefined ? null : textOfComment(comment);
@@ -63,7 +66,10 @@ function commentOf(node: Node): string | null {
 
 const codeBlock = (code: string): string => `\`\`\`ts\n${shorten(code)}\n\`\`\``;
 
-/** Returns the entry of an export. A class also has one entry for each of its public members. */
+/**
+ * Returns the reference entry for an export. For a class, it also returns an entry for each public
+ * member.
+ */
 function describeExport({ name, node }: Export): readonly ReferenceEntry[] {
   const comment = commentOf(node);
   if (comment === null) missing.push(name);
@@ -81,7 +87,10 @@ function describeExport({ name, node }: Export): readonly ReferenceEntry[] {
   return [entry, ...describeMembers(name, members)];
 }
 
-/** An overload without a comment joins the code block of the overload before it. */
+/**
+ * Returns one entry per class member. An overload without a comment is added to the code block of
+ * the previous overload.
+ */
 function describeMembers(className: string, members: readonly Node[]): readonly ReferenceEntry[] {
   const nameOf = (member: Node): string => `${className}.${/\w+(?=[?(<:])/.exec(codeOf(member))}`;
   return [...Map.groupBy(members, nameOf)].map(([name, overloads]) => {

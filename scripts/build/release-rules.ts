@@ -1,6 +1,6 @@
-/** What the changelog must look like before a version is released. */
+/** The rules that the changelog must satisfy before a version is released. */
 
-/** The sections of a release, in their order. A release leaves out those that it does not need. */
+/** The allowed sections of a release, in the required order. Empty sections must be omitted. */
 const sectionNames = [
   "Fixed faults that could lose data",
   "Upgrade steps",
@@ -21,7 +21,10 @@ function splitAt(text: string, marker: "##" | "###"): readonly Chapter[] {
 
 const hasEntries = ({ body }: Chapter): boolean => /^- /m.test(body);
 
-/** `Date` accepts February 30, and moves it into March. */
+/**
+ * Returns true for a valid date. It round-trips the string, because `Date` accepts February 30 and
+ * rolls it over into March.
+ */
 const isDate = (date: string): boolean => new Date(date).toJSON()?.slice(0, 10) === date;
 
 function sectionProblems({ title, body }: Chapter): readonly string[] {
@@ -36,7 +39,7 @@ function sectionProblems({ title, body }: Chapter): readonly string[] {
   return problems;
 }
 
-/** Returns one sentence for each thing to correct. Dates have the form YYYY-MM-DD. */
+/** Checks the changelog and returns one message per problem. Dates have the form YYYY-MM-DD. */
 export function changelogProblems(
   changelog: string,
   { version, today }: { readonly version: string; readonly today: string },

@@ -28,7 +28,10 @@ registry, where anyone could publish them.`,
 
 const folder = join(root, "dist", "release");
 
-/** Writes the package and its checksum. `isDense`: a slower compressor saves about 4 %. */
+/**
+ * Packs the folder at `path` and records the tarball's checksum. `isDense` selects a slower
+ * compressor that saves about 4%.
+ */
 async function pack(path: string, { gzipLevel = 9, isDense = false }): Promise<void> {
   const words = [
     "pm",
@@ -102,7 +105,7 @@ async function packLibrary(): Promise<void> {
 }
 
 const checksums: string[] = [];
-/** Names and versions. */
+/** Maps the name of each platform package built so far to its version. */
 const packedPlatforms: Record<string, string> = {};
 rmSync(folder, { recursive: true, force: true });
 mkdirSync(folder, { recursive: true });

@@ -1,4 +1,4 @@
-/** `bun run build screenshots`: pictures of the page, with a cluster that has some keys. */
+/** `bun run build screenshots`: takes screenshots of the web UI on a cluster with sample data. */
 
 import { join } from "node:path";
 import { chromium } from "playwright-core";
@@ -17,7 +17,7 @@ const { flags } = parseCommandLine({
 const basePort = flags["base-port"];
 const nodes = `127.0.0.1:${basePort}`;
 
-/** Two programs have changed one key. */
+/** Writes the sample data, including a key that two different applications have changed. */
 async function writeExample(secretFile: string): Promise<void> {
   await using boat = await connect({ nodes, secretFile });
   await using deploy = await connect({

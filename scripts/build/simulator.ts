@@ -1,4 +1,4 @@
-/** `bun run build simulator` */
+/** `bun run build simulator`: builds the simulator page and the web UI. */
 import { parseCommandLine } from "../shared/command-line.ts";
 import { buildLivePage, buildSimulatorPage } from "./pages.ts";
 

@@ -1,6 +1,7 @@
 /**
- * Builds the root of the repository as an npm package, which is what an installation from git or from `npm pack` gets. It is
- * JavaScript because it runs on Node.js, before anything is built.
+ * Builds the repository root in place as an npm package, for an install from git or from an
+ * `npm pack` tarball. This file is plain JavaScript, because it runs on Node.js before anything has
+ * been built.
  */
 import { spawn, spawnSync } from "node:child_process";
 import { once } from "node:events";
@@ -13,7 +14,10 @@ import { currentPlatform, executableName, fail } from "../../src/platform/run-ex
 export const root = dirname(dirname(dirname(fileURLToPath(import.meta.url))));
 export const executable = join(root, "dist", executableName);
 
-/** Names the platform of the executable, because a packed tarball may be installed on another machine. */
+/**
+ * The file that records which platform the executable was built for. A packed tarball may be
+ * installed on a different kind of machine.
+ */
 const platformFile = join(root, "dist", "platform");
 
 const manifest = JSON.parse(readFileSync(join(root, "package.json"), "utf8"));
@@ -25,7 +29,10 @@ export const isBuilt = () =>
   existsSync(platformFile) &&
   readFileSync(platformFile, "utf8") === currentPlatform();
 
-/** The executable in the npm package `bun`, which is there even if the install script of that package has not run. */
+/**
+ * Returns the possible paths of the Bun executable in the `bun` npm package. One of them exists
+ * even if that package's install script has not run.
+ */
 function packagedBun() {
   const name = currentPlatform().replace("win32", "windows").replace("arm64", "aarch64");
   try {
@@ -56,10 +63,9 @@ function findBun() {
 }
 
 /**
- * Builds the library and the executable at the same time. Prints only to stderr.
+ * Builds the library and the executable in parallel. Prints only to stderr.
  *
- * npm runs `prepare` twice in the clone of an installation from git, so a part that is up to date
- * is not built again.
+ * npm runs `prepare` twice during an install from git, so a part that is up to date is skipped.
  */
 export async function build() {
   try {
