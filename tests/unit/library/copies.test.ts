@@ -1,8 +1,11 @@
-/** A bundler can put two copies of the library into one process. */
+/**
+ * Tests that two copies of the library work together, because a bundler can put both in one
+ * process.
+ */
 import { expect, test } from "bun:test";
 import { BoatError, ConditionFailedError, TimeoutError } from "../../../src/library/errors.ts";
 
-test("an error of one copy is an instance of its classes in the other one, and of no others", async () => {
+test("an error from one copy of the library passes instanceof only for the matching classes of the other copy", async () => {
   const copy = await import(`${import.meta.dir}/../../../src/library/errors.ts?copy`);
   class Own extends BoatError {}
   const details = { code: "no-answer", applied: "no" } as const;

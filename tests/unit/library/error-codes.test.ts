@@ -1,4 +1,4 @@
-/** The codes that an editor completes. */
+/** Checks the `ErrorCode` type, which editors use to autocomplete error codes. */
 import { expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
@@ -6,7 +6,7 @@ import { errorCodes } from "../../harness/error-codes.ts";
 
 const root = join(import.meta.dir, "../../..");
 
-test("`ErrorCode` has the codes that the library names, and only codes of the manual", () => {
+test("`ErrorCode` lists every code that the library uses, and each listed code is in the manual", () => {
   const read = (path: string): string => readFileSync(join(root, path), "utf8");
   const [union] = /type ErrorCode =[^;]+/.exec(read("src/library/errors.ts"))!;
   const listed = [...union.matchAll(/"(.+)"/g)].map(([, code]) => code!);

@@ -1,4 +1,4 @@
-/** Observers of an election, on scripted streams. */
+/** Tests election observers against scripted watch streams. */
 
 import { expect, test } from "bun:test";
 import { leader, observe } from "../../../../src/library/election.ts";
@@ -6,7 +6,7 @@ import { errorOf } from "../recipe-support.ts";
 import { led, scripted, silence } from "./scripted-watches.ts";
 import { failure } from "./support.ts";
 
-test("an observer reads the leader again after a gap, and reports only another one", async () => {
+test("an observer re-reads the leader after a gap in its watch, and reports it only if it changed", async () => {
   const replaced = (kind: string) => ({ kind: "replaced", next: 10, by: { kind } });
   const compacted = { kind: "compacted", next: 10 };
   const { calls, seen } = scripted(
@@ -32,7 +32,7 @@ test("an observer reads the leader again after a gap, and reports only another o
   ]);
 });
 
-test("other errors of a read end an observer, and an abort hides its result", async () => {
+test("any other read error ends an observer, and an abort discards a pending read's result", async () => {
   const denied = failure("denied");
   const { calls } = scripted([], [led("a", 1), denied, led("a", 1)]);
   expect(await errorOf(Array.fromAsync(observe(calls, "e", {})))).toBe(denied);

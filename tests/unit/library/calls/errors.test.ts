@@ -1,4 +1,4 @@
-/** The fields and messages of the library's errors. */
+/** Tests the fields and messages of the library's errors. */
 import { expect, mock, test } from "bun:test";
 import {
   AddManyError,
@@ -30,7 +30,7 @@ test.each([
     () => rejection("refused"),
   ],
   ["TimeoutError unreachable no: no node answered: .* running.", () => rejection("unreachable")],
-])("an error without an effect or a cause: %s", async (pattern, create) => {
+])("an error has no cause and settles as not applied: %s", async (pattern, create) => {
   const error = create();
   expect(formatError(error)).toMatch(new RegExp(`^${pattern}$`));
   expect([error instanceof BoatError, "cause" in error, await error.settle()]).toEqual([
@@ -46,7 +46,7 @@ test.each([
   [0, "unknown", false, "unknown", 0],
   [2, "unknown", true, "unknown", 4],
 ])(
-  "`addMany` counts %d jobs and a commit with `applied` %p that settles as %p",
+  "AddManyError counts correctly after %d added jobs and a commit with `applied` %p that settles as %p",
   async (doneCount, applied, settled, overall, finalCount) => {
     const settle = mock(async () => ({ applied: settled }));
     const error = new AddManyError(new TimeoutError("late", { code: "busy", applied, settle }), {
@@ -69,12 +69,12 @@ test.each([
   },
 );
 
-test("a message repeats 200 characters", () => {
+test("text quoted in an error message is truncated to 200 characters", () => {
   const text = "x".repeat(200);
   expect([text, `${text}x`].map(shorten)).toEqual([text, `${text}…`]);
 });
 
-test("a subclass of the application has only its own instances", () => {
+test("instanceof matches an application's BoatError subclass only for its own instances", () => {
   class Own extends BoatError {}
   expect([new Own("", {}) instanceof Own, failure("busy") instanceof Own]).toEqual([true, false]);
   expect([null, "text"].some((value) => value instanceof BoatError)).toBe(false);

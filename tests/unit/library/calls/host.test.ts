@@ -1,4 +1,4 @@
-/** The helpers that recipes use to sleep and to call listeners. */
+/** Tests the helpers that recipes use to sleep and to call listeners. */
 import { afterEach, expect, test } from "bun:test";
 import { getMaxListeners } from "node:events";
 import { callAfter, notify, sleep } from "../../../../src/library/recipes/host.ts";
@@ -13,7 +13,7 @@ test.each([
   ["the close", ({ closing }) => closing.abort(), false],
   ["a result", ({ until }) => until.resolve(), true],
   ["an error", ({ until }) => until.reject(), true],
-])("a sleep ends by %s", async (_, end, hasSettled) => {
+])("a sleep ends and cleans up when woken by %s", async (_, end, hasSettled) => {
   const [clock, aborting, closing, until] = [
     new ManualClock(),
     new AbortController(),
@@ -33,7 +33,7 @@ test.each([
   ]);
 });
 
-test("no timer is set for the past or without an end, and a closed client does not sleep", async () => {
+test("a negative delay becomes zero, an infinite delay sets no timer, and a closed client does not sleep", async () => {
   const clock = new ManualClock();
   for (const ms of [-5, Infinity]) callAfter({ clock }, ms, () => {});
   expect([await sleep({ clock, closed: AbortSignal.abort() }, 70, {}), clock.delays]).toEqual([
@@ -42,7 +42,7 @@ test("no timer is set for the past or without an end, and a closed client does n
   ]);
 });
 
-test("the error of a listener is thrown later", () => {
+test("an error thrown by a listener is rethrown in a microtask", () => {
   const later = stub(globalThis, "queueMicrotask", () => {});
   notify(() => JSON.parse("{"));
   expect(later.mock.lastCall[0]).toThrow(SyntaxError);

@@ -1,4 +1,4 @@
-/** Leases with scripted replies: their errors, timeouts and cleanup. */
+/** Tests lease errors, timeouts and cleanup with scripted replies. */
 import { afterEach, describe, expect, test } from "bun:test";
 import { restoreStubs } from "../../../harness/stubs.ts";
 import { play } from "./scripted-holdings.ts";
@@ -19,12 +19,13 @@ describe("a lease", () => {
     [[grant(600), [1, "lease-unknown"]], {}, [4400], slow(600)],
     [[[0, "lease-limit"]], {}, [], "BoatError lease-limit no"],
   ])(
-    "with the replies %j and %j is renewed with the timeouts %j",
+    "with replies %j and options %j is renewed with timeouts %j",
     async (replies, options, timeouts, text) => {
       const { holdings, sent } = play({ replies });
       expect(await refusalOf(holdings.lease({ ttlMs: 1000, ...options }))).toStartWith(text);
       expect(sent.slice(1).map(({ timeoutMs }) => timeoutMs)).toEqual(timeouts);
-      // A renewal must not reach a lease with the same id in another store.
+      // Renewals are pinned to the original store, so they cannot renew a lease with the same ID in
+      // another store.
       for (const { lease, pin } of sent.slice(1))
         expect([lease, pin === sent[0].pin]).toEqual([7, true]);
     },
@@ -58,7 +59,7 @@ describe("a lease", () => {
       undefined,
       0,
     ],
-  ])("leaves nothing after %s", async (_, end, text, revocations) => {
+  ])("leaves no timers or listeners behind after %s", async (_, end, text, revocations) => {
     const played = play();
     const { holdings, clock, renewers, listeners, sent } = played;
     const lease = await holdings.lease({ ttlMs: 1000 });

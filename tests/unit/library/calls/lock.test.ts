@@ -1,4 +1,4 @@
-/** Locks with a scripted holder: their errors, timeouts and cleanup. */
+/** Tests lock errors, timeouts and cleanup with a scripted `LockHolder`. */
 import { afterEach, describe, expect, test } from "bun:test";
 import { restoreStubs, settle, track } from "../../../harness/stubs.ts";
 import { requestsOf } from "../recipe-support.ts";
@@ -52,7 +52,7 @@ describe("a lock", () => {
     expect([listeners(), locks[0].state]).toEqual([0, "ended"]);
   });
 
-  test("has defaults, and rounds its times", () => {
+  test("applies default options, rounds ttlMs and clamps a negative waitMs", () => {
     const { holdings, locks, calls } = play();
     void holdings.lock("l", [undefined]);
     void holdings.elect("l", undefined, [{ ttlMs: 100.5, waitMs: -1 }]);
@@ -63,7 +63,7 @@ describe("a lock", () => {
     expect(calls.checkCall).toHaveBeenCalledTimes(2);
   });
 
-  test("leaves the queue if its wait is aborted", async () => {
+  test("request leaves the queue if it is aborted while waiting", async () => {
     const { holdings, locks, signal, aborting } = play();
     const lock = holdings.lock("l", [{ signal }]);
     aborting.abort("why");
@@ -74,7 +74,7 @@ describe("a lock", () => {
     expect(locks[0].state).toBe("released");
   });
 
-  test("stops if the client is closed during its wait", async () => {
+  test("request stops if the client is closed while it waits", async () => {
     const { holdings, locks, signal, closing } = play();
     const lock = holdings.lock("l", [{ signal }]);
     closing.abort();
@@ -94,7 +94,7 @@ describe("a lock", () => {
     return { ...played, holder: played.locks[0], result };
   }
 
-  test("that is held ignores its signal, and is released once", async () => {
+  test("ignores the caller's signal once it is held, and is released only once", async () => {
     const { holdings, holder, result, aborting } = await hold();
     const lock = await result;
     aborting.abort();
@@ -115,7 +115,7 @@ describe("a lock", () => {
       ({ holdings }) => holdings.releaseAll(),
       lostText.replace(/lost$/, "given up, because its client is disposed of"),
     ],
-  ])("aborts its signal at %s", async (_, end, text) => {
+  ])("aborts its signal after %s", async (_, end, text) => {
     const played = await hold();
     const lock = await played.result;
     end(played);
@@ -129,7 +129,7 @@ describe("a lock", () => {
     [20_000, undefined, 20_000],
     [5000, { workMs: 7, releaseMs: 3 }, 7],
   ])(
-    "with a timeout of %d ms and the limits %j, gives its work %d ms at a disposal",
+    "with a %d ms timeout and disposal limits %j gives its callback %d ms to finish",
     async (timeoutMs, limits, ms) => {
       const { holdings, clock, holder } = await hold({ timeoutMs }, () => new Promise(() => {}));
       const disposed = track(holdings.releaseAll(limits));
@@ -139,7 +139,7 @@ describe("a lock", () => {
     },
   );
 
-  test("is refused during a disposal, which waits a limited time for the release", async () => {
+  test("request is rejected during disposal, which waits only a limited time for the release", async () => {
     const { holdings, locks, clock, sent } = play();
     const granted = holdings.lock("l", []);
     locks[0].onHeld(held);
@@ -151,7 +151,7 @@ describe("a lock", () => {
   });
 });
 
-test("the wait for a lock is traced", async () => {
+test("waiting for a lock is traced", async () => {
   const { holdings } = play();
   expect(await requestsOf(async () => void holdings.semaphore("l", 2, []))).toEqual(["semaphore"]);
 });

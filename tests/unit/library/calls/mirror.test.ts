@@ -1,4 +1,4 @@
-/** Mirrors whose lists and watches fail when the test says so. */
+/** Tests mirrors whose lists and watches fail on demand. */
 import { expect, test } from "bun:test";
 import { Mirror } from "../../../../src/library/recipes/mirror.ts";
 import { errorOf, gate } from "../recipe-support.ts";
@@ -6,7 +6,10 @@ import { bytes, failure, listenerCount } from "./support.ts";
 
 const settled = () => new Promise((resolve) => setImmediate(resolve));
 
-/** A host whose lists give `lists`, whose watches fail on demand, and whose timers the test fires. */
+/**
+ * Returns a fake host whose list calls return the items of `lists` in order. The test fails its
+ * watches and fires its timers by hand.
+ */
 function mirrorHost(lists: (Error | Record<string, string>)[], ready = Promise.resolve()) {
   const [timers, watches] = [[], []];
   const boat = {
@@ -40,7 +43,7 @@ function mirrorHost(lists: (Error | Record<string, string>)[], ready = Promise.r
   return { host, timers, watches };
 }
 
-test("a mirror lists again at once after a gap, and a second after any other error", async () => {
+test("a mirror reloads immediately after a gap in its watch, and one second after any other error", async () => {
   const [denied, gap] = [failure("denied"), failure("compacted")];
   const same = { a: "1", b: "2" };
   const { host, timers, watches } = mirrorHost([{ a: "1", b: "1" }, same, same, gap, same]);
@@ -62,7 +65,7 @@ test("a mirror lists again at once after a gap, and a second after any other err
   expect(updates).toEqual([["put b"]]);
 });
 
-test("a mirror opens although its watch has a gap, but not if the watch is denied", async () => {
+test("a mirror opens despite a gap in its watch, but fails to open if the watch is denied", async () => {
   const open = (code: string) => {
     const ready = Promise.reject(failure(code));
     ready.catch(() => undefined);
@@ -73,7 +76,7 @@ test("a mirror opens although its watch has a gap, but not if the watch is denie
   expect((await errorOf(open("denied"))).code).toBe("denied");
 });
 
-test("a closed mirror applies no change that was on its way", async () => {
+test("a closed mirror ignores changes that were already in flight", async () => {
   const { host, watches } = mirrorHost([{ a: "1" }]);
   const mirror = await Mirror.open(host, {});
   const ended = gate();
@@ -91,7 +94,7 @@ test("a closed mirror applies no change that was on its way", async () => {
   expect([mirror.size, mirror.revision]).toEqual([1, 1]);
 });
 
-test("a mirror sorts by bytes, and checks the arguments of its methods", async () => {
+test("a mirror sorts keys in byte order and validates method arguments", async () => {
   const { host } = mirrorHost([{ pb: "", "p😀": "", "p\uffff": "", pa: "" }]);
   const mirror = await Mirror.open(host, { prefix: "p" });
   expect(mirror.list().map(({ key }) => key)).toEqual(["pa", "pb", "p\uffff", "p😀"]);
@@ -102,7 +105,7 @@ test("a mirror sorts by bytes, and checks the arguments of its methods", async (
   expect([mirror.isCurrent, listenerCount(host.closed)]).toEqual([false, 0]);
 });
 
-test("a mirror that cannot open leaves no listener", async () => {
+test("a mirror that fails to open leaves no listener behind", async () => {
   const { host } = mirrorHost([failure("denied")]);
   expect([(await errorOf(Mirror.open(host, {}))).code, listenerCount(host.closed)]).toEqual([
     "denied",

@@ -1,4 +1,7 @@
-/** Named keys, with played answers: mistakes in prefixes, refusals, and the rights that a client remembers. */
+/**
+ * Tests named keys with scripted replies: mistakes in prefixes, rejected requests, and the client's
+ * cache of its own rights.
+ */
 import { afterEach, expect, mock, test } from "bun:test";
 import { findPrefixMistake } from "../../../../src/connection/named-keys.ts";
 import {
@@ -30,7 +33,7 @@ test.each([
   ["it is not a list", ["a,b", "a;b", "a|b", "a b"]],
   ["the quotes are part of it", ['"a"', "'a'"]],
   [null, ["", "a/", "a^", "%a", "a's"]],
-])("the mistake %p is found in %j", (mistake, prefixes) => {
+])("findPrefixMistake reports %p for %j", (mistake, prefixes) => {
   for (const prefix of prefixes)
     expect(findPrefixMistake(prefix)).toBe(
       mistake &&
@@ -38,7 +41,7 @@ test.each([
     );
 });
 
-test("the longest lists and long prefixes are sent, with a warning for each mistake", async () => {
+test("createKey accepts 64 prefixes or one long prefix, and warns about each likely mistake", async () => {
   const warn = stub(warnings, "warnOnce", () => {});
   for (const options of [
     { read: times(64, (at) => `${at}/`) },
@@ -59,13 +62,13 @@ test("the longest lists and long prefixes are sent, with a warning for each mist
   );
 });
 
-test("a child with too many rights is refused in the name of its parent", async () => {
+test("a child key with more rights than its parent is rejected, and the error names the parent", async () => {
   expect(
     await refusalOf(childKey({ calls: answering(self), prefix: "" }, { write: "r/", ttlMs: 1000 })),
   ).toMatch(/not-permitted no: childKey: .*"app"/);
 });
 
-test("the list has no roles of etcd, and is requested again without quotas from old nodes", async () => {
+test("namedKeys omits etcd roles, and retries without quotas on older nodes", async () => {
   const calls = answering({ kind: "principals", items: [{ name: "role", key: null }] });
   calls.send.mockRejectedValueOnce(failure("level-too-low"));
   expect(await namedKeys(calls, {})).toEqual([]);
@@ -75,7 +78,7 @@ test("the list has no roles of etcd, and is requested again without quotas from 
   ]);
 });
 
-test("a client asks for its writable prefixes until it has one answer", async () => {
+test("a client requests its writable prefixes until one request succeeds, then caches them", async () => {
   const calls = answering(self);
   calls.send.mockRejectedValueOnce(failure("busy"));
   const ask = writablePrefixes(calls);

@@ -1,4 +1,7 @@
-/** The requests with which `txn` and `rateLimit` fall back on a cluster of a lower feature level. */
+/**
+ * Tests the fallback requests that `txn` and `rateLimit` send to a cluster at a lower feature
+ * level.
+ */
 import { afterEach, expect, mock, test } from "bun:test";
 import { sendAtBestLevel, sendTraced } from "../../../../src/library/older-levels.ts";
 import { countAtAnyLevel } from "../../../../src/library/recipes/older-levels.ts";
@@ -9,7 +12,7 @@ afterEach(restoreStubs);
 
 const lacking = (feature) => (asked) => asked !== feature;
 
-test("traces are dropped after a refusal that they can have caused", async () => {
+test("trace context is dropped after any rejection that it could have caused", async () => {
   const send = (result, supports?) =>
     sendTraced(
       { supports, send: async () => ("code" in result ? Promise.reject(result) : result) },
@@ -30,7 +33,7 @@ test("traces are dropped after a refusal that they can have caused", async () =>
     await expect(send(error)).rejects.toBe(error);
 });
 
-test("only a delay with a clock key falls back to cluster time", async () => {
+test("only a delayed schedule step with a clock key falls back to cluster time", async () => {
   const delay = { kind: "schedule", time: "real", clock: "c" };
   const fallback = { ...delay, time: undefined };
   const others = [
@@ -54,7 +57,7 @@ test("only a delay with a clock key falls back to cluster time", async () => {
   expect(await attempts([delay], lacking("time-of-day"))).toEqual([[fallback]]);
 });
 
-test("a client remembers the longest window of its last 10,000 rate limits", async () => {
+test("a client remembers the longest window for each of its 10,000 most recent rate limits", async () => {
   const warnings = stub(process, "emitWarning", () => {});
   const host = { closed: {}, supports: lacking("rate-windows") };
   const keyOf = (key, windowMs) => countAtAnyLevel(host, { key, windowMs }, ({ admit }) => admit);

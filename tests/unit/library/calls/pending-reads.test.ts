@@ -8,16 +8,19 @@ const cases = [
   [{ call: "list", keys: ["k".repeat(1 << 20), undefined] }, 4096, "4294967296 characters"],
 ];
 
-test.each(cases)("only unanswered reads count for limit %#", async (read, countMax, limit) => {
-  const pending = new PendingReads();
-  for (let count = 0; count < countMax; count++) pending.add(read);
-  pending.remove(read);
-  expect(pending.add(read)).toBeNull();
-  expect(await errorOf(pending.add(read))).toMatchObject({
-    code: "transaction-too-large",
-    message: expect.stringContaining(`tx.${read.call}: a transaction can have at most ${limit}`),
-  });
-  pending.remove(read);
-  pending.remove(read);
-  expect(pending.add(read)).toBe(pending.refusal);
-});
+test.each(cases)(
+  "only unanswered reads count toward a transaction's read limit (case %#)",
+  async (read, countMax, limit) => {
+    const pending = new PendingReads();
+    for (let count = 0; count < countMax; count++) pending.add(read);
+    pending.remove(read);
+    expect(pending.add(read)).toBeNull();
+    expect(await errorOf(pending.add(read))).toMatchObject({
+      code: "transaction-too-large",
+      message: expect.stringContaining(`tx.${read.call}: a transaction can have at most ${limit}`),
+    });
+    pending.remove(read);
+    pending.remove(read);
+    expect(pending.add(read)).toBe(pending.refusal);
+  },
+);

@@ -1,4 +1,4 @@
-/** Bounds on the time and the requests that queue metrics take. */
+/** Tests the limits on how much time and how many requests collecting queue metrics may use. */
 
 import { afterEach, expect, mock, test } from "bun:test";
 import { QueueMetrics } from "../../../../src/library/monitoring/queue-metrics.ts";
@@ -13,7 +13,9 @@ import { ManualClock } from "./support.ts";
 
 afterEach(restoreStubs);
 
-/** Only queue 0 has a schedule that can skip. */
+/**
+ * Creates `QueueMetrics` on `count` stubbed queues. Only queue 0 has a schedule that can skip runs.
+ */
 function play({ count = 1, next = null, failures = 0 } = {}) {
   const clock = new ManualClock();
   const page = stub(names, "pageOfQueues", async () => ({ names: times(count, String), next }));
@@ -33,7 +35,7 @@ function play({ count = 1, next = null, failures = 0 } = {}) {
   return { clock, page, listSchedules, metrics, scrape };
 }
 
-test("the metrics have the types and the descriptions of the manual", async () => {
+test("metric types and help texts match the manual", async () => {
   const manual = await Bun.file(`${import.meta.dir}/../../../../docs/reference/metrics.md`).text();
   const rows = [...manual.matchAll(/^\| `(rusty_boat_queue_\w+)` \| (\w+) \| (.*) \|$/gm)];
   expect((await play().metrics.format()).match(/^#.*/gm)).toEqual(
@@ -46,12 +48,12 @@ test.each([
   [{ next: "more" }, 1, false],
   [{ count: 41, failures: 19 }, 22, false],
   [{ count: 41, failures: 20 }, 0, false],
-])("a reading of %j has %d queues", async (store, queues, isComplete) => {
+])("a scrape of %j reports %d queues", async (store, queues, isComplete) => {
   const { scrape, clock } = play(store);
   expect([await scrape(), clock.delays]).toEqual([{ queues, isComplete }, []]);
 });
 
-test("a reading is fresh for two seconds, and replaces a slow one for a minute", async () => {
+test("a result is cached for two seconds, and is served for up to a minute if a refresh is slow", async () => {
   const { scrape, clock, page, listSchedules } = play({ count: 2 });
   await Promise.all([scrape(), scrape()]);
   clock.time += 1999;
@@ -70,7 +72,7 @@ test("a reading is fresh for two seconds, and replaces a slow one for a minute",
   }
 });
 
-test("the search for queues reads no values, and gives up among other keys", async () => {
+test("the search for queues reads no values, and gives up if it finds only unrelated keys", async () => {
   const list = mock(async () => Object.assign([{ key: "queue/other" }], { hasMore: true }));
   const options = { timeoutMs: 7 };
   expect(await names.pageOfQueues({ list }, { prefix: "o", from: "", limit: 2 }, options)).toEqual({
@@ -83,7 +85,7 @@ test("the search for queues reads no values, and gives up among other keys", asy
     expect([timeoutMs, keysOnly, limit <= 20]).toEqual([7, true, true]);
 });
 
-test("a queue exists if it has a key, whatever other queues have", async () => {
+test("a queue exists only if it has a key of its own, even if another queue's name starts the same way", async () => {
   const store = createMemoryStore();
   await store.put(queueKeysOf("qq").clock);
   const exists = (name: string) => names.queueExists(store.calls, name, {});

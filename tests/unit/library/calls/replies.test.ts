@@ -1,4 +1,7 @@
-/** What the key calls send, and what they make of each reply, against a cluster that is played by a list of replies. */
+/**
+ * Tests what the key calls send and how they interpret each reply. A list of scripted replies
+ * stands in for the cluster.
+ */
 
 import { describe, expect, test } from "bun:test";
 import { BoatError, TimeoutError } from "../../../../src/library/errors.ts";
@@ -42,7 +45,7 @@ test.each([
   ["delete of a range", (calls) => writes.deleteKeys(calls, { from: "k" }, {})],
   ["delete in parts", (calls) => writes.deleteKeys(calls, { from: "k" }, { inParts: true })],
   ["txn", (calls) => transact(calls, { do: [] }, {})],
-])("%s throws a refusal as it is", async (_, call) => {
+])("%s throws the store's rejection unchanged", async (_, call) => {
   const { code, message } = await errorOf(call(answering(compacted)));
   expect([code, /inParts|were deleted/.test(message)]).toEqual(["revision-unavailable", false]);
 });
@@ -54,12 +57,12 @@ describe("a list whose revision is compacted", () => {
     return [calls.sent.length, result];
   };
 
-  test("begins again, three times in all", async () => {
+  test("restarts, for up to three attempts in total", async () => {
     expect(await attemptsOf({}, compacted, compacted)).toEqual([3, []]);
     expect(await attemptsOf({}, compacted, compacted, compacted)).toEqual([3, compacted.kind]);
   });
 
-  test("does not for a revision that the caller has chosen, nor after another error", async () => {
+  test("does not restart if the caller chose the revision, or after any other error", async () => {
     expect(await attemptsOf({ at: 3 }, compacted)).toEqual([1, compacted.kind]);
     expect(await attemptsOf({}, { kind: "range-too-large" })).toEqual([1, "range-too-large"]);
     const foreign = Object.assign(new Error(), { code: compacted.kind });
@@ -67,13 +70,13 @@ describe("a list whose revision is compacted", () => {
   });
 });
 
-test("a put at revision 0 requires an absent key", async () => {
+test("a put with ifRevision 0 requires the key to be absent", async () => {
   const calls = answering({ kind: "written", revision: 4 });
   expect(await writes.put(calls, entry, { ifRevision: 0 })).toEqual({ revision: 4 });
   expect(calls.sent[0].condition).toEqual({ kind: "absent" });
 });
 
-test("a delete of a revision was applied only if its transaction has succeeded", async () => {
+test("a delete with ifRevision counts as applied only if its transaction succeeded", async () => {
   const calls = answering({ kind: "transacted", branch: "then", replies: [{ kind: "absent" }] });
   expect(await writes.deleteKeys(calls, "k", { ifRevision: 0 })).toBe(0);
   const outcomes = [
@@ -84,7 +87,7 @@ test("a delete of a revision was applied only if its transaction has succeeded",
   expect(outcomes.map(calls.hows[0].isApplied)).toEqual([true, false, false]);
 });
 
-test("a delete in parts that fails says how many keys are gone", async () => {
+test("a delete with inParts that fails reports how many keys it deleted", async () => {
   const settle = async () => ({ applied: false, revision: 7 });
   const timeout = new TimeoutError("late", {
     code: "no-leader",
@@ -114,7 +117,7 @@ test("a delete in parts that fails says how many keys are gone", async () => {
   expect(await failWith(bug)).toBe(bug);
 });
 
-test("an error without a request settles only if nothing was applied", async () => {
+test("an error without a request ID can be settled only if `applied` is no", async () => {
   const errorWith = (applied) => new BoatError("", { code: "closed", applied });
   expect(await errorWith("no").settle()).toEqual({ applied: false });
   expect(await errorOf(errorWith("unknown").settle())).toMatchObject({
@@ -124,7 +127,7 @@ test("an error without a request settles only if nothing was applied", async () 
   });
 });
 
-test("the timed steps of a namespace use only keys of that namespace", async () => {
+test("schedule and take steps in a namespace use only that namespace's keys", async () => {
   const store = createMemoryStore();
   const inside = keyCallsOf(requestsBelow(store.requests, "n/"));
   const run = async (step) => (await inside.txn({ do: [step] })).results[0].entries.length;
@@ -145,7 +148,7 @@ test("the timed steps of a namespace use only keys of that namespace", async () 
   expect(folders).toEqual(["n/c", "n/t", "n/t", "n/t", "n/u"]);
 });
 
-test("a count of 0 is a condition like any other", async () => {
+test("a condition with count 0 holds only while the range is empty", async () => {
   const store = createMemoryStore();
   const ifEmpty = () => store.calls.txn({ if: [{ prefix: "p", count: 0 }], do: [] });
   expect((await ifEmpty()).succeeded).toBe(true);
@@ -176,7 +179,7 @@ test.each([
     { after: 1 },
     { after: 1 },
   ],
-])("a namespace sends %s with %j as %j", async (kinds, fields, expected) => {
+])("a namespace sends the operations %s with fields %j as %j", async (kinds, fields, expected) => {
   for (const kind of kinds.split(" ")) {
     const calls = answering(listed([{ key: "n/a" }], "n/a"));
     const { reply } = await requestsBelow(calls, "n/").read({ kind, ...fields });
@@ -184,7 +187,7 @@ test.each([
   }
 });
 
-describe("the TTL of a key", () => {
+describe("a key's remaining TTL", () => {
   const leased = (lease, key = "k") => listed([{ key, lease }]);
   const leases = (lease, deadline = 170) => ({
     kind: "leases-listed",
@@ -198,7 +201,7 @@ describe("the TTL of a key", () => {
     [0, [leased(5), leases(5, 99)], [1]],
     [70, [leased(5), leases(6), leased(7), leases(7)], [1, 1000]],
     [null, [leased(5), leases(6), listed([]), leases(7)], [1, 1000]],
-  ])("is %p (%#)", async (ms, replies, limits) => {
+  ])("is reported as %p (case %#)", async (ms, replies, limits) => {
     const calls = answering(...replies);
     expect(await reads.remainingTtl(calls, "k", {})).toBe(ms);
     expect(calls.sent.filter(({ kind }) => kind === "leases")).toMatchObject(
@@ -206,7 +209,7 @@ describe("the TTL of a key", () => {
     );
   });
 
-  test("is an error after 20 attempts", async () => {
+  test("lookup fails after 20 attempts if the key's lease keeps changing", async () => {
     const calls = answering(
       ...Array(21)
         .fill([leased(5), leases(6)])
@@ -220,7 +223,7 @@ describe("the TTL of a key", () => {
   });
 });
 
-test("a version has an author and times only if the store knows them", async () => {
+test("a version has an author and timestamps only if the store recorded them", async () => {
   const items = [
     { revision: 2, value: null, author: "app", changedAt: 5 },
     { key: "k", revision: 1, value: new Uint8Array() },
@@ -235,7 +238,7 @@ test("a version has an author and times only if the store knows them", async () 
   ]);
 });
 
-test("the results of timed steps have only the fields of their replies", async () => {
+test("the results of take, admit and schedule steps contain only the fields present in their replies", async () => {
   const [taken, admitted] = [{ nextMs: 5 }, { remaining: 0, retryAfterMs: 5 }];
   const replies = [
     { kind: "scheduled", items: [], ...taken },
@@ -257,7 +260,7 @@ test("the results of timed steps have only the fields of their replies", async (
   expect(calls.sent[0].success.map(({ time }) => time)).toEqual([undefined, undefined, "real"]);
 });
 
-test("a transaction counts its conditions apart from its steps, and is validated before it is sent", async () => {
+test("a transaction has separate limits for conditions and steps, checked before it is sent", async () => {
   const send = (conditions, steps) =>
     errorOf(
       transact(
@@ -270,6 +273,6 @@ test("a transaction counts its conditions apart from its steps, and is validated
       ),
     );
   expect((await send(1, 10_000)).code).toBe(compacted.kind);
-  // A negation counts twice.
+  // A negated condition counts as two.
   expect((await send(5000, 0)).code).toBe("transaction-too-large");
 });

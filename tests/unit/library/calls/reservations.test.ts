@@ -1,4 +1,7 @@
-/** The parts of `transact` that decide who goes first, and whether its reads still hold. */
+/**
+ * Tests the parts of `transact` that order competing transactions and check that their reads are
+ * still valid.
+ */
 
 import { describe, expect, test } from "bun:test";
 import { BoatError } from "../../../../src/library/errors.ts";
@@ -16,8 +19,8 @@ import { times } from "../recipe-support.ts";
 const mayWrite = (...prefixes) => ({ writablePrefixes: async () => prefixes });
 const namesOf = async (reservables) => (await reservables).map(({ name }) => name);
 
-describe("what is reserved", () => {
-  test("is the folder and the key of each write that the client may make", async () => {
+describe("the set of reservations", () => {
+  test("covers the folder and the key of each write that the client is permitted to make", async () => {
     expect(await reservablesOfWrites(mayWrite("x/", "a/"), ["a/b/1", "a/b/2", "c/1"])).toEqual([
       { key: "lock/a/b/:transacts/000000000000", name: "a/b/" },
       { key: "lock/a/b/1/:transact/000000000000", name: "a/b/1" },
@@ -25,7 +28,7 @@ describe("what is reserved", () => {
     ]);
   });
 
-  test("has names of at most 300 characters, and at most 64 folders", async () => {
+  test("is limited to names of 300 characters and to 64 folders", async () => {
     const [fits, tooLong] = ["k".repeat(300), "k".repeat(301)];
     expect(await namesOf(reservablesOfWrites(mayWrite(""), [fits, tooLong]))).toEqual(["", fits]);
     const keys = times(65, (at) => `${at}/k`);
@@ -34,7 +37,7 @@ describe("what is reserved", () => {
     );
   });
 
-  test("is the folder in the place of more than 32 keys that were read", async () => {
+  test("uses the folder instead of individual keys if more than 32 keys were read", async () => {
     const keys = times(33, (at) => `a/${at}`);
     const namesFor = (keys) => namesOf(reservablesOfReads(mayWrite(""), { keys, listed: ["l/1"] }));
     expect(await namesFor(keys.slice(1))).toEqual(["l/", ...keys.slice(1)]);
@@ -61,7 +64,7 @@ describe("a reservation", () => {
     [0.2, 1001],
     [2000, 5000],
     [59_999, 60_000],
-  ])("for a run of %d ms lasts %d ms, or until its release", async (runMs, ttlMs) => {
+  ])("for a run of %d ms lasts %d ms unless it is released", async (runMs, ttlMs) => {
     const store = createMemoryStore({ epoch: 2 ** 41 });
     const release = await reserve(
       { holder: "me", root: store.calls },
@@ -74,7 +77,7 @@ describe("a reservation", () => {
     expect(await store.names("")).toEqual([]);
   });
 
-  test("does not replace or release the reservation of another client", async () => {
+  test("never overwrites or releases another client's reservation", async () => {
     const store = createMemoryStore();
     await store.put("r", "other");
     const seen = [];
@@ -91,14 +94,14 @@ describe("a reservation", () => {
     expect(seen).toEqual(["other", "me", "successor"]);
   });
 
-  test("has the timeout of its call; its release has its own, and ignores errors", async () => {
+  test("uses the call's timeout, but its release has a separate timeout and ignores errors", async () => {
     const host = hostOf({ succeeded: true, revision: 4 }, new Error());
     const release = await reserve(host, { reservables, runMs: 1 }, patience);
     expect(await release()).toBeUndefined();
     expect(host.sent.map(({ options }) => options.timeoutMs)).toEqual([7, 500]);
   });
 
-  test("is not made for no key, for a run of a minute, or in a full store", async () => {
+  test("is skipped if there are no keys, the run takes a minute, or the store is full", async () => {
     const host = hostOf(new BoatError("", { code: "store-full", applied: "no" }), new RangeError());
     expect(await reserve(host, { reservables: [], runMs: 1 }, patience)).toBeNull();
     expect(await reserve(host, { reservables, runMs: 60_000 }, patience)).toBeNull();
@@ -114,7 +117,7 @@ describe("a latch", () => {
     return latches.map(({ ready }) => Bun.peek.status(ready) === "fulfilled");
   };
 
-  test("that ends before it has begun keeps the later ones waiting", async () => {
+  test("that is given up while still waiting keeps later waiters blocked", async () => {
     const lines = new Latches();
     const latches = times(4, () => lines.join(new Set(["k"])));
     latches[1].end();
@@ -127,7 +130,7 @@ describe("a latch", () => {
     expect(lines.isTaken("k")).toBe(false);
   });
 
-  test("can release its whole line", async () => {
+  test("can release all of its waiters together", async () => {
     const lines = new Latches();
     const latches = times(3, () => lines.join(new Set(["k"])));
     latches[0].end(true);
@@ -135,7 +138,7 @@ describe("a latch", () => {
   });
 });
 
-describe("the reads of a run", () => {
+describe("a transaction's reads", () => {
   const listOf = (keys, hasMore = false) =>
     Object.assign(
       keys.map((key) => ({ key, revision: 2 })),
@@ -150,7 +153,7 @@ describe("the reads of a run", () => {
     return reads;
   }
 
-  test("fit one transaction up to its limits of conditions and of keys in ranges", () => {
+  test("fit in one commit up to the limits on conditions and on keys in ranges", () => {
     const keys = storeLimits.compareNodesMax - conditionsMax - 3;
     const listed = times(storeLimits.txnRangeKeysMax / 2, String);
     const sets = [
@@ -162,7 +165,7 @@ describe("the reads of a run", () => {
     expect(sets.map((set) => readsOf(set).fitsTransaction)).toEqual([true, false, true, false]);
   });
 
-  test("name each key of a range if every level accepts that, and otherwise count them", () => {
+  test("check each key of a range if every feature level allows it, and otherwise check the key count", () => {
     const lastOf = (set) => readsOf(set).conditions().at(-1);
     const counted = (count) => ({ prefix: "p", from: "", count });
     const keys = conditionsMax - 2;
@@ -171,7 +174,7 @@ describe("the reads of a run", () => {
     expect(lastOf({ listed: ["p1", "p\ufffd"] })).toEqual(counted(2));
   });
 
-  test("end at the last key of a limited list", () => {
+  test("cover a truncated list only up to its last key", () => {
     const reads = new ReadSet();
     reads.addRange({ from: "a", to: "z" }, listOf(["a", "b"], true));
     expect(reads.conditions()).toEqual([
@@ -181,7 +184,7 @@ describe("the reads of a run", () => {
     ]);
   });
 
-  test("use a prefix for a key that is too long for two bounds", () => {
+  test("use a prefix for a key that is too long to send as two range bounds", () => {
     const [short, long] = ["k".repeat(249), "k".repeat(250)];
     expect([short, long].map(rangeOfKey)).toEqual([
       { from: short, to: `${short}\0` },

@@ -1,4 +1,4 @@
-/** The values of a mirror's entries, with and without a schema. */
+/** Tests the values of mirror entries, with and without a schema. */
 import { expect, test } from "bun:test";
 import { entryOf } from "../../../../src/library/entry.ts";
 import { toTypedEntry } from "../../../../src/library/recipes/schema.ts";
@@ -10,7 +10,7 @@ const typed = (text: string, validate?) =>
     validate && { "~standard": { validate } },
   );
 
-test("a schema sees the value as JSON first, and then as text", async () => {
+test("a value is validated as JSON first, and then as text", async () => {
   const onlyText = (value) => (typeof value === "string" ? { value } : { issues: [] });
   expect((await typed("42")).value).toBe(42);
   expect((await typed("{")).value).toBe("{");
@@ -20,7 +20,7 @@ test("a schema sees the value as JSON first, and then as text", async () => {
   ]);
 });
 
-test("an invalid value throws the issues of its first reading, with their paths", async () => {
+test("reading an invalid value throws the issues from the first validation attempt, with their paths", async () => {
   const entry = await typed("42", (value) => ({
     issues: [{ message: typeof value, path: ["a", { key: 0 }] }, { message: "and more" }],
   }));
@@ -32,7 +32,7 @@ test("an invalid value throws the issues of its first reading, with their paths"
   expect({ ...entry }).not.toHaveProperty("value");
 });
 
-test("a schema that throws has rejected the value", async () => {
+test("an exception from a schema counts as a validation failure", async () => {
   const { issues } = await typed("42", (value) => Promise.reject(new Error(typeof value)));
   expect(issues).toEqual([{ message: "number" }]);
 });

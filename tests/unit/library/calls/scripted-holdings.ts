@@ -1,4 +1,4 @@
-/** The locks and leases of a client whose replies the test scripts. */
+/** Test helper that runs a client's locks and leases against scripted replies. */
 import { mock } from "bun:test";
 import * as holders from "../../../../src/client/locks/lock-holder.ts";
 import * as runners from "../../../../src/connection/lock-runner.ts";
@@ -8,13 +8,16 @@ import { address, listenerCount, ManualClock } from "./support.ts";
 
 export const closedText = "BoatError closed no: the client is closed";
 
-/** `replies`: the duration and the kind of each reply. */
+/**
+ * Creates `Holdings` on a fake client. Each item of `replies` is a reply's latency in milliseconds
+ * and its kind.
+ */
 export function play({ replies = [], nodes = [], blockedMs = 0, timeoutMs = 5000 } = {}) {
   const clock = new ManualClock();
   const [closing, aborting] = [new AbortController(), new AbortController()];
   const [locks, sent, renewers] = [[], [], new Map()];
   stub(holders, "LockHolder", (options, listener) => {
-    // Like the real holder, this one sends a request only in a step.
+    // Like the real `LockHolder`, this stub sends a request only when `step` is called.
     const holder = { ...listener, options, state: "new", releases: 0 };
     holder.onEnd = (outcome) => {
       holder.state = "ended";

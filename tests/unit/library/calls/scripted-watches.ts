@@ -1,11 +1,14 @@
-/** Watches whose streams and reads the test scripts. */
+/** Test helper that runs watches against scripted streams and reads. */
 
 import { expect } from "bun:test";
 import { queuePrefix, waiterKey } from "../../../../src/client/locks/lock-queue.ts";
 import { Watches } from "../../../../src/library/watch.ts";
 import { bytes } from "./support.ts";
 
-/** Calls whose streams give `updates`, and whose reads give `replies`. An error is thrown. */
+/**
+ * Returns fake calls whose streams yield `updates` and whose reads return `replies`. A reply that
+ * is an `Error` is thrown.
+ */
 export function scripted(updates: object[], replies: object[] = []) {
   const seen = { watches: [], waits: [], reads: [], closes: 0 };
   const next = async (ms: number) => {
@@ -45,7 +48,7 @@ export const silence = (...kinds: string[]) => ({
   nodes: kinds.map((kind, at) => ({ address: `node${at}:1`, reachability: { kind, cluster: 1 } })),
 });
 
-/** The list of an election with one candidate, who has entered at this revision. */
+/** Returns the list reply for an election whose only candidate joined at `revision`. */
 export const led = (candidate: string, revision: number) => ({
   kind: "listed",
   revision: 9,

@@ -1,4 +1,4 @@
-/** Stand-ins for the tests that play the surroundings of one component. */
+/** Fakes and helpers for tests that run one component in isolation. */
 import { getEventListeners } from "node:events";
 import { BoatError } from "../../../../src/library/errors.ts";
 import { settle } from "../../../harness/stubs.ts";
@@ -13,11 +13,14 @@ export const listenerCount = (...signals: AbortSignal[]): number =>
 export const formatError = ({ name, code, applied, message }): string =>
   `${name} ${code} ${applied}: ${message}`;
 
-/** The formatted error of a call or a promise. */
+/** Returns the formatted error of a function or promise, or "no error" if it succeeds. */
 export const refusalOf = (call): Promise<string> =>
   (async () => (typeof call === "function" ? call() : call))().then(() => "no error", formatError);
 
-/** A clock that shows its timers. It starts at 1000, so that a time differs from a duration. */
+/**
+ * A manually advanced clock that exposes its pending timers. It starts at 1000 so that tests can
+ * tell a timestamp from a duration.
+ */
 export class ManualClock {
   time = 1000;
   readonly #timers = new Set<{ at: number; callback: () => void }>();
@@ -30,12 +33,12 @@ export class ManualClock {
     return () => void this.#timers.delete(timer);
   };
 
-  /** The time until each timer. */
+  /** Milliseconds until each pending timer fires. */
   get delays(): number[] {
     return [...this.#timers].map(({ at }) => at - this.time);
   }
 
-  /** Jumps ahead, and then runs the timers that are due. */
+  /** Moves the clock forward by `ms`, then runs the timers that are due. */
   async advance(ms = 0): Promise<void> {
     await settle();
     this.time += ms;

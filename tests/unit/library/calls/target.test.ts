@@ -1,4 +1,7 @@
-/** How `connect` finds its cluster from options, variables and a data folder. Nothing is sent. */
+/**
+ * Tests how `connect` finds its cluster from options, environment variables and a data folder. No
+ * requests are sent.
+ */
 import { afterEach, beforeEach, expect, test } from "bun:test";
 import { writeFileSync } from "node:fs";
 import * as search from "../../../../src/connection/cluster-search.ts";
@@ -34,27 +37,30 @@ test.each([
   ["the option nodes", { nodes }, { RUSTY_BOAT_URL: "/", RUSTY_BOAT_CLUSTER_ID: "ignored" }],
   ["RUSTY_BOAT_URL", { nodes: null }, { RUSTY_BOAT_URL: nodes, RUSTY_BOAT_NODES: "/" }],
   ["RUSTY_BOAT_NODES", {}, { RUSTY_BOAT_NODES: nodes }],
-])("the hint names %s, and a missing secret", async (source, options, variables) => {
-  const { target, hint } = await find(options, variables);
-  expect([target.nodes, target.keys, target.mayFollow(5)]).toEqual([
-    [{ id: null, address: address(1) }],
-    wellKnownKeys,
-    true,
-  ]);
-  expect(hint).toStartWith(`; nodes from ${source}. Nodes with a secret do not answer`);
-  expect((await find({ ...options, secret: `peer:${"ab".repeat(32)}` }, variables)).hint).toBe(
-    `; nodes from ${source}`,
-  );
-});
+])(
+  "the error hint names %s as the source of the nodes, and mentions a missing secret",
+  async (source, options, variables) => {
+    const { target, hint } = await find(options, variables);
+    expect([target.nodes, target.keys, target.mayFollow(5)]).toEqual([
+      [{ id: null, address: address(1) }],
+      wellKnownKeys,
+      true,
+    ]);
+    expect(hint).toStartWith(`; nodes from ${source}. Nodes with a secret do not answer`);
+    expect((await find({ ...options, secret: `peer:${"ab".repeat(32)}` }, variables)).hint).toBe(
+      `; nodes from ${source}`,
+    );
+  },
+);
 
-test("without a configuration, the hint says how to start a cluster", async () => {
+test("the error hint explains how to start a cluster if nothing is configured", async () => {
   for (const name of ["readClusterFile", "findSecretFile"]) stub(environment, name, () => null);
   expect((await find({}, { RUSTY_BOAT_DATA: "" })).hint).toMatch(
     /because data has no cluster.json and RUSTY_BOAT_URL is not set.\n.*cluster up 3$/,
   );
 });
 
-test("a client follows the cluster of its folder, unless a variable names a cluster", async () => {
+test("a client follows the cluster in its data folder, unless RUSTY_BOAT_CLUSTER_ID is set", async () => {
   save("1a");
   const { target } = await find();
   const { target: bound } = await find({}, { RUSTY_BOAT_CLUSTER_ID: "00000000001B" });
@@ -95,12 +101,12 @@ test.each([
     /unreachable no: there is no cluster in .*: RUSTY_BOAT_DATA names .*RUSTY_BOAT_URL$/,
   ],
   [{ nodes }, {}, /^BoatError unknown-host no: cannot connect to the cluster: .*:1$/],
-])("the options %j with the variables %j are refused", async (options, variables, text) => {
+])("connect rejects the options %j with the environment %j", async (options, variables, text) => {
   stub(hosts, "resolveAddress", async () => null);
   expect(await refusalOf(find(options, variables))).toMatch(text);
 });
 
-test("an error names its cause", async () => {
+test("a configuration error reports its cause", async () => {
   expect((await errorOf(find({ timeoutMs: 1 }))).cause).toBeInstanceOf(
     search.NoClusterInFolderError,
   );
@@ -111,7 +117,7 @@ test("an error names its cause", async () => {
   expect(await refusalOf(() => keysOfSecret(1))).toContain("bad-secret");
 });
 
-test("a browser has no UDP, variables or files, and its advice needs none", async () => {
+test("the browser build has no UDP, environment variables or files, and its hints do not rely on them", async () => {
   expect(Object.keys(browser)).toEqual(Object.keys(environment));
   expect([
     browser.hasUdp,

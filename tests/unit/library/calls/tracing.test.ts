@@ -1,4 +1,4 @@
-/** How calls appear on the tracing channels. */
+/** Tests how calls appear on the tracing channels. */
 import { expect, test } from "bun:test";
 import { Channel, describeOperation, within } from "../../../../src/library/tracing.ts";
 import { failure } from "./support.ts";
@@ -7,13 +7,13 @@ test.each([
   ["busy", failure("busy")],
   ["RangeError", new RangeError()],
   ["_OTHER", "text"],
-])("a trace has the error type %s", async (type, error) => {
+])("a failed call is traced with error.type %s", async (type, error) => {
   const [channel, message] = [new Channel("unused"), { attributes: {} }];
   await expect(channel.publish(message, () => Promise.reject(error))).rejects.toBe(error);
   expect([message.attributes, channel.hasSubscribers]).toEqual([{ "error.type": type }, false]);
 });
 
-test("a trace names the key or the prefix, and a subscriber can wrap the call", () => {
+test("a trace names the key or prefix, and a subscriber can wrap the call", () => {
   expect(
     [{ kind: "delete-range", prefix: "p" }, { kind: "get", key: "k" }, { kind: "txn" }].map(
       describeOperation,

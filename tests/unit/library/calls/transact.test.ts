@@ -1,4 +1,4 @@
-/** `transact` on a scripted store: its reads, its retries, and the limits of one run. */
+/** Tests `transact` on a scripted store: reads, retries and the limits on a single run. */
 import { afterEach, describe, expect, mock, test } from "bun:test";
 import { TimeoutError } from "../../../../src/library/errors.ts";
 import { ExpiredReads } from "../../../../src/library/recipes/expired-reads.ts";
@@ -14,7 +14,10 @@ import { bytes, failure, formatError, ManualClock, refusalOf } from "./support.t
 
 afterEach(restoreStubs);
 
-/** A namespace "n/". Each item of `losses` is the duration of a commit that fails, because `changed` is written. */
+/**
+ * Creates a fake host for the namespace "n/". Each item of `losses` is the duration, in
+ * milliseconds, of a commit that fails because the key `changed` was written concurrently.
+ */
 function play({ keys = ["k"], losses = [], changed = "k", timeoutMs = 70 } = {}) {
   const clock = new ManualClock();
   const closing = new AbortController();
@@ -82,7 +85,7 @@ const keyChanged = 'the key "n/k" has changed between its read and the commit';
 const timeout = (applied = "no", settle?) =>
   new TimeoutError("late", { code: "no-answer", applied, settle });
 
-describe("a call", () => {
+describe("a transact call", () => {
   test.each([
     [[500], []],
     [[50, 49], []],
@@ -91,23 +94,27 @@ describe("a call", () => {
       [10, 90, 200],
       [90, 200],
     ],
-  ])("that loses after %j ms reserves for runs of %j ms", async (losses, runs) => {
-    const { run, reserve, release, txn, clock, host } = play({ losses });
-    await run();
-    expect(reserve.mock.calls.map(([, what]) => what)).toMatchObject(
-      runs.map((runMs) => ({ runMs, reservables: [{ name: "n/k" }] })),
-    );
-    expect(release).toHaveBeenCalledTimes(runs.length);
-    // Without a reservation of its own, the commit checks those of the key and the folder.
-    expect(txn.mock.lastCall[0].if).toHaveLength(runs.length > 0 ? 1 : 3);
-    expect([clock.delays, host.latches.isTaken("key n/k")]).toEqual([[], false]);
-  });
+  ])(
+    "whose commits conflict after %j ms makes reservations for runs of %j ms",
+    async (losses, runs) => {
+      const { run, reserve, release, txn, clock, host } = play({ losses });
+      await run();
+      expect(reserve.mock.calls.map(([, what]) => what)).toMatchObject(
+        runs.map((runMs) => ({ runMs, reservables: [{ name: "n/k" }] })),
+      );
+      expect(release).toHaveBeenCalledTimes(runs.length);
+      // If the call holds no reservation, its commit also checks that the key and its folder are not
+      // reserved.
+      expect(txn.mock.lastCall[0].if).toHaveLength(runs.length > 0 ? 1 : 3);
+      expect([clock.delays, host.latches.isTaken("key n/k")]).toEqual([[], false]);
+    },
+  );
 
   test.each([
     ["k", [{ name: "n/" }]],
     [null, []],
   ])(
-    "whose list loses to %p reserves %j, for the time from its first read",
+    "whose list conflicts on key %p reserves %j, timing the run from its first read",
     async (changed, reservables) => {
       const { run, reserve, clock } = play({ losses: [1, 1], changed });
       await run(async (tx) => {
@@ -120,7 +127,7 @@ describe("a call", () => {
     },
   );
 
-  test("releases a reservation that is granted after its end", async () => {
+  test("releases a reservation that is granted after the call has ended", async () => {
     const { run, reserve, release } = play({ losses: [50, 50] });
     const aborting = new AbortController();
     reserve.mockImplementation(() => settle(aborting.abort()).then(() => release));
@@ -133,19 +140,22 @@ describe("a call", () => {
     ["waits for reservations", true, null, update, 1],
     ["has no reads", false, null, (tx) => tx.put("k", ""), 1],
     ["waits for reservations under which its key changes", true, "k", update, 3],
-  ])("that %s has no losses", async (_, wasReserved, key, work, runs) => {
-    const { run, txn, change, reserve } = play({ losses: [100, 100], changed: null });
-    stub(reservations, "awaitReservations", async () => {
-      await settle();
-      change(key);
-      return wasReserved;
-    });
-    const counted = mock(work);
-    await run(counted);
-    expect([counted, txn, reserve].map(({ mock }) => mock.calls.length)).toEqual([runs, 3, 0]);
-  });
+  ])(
+    "that %s does not count failed commits toward making a reservation",
+    async (_, wasReserved, key, work, runs) => {
+      const { run, txn, change, reserve } = play({ losses: [100, 100], changed: null });
+      stub(reservations, "awaitReservations", async () => {
+        await settle();
+        change(key);
+        return wasReserved;
+      });
+      const counted = mock(work);
+      await run(counted);
+      expect([counted, txn, reserve].map(({ mock }) => mock.calls.length)).toEqual([runs, 3, 0]);
+    },
+  );
 
-  test("checks only as many reservations as every feature level accepts", async () => {
+  test("limits its reservation checks to the number of conditions that every feature level accepts", async () => {
     const { run, txn } = play();
     await run(async (tx) => {
       for (let at = 1; at < conditionsMax; at++) await tx.get(`${at}`);
@@ -154,7 +164,7 @@ describe("a call", () => {
     expect(txn.mock.lastCall[0].if).toHaveLength(conditionsMax);
   });
 
-  test("gives a request the time that is left, and at least 500 ms after a conflict", async () => {
+  test("uses the remaining time as a request's timeout, but at least 500 ms after a conflict", async () => {
     for (const [timeoutMs, expected] of [
       [300, [300, 500]],
       [900, [900, 800]],
@@ -170,13 +180,13 @@ describe("a call", () => {
   test.each([
     [[30], "what the transaction has read has changed before its commit"],
     [[10, 20], `${keyChanged} (conflicts: 1)`],
-  ])("that loses after %j ms ends at its deadline", async (losses, text) => {
+  ])("whose commits conflict after %j ms times out at its deadline", async (losses, text) => {
     expect(await refusalOf(play({ losses }).run(update, { timeoutMs: 30 }))).toBe(
       `TimeoutError conflict no: transact: the time ran out; ${text}`,
     );
   });
 
-  test("abandons its function 20 ms after its deadline, and does not start it in a closed client", async () => {
+  test("abandons its callback 20 ms after the deadline, and never starts it on a closed client", async () => {
     const { run, clock, closing } = play();
     const result = refusalOf(run(never, { timeoutMs: 30 }));
     expect(clock.delays).toEqual([50]);
@@ -192,28 +202,34 @@ describe("a call", () => {
     [undefined, [20, 80]],
     [Infinity, [20, 80]],
     [1e6, []],
-  ])("with a timeout of %p warns after %j conflicts of a second", async (timeoutMs, counts) => {
-    const { run, warnings } = play({ losses: Array(101).fill(1000) });
-    await run(update, { timeoutMs });
-    expect(warnings).toEqual(
-      counts.map((count) => [
-        expect.stringContaining(`has had ${count} conflicts, and continues: ${keyChanged}: let`),
-        { type: "RustyBoatWarning", code: "transact-conflicts" },
-      ]),
-    );
-  });
+  ])(
+    "with timeoutMs %p warns after %j conflicts that take one second each",
+    async (timeoutMs, counts) => {
+      const { run, warnings } = play({ losses: Array(101).fill(1000) });
+      await run(update, { timeoutMs });
+      expect(warnings).toEqual(
+        counts.map((count) => [
+          expect.stringContaining(`has had ${count} conflicts, and continues: ${keyChanged}: let`),
+          { type: "RustyBoatWarning", code: "transact-conflicts" },
+        ]),
+      );
+    },
+  );
 
   test.each([
     [70, 10_000],
     [6000, 12_000],
-  ])("of a client with a timeout of %d ms keeps its latch for %d ms", async (timeoutMs, ms) => {
-    const { run, clock, host, txn } = play({ losses: [1], timeoutMs });
-    txn.mockResolvedValueOnce({ succeeded: false }).mockImplementation(never);
-    await settle(run());
-    expect([clock.delays, host.latches.isTaken("key n/k")]).toEqual([[ms], true]);
-    await clock.advance(ms);
-    expect(host.latches.isTaken("key n/k")).toBe(false);
-  });
+  ])(
+    "on a client with a %d ms timeout holds its latch for at most %d ms",
+    async (timeoutMs, ms) => {
+      const { run, clock, host, txn } = play({ losses: [1], timeoutMs });
+      txn.mockResolvedValueOnce({ succeeded: false }).mockImplementation(never);
+      await settle(run());
+      expect([clock.delays, host.latches.isTaken("key n/k")]).toEqual([[ms], true]);
+      await clock.advance(ms);
+      expect(host.latches.isTaken("key n/k")).toBe(false);
+    },
+  );
 
   test.each([
     [0, timeout(), {}, true],
@@ -222,7 +238,7 @@ describe("a call", () => {
     [1, failure("busy"), {}, false],
     [1, timeout(), { timeoutMs: 30 }, false],
   ])(
-    "releases all waiters only if the cluster is silent (%#)",
+    "releases all latch waiters only if the cluster is unresponsive (case %#)",
     async (conflicts, error, options, releasesAll) => {
       const { run, host, txn } = play();
       let waiters = [];
@@ -237,7 +253,7 @@ describe("a call", () => {
     },
   );
 
-  test("whose commit has an unknown outcome was applied only if the conditions held", async () => {
+  test("with an unknown commit outcome settles as applied only if its conditions held", async () => {
     const { run, txn } = play();
     const closed = failure("closed");
     const outcomes = mock()
@@ -251,35 +267,38 @@ describe("a call", () => {
   });
 });
 
-describe("the transaction of a recipe", () => {
+describe("a recipe's transaction", () => {
   test.each([
     ["key n/k", "n/k"],
     ['range n/{"prefix":"","from":""}', "n/a"],
-  ])("reports a conflict at the latch %s, and holds no latch meanwhile", async (name, key) => {
-    const { host } = play();
-    const other = host.latches.join(new Set([name]));
-    const conflicts = [];
-    const commit = mock(async () => true).mockResolvedValueOnce(false);
-    async function work(tx) {
-      await tx.list();
-      for (const key of "ak") tx.put(key, "");
-    }
-    function onConflict({ key, count, error }) {
-      other.end();
-      conflicts.push([key, count, error.code, error.applied, host.latches.isTaken(name)]);
-    }
-    await runUntilCommitted(host, { work, commit, onConflict }, {});
-    expect(conflicts).toEqual([
-      [key, 1, "conflict", "no", false],
-      [null, 2, "conflict", "no", false],
-    ]);
-  });
+  ])(
+    "reports a conflict on the latch %s, and holds no latch while reporting it",
+    async (name, key) => {
+      const { host } = play();
+      const other = host.latches.join(new Set([name]));
+      const conflicts = [];
+      const commit = mock(async () => true).mockResolvedValueOnce(false);
+      async function work(tx) {
+        await tx.list();
+        for (const key of "ak") tx.put(key, "");
+      }
+      function onConflict({ key, count, error }) {
+        other.end();
+        conflicts.push([key, count, error.code, error.applied, host.latches.isTaken(name)]);
+      }
+      await runUntilCommitted(host, { work, commit, onConflict }, {});
+      expect(conflicts).toEqual([
+        [key, 1, "conflict", "no", false],
+        [null, 2, "conflict", "no", false],
+      ]);
+    },
+  );
 
   test.each([
     ["reads", (tx) => tx.get("k"), 1],
     ["writes", (tx) => tx.put("k", ""), 0],
     ["updates", update, 3],
-  ])("that %s commits with the conditions that it needs", async (_, work, count) => {
+  ])("that %s commits with only the conditions it needs", async (_, work, count) => {
     const { host, list } = play();
     const commit = mock(async () => true);
     const readsAfter = settle().then(() => list.mock.calls.length);
@@ -287,7 +306,7 @@ describe("the transaction of a recipe", () => {
     expect([commit.mock.lastCall[0].length, await readsAfter]).toEqual([count, 0]);
   });
 
-  test("checks its reads by reading again if they do not fit a commit", async () => {
+  test("validates its reads by re-reading if they are too many for one commit", async () => {
     const { host, change } = play();
     const commit = mock(async () => true);
     let runs = 0;
@@ -301,12 +320,12 @@ describe("the transaction of a recipe", () => {
   });
 });
 
-describe("a run", () => {
+describe("a transaction run", () => {
   const { txnOperationsMax, requestBytesMax, compareNodesMax } = storeLimits;
   const tooLarge = (call, limit) =>
     `BoatError transaction-too-large no: tx.${call}: a transaction can have at most ${limit}; use several transactions`;
 
-  test("counts a key that it writes twice as one write, with its last size", async () => {
+  test("counts two writes to the same key as one, using the size of the last value", async () => {
     const tx = play().newTx({ reservedSteps: txnOperationsMax - 2 });
     const half = new Uint8Array(requestBytesMax / 2 - 1);
     for (const key of "aabb") tx.put(key, half);
@@ -316,7 +335,7 @@ describe("a run", () => {
     );
   });
 
-  test("has a limit of comparisons only if it writes", async () => {
+  test("is subject to the limit on comparisons only if it writes", async () => {
     const limit = `${compareNodesMax - 1} keys and ranges that it reads, if it writes`;
     const [writer, reader] = times(2, () => play().newTx());
     for (const { reads } of [writer, reader])
@@ -328,7 +347,7 @@ describe("a run", () => {
     expect(await refusalOf(() => reader.delete("x"))).toBe(tooLarge("delete", limit));
   });
 
-  test("is not committed if it has ignored a refused read", async () => {
+  test("does not commit after a read exceeds the limit, even if the callback ignores the error", async () => {
     const key = "k".repeat(1 << 20);
     const call = play().run((tx) => {
       tx.put("done", "");
@@ -358,7 +377,7 @@ describe("a run", () => {
     );
   });
 
-  test("names the key of a refused increment, if that still has no number", async () => {
+  test("names the key of a rejected increment if its value is still not an integer", async () => {
     const { newTx, stored } = play();
     const tx = newTx();
     tx.increment("k");
@@ -373,7 +392,7 @@ describe("a run", () => {
       expect(await explain(other)).toBe(other);
   });
 
-  test("has latches for all that it has read, or for what it also writes", async () => {
+  test("can list latch names for all of its reads, or only for the reads that it also writes", async () => {
     const tx = play({ keys: ["a1", "a2", "b1"] }).newTx();
     for (const prefix of "ab") await tx.list({ prefix });
     await tx.get("c");
@@ -383,20 +402,20 @@ describe("a run", () => {
     expect(tx.readNames("all")).toEqual([a, b, "key n/c", "key n/a1", "key n/a2", "key n/b1"]);
   });
 
-  test("reads a whole range if its limit ends at a key that is not UTF-8", async () => {
+  test("reads the whole range if a limited list ends at a key that is not valid UTF-8", async () => {
     const { newTx, list } = play({ keys: ["a", "b\ufffd", "c\ufffd"] });
     for (const limit of [1, 2, 3]) expect(await newTx().list({}, { limit })).toHaveLength(limit);
     expect(list.mock.calls.map(([, { limit }]) => limit)).toEqual([1, 2, Infinity, 3]);
   });
 
-  test("does not take a longer key for a long one", async () => {
+  test("does not confuse a long key with a longer key that starts with it", async () => {
     const key = "k".repeat(250);
     const { newTx, host } = play({ keys: [`${key}2`] });
     const tx = newTx();
     expect([await tx.get(key), await tx.reads.findChange(host, () => ({}))]).toEqual([null, null]);
   });
 
-  test("has the revision of its first read that succeeds, and is outdated by an expired key", async () => {
+  test("reads at the revision of its first successful read, and restarts if a key it read has expired", async () => {
     const { newTx, list } = play();
     const tx = newTx({ expiredReads: { find: async () => "k" } });
     list.mockRejectedValueOnce(failure("busy"));
@@ -418,7 +437,7 @@ test.each([
   ["a deleted first key", ({ stored }) => stored.delete("p1"), "n/p1"],
   ["a deleted last key", ({ stored }) => stored.delete("p2"), "n/p2"],
   ["a key outside the namespace", ({ change }) => change("job"), "job"],
-])("the search for a conflict finds %s, and reads no values", async (_, write, key) => {
+])("the search for the conflicting key finds %s without reading values", async (_, write, key) => {
   const played = play({ keys: ["job", "p1", "p2"] });
   const reads = new ReadSet();
   reads.absoluteKeys.set("job", 1);
@@ -429,7 +448,7 @@ test.each([
     expect([timeoutMs, keysOnly, limit <= 3]).toEqual([7, true, true]);
 });
 
-describe("a key that was read with a TTL until 50", () => {
+describe("a key that was due to expire at time 50 when it was read", () => {
   const entries = [{ key: "lasting" }, { key: "k", revision: 1, expiresAt: 50 }];
 
   test.each([
@@ -438,7 +457,7 @@ describe("a key that was read with a TTL until 50", () => {
     [{ revision: 2, changedAt: 50 }, "k"],
     [{ revision: 2 }, "k"],
     [{ key: "other" }, "k"],
-  ])("and is now %j gives the expired key %p", async (now, key) => {
+  ])("and is now %j yields %p as the expired key", async (now, key) => {
     const list = mock(async () => [{ key: "k", ...now }]);
     expect(
       await new ExpiredReads().find({}, { calls: { list }, range: "r", limit: 2, entries }, () => ({
@@ -448,7 +467,7 @@ describe("a key that was read with a TTL until 50", () => {
     expect(list.mock.lastCall[1]).toMatchObject({ timeoutMs: 7, limit: 2, keysOnly: true });
   });
 
-  test("is not checked after a run that has seen the result of the check", async () => {
+  test("is not checked again in later runs once a live run has seen it expire", async () => {
     const [reads, first, found] = [new ExpiredReads(), {}, []];
     const read = { calls: { list: async () => [] }, range: "r", entries };
     await reads.find({}, { ...read, entries: [entries[0]] }, () => ({}));
@@ -459,7 +478,7 @@ describe("a key that was read with a TTL until 50", () => {
 });
 
 test.each(["a change", "an error of the watch", "a read"])(
-  "the wait for a reservation ends by %s",
+  "waiting for a reservation ends after %s",
   async (how) => {
     const { host, clock, stored } = play();
     const next = Promise.withResolvers();
@@ -487,23 +506,23 @@ test.each(["a change", "an error of the watch", "a read"])(
   },
 );
 
-test("an error during the wait for a reservation ends the call, and is no unhandled rejection", async () => {
+test("an error while waiting for a reservation fails the call without an unhandled rejection", async () => {
   const { run, reserve } = play({ losses: [50, 50] });
   const error = timeout();
   reserve.mockImplementation(() => Promise.reject(error));
   expect(await errorOf(run())).toBe(error);
-  // The runner fails the test for a rejection without a handler.
+  // The test runner fails this test if a rejection goes unhandled.
   await settle();
 });
 
-test("a list has the new keys of its run in their places, and its limit counts no deleted key", async () => {
+test("tx.list includes the run's own writes in key order, and deleted keys do not count toward its limit", async () => {
   const tx = play({ keys: [..."bdef"] }).newTx();
   for (const key of "ca") tx.put(key, "");
   tx.delete("d");
   expect((await tx.list({}, { limit: 4 })).map(({ key }) => key)).toEqual([..."abce"]);
 });
 
-test("the search for a conflict continues beyond its first batch of reads", async () => {
+test("the search for the conflicting key continues past the first batch of reads", async () => {
   const keys = Array.from({ length: 300 }, (_, at) => `k${at}`);
   const { host, change } = play({ keys });
   const reads = new ReadSet();

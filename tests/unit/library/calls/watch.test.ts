@@ -1,4 +1,4 @@
-/** Watches on scripted streams: each way in which a stream can end or fall silent. */
+/** Tests watches on scripted streams, covering each way a stream can end or go silent. */
 
 import { expect, mock, test } from "bun:test";
 import { BoatError, TimeoutError } from "../../../../src/index.ts";
@@ -11,7 +11,7 @@ import { bytes, failure, listenerCount } from "./support.ts";
 
 const whole = ({ message, code, applied }) => [message, code, applied];
 
-test("the errors with which a watch ends", async () => {
+test("a watch fails with a specific error if it is compacted, the store is replaced, or the nodes are full", async () => {
   const { filtersMax, watchersMax } = watcherLimits;
   const ends = ["compacted", "replaced", "full"].map((kind) => ({ kind, next: 5 }));
   const errors = [
@@ -33,7 +33,7 @@ test("the errors with which a watch ends", async () => {
   await scripted([{ kind: "closed" }]).watch().ready;
 });
 
-test("the arguments of a watch", async () => {
+test("a watch validates its options and passes them to the stream", async () => {
   for (const [options, rule] of [
     [{ key: null }, "`key` must be a string, not null"],
     [{ prefix: null }, "`prefix` must be a string, not null"],
@@ -54,7 +54,7 @@ test("the arguments of a watch", async () => {
   ]);
 });
 
-test("a silent watch goes on, unless a node refuses the client and none answers", async () => {
+test("a watch keeps waiting through silence, unless a node rejects the client and no node responds", async () => {
   const answered = { ...silence("other-secret"), hasAnswered: true };
   const { seen, watch } = scripted([
     silence("refused"),
@@ -72,7 +72,7 @@ test("a silent watch goes on, unless a node refuses the client and none answers"
   }
 });
 
-test("a watch that has ended opens no stream, and `ready` can be awaited again", async () => {
+test("an aborted watch opens no stream, and `ready` can be awaited again after a timeout", async () => {
   const { seen, watch } = scripted([silence("refused"), { kind: "accepted" }]);
   const aborted = watch({ signal: AbortSignal.abort() });
   await aborted.ready;
@@ -88,7 +88,7 @@ test("a watch that has ended opens no stream, and `ready` can be awaited again",
   expect([seen.waits, seen.watches.length]).toEqual([[70, 70], 1]);
 });
 
-test("the read of a previous value is repeated only after a timeout", async () => {
+test("reading a previous value is retried only after a timeout", async () => {
   const late = new TimeoutError("late", { code: "no-answer", applied: "no" });
   const denied = failure("denied");
   const { seen, watch } = scripted([put(5)], [late, late, denied]);
@@ -101,7 +101,7 @@ test("the read of a previous value is repeated only after a timeout", async () =
   );
 });
 
-test("watches that begin together share a read, for which writes wait", async () => {
+test("watches that start together share one read, and writes wait for that read", async () => {
   const { calls, seen } = scripted([], [led("a", 1), { kind: "revision-unavailable" }]);
   calls.holdWritesUntil = mock();
   const watches = new Watches(calls);
@@ -115,7 +115,7 @@ test("watches that begin together share a read, for which writes wait", async ()
   expect(calls.holdWritesUntil).toHaveBeenCalledTimes(2);
 });
 
-test("a watch has one reader, who gets copies, and nothing after an abort", async () => {
+test("a watch allows only one reader, yields copies of values, and yields nothing after an abort", async () => {
   const events = [5, 6, 7]
     .flatMap((revision) => put(revision).events)
     .map((event) => ({ ...event, created: 5 }));
@@ -140,7 +140,7 @@ test("a watch has one reader, who gets copies, and nothing after an abort", asyn
   ]).toEqual([[], [], 0]);
 });
 
-test("a watch opens its stream at its first use, unless it ends during its start", async () => {
+test("a watch opens its stream on first use, unless it is closed while starting", async () => {
   const { calls, seen, watch } = scripted([]);
   const [used, ended] = [watch(), watch()];
   expect([used.connected, ended.connected]).toEqual([false, false]);
@@ -154,7 +154,7 @@ test("a watch opens its stream at its first use, unless it ends during its start
   expect(seen.watches).toHaveLength(1);
 });
 
-test("the namespace counts for the length of a watched key, and is no key itself", async () => {
+test("the namespace prefix counts toward a watched key's length, and is not itself reported as a key", async () => {
   const watches = new Watches(scripted([put(5)]).calls);
   expect(await Array.fromAsync(watches.watch({ after: 4 }, "k"))).toEqual([]);
   expect((await errorOf(() => watches.watch({ key: "k" }, "n".repeat(1_572_864)))).code).toBe(
@@ -162,7 +162,7 @@ test("the namespace counts for the length of a watched key, and is no key itself
   );
 });
 
-test("loops end with the error of a failed node, and leave no listener", async () => {
+test("watch and observe loops throw the error of a failed node and leave no listener behind", async () => {
   const { calls, watch } = scripted([put(5)], [led("a", 1)]);
   const closing = new AbortController();
   const error = failure("node-failed");
@@ -179,7 +179,7 @@ test("loops end with the error of a failed node, and leave no listener", async (
   expect(listenerCount(closing.signal)).toBe(0);
 });
 
-test.each([false, true])("a change has its time (previous: %p)", async (previous) => {
+test.each([false, true])("a change includes its timestamp (previous: %p)", async (previous) => {
   const events = [{ ...put(5).events[0], created: 5, changedAt: 70 }];
   const [change] = await Array.fromAsync(
     scripted([{ kind: "events", events }]).watch({ previous }),
