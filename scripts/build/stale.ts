@@ -1,10 +1,10 @@
-/** Whether the result of a build is older than its sources. */
+/** Checks whether a build output is older than its sources. */
 
 import { readdirSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { root } from "../shared/programs.ts";
 
-/** What each build reads, relative to the root. */
+/** The inputs that every build depends on, relative to the repository root. */
 export const codePaths: readonly string[] = [
   "package.json",
   "tsconfig.json",
@@ -15,7 +15,7 @@ export const codePaths: readonly string[] = [
 function newestUnder(path: string): number {
   const stats = statSync(path);
   if (!stats.isDirectory()) return stats.mtimeMs;
-  // The time of a directory changes when a file is removed from it.
+  // Include the directory's own modification time, which changes when a file is removed from it.
   const inside = readdirSync(path).map((name) => newestUnder(join(path, name)));
   return Math.max(stats.mtimeMs, ...inside);
 }

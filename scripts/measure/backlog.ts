@@ -1,4 +1,6 @@
-/** `bun run measure backlog`: the time per job and per call of a queue, with few and with many jobs waiting. */
+/**
+ * `bun run measure backlog`: compares the time per job and per call on a short and a long queue.
+ */
 import { type Boat, connect, type Queue } from "../../src/index.ts";
 import { connectOptionsOf, withCluster } from "../shared/cluster.ts";
 import { integer, parseCommandLine } from "../shared/command-line.ts";
@@ -44,7 +46,7 @@ async function fill(boat: Boat, jobs: number): Promise<void> {
   }
 }
 
-/** Returns the microseconds per job. */
+/** Runs a worker for `--jobs` jobs and returns the mean time per job, in microseconds. */
 async function work(boat: Boat): Promise<number> {
   const queue = boat.queue("jobs");
   const { promise, resolve, reject } = Promise.withResolvers<number>();
@@ -60,7 +62,7 @@ async function work(boat: Boat): Promise<number> {
   return await promise;
 }
 
-/** In this order, they leave the queue as it was. */
+/** The calls to measure. Running them in this order leaves the queue unchanged. */
 const calls: Record<string, (queue: Queue, id: string, boat: Boat) => Promise<unknown>> = {
   add: (queue, id) => queue.add(data, { id, priority: 1, ...later }),
   get: (queue, id) => queue.get(id),
@@ -93,7 +95,10 @@ function groupCalls(): Record<string, (queue: Queue) => Promise<unknown>> {
 
 type Purge = Readonly<Record<"addMs" | "purgeMs" | "otherJobs" | "longestGapMs", number>>;
 
-/** The worker runs during the flood too, so both times include it. */
+/**
+ * Floods one group with jobs and then purges it. A worker runs during both phases, so both times
+ * include its load.
+ */
 async function floodAndPurge(boat: Boat): Promise<Purge> {
   const queue = boat.queue("jobs");
   const group = "flood";
@@ -118,7 +123,7 @@ async function floodAndPurge(boat: Boat): Promise<Purge> {
   };
 }
 
-/** Returns the microseconds per call. */
+/** Repeats the named call and returns the mean time per call, in microseconds. */
 async function repeatCall(boat: Boat, name: string): Promise<number> {
   const [queue, startedAt] = [boat.queue("jobs"), performance.now()];
   for (let at = 0; at < flags.calls; at++)
@@ -142,7 +147,7 @@ const purge = await withCluster(optionsAt(0), (short) =>
     await using second = await connect({ ...(await connectOptionsOf(long)), timeoutMs: 60_000 });
     const boats = [first, second];
     for (const [at, boat] of boats.entries()) {
-      // The worker takes it first.
+      // This job has the highest priority, so it completes first and `result` can look it up.
       await boat
         .queue("jobs")
         .add(data, { id: "completed", priority: -1, keepIdMs: later.delayMs });

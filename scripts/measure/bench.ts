@@ -1,4 +1,7 @@
-/** `bun run measure bench`: all systems run at the same time, and their load generators take turns. */
+/**
+ * `bun run measure bench`: compares throughput and latency with other systems. All systems stay up
+ * for the whole benchmark, and their load generators run interleaved.
+ */
 
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -90,7 +93,7 @@ if (mtu > 65_535) usageError("--mtu must be at most 65535");
 for (const file of [flags.program, flags.against])
   if (file !== undefined && Bun.which(file) === null) usageError(`${file} is not an executable`);
 
-/** The gets come first, while all values are small. */
+/** The workloads to run. Gets run first, while all stored values are still small. */
 const loads = [...(flags.gets ? getLoads : []), ...putLoads].filter(({ name }) =>
   flags.only.test(name),
 );
@@ -101,11 +104,11 @@ type System = {
   readonly name: string;
   readonly generator: Generator;
   readonly canRun?: (load: NamedLoad) => boolean;
-  /** Whether its servers need the warm-up before the first turn. */
+  /** Whether the servers use a JIT compiler, and so need a warm-up before the first round. */
   readonly hasJit?: boolean;
-  /** Whether it is another client of the first system. */
+  /** Whether this is the library running against the first system's nodes. */
   readonly isLibrary?: boolean;
-  /** For a load generator with a JIT compiler, in each turn. */
+  /** Warm-up time at the start of each round, for load generators that use a JIT compiler. */
   readonly warmupMs?: number;
 };
 
@@ -137,7 +140,7 @@ const startPeer = (peer: Peer, system: Omit<System, "generator">): System[] =>
     ? [{ ...system, generator: peer.start(network) }]
     : leaveOut(system.name, peer.reason);
 
-/** The same nodes, with the npm package as the client. */
+/** Returns one system per runtime that uses the npm package as a client of the given cluster. */
 async function startLibraries({
   nodes,
   secretFile,
@@ -164,12 +167,12 @@ async function startBuild(program: string, isOtherBuild: boolean): Promise<[Syst
   return [{ name, generator: cluster.generator, hasJit: true, warmupMs: 500 }, cluster];
 }
 
-/** The first one is compared with each of the others. */
+/** Starts all systems. The first one in the result is compared with each of the others. */
 async function startSystems(): Promise<readonly [System, ...System[]]> {
   const others: System[] = [];
   if (!flags["no-peers"]) others.push(...startPeer(await etcdPeer(), { name: "etcd" }));
   if (!flags["no-peers"] && !flags["etcd-api"]) {
-    // A single client of Valkey would measure a timer (go/load/valkey.go).
+    // With a single client, Valkey's result would only reflect a timer (see go/load/valkey.go).
     const canRun = ({ mix, clients }: NamedLoad): boolean => mix === "put" && clients > 1;
     others.push(...startPeer(await valkeyPeer(), { name: "Valkey", canRun }));
   }
@@ -188,7 +191,7 @@ async function warmUp(systems: readonly System[]): Promise<void> {
     say(`preparing ${name}`);
     const length = hasJit && flags.warmup > 0 ? { seconds: flags.warmup } : { ops: 64 };
     await figuresOf(generator({ ...usualLoad, connections: 64 }, length));
-    // After this many random puts, 99 % of the keys exist.
+    // Populate the store for the gets. After this many random puts, 99% of the keys exist.
     if (loads.some((load) => load.mix === "get" && canRun?.(load) !== false))
       await figuresOf(generator({ ...usualLoad, clients: 256 }, { ops: 5 * usualLoad.keys }));
   }

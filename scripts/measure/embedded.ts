@@ -1,4 +1,7 @@
-/** `bun run measure embedded`: calls of an embedded node, the time of `open`, and the memory of an idle node. */
+/**
+ * `bun run measure embedded`: measures an embedded node's call performance, the duration of `open`,
+ * and its memory use while idle.
+ */
 import { join } from "node:path";
 import { createApplication, findRuntimes, packLibrary } from "../shared/application.ts";
 import { integer, parseCommandLine, pattern } from "../shared/command-line.ts";

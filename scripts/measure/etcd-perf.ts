@@ -1,4 +1,4 @@
-/** `bun run measure etcd-perf`: etcd's own check of performance. */
+/** `bun run measure etcd-perf`: runs etcd's own performance check against etcd and rusty-boat. */
 
 import { join } from "node:path";
 import { choice, integer, parseCommandLine } from "../shared/command-line.ts";

@@ -1,4 +1,7 @@
-/** `bun run measure everyday`: what an idle node costs, and how long writes wait when the leader fails, beside etcd. */
+/**
+ * `bun run measure everyday`: measures the cost of an idle node and how long writes stall during a
+ * failover, and compares both with etcd.
+ */
 import { readdirSync } from "node:fs";
 import { join } from "node:path";
 import { must } from "../../src/base/assert.ts";
@@ -38,9 +41,9 @@ if (process.platform !== "linux") fail("this measurement reads /proc, so it need
 
 const ids = [1, 2, 3];
 const failures = { stopped: "SIGTERM", killed: "SIGKILL", frozen: "SIGSTOP" } as const;
-/** A node that was started again has caught up after this time. */
+/** How long to wait for a restarted node to catch up. */
 const recoveryMs = 2500;
-/** The unit of processor time in /proc. */
+/** The unit of CPU time in /proc. */
 const tickMs = 10;
 
 await buildExecutable();
@@ -106,7 +109,10 @@ async function startEtcd(): Promise<readonly System[]> {
   return [startSystem("etcd", 10, commands)];
 }
 
-/** The processor time of these processes, and the wake-ups of each of their threads. Threads can end, so their times are not summed up. */
+/**
+ * Returns the total CPU time of the processes, and the wake-up count of each thread. CPU time is
+ * read per process because threads can exit between two samples.
+ */
 function usageOf(pids: readonly number[]) {
   let ms = 0;
   const wakeUps = new Map<string, number>();
@@ -158,7 +164,10 @@ async function idleTable(systems: readonly System[]): Promise<string> {
   return markdownTable(["idle:", "% of a core", "wake-ups per second"], rows);
 }
 
-/** Returns the gap in milliseconds, when the node runs again. */
+/**
+ * Sends `signal` to the leader and returns the longest gap between writes, in milliseconds. The
+ * node is restarted before this function returns.
+ */
 async function failLeader(
   { nodes, commands }: System,
   writer: ReturnType<typeof startProgram>,

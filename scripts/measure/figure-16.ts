@@ -1,4 +1,6 @@
-/** `bun run measure figure-16`: prints the tables of the experiment in figure-16/election.ts. */
+/**
+ * `bun run measure figure-16`: runs the experiment in figure-16/election.ts and prints the results.
+ */
 import { integer, parseCommandLine } from "../shared/command-line.ts";
 import type { DiskDiscipline } from "./figure-16/disk.ts";
 import { downtimeMs, syncMs } from "./figure-16/election.ts";
@@ -16,7 +18,7 @@ const { trials } = flags;
 
 function sortedTrials(line: PaperLine, disk: DiskDiscipline, preVote: boolean): number[] {
   const { timeoutMs } = line;
-  // Only 100 trials for equal timeouts, as in the paper: they never elect a leader.
+  // A fixed timeout never elects a leader here. As in the paper, it gets a tenth of the trials.
   const count = timeoutMs.min === timeoutMs.max ? Math.ceil(trials / 10) : trials;
   return Array.from({ length: count }, (_, at) =>
     downtimeMs({ timeoutMs, preVote, disk, syncMs }, at + 1),

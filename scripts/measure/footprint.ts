@@ -1,4 +1,4 @@
-/** `bun run measure footprint`: runs the parts in footprint/. */
+/** `bun run measure footprint`: measures a node's resource usage with the modules in footprint/. */
 
 import { writeFileSync } from "node:fs";
 import { usualBasePort } from "../shared/cluster.ts";

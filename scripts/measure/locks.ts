@@ -1,4 +1,4 @@
-/** `bun run measure locks`: how fast a contended lock changes hands. */
+/** `bun run measure locks`: measures how quickly a contended lock changes hands. */
 
 import { type Boat, connect } from "../../src/index.ts";
 import { secretPath } from "../../src/platform/secret-file.ts";

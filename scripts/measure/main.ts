@@ -1,4 +1,4 @@
-/** `bun run measure`: the measurements behind the figures in the documents. */
+/** `bun run measure`: runs the measurements that the documentation's numbers come from. */
 import { runSubcommand } from "../shared/command-line.ts";
 
 await runSubcommand({

@@ -1,4 +1,4 @@
-/** `bun run measure named-keys`: what named keys cost the writers. */
+/** `bun run measure named-keys`: measures how named keys affect write throughput. */
 
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -31,7 +31,10 @@ The ratio is the median of those of the turns. Exit code 1: it is below 0.95.`,
 
 const ratioMin = 0.95;
 
-/** Returns the file of the last one, which may write the keys of the benchmark. */
+/**
+ * Creates the named keys. Returns the path of a file containing the last one, which has write
+ * access to the benchmark's prefix.
+ */
 async function createKeys(cluster: Cluster): Promise<string> {
   await using boat = await connect(await connectOptionsOf(cluster));
   const names = Array.from({ length: flags.keys - 1 }, (_, at) => `program-${at}`);

@@ -1,4 +1,4 @@
-/** `bun run measure network`: runs the cases in network/. */
+/** `bun run measure network`: runs the cases in network/ over emulated network links. */
 
 import { writeFileSync } from "node:fs";
 import { integer, parseCommandLine, pattern, text } from "../shared/command-line.ts";

@@ -1,4 +1,7 @@
-/** `bun run measure page-cost`: writers with and without an observer. The order changes with each turn. */
+/**
+ * `bun run measure page-cost`: compares write throughput with and without the web UI open and
+ * metrics being scraped. The order of the two runs alternates between rounds.
+ */
 
 import { chromium } from "playwright-core";
 import { readClusterFile } from "../../src/devcluster/cluster-file.ts";
@@ -24,7 +27,7 @@ const span = { warmupMs: 500, seconds: flags.seconds };
 const turns = flags.turns;
 const basePort = flags["base-port"];
 const shareMin = 0.95;
-/** The browser compiles the scripts of a new page for some seconds. */
+/** How long to wait for the browser to finish compiling a newly loaded page's scripts. */
 const settleMs = 4000;
 
 await buildExecutable();

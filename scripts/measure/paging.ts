@@ -1,4 +1,4 @@
-/** `bun run measure paging`: reading many keys in pages through etcd's API. */
+/** `bun run measure paging`: measures paginated reads of many keys through the etcd API. */
 import { join } from "node:path";
 import { datagramBytesDefault } from "../../src/base/network.ts";
 import { integer, parseCommandLine } from "../shared/command-line.ts";
@@ -24,7 +24,9 @@ and one node of rusty-boat. Checks the count of each page. Needs Go.`,
   },
 });
 
-/** Kubernetes begins with the first size, and doubles it up to the second. */
+/**
+ * The page sizes to measure. Kubernetes starts at the first size and doubles it up to the second.
+ */
 const pageSizes = [500, 10_000];
 
 function folderOf(built: GoAvailability): string {
@@ -39,7 +41,10 @@ const program = join(
   "paging",
 );
 
-/** Returns milliseconds. `limit` 0 writes the keys. */
+/**
+ * Reads all keys in pages of `limit` and returns the elapsed milliseconds. If `limit` is 0, it
+ * writes the keys instead.
+ */
 async function run(address: string, limit: number): Promise<number> {
   const sizes = ["--keys", `${flags.keys}`, "--value-bytes", `${flags["value-bytes"]}`];
   return Number(await output([program, "--address", address, "--limit", `${limit}`, ...sizes]));

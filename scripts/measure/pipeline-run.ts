@@ -1,6 +1,7 @@
 /**
- * Runs a client and three replicas in one process. Datagrams are passed directly, without encryption, and the disk
- * stores nothing and completes immediately. This measures the cost of the program itself.
+ * Runs a client and three replicas in one process to measure the cost of our own code. Datagrams
+ * are passed directly and unencrypted, and disk operations complete immediately without storing
+ * anything.
  */
 
 import { must } from "../../src/base/assert.ts";
@@ -19,7 +20,7 @@ import { type Operation, putOperation } from "../../src/store/operations/command
 const cluster = 5;
 const datagramBytesMax = 60_000;
 const deadlineMs = 5000;
-/** Time that passes per round. */
+/** Simulated time that passes per round. */
 const roundMs = { electing: 5, serving: 0.3 } as const;
 const startUnixMs = Date.now();
 const firstPort = 7101;
@@ -34,12 +35,12 @@ export type PipelineLoad = {
   readonly valueBytes: number;
 };
 
-/** Microseconds per put; `follower` is the mean of both. */
+/** Time per put, in microseconds. `follower` is the mean of the two followers. */
 export type Shares = Readonly<Record<"all" | "client" | "leader" | "follower", number>>;
 
 /**
- * Runs the whole load. Run it once per process: memory left by one run slows down the next.
- * `observe` is called after each tenth of the puts.
+ * Runs the whole load, calling `observe` after each tenth of the puts. Call it only once per
+ * process, because memory left over from one run slows down the next.
  */
 export function runPipeline(load: PipelineLoad, observe: (done: number) => void): Shares {
   const pipeline = new Pipeline(load);
@@ -72,7 +73,7 @@ class Pipeline {
   readonly #client: ClientCore;
   readonly #random: Random = seededRandom(8);
   readonly #value: Uint8Array;
-  /** The next requests are prepared ahead, because that is not part of the client's work. */
+  /** Operations built in advance, so that building them is not counted as client time. */
   readonly #nextOperations: Operation[] = [];
 
   constructor(load: PipelineLoad) {
@@ -114,7 +115,7 @@ class Pipeline {
     return { all: client + nodes, client, leader, follower: (nodes - leader) / 2 };
   }
 
-  /** Advances the time and lets all parties process their inputs. */
+  /** Advances the clock by `ms` and runs the replicas until their inboxes are empty. */
   round(ms: number): void {
     this.#now = addMs(this.#now, ms);
     for (const id of ids) this.#inbox(id).push({ kind: "tick" });
@@ -160,7 +161,7 @@ class Pipeline {
     this.#client.submit(request, this.#now);
   }
 
-  /** Delivers responses. For each completed put, the caller sends the next one. */
+  /** Delivers responses to the client, and submits a new put for each one that completed. */
   clientTurn(): void {
     const answers = this.#answers;
     this.#answers = [];
@@ -186,7 +187,7 @@ class Pipeline {
   }
 }
 
-/** The datagram as the receiver gets it. */
+/** Converts an outgoing datagram to the form in which its receiver sees it. */
 const received = (me: Endpoint, { kind, body }: DatagramToSend): ReceivedDatagram => ({
   from: me.node === 0 ? clientAddress : addressOf(me.node),
   sender: { ...me, role: me.node === 0 ? "client" : "peer" },

@@ -1,4 +1,7 @@
-/** `bun run measure pipeline`: each turn has its own process, because memory left by an earlier one would distort it. */
+/**
+ * `bun run measure pipeline`: measures the cost of a put without any operating system I/O. Each
+ * round runs in its own process, because memory left over from an earlier round would skew it.
+ */
 
 import { heapStats } from "bun:jsc";
 import { writeFileSync } from "node:fs";
@@ -21,7 +24,7 @@ Prints the microseconds per put: the minimum of all turns, because other load on
     quick: toggle("one turn of 50000 puts"),
     memory: toggle("measure the memory in use instead, after each tenth of the puts"),
     json: text("FILE", "also write the figures to this file"),
-    /** Runs one turn and prints JSON. */
+    /** An internal flag that runs a single round and prints the result as JSON. */
     one: toggle(null),
   },
 });
@@ -57,7 +60,7 @@ function table(turns: readonly Shares[]): string {
   );
 }
 
-/** All three replicas and the client together. */
+/** Returns a table of the combined memory use of the three replicas and the client. */
 function memoryTable(): string {
   const rows: string[][] = [];
   runPipeline(load, (done) => {

@@ -1,6 +1,6 @@
 /**
- * Creates data directories of nodes with the same log of a given number of puts. They are written
- * by the journal itself, which is much faster than a cluster and always gives the same result.
+ * Creates node data folders that all contain the same log, with a given number of puts. It writes
+ * through the journal directly, which is deterministic and much faster than running a cluster.
  */
 
 import { cpSync } from "node:fs";
@@ -15,10 +15,10 @@ import { openJournal } from "../../src/storage/open-journal.ts";
 import { restoreStore } from "../../src/store/snapshot-sections.ts";
 import { firstTerm, Puts } from "./puts.ts";
 
-/** Cluster id of the directories. */
+/** The cluster ID of the prepared folders, and the flag that passes it to a node. */
 export const preparedCluster = { id: 0xbe4c, flag: `--cluster-id=${formatClusterId(0xbe4c)}` };
 
-/** Entries per write, as under a high load. */
+/** Entries per write, chosen to resemble heavy load. */
 const batchEntries = 500;
 
 export type PreparedLog = {
@@ -30,8 +30,8 @@ export type PreparedLog = {
 type Writer = { readonly disk: FileDisk; readonly journal: Journal };
 
 /**
- * Writes the journals of the nodes 1 to `nodes`. Nothing is synced, because the files are only
- * read.
+ * Writes the journals of nodes 1 through `nodes`. It skips syncing, because the files are only read
+ * afterward.
  */
 export function prepareLogs(folder: string, nodes: number, log: PreparedLog): void {
   const { entries, keys, valueBytes } = log;
@@ -51,7 +51,7 @@ export function prepareLogs(folder: string, nodes: number, log: PreparedLog): vo
   }
 }
 
-/** Copies the files into an empty data directory. */
+/** Copies prepared journals into an empty data folder and records their new location. */
 export function copyLogs(from: string, to: string, nodes: number): void {
   cpSync(from, to, { recursive: true });
   const disk = new FileDisk(to, () => {});

@@ -1,4 +1,4 @@
-/** Generates puts like a client: one session, random keys, and the resulting log entries. */
+/** Generates the log entries that one client session would produce by writing random keys. */
 
 import { type LogIndex, logIndex, millis, type Term, term } from "../../src/base/ids.ts";
 import { type Random, seededRandom } from "../../src/base/random.ts";
@@ -8,7 +8,7 @@ import type { StoreCommand } from "../../src/store/operations/command.ts";
 import { putOperation } from "../../src/store/operations/command.ts";
 import { encodeCommand } from "../../src/store/operations/encoding.ts";
 
-/** The first log entry registers the session; its index is the session id. */
+/** The session ID. It is the index of the first log entry, which registers the session. */
 const session = 1;
 
 export const firstTerm: Term = term(1);
@@ -16,11 +16,14 @@ export const firstTerm: Term = term(1);
 export type PutsOptions = {
   readonly keys: number;
   readonly valueBytes: number;
-  /** Random keys; or first each key once, so that all exist, and then random keys. */
+  /**
+   * How keys are chosen. "chance" always picks a random key. "each-once-first" first writes every
+   * key once, so that all of them exist, and then picks at random.
+   */
   readonly order: "chance" | "each-once-first";
 };
 
-/** Each call returns the next log entry: a registration, then an endless sequence of puts. */
+/** Generates a session registration followed by an endless sequence of puts. */
 export class Puts {
   readonly #options: PutsOptions;
   readonly #value: Uint8Array;

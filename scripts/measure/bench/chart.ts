@@ -1,4 +1,7 @@
-/** Draws the ratios as a bar chart in SVG. It has no background, and its colours have contrast to white and to black. */
+/**
+ * Draws the throughput ratios as an SVG bar chart. The background is transparent, and the colors
+ * are legible on both white and black.
+ */
 import { formatRatio, othersIn, type Row, ratioTo } from "./results.ts";
 
 const textColor = "#747d88";
@@ -34,7 +37,7 @@ export function drawChart(rows: readonly Row[], conditions: string): string {
       const end = xOf(ratio);
       const size = `width="${(end - left).toFixed(1)}" height="${bar - 3}"`;
       parts.push(`<rect x="${left}" y="${y}" ${size} fill="${color}"/>`);
-      // The line at 1 does not cross a label.
+      // Keep the label to the right of the 1× line, so that the line does not cross it.
       const x = Math.max(end, xOf(1)) + 6;
       parts.push(text(x, y + 13, `${formatRatio(ratio)}×`, `fill="${color}" font-weight="600"`));
       y += bar;

@@ -1,11 +1,17 @@
 /**
- * Calls an embedded node in turns with SQLite and with a bare round trip to a thread, for `bun run measure embedded`. It also runs on
- * Node.js, so it imports nothing else: `node embedded-load.mjs TURNS MILLISECONDS`. Prints a `Comparison` for each load.
+ * The load generator for `bun run measure embedded`. It interleaves calls to an embedded node with
+ * two baselines, SQLite and a bare round trip to a thread, and prints a `Comparison` per workload.
+ *
+ * It must also run on Node.js, so it imports no other source files. Usage:
+ * `node embedded-load.mjs TURNS MILLISECONDS`.
  */
 import { Worker } from "node:worker_threads";
 import type { open as Open } from "../../../src/embedded.ts";
 
-/** `processorUs` and `wakeUps`: of all threads of the process, per call. */
+/**
+ * The results of one round. `processorUs` (CPU time) and `wakeUps` are per call, summed over all
+ * threads of the process.
+ */
 export type CallFigures = Readonly<
   Record<"perSecond" | "p50Us" | "p99Us" | "processorUs" | "wakeUps", number>
 >;
@@ -13,7 +19,7 @@ export type CallFigures = Readonly<
 export type Comparison = {
   readonly load: string;
   readonly other: string;
-  /** `theirs` is null if the runtime has no SQLite. */
+  /** The results of each round. `theirs` is null if the runtime does not include SQLite. */
   readonly turns: readonly { readonly own: CallFigures; readonly theirs: CallFigures | null }[];
 };
 
@@ -24,10 +30,13 @@ const warmupTurns = 3;
 
 const key = (): string => `key-${Math.floor(Math.random() * 1000)}`;
 let valueCount = 0;
-/** SQLite does not write a row that is unchanged. */
+/** Returns a different value each time, because SQLite skips writing an unchanged row. */
 const value = (): string => `${valueCount++}`.padEnd(64, "x");
 
-/** In WAL mode, with a sync at each commit. Node.js has SQLite from version 22.13 on. */
+/**
+ * Opens a database in WAL mode with a sync on every commit, and returns a function that writes one
+ * row. Returns null if SQLite is unavailable, as in Node.js before 22.13.
+ */
 async function openSqlite(file: string): Promise<Call | null> {
   const name = process.versions.bun === undefined ? "node:sqlite" : "bun:sqlite";
   const sqlite = await import(name).catch(() => null);

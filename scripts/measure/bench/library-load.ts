@@ -1,6 +1,9 @@
 /**
- * Sends requests with the npm package, for `bun run measure bench`. It also runs on Node.js, so it imports nothing else:
- * `node library-load.js PACKAGE OPTIONS LOAD SPAN`. Prints the figures of `client bench --json`.
+ * A load generator for `bun run measure bench` that sends requests through the npm package. It
+ * prints its results in the format of `client bench --json`.
+ *
+ * It must also run on Node.js, so it imports no other source files. Usage:
+ * `node library-load.js PACKAGE OPTIONS LOAD SPAN`.
  */
 import type { Boat, connect } from "../../../src/index.ts";
 import type { Load, Span } from "../../shared/cluster.ts";
@@ -14,10 +17,12 @@ const boats: Boat[] = await Promise.all(
 );
 let errors = 0;
 const value = new Uint8Array(valueBytes);
-/** The keys of `client bench` have equal lengths. */
+/**
+ * Width to which key numbers are padded, so that all keys are equally long, as in `client bench`.
+ */
 const digits = `${keys - 1}`.length;
 
-/** Returns the latencies in milliseconds, in ascending order. */
+/** Runs the load for `durationMs` and returns the sorted latencies, in milliseconds. */
 async function run(durationMs: number): Promise<readonly number[]> {
   const latencies: number[] = [];
   const end = performance.now() + durationMs;

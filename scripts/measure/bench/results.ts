@@ -1,4 +1,4 @@
-/** The loads of `bun run measure bench`, and the table of their results. */
+/** Defines the workloads for `bun run measure bench` and formats the results table. */
 import { type Load, usualLoad } from "../../shared/cluster.ts";
 import { median, type Summary, summary } from "../statistics.ts";
 import type { Figures } from "../systems.ts";
@@ -28,20 +28,25 @@ export const getLoads: readonly NamedLoad[] = [
   named({ mix: "get", connections: 64 }),
 ];
 
-/** `serverUs`: the processor time of each server per request, the busiest first. */
+/**
+ * The results of one round. `serverUs` is each server's CPU time per request, busiest server first.
+ */
 export type Turn = Figures & { readonly serverUs: readonly number[] };
 
 export type Row = {
   readonly load: NamedLoad;
-  /** The figures of each turn. */
+  /** rusty-boat's results, one per round. */
   readonly own: readonly Turn[];
-  /** The same for each other system that can run the load. */
+  /** The per-round results of every other system that can run this workload. */
   readonly others: Readonly<Record<string, readonly Turn[]>>;
-  /** The same for the library on each runtime, as the client of the same nodes. */
+  /** The per-round results of the library on each runtime, running against the same nodes. */
   readonly libraries?: Readonly<Record<string, readonly Turn[]>>;
 };
 
-/** Each ratio is that of one turn, because the speed of a machine changes between turns. */
+/**
+ * Summarizes our throughput relative to `other`, or returns null if `other` did not run. Ratios are
+ * computed within each round, because the machine's speed varies between rounds.
+ */
 export function ratioTo({ own, others }: Row, other: string): Summary | null {
   const ratios = others[other]?.map((one, turn) => own[turn]!.opsPerSecond / one.opsPerSecond);
   return ratios === undefined ? null : summary(ratios);
@@ -71,7 +76,10 @@ const cellsOf = (turns: readonly Turn[]): readonly string[] => [
   medianOf(turns, ({ serverUs }) => median(serverUs.slice(1))),
 ];
 
-/** The table, with a line for each client and each system, and a sentence for each one whose requests have failed. */
+/**
+ * Formats a table with one line per client and system, followed by a note for each client or system
+ * that had failed requests.
+ */
 export function formatRows(rows: readonly Row[]): string {
   const others = othersIn(rows);
   const linesOf = (row: Row): string[][] =>

@@ -1,17 +1,19 @@
-/** The processor time of servers during a turn of a load generator. */
+/** Measures the CPU time that servers use during one benchmark round. */
 import { readFileSync } from "node:fs";
 
-/** Linux reports the times of a process in these units, on every architecture. */
+/** The unit in which Linux reports a process's CPU time. It is the same on every architecture. */
 const tickMs = 10;
 const sampleMs = 100;
 
 type Sample = { readonly at: number; readonly usedMs: readonly number[] };
 
-/** Of all threads, in the kernel and outside. NaN except on Linux. */
+/**
+ * Returns a process's user plus system CPU time, across all threads. Returns NaN except on Linux.
+ */
 export function processorMsOf(pid: number): number {
   try {
     const stat = readFileSync(`/proc/${pid}/stat`, "utf8");
-    // The name of the program, in parentheses, can contain spaces.
+    // Skip past the program name, which is in parentheses and can contain spaces.
     const fields = stat.slice(stat.lastIndexOf(")") + 2).split(" ");
     return (Number(fields[11]) + Number(fields[12])) * tickMs;
   } catch {
@@ -19,7 +21,9 @@ export function processorMsOf(pid: number): number {
   }
 }
 
-/** What each server has used in the last `spanMs` of the samples, the busiest first. */
+/**
+ * Returns the CPU time that each server used in the last `spanMs` of the samples, busiest first.
+ */
 export function usedInLast(samples: readonly Sample[], spanMs: number): number[] {
   const last = samples.at(-1)!;
   const from = Math.max(samples[0]!.at, last.at - spanMs);
@@ -32,8 +36,9 @@ export function usedInLast(samples: readonly Sample[], spanMs: number): number[]
 }
 
 /**
- * Returns the result of a turn, and the microseconds that each server has needed for a request, the busiest first. A turn ends
- * with its measured time, so the start and the warm-up of the generator do not count.
+ * Waits for a round and adds each server's CPU time per request to its result, in microseconds and
+ * busiest first. Only the measured period at the end of the round counts, which excludes the load
+ * generator's startup and warm-up.
  */
 export async function withServerTimes<Result extends { ops: number; opsPerSecond: number }>(
   pids: readonly number[],

@@ -1,11 +1,16 @@
-/** The programs that `bun run measure everyday` runs on each runtime, beside the packed library. */
+/** The programs that `bun run measure everyday` runs on each runtime, using the packed library. */
 
 /**
- * Arguments: the system, its nodes, and the secret file. It reads one request per line, and answers each with a line:
- * "warm" writes 300 times; "leader" names the leader; `{ pid, signal, survivor }` sends the signal, writes for a second, and names
- * the longest time between two acknowledged writes.
+ * The client program. Its arguments are the system's name, the node addresses and the secret file.
+ * It reads one request per line and prints one line in response:
  *
- * For etcd it asks a node that survives, and gives each attempt 50 ms, which is the best that one of its clients can do.
+ * - "warm" performs 300 writes.
+ * - "leader" prints the leader's ID.
+ * - `{ pid, signal, survivor }` sends the signal, writes for one second, and prints the longest gap
+ *   between two acknowledged writes.
+ *
+ * With etcd, it writes to a surviving node and times out each attempt after 50 ms, which is the
+ * best case for an etcd client.
  */
 const writer = `
   import { createInterface } from "node:readline";

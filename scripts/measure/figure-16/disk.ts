@@ -1,9 +1,11 @@
 /**
- * Disk models of the figure 16 experiment. The paper measured LogCabin, which holds one lock during
- * a disk write and syncs each change of term and of vote separately. An election needs three
- * consecutive syncs: the candidate's, the voter's new term, and the voter's vote ("locked"). Here
- * no server stops for a sync, term and vote are synced together, and only messages that depend on
- * durable state wait ("gated").
+ * The disk models for the figure 16 experiment.
+ *
+ * - "locked" models LogCabin, which the paper measured. It holds a lock during each disk write, and
+ *   syncs term and vote changes separately. An election therefore needs three consecutive syncs:
+ *   one on the candidate, one for the voter's new term, and one for its vote.
+ * - "gated" models rusty-boat. A server keeps running during a sync, the term and vote are synced
+ *   together, and only messages that depend on durable state have to wait.
  */
 import { assert, unreachable } from "../../../src/base/assert.ts";
 import { addMs, type Millis } from "../../../src/base/ids.ts";
@@ -18,11 +20,11 @@ export type DiskDiscipline = "locked" | "gated";
 export type Vote = Pick<RaftState, "term" | "votedFor">;
 
 export interface ElectionDisk {
-  /** The earliest time at which this server can receive a message; null: at any time. */
+  /** Returns the earliest time at which the server can receive a message, or null if it can now. */
   readonly freeAt: (now: Millis) => Millis | null;
-  /** State before a step. */
+  /** Called after each step with the term and vote from before the step. */
   readonly changed: (before: Vote) => void;
-  /** Sends the messages of the step now, or after the disk write. */
+  /** Sends a step's messages, either immediately or after the disk write completes. */
   readonly send: (messages: readonly Message[]) => void;
 }
 
@@ -44,7 +46,9 @@ export function makeDisk(discipline: DiskDiscipline, parts: Parts): ElectionDisk
   }
 }
 
-/** A writing server holds the lock: it neither receives nor sends until the write is done. */
+/**
+ * A disk that holds a lock while writing, so the server cannot send or receive until it is done.
+ */
 class LockedDisk implements ElectionDisk {
   readonly #parts: Parts;
   #busyUntil: Millis;
@@ -75,7 +79,7 @@ class LockedDisk implements ElectionDisk {
   }
 }
 
-/** The replica's own durability gate, with at most one pending sync. */
+/** A disk that uses the replica's real durability gate, with at most one sync in progress. */
 class GatedDisk implements ElectionDisk {
   readonly #parts: Parts;
   readonly #gate: DurabilityGate;

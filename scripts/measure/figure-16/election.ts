@@ -1,13 +1,13 @@
 /**
- * The experiment of figure 16 of the Raft paper (dissertation 9.5), repeated with src/raft in
- * simulated time: how long a cluster of five has no leader after its leader crashes.
+ * Reproduces the experiment in figure 16 of the Raft paper (dissertation 9.5) with src/raft, in
+ * simulated time. It measures how long a five-node cluster is without a leader after a crash.
  *
- * As in the paper, the leader sends its last heartbeats to all servers at once and crashes at a
- * uniformly random moment of its heartbeat interval, which is half of the minimum election timeout.
- * The logs of the four remaining servers have different lengths, so two of them can never win. The
- * measured time ends when the new leader's first heartbeat has reached all other servers.
+ * As in the paper, the leader sends its last heartbeat to all servers simultaneously. It then
+ * crashes at a uniformly random time within the heartbeat interval, which is half the minimum
+ * election timeout. The four remaining servers have logs of different lengths, so two of them can
+ * never win. The measurement ends when the new leader's first heartbeat has reached all others.
  *
- * Elections also wait for disks: see disk.ts.
+ * Elections also wait for disk writes, which disk.ts models.
  */
 
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
@@ -44,9 +44,11 @@ export type Experiment = {
 };
 
 /**
- * Duration of a sync in the paper's cluster, derived from the line that depends least on timers:
- * with timeouts of 12 to 24 ms, 1 % of the trials ended within 17 ms. Without disk delays, 1 % end
- * within 8.9 ms here. The remaining 8.1 ms are three syncs. The other lines use the same value.
+ * The estimated duration of a sync in the paper's cluster, used for all lines of the figure.
+ *
+ * It is derived from the line that depends least on timers. With timeouts of 12 to 24 ms, the
+ * fastest 1% of the paper's trials finished within 17 ms. Without disk delays, the fastest 1%
+ * finish within 8.9 ms here. The difference of 8.1 ms is attributed to three syncs.
  */
 export const syncMs = 2.7;
 
@@ -56,10 +58,10 @@ const latencyUs = { min: 250, max: 750 } as const;
 const crashed = nodeId(5);
 const survivors = [1, 2, 3, 4].map(nodeId);
 const firstTerm = term(1);
-/** With fixed timeouts there may never be a leader. */
+/** Time limit for a trial. With a fixed election timeout, a leader may never be elected. */
 const trialMsMax = 60_000;
 
-/** Milliseconds without a leader; infinite if the time limit was reached. */
+/** Runs one trial and returns the milliseconds without a leader, or Infinity if it timed out. */
 export function downtimeMs(experiment: Experiment, seed: number): number {
   return new Trial(experiment, seed).run();
 }
@@ -69,7 +71,7 @@ class Trial {
   readonly random: Random;
   readonly #servers = new Map<NodeId, Survivor>();
   readonly #crashMs: number;
-  /** Servers that have received a heartbeat of the new leader, by its term. */
+  /** For each term, the servers that have received a heartbeat from that term's leader. */
   readonly #informed = new Map<number, Set<NodeId>>();
   #endedAt: Millis | null = null;
 
@@ -100,7 +102,7 @@ class Trial {
     });
   }
 
-  /** Called when a server has processed a heartbeat of the new leader. */
+  /** Called when a server has processed a heartbeat from the new leader. */
   onLeaderHeartbeat(id: NodeId, leaderTerm: number): void {
     const informed = this.#informed.get(leaderTerm) ?? new Set();
     this.#informed.set(leaderTerm, informed.add(id));

@@ -1,7 +1,7 @@
 /**
- * Results of the paper in milliseconds: figure 16, read from the drawing in the dissertation (error
- * at most about 1 ms in the lower part, half a percent in the upper). 1000 trials per line, 100 for
- * 150-150.
+ * The paper's results for figure 16, in milliseconds, read off the plot in the dissertation. The
+ * reading error is at most about 1 ms in the lower plot and 0.5% in the upper plot. Each line
+ * represents 1000 trials, except 150-150, which represents 100.
  */
 import type { Range } from "./election.ts";
 
@@ -19,13 +19,16 @@ const line = (
   [p1, p10, p50, p99, mean]: readonly [number, number, number, number, number],
 ): PaperLine => ({ timeoutMs: { min, max }, p1, p10, p50, p99, mean });
 
-/** With (nearly) equal timeouts, elections end only because real machines have irregular timing. */
+/**
+ * The lines with little or no randomness in the timeout. These elections succeed only because of
+ * timing jitter on real machines.
+ */
 export const narrowLines: readonly PaperLine[] = [
   line([150, 150], [13_818, 19_969, 41_104, 527_964, 54_279]),
   line([150, 151], [114, 434, 1199, 6013, 1536]),
 ];
 
-/** The other lines of both parts of the figure. */
+/** The remaining lines from both plots in the figure. */
 export const wideLines: readonly PaperLine[] = [
   line([150, 155], [93, 119, 287, 1242, 345]),
   line([150, 175], [90, 107, 141, 467, 164]),

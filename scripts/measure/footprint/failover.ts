@@ -1,4 +1,4 @@
-/** Kills the leader while 64 clients write, and measures how long no request is answered. */
+/** Kills the leader while 64 clients are writing, and measures the longest gap between replies. */
 
 import { benchWords, nodesOf, usualLoad, withCluster } from "../../shared/cluster.ts";
 import { output, say } from "../../shared/programs.ts";
@@ -7,7 +7,7 @@ import { counted, number } from "../table.ts";
 import { type Row, row } from "./row.ts";
 
 const warmupMs = 2000;
-/** Parts of the measured time before and after the kill. */
+/** How long the measurement runs before the leader is killed. */
 const beforeKillMs = 1000;
 const seconds = 6;
 

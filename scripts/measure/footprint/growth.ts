@@ -1,11 +1,11 @@
 /**
- * Detects growth in a series: the memory of a node must not depend on the number of writes so far.
+ * Detects growth in a series of samples. A node's memory use must not grow with the number of
+ * writes that it has processed.
  */
 
 /**
- * Ratio of the minimum of the second half to that of the first half. Uses minima because memory
- * rises until the garbage collector runs; a leak raises the minimum. Returns 1 if the series is too
- * short.
+ * Returns `min(second half) / min(first half)`, or 1 if the series is too short. It compares minima
+ * because memory always rises between garbage collections, but only a leak raises the minimum.
  */
 export function growth(series: readonly number[]): number {
   const half = Math.floor(series.length / 2);

@@ -1,6 +1,8 @@
 /**
- * Measures a cluster with a large store of 4 KiB values: while it is filled and overwritten, while a node starts and
- * receives a snapshot, and after keys are deleted. Also the commands that read all of it. Linux only.
+ * Measures the memory and disk use of a cluster with a large store of 4 KiB values. Linux only.
+ *
+ * It covers filling and overwriting the store, starting a node that needs a snapshot, deleting most
+ * keys, and the commands that read the entire store.
  */
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -16,13 +18,15 @@ import { notMeasured, type Row, row } from "./row.ts";
 const mebibyte = 2 ** 20;
 const valueBytes = 4096;
 const writers = 64;
-/** One of this many keys survives the first deletion, so that few slabs become empty by themselves. */
+/** The deletion keeps every Nth key, so that few slabs become completely empty. */
 const survivorDistance = 10;
 
-/** What docs/guides/deploying.md tells operators to expect of a store of this size. */
+/**
+ * The resource usage that docs/guides/deploying.md tells operators to expect for a given data size.
+ */
 const expected = {
   nodeBytes: (dataBytes: number): number => 1.4 * dataBytes + 200 * mebibyte,
-  /** A snapshot and two segments of the log. */
+  /** Disk space for one snapshot and two log segments. */
   filesBytes: (dataBytes: number): number => 1.25 * dataBytes + 160 * mebibyte,
   shrinkMs: 60_000,
 } as const;
@@ -105,7 +109,7 @@ class Run {
     await this.#catchUp();
   }
 
-  /** Waits until every node has applied the same entries, and answers reads. */
+  /** Waits until all nodes have applied the same entries and report the same number of keys. */
   async #catchUp(): Promise<void> {
     await this.boat.put("caught-up", "", { timeoutMs: 120_000 });
     for (; ; await Bun.sleep(500)) {
@@ -121,7 +125,7 @@ class Run {
     return nodes.map(({ pid }) => pid).filter((pid) => memoryOf(pid) !== null);
   }
 
-  /** The highest peak of the nodes during `work`. */
+  /** Runs `work` and records the highest peak memory of any node, or of node `only` if given. */
   async #peak(when: string, work: () => Promise<void>, only?: number): Promise<void> {
     for (const pid of await this.#pids()) writeFileSync(`/proc/${pid}/clear_refs`, "5");
     const startedAt = performance.now();
@@ -151,7 +155,7 @@ class Run {
     }
   }
 
-  /** Waits until the memory and the files of all nodes have shrunk as expected, for at most `shrinkMs`. */
+  /** Waits up to `shrinkMs` for every node's memory and files to shrink to the expected size. */
   async #shrink(deleted: string, dataBytes: number): Promise<void> {
     const pids = await this.#pids();
     const startedAt = performance.now();

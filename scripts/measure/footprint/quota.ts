@@ -1,6 +1,7 @@
 /**
- * Measures the quota that a size of memory gives, and the peak of three such nodes whose store is at that quota. The load
- * comes from this process. For embedded nodes, the peak is what they add to an application that only waits. Linux only.
+ * Measures the quota that results from each memory limit, and the peak memory of three nodes whose
+ * store is filled to that quota. This process generates the load. For embedded nodes, the memory of
+ * an idle application is subtracted from the peak. Linux only.
  */
 import { randomBytes } from "node:crypto";
 import { readFileSync, rmSync, writeFileSync } from "node:fs";
@@ -18,10 +19,13 @@ const mib = 2 ** 20;
 const ids = [1, 2, 3] as const;
 const watchCount = 200_000;
 const options = { timeoutMs: 120_000 };
-/** Longer than a leader waits for a follower. */
+/** Minimum time for which a follower is paused. It is longer than a leader waits for a follower. */
 const pauseMsMin = 3000;
 
-/** Tiny keys are written in transactions, which is faster, and replaces more versions for each byte of the log. */
+/**
+ * The data shapes to test. Tiny keys are written in transactions, which is faster and replaces more
+ * versions per byte of log.
+ */
 const shapes = [
   { name: "tiny keys", value: randomBytes(1), keysPerRequest: 200, writers: 16 },
   { name: "values of 1 MiB", value: randomBytes(mib), keysPerRequest: 1, writers: 16 },
@@ -32,7 +36,7 @@ type Member = { readonly id: number } & Readonly<Record<"peers" | "listen" | "da
 
 type Site = {
   readonly name: string;
-  /** Returns the command line of a node, and the memory that its process has without it. */
+  /** Returns a node's command line, and the baseline memory of the same process without a node. */
   readonly prepare: () => Promise<Program>;
 };
 type Program = { readonly words: (member: Member) => string[]; readonly bareBytes: number };
@@ -74,9 +78,9 @@ async function embeddedSites(memoryMib: number): Promise<readonly Site[]> {
 }
 
 type Choice = {
-  /** A part of the name of a size and a shape, such as "512MiB, tiny". */
+  /** Selects the runs whose name (memory size and shape) contains this, such as "512MiB, tiny". */
   readonly only: string;
-  /** false: only the quotas, which takes seconds. */
+  /** If false, only the quotas are measured, which takes just seconds. */
   readonly withPeaks: boolean;
   readonly basePort: number;
 };
@@ -112,7 +116,7 @@ class Run {
   readonly #addresses: readonly string[];
   readonly #folder = temporaryFolder();
   readonly #processes = new Map<number, Bun.Subprocess>();
-  /** The numbers of the requests that have filled the store. */
+  /** The sequence numbers of the requests that succeeded while the store was being filled. */
   readonly #stored: number[] = [];
 
   constructor(program: Program, shape: Shape, basePort: number) {
@@ -144,7 +148,7 @@ class Run {
   async #measurePeaks(boat: Boat): Promise<void> {
     const { term } = await boat.status();
     await this.#peak("while it is filled", () => this.#fill(boat));
-    // The log then has the size of the store, so each node writes a snapshot meanwhile.
+    // This grows the log to the size of the store, so every node also writes a snapshot.
     await this.#peak("while all keys are overwritten", () => this.#writeAll(boat));
     const { leader, term: termAfter } = await boat.status();
     const follower = (must(leader, "the cluster has a leader") % ids.length) + 1;
@@ -185,7 +189,7 @@ class Run {
     this.#processes.set(id, child);
   }
 
-  /** Waits until the log has the quota of all members. */
+  /** Waits until the cluster enforces a quota, and records its size. */
   async #readQuota(): Promise<void> {
     const status = [executable, "cluster", "status", "--json", "--nodes"];
     for (; ; await Bun.sleep(200)) {
@@ -195,7 +199,7 @@ class Run {
     }
   }
 
-  /** Writes new keys until the store refuses them. */
+  /** Writes new keys until the store is full. */
   #fill(boat: Boat): Promise<void> {
     let next = 0;
     return this.#withWriters(async () => {
@@ -211,7 +215,7 @@ class Run {
     });
   }
 
-  /** Overwrites this share of the keys. */
+  /** Overwrites the given fraction of the keys. */
   #writeAll(boat: Boat, share = 1): Promise<void> {
     const stored = this.#stored;
     let next = 0;
@@ -231,12 +235,12 @@ class Run {
     return boat.txn({ do: keys.map((put) => ({ put, value })) }, options);
   }
 
-  /** Waits until every node has applied what the leader has now. */
+  /** Waits until every node has applied all entries that the leader has applied so far. */
   async #catchUp(boat: Boat): Promise<void> {
     const applied = async () => (await boat.status()).nodes.map((node) => node.applied ?? 0);
     const target = Math.max(...(await applied()));
     while (Math.min(...(await applied())) < target) await Bun.sleep(300);
-    // A node that loads a snapshot already reports its index.
+    // A node reports a snapshot's index while still loading it, so also wait for a read from each.
     for (const address of this.#addresses)
       await output([
         ...[executable, "client", "get", "first", "--nodes", address],

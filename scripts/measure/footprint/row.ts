@@ -1,4 +1,4 @@
-/** One row of the result: what was measured, and the figure. */
+/** A row in the results table: the name of a measurement and its value. */
 import { markdownTable } from "../table.ts";
 
 export type Row = { readonly what: string; readonly measured: string };

@@ -1,4 +1,4 @@
-/** Measures memory and files of a cluster from idle to millions of writes. */
+/** Tracks a cluster's memory and disk use from idle through millions of writes. */
 import { defaultSnapshotSettings } from "../../../src/replica/snapshots/snapshot-file.ts";
 import {
   benchOps,
@@ -16,10 +16,12 @@ import { filesOf, type Memory, memoryOf, shownMemory } from "./memory.ts";
 import { notMeasured, type Row, row } from "./row.ts";
 
 const nodes = 3;
-/** A high load, to complete the writes quickly. */
+/** Number of concurrent clients between samples. It is high so that the writes finish quickly. */
 const steppingClients = 256;
 
-/** An idle program returns memory to the system with a delay. */
+/**
+ * How long to observe idle nodes, which return memory to the operating system only after a delay.
+ */
 const settlingMs = 3000;
 const pollMs = 250;
 
@@ -29,7 +31,7 @@ export type SeriesPlan = {
   readonly loadSeconds: number;
 };
 
-/** The leader and the mean of the followers, after this many writes in total. */
+/** The memory of the leader and the mean of the followers, after a total of `puts` writes. */
 export type Sample = {
   readonly puts: number;
   readonly leader: Memory;
@@ -83,7 +85,10 @@ function rowsOf(found: {
   ];
 }
 
-/** The log in memory grows until the second snapshot. The series begins there. */
+/**
+ * Number of puts after which growth is measured. The in-memory log keeps growing until the second
+ * snapshot.
+ */
 const fullLogPuts = 2 * defaultSnapshotSettings.everyEntries;
 
 function flat(what: string, samples: readonly Sample[], of: (sample: Sample) => number): Row {
@@ -109,7 +114,10 @@ async function sample(cluster: Cluster, puts: number, opsPerSecond: number): Pro
   };
 }
 
-/** Minimum of each idle node by process id, after garbage collection. */
+/**
+ * Samples idle nodes for `settlingMs` and returns the lowest memory use of each, keyed by process
+ * ID. The minimum reflects the state after garbage collection.
+ */
 export async function idleMemories(
   all: readonly NodeState[],
   settlingMs: number,
@@ -125,7 +133,7 @@ export async function idleMemories(
   return memories;
 }
 
-/** Maximum memory of the leader while clients write. */
+/** Returns the leader's peak memory use while clients are writing. */
 async function underLoad(cluster: Cluster, seconds: number): Promise<Memory> {
   const leader = leaderOf(await nodesOf(cluster));
   const length = ["--seconds", `${seconds}`, "--warmup", "0ms"];

@@ -1,7 +1,9 @@
 /**
- * Measures how long a node with many keys pauses during its snapshots, and between them. For every second snapshot, the load generator
- * is stopped, which shows what the snapshot itself causes. Pauses of the machine and of this process count too;
- * the delays of this process's own timer show how long they are.
+ * Measures how long a node with many keys pauses during and between snapshots.
+ *
+ * The load generator is suspended during every other snapshot, to isolate the pauses caused by the
+ * snapshot itself. The results also include stalls of the machine and of this process, so the
+ * delays of this process's own timer are reported for comparison.
  */
 import { readdirSync } from "node:fs";
 import { addMs } from "../../../src/base/ids.ts";
@@ -21,18 +23,23 @@ import { copyLogs, preparedCluster, prepareLogs } from "../prepared.ts";
 import { number } from "../table.ts";
 import { notMeasured, type Row, row } from "./row.ts";
 
-/** Responses that take longer are counted. */
+/** Responses that take longer than this are counted as slow. */
 const slowMs = 10;
 const warmupPuts = 200_000;
-/** The removal of the old files belongs to a snapshot. */
+/** How long after a snapshot is written its old files are still assumed to be under deletion. */
 const cleanupMs = 500;
-/** A snapshot takes seconds, so its file need not be looked for more often. */
+/**
+ * Number of reads between checks for a snapshot file. A snapshot takes seconds, so this is enough.
+ */
 const readsPerListing = 10;
 const requestTimeoutMs = 10_000;
-/** A node takes a snapshot after a little more than one put per key. */
+/** Enough puts for several snapshots. A node takes one after slightly more than one put per key. */
 const putsPerKey = 7;
 
-/** Response times in milliseconds. `timer`: durations of a sleep of 1 ms, during the same time as `alone`. */
+/**
+ * Response times in milliseconds. `timer` holds the actual durations of 1 ms sleeps, sampled during
+ * the same periods as `alone`.
+ */
 type Latencies = Readonly<Record<"alone" | "underLoad" | "between" | "timer", number[]>>;
 
 export async function snapshotRows(keys: number): Promise<readonly Row[]> {
@@ -69,7 +76,7 @@ function measurePauses(keys: number): Promise<Latencies> {
       "60s",
     ];
     const generator = start(words);
-    // A stopped process does not end on Ctrl-C.
+    // A suspended process does not react to Ctrl-C, so it must be killed.
     const cancel = stopAtExit(() => generator.kill("SIGKILL"));
     const [latencies] = await Promise.all([
       measureReads(cluster, generator),
@@ -81,14 +88,15 @@ function measurePauses(keys: number): Promise<Latencies> {
 }
 
 /**
- * Sends a stale read every millisecond, which waits for no disk. A request for the status would create so much garbage
- * that it causes pauses itself. The temporary file of a snapshot shows that the node takes one.
+ * Measures response times with one stale read per millisecond, and detects snapshots by their
+ * temporary file. Stale reads do not wait for the disk. Status requests are avoided because they
+ * create enough garbage to cause pauses themselves.
  */
 async function measureReads(cluster: Cluster, generator: Bun.Subprocess): Promise<Latencies> {
   const client = await Client.open(targetOf(cluster));
   const latencies: Latencies = { alone: [], underLoad: [], between: [], timer: [] };
   const operation = getOperation("absent");
-  /** Returns the response time. */
+  /** Sends one read and returns its response time in milliseconds. */
   const read = async (): Promise<number> => {
     const sentAt = performance.now();
     const deadline = addMs(client.now, requestTimeoutMs);
@@ -104,7 +112,7 @@ async function measureReads(cluster: Cluster, generator: Bun.Subprocess): Promis
   const isTakingSnapshot = () =>
     readdirSync(cluster.folder).some((name) => name.endsWith(".snap.new"));
   try {
-    // The first request includes the handshake.
+    // Discard the first measurement, which includes the handshake.
     await read();
     let period: Exclude<keyof Latencies, "timer"> = "between";
     let snapshots = 0;

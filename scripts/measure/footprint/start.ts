@@ -1,4 +1,4 @@
-/** Measures the time until a node with a long log serves requests. */
+/** Measures how long a node with a long log takes to start serving requests. */
 import { rmSync } from "node:fs";
 import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
 import { millis, nodeId } from "../../../src/base/ids.ts";
@@ -16,8 +16,8 @@ const address = { host: "127.0.0.1", port: 17_790 };
 const waitMsMax = 120_000;
 
 /**
- * Milliseconds since the process was started. `journalMs` is the time that the node reports for
- * reading its journal.
+ * Startup times in milliseconds, measured from process launch. The exception is `journalMs`, which
+ * is the time that the node reports for reading its journal.
  */
 type Start = {
   readonly journalMs: number;
@@ -25,7 +25,10 @@ type Start = {
   readonly servesMs: number;
 };
 
-/** A cluster of one node: no other node uses the processor, and it serves as soon as possible. */
+/**
+ * Measures startup on a single-node cluster, where no other node competes for the CPU or delays the
+ * first request.
+ */
 export async function startRows(entries: number, turns: number): Promise<readonly Row[]> {
   const preparedFolder = temporaryFolder();
   try {

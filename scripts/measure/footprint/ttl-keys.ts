@@ -1,6 +1,8 @@
 /**
- * Measures what keys with a TTL cost, and what happens if all of them expire in one second. Memory and turns are measured on a store
- * in this process, because the memory of a node also depends on when it has collected its garbage.
+ * Measures the cost of keys with a TTL, and what happens when they all expire within one second.
+ *
+ * Memory use and turn durations are measured on an in-process store, because a real node's memory
+ * also depends on when it last ran garbage collection.
  */
 import { heapStats } from "bun:jsc";
 import { logIndex, millis } from "../../../src/base/ids.ts";
@@ -28,7 +30,7 @@ export async function ttlRows(keys: number, basePort: number): Promise<readonly 
 
 function liveBytes(): number {
   Bun.gc(true);
-  // It includes the contents of arrays.
+  // `heapSize` includes the contents of arrays.
   return heapStats().heapSize;
 }
 
@@ -88,7 +90,7 @@ function clusterRows(keys: number, basePort: number): Promise<readonly Row[]> {
         await boat.txn({ do: Array.from({ length: batchKeys }, step) });
       }
     };
-    // The first keys show how long the writing takes.
+    // Time a sample of the writes to estimate how long writing all keys will take.
     const [startedAt, sampleKeys] = [Date.now(), Math.min(keys, 50 * batchKeys)];
     await write(0, sampleKeys, startedAt + 3_600_000);
     const expiresAt = Date.now() + 5000 + ((Date.now() - startedAt) * keys) / sampleKeys;
@@ -106,7 +108,7 @@ function clusterRows(keys: number, basePort: number): Promise<readonly Row[]> {
         });
       }
     })();
-    // A count waits while so many keys are overdue.
+    // While this many keys are overdue, a count has to wait and can fail with `busy`.
     const count = () =>
       boat
         .count({ prefix: "session/" })

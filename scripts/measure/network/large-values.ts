@@ -1,4 +1,6 @@
-/** Puts and gets of the largest value, with the command line of the measured executable as the client. */
+/**
+ * Measures puts and gets of 1 MiB values, using the CLI of the executable under test as the client.
+ */
 import { randomBytes } from "node:crypto";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -19,9 +21,11 @@ type Case = {
 const valueBytes = 1 << 20;
 const largePuts: Load = { ...usualLoad, clients: 1, valueBytes, keys: 1 };
 const smallPuts: Load = { ...usualLoad, clients: 1 };
-/** The median of these puts on one connection is not the first, slow one. */
+/**
+ * Number of puts on one connection. It is large enough that the slow first put is not the median.
+ */
 const laterPuts = 5;
-/** A slow put is measured instead of failing. */
+/** A generous timeout, so that a slow put is measured instead of failing. */
 const timeoutMs = 30_000;
 const narrowPath: Conditions = { roundTripMs: 2, packetBytesMax: 1280 };
 
@@ -34,7 +38,7 @@ export const largeValueGroup = ({ turns }: { readonly turns: number }): Group<Ca
   prepare: async (testbed) => (one) => one.run(testbed, one.name),
 });
 
-/** The nodes have never seen a better path. */
+/** Tests a path that drops large packets from the start, so the nodes never see a larger MTU. */
 export const narrowPathGroup: Group<Case> = {
   cases: [{ name: "path that drops packets above 1,280 bytes", run: putAndGet }],
   initialConditions: narrowPath,
@@ -46,7 +50,9 @@ type Puts = {
   readonly laterMs: number;
   /** Bytes on the wire per byte of the values. */
   readonly copies: number;
-  /** How much longer than usual the slowest small write of another client has taken. */
+  /**
+   * The extra latency of the slowest small write that another client made during the large puts.
+   */
   readonly delayMs: number;
   readonly errors: number;
 };
@@ -61,12 +67,12 @@ async function measurePuts(
   const runs: Figures[] = [];
   let sent = 0;
   try {
-    // The other client connects and warms up.
+    // Give the other client time to connect and warm up.
     await Bun.sleep(1500);
     const before = await bytesSent(network);
     for (const ops of [...Array<number>(turns).fill(1), laterPuts])
       runs.push(await figuresOf(generator(largePuts, { ops, timeoutMs })));
-    // The second follower and retransmissions count too.
+    // Wait so that the count includes retransmissions and traffic to the second follower.
     await waitUntilQuiet(network);
     sent = (await bytesSent(network)) - before;
   } finally {
@@ -83,7 +89,9 @@ async function measurePuts(
   };
 }
 
-/** The client of etcd connects to the leader, which is its best case. */
+/**
+ * Compares large puts with etcd. The etcd client connects directly to the leader, its best case.
+ */
 async function comparePuts(
   { network, cluster }: Testbed,
   name: string,
@@ -118,7 +126,9 @@ async function comparePuts(
   ];
 }
 
-/** Returns the value, which is text because the output of commands is read as text. */
+/**
+ * Writes a large value and returns it. The value is hex, because command output is read as text.
+ */
 async function putLarge({ cluster }: Testbed, ...flags: readonly string[]): Promise<string> {
   const value = randomBytes(valueBytes / 2).toString("hex");
   const file = join(temporaryFolder(), "value");
@@ -132,7 +142,7 @@ async function getLarge({ cluster }: Testbed, expected: string): Promise<void> {
     throw new Error("the value differs from the one that was written");
 }
 
-/** The time includes the start of the processes. */
+/** Times `work` and returns a result row. The time includes process startup. */
 async function timed(what: string, work: () => Promise<void>): Promise<readonly Row[]> {
   const start = performance.now();
   const failure = await work().then(() => null, String);
@@ -155,7 +165,7 @@ function putAndGet(testbed: Testbed, name: string): Promise<readonly Row[]> {
   );
 }
 
-/** The nodes first get the chance to find the MTU of 1500. */
+/** Lets the nodes discover the MTU of 1500, then shrinks the path and tests a put and a get. */
 async function shrinkPath(testbed: Testbed, name: string): Promise<readonly Row[]> {
   await putLarge(testbed, "--timeout", `${timeoutMs}ms`);
   await waitUntilQuiet(testbed.network);

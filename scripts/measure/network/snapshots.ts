@@ -1,6 +1,6 @@
 /**
- * A new node on the fourth host gets a snapshot from the leader: alone on a fast link, and through a bottleneck that the
- * heartbeats to the other two voters must pass too.
+ * Measures a snapshot transfer from the leader to a new node on the fourth host. It runs on a fast
+ * link, and through a bottleneck shared with the heartbeats to the other two voters.
  */
 import { existsSync, readdirSync, rmSync, statSync } from "node:fs";
 import { join } from "node:path";
@@ -18,13 +18,13 @@ import { formatLink, type Group, type Testbed, waitUntilQuiet } from "./testbed.
 type Case = {
   readonly name: string;
   readonly link: Conditions;
-  /** The congestion control of a TCP connection that runs at the same time. */
+  /** If set, a TCP connection with this congestion control algorithm competes for the link. */
   readonly beside?: "bbr" | "cubic";
 };
 
 type Options = {
   readonly snapshotBytes: number;
-  /** A transfer that takes longer is rated by the part that has arrived. */
+  /** Time limit for a transfer. After it, the rate is computed from the bytes received so far. */
   readonly seconds: number;
   readonly queueMs: number;
 };
@@ -32,10 +32,15 @@ type Options = {
 const snapshotEvery = 5000;
 const valueBytes = 64 << 10;
 const pollMs = 10;
-/** A node has received less than this when it has joined, and more after the first round trip of a snapshot. */
+/**
+ * The threshold for detecting the start of a transfer. Joining sends a node fewer bytes than this,
+ * and the first round trip of a snapshot sends it more.
+ */
 const joinBytesMax = 8 << 10;
 const tcpSeconds = 3;
-/** The time in which a TCP connection fills the bottleneck before the snapshot starts. */
+/**
+ * The head start that lets the TCP connection saturate the bottleneck before the snapshot begins.
+ */
 const tcpLeadMs = 1000;
 
 export function snapshotGroup(options: Options): Group<Case> {
@@ -72,7 +77,7 @@ type Status = {
   readonly nodes: readonly { id: number; commit: number; snapshot: number }[];
 };
 
-/** Waits for a leader and for `isReady`. */
+/** Polls the cluster status until there is a leader and `isReady` returns true. */
 async function statusOf(
   cluster: BoatCluster,
   isReady: (status: Status) => boolean = () => true,
@@ -88,8 +93,9 @@ async function statusOf(
 }
 
 /**
- * Returns when all nodes have a snapshot of about this size, or of at least half of it: a node rewrites a large store only
- * after as many bytes of changes.
+ * Writes about `snapshotBytes` of data, and waits until every node has a snapshot of at least half
+ * of it. A full snapshot is not guaranteed, because a node rewrites a large store only after an
+ * equal volume of changes.
  */
 async function fill({ cluster, network }: Testbed, snapshotBytes: number): Promise<void> {
   say(`writing ${bytes(snapshotBytes)} for the snapshot`);
@@ -108,7 +114,9 @@ const megabytes = (bytesPerSecond: number): string => `${number(bytesPerSecond /
 type Transfer = {
   readonly bytesPerSecond: number;
   readonly description: string;
-  /** The share of UDP in all bytes that the new node's host has received meanwhile. */
+  /**
+   * The fraction of the bytes received by the new node's host during the transfer that were UDP.
+   */
   readonly share: number;
 };
 
@@ -157,7 +165,10 @@ class Transfers {
     }
   }
 
-  /** `result` is the receiver's bytes per second. It is rejected if the sender fails. */
+  /**
+   * Starts a TCP transfer. `result` resolves to the receiver's rate in bytes per second, and
+   * rejects if the sender fails.
+   */
   #startTcp(from: Host, congestion: string, seconds: number) {
     const to = this.#testbed.network.host(clientHostId);
     const address = `${to.ip}:${usualBasePort}`;
@@ -174,7 +185,10 @@ class Transfers {
     return { result, stop };
   }
 
-  /** Adds a node, measures, and removes the node on a link without conditions. `onEnd` is called between the last two. */
+  /**
+   * Adds a node and measures its snapshot transfer. Then calls `onEnd`, clears the link conditions
+   * and removes the node.
+   */
   async #transfer(status: Status, onEnd?: () => void): Promise<Transfer> {
     const { network, cluster } = this.#testbed;
     const { leader, nodes } = status;
@@ -195,7 +209,9 @@ class Transfers {
     }
   }
 
-  /** The time runs from the first packets of the snapshot until the node has written its last byte. */
+  /**
+   * Times a transfer from the snapshot's first packets until the node has written the last byte.
+   */
   async #watch(transfer: {
     readonly id: number;
     readonly learner: Child;
@@ -227,7 +243,7 @@ class Transfers {
     const traffic = (await this.#testbed.network.traffic())[clientHostId - 1]!;
     const folder = this.#testbed.cluster.folderOf(id);
     const names = existsSync(folder) ? snapshotNames(nodeId(id), readdirSync(folder)) : [];
-    // The node renames the file when it is complete.
+    // A file can disappear here, because the node renames it when it is complete.
     const sizes = names.map(
       (name) => statSync(join(folder, name), { throwIfNoEntry: false })?.size ?? 0,
     );

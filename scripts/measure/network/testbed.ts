@@ -1,4 +1,7 @@
-/** What the cases of `bun run measure network` share: four linked hosts, and a cluster on the first three. */
+/**
+ * The setup shared by the cases of `bun run measure network`: four linked hosts, with a cluster on
+ * the first three.
+ */
 import type { Conditions, LinkedNetwork } from "../../shared/hosts.ts";
 import type { Row } from "../footprint/row.ts";
 import type { BoatCluster } from "../systems.ts";
@@ -8,11 +11,13 @@ export type Testbed = {
   readonly cluster: BoatCluster;
 };
 
-/** Cases on one testbed. `prepare` runs once, and returns the function that runs a case. */
+/** Cases that share one testbed. `prepare` runs once and returns a function that runs one case. */
 export type Group<Case extends { readonly name: string }> = {
   readonly cases: readonly Case[];
   readonly nodeFlags?: readonly string[];
-  /** From the start of the nodes, and before each case. Default: none. */
+  /**
+   * The link conditions at node startup and before each case. By default, the link is unimpaired.
+   */
   readonly initialConditions?: Conditions;
   readonly prepare: (testbed: Testbed) => Promise<(one: Case) => Promise<readonly Row[]>>;
 };
@@ -24,7 +29,7 @@ export async function bytesSent(network: LinkedNetwork): Promise<number> {
   return (await network.traffic()).reduce((sum, { sent }) => sum + sent, 0);
 }
 
-/** Waits until the hosts send little more than heartbeats, or for 10 s. */
+/** Waits up to 10 s until the hosts are sending little more than heartbeats. */
 export async function waitUntilQuiet(network: LinkedNetwork): Promise<void> {
   const quiet = { intervalMs: 250, bytesMax: 32 << 10, intervalsMax: 40 };
   for (let interval = 0; interval < quiet.intervalsMax; interval++) {
