@@ -1,4 +1,4 @@
-/** Errors of the library: their stacks, reasons and suggestions. */
+/** Tests the stack traces, reasons and suggestions in the library's errors. */
 import { expect, test } from "bun:test";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -8,7 +8,7 @@ import { BoatError, connect } from "../../../src/index.ts";
 import { findTarget } from "../../../src/library/target.ts";
 import { testCluster } from "../../../src/testing.ts";
 
-test("the stack contains the line that made the call", async () => {
+test("an error's stack trace includes the caller", async () => {
   const boat = await connect({ nodes: "127.0.0.1:1", timeoutMs: 100 });
   const stackOf = async (call: () => Promise<unknown>): Promise<string> => {
     try {
@@ -22,7 +22,7 @@ test("the stack contains the line that made the call", async () => {
   boat.close();
 });
 
-test("arguments that the cluster cannot store are rejected with the reason, and nothing is sent", async () => {
+test("an argument that the cluster cannot store is rejected with a specific code before anything is sent", async () => {
   const boat = await connect({ nodes: "127.0.0.1:1", timeoutMs: 60_000 });
   const codeOf = (call: () => Promise<unknown>): Promise<unknown> =>
     call().then(
@@ -46,7 +46,7 @@ test("arguments that the cluster cannot store are rejected with the reason, and 
   boat.close();
 });
 
-test("an argument that would be ignored or misread is an error, and nothing is sent", async () => {
+test("an argument that would be ignored or misinterpreted is rejected before anything is sent", async () => {
   const boat = await connect({ nodes: "127.0.0.1:1", timeoutMs: 100 });
   const wrong = (value: unknown) => value as never;
   const entry = { key: "a", revision: 2 };
@@ -82,7 +82,7 @@ test("an argument that would be ignored or misread is an error, and nothing is s
   boat.close();
 });
 
-test("every call refuses an option that it does not know", async () => {
+test("every call rejects unknown options", async () => {
   await using cluster = await testCluster({ nodes: 1 });
   const boat = await cluster.connect();
   const wrong = (value: unknown) => value as never;
@@ -123,15 +123,15 @@ test("every call refuses an option that it does not know", async () => {
   expect(await boat.list()).toEqual([]);
 });
 
-test("the driver for unstorage passes only the options of `connect` to it", async () => {
-  // Nitro adds the name of the driver.
+test("the unstorage driver passes `connect` only the options that it accepts", async () => {
+  // Nitro adds the driver's name to the options.
   const options = { driver: "boat", prefix: "p/", nodes: "127.0.0.1:1", timeoutMs: 1 };
   const driver = boatDriver(options);
   await expect(driver.getItem("k")).rejects.toThrow("(127.0.0.1:1 ");
   await driver.dispose();
 });
 
-test("without any configuration, the error explains the address and how to start a cluster", async () => {
+test("the error hint explains how to start a cluster, or which secret to use if nodes are given", async () => {
   const [previousFolder, url] = [process.cwd(), process.env["RUSTY_BOAT_URL"]];
   const folder = mkdtempSync(join(tmpdir(), "rusty-boat-"));
   delete process.env["RUSTY_BOAT_URL"];

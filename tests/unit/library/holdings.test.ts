@@ -1,4 +1,7 @@
-/** Locks, elections and leases of the library on a simulated cluster: disposal, fencing, arguments, observers. */
+/**
+ * Tests the library's locks, elections and leases on a simulated cluster: disposal, fencing,
+ * argument checks and observers.
+ */
 import { describe, expect, test } from "bun:test";
 import { subscribe, unsubscribe } from "node:diagnostics_channel";
 import { emptyBytes } from "../../../src/base/bytes.ts";
@@ -17,12 +20,12 @@ const keysOf = async (boat: Boat): Promise<string[]> => (await boat.list()).map(
 const aborted = ({ signal }: Pick<Held, "signal">): Promise<unknown> =>
   new Promise((resolve) => signal.addEventListener("abort", resolve));
 
-/** The result, or the code of the error. */
+/** Resolves to the call's result, or to the error code if it fails. */
 const outcome = (call: Promise<unknown>): Promise<unknown> =>
   call.catch(({ code }: BoatError) => code);
 
-describe("disposal", () => {
-  test("releases locks and leases and aborts their signals; keys with a TTL stay", async () => {
+describe("dispose()", () => {
+  test("releases locks and leases and aborts their signals, but keeps keys with a TTL", async () => {
     const { boat, other } = await start();
     const lease = await boat.lease({ ttlMs: 60_000 });
     await boat.put("leased", "v", { lease });
@@ -35,7 +38,7 @@ describe("disposal", () => {
     await Promise.all(locks.map((lock) => lock.release()));
   });
 
-  test("keeps everything while aborted work winds down, also for longer than the TTL", async () => {
+  test("keeps locks and leases while aborted callbacks finish, even for longer than the TTL", async () => {
     const { cluster, boat, other } = await start();
     const lease = await boat.lease({ ttlMs: 1000 });
     const outer = await boat.lock("outer", { ttlMs: 1000 });
@@ -52,7 +55,7 @@ describe("disposal", () => {
     expect(await work).toEqual([true, "closed", "closed"]);
   });
 
-  test("removes waiters, also those that are still entering the queue", async () => {
+  test("removes lock waiters, including those that are still joining the queue", async () => {
     const { cluster, boat, other } = await start();
     await other.lock("a");
     const calls = [outcome(boat.lock("a", () => "ran"))];
@@ -63,7 +66,7 @@ describe("disposal", () => {
     expect(await keysOf(other)).toHaveLength(1);
   });
 
-  test("revokes a lease that is granted meanwhile", async () => {
+  test("revokes a lease that is granted during disposal", async () => {
     const { boat } = await start();
     const calls: string[] = [];
     const onCall = (message: unknown): void =>
@@ -75,7 +78,7 @@ describe("disposal", () => {
     expect([await lease, ...calls]).toEqual(["closed", "lease-grant", "lease-revoke"]);
   });
 
-  test("waits 10 s for work that does not end, and leaves only its lock to the TTL", async () => {
+  test("waits 10 s for a callback that never returns, and leaves only that lock to expire", async () => {
     const { cluster, boat, other } = await start();
     void boat.lock("stuck", { ttlMs: 60_000 }, () => new Promise(() => undefined));
     await boat.lock("free");
@@ -86,7 +89,7 @@ describe("disposal", () => {
     expect(await keysOf(other)).toEqual([expect.stringContaining("lock/stuck/")]);
   });
 
-  test("from inside the work ends, and releases the lock if it is not awaited", async () => {
+  test("called from a lock's callback does not deadlock, and releases the lock if it is not awaited", async () => {
     const { boat, other, cluster } = await start();
     let disposal: Promise<void> | undefined;
     await boat.lock("a", () => {
@@ -98,7 +101,7 @@ describe("disposal", () => {
     expect(await outcome(third.lock("a", () => third.dispose()))).toBe("lock-lost");
   });
 
-  test("ends after the timeout without an error if no node answers", async () => {
+  test("resolves after the timeout if no node responds", async () => {
     const { cluster, boat } = await start();
     await Promise.all([boat.lock("a"), boat.lease({ ttlMs: 60_000 })]);
     const work = outcome(boat.lock("b", aborted));
@@ -110,7 +113,7 @@ describe("disposal", () => {
     await work;
   });
 
-  test("does not wait without end for a lease that is requested without a timeout", async () => {
+  test("does not wait forever for a lease request that has no timeout", async () => {
     const { cluster, boat } = await start();
     for (const node of [1, 2, 3]) cluster.kill(node);
     const lease = outcome(boat.lease({ ttlMs: 1000, timeoutMs: Number.POSITIVE_INFINITY }));
@@ -118,7 +121,7 @@ describe("disposal", () => {
     expect(await lease).toBe("closed");
   });
 
-  test("can be repeated, and close() ends it", async () => {
+  test("is idempotent, and close() cuts it short", async () => {
     const { cluster, boat, other } = await start();
     await other.lock("a");
     await Promise.race([other.dispose(), other.dispose()]);
@@ -132,7 +135,7 @@ describe("disposal", () => {
     expect(cluster.now).toBe(before);
   });
 
-  test("is not what close() does: that leaves a lock to its TTL", async () => {
+  test("after close() releases nothing, so locks remain until their TTL expires", async () => {
     const { boat, other } = await start();
     await boat.lock("a");
     boat.close();
@@ -141,7 +144,7 @@ describe("disposal", () => {
   });
 });
 
-test("isHeld fences the writes of a holder that was replaced or has released the lock", async () => {
+test("isHeld fences off writes from a holder that has lost or released the lock", async () => {
   const { boat, other } = await start();
   const write = async ({ isHeld }: Held): Promise<boolean> =>
     (await boat.txn({ if: [isHeld], do: [{ increment: "writes" }] })).succeeded;
@@ -154,7 +157,7 @@ test("isHeld fences the writes of a holder that was replaced or has released the
   expect([await write(second), await boat.semaphore("s", 2, write)]).toEqual([false, true]);
 });
 
-test("options can stand before or after the work", async () => {
+test("options can be passed before or after the callback", async () => {
   const { cluster, boat, other } = await start();
   await Promise.all([other.lock("a"), other.semaphore("a", 1)]);
   void outcome(other.elect("a", "other", aborted));
@@ -186,19 +189,22 @@ test.each<[call: string, field: string, args: unknown[]]>([
   ["lease", "ttlMs", [{}]],
   ["leader", "name", [undefined]],
   ["observe", "after", ["a", { after: 1 }]],
-])("%s names the wrong argument %s, and sends nothing", async (call, field, args) => {
-  const { cluster, boat } = await start();
-  const before = cluster.now;
-  const run = async () => Reflect.apply(Reflect.get(boat, call), boat, args);
-  const { message, applied } = await run().catch((error) => error);
-  expect(message).toMatch(new RegExp(`^${call}: .*\`${field}\``));
-  expect([applied, cluster.now]).toEqual(["no", before]);
-});
+])(
+  "%s names the invalid argument `%s` in its error and sends nothing",
+  async (call, field, args) => {
+    const { cluster, boat } = await start();
+    const before = cluster.now;
+    const run = async () => Reflect.apply(Reflect.get(boat, call), boat, args);
+    const { message, applied } = await run().catch((error) => error);
+    expect(message).toMatch(new RegExp(`^${call}: .*\`${field}\``));
+    expect([applied, cluster.now]).toEqual(["no", before]);
+  },
+);
 
 describe("observe", () => {
   const entry = (nonce: number): string => `elect/e/${`${nonce}`.padStart(12, "0")}`;
 
-  test("yields the current leader and each later one once, also across a failover", async () => {
+  test("yields the current leader and then each new leader once, even across a failover", async () => {
     const { cluster, boat, other } = await start();
     const leaders = boat.observe("e");
     const seen = [(await leaders.next()).value];
@@ -222,22 +228,25 @@ describe("observe", () => {
   test.each([
     ["a", "b"],
     ["z", "z"],
-  ])("continues after a compaction at which %s leads, with %s", async (current, expected) => {
-    const { cluster, boat, other } = await start();
-    await other.put(entry(0), "a");
-    const leaders = boat.observe("e");
-    await leaders.next();
-    if (current !== "a") await other.put(entry(0), current);
-    await other.put("k", "1");
-    await other.compact((await other.put("k", "2")).revision);
-    const next = leaders.next();
-    await cluster.advance("1s");
-    await other.put(entry(0), "b");
-    expect((await next).value).toBe(expected);
-  });
+  ])(
+    "resumes after a compaction: if %s leads by then, it yields %s next",
+    async (current, expected) => {
+      const { cluster, boat, other } = await start();
+      await other.put(entry(0), "a");
+      const leaders = boat.observe("e");
+      await leaders.next();
+      if (current !== "a") await other.put(entry(0), current);
+      await other.put("k", "1");
+      await other.compact((await other.put("k", "2")).revision);
+      const next = leaders.next();
+      await cluster.advance("1s");
+      await other.put(entry(0), "b");
+      expect((await next).value).toBe(expected);
+    },
+  );
 
   test.each(["a", "z", null])(
-    "yields the leader %p of a store that replaces the observed one",
+    "yields the new store's leader (%p) when the store is replaced",
     async (name) => {
       const { cluster, boat, other } = await start();
       await other.put("earlier", "");
@@ -268,22 +277,25 @@ describe("observe", () => {
     expect((await next).done).toBe(true);
   });
 
-  test.each(["return", "signal", "close"])("ends by %s while nothing changes", async (how) => {
-    const { cluster, boat } = await start();
-    const stop = new AbortController();
-    const leaders = boat.observe("e", { signal: stop.signal });
-    await leaders.next();
-    const next = leaders.next();
-    await cluster.advance("1s");
-    if (how === "return") await leaders.return();
-    else if (how === "signal") stop.abort();
-    else boat.close();
-    expect((await next).done).toBe(true);
-  });
+  test.each(["return", "signal", "close"])(
+    "can be ended by %s while it waits for a change",
+    async (how) => {
+      const { cluster, boat } = await start();
+      const stop = new AbortController();
+      const leaders = boat.observe("e", { signal: stop.signal });
+      await leaders.next();
+      const next = leaders.next();
+      await cluster.advance("1s");
+      if (how === "return") await leaders.return();
+      else if (how === "signal") stop.abort();
+      else boat.close();
+      expect((await next).done).toBe(true);
+    },
+  );
 });
 
 describe("a contended lock", () => {
-  /** Simulated milliseconds for which the calls take. */
+  /** Returns how long `calls` takes, in simulated milliseconds. */
   async function timeOf(cluster: TestCluster, calls: () => Promise<unknown>): Promise<number> {
     const before = cluster.now;
     await calls();
@@ -295,7 +307,7 @@ describe("a contended lock", () => {
     [30, 1],
     [30, 3],
     [30, 10],
-  ])("of %d clients with %d holders changes hands without a pause", async (count, limit) => {
+  ])("with %d clients and %d slots is handed over without delay", async (count, limit) => {
     const cluster = await testCluster();
     const clients = await Promise.all(Array.from({ length: count }, () => cluster.connect()));
     let [holders, holdersMax] = [0, 0];
@@ -315,7 +327,7 @@ describe("a contended lock", () => {
     expect(ms).toBeLessThan(1.5 * serialMs);
   });
 
-  test("changes hands after the node that serves the watch has failed", async () => {
+  test("is handed over even if the node that serves the waiter's watch fails", async () => {
     const { cluster, boat, other } = await start();
     const lock = await other.lock("a", { ttlMs: 60_000 });
     const next = boat.lock("a", { ttlMs: 60_000 });
@@ -326,7 +338,7 @@ describe("a contended lock", () => {
   });
 });
 
-describe("a holder whose entry another writer changes", () => {
+describe("a holder whose entry is changed by another writer", () => {
   const ttlMs = 60_000;
   const holds = {
     lock: (boat: Boat, work) => boat.lock("a", { ttlMs }, work),
@@ -348,22 +360,25 @@ describe("a holder whose entry another writer changes", () => {
     Object.keys(changes).map((how) => [kind, how]),
   );
 
-  test.each(cases)("%s, %s: is told long before its next renewal", async (kind, how) => {
-    const { cluster, boat, store } = await simulatedEtcd();
-    let held!: Held;
-    const work = (own: Held) => {
-      held = own;
-      return aborted(own);
-    };
-    const result = outcome(holds[kind](boat, work));
-    await cluster.advance("1s");
-    expect(held.signal.aborted).toBe(false);
-    await store.request(changes[how](keyOf(held)));
-    await cluster.advance("50ms");
-    expect([held.signal.aborted, await result]).toEqual([true, "lock-lost"]);
-  });
+  test.each(cases)(
+    "notices long before its next renewal (%s, the writer %s)",
+    async (kind, how) => {
+      const { cluster, boat, store } = await simulatedEtcd();
+      let held!: Held;
+      const work = (own: Held) => {
+        held = own;
+        return aborted(own);
+      };
+      const result = outcome(holds[kind](boat, work));
+      await cluster.advance("1s");
+      expect(held.signal.aborted).toBe(false);
+      await store.request(changes[how](keyOf(held)));
+      await cluster.advance("50ms");
+      expect([held.signal.aborted, await result]).toEqual([true, "lock-lost"]);
+    },
+  );
 
-  test("is told of a change before its watch began, and not of other entries", async () => {
+  test("notices a change made before its watch started, and ignores other entries", async () => {
     const { cluster, boat, store } = await simulatedEtcd();
     const [first, second] = [await boat.lock("a", { ttlMs }), await boat.lock("a/b", { ttlMs })];
     await store.request(changes["rewrites with its lease"](keyOf(second)));
@@ -372,7 +387,7 @@ describe("a holder whose entry another writer changes", () => {
     expect([first.signal.aborted, second.signal.aborted]).toEqual([false, true]);
   });
 
-  test("learns it from the release, if its work was too short for a watch", async () => {
+  test("finds out on release if its callback finished before the watch started", async () => {
     const { boat, other } = await start();
     const work = (held: Held) => other.delete(keyOf(held));
     expect(await outcome(boat.lock("a", work))).toBe("lock-lost");

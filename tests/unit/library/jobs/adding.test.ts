@@ -1,4 +1,4 @@
-/** `addMany`, the defaults of a queue, and what a worker tells of its attempts. */
+/** Tests `addMany`, queue defaults, and what a worker reports about each attempt. */
 import { expect, test } from "bun:test";
 import { tracingChannel } from "node:diagnostics_channel";
 import { featureLevel } from "../../../../src/base/ids.ts";
@@ -18,7 +18,7 @@ const jobsOf = (count: number, data = (at: number): unknown => at) =>
   times(count, (at) => ({ data: data(at) }));
 const large = (): string => "x".repeat(400_000);
 
-/** Runs `call`, and `act` when its request with this number begins. */
+/** Runs `call`, and calls `act` when the request with the given 1-based `number` starts. */
 async function atRequest<T>(number: number, act: () => void, call: () => Promise<T>): Promise<T> {
   let count = 0;
   const subscribers = { start: () => ++count === number && act() };
@@ -27,7 +27,7 @@ async function atRequest<T>(number: number, act: () => void, call: () => Promise
   return await call().finally(() => channel.unsubscribe(subscribers as never));
 }
 
-test("`addMany` keeps the order and the options of its jobs, and reports known ids", async () => {
+test("`addMany` preserves job order and options, and reports duplicate IDs as not added", async () => {
   const queue = t.boat.namespace("app/").queue("q");
   await queue.add("earlier", { id: "known" });
   const results = await queue.addMany([
@@ -59,14 +59,14 @@ test.each([
   ["2,001 jobs", () => jobsOf(2001), 2],
   ["five jobs of 400 kB", () => jobsOf(5, large), 3],
   ["two jobs of the largest size", () => jobsOf(2, () => "x".repeat(999_900)), 2],
-])("`addMany` with %s", async (_, make, commits) => {
+])("`addMany` uses as few transactions as its limits allow for %s", async (_, make, commits) => {
   const queue = t.boat.queue("q");
   const jobs = make();
   expect(await requestsOf(() => queue.addMany(jobs))).toEqual(times(commits, () => "txn"));
   expect(await queue.counts()).toEqual({ ...none, waiting: jobs.length });
 });
 
-test("the name of the queue counts for the size of a commit", async () => {
+test("the queue name counts toward the size of an `addMany` transaction", async () => {
   const queue = t.boat.queue("€".repeat(300));
   expect(await requestsOf(() => queue.addMany(jobsOf(500)))).toHaveLength(2);
 });
@@ -81,7 +81,7 @@ test.each([
   [() => new Array(100_000), "invalid-argument", "jobs[0]: a job must be an object"],
   [() => new Array(100_001), "request-too-large", "addMany: one call can add at most 100000 jobs"],
   [() => new Array(99_999).fill({ data: large() }), "request-too-large", "at most 64 MiB of jobs"],
-])("`addMany` sends nothing if its jobs are invalid: %#", async (make, code, text) => {
+])("`addMany` sends nothing if any job is invalid (case %#)", async (make, code, text) => {
   const check = async (): Promise<void> => {
     const error = await errorOf(t.boat.queue("q").addMany(make()));
     expect(error).toMatchObject({ name: "BoatError", code, applied: "no" });
@@ -90,7 +90,7 @@ test.each([
   expect(await requestsOf(check)).toEqual([]);
 });
 
-test("a Date is refused as the options of `addMany`, and as the defaults", async () => {
+test("a Date is rejected as `addMany` options and as queue defaults", async () => {
   const errors = [
     await errorOf(t.boat.queue("q").addMany([], new Date())),
     await errorOf(() => t.boat.queue("q", { defaults: new Date() })),
@@ -101,32 +101,35 @@ test("a Date is refused as the options of `addMany`, and as the defaults", async
 test.each([
   [0, "no"],
   [2, "unknown"],
-])("a commit of `addMany` is refused after %d jobs", async (doneCount, applied) => {
-  await t.restart({ prepare: (server) => server.changeRelease(featureLevel(3)) });
-  const queue = t.boat.queue("q");
-  const jobs = times(5, (at) => ({ data: large(), id: `${at}` }));
-  const error = await errorOf(
-    queue.addMany(jobs.with(doneCount, { data: large(), id: "x", group: "g" })),
-  );
-  expect(error).toBeInstanceOf(AddManyError);
-  expect(error).not.toBeInstanceOf(TimeoutError);
-  expect(error.cause).toBeInstanceOf(BoatError);
-  expect({ ...error }).toEqual({
-    name: "AddManyError",
-    code: "level-too-low",
-    applied,
-    doneCount,
-    unknownCount: 0,
-  });
-  expect(error.message).toStartWith(
-    `addMany: the first ${doneCount} of 5 jobs are added: the request`,
-  );
-  expect(error.ids).toEqual(["0", "1", "2", "3", "4"].with(doneCount, "x"));
-  expect(await error.settle()).toEqual({ applied: doneCount > 0 });
-  expect([error.doneCount, (await queue.counts()).waiting]).toEqual([doneCount, doneCount]);
-});
+])(
+  "`addMany` reports its progress if a commit is rejected after %d jobs",
+  async (doneCount, applied) => {
+    await t.restart({ prepare: (server) => server.changeRelease(featureLevel(3)) });
+    const queue = t.boat.queue("q");
+    const jobs = times(5, (at) => ({ data: large(), id: `${at}` }));
+    const error = await errorOf(
+      queue.addMany(jobs.with(doneCount, { data: large(), id: "x", group: "g" })),
+    );
+    expect(error).toBeInstanceOf(AddManyError);
+    expect(error).not.toBeInstanceOf(TimeoutError);
+    expect(error.cause).toBeInstanceOf(BoatError);
+    expect({ ...error }).toEqual({
+      name: "AddManyError",
+      code: "level-too-low",
+      applied,
+      doneCount,
+      unknownCount: 0,
+    });
+    expect(error.message).toStartWith(
+      `addMany: the first ${doneCount} of 5 jobs are added: the request`,
+    );
+    expect(error.ids).toEqual(["0", "1", "2", "3", "4"].with(doneCount, "x"));
+    expect(await error.settle()).toEqual({ applied: doneCount > 0 });
+    expect([error.doneCount, (await queue.counts()).waiting]).toEqual([doneCount, doneCount]);
+  },
+);
 
-test("`settle` finds that the commit of a timeout has not added its jobs", async () => {
+test("after an `addMany` timeout, `settle` finds that the last commit added no jobs", async () => {
   const queue = t.boat.queue("q");
   const cut = (): void => t.cluster.partition([t.boat], [1]);
   const error = await errorOf(
@@ -144,7 +147,7 @@ test("`settle` finds that the commit of a timeout has not added its jobs", async
   ]);
 });
 
-test("`settle` finds that an aborted commit has added its jobs", async () => {
+test("after an aborted `addMany`, `settle` finds that the commit in flight added its jobs", async () => {
   const queue = t.boat.queue("q");
   const abort = new AbortController();
   const adding = queue.addMany(jobsOf(5, large), { signal: abort.signal });
@@ -157,7 +160,7 @@ test("`settle` finds that an aborted commit has added its jobs", async () => {
   expect([error.doneCount, error.unknownCount, (await queue.counts()).waiting]).toEqual([2, 0, 2]);
 });
 
-test("the defaults apply to each way of adding, unless the job has its own value", async () => {
+test("queue defaults apply to add, addMany and tx.add, unless the job overrides them", async () => {
   const defaults = { priority: 4, group: "g", delayMs: 59_999.5 };
   const queue = t.boat.queue("q", { defaults });
   defaults.priority = 9;
@@ -180,7 +183,7 @@ test("the defaults apply to each way of adding, unless the job has its own value
   expect(warnings).toEqual([]);
 });
 
-test("a schedule has the defaults, but with `overlap` not the group", async () => {
+test("a schedule inherits the queue defaults, except the group if it sets `overlap`", async () => {
   const queue = t.boat.queue("q", { defaults: { priority: 4, group: "g", delayMs: 60_000 } });
   await queue.repeat("a", "a", { everyMs: 1000 });
   await queue.repeat("b", "b", { everyMs: 1000, overlap: "skip" });
@@ -199,11 +202,11 @@ test.each([
   ],
   [{ attempts: 0 }, "queue: `attempts` must be an integer of at least 1"],
   [{ delayMs: "1s" }, "queue: `delayMs` must be a duration in milliseconds"],
-])("the defaults %j are refused at once", (defaults, text) => {
+])("queue() immediately rejects the defaults %j", (defaults, text) => {
   expect(() => t.boat.queue("q", { defaults })).toThrow(text);
 });
 
-test("a waiting `result` gets the result of a job that its defaults do not keep", async () => {
+test("a pending `result` call gets the result even if the defaults do not retain completed jobs", async () => {
   const queue = t.boat.queue("q", { defaults: { keepIdMs: 0 } });
   const [job] = await queue.addMany([{ data: 20 }]);
   const result = queue.result(job!.id);
@@ -212,7 +215,7 @@ test("a waiting `result` gets the result of a job that its defaults do not keep"
   expect(await result).toBe(21);
 });
 
-test("the handler and `onError` are told of the last attempt, of the job or of the worker", async () => {
+test("the handler and `onError` get `isLastAttempt`, based on the job's or the worker's attempt limit", async () => {
   const queue = t.boat.queue("q");
   await queue.addMany([{ data: "worker" }, { data: "own", attempts: 3 }]);
   const seen = { worker: [], own: [] };
@@ -232,7 +235,7 @@ test("the handler and `onError` are told of the last attempt, of the job or of t
 const near = (ms: number) => expect.closeTo(ms, -2);
 
 test.each([4, 2])(
-  "at level %d, `onCompleted` gets the waiting and the running time",
+  "at feature level %d, `onCompleted` gets the wait time and the run time",
   async (level) => {
     await t.restart({ prepare: (server) => server.changeRelease(featureLevel(level)) });
     const queue = t.boat.queue("q");
@@ -255,7 +258,7 @@ test.each([4, 2])(
   },
 );
 
-test("a delay and a backoff are no waiting time, and only a commit is a completion", async () => {
+test("`onCompleted` fires only for committed jobs, and `waitedMs` excludes delays and backoff", async () => {
   const queue = t.boat.queue("q");
   const reports: unknown[] = [];
   await queue.add("retried", { delayMs: 2000 });
@@ -273,7 +276,7 @@ test("a delay and a backoff are no waiting time, and only a commit is a completi
   });
 });
 
-test("reports cost one request a second, and a worker without `onCompleted` none", async () => {
+test("`onCompleted` costs at most one extra request per second, and none if it is not set", async () => {
   const timeRequests = async (name: string, options: object): Promise<number> => {
     const queue = t.boat.queue(name);
     const worker = await queue.work(() => undefined, options);
@@ -291,7 +294,7 @@ test("reports cost one request a second, and a worker without `onCompleted` none
   expect(await timeRequests("b", { onCompleted() {} })).toBe(without + 2);
 });
 
-test("in `onError`, `isLastAttempt` says whether the job is failed now", async () => {
+test("in `onError`, `isLastAttempt` is true only if the job has failed for good", async () => {
   const queue = t.boat.queue("final");
   const seen = {};
   const hanging = Promise.withResolvers();

@@ -1,10 +1,16 @@
-/** A function as `backoffMs` ends the attempts with -1, unless it computes a time that has just passed. */
+/**
+ * A `backoffMs` function returns -1 to stop retrying. These tests check that a function that only
+ * returns -1 because its target time has just passed does not stop the retries.
+ */
 import { expect, test } from "bun:test";
 import { useBench } from "../recipe-support.ts";
 
 const t = useBench();
 
-/** Returns the time until a moment that is one millisecond before its first call. */
+/**
+ * Returns a backoff function that computes the time left until a deadline. The deadline is 1 ms
+ * before the function's first call.
+ */
 function untilPassedMoment(now: () => number): () => number {
   let retryAt: number | undefined;
   return () => {
@@ -37,7 +43,7 @@ test.each([
     () => untilPassedMoment(() => Math.floor(t.cluster.now)),
   ],
   ["a time with jitter", "completed", () => answers(-1, 60_000)],
-])("after -1 from %s, the job is %s", async (_, state, createBackoff) => {
+])("if backoffMs returns -1 because of %s, the job ends up %s", async (_, state, createBackoff) => {
   const queue = t.boat.queue("q");
   await queue.add(null, { id: "a" });
   const handler = ({ attempt }) => {

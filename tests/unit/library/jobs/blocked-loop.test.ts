@@ -1,4 +1,7 @@
-/** Handlers that block the event loop for longer than their lease. A paused client stands for that. */
+/**
+ * Tests handlers that block the event loop for longer than their lease. Pausing the client
+ * simulates the blocked loop.
+ */
 import { expect, test } from "bun:test";
 import type { Boat, JobContext } from "../../../../src/index.ts";
 import { gate, times, useBench } from "../recipe-support.ts";
@@ -8,7 +11,10 @@ const t = useBench();
 const warnings = useWarnings();
 const ttlMs = 1000;
 
-/** The caller goes on before the timers of the client, as after a computation. */
+/**
+ * Simulates blocking the event loop for `ms`. The caller resumes before the client's timers fire,
+ * as it would after a long computation.
+ */
 async function block(boat: Boat, ms: number): Promise<void> {
   t.cluster.pause(boat);
   await t.cluster.advance(ms);
@@ -17,7 +23,10 @@ async function block(boat: Boat, ms: number): Promise<void> {
 
 const commits = async (): Promise<string | undefined> => (await t.other.get("commits"))?.text();
 
-/** Returns the ids of the runs. `after` is what the handler does after its block. */
+/**
+ * Starts a worker whose handler blocks and then calls `after`. Returns an array that collects the
+ * job ID of each run.
+ */
 async function workBlocking(boat: Boat, after = (_: JobContext): unknown => null, options = {}) {
   const runs: string[] = [];
   await boat.queue("q").work(
@@ -32,7 +41,7 @@ async function workBlocking(boat: Boat, after = (_: JobContext): unknown => null
   return runs;
 }
 
-/** A worker that returns jobs after their lease, and has no room to take one. */
+/** Starts a worker that requeues jobs whose lease has expired, but has no free slot to run them. */
 async function startBusyWorker(): Promise<void> {
   await t.other.queue("q").work(() => gate().opened, { ttlMs });
   await t.other.queue("q").add(0);
@@ -48,7 +57,7 @@ const endings = [
 ] as const;
 
 test.each(endings.flatMap((ending) => [1, 4].map((concurrency) => [...ending, concurrency])))(
-  "with one worker, a handler that blocks and %s runs once (%p, concurrency %d)",
+  "with a single worker, a handler that blocks and then %s runs only once (%p, concurrency %d)",
   async (_, after, concurrency) => {
     const runs = await workBlocking(t.boat, after, { concurrency });
     for (const id of "ab") {
@@ -64,7 +73,7 @@ test.each([
   ["returns", undefined, { group: "g", priority: 3 }, 1],
   ["waits", wait, {}, 1],
 ])(
-  "a handler that %s commits if its job was returned, but not taken (%#)",
+  "a handler that blocks and then %s still commits if its job was requeued but not claimed (case %#)",
   async (_, after, rules, concurrency) => {
     await startBusyWorker();
     const runs = await workBlocking(t.boat, after, { concurrency });
@@ -79,7 +88,7 @@ test.each([
   },
 );
 
-test("a returned job is not completed by a handler that has seen its aborted signal", async () => {
+test("a handler that has seen its signal aborted cannot complete a requeued job", async () => {
   await startBusyWorker();
   const aborted: boolean[] = [];
   await workBlocking(t.boat, ({ signal }) => wait().then(() => aborted.push(signal.aborted)));
@@ -89,7 +98,7 @@ test("a returned job is not completed by a handler that has seen its aborted sig
 });
 
 test.each(["a read has changed", "it is cancelled"])(
-  "a returned job is not completed if %s",
+  "a blocked handler cannot complete its requeued job if %s",
   async (change) => {
     await startBusyWorker();
     const queue = t.other.queue("q");
@@ -112,7 +121,7 @@ test.each(["a read has changed", "it is cancelled"])(
 const cause =
   /may run elsewhere: its lease of 1000 ms has ended while the event loop was blocked or the process was suspended, for at least 21\d\d ms\. Raise `ttlMs`, or compute in a worker thread$/;
 
-test("if another worker has taken the job, the report names the cause", async () => {
+test("if another worker has claimed the job, the warning names the blocked event loop as the cause", async () => {
   await workBlocking(t.boat);
   await t.other.queue("q").add(0, { id: "a" });
   await t.cluster.advance(50);
@@ -124,7 +133,7 @@ test("if another worker has taken the job, the report names the cause", async ()
   expect(warnings[0].text).toStartWith('job "a" of the queue "q" has run, but is not completed');
 });
 
-test("a handler that obeys its signal is reported, and its second run has a longer lease", async () => {
+test("a blocked handler that honors its signal causes a warning, and its next run gets a longer lease", async () => {
   const obey = ({ signal }: JobContext) => wait().then(() => signal.throwIfAborted());
   const runs = await workBlocking(t.boat, obey, { attempts: 1 });
   await t.other.queue("q").add(0, { id: "a" });
@@ -135,7 +144,7 @@ test("a handler that obeys its signal is reported, and its second run has a long
   expect(warnings[0].text).toStartWith('job "a" of the queue "q" is aborted, and runs again');
 });
 
-test("two workers do not take a blocking job from each other for ever", async () => {
+test("two workers do not steal a blocking job from each other forever", async () => {
   const boats = await Promise.all(times(2, () => t.cluster.connect()));
   const runs = await Promise.all(boats.map((boat) => workBlocking(boat)));
   await t.other.queue("q").add(0, { id: "a" });

@@ -1,4 +1,4 @@
-/** Looking jobs up, changing them and waiting for them. */
+/** Tests looking up jobs, changing them and waiting for their results. */
 import { expect, test } from "bun:test";
 import { PermanentError } from "../../../../src/index.ts";
 import { errorOf, gate, requestsOf, times, useBench } from "../recipe-support.ts";
@@ -9,7 +9,7 @@ const warnings = useWarnings();
 const idsOf = async (queue, state) => (await queue.list({ state })).map(({ id }) => id);
 
 test.each([{}, { priority: 3 }])(
-  "`get` and `list` follow a job with %j through its states",
+  "`get` and `list` track a job with options %j through its states",
   async (options) => {
     const [queue, done] = [t.boat.namespace("app/").queue("q"), gate()];
     const runAt = t.cluster.timeOfDay + 500;
@@ -46,7 +46,7 @@ test.each([{}, { priority: 3 }])(
       attempts: 1,
       errors: [{ attempt: 1, message: "not yet" }],
     });
-    // The lease is renewed several times.
+    // This is long enough for the lease to be renewed several times.
     await t.cluster.advance(600);
     const {
       worker,
@@ -73,7 +73,7 @@ test.each([{}, { priority: 3 }])(
   },
 );
 
-test("a lower priority starts first among the jobs that are due, and `list` has that order", async () => {
+test("due jobs start in order of ascending priority value, and `list` uses the same order", async () => {
   const queue = t.boat.queue("q");
   const priorities = [5, 0, -1, 5, 0, 2 ** 31 - 1, -7];
   for (const [at, priority] of priorities.entries()) await queue.add(at, { id: `${at}`, priority });
@@ -95,7 +95,7 @@ test("a lower priority starts first among the jobs that are due, and `list` has 
   expect(seen.at(-1)).toBe(9);
 });
 
-test("the most urgent of more delayed jobs than one request sorts starts first", async () => {
+test("the most urgent job starts first, even if more delayed jobs are due than one request can sort", async () => {
   const queue = t.boat.queue("q");
   await t.boat.transact((tx) =>
     times(1100, (at) => tx.add(queue, at, { priority: 2000 - at, delayMs: 50 })),
@@ -106,7 +106,7 @@ test("the most urgent of more delayed jobs than one request sorts starts first",
   expect(await first.promise).toBe(1099);
 });
 
-test("a cancelled job is gone; if it runs, it gets its signal and commits nothing", async () => {
+test("cancelling removes a job; a running job has its signal aborted and commits nothing", async () => {
   const [queue, done] = [t.boat.queue("q"), gate()];
   let signal!: AbortSignal;
   await t.other.queue("q").work(async (_, context) => {
@@ -137,7 +137,7 @@ test("a cancelled job is gone; if it runs, it gets its signal and commits nothin
   expect(await queue.cancel("running")).toBe(false);
 });
 
-test("a job that reports its progress without a break can be cancelled", async () => {
+test("a job that reports progress continuously can still be cancelled", async () => {
   const queue = t.boat.queue("q");
   await queue.work(
     async (_, { progress, signal }) => {
@@ -153,7 +153,7 @@ test("a job that reports its progress without a break can be cancelled", async (
   ]);
 });
 
-test("a transaction adds and cancels in the order of its calls, or does neither", async () => {
+test("tx.add and tx.cancel apply in call order, and not at all if the transaction fails", async () => {
   const boat = t.boat.namespace("app/");
   const queue = boat.queue("q");
   for (const id of ["replaced", "kept"]) await queue.add(1, { id, delayMs: 9000 });
@@ -176,7 +176,7 @@ test("a transaction adds and cancels in the order of its calls, or does neither"
   expect(warnings).toMatchObject([{ code: "job-not-added" }]);
 });
 
-test("a transaction that cancels a job runs again if the job is completed first", async () => {
+test("a transaction that cancels a job is retried if the job completes first", async () => {
   const queue = t.boat.queue("q");
   await queue.add(0, { id: "a" });
   const results: boolean[] = [];
@@ -188,7 +188,7 @@ test("a transaction that cancels a job runs again if the job is completed first"
   expect([results, (await queue.get("a"))?.state]).toEqual([[true, false], "completed"]);
 });
 
-test("`reschedule` moves a job that has not started", async () => {
+test("`reschedule` changes the start time of a job that has not started", async () => {
   const queue = t.boat.queue("q");
   await queue.add(1, { id: "a", delayMs: 9e6, priority: 1 });
   await queue.add(2, { id: "b" });
@@ -207,7 +207,7 @@ test("`reschedule` moves a job that has not started", async () => {
   ]).toEqual([[1], false, runAt]);
 });
 
-test("no worker takes a job of a paused queue, also none of an earlier release", async () => {
+test("no worker claims jobs from a paused queue, including workers from an earlier release", async () => {
   const queue = t.boat.queue("q");
   const seen = await collect(t.other.queue("q"));
   await queue.pause();
@@ -228,7 +228,7 @@ test("no worker takes a job of a paused queue, also none of an earlier release",
   expect(seen).toEqual([2, 1]);
 });
 
-test("`result` waits without a request, and tells each way in which a job can end", async () => {
+test("`result` waits without polling, and reports every way a job can finish", async () => {
   const queue = t.boat.queue<string>("q");
   const circular = {};
   circular.self = circular;
@@ -265,7 +265,7 @@ test("`result` waits without a request, and tells each way in which a job can en
   ]).toEqual(["job-unknown", 1]);
 });
 
-test("failed and completed jobs are listed the latest first, and failed ones can be given a time", async () => {
+test("failed and completed jobs are listed newest first, and failed jobs expire after `keepFailedMs`", async () => {
   const queue = t.boat.queue<boolean>("q");
   await queue.work(({ data }) => (data ? Promise.reject(new Error("no")) : 0), {
     attempts: 1,
@@ -291,7 +291,7 @@ test("failed and completed jobs are listed the latest first, and failed ones can
   ]).toEqual([["b", "a"], null, 2]);
 });
 
-test("completed jobs without an id take a bounded part of the store", async () => {
+test("completed jobs without an explicit ID use a bounded amount of the store", async () => {
   const queue = t.boat.queue("q");
   await queue.work(() => "r".repeat(200_000));
   let id = "";
@@ -305,7 +305,7 @@ test("completed jobs without an id take a bounded part of the store", async () =
   ]);
 });
 
-test("jobs that an earlier release adds, retries, fails or completes are found", async () => {
+test("`get` and `list` find jobs that an earlier release added, retried, failed or completed", async () => {
   const [queue, old] = [t.boat.queue("q"), earlierRelease(t.boat)];
   const random = "0123456789abcdef01234567";
   await old.add(random, 0, 5000);
@@ -341,7 +341,7 @@ test("jobs that an earlier release adds, retries, fails or completes are found",
   ]);
 });
 
-test("`result` ends when a worker of an earlier release completes the job", async () => {
+test("`result` rejects with result-not-kept if a worker from an earlier release completes the job", async () => {
   const [queue, old] = [t.boat.queue("q"), earlierRelease(t.boat)];
   await queue.add(0, { id: "a" });
   const error = errorOf(queue.result("a", { timeoutMs: 1000 }));
@@ -353,7 +353,7 @@ test("`result` ends when a worker of an earlier release completes the job", asyn
   });
 });
 
-test("jobs that are completed together are listed in pages", async () => {
+test("jobs completed in the same batch can be listed page by page", async () => {
   const queue = t.boat.queue("q");
   await t.boat.transact((tx) => times(40, (at) => tx.add(queue, at)));
   await collect(queue);
@@ -369,7 +369,7 @@ test("jobs that are completed together are listed in pages", async () => {
   ]).toEqual([times(40, (at) => 39 - at), 40, true]);
 });
 
-test("the jobs of a long backlog are kept, also if they are short and have no result", async () => {
+test("completed jobs from a long backlog are retained, even if they are quick and return no result", async () => {
   const queue = t.boat.queue<number>("q");
   const ids = await t.boat.transact((tx) => times(1500, (at) => tx.add(queue, at)));
   await collect(queue);

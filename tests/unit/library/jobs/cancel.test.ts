@@ -1,4 +1,4 @@
-/** What a cancellation changes, and which workers it notifies. */
+/** Tests what cancelling a job changes, and which workers are notified. */
 import { expect, test } from "bun:test";
 import { keysOfQueue } from "../../../../src/library/recipes/queue/jobs.ts";
 import { gate, useBench } from "../recipe-support.ts";
@@ -7,7 +7,7 @@ const t = useBench();
 const keys = keysOfQueue("q");
 const record = { id: "a", failures: 1, expiries: 0, data: 1 };
 
-test("a cancellation tells the workers of each queue only of its running jobs", async () => {
+test("a cancellation notifies a queue's workers only about that queue's running jobs", async () => {
   const [q, r] = [t.boat.queue("q"), t.boat.queue("r")];
   const done = gate();
   for (const queue of [q, r]) {
@@ -28,7 +28,7 @@ test("a cancellation tells the workers of each queue only of its running jobs", 
   done.open();
 });
 
-test("`tx.cancel` leaves a failed job and its id", async () => {
+test("`tx.cancel` does not remove a failed job or free its ID", async () => {
   const q = t.boat.queue("q");
   await t.boat.put(`${keys.failed}a`, record);
   const cancelled = await t.boat.transact(async (tx) => {

@@ -1,4 +1,6 @@
-/** Schedules and the moments of jobs, after the clocks of the cluster were wrong. */
+/**
+ * Tests schedules and `runAt` times after the cluster's clocks were wrong and have been corrected.
+ */
 import { expect, test } from "bun:test";
 import { times, useBench } from "../recipe-support.ts";
 import { collect, useWarnings } from "./support.ts";
@@ -12,21 +14,24 @@ const at = (text) => (text === null ? null : Date.parse(`2030-${text}Z`));
 
 const nightly = { cron: "0 3 * * *" };
 
-test.each([yearMs, -yearMs])("schedules tick during and after an error of %d ms", async (ms) => {
-  const queue = t.boat.queue("q");
-  await queue.repeat("every", "every", { everyMs: 10_000 });
-  await queue.repeat("cron", "cron", { cron: "*/10 * * * * *", overlap: "skip" });
-  const seen = await collect(queue);
-  for (const stepMs of [0, ms, -ms]) {
-    await step(stepMs);
-    await t.cluster.advance("1s");
-    seen.length = 0;
-    await t.cluster.advance("30s");
-    expect(seen.toSorted()).toEqual([...times(3, () => "cron"), ...times(3, () => "every")]);
-  }
-});
+test.each([yearMs, -yearMs])(
+  "schedules keep firing during and after a clock error of %d ms",
+  async (ms) => {
+    const queue = t.boat.queue("q");
+    await queue.repeat("every", "every", { everyMs: 10_000 });
+    await queue.repeat("cron", "cron", { cron: "*/10 * * * * *", overlap: "skip" });
+    const seen = await collect(queue);
+    for (const stepMs of [0, ms, -ms]) {
+      await step(stepMs);
+      await t.cluster.advance("1s");
+      seen.length = 0;
+      await t.cluster.advance("30s");
+      expect(seen.toSorted()).toEqual([...times(3, () => "cron"), ...times(3, () => "every")]);
+    }
+  },
+);
 
-test("a worker that starts after the correction, and `repeat`, move a schedule back", async () => {
+test("after the clocks are set back, `repeat` or a newly started worker corrects a schedule's next run", async () => {
   await step(yearMs);
   const queue = t.boat.queue("q");
   for (const name of ["kept", "changed"]) await queue.repeat(name, name, { everyMs: 10_000 });
@@ -38,7 +43,7 @@ test("a worker that starts after the correction, and `repeat`, move a schedule b
   expect(seen.toSorted()).toEqual(["kept", "new"]);
 });
 
-test("clocks that are behind for a moment give a nightly schedule no further run", async () => {
+test("clocks that are briefly behind do not give a nightly schedule an extra run", async () => {
   const queue = t.boat.queue("q");
   await t.cluster.setTimeOfDay(at("01-01T12:00"));
   const { nextAt } = await queue.repeat("nightly", null, nightly);
@@ -54,7 +59,7 @@ test("clocks that are behind for a moment give a nightly schedule no further run
 test.each([
   ["behind", -yearMs, hourMs],
   ["ahead", yearMs, yearMs + hourMs],
-])("`runAt` holds after clocks that were %s are corrected", async (_, errorMs, leftMs) => {
+])("`runAt` is honored after clocks that were %s are corrected", async (_, errorMs, leftMs) => {
   const queue = t.boat.queue("q");
   const runAt = t.cluster.timeOfDay + leftMs;
   await queue.add("before", { runAt });

@@ -1,4 +1,4 @@
-/** What goes wrong in a job is bounded, and is told. */
+/** Tests that job failures are contained and reported. */
 import { expect, test } from "bun:test";
 import { gate, times, useBench } from "../recipe-support.ts";
 import { none, useWarnings } from "./support.ts";
@@ -6,7 +6,7 @@ import { none, useWarnings } from "./support.ts";
 const t = useBench();
 const warnings = useWarnings();
 
-test("a job that always conflicts backs off, is reported, and fails with the key", async () => {
+test("a job that always conflicts backs off, emits warnings, and fails with an error that names the key", async () => {
   const queue = t.boat.queue("q");
   const starts: number[] = [];
   await queue.add(0, { id: "a", attempts: 2 });
@@ -32,7 +32,7 @@ test("a job that always conflicts backs off, is reported, and fails with the key
   expect(warnings.map(({ code }) => code)).toEqual([...times(10, () => "conflict"), "job-failed"]);
 });
 
-test("jobs that raise one counter run once each", async () => {
+test("jobs that increment the same counter each run only once", async () => {
   let runs = 0;
   await t.boat.transact((tx) => times(100, (at) => tx.add(t.boat.queue("q"), at)));
   for (const boat of [t.boat, t.other])
@@ -41,7 +41,7 @@ test("jobs that raise one counter run once each", async () => {
   expect([runs, (await t.boat.get("sent"))?.text()]).toEqual([100, "100"]);
 });
 
-test("a handler that only reads runs again if that has changed", async () => {
+test("a read-only handler runs again if a key it read has changed", async () => {
   const seen: unknown[] = [];
   await t.boat.put("page", "old");
   await t.boat.queue("q").work(async (_, { tx }) => {
@@ -51,7 +51,7 @@ test("a handler that only reads runs again if that has changed", async () => {
   expect(seen).toEqual(["old", "new"]);
 });
 
-test("a failed job keeps stack and cause of each attempt, and is printed without `onError`", async () => {
+test("a failed job records each attempt's stack and cause, and emits a warning if there is no `onError`", async () => {
   const [queue, delays] = [t.boat.queue("q"), []];
   await queue.add(0, { id: "a" });
   const refused = new AggregateError([new Error("connect ECONNREFUSED")]);
@@ -80,7 +80,7 @@ test("a failed job keeps stack and cause of each attempt, and is printed without
   ]);
 });
 
-test("a handler that exceeds `runTimeoutMs` loses its attempt and its place", async () => {
+test("a handler that exceeds `runTimeoutMs` uses up an attempt and frees its slot", async () => {
   const [queue, signals] = [t.boat.queue("q"), []];
   await queue.add("hangs", { id: "hangs" });
   await queue.add(0, { id: "next" });
@@ -100,7 +100,7 @@ test("a handler that exceeds `runTimeoutMs` loses its attempt and its place", as
 });
 
 test.each([{ keepIdMs: 0 }, {}])(
-  "a handler adds its next run under its own id, with %j",
+  "a handler can add a follow-up job with its own ID (options %j)",
   async (options) => {
     const queue = t.boat.namespace("app/").queue<number>("q");
     await queue.add(1, { id: "tick", ...options });
@@ -116,7 +116,7 @@ test.each([{ keepIdMs: 0 }, {}])(
   },
 );
 
-test("a job that ends its workers runs alone, and only it is failed", async () => {
+test("a job that keeps crashing its workers is isolated, and is the only job that fails", async () => {
   const queue = t.boat.queue("q");
   for (const id of ["a", "b", "bad", "c"]) await queue.add(0, { id });
   for (let death = 0; death < 11; death++) {
@@ -133,7 +133,7 @@ test("a job that ends its workers runs alone, and only it is failed", async () =
   expect(warnings.at(-1)?.text).toContain("lost the lease 10 times");
 });
 
-test("in a full store, a job that must write waits without running again; others pass, and errors are kept", async () => {
+test("in a full store, a job that must write waits without rerunning, while other jobs finish or record errors", async () => {
   const capacity = { memoryBytes: 200_000, diskBytes: 1e9, historyBytes: 1 << 20 };
   await t.restart({ prepare: (server) => (server.capacity = capacity) });
   await t.cluster.advance("4s");
@@ -164,7 +164,7 @@ test("in a full store, a job that must write waits without running again; others
   ]);
 });
 
-test("jobs that were taken ahead go back to the order of their times", async () => {
+test("prefetched jobs that are released keep their order by due time", async () => {
   const [queue, started] = [t.boat.queue<number>("q"), []];
   await t.boat.transact((tx) => times(30, (at) => tx.add(queue, 30 - at, { delayMs: 30 - at })));
   await t.cluster.advance(40);
@@ -173,7 +173,7 @@ test("jobs that were taken ahead go back to the order of their times", async () 
   expect(started).toEqual(times(30, (at) => at + 1));
 });
 
-test("`limit` holds for all workers together, and costs no attempt", async () => {
+test("`limit` applies across all workers and does not use up attempts", async () => {
   const starts: number[] = [];
   await t.boat.transact((tx) => times(12, (at) => tx.add(t.boat.queue("q"), at)));
   const options = { limit: { jobs: 5, windowMs: 400 }, concurrency: 3, attempts: 1 };
@@ -182,7 +182,7 @@ test("`limit` holds for all workers together, and costs no attempt", async () =>
   await t.cluster.advance(200);
   expect(await t.boat.queue("q").counts()).toEqual({ ...none, waiting: 7 });
   await t.cluster.advance(800);
-  // A start follows its admission by the time of a reply.
+  // A job starts one reply latency after it is admitted, so the gap can be slightly under 400 ms.
   expect([
     starts.length,
     starts.slice(5).every((at, earlier) => at - starts[earlier]! > 390),

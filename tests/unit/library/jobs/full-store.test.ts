@@ -1,4 +1,4 @@
-/** A handler whose own writes are rejected because the store is full. */
+/** Tests a handler whose own writes are rejected because the store is full. */
 import { expect, test } from "bun:test";
 import { BoatError } from "../../../../src/index.ts";
 import { useBench } from "../recipe-support.ts";
@@ -8,7 +8,7 @@ const t = useBench();
 const warnings = useWarnings();
 const name = 'job "a" of the queue "q"';
 
-test("a handler that meets a full store runs again after ten seconds, as the same attempt", async () => {
+test("a handler that hits a full store runs again after ten seconds without using up an attempt", async () => {
   const [q, attempts] = [t.boat.queue("q"), []];
   await q.add(1, { id: "a" });
   await q.work(({ attempt }) => {

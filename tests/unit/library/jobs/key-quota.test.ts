@@ -1,4 +1,4 @@
-/** What the jobs of a named key can store above its quota. */
+/** Tests how far the jobs of a named key can exceed its quota by using the reserve. */
 import { expect, test } from "bun:test";
 import { errorOf, times, useBench } from "../recipe-support.ts";
 import { useWarnings } from "./support.ts";
@@ -21,17 +21,20 @@ test.each([
   ["results", () => text, { failed: 0 }],
   ["errors", throws, { failed: 60 }],
   ["progress", (_, { progress }) => progress(text.slice(0, 9000)).then(throws), { failed: 60 }],
-])("%s take half of the reserve, and all jobs end", async (_, handler, counts) => {
-  const { boat, queue } = await start();
-  await boat.transact((tx) => times(60, (at) => tx.add(queue, at, { id: `${at}` })));
-  await queue.work(handler, { backoffMs: 100, onError() {} });
-  await t.cluster.advance("10s");
-  expect(await usedBytes()).toBeWithin(quotaBytes, quotaBytes + reserveBytes / 2 + 1);
-  expect(await queue.counts()).toEqual({ waiting: 0, delayed: 0, running: 0, ...counts });
-  await queue.pause();
-});
+])(
+  "job %s can use at most half of the quota reserve, and all jobs still finish",
+  async (_, handler, counts) => {
+    const { boat, queue } = await start();
+    await boat.transact((tx) => times(60, (at) => tx.add(queue, at, { id: `${at}` })));
+    await queue.work(handler, { backoffMs: 100, onError() {} });
+    await t.cluster.advance("10s");
+    expect(await usedBytes()).toBeWithin(quotaBytes, quotaBytes + reserveBytes / 2 + 1);
+    expect(await queue.counts()).toEqual({ waiting: 0, delayed: 0, running: 0, ...counts });
+    await queue.pause();
+  },
+);
 
-test("a job that adds its successor waits at the end of the reserve", async () => {
+test("a chain of jobs that add their successors stalls once it has used half of the quota reserve", async () => {
   const { queue } = await start();
   await queue.add(0);
   const handler = ({ data }, { tx }) => {
@@ -43,7 +46,7 @@ test("a job that adds its successor waits at the end of the reserve", async () =
   expect(await usedBytes()).toBeWithin(quotaBytes, quotaBytes + reserveBytes / 2 + 1000);
 });
 
-test("the pauses of many queues end with the reserve", async () => {
+test("pausing many queues fails with store-full once the quota reserve is used up", async () => {
   const { boat } = await start();
   const pause = (at) => boat.queue(`app/${"q".repeat(900)}${at}`).pause();
   const error = await errorOf(Promise.all(times(200, pause)));
@@ -52,7 +55,7 @@ test("the pauses of many queues end with the reserve", async () => {
   expect(await usedBytes()).toBeWithin(quotaBytes + reserveBytes - 5000, quotaBytes + reserveBytes);
 });
 
-test("a worker empties a queue that another key has filled far above its quota", async () => {
+test("a worker can drain a queue even if another client has pushed its named key far over quota", async () => {
   const { queue } = await start();
   await t.boat.put("app/large", "x".repeat(1_000_000));
   await t.boat.queue("app/q").setLimits({ runningPerGroup: 1, rate: { jobs: 9, windowMs: 1000 } });

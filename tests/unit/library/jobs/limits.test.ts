@@ -1,4 +1,7 @@
-/** The limits of a queue, groups, and the overlap of schedules, with workers. tests/unit/store/take-jobs.test.ts has the order. */
+/**
+ * Tests queue limits, groups and schedule overlap with real workers. The order in which jobs start
+ * is tested in tests/unit/store/take-jobs.test.ts.
+ */
 import { expect, test } from "bun:test";
 import { featureLevel } from "../../../../src/base/ids.ts";
 import { PermanentError, type Queue } from "../../../../src/index.ts";
@@ -8,7 +11,7 @@ import { collect, none, useWarnings } from "./support.ts";
 const t = useBench();
 const warnings = useWarnings();
 
-/** Starts a worker whose jobs run until the test ends them. */
+/** Starts a worker whose jobs keep running until the test calls `end`. */
 async function hold(queue: Queue, options = {}) {
   const started: unknown[] = [];
   const ends = new Map<unknown, () => void>();
@@ -27,7 +30,7 @@ async function hold(queue: Queue, options = {}) {
   return { started, end };
 }
 
-test("`setLimits` replaces all limits, and `limits` and `summary` show them", async () => {
+test("`setLimits` replaces all limits, and `limits` and `summary` report them", async () => {
   const queue = t.boat.queue("q");
   const limits = { running: 20, runningPerGroup: 2, rate: { jobs: 10, windowMs: 1000 } };
   await queue.setLimits(limits);
@@ -44,7 +47,7 @@ test("`setLimits` replaces all limits, and `limits` and `summary` show them", as
   ]);
 });
 
-test("a job behind a limit waits, can be changed, and starts without polling when a place is freed", async () => {
+test("a job held back by a limit can be changed, and starts without polling when a slot frees up", async () => {
   const queue = t.boat.queue("q");
   await queue.setLimits({ running: 1 });
   for (const id of ["a", "b", "c", "d", "e"]) await queue.add(id, { id });
@@ -56,7 +59,7 @@ test("a job behind a limit waits, can be changed, and starts without polling whe
     true,
     true,
   ]);
-  // The handler of the first worker goes on, so only the second one can start the next job.
+  // The first worker's handler keeps running, so only the second worker can start the next job.
   await queue.cancel("a");
   await t.cluster.advance(50);
   expect(first.started.length + second.started.length).toBe(2);
@@ -65,7 +68,7 @@ test("a job behind a limit waits, can be changed, and starts without polling whe
   expect([...first.started, ...second.started].sort()).toEqual(["a", "d", "e"]);
 });
 
-test("`get`, `list`, `counts`, `reschedule`, `cancel` and `retry` follow a job of a group", async () => {
+test("`get`, `list`, `counts`, `reschedule`, `cancel` and `retry` work for a job in a group", async () => {
   const queue = t.boat.queue("q");
   const group = `é~%/:${"x".repeat(246)}`;
   const expectState = async (state: string) => {
@@ -103,7 +106,7 @@ test("`get`, `list`, `counts`, `reschedule`, `cancel` and `retry` follow a job o
   ]);
 });
 
-test("the jobs of a group run one after the other, also when their worker and the leader die", async () => {
+test("jobs in a group run one at a time, even when their worker and the leader die", async () => {
   await t.restart({ nodes: 3 });
   const queue = t.boat.queue("q");
   const group = "g".repeat(256);
@@ -120,7 +123,7 @@ test("the jobs of a group run one after the other, also when their worker and th
   expect(started.at(-1)).toBe(2);
 });
 
-test("`summary` says why no waiting job starts", async () => {
+test("`summary` reports why waiting jobs are not starting", async () => {
   const queue = t.boat.queue("q");
   const reason = async () => (await queue.summary()).blockedBy;
   await queue.setLimits({ runningPerGroup: 1, rate: { jobs: 1, windowMs: 5000 } });
@@ -140,7 +143,7 @@ test("`summary` says why no waiting job starts", async () => {
   expect(reasons).toEqual(["no-worker", "rate", "running", undefined, "pause"]);
 });
 
-test("`limit` of several workers keeps the priorities, and shows as the reason", async () => {
+test("a `limit` shared by several workers respects priorities and is reported in `blockedBy`", async () => {
   const started: unknown[] = [];
   const queue = t.boat.queue("q");
   for (const priority of [4, 3, 2, 1]) await queue.add(priority, { priority });
@@ -154,7 +157,7 @@ test("`limit` of several workers keeps the priorities, and shows as the reason",
   ]);
 });
 
-test("a queue with limits and groups is emptied in a full store whose rate limits have no room", async () => {
+test("a queue with limits and groups drains even if the store is too full for new rate limits", async () => {
   const capacity = { memoryBytes: 200_000, diskBytes: 1e9, historyBytes: 1 << 20 };
   await t.restart({ prepare: (server) => (server.capacity = capacity) });
   await t.cluster.advance("4s");
@@ -187,7 +190,7 @@ test("a named key can use limits, groups and `overlap` in its namespace", async 
   ]);
 });
 
-test("at feature level 3, limits, groups and `overlap` fail and write nothing", async () => {
+test("at feature level 3, limits, groups and `overlap` are rejected and nothing is written", async () => {
   await t.restart({ prepare: (server) => server.changeRelease(featureLevel(3)) });
   const queue = t.boat.queue("q");
   const errors = await Promise.all(
@@ -203,7 +206,10 @@ test("at feature level 3, limits, groups and `overlap` fail and write nothing", 
   expect([await queue.limits(), await t.boat.queues()]).toEqual([{}, []]);
 });
 
-/** Two workers for a schedule of every second. Returns the second of each attempt's moment. */
+/**
+ * Runs two workers on a schedule that fires every second. Returns the scheduled second of each
+ * attempt, the number of skipped runs, and the warning codes.
+ */
 async function runSchedule(overlap: string, handler: (attempt: number) => unknown, backoffMs = 0) {
   const queue = t.boat.queue("q");
   const { nextAt } = await queue.repeat("s", 0, { everyMs: 1000, overlap });
@@ -229,15 +235,18 @@ test.each([
   ["skip", "a backoff, and a failed run", failing, 2300, [1, 1, 4, 4], 4],
   ["wait", "a backoff, and a failed run", failing, 2300, [1, 1, 2, 2, 4], 2],
   ["wait", "a retry without a backoff", slowFailing, 0, [1, 1, 2, 2, 4], 2],
-])("overlap %p with %s", async (overlap, _, handler, backoffMs, seconds, skipped) => {
-  expect(await runSchedule(overlap, handler, backoffMs)).toEqual({
-    seconds,
-    skipped,
-    warnings: [],
-  });
-});
+])(
+  "overlap %p starts and skips the expected runs with %s",
+  async (overlap, _, handler, backoffMs, seconds, skipped) => {
+    expect(await runSchedule(overlap, handler, backoffMs)).toEqual({
+      seconds,
+      skipped,
+      warnings: [],
+    });
+  },
+);
 
-test("a paused queue collects one job of a schedule with `overlap`, and a change keeps the count", async () => {
+test("a paused queue holds at most one job from an `overlap` schedule, and editing it keeps the skip count", async () => {
   const queue = t.boat.queue("q");
   await queue.pause();
   await collect(queue);

@@ -1,4 +1,4 @@
-/** `dispose` and `stop` while jobs run. */
+/** Tests graceful shutdown with `dispose` and `stop` while jobs are running. */
 import { expect, test } from "bun:test";
 import type { Boat, JobContext } from "../../../../src/index.ts";
 import { errorOf, gate, times, useBench } from "../recipe-support.ts";
@@ -19,7 +19,7 @@ async function startJob(handler: (context: JobContext) => unknown, options = {})
   return worker;
 }
 
-/** The result, and the time in tenths of a second. */
+/** Returns the result of `end` and how long it took, in tenths of a second. */
 async function timed(end: () => Promise<unknown>): Promise<[unknown, number]> {
   const startedAt = t.cluster.now;
   return [await end(), Math.round((t.cluster.now - startedAt) / 100)];
@@ -30,19 +30,22 @@ test.each([
   [{}, { cutJobs }, 110],
   [{ timeoutMs: 0 }, { cutJobs }, 10],
   [{ timeoutMs: 30_000 }, { cutJobs }, 310],
-])("dispose(%j) cuts off a job that does not end, and says so", async (options, result, tenths) => {
-  await startJob(never);
-  expect(await timed(() => t.boat.dispose(options))).toEqual([result, tenths]);
-  expect(await t.other.queue("q").get("a")).toMatchObject({ state: "waiting", attempts: 0 });
-  expect(warnings).toMatchObject([
-    {
-      code: "job-lost",
-      text: 'job "a" of the queue "q" is cut off, and will run again: its worker has stopped before the job was completed. To wait longer, pass `timeoutMs` to `dispose` or `stop`',
-    },
-  ]);
-});
+])(
+  "dispose(%j) cuts off a job that never finishes, and emits a warning",
+  async (options, result, tenths) => {
+    await startJob(never);
+    expect(await timed(() => t.boat.dispose(options))).toEqual([result, tenths]);
+    expect(await t.other.queue("q").get("a")).toMatchObject({ state: "waiting", attempts: 0 });
+    expect(warnings).toMatchObject([
+      {
+        code: "job-lost",
+        text: 'job "a" of the queue "q" is cut off, and will run again: its worker has stopped before the job was completed. To wait longer, pass `timeoutMs` to `dispose` or `stop`',
+      },
+    ]);
+  },
+);
 
-test("a job that ends within the limit is completed, and `dispose` waits no longer", async () => {
+test("a job that finishes within the timeout is completed, and `dispose` returns right after it", async () => {
   await startJob(() => t.cluster.advance("25s"));
   const ended = await timed(() => t.boat.dispose({ timeoutMs: Number.POSITIVE_INFINITY }));
   expect([ended, warnings]).toEqual([[{ cutJobs: [] }, 250], []]);
@@ -50,7 +53,7 @@ test("a job that ends within the limit is completed, and `dispose` waits no long
 });
 
 test.each(["returns", "throws"])(
-  "an aborted handler keeps its job, its lock and its client until it %s, and commits nothing",
+  "an aborted handler keeps its job, lock and client until it %s, but commits nothing",
   async (ending) => {
     const events: unknown[] = [];
     const handler = ({ signal, tx }: JobContext) =>
@@ -73,7 +76,7 @@ test.each(["returns", "throws"])(
   },
 );
 
-test("a job whose completion is on its way at the limit is not cut off", async () => {
+test("a job whose completion is in flight at the timeout is not cut off", async () => {
   const done = gate();
   await startJob(() => done.opened);
   done.open();
@@ -88,26 +91,26 @@ test("a cancelled job is not reported as cut off", async () => {
   expect([await t.boat.dispose({ timeoutMs: 100 }), warnings]).toEqual([{ cutJobs: [] }, []]);
 });
 
-test("a second call with a shorter limit ends the first, and the job is reported once", async () => {
+test("a second shutdown call with a shorter timeout also ends the first, and the job is reported once", async () => {
   const worker = await startJob(({ signal }) => untilAborted(signal));
   const both = () => Promise.all([worker.stop(), t.boat.dispose({ timeoutMs: 300 })]);
   expect([await timed(both), warnings.length]).toEqual([[[undefined, { cutJobs }], 3], 1]);
 });
 
-test("without a cluster, and with work that never ends, `dispose` takes 4 s more than its limit", async () => {
+test("with the cluster down and a callback that never returns, `dispose` overruns its timeout by 4 s", async () => {
   await t.boat.lease({ ttlMs: 60_000 });
   await startJob(() => t.boat.lock("l", { ttlMs: 60_000 }, never), { ttlMs: 60_000 });
   t.cluster.kill(1);
   expect(await timed(() => t.boat.dispose({ timeoutMs: 2000 }))).toEqual([{ cutJobs }, 60]);
 });
 
-test("work under a lock gets the time that the jobs have left", async () => {
+test("lock callbacks get whatever is left of the timeout after jobs finish", async () => {
   void t.boat.lock("l", never).catch(() => undefined);
   await startJob(() => t.cluster.advance(2000));
   expect(await timed(() => t.boat.dispose({ timeoutMs: 5000 }))).toEqual([{ cutJobs: [] }, 50]);
 });
 
-test("a job that waits for room in the store is cut off at once", async () => {
+test("a job that is waiting for space in the store is cut off immediately", async () => {
   const capacity = { memoryBytes: 200_000, diskBytes: 1e9, historyBytes: 1 << 20 };
   await t.restart({ prepare: (server) => (server.capacity = capacity) });
   await t.cluster.advance("4s");
@@ -117,7 +120,7 @@ test("a job that waits for room in the store is cut off at once", async () => {
   expect(warnings.at(-1)?.text).toEndWith("while the store had no room for its writes");
 });
 
-test("no worker starts while its client is disposed of", async () => {
+test("a worker cannot start while its client is being disposed of", async () => {
   await startJob(() => t.cluster.advance(500));
   const starting = errorOf(t.boat.queue("other").work(never));
   await t.boat.dispose();
@@ -129,14 +132,14 @@ test.each([
   [5000, ["dispose-options"]],
   [{ timeout: 5000 }, ["dispose-options"]],
   [{ timeoutMs: "5s" }, ["dispose-options"]],
-])("dispose(%j) does not throw, and has the default limit", async (options, codes) => {
+])("dispose(%j) uses the default timeout instead of throwing", async (options, codes) => {
   await startJob(() => t.cluster.advance("9s"));
   expect(await t.boat.namespace("n/").dispose(options)).toEqual({ cutJobs: [] });
   expect(await t.boat.dispose(options)).toEqual({ cutJobs: [] });
   expect(warnings.map(({ code }) => code)).toEqual(codes);
 });
 
-test("twenty rolling restarts of three workers under load run no handler twice", async () => {
+test("no job runs twice during twenty rolling restarts of three busy workers", async () => {
   const queue = t.other.queue<number>("q");
   const runs: number[] = [];
   const start = async (): Promise<Boat> => {
