@@ -1,4 +1,4 @@
-/** Lists, counts, TTLs, deletions and ranges in transactions, on a simulated cluster. */
+/** Tests lists, counts, TTLs, deletes and ranges in transactions on a simulated cluster. */
 import { afterEach, beforeEach, expect, test } from "bun:test";
 import { KeyvBoat } from "../../../src/adapters/keyv.ts";
 import { boatDriver } from "../../../src/adapters/unstorage.ts";
@@ -15,7 +15,7 @@ beforeEach(async () => {
 
 afterEach(() => cluster.close());
 
-/** Writes the keys `prefix0000` and following, each with its name as its value. */
+/** Writes `count` keys named `prefix0000`, `prefix0001` and so on. Each key's value is its name. */
 async function fill(prefix: string, count: number): Promise<string[]> {
   const keys = Array.from({ length: count }, (_, at) => prefix + `${at}`.padStart(4, "0"));
   for (let at = 0; at < count; at += 400)
@@ -30,7 +30,7 @@ const errorOf = (call: Promise<unknown>) =>
     (error) => error,
   );
 
-test("a list has the revision of the store, also without keys, and is still a plain array", async () => {
+test("a list carries the store's revision, even when empty, and is still a plain array", async () => {
   await boat.put("a", "1");
   const { revision } = await boat.put("b", "2");
   const entries = await boat.list({ prefix: "a" });
@@ -42,7 +42,7 @@ test("a list has the revision of the store, also without keys, and is still a pl
   ] as never);
 });
 
-test("a limit and the reverse order hold across pages", async () => {
+test("`limit` and `reverse` work across pages", async () => {
   const keys = await fill("k/", 2100);
   await boat.put("l", "");
   for (const reverse of [false, true]) {
@@ -61,17 +61,20 @@ test("a limit and the reverse order hold across pages", async () => {
   expect(await boat.list({ prefix: "none" }, { reverse: true })).toHaveLength(0);
 });
 
-test.each([false, true])("all pages show one revision (reverse: %p)", async (reverse) => {
-  await fill("k/", 1500);
-  const sizes: number[] = [];
-  for await (const page of boat.pages({ prefix: "k/" }, { reverse })) {
-    sizes.push(page.length);
-    await boat.delete({ prefix: "k/" });
-  }
-  expect(sizes).toEqual([1000, 500]);
-});
+test.each([false, true])(
+  "all pages are read at the same revision (reverse: %p)",
+  async (reverse) => {
+    await fill("k/", 1500);
+    const sizes: number[] = [];
+    for await (const page of boat.pages({ prefix: "k/" }, { reverse })) {
+      sizes.push(page.length);
+      await boat.delete({ prefix: "k/" });
+    }
+    expect(sizes).toEqual([1000, 500]);
+  },
+);
 
-test("count and history read the present and the past", async () => {
+test("count and history can read both current and past revisions", async () => {
   await fill("k/", 3);
   const { revision } = await boat.put("k/0000", "new");
   await boat.delete("k/0000");
@@ -89,7 +92,7 @@ test("count and history read the present and the past", async () => {
   ]);
 });
 
-test("the TTL of a counter starts with the key, and later increments do not extend it", async () => {
+test("a counter's TTL starts when the key is created, and later increments do not extend it", async () => {
   const hit = () => boat.increment("rate", 1, { ttlMs: 10_000 });
   expect((await Promise.all([hit(), hit(), hit()])).sort()).toEqual([1, 2, 3]);
   await cluster.advance("7s");
@@ -104,7 +107,7 @@ test("the TTL of a counter starts with the key, and later increments do not exte
   expect(await hit()).toBe(1);
 });
 
-test("the writes of a transaction take a lease or a TTL", async () => {
+test("writes in a transaction accept a lease or a TTL", async () => {
   const lease = await boat.lease({ ttlMs: 60_000 });
   const hit = { increment: "n", ttlMs: 5000 };
   const puts = [
@@ -131,7 +134,7 @@ test("a delete with ifRevision deletes only that version", async () => {
   expect(await boat.delete("k", { ifRevision: 0 })).toBe(0);
 });
 
-test("a transaction compares, lists and deletes ranges", async () => {
+test("a transaction can compare, list and delete ranges", async () => {
   await fill("q/", 3);
   const { revision } = await boat.list();
   const range = { prefix: "q/" };
@@ -150,10 +153,10 @@ test("a transaction compares, lists and deletes ranges", async () => {
   );
 });
 
-/** With long keys, a few hundred are too many for one request. */
+/** With keys this long, a few hundred are too many to delete in one request. */
 const long = "x".repeat(1000);
 
-test("a range that is too large for one request is deleted in parts, if the caller allows it", async () => {
+test("a range too large for one request is deleted only if the caller passes inParts", async () => {
   const keys = await fill(long, 1200);
   const range = { prefix: long, from: keys[1]!, to: keys[1199]! };
   expect(await errorOf(boat.delete(range))).toMatchObject({ code: "range-too-large" });
@@ -161,7 +164,7 @@ test("a range that is too large for one request is deleted in parts, if the call
   expect(keysOf(await boat.list())).toEqual([keys[0]!, keys[1199]!]);
 });
 
-test("a deletion that ends after some parts does not claim that it had no effect", async () => {
+test("a delete that is aborted after some parts does not claim that it had no effect", async () => {
   await fill(long, 2000);
   const stop = new AbortController();
   const deletion = errorOf(boat.delete({ prefix: long }, { inParts: true, signal: stop.signal }));
@@ -173,7 +176,7 @@ test("a deletion that ends after some parts does not claim that it had no effect
   expect(await error.settle()).toEqual({ applied: true });
 });
 
-test("the adapters clear more keys than one request can delete", async () => {
+test("the Keyv and unstorage adapters can clear more keys than one request can delete", async () => {
   await fill(`keyv/${long}`, 600);
   await fill(`unstorage/${long}`, 600);
   await new KeyvBoat(boat).clear();
@@ -183,7 +186,7 @@ test("the adapters clear more keys than one request can delete", async () => {
 
 const wrong = (value: unknown) => value as never;
 
-test("the error for a wrong argument names the call and the field, and nothing is sent", async () => {
+test("the error for an invalid argument names the call and the field, and nothing is sent", async () => {
   const calls: readonly (readonly [string, () => Promise<unknown>])[] = [
     ["get: `key`", () => boat.get(wrong(7))],
     ["get: `at`", () => boat.get("k", { at: -1 })],
@@ -219,7 +222,7 @@ test("the error for a wrong argument names the call and the field, and nothing i
   expect(cluster.now).toBe(now);
 });
 
-test("`settle` of a delete with `ifRevision` says whether the key was deleted", async () => {
+test("`settle` on a delete with `ifRevision` reports whether the key was deleted", async () => {
   await using own = await testCluster();
   const client = await own.connect();
   const { revision } = await client.put("k", "1");

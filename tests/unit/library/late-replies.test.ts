@@ -1,4 +1,7 @@
-/** Replies that reach a client after it has given up, or after they have become untrue. */
+/**
+ * Tests replies that arrive after the client has given up, or that are stale by the time they
+ * arrive.
+ */
 import { afterEach, beforeEach, expect, test } from "bun:test";
 import type { Boat } from "../../../src/index.ts";
 import { type TestCluster, testCluster } from "../../../src/testing.ts";
@@ -10,7 +13,7 @@ let other: Boat;
 beforeEach(async () => {
   cluster = await testCluster({ nodes: 1 });
   [boat, other] = [await cluster.connect(), await cluster.connect()];
-  // Opens the sessions.
+  // The first write opens each client's session.
   for (const client of [boat, other]) await client.put("first", "");
 });
 
@@ -18,7 +21,7 @@ afterEach(() => cluster.close());
 
 const outcomeOf = (call: Promise<unknown>) => call.catch((error: unknown) => error);
 
-test("the reply to a write that has timed out does not complete the next one", async () => {
+test("a late reply to a timed-out write is not mistaken for the next write's reply", async () => {
   cluster.pause(1);
   expect(await outcomeOf(boat.increment("n", 1, { timeoutMs: 500 }))).toMatchObject({
     applied: "unknown",
@@ -30,7 +33,7 @@ test("the reply to a write that has timed out does not complete the next one", a
   expect((await other.get("n"))?.text()).toBe("11");
 });
 
-test("the reply to a read that was aborted does not complete a later one", async () => {
+test("a late reply to an aborted read is not mistaken for a later read's reply", async () => {
   const aborter = new AbortController();
   const first = outcomeOf(boat.get("first", { signal: aborter.signal }));
   await cluster.advance(0);
@@ -44,7 +47,7 @@ test("the reply to a read that was aborted does not complete a later one", async
   expect(await first).toBeInstanceOf(Error);
 });
 
-test("a lock that is granted after its caller has given up is released at once", async () => {
+test("a lock that is granted after its caller has given up is released immediately", async () => {
   cluster.pause(1);
   const aborter = new AbortController();
   const wait = outcomeOf(boat.lock("job", { ttlMs: 60_000, signal: aborter.signal }));
@@ -57,7 +60,7 @@ test("a lock that is granted after its caller has given up is released at once",
   expect((await other.lock("job", { waitMs: 0 })).signal.aborted).toBe(false);
 });
 
-test("the TTL of a lease counts from its request, not from a late reply", async () => {
+test("a lease's TTL counts from the request, not from a late reply", async () => {
   const requestedAt = cluster.now;
   const granted = boat.lease({ ttlMs: 3000 });
   await cluster.advance(0);
@@ -70,13 +73,13 @@ test("the TTL of a lease counts from its request, not from a late reply", async 
   expect(lease.signal.aborted).toBe(true);
 });
 
-test("the TTL of a lock counts from its request, not from a late reply", async () => {
+test("a lock's TTL counts from the request, not from a late reply", async () => {
   const held = await other.lock("job");
   const acquired = boat.lock("job", { ttlMs: 3000 });
   await cluster.advance("100ms");
   cluster.pause(boat);
   await held.release();
-  // The news that it is first waits for the paused client until its lease has expired.
+  // The paused client learns that it is first in line only after its lease has expired.
   const next = await other.lock("job");
   let isAcquired = false;
   void outcomeOf(acquired.then(() => (isAcquired = true)));

@@ -10,13 +10,16 @@ import { storeDefinition } from "../../../src/store/machine.ts";
 import { isReadOperation } from "../../../src/store/operations/command.ts";
 import { encodeCommand } from "../../../src/store/operations/encoding.ts";
 
-/** `now` returns the cluster time. The time of day is `epoch` when that is 0. */
+/**
+ * Creates the store. `now` returns the cluster time, and `epoch` is the wall-clock time at cluster
+ * time 0.
+ */
 export function createMemoryStore({ level = latestLevel, now = () => 0, epoch = 2 ** 41 } = {}) {
   const machine = storeDefinition().create();
   machine.setLevel(featureLevel(level));
   let index = 0;
 
-  /** Returns null if the feature level does not have the command. */
+  /** Applies a command. Returns null if the feature level does not support it. */
   function apply(command) {
     index += 1;
     const position = { index: logIndex(index), time: millis(now()) };
@@ -45,10 +48,10 @@ export function createMemoryStore({ level = latestLevel, now = () => 0, epoch = 
     calls,
     setTimeOfDay,
     put: (key: string, value: unknown = "") => calls.txn({ do: [{ put: key, value }] }),
-    /** The keys with this prefix, without it. */
+    /** Returns the keys under `prefix`, with the prefix removed. */
     names: async (prefix: string) =>
       (await calls.list({ prefix })).map(({ key }) => key.slice(prefix.length)),
-    /** The JSON values of the keys with this prefix. */
+    /** Returns the parsed JSON values of the keys under `prefix`. */
     values: async (prefix: string) => (await calls.list({ prefix })).map((entry) => entry.json()),
   };
 }

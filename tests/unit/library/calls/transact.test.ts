@@ -103,8 +103,7 @@ describe("a transact call", () => {
         runs.map((runMs) => ({ runMs, reservables: [{ name: "n/k" }] })),
       );
       expect(release).toHaveBeenCalledTimes(runs.length);
-      // If the call holds no reservation, its commit also checks that the key and its folder are not
-      // reserved.
+      // A call that holds no reservation also checks that the key and its folder are unreserved.
       expect(txn.mock.lastCall[0].if).toHaveLength(runs.length > 0 ? 1 : 3);
       expect([clock.delays, host.latches.isTaken("key n/k")]).toEqual([[], false]);
     },

@@ -1,4 +1,4 @@
-/** A rate limit counts the calls of the handler, no more and no fewer. */
+/** Tests that a rate limit counts exactly the number of handler calls. */
 import { expect, test } from "bun:test";
 import { times, useBench } from "../recipe-support.ts";
 import { collect, useWarnings } from "./support.ts";
@@ -7,20 +7,20 @@ const t = useBench();
 useWarnings();
 const hourMs = 3_600_000;
 
-test("all permitted jobs start, although some are slow", async () => {
+test("every job that the rate limit allows starts, even if some jobs are slow", async () => {
   const queue = t.boat.queue("q");
   await queue.setLimits({ rate: { jobs: 1100, windowMs: hourMs } });
   await queue.addMany(times(60, (data) => ({ data })));
   await queue.work(({ data }) => data % 20 === 19 && t.cluster.advance(200));
   await t.cluster.advance("3s");
-  // The window has counted 60, so exactly one more fits under this limit.
+  // The window has counted 60 starts, so this limit allows exactly one more.
   await queue.setLimits({ rate: { jobs: 61, windowMs: hourMs } });
   await queue.addMany(times(2, (data) => ({ data })));
   await t.cluster.advance("1s");
   expect(await queue.summary()).toMatchObject({ completed: 61, waiting: 1, blockedBy: "rate" });
 });
 
-test("a rate that is set while a worker prefetches counts exactly the later calls", async () => {
+test("a rate limit set while a worker is prefetching counts only the handler calls made after it", async () => {
   const queue = t.boat.queue("q");
   await queue.addMany(times(400, (data) => ({ data })));
   let calls = 0;
@@ -32,7 +32,7 @@ test("a rate that is set while a worker prefetches counts exactly the later call
   await queue.setLimits({ rate: { jobs: 30, windowMs: hourMs } });
   const before = calls;
   await t.cluster.advance("2s");
-  // The signal needs a moment to reach the worker.
+  // A few extra jobs can start before the signal about the new limit reaches the worker.
   expect(calls - before).toBeWithin(30, 34);
 });
 
@@ -40,12 +40,12 @@ test.each([
   ["the queue", { rate: { jobs: 3, windowMs: hourMs } }, {}],
   ["its workers", {}, { limit: { jobs: 3, windowMs: hourMs } }],
 ])(
-  "jobs that a stopping worker returns unstarted do not use the rate of %s",
+  "jobs that a stopping worker releases unstarted do not count against the rate limit of %s",
   async (_, limits, options) => {
     const queue = t.boat.queue("q");
     await queue.setLimits(limits);
     await queue.addMany(times(4, (data) => ({ data })));
-    // Its first request for jobs is on its way.
+    // The worker is stopped while its first request for jobs is still in flight.
     await (await queue.work(() => expect.unreachable(), { concurrency: 3, ...options })).stop();
     const seen = await collect(queue, options);
     await t.cluster.advance("1s");
@@ -53,7 +53,7 @@ test.each([
   },
 );
 
-test("a call after a conflict counts too, and waits for the window", async () => {
+test("a handler rerun after a conflict counts against the rate limit and waits for the next window", async () => {
   const queue = t.boat.queue("q");
   await queue.setLimits({ rate: { jobs: 2, windowMs: 5000 } });
   await queue.add(0);

@@ -1,4 +1,4 @@
-/** The errors with which `result` rejects. */
+/** Tests the errors that `result` rejects with. */
 import { expect, test } from "bun:test";
 import { keysOfQueue } from "../../../../src/library/recipes/queue/jobs.ts";
 import { errorOf, useBench } from "../recipe-support.ts";
@@ -9,7 +9,7 @@ const whole = ({ message, code, applied }) => [message, code, applied];
 const name = 'job "a" of the queue "q"';
 const record = { id: "a", failures: 1, expiries: 0, data: 1 };
 
-test("`result` ends with its time, its signal, a cancellation and its client", async () => {
+test("`result` rejects on an unknown job, a timeout, an abort, a closed client or a cancelled job", async () => {
   const q = t.boat.queue("q");
   expect(whole(await errorOf(q.result("a")))).toEqual([
     `result: there is no ${name}; it was never added, was cancelled, or is completed and no longer kept, which \`keepIdMs\` of \`add\` prevents`,
@@ -42,7 +42,7 @@ test("`result` ends with its time, its signal, a cancellation and its client", a
   ]);
 });
 
-test("`result` says what is not kept", async () => {
+test("`result` explains when a job's result or error was not retained", async () => {
   const q = t.boat.queue("q");
   await t.boat.put(`${keys.id}a`, "");
   expect(whole(await errorOf(q.result("a")))).toEqual([

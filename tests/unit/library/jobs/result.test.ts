@@ -1,4 +1,4 @@
-/** A caller of `result` that already waits learns of every end of its job. */
+/** Tests that a pending `result` call settles no matter how its job finishes. */
 import { afterEach, expect, mock, spyOn, test } from "bun:test";
 import { PermanentError } from "../../../../src/index.ts";
 import { Watches } from "../../../../src/library/watch.ts";
@@ -12,7 +12,7 @@ afterEach(() => mock.restore());
 const randomId = "0123456789abcdef01234567";
 const queue = () => t.other.queue("q");
 
-/** Begins to wait. `ended` is the result, or the code of the error. */
+/** Starts waiting for a job's result. `ended` resolves to the result or to the error code. */
 async function waitFor(id: string, timeoutMs = 5000): Promise<{ ended: Promise<unknown> }> {
   const result = t.boat.queue("q").result(id, { timeoutMs });
   const ended = result.catch(({ code }) => code);
@@ -20,7 +20,7 @@ async function waitFor(id: string, timeoutMs = 5000): Promise<{ ended: Promise<u
   return { ended };
 }
 
-/** Lets the watches of these keys report nothing. */
+/** Makes watches on keys that contain `part` report nothing. */
 function silenceWatches(part: string): void {
   const { watch } = Watches.prototype;
   spyOn(Watches.prototype, "watch").mockImplementation(function (this: Watches, options, ...rest) {
@@ -40,20 +40,23 @@ const ends: [string, () => Promise<unknown>, string][] = [
 ];
 const idOfJob = async () => (await queue().list({ state: "waiting" }))[0]!.id;
 
-test.each(ends)("a job that %s", async (_, end, expected) => {
+test.each(ends)("a pending `result` rejects if its job %s", async (_, end, expected) => {
   const { ended } = await waitFor((await queue().add(0)).id, 30_000);
   await end();
   expect(await ended).toBe(expected);
 });
 
-test.each(ends)("a job without a key for its id that %s", async (_, end, expected) => {
-  await earlierRelease(t.other).add(randomId, 0);
-  const { ended } = await waitFor(randomId, 30_000);
-  await end();
-  expect(await ended).toBe(expected);
-});
+test.each(ends)(
+  "a pending `result` rejects if a job without an ID key %s",
+  async (_, end, expected) => {
+    await earlierRelease(t.other).add(randomId, 0);
+    const { ended } = await waitFor(randomId, 30_000);
+    await end();
+    expect(await ended).toBe(expected);
+  },
+);
 
-test("a job without a key for its id that an earlier release completes", async () => {
+test("a pending `result` reports job-cancelled if an earlier release completes a job without an ID key", async () => {
   await earlierRelease(t.other).add(randomId, 0);
   const { ended } = await waitFor(randomId);
   const { key } = await takeAsEarlierRelease();
@@ -62,7 +65,7 @@ test("a job without a key for its id that an earlier release completes", async (
   expect(await ended).toBe("job-cancelled");
 });
 
-test("a job that is completed in a full store, which keeps only a note", async () => {
+test("a pending `result` reports result-not-kept if a full store keeps only a completion record", async () => {
   await queue().add(0, { id: "a" });
   const { ended } = await waitFor("a");
   const { key } = await takeAsEarlierRelease();
@@ -71,7 +74,7 @@ test("a job that is completed in a full store, which keeps only a note", async (
   expect(await ended).toBe("result-not-kept");
 });
 
-test("a job whose result is deleted while its caller is paused", async () => {
+test("a pending `result` resolves even if the result is deleted while the caller is paused", async () => {
   await queue().add(0, { id: "a", keepIdMs: 1 });
   const { ended } = await waitFor("a");
   t.cluster.pause(t.boat);
@@ -83,18 +86,21 @@ test("a job whose result is deleted while its caller is paused", async () => {
   expect(await ended).toBe("sent");
 });
 
-test.each(["no watch", ":result/"])("a job that is not kept (silent: %s)", async (part) => {
-  silenceWatches(part);
-  await queue().add(0, { id: "a", keepIdMs: 0 });
-  const { ended } = await waitFor("a");
-  await queue().work(() => "sent");
-  expect(await ended).toBe("sent");
-  await t.cluster.advance(200);
-  const keys = (await t.boat.list()).map(({ key }) => key);
-  expect(keys.filter((key) => key.endsWith("/a"))).toEqual([]);
-});
+test.each(["no watch", ":result/"])(
+  "a pending `result` resolves for a job that is not retained (silenced: %s)",
+  async (part) => {
+    silenceWatches(part);
+    await queue().add(0, { id: "a", keepIdMs: 0 });
+    const { ended } = await waitFor("a");
+    await queue().work(() => "sent");
+    expect(await ended).toBe("sent");
+    await t.cluster.advance(200);
+    const keys = (await t.boat.list()).map(({ key }) => key);
+    expect(keys.filter((key) => key.endsWith("/a"))).toEqual([]);
+  },
+);
 
-test("a job whose handler adds its own id again", async () => {
+test("a pending `result` gets the first run's result if the handler re-adds its own ID", async () => {
   await queue().add(1, { id: "a" });
   const { ended } = await waitFor("a");
   await queue().work(({ data }, { tx }) => {
@@ -104,14 +110,14 @@ test("a job whose handler adds its own id again", async () => {
   expect(await ended).toBe(1);
 });
 
-test("a job without a key for its id that this release completes", async () => {
+test("a pending `result` resolves if this release completes a job without an ID key", async () => {
   await earlierRelease(t.other).add(randomId, 0);
   const { ended } = await waitFor(randomId);
   await queue().work(() => "sent");
   expect(await ended).toBe("sent");
 });
 
-test("a failed job that is discarded before the watch of failures reports it", async () => {
+test("a pending `result` reports job-failed if the job is discarded before the watch sees the failure", async () => {
   silenceWatches(":failed/");
   await queue().add(0, { id: "a" });
   const { ended } = await waitFor("a");
@@ -121,7 +127,7 @@ test("a failed job that is discarded before the watch of failures reports it", a
   expect(await ended).toBe("job-failed");
 });
 
-test("a job whose changes are compacted while the cluster cannot be reached", async () => {
+test("a pending `result` resolves even if the job's changes are compacted during a partition", async () => {
   await queue().add(0, { id: "a" });
   const { ended } = await waitFor("a", 60_000);
   t.cluster.partition([t.boat], [1]);
@@ -133,7 +139,7 @@ test("a job whose changes are compacted while the cluster cannot be reached", as
   expect(await ended).toBe("sent");
 });
 
-test("a long job is looked up ever more rarely, and an outage does not end the wait", async () => {
+test("`result` polls a long-running job less and less often, and keeps waiting through an outage", async () => {
   const done = gate();
   await queue().add(0, { id: "a" });
   const { ended } = await waitFor("a", 200_000);
@@ -144,7 +150,7 @@ test("a long job is looked up ever more rarely, and an outage does not end the w
   t.cluster.heal();
   await t.cluster.advance("20s");
   const requests = await requestsOf(() => t.cluster.advance("30s"));
-  // A lookup has two lists.
+  // Each lookup sends two list requests.
   expect(requests.filter((name) => name === "list").length).toBeWithin(2, 7);
   done.open();
   expect(await ended).toBe("sent");

@@ -1,4 +1,7 @@
-/** The requests that a worker needs for many short jobs, and how they overlap with the handlers. */
+/**
+ * Tests how many requests a worker needs for many short jobs, and how those requests overlap with
+ * the handlers.
+ */
 import { afterEach, expect, mock, spyOn, test } from "bun:test";
 import { ClientCore } from "../../../../src/client/client-core.ts";
 import { Client } from "../../../../src/connection/client.ts";
@@ -29,7 +32,7 @@ test.each([
   [{}, 16],
   [{ runningPerGroup: 2 }, 28],
   [{ running: 100 }, 28],
-])("with the limits %j, 600 short jobs take at most %d transactions", async (limits, countMax) => {
+])("with limits %j, 600 short jobs need at most %d transactions", async (limits, countMax) => {
   const queue = await queueWithJobs(limits);
   let started = 0;
   const startedAtWatch: number[] = [];
@@ -40,12 +43,12 @@ test.each([
   });
   const requests = await requestsOf(() => runJobs(queue, () => void started++));
   expect(requests.filter((name) => name === "txn").length).toBeLessThanOrEqual(countMax);
-  // The worker watches for new jobs only when its last request has emptied the queue.
+  // The worker starts watching for new jobs only after a request has emptied the queue.
   await t.cluster.advance(50);
   expect(startedAtWatch).toHaveLength(1);
 });
 
-test("behind a limit, a worker asks once for each slow job", async () => {
+test("a worker held back by a limit sends at most one take request per slow job", async () => {
   const queue = await queueWithJobs({ running: 2 }, 20);
   const submit = spyOn(Client.prototype, "submit");
   let started = 0;

@@ -1,4 +1,7 @@
-/** Schedules, and a month of a shop that uses all of a queue. */
+/**
+ * Tests schedules, including a month-long online shop scenario that combines several queue
+ * features.
+ */
 import { expect, test } from "bun:test";
 import { keysOfQueue } from "../../../../src/library/recipes/queue/jobs.ts";
 import { runTrigger } from "../../../../src/library/recipes/queue/schedules.ts";
@@ -8,12 +11,12 @@ import { useWarnings } from "./support.ts";
 const t = useBench();
 useWarnings();
 
-test("a schedule stores the standard form of its expression", async () => {
+test("a schedule stores its cron expression in normalized form", async () => {
   await t.boat.queue("q").repeat("s", 0, { cron: "5/10 * * * *" });
   expect(await t.boat.queue("q").schedules()).toMatchObject([{ cron: "5-59/10 * * * *" }]);
 });
 
-test("each moment adds one job, with several workers, failed runs and a failover", async () => {
+test("each scheduled run adds exactly one job, despite several workers, failed runs and a failover", async () => {
   await t.restart({ nodes: 3 });
   const ids: string[] = [];
   for (const boat of [t.boat, t.other]) {
@@ -29,7 +32,7 @@ test("each moment adds one job, with several workers, failed runs and a failover
   expect(ids).toEqual(times(4, (at) => `beat@${new Date(nextAt + 2000 * at).toISOString()}`));
 });
 
-test("`repeat` writes only a change; one missed run is made up; a schedule can be removed", async () => {
+test("`repeat` writes only on a change, missed runs collapse into one, and a schedule can be removed", async () => {
   const [queue, seen] = [t.boat.queue("q"), []];
   const options = { cron: "0 7 * * *", timeZone: "Europe/Berlin" };
   const nextAt = Date.parse("2030-01-01T06:00Z");
@@ -64,7 +67,7 @@ test("`repeat` writes only a change; one missed run is made up; a schedule can b
   expect([seen.length, await t.boat.count({ prefix: "queue/q/:tick/" })]).toEqual([2, 0]);
 });
 
-test("a month of a shop: confirmations, reminders that payments cancel, nightly reports and exports", async () => {
+test("a shop runs for a month with confirmations, cancellable reminders, nightly reports and exports", async () => {
   await t.restart({ nodes: 3 });
   const [web, mails] = [t.boat, []];
   const [mail, reports, exports] = ["mail", "reports", "exports"].map((name) => web.queue(name));
@@ -119,7 +122,7 @@ test("a month of a shop: confirmations, reminders that payments cancel, nightly 
   ]).toEqual([{ orders: 30 }, 50, 33]);
 });
 
-test("a change of only the options is written, and a new interval counts from now", async () => {
+test("a new interval starts counting now, and changing only the job options keeps the next run time", async () => {
   const queue = t.boat.queue("q");
   await t.cluster.advance(1234);
   const { nextAt } = await queue.repeat("beat", 0, { everyMs: 60_000 });
@@ -130,14 +133,14 @@ test("a change of only the options is written, and a new interval counts from no
   });
 });
 
-test("a worker that has lost a moment to another one adds the next one in time", async () => {
+test("a worker that loses one scheduled run to another worker still competes for the next one on time", async () => {
   await t.boat.queue("q").repeat("beat", 0, { everyMs: 200 });
   const [first] = await t.boat.queue("q").schedules();
   const boats = [t.other, await t.cluster.connect()];
   for (const boat of boats) await boat.queue("q").work(() => {});
   await t.cluster.advance(first.nextAt + 50 - t.cluster.timeOfDay);
   const requests = await requestsOf(() => t.cluster.advance(200));
-  // Each of the two reads the schedule.
+  // Both workers read the schedule.
   expect(requests.filter((name) => name === "get").length).toBe(2);
 });
 
@@ -146,17 +149,20 @@ const keys = keysOfQueue("q");
 test.each([
   ["another worker runs it", 1, 1],
   ["the schedule is removed", 0, 0],
-])("if %s after a worker has read a trigger, it has %d jobs", async (_, jobs, schedules) => {
-  const queue = t.boat.queue("q");
-  const { nextAt } = await queue.repeat("r", "", { everyMs: 1000 });
-  const [{ key }] = await t.boat.list({ prefix: keys.trigger });
-  const trigger = { key, now: nextAt };
-  const get = async (name: string) => {
-    const entry = await t.boat.get(name);
-    await (jobs === 1 ? runTrigger(t.other, keys, trigger) : queue.removeSchedule("r"));
-    return entry;
-  };
-  await runTrigger({ get, txn: (change) => t.boat.txn(change) }, keys, trigger);
-  expect(await queue.list({ state: "waiting" })).toHaveLength(jobs);
-  expect(await queue.schedules()).toHaveLength(schedules);
-});
+])(
+  "if %s after a worker has read its trigger, the queue ends up with %d job(s)",
+  async (_, jobs, schedules) => {
+    const queue = t.boat.queue("q");
+    const { nextAt } = await queue.repeat("r", "", { everyMs: 1000 });
+    const [{ key }] = await t.boat.list({ prefix: keys.trigger });
+    const trigger = { key, now: nextAt };
+    const get = async (name: string) => {
+      const entry = await t.boat.get(name);
+      await (jobs === 1 ? runTrigger(t.other, keys, trigger) : queue.removeSchedule("r"));
+      return entry;
+    };
+    await runTrigger({ get, txn: (change) => t.boat.txn(change) }, keys, trigger);
+    expect(await queue.list({ state: "waiting" })).toHaveLength(jobs);
+    expect(await queue.schedules()).toHaveLength(schedules);
+  },
+);

@@ -1,4 +1,4 @@
-/** What an operator does with one group, with many jobs at once, and with a whole queue. */
+/** Tests administrative operations on one group, on many jobs at once, and on a whole queue. */
 import { describe, expect, test } from "bun:test";
 import { PermanentError } from "../../../../src/index.ts";
 import { changeJobs } from "../../../../src/library/recipes/queue/bulk-changes.ts";
@@ -12,7 +12,7 @@ const odd = "ü~%/";
 const idsOf = (jobs) => jobs.map(({ id }) => id);
 const keysOfQueues = async () => (await t.boat.list({ prefix: "queue/" })).map(({ key }) => key);
 
-/** Gives each group one job in each state. The id of a job is `GROUP STATE`. */
+/** Adds one job in each state to each group. Job IDs have the form `GROUP STATE`. */
 async function fill(groups: string[]) {
   const queue = t.boat.queue("q");
   const add = (state: string, options = {}) =>
@@ -37,7 +37,7 @@ async function fill(groups: string[]) {
 
 const one = { waiting: 1, delayed: 1, running: 1, failed: 1 };
 
-test("counts, lists and groups see only the selected group", async () => {
+test("`counts`, `list` and `groups` report each group separately", async () => {
   const { queue } = await fill(["a", odd, "a/b"]);
   await queue.add(0, { group: "a/b" });
   await queue.add(0);
@@ -56,7 +56,7 @@ test("counts, lists and groups see only the selected group", async () => {
   expect((await queue.groups()).at(-1).group).toBe(odd);
 });
 
-test("waiting jobs are listed by priority, and pages lose no job while earlier ones are cancelled", async () => {
+test("waiting jobs are listed by priority, and paging skips no job when earlier ones are cancelled", async () => {
   const queue = t.boat.queue("q");
   await queue.addMany([
     ...times(3, (at) => ({ data: 0, id: `flood${at}`, group: "flood" })),
@@ -78,7 +78,7 @@ test("waiting jobs are listed by priority, and pages lose no job while earlier o
 });
 
 test.each(["failed", "completed"])(
-  "the %s jobs of a group come in pages, the latest first",
+  "a group's %s jobs are listed in pages, newest first",
   async (state) => {
     const queue = t.boat.queue("q");
     await queue.work(() => state === "failed" && Promise.reject(new PermanentError()), {
@@ -101,21 +101,24 @@ describe("bulk changes", () => {
     ["cancel", { group: odd, state: "delayed" }, ["delayed"]],
     ["discard", { all: true, group: odd }, ["failed"]],
     ["discard", { group: odd, state: "completed" }, ["completed"]],
-  ])("%s(%j) deletes these jobs whole, and no others", async (call, selector, states) => {
-    const { queue, aborted } = await fill(["a", odd]);
-    expect(await queue[call](selector)).toBe(states.length);
-    await t.cluster.advance(100);
-    expect(aborted).toEqual(states.includes("running") ? [`${odd} running`] : []);
-    for (const group of ["a", odd])
-      for (const state of ["waiting", "delayed", "running", "failed", "completed"]) {
-        const id = `${group} ${state}`;
-        const isGone = group === odd && states.includes(state);
-        expect([id, (await queue.get(id))?.state]).toEqual([id, isGone ? undefined : state]);
-        expect((await keysOfQueues()).some((key) => key.endsWith(id))).toBe(!isGone);
-      }
-  });
+  ])(
+    "%s(%j) deletes all keys of the selected jobs and leaves other jobs alone",
+    async (call, selector, states) => {
+      const { queue, aborted } = await fill(["a", odd]);
+      expect(await queue[call](selector)).toBe(states.length);
+      await t.cluster.advance(100);
+      expect(aborted).toEqual(states.includes("running") ? [`${odd} running`] : []);
+      for (const group of ["a", odd])
+        for (const state of ["waiting", "delayed", "running", "failed", "completed"]) {
+          const id = `${group} ${state}`;
+          const isGone = group === odd && states.includes(state);
+          expect([id, (await queue.get(id))?.state]).toEqual([id, isGone ? undefined : state]);
+          expect((await keysOfQueues()).some((key) => key.endsWith(id))).toBe(!isGone);
+        }
+    },
+  );
 
-  test("retry keeps the group, the priority and the errors, and restores the attempts", async () => {
+  test("retry keeps a job's group, priority and errors, and resets its attempts", async () => {
     const queue = t.boat.queue("q");
     const data = { text: '"end":{},\\', end: [{ error: 1 }] };
     await queue.add(data, { id: 'a"ü', group: odd, priority: -3, keepFailedMs: 5000 });
@@ -136,7 +139,7 @@ describe("bulk changes", () => {
     ]);
   });
 
-  test("the age counts from the failure, or from when a waiting job was added", async () => {
+  test("`olderThanMs` counts from the failure for failed jobs, and from creation for jobs that have not run", async () => {
     const queue = t.boat.queue("q");
     await queue.add(0, { id: "failed early" });
     await queue.add(0, { id: "failed late", delayMs: 7_200_000 });
@@ -151,7 +154,7 @@ describe("bulk changes", () => {
     expect(left.map(idsOf)).toEqual([["failed late"], ["new"]]);
   });
 
-  test("a long cancellation takes several steps, and leaves the jobs that arrive meanwhile", async () => {
+  test("a large cancellation runs in several steps and spares jobs that are added in the meantime", async () => {
     const queue = t.boat.queue("q");
     await queue.addMany(times(2100, (data) => ({ data, group: "flood" })));
     const progress: number[] = [];
@@ -164,7 +167,7 @@ describe("bulk changes", () => {
     expect([progress, await queue.counts()]).toEqual([[1000, 2000, 2100], { ...none, waiting: 3 }]);
   });
 
-  test("a cancellation spares a job that is added and started meanwhile, and finds one that goes into a backoff", async () => {
+  test("a cancellation in progress spares a newly started job, but catches an old job that enters backoff", async () => {
     const queue = t.boat.queue("q");
     await queue.add(0, { id: "old", group: "g" });
     const failure = gate();
@@ -175,7 +178,7 @@ describe("bulk changes", () => {
     };
     await queue.work(handler, { concurrency: 2, backoffMs: 60_000, onError() {} });
     await t.cluster.advance(100);
-    // After the first step, which has found no delayed job.
+    // This runs after the first step, which found no delayed jobs.
     const interfere = async () => {
       failure.open();
       await queue.add(0, { id: "new", group: "g" });
@@ -211,7 +214,7 @@ describe("bulk changes", () => {
   });
 });
 
-test("a paused group starts nothing, also after the queue is resumed, and the others go on", async () => {
+test("a paused group starts no jobs, even after the queue is resumed, while other groups continue", async () => {
   const queue = t.boat.queue("q");
   await queue.pause({ group: odd });
   const seen = await collect(queue);
@@ -226,7 +229,7 @@ test("a paused group starts nothing, also after the queue is resumed, and the ot
   expect((await errorOf(queue.pause({ group: undefined }))).code).toBe("invalid-argument");
 });
 
-test("waitingPerGroup refuses new jobs of the full group, and nothing else", async () => {
+test("waitingPerGroup rejects only new jobs for the group that is full", async () => {
   const queue = t.boat.queue("q");
   await queue.setLimits({ waitingPerGroup: 2 });
   await queue.add(0, { group: odd, id: "a" });
@@ -249,7 +252,7 @@ test("waitingPerGroup refuses new jobs of the full group, and nothing else", asy
 });
 
 describe("removing a queue", () => {
-  test("leaves no key, aborts the running jobs, and spares other queues", async () => {
+  test("deletes all of its keys, aborts its running jobs and leaves other queues alone", async () => {
     const { queue, aborted } = await fill(["a", "b"]);
     await queue.setLimits({ runningPerGroup: 1, rate: { jobs: 5, windowMs: 60_000 } });
     await queue.repeat("s", 0, { everyMs: 60_000, overlap: "skip" });
@@ -265,28 +268,32 @@ describe("removing a queue", () => {
     ["remove", () => t.boat.queue("q").remove()],
     ["a delete of its prefix", () => t.boat.delete({ prefix: "queue/q/:" }, { inParts: true })],
     ["a delete of all queues", () => t.boat.delete({ prefix: "queue/" }, { inParts: true })],
-  ])("by %s, each job that is added meanwhile is whole or gone", async (_, remove) => {
-    const queue = t.other.queue("q");
-    await t.other.queue("a").add(0);
-    await queue.addMany(
-      times(1100, (at) => ({ data: 0, id: `${at}`.padEnd(500), group: `${at % 3}` })),
-    );
-    const ids: string[] = [];
-    let isRemoved = false;
-    const producer = (async () => {
-      while (!isRemoved) ids.push((await queue.add(0, { id: `new/${ids.length}`, group: "0" })).id);
-    })();
-    await remove();
-    isRemoved = true;
-    await producer;
-    const waiting = idsOf(await queue.list({ state: "waiting" }));
-    expect(ids).toEqual(expect.arrayContaining(waiting));
-    for (const id of ids)
-      expect((await queue.get(id))?.state).toBe(waiting.includes(id) ? "waiting" : undefined);
-    expect(await t.boat.count({ prefix: "queue/q/:" })).toBe(2 * waiting.length);
-  });
+  ])(
+    "with %s leaves each concurrently added job either intact or fully deleted",
+    async (_, remove) => {
+      const queue = t.other.queue("q");
+      await t.other.queue("a").add(0);
+      await queue.addMany(
+        times(1100, (at) => ({ data: 0, id: `${at}`.padEnd(500), group: `${at % 3}` })),
+      );
+      const ids: string[] = [];
+      let isRemoved = false;
+      const producer = (async () => {
+        while (!isRemoved)
+          ids.push((await queue.add(0, { id: `new/${ids.length}`, group: "0" })).id);
+      })();
+      await remove();
+      isRemoved = true;
+      await producer;
+      const waiting = idsOf(await queue.list({ state: "waiting" }));
+      expect(ids).toEqual(expect.arrayContaining(waiting));
+      for (const id of ids)
+        expect((await queue.get(id))?.state).toBe(waiting.includes(id) ? "waiting" : undefined);
+      expect(await t.boat.count({ prefix: "queue/q/:" })).toBe(2 * waiting.length);
+    },
+  );
 
-  test("keys in a namespace that look like a queue are deleted as ordinary keys", async () => {
+  test("does not apply to namespaced keys that only look like a queue, which are deleted normally", async () => {
     const boat = t.boat.namespace("app/");
     await boat.txn({ do: times(1100, (at) => ({ put: `queue/q/:${at}`.padEnd(500), value: "" })) });
     await t.boat.queue("q").add(0);
@@ -295,7 +302,7 @@ describe("removing a queue", () => {
   });
 });
 
-test("the metrics count completed and failed jobs, and their times", async () => {
+test("metrics count completed and failed jobs, and total their wait and run times", async () => {
   const queue = t.boat.queue("q");
   await queue.addMany([
     { data: 0 },

@@ -1,4 +1,7 @@
-/** When space runs short, completed jobs lose their data, and the errors say what fills a queue. */
+/**
+ * Tests that completed jobs drop their data when space runs low, and that errors report what is
+ * filling a queue.
+ */
 import { expect, test } from "bun:test";
 import { errorOf, times, useBench } from "../recipe-support.ts";
 import { useWarnings } from "./support.ts";
@@ -24,7 +27,7 @@ const quotas = [
 ];
 
 test.each(quotas)(
-  "in the quota of %s, completed jobs keep their ids and results",
+  "near the quota of %s, completed jobs drop their data but keep their IDs and results",
   async (_, connect) => {
     const queue = (await connect()).queue("app/q");
     await queue.work(({ id }) => `result ${id}`, { concurrency: 20 });
@@ -42,7 +45,7 @@ test.each(quotas)(
   },
 );
 
-test("other keys can use the space of the payloads while the queue is idle", async () => {
+test("other keys can reclaim the space used by completed jobs' data while the queue is idle", async () => {
   const boat = await underStoreQuota();
   const worker = await boat.queue("q").work(() => {}, { concurrency: 20 });
   await boat.queue("q").addMany(times(120, (at) => ({ data, id: `${at}` })));
@@ -53,7 +56,7 @@ test("other keys can use the space of the payloads while the queue is idle", asy
 });
 
 test.each(quotas)(
-  "a full quota of %s names the largest queue and its largest group",
+  "the error for exceeding the quota of %s names the largest queue and its largest group",
   async (_, connect) => {
     const boat = await connect();
     await boat.queue("app/flooded").addMany(times(200, () => ({ data, group: "it's" })));

@@ -1,22 +1,22 @@
-/** What the tests of jobs share. */
+/** Shared helpers for the job tests. */
 import { afterEach, beforeEach, spyOn } from "bun:test";
 import type { Boat, Queue } from "../../../../src/index.ts";
 
 export const none = { waiting: 0, delayed: 0, running: 0, failed: 0 };
 
-/** Starts a worker, and returns the data of the jobs that it has run so far. */
+/** Starts a worker, and returns an array that collects the data of each job it runs. */
 export async function collect(queue: Queue, options = {}): Promise<unknown[]> {
   const seen: unknown[] = [];
   await queue.work(({ data }) => void seen.push(data), options);
   return seen;
 }
 
-/** For `restart` of the bench: nodes of a release that supports only this feature level. */
+/** Returns options for the bench's `restart` that limit the nodes to this feature level. */
 export const atLevel = (level: number) => ({
   prepare: (server) => server.changeRelease(level),
 });
 
-/** The warnings of the process during each test. */
+/** Captures process warnings in the returned array, which is cleared before each test. */
 export function useWarnings(): { text: string; code: string; detail?: string }[] {
   const warnings = [];
   let spy: { mockRestore(): void };
@@ -30,7 +30,7 @@ export function useWarnings(): { text: string; code: string; detail?: string }[]
   return warnings;
 }
 
-/** The requests of a producer and a worker of feature level 2, on the queue "q". */
+/** Imitates the requests that a producer and a worker at feature level 2 send for the queue "q". */
 export function earlierRelease(boat: Boat) {
   const [clock, waiting, running] = ["clock", "waiting/", "running/"].map(
     (rest) => `queue/q/:${rest}`,

@@ -1,4 +1,4 @@
-/** Jobs that crash their workers, and handlers that hang: neither stops the other jobs. */
+/** Tests that jobs that crash their workers, and handlers that hang, do not block other jobs. */
 import { describe, expect, test } from "bun:test";
 import { errorOf, gate, times, useBench } from "../recipe-support.ts";
 import { atLevel, useWarnings } from "./support.ts";
@@ -6,7 +6,7 @@ import { atLevel, useWarnings } from "./support.ts";
 const t = useBench();
 useWarnings();
 
-/** A worker takes the jobs, and its process dies. */
+/** Simulates a worker that claims the waiting jobs and then crashes. */
 async function crash(options = {}) {
   const dying = await t.cluster.connect();
   await dying
@@ -20,7 +20,7 @@ describe.each([4, 5])("at feature level %d", (level) => {
   test.each([
     ["each in its own group", (at: number) => ({ group: `g${at}` })],
     ["without a group", () => ({})],
-  ])("a worker runs one suspect at a time, beside new jobs: %s", async (_, groupOf) => {
+  ])("a worker runs one suspect job at a time, alongside new jobs: %s", async (_, groupOf) => {
     await t.restart(atLevel(level));
     const queue = t.boat.queue("q");
     await queue.addMany(times(4, (at) => ({ data: "suspect", id: `${at}`, ...groupOf(at) })));
@@ -48,7 +48,7 @@ describe.each([4, 5])("at feature level %d", (level) => {
   });
 });
 
-test("with one slot per group, no job passes a suspect of its group", async () => {
+test("with one slot per group, no job overtakes a suspect job in its group", async () => {
   const queue = t.boat.queue("q");
   await queue.setLimits({ runningPerGroup: 1 });
   await queue.addMany(["a1", "b1", "b2"].map((id) => ({ data: 0, id, group: id[0] })));
@@ -64,7 +64,7 @@ test("with one slot per group, no job passes a suspect of its group", async () =
   expect(started.filter((id) => id[0] === "b")).toEqual(["b1", "b2"]);
 });
 
-test("with maxCrashes 2, the second crash fails the poison job, and none that ran beside it", async () => {
+test("with maxCrashes 2, the second crash fails the poison job but not the jobs that ran alongside it", async () => {
   const queue = t.boat.queue("q");
   await queue.addMany(["a", "poison", "b", "c"].map((id) => ({ data: 0, id })));
   let crashes = 0;
@@ -88,22 +88,19 @@ test("with maxCrashes 2, the second crash fails the poison job, and none that ra
 test.each([
   ["is cancelled", "job-cancelled", (queue) => queue.cancel("stuck")],
   ["loses its key", "job-lost", () => t.boat.delete({ prefix: "queue/q/:running/" })],
-])(
-  "a handler that hangs after its job %s gives up its slot, and is reported",
-  async (_, code, end) => {
-    const queue = t.boat.queue("q");
-    await queue.addMany(["stuck", "next"].map((id) => ({ data: 0, id })));
-    const [started, reports] = [[], []];
-    const handler = ({ id }) => started.push(id) === 1 && gate().opened;
-    await queue.work(handler, {
-      ttlMs: 600,
-      onError: (error, job) => reports.push([error.code, job.id]),
-    });
-    await t.cluster.advance(100);
-    await end(queue);
-    await t.cluster.advance(900);
-    expect(started).toEqual(["stuck"]);
-    await t.cluster.advance(500);
-    expect([started, reports]).toEqual([["stuck", "next"], [[code, "stuck"]]]);
-  },
-);
+])("a handler that hangs after its job %s loses its slot and is reported", async (_, code, end) => {
+  const queue = t.boat.queue("q");
+  await queue.addMany(["stuck", "next"].map((id) => ({ data: 0, id })));
+  const [started, reports] = [[], []];
+  const handler = ({ id }) => started.push(id) === 1 && gate().opened;
+  await queue.work(handler, {
+    ttlMs: 600,
+    onError: (error, job) => reports.push([error.code, job.id]),
+  });
+  await t.cluster.advance(100);
+  await end(queue);
+  await t.cluster.advance(900);
+  expect(started).toEqual(["stuck"]);
+  await t.cluster.advance(500);
+  expect([started, reports]).toEqual([["stuck", "next"], [[code, "stuck"]]]);
+});

@@ -1,4 +1,7 @@
-/** Queues with the rest of the product: many jobs, named keys, and feature level 2. */
+/**
+ * Tests queues in combination with the rest of the system: large backlogs, named keys and feature
+ * level 2.
+ */
 import { expect, spyOn, test } from "bun:test";
 import { featureLevel } from "../../../../src/base/ids.ts";
 import { KeyTable } from "../../../../src/store/keys/key-table.ts";
@@ -8,7 +11,10 @@ import { collect, none, useWarnings } from "./support.ts";
 const t = useBench();
 const warnings = useWarnings();
 
-/** The requests of each call, and the keys that the store passes or looks up for it. */
+/**
+ * Fills a queue with `jobs` jobs. Returns, for each queue call, how many requests it sends and how
+ * many keys the store scans.
+ */
 async function workOfCalls(name: string, jobs: number): Promise<Record<string, number[]>> {
   const queue = t.boat.queue(name);
   for (let added = 0; added < jobs; added += 1000)
@@ -64,16 +70,16 @@ async function workOfCalls(name: string, jobs: number): Promise<Record<string, n
   return work;
 }
 
-// `JOBS=1000000 bun test --timeout 600000` takes some minutes.
+// To test at scale, run `JOBS=1000000 bun test --timeout 600000`. It takes a few minutes.
 const many = Number(process.env.JOBS ?? 2000);
 
-test(`each call takes the same work with 100 and with ${many} jobs`, async () => {
+test(`each queue call does the same amount of work with 100 jobs as with ${many}`, async () => {
   const few = await workOfCalls("q", 100);
   await t.restart({});
   expect([await workOfCalls("q", many), few.waiting[1] > 10]).toEqual([few, true]);
 });
 
-test("a named key can use all of its queues", async () => {
+test("a named key can use every queue feature in its namespace", async () => {
   const secret = await t.boat.createKey("app", { write: "app/" });
   const boat = (await t.cluster.connect({ secret })).namespace("app/");
   const queue = boat.queue("q");
@@ -100,7 +106,7 @@ test("a named key can use all of its queues", async () => {
   ]).toEqual([2, 2, []]);
 });
 
-test("at feature level 2, plain jobs work, and what needs level 3 says so", async () => {
+test("at feature level 2, plain jobs work and level 3 features fail with level-too-low", async () => {
   await t.restart({ prepare: (server) => server.changeRelease(featureLevel(2)) });
   const queue = t.boat.queue("q");
   const { id } = await queue.add(1, { delayMs: 300 });
@@ -127,7 +133,7 @@ test("at feature level 2, plain jobs work, and what needs level 3 says so", asyn
   expect([seen, warnings]).toEqual([[2, 1], []]);
 });
 
-test("in a full store, jobs are looked up, moved and cancelled, and a worker with a `limit` empties the queue", async () => {
+test("in a full store, jobs can be read, rescheduled and cancelled, and a worker with a `limit` drains the queue", async () => {
   const capacity = { memoryBytes: 200_000, diskBytes: 1e9, historyBytes: 1 << 20 };
   await t.restart({ prepare: (server) => (server.capacity = capacity) });
   await t.cluster.advance("4s");
@@ -152,7 +158,7 @@ test("in a full store, jobs are looked up, moved and cancelled, and a worker wit
   expect(seen).toEqual(["a"]);
   await t.cluster.advance(300);
   expect([seen, (await queue.get("b"))?.state, warnings]).toEqual([["a", "b"], "completed", []]);
-  // In a full store, the worker delays the job of a schedule, and warns.
+  // While the store is full, the worker postpones the scheduled job and emits a warning.
   await fill();
   await t.cluster.skip("1m");
   await t.boat.delete("ballast");
@@ -160,7 +166,7 @@ test("in a full store, jobs are looked up, moved and cancelled, and a worker wit
   expect([seen, warnings[0]?.text]).toEqual([["a", "b", "tick"], expect.stringContaining("quota")]);
 });
 
-test("downtime counts for delays, schedules and the times of kept jobs, and ends no pause", async () => {
+test("downtime counts toward delays, schedules and job retention, but a paused queue stays paused", async () => {
   const [queue, paused] = [t.boat.queue("q"), t.boat.queue("paused")];
   const seen: unknown[] = [];
   const handler = ({ data }) => (data === "fails" ? Promise.reject(new Error()) : seen.push(data));

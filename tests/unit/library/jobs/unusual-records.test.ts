@@ -1,4 +1,4 @@
-/** Queue calls on records that an earlier release or another program has written. */
+/** Tests queue calls on records written by an earlier release or by another program. */
 import { expect, test } from "bun:test";
 import { PermanentError } from "../../../../src/index.ts";
 import { keysOfQueue } from "../../../../src/library/recipes/queue/jobs.ts";
@@ -9,7 +9,7 @@ const t = useBench();
 const keys = keysOfQueue("q");
 const record = { id: "a", failures: 1, expiries: 0, data: 1 };
 
-test("a value that is no job is shown as one, and a note without its job is not", async () => {
+test("a malformed job is listed with an error, but a completion record without its job is skipped", async () => {
   const q = t.boat.queue("q");
   const errors = [{ attempt: 0, name: "Error", message: "the value of the key is no job" }];
   const shown = { data: "text", priority: 0, attempts: 0, times: {}, errors };
@@ -33,7 +33,7 @@ test("a value that is no job is shown as one, and a note without its job is not"
   expect(await q.removeSchedule("text")).toBe(true);
 });
 
-test("failed jobs of both releases are listed once, also after a retry by the earlier one", async () => {
+test("failed jobs from old and new releases are each listed once, even after the old release retries them", async () => {
   const q = t.boat.queue("q");
   for (const id of ["a", "b", "c"]) await q.add(1, { id });
   await q.work(() => Promise.reject(new PermanentError("no")), { onError: () => undefined });
@@ -43,7 +43,7 @@ test("failed jobs of both releases are listed once, also after a retry by the ea
   expect((await q.list({ state: "failed" })).map(({ id }) => id)).toEqual(["c", "a"]);
 });
 
-test("a job without a key for its id is found, rescheduled, and followed until it is gone", async () => {
+test("a job without an ID key can be found, rescheduled and awaited until it is gone", async () => {
   const [q, id] = [t.boat.queue("q"), "a".repeat(24)];
   const old = earlierRelease(t.boat);
   await old.add(id, 1);
@@ -59,7 +59,7 @@ test("a job without a key for its id is found, rescheduled, and followed until i
   expect(await q.result(id)).toBe(7);
 });
 
-test("a job of the earlier release is found beyond the first page", async () => {
+test("`get` finds a job from an earlier release beyond the first page", async () => {
   const ids = times(1001, (at) => `${at}`.padStart(24, "0"));
   const step = (id) => ({ schedule: keys.waiting, clock: keys.clock, value: { ...record, id } });
   await t.boat.txn({ do: ids.map(step) });

@@ -1,4 +1,4 @@
-/** Warnings about queue calls and options that are probably mistakes. */
+/** Tests the warnings for queue calls and options that are probably mistakes. */
 import { expect, spyOn, test } from "bun:test";
 import { gate, useBench } from "../recipe-support.ts";
 import { useWarnings } from "./support.ts";
@@ -6,7 +6,7 @@ import { useWarnings } from "./support.ts";
 const t = useBench();
 const warnings = useWarnings();
 
-test("the warnings for calls that are probably mistakes", async () => {
+test("each call that is probably a mistake emits a specific warning", async () => {
   const q = t.boat.queue("mistakes", { attempts: 2 });
   await q.add("send", { id: "a" }, {});
   await q.add(Buffer.from("a"));
@@ -49,7 +49,7 @@ test.each([
   done.open();
 });
 
-test("a wrong result of `backoffMs` is reported, and the default applies", async () => {
+test("an invalid return value from `backoffMs` causes a warning, and the default backoff applies", async () => {
   const q = t.boat.queue("q");
   await q.add(1, { id: "a" });
   const handler = spyOn({ run: () => Promise.reject(new Error("no")) }, "run");

@@ -1,4 +1,4 @@
-/** Workers of a queue with limits and groups. */
+/** Tests workers on a queue that has limits and groups. */
 import { expect, test } from "bun:test";
 import { featureLevel } from "../../../../src/base/ids.ts";
 import { gate, requestsOf, times, useBench } from "../recipe-support.ts";
@@ -10,7 +10,7 @@ const warnings = useWarnings();
 const takesOf = async (work: () => Promise<unknown>): Promise<number> =>
   (await requestsOf(work)).filter((name) => name === "txn").length;
 
-test("a job of a group keeps its place through renewals, and is retried and completed", async () => {
+test("a job in a group keeps its slot across lease renewals, and can be retried and completed", async () => {
   const queue = t.boat.queue("q");
   await queue.setLimits({ runningPerGroup: 1 });
   for (const id of ["a", "b"]) await queue.add(0, { id, group: "g~%" });
@@ -29,25 +29,22 @@ test("a job of a group keeps its place through renewals, and is retried and comp
   expect(await queue.get("a")).toMatchObject({ state: "completed", group: "g~%" });
 });
 
-test.each(["stops", "dies"])(
-  "if its worker %s, a job stays the first of its group",
-  async (end) => {
-    const queue = t.boat.queue("q");
-    await queue.setLimits({ runningPerGroup: 1 });
-    for (const data of [1, 2]) await queue.add(data, { group: "g" });
-    const worker = await t.other.queue("q").work(() => gate().opened, { ttlMs: 500 });
-    await t.cluster.advance(100);
-    const seen = await collect(queue, { ttlMs: 500 });
-    await t.cluster.advance(100);
-    expect(seen).toEqual([]);
-    if (end === "stops") await worker.stop({ timeoutMs: 0 });
-    else t.other.close();
-    await t.cluster.advance(1000);
-    expect(seen).toEqual([1, 2]);
-  },
-);
+test.each(["stops", "dies"])("a job stays first in its group if its worker %s", async (end) => {
+  const queue = t.boat.queue("q");
+  await queue.setLimits({ runningPerGroup: 1 });
+  for (const data of [1, 2]) await queue.add(data, { group: "g" });
+  const worker = await t.other.queue("q").work(() => gate().opened, { ttlMs: 500 });
+  await t.cluster.advance(100);
+  const seen = await collect(queue, { ttlMs: 500 });
+  await t.cluster.advance(100);
+  expect(seen).toEqual([]);
+  if (end === "stops") await worker.stop({ timeoutMs: 0 });
+  else t.other.close();
+  await t.cluster.advance(1000);
+  expect(seen).toEqual([1, 2]);
+});
 
-test("a job that must run alone gets its turn beside a large group", async () => {
+test("a suspect job is not starved by a large group", async () => {
   const queue = t.boat.queue("q");
   await queue.add("suspect", { group: "small" });
   for (let crashes = 0; crashes < 2; crashes++) {
@@ -57,7 +54,7 @@ test("a job that must run alone gets its turn beside a large group", async () =>
     boat.close();
     await t.cluster.advance(400);
   }
-  // A worker of a paused queue returns the job, and does not take it.
+  // While the queue is paused, the worker requeues the expired job but does not claim it.
   await queue.pause();
   const seen = await collect(queue, { concurrency: 4 });
   await t.boat.transact((tx) => times(60, (at) => tx.add(queue, at, { group: "large" })));
@@ -68,7 +65,7 @@ test("a job that must run alone gets its turn beside a large group", async () =>
 });
 
 test.each([{ running: 1 }, { runningPerGroup: 1 }])(
-  "a worker behind %j sends nothing, and a freed place wakes it",
+  "a worker held back by %j sends no requests until a slot frees up",
   async (limits) => {
     const queue = t.boat.queue("q");
     await queue.setLimits(limits);
@@ -86,7 +83,7 @@ test.each([{ running: 1 }, { runningPerGroup: 1 }])(
   },
 );
 
-test("behind a rate, new jobs do not wake a worker, and new limits do", async () => {
+test("a rate-limited worker is woken by new limits, but not by new jobs", async () => {
   const queue = t.boat.queue("q");
   await queue.setLimits({ rate: { jobs: 1, windowMs: 30_000 } });
   for (const data of [0, 1]) await queue.add(data);
@@ -103,7 +100,7 @@ test("behind a rate, new jobs do not wake a worker, and new limits do", async ()
   expect(seen.length).toBeGreaterThan(1);
 });
 
-test("no job is taken ahead of a rate, so none is counted and then returned", async () => {
+test("a worker does not prefetch under a rate limit, so released jobs never waste the allowance", async () => {
   const queue = t.boat.queue("q");
   await queue.setLimits({ rate: { jobs: 40, windowMs: 30_000 } });
   await t.boat.transact((tx) => times(60, (at) => tx.add(queue, at)));
@@ -116,7 +113,7 @@ test("no job is taken ahead of a rate, so none is counted and then returned", as
   expect(starts).toBe(40);
 });
 
-test("a job that a worker has taken ahead is rescheduled, and one that has begun is not", async () => {
+test("a prefetched job can be rescheduled, but a job that has started cannot", async () => {
   const queue = t.boat.queue("q");
   await t.boat.transact((tx) => times(60, (at) => tx.add(queue, at, { id: `${at}` })));
   let last = -1;
@@ -131,7 +128,7 @@ test("a job that a worker has taken ahead is rescheduled, and one that has begun
   expect(await queue.reschedule("20", { delayMs: 60_000 })).toBe(false);
 });
 
-test("behind the `limit` of its worker, a job is never taken", async () => {
+test("a job is not claimed while its worker's `limit` is used up", async () => {
   const queue = t.boat.queue("q");
   for (const id of ["a", "b"]) await queue.add(id, { id });
   const stored = () => t.boat.list({ prefix: "queue/q/:waiting/" });
@@ -141,7 +138,7 @@ test("behind the `limit` of its worker, a job is never taken", async () => {
   expect((await stored()).map(({ revision }) => revision)).toEqual([before[1]!.revision]);
 });
 
-test("at feature level 3, `limit` holds, and the workers wait for its window", async () => {
+test("at feature level 3, `limit` is enforced and workers wait for the next window without polling", async () => {
   await t.restart({ prepare: (server) => server.changeRelease(featureLevel(3)) });
   const queue = t.boat.queue("q");
   await t.boat.transact((tx) => times(8, (at) => tx.add(queue, at)));
@@ -152,7 +149,7 @@ test("at feature level 3, `limit` holds, and the workers wait for its window", a
   expect([seen.slice(5), await queue.counts(), warnings]).toEqual([[5, 6, 7], none, []]);
 });
 
-test("a worker ticks the schedules with and without `overlap`", async () => {
+test("a worker runs schedules with every `overlap` setting", async () => {
   const queue = t.boat.queue("q");
   for (const overlap of ["allow", "skip", "wait"] as const)
     await queue.repeat(overlap, overlap, { everyMs: 10_000, overlap });

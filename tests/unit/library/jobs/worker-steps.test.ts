@@ -1,4 +1,7 @@
-/** The decisions of a worker, under random events. The test follows the jobs by the effects alone. */
+/**
+ * Tests a worker's decisions under random events. The test tracks each job using only the effects
+ * that the worker returns.
+ */
 import { expect, test } from "bun:test";
 import { createWorkerState } from "../../../../src/library/recipes/queue/worker/worker-state.ts";
 import {
@@ -15,7 +18,10 @@ class Driver {
   now = 0;
   revision = 1;
   jobCount = 0;
-  /** The request in flight. `mustReturn`: its jobs must not start. */
+  /**
+   * The take request in flight, or null. If `mustReturn` is true, its jobs must be released without
+   * starting.
+   */
   request: { count: number; revision: number; mustReturn: boolean; cancelled: string[] } | null =
     null;
   readonly undecided: Job[] = [];
@@ -49,7 +55,8 @@ class Driver {
     const active = [...this.running, ...this.committing];
     const suspects = [...active, ...this.undecided].filter((job) => job.expiries >= 2);
     expect(suspects.length).toBeLessThanOrEqual(1);
-    // Only a suspect, and the jobs before it, may wait beside a job that could crash the process.
+    // No job may be queued behind a suspect job, because the suspect could crash the process. If
+    // there is no suspect, no queued job may have lost a lease before.
     const afterSuspect = this.undecided.slice(this.undecided.indexOf(suspects[0]) + 1);
     expect(afterSuspect.filter((job) => job.expiries > 0 || suspects.length > 0)).toEqual([]);
     expect(this.undecided.filter((job) => this.barred.has(job))).toEqual([]);
@@ -141,7 +148,9 @@ class Driver {
     for (const job of this.undecided) expect(this.now - job.arrivedAt).toBeLessThan(100);
   }
 
-  /** The job is one of the latest, or one that the request in flight brings. */
+  /**
+   * Cancels a recent job or a job that the request in flight will return, depending on `offset`.
+   */
   cancel(offset: number, isOldSignal: boolean): void {
     const id = `${this.jobCount + offset}`;
     const revision = isOldSignal ? 1 : ++this.revision;
@@ -189,7 +198,7 @@ const actions = fc.oneof(
   action(1, "replaceStore"),
 );
 
-test("each job starts in its turn or goes back, and a worker that stops comes to an end", () => {
+test("every job either starts in order or is released, and a stopping worker always finishes", () => {
   const settings = fc.record({
     concurrency: fc.integer({ min: 1, max: 4 }),
     prefetch: fc.constantFrom(0, 3, 500),
@@ -208,7 +217,7 @@ test("each job starts in its turn or goes back, and a worker that stops comes to
   );
 });
 
-/** A worker with one running job and one prefetched job, which has room for more. */
+/** Returns a worker with one running job, one prefetched job, and capacity to prefetch more. */
 function withPrefetchedJob(): Driver {
   const driver = new Driver({ concurrency: 1, prefetch: 500 });
   for (let round = 0; round < 3; round++) {
@@ -221,7 +230,7 @@ function withPrefetchedJob(): Driver {
   return driver;
 }
 
-test("a prefetched job goes back after 100 ms, and the jobs of a request in flight follow it", () => {
+test("a prefetched job is released after 100 ms, along with the jobs from any request in flight", () => {
   const driver = withPrefetchedJob();
   driver.ask();
   driver.wait(99);
@@ -231,21 +240,21 @@ test("a prefetched job goes back after 100 ms, and the jobs of a request in flig
   expect(driver.returning.size).toBe(2);
 });
 
-test("a pause returns the prefetched jobs, unless they were taken after it", () => {
+test("a pause releases prefetched jobs, unless they were claimed after the pause", () => {
   const driver = withPrefetchedJob();
   expect(driver.send({ kind: "signal", signal: { isPaused: true }, revision: 1 })).toEqual([]);
   driver.pause();
   expect(driver.returning.size).toBe(1);
 });
 
-test("a suspect runs beside other jobs, and a second one goes back", () => {
+test("one suspect job runs alongside other jobs, and a second suspect is released", () => {
   const driver = new Driver({ concurrency: 4, prefetch: 0 });
   driver.ask();
   const [first, suspect, second, last] = driver.reply([0, 2, 2, 0]);
   expect([[...driver.running], [...driver.returning]]).toEqual([[first, suspect, last], [second]]);
 });
 
-test("a worker takes no job while 1,000 of its jobs wait for space", () => {
+test("a worker stops claiming jobs while 1,000 of its jobs are waiting for space", () => {
   const driver = new Driver({ concurrency: 1, prefetch: 0 });
   const { state } = driver;
   let count = 0;
