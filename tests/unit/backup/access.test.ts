@@ -1,4 +1,7 @@
-/** What a restore does with users, roles and named keys, for each pair of a backup and a cluster. */
+/**
+ * Tests how a restore handles users, roles and named keys for each combination of backup and
+ * cluster.
+ */
 import { expect, spyOn, test } from "bun:test";
 import { formatAccess, planAccess, writeAccess } from "../../../src/backup/restore/access.ts";
 import { AccessReader, mapInGroups } from "../../../src/backup/saved-access.ts";
@@ -24,7 +27,10 @@ const role = (name, ...keys) => ({
   permissions: keys.map((key) => ({ access: "read", key, rangeEnd: "" })),
 });
 
-/** `changes` has one line for each change, in the order of the groups. */
+/**
+ * Plans a restore of `saved` onto `current`. The result has one line in `changes` for each planned
+ * change, in group order.
+ */
 async function plan(saved, current, { relation = "blank", lacks = "", secrets = [] } = {}) {
   using _read = spyOn(AccessReader.prototype, "read").mockResolvedValue(current);
   const destination = {
@@ -67,7 +73,7 @@ const toSaved = [
   "grant-role added kept",
 ];
 
-test("a blank store gets exactly the saved users and keys, removals first", async () => {
+test("a blank store ends up with exactly the saved users and named keys, and removals come first", async () => {
   expect(await plan(saved, current)).toEqual({
     changes: [
       "revoke-key reissued",
@@ -86,7 +92,7 @@ test("a blank store gets exactly the saved users and keys, removals first", asyn
   );
 });
 
-test("a store with users but without keys keeps what it has besides, and says so", async () => {
+test("a store that has users but no data keeps the users that are not in the backup, with a warning", async () => {
   expect(await plan(saved, current, { relation: "new" })).toMatchObject({
     changes: [...toSaved, "create-key limited 3 9"],
     warnings: [
@@ -96,7 +102,7 @@ test("a store with users but without keys keeps what it has besides, and says so
   });
 });
 
-test("a name stays with the user or the key that has it", async () => {
+test("if a user and a named key have the same name, the existing one is kept unless the store is blank", async () => {
   const both = access({ users: [user("a")], keys: [key("b")] });
   const swapped = access({ users: [user("b")], keys: [key("a")] });
   expect(await plan(both, swapped, { relation: "new" })).toMatchObject({
@@ -111,7 +117,7 @@ test("a name stays with the user or the key that has it", async () => {
   ]);
 });
 
-test("authentication is enabled after the users, and stays enabled", async () => {
+test("authentication is enabled after the users are added, and is not disabled if both sides use it", async () => {
   const guarded = access({ isAuthEnabled: true, users: [user("root")] });
   expect((await plan(guarded, access())).changes).toEqual(["add-user root h", "enable-auth"]);
   expect((await plan(guarded, guarded)).changes).toEqual(["enable-auth"]);
@@ -122,7 +128,7 @@ test("authentication is enabled after the users, and stays enabled", async () =>
   });
 });
 
-test("what is restored in part is named, at most five names of each kind", async () => {
+test("warnings list the users and named keys that are only partly restored, up to five names each", async () => {
   const lost = [..."abcde"].map((name) => user(name, { isPasswordLost: true, passwordHash: "" }));
   const keys = [key("q", 1, { quotaBytes: 9 }), ...[..."vwxyz"].map((name) => key(name))];
   const options = { lacks: "key-quotas", secrets: [formatKeyId({ id: 2 })] };
@@ -162,13 +168,16 @@ test.each([
   [one, null, "blank", [`${notRestored}: that needs feature level 2`]],
   [one, unread, "blank", [`${notRestored}: that needs an operator's key`]],
   [guarded, one, "other", [`${notRestored}, because the cluster has its own`, opened]],
-])("nothing is changed in case %#", async (saved, current, relation, warnings) => {
-  expect(await plan(saved, current, { relation })).toEqual({
-    changes: [],
-    warnings,
-    restored: null,
-  });
-});
+])(
+  "users and named keys are left unchanged, with a warning where one is needed (case %#)",
+  async (saved, current, relation, warnings) => {
+    expect(await plan(saved, current, { relation })).toEqual({
+      changes: [],
+      warnings,
+      restored: null,
+    });
+  },
+);
 
 test.each([
   [access(), "principals", "that needs feature level 2", { command: "cluster upgrade" }],
@@ -179,7 +188,7 @@ test.each([
     "pass the secret of the cluster: --secret-file FILE",
   ],
 ])(
-  "keys are not restored without their authentication (%#)",
+  "a restore fails before writing anything if it cannot restore authentication (case %#)",
   async (current, lacks, reason, advice) => {
     const { details } = await plan(guarded, current, { lacks }).catch((error) => error);
     expect(details).toMatchObject({
@@ -199,7 +208,7 @@ test.each([
     { kind: "users", answer: { kind: "refused", refusal: "userExists" } },
     '"add-user": userExists',
   ],
-])("the refusal of %j ends the restore", async (change, answer, text) => {
+])("a restore fails if the cluster rejects the change %j", async (change, answer, text) => {
   const destination = { expect: async () => ({ answer }) };
   const { details } = await writeAccess(destination, { groups: [[change]] }).catch((e) => e);
   expect(details).toMatchObject({
@@ -210,7 +219,7 @@ test.each([
   });
 });
 
-test("at most 64 changes are in flight", async () => {
+test("at most 64 changes are in flight at a time", async () => {
   const items = Array.from({ length: 130 }, (_, at) => at);
   let ended = 0;
   const endedBefore = await mapInGroups(items, async () => {
@@ -223,7 +232,7 @@ test("at most 64 changes are in flight", async () => {
 });
 
 test.each([one, access({ roles: [role("r")] }), access({ keys: [key("k")], users: [user("a")] })])(
-  "a store with keys but without users gets those of the backup, and counts as blank (%#)",
+  "a store that has data but no users is treated as blank when users are restored (case %#)",
   async (saved) => {
     using _ = spyOn(AccessReader.prototype, "read").mockResolvedValue(access());
     const destination = { connection: { supports: () => true }, source: { statuses: () => [] } };

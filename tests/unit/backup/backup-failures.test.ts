@@ -1,4 +1,4 @@
-/** How `Backup` reacts when the cluster or the target fails or refuses. */
+/** Tests how `Backup` reacts when the cluster or the target fails or rejects a request. */
 import { expect, spyOn, test } from "bun:test";
 import { Backup, isClusterAway } from "../../../src/backup/backup.ts";
 import { Catalog } from "../../../src/backup/catalog.ts";
@@ -7,7 +7,7 @@ import { StoreBackup } from "../../../src/backup/writing/store-backup.ts";
 import { exitCodes } from "../../../src/base/error.ts";
 import { open } from "./fake-store-backup.ts";
 
-test("a backup needs the id of the cluster", async () => {
+test("a backup cannot start if no node reports the cluster ID", async () => {
   const { context, target } = await open();
   context.source.clusterId = async () => null;
   const error = await StoreBackup.open(context, target).catch((error) => error);
@@ -25,7 +25,7 @@ test("a backup needs the id of the cluster", async () => {
 const source = { throwIfAborted() {}, reportStored() {}, servingNodes: async () => [] };
 const down = new TargetError("list", "place", new Error("down"));
 
-test("a single copy has the users before and after it, also on a target that allows no removal", async () => {
+test("a one-off backup saves the users before and after the full copy, even if the first cleanup fails", async () => {
   const steps = [];
   let failure = down;
   using _open = spyOn(StoreBackup, "open").mockResolvedValue({
@@ -47,7 +47,7 @@ test.each([
   [1, 0, []],
   [3, 2, ["failed"]],
 ])(
-  "%d retries are %d failures, and the first release cannot be followed",
+  "with %d retries, the status counts %d failures, and following a cluster older than 0.2.0 fails",
   async (retries, failures, kinds) => {
     using _open = spyOn(StoreBackup, "open").mockImplementation(async (_, { onRetry }) => {
       for (let count = 0; count < retries; count++) onRetry(down);

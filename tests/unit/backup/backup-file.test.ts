@@ -1,4 +1,7 @@
-/** Files with valid checksums that break the format in the header of backup-file.ts, and names that are almost valid. */
+/**
+ * Tests the backup file format, including files that have valid checksums but violate the format
+ * documented in backup-file.ts, and file names that are almost valid.
+ */
 
 import { expect, test } from "bun:test";
 import {
@@ -41,7 +44,7 @@ const read = (chunks, name = undefined) =>
 test.each([
   ["", { name: "" }],
   ["f -1500", { name: "f", leadMs: -1500 }],
-])("a header that ends with %j is written and read", async (text, given) => {
+])("a header that ends with %j is encoded and decoded correctly", async (text, given) => {
   const file = fileOf([1, fields + text], end);
   const content = { cluster: 7, previous: 5, ...given };
   expect(concat([...encodeBackupFile(content, [])])).toEqual(file);
@@ -61,7 +64,7 @@ test.each([
   [0, "the checksum does not match", fileOf(header, end).with(9, 0)],
   [second, "the file ends before its last block", fileOf(header)],
   [second + frameBytes, "bytes follow the last block", fileOf(header, end, end)],
-])("at byte %d, %s (%#)", async (offset, problem, file) => {
+])('a damaged file is reported as "at byte %d, %s" (case %#)', async (offset, problem, file) => {
   expect(await read([file], "f")).toMatchObject({
     message: "b/f is damaged",
     reason: `at byte ${offset}, ${problem}`,
@@ -69,7 +72,7 @@ test.each([
   });
 });
 
-test("a later version is no damage", async () => {
+test("a file with a newer format version is reported as too new, not as damaged", async () => {
   expect(await read([fileOf([1, "RUSTBACK\x02\0"])])).toMatchObject({
     code: "backup-too-new",
     message: "cannot read b/f",
@@ -78,7 +81,7 @@ test("a later version is no damage", async () => {
   });
 });
 
-test("users and named keys are cut into parts of 1 MiB", async () => {
+test("the data for users and named keys is split into blocks of 1 MiB", async () => {
   const blocks = await read(
     encodeBackupFile({ name: "f", cluster: 7, previous: 0 }, [], new Uint8Array(2 << 20)),
   );
@@ -91,11 +94,11 @@ test.each([
   "000000000000002-000000000000003.20260301T120000.000Z.full",
   "000000000000002.20261301T120000.000Z.full",
   "000000000000002.20260301T120000.000Z.000000000000.full",
-])("%s is no file of a backup", (name) => {
+])("%s is not a valid backup file name", (name) => {
   expect(parseBackupFileName(name)).toBeNull();
 });
 
-test("each truncation, each flipped bit, an added byte and another name of a file are reported", async () => {
+test("every truncation, every flipped bit, an extra byte and a renamed file are reported as damage", async () => {
   const name = nameOf(2, 3, 0);
   const pages = [2, 3].map((at) => ({
     notBeforeMs: 1,

@@ -1,4 +1,7 @@
-/** When `Backup` runs each step, and what it does after a failure. The steps are stand-ins, and time is simulated. */
+/**
+ * Tests when `Backup` runs each of its steps and how it reacts to failures. The steps are stubs,
+ * and time is simulated.
+ */
 import { afterEach, expect, mock, test } from "bun:test";
 import { Backup, isClusterAway } from "../../../src/backup/backup.ts";
 import { RefusedError } from "../../../src/backup/storage.ts";
@@ -33,7 +36,10 @@ const stepNames = [
   "writeFull",
 ];
 
-/** `plan` has, for the first calls of a step, a duration, an error, or both. `at` gets the start times of each step. */
+/**
+ * Creates a `Backup` with stubbed steps. For the first calls of each step, `plan` specifies a
+ * duration, an error, or both. The returned `at` records the start times of each step.
+ */
 function create(plan = {}, fields = {}) {
   const time = stubTime();
   stub(Date, "now", time.now);
@@ -83,7 +89,7 @@ function create(plan = {}, fields = {}) {
   return { backup, steps, source, target, time, at, events, stopping, open, follow };
 }
 
-test("each step has its interval, and an abort stores what is fetched", async () => {
+test("each step runs at its own interval, and an abort stores the changes fetched so far", async () => {
   const { follow, at, source, target, stopping, time, events } = create({ fetch: [30, 170] });
   const ended = await follow(4010);
   expect(at).toMatchObject({
@@ -165,7 +171,7 @@ test.each([
   expect(at).toMatchObject(expected);
 });
 
-test("a full file is stored at once, and nothing is reported before it can be restored", async () => {
+test("changes are stored as soon as 8 MiB are queued, and no progress is reported while nothing can be restored", async () => {
   const { follow, steps, time, at, source } = create({}, { restorable: () => null });
   await follow(1);
   for (const queuedBytes of [(8 << 20) - 1, 8 << 20]) {
@@ -175,7 +181,7 @@ test("a full file is stored at once, and nothing is reported before it can be re
   expect([at.store, source.reportStored.mock.calls]).toEqual([[0, 200], []]);
 });
 
-test("the status counts events and failures, and an overdue listing is a lag", async () => {
+test("the status counts full copies, gaps and failures, and reports an overdue listing as lag", async () => {
   const { follow, backup, open, events } = create({
     fetch: [down, down, failure("x")],
     list: [9000],
@@ -202,16 +208,19 @@ test.each([
   ["a wrong key", failure("not-permitted"), false, true],
   ["another store", other, false, false],
   ["a bug", new Error("bug"), false, false],
-])("whether the backup outlasts %s at its start, and later", async (_, error, atStart, later) => {
-  const first = create({ open: [error] });
-  expect((await first.follow(1001)).error).toBe(atStart ? undefined : error);
-  expect(first.at.open).toEqual(atStart ? [0, 1000] : [0]);
-  restoreStubs();
-  expect((await create({ fetch: [error] }).follow(101)).error).toBe(later ? undefined : error);
-});
+])(
+  "the backup retries or stops as appropriate for %s, both at startup and later",
+  async (_, error, atStart, later) => {
+    const first = create({ open: [error] });
+    expect((await first.follow(1001)).error).toBe(atStart ? undefined : error);
+    expect(first.at.open).toEqual(atStart ? [0, 1000] : [0]);
+    restoreStubs();
+    expect((await create({ fetch: [error] }).follow(101)).error).toBe(later ? undefined : error);
+  },
+);
 
 test.each(["no-leader", "no-quorum", "no-answer", "busy"])(
-  "%s means that the cluster is away",
+  "the error %s means that the cluster is unavailable",
   (kind) => {
     expect(isClusterAway(failure(errorTable[kind].commandLine))).toBe(true);
   },
@@ -222,20 +231,23 @@ test.each([
   ["is another one", other, false, [0, 100, 1100, 2100, 2100]],
   ["is another one, until an abort", other, true, [0, 100, 1100]],
   ["has met a bug", new Error("bug"), false, [0, 100]],
-])("the attempts to store the last changes of a store that %s", async (_, error, aborts, times) => {
-  const plan = { fetch: [error], store: [down, down, down], open: [0, 9000] };
-  const { follow, at, stopping } = create(plan, { queuedBytes: 1 });
-  if (aborts) setTimeout(() => stopping.abort(), 500);
-  await follow(4000);
-  expect(at.store).toEqual(times);
-});
+])(
+  "the number of attempts to save the remaining changes is limited for a store that %s",
+  async (_, error, aborts, times) => {
+    const plan = { fetch: [error], store: [down, down, down], open: [0, 9000] };
+    const { follow, at, stopping } = create(plan, { queuedBytes: 1 });
+    if (aborts) setTimeout(() => stopping.abort(), 500);
+    await follow(4000);
+    expect(at.store).toEqual(times);
+  },
+);
 
 test.each([
   ["a new store is waited for", 7, other, true],
   ["a store without an id ends the backup", 0, other, false],
   ["an older store ends the backup", 7, new OlderStoreError({}, {}), false],
   ["a bug ends the backup", 7, new Error("bug"), false],
-])("after a replacement, %s", async (_, id, error, waits) => {
+])("after the store is replaced, %s", async (_, id, error, waits) => {
   const plan = { fetch: [new StoreChangedError()], saveAccess: [down], open: [0, error] };
   const { follow, backup, time, at } = create(plan, { id });
   expect((await follow(200)).error).toBe(waits ? undefined : error);
@@ -247,14 +259,14 @@ test.each([
   expect(at.fetch).toEqual(waits ? [0, 1100] : [0]);
 });
 
-test("a step that fails because of an abort is no failure", async () => {
+test("a step that fails because of an abort is not reported as a failure", async () => {
   const { follow, stopping, events } = create({ open: [[50, down]] });
   setTimeout(() => stopping.abort("why"), 1);
   expect([(await follow(51)).error, events]).toEqual(["why", []]);
 });
 
 test.each([true, false])(
-  "catching up makes room and a copy unless the files cover all: %p",
+  "catching up removes obsolete files and writes a full copy only if the files have a gap (no gap: %p)",
   async (isCovered) => {
     const { backup, at } = create({}, { isCovered });
     await backup.catchUp();
@@ -269,7 +281,7 @@ test.each([true, false])(
   },
 );
 
-test("a single copy removes unfinished files, and is reported with the time of its start", async () => {
+test("a one-off backup removes unfinished files and reports the time at which its copy started", async () => {
   const { backup, time, source, target } = create({ open: [5], writeFull: [50] });
   await time.finish(backup.once());
   expect([source.reportStored.mock.calls[0][1], target.removeUnfinished.mock.calls]).toEqual([
@@ -278,14 +290,14 @@ test("a single copy removes unfinished files, and is reported with the time of i
   ]);
 });
 
-test("catching up fetches until it has the revision of its start", async () => {
+test("catching up keeps fetching until it reaches the revision that was current when it started", async () => {
   const { backup, steps, at } = create({}, { fetched: 1 });
   steps.fetch = () => (steps.fetched += 1);
   await backup.catchUp();
   expect(at.store).toHaveLength(3);
 });
 
-test("a copy that has failed is not repeated once it is no longer due", async () => {
+test("a failed full copy is not retried once it is no longer due", async () => {
   const { follow, steps, at, events } = create({ writeFull: [down] }, due);
   setTimeout(() => Object.assign(steps, { isFullDue: false }), 500);
   await follow(1101);

@@ -1,4 +1,4 @@
-/** How long a node keeps snapshots for backups, and how much it reads for them. */
+/** Tests how long a node keeps snapshots for backups, and how it limits the reads from them. */
 import { expect, mock, test } from "bun:test";
 import { logIndex, millis, revision } from "../../../src/base/ids.ts";
 import { formatSexp } from "../../../src/base/sexpr.ts";
@@ -45,7 +45,7 @@ const chunk = (index: number, offset = 0): BackupQuery => ({
   offset,
 });
 
-test("a replaced snapshot stays while its chunks are requested", () => {
+test("a superseded snapshot is kept as long as a backup keeps requesting its chunks", () => {
   const { server, ask, take, requested } = createServer();
   take(5);
   expect([ask(0, snapshot(6)), requested]).toEqual(["pending", [6]]);
@@ -60,7 +60,7 @@ test("a replaced snapshot stays while its chunks are requested", () => {
   expect(ask(2 * keepAfterRequestMs, chunk(7))).toBe("gone");
 });
 
-test("at most two files are kept, and the reads of a turn are limited", () => {
+test("at most two snapshots are kept for backups, and the number of reads per replica turn is limited", () => {
   const { ask, take } = createServer();
   const answers = [1, 2, 3].map((index) => {
     take(index);
@@ -86,7 +86,7 @@ test("if the next snapshot would not fit on the disk, only the current one is ke
   expect(snapshots.onUnpinned).toHaveBeenCalledTimes(1);
 });
 
-test("the status has the report with the newest moment, and its age grows", () => {
+test("the status shows the backup report with the most recent data, and its age increases over time", () => {
   const { server, ask } = createServer();
   const status = (now: number) => server.describe(millis(now)).map((field) => formatSexp(field));
   expect(status(0)).toEqual([]);

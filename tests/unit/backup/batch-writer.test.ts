@@ -1,4 +1,4 @@
-/** How an import or a restore writes its keys in batches. */
+/** Tests how an import or a restore writes its keys in batches. */
 
 import { expect, test } from "bun:test";
 import { Batches, BatchWriter } from "../../../src/backup/batch-writer.ts";
@@ -7,14 +7,14 @@ import { clusterError } from "../../harness/backup-world.ts";
 import { settle, track } from "../../harness/stubs.ts";
 import { change, destinationOf, from, saved } from "./fake-destination.ts";
 
-test("a batch has at most 256 KiB, unless it has one key", () => {
+test("a batch is limited to 256 KiB unless it contains a single key", () => {
   const batches = new Batches(3);
   const sizes = [300_000, 256 * 1024 - 3, 1, 0, 0, 0, 0];
   const full = sizes.map((bytes) => batches.add(change("k", undefined, bytes))?.length);
   expect(full).toEqual([undefined, 1, undefined, 2, undefined, undefined, 3]);
 });
 
-test("revisions jump once, and again only for an input beyond the jump", async () => {
+test("the revision jumps once, and jumps again only if the input reaches the new revision", async () => {
   const destination = destinationOf();
   const writer = new BatchWriter(destination, { onlyAdds: true });
   await writer.jumpOver(0);
@@ -26,7 +26,7 @@ test("revisions jump once, and again only for an input beyond the jump", async (
   expect(writer.batchKeysMax).toBe(new BatchWriter(destination).batchKeysMax);
 });
 
-test("a jump that the level or the key does not allow is a warning", async () => {
+test("a revision jump that the feature level or the credential does not allow results in a warning", async () => {
   for (const onlyAdds of [true, false]) {
     const writer = new BatchWriter(destinationOf({ lacks: "jump" }), { onlyAdds });
     await writer.jumpOver(1);
@@ -49,7 +49,7 @@ test("a jump that the level or the key does not allow is a warning", async () =>
   await expect(new BatchWriter(failing("no-leader")).jumpOver(1)).rejects.toThrow("no-leader");
 });
 
-test("four batches are in flight, and none after a failed one is counted", async () => {
+test("up to four batches are in flight, and batches after a failed one are not counted as done", async () => {
   const destination = destinationOf({ reply: ({ key }) => (key === "f" ? { kind: "bad" } : null) });
   const writer = new BatchWriter(destination);
   for (const [at, key] of [..."abcdefg"].entries())
@@ -61,7 +61,7 @@ test("four batches are in flight, and none after a failed one is counted", async
   await expect(writer.write([change("h")], from)).rejects.toThrow("bad");
 });
 
-test("keys whose lease has expired are left out with a warning, and other refusals are errors", async () => {
+test("keys whose lease has expired are skipped with a warning, while other rejections are errors", async () => {
   async function write(changes, ...replies) {
     const reply = () => replies.shift();
     const writer = new BatchWriter(destinationOf({ leases: [[4, 1000, "grant"]], reply }));
@@ -89,7 +89,7 @@ test("keys whose lease has expired are left out with a warning, and other refusa
   ]);
 });
 
-test("a batch waits for an earlier one with one of its keys, and is counted after all earlier ones", async () => {
+test("a batch waits for an earlier batch with the same key, and is counted only after all earlier batches", async () => {
   const slow = Promise.withResolvers();
   const destination = destinationOf({ reply: ({ key }) => (key === "c" ? slow.promise : null) });
   const writer = new BatchWriter(destination);
@@ -106,7 +106,7 @@ test("a batch waits for an earlier one with one of its keys, and is counted afte
   ]);
 });
 
-test("a batch that only adds is halved until the key that exists is alone", async () => {
+test("an add-only batch is split in half repeatedly until the existing key is isolated", async () => {
   function reply({ key, success, compare, condition }) {
     if (key !== undefined)
       return key === "b" && condition.kind === "absent" ? { kind: "condition-failed" } : null;
@@ -129,18 +129,21 @@ test("a batch that only adds is halved until the key that exists is alone", asyn
 test.each([
   ["deleted", 1],
   ["absent", 0],
-])("a delete needs no lease; %s is %d log entries", async (kind, entries) => {
-  const destination = destinationOf({ reply: () => ({ kind, revision: 1 }) });
-  const writer = new BatchWriter(destination);
-  await writer.write([{ ...change("a", saved(9)), value: null }], from);
-  await writer.end();
-  expect([destination.sent, writer.done]).toMatchObject([
-    [{ kind: "delete", key: "a" }],
-    { entries },
-  ]);
-});
+])(
+  'a delete does not need a lease, and the reply "%s" counts as %d log entries',
+  async (kind, entries) => {
+    const destination = destinationOf({ reply: () => ({ kind, revision: 1 }) });
+    const writer = new BatchWriter(destination);
+    await writer.write([{ ...change("a", saved(9)), value: null }], from);
+    await writer.end();
+    expect([destination.sent, writer.done]).toMatchObject([
+      [{ kind: "delete", key: "a" }],
+      { entries },
+    ]);
+  },
+);
 
-test("the first key of a lease creates it, the others join it, and a failure waits for all such writes", async () => {
+test("the first key of a lease creates the lease for the other keys, and a failure is reported only after all such writes finish", async () => {
   const slow = Promise.withResolvers();
   const destination = destinationOf({
     reply: ({ key }) => ({ c: { kind: "bad" }, d: slow.promise })[key],
@@ -160,7 +163,7 @@ test("the first key of a lease creates it, the others join it, and a failure wai
   expect(ended.error.message).toBe("bad");
 });
 
-test("keys of live queues are counted, jobs get their new names, and the end wakes the workers", async () => {
+test("keys written by `LiveKeys` are counted, job keys are renamed, and the workers are woken at the end", async () => {
   const { limits, running, restored } = queueKeysOf("q");
   const destination = destinationOf({ lacks: "queue-limits" });
   const live = {

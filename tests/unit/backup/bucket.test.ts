@@ -1,4 +1,4 @@
-/** How an s3:// URL and the environment determine the address of a bucket. */
+/** Tests how an s3:// URL and the environment variables determine a bucket's address. */
 import { expect, test } from "bun:test";
 import { findBucket } from "../../../src/backup/s3/bucket.ts";
 import { RefusedError } from "../../../src/backup/storage.ts";
@@ -9,9 +9,12 @@ test.each([
   ["b", "minio1", "https://b.minio1"],
   ...["[::1]", "127.0.0.1"].map((host) => ["b", host, null]),
   ...["-b", "b-", "a_b"].map((name) => [name, "a.test", null]),
-])("the bucket %s at %s can also be at %p", (name, S3_ENDPOINT, url) => {
-  expect(findBucket(`s3://${name}`, { S3_ENDPOINT }).hostedUrl).toBe(url);
-});
+])(
+  "for the bucket %s at the endpoint %s, the virtual-hosted URL is %p",
+  (name, S3_ENDPOINT, url) => {
+    expect(findBucket(`s3://${name}`, { S3_ENDPOINT }).hostedUrl).toBe(url);
+  },
+);
 
 const twoAccounts = {
   S3_CREDENTIAL_PROCESS: "exit 1",
@@ -33,7 +36,7 @@ test.each([
   ["b", { ...twoAccounts, S3_ENDPOINT: "a.test", S3_REGION: "own" }, { region: "own" }],
   ["1b2c3//p/q", { S3_REGION: "r" }, { url: "https://1b2c3.s3.r.amazonaws.com", prefix: "p/q/" }],
   ["abc.def", { S3_REGION: "r" }, { url: "https://s3.r.amazonaws.com/abc.def" }],
-])("s3://%s with %j has %j", (path, given, expected) => {
+])("s3://%s with the environment %j resolves to %j", (path, given, expected) => {
   expect(findBucket(`s3://${path}`, given)).toMatchObject(expected);
 });
 
@@ -42,6 +45,6 @@ test.each([
   ["b", { S3_REGION: "a/b" }],
   ["b", { S3_ENDPOINT: "xhttp://a.test" }],
   ["b", { S3_ENDPOINT: "a.test:port" }],
-])("s3://%s with %j is refused", (path, given) => {
+])("s3://%s with the environment %j is rejected", (path, given) => {
   expect(() => findBucket(`s3://${path}`, given)).toThrow(RefusedError);
 });

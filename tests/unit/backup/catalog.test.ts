@@ -1,10 +1,10 @@
-/** Which revisions can be restored from a list of backup files. */
+/** Tests which revisions can be restored from a list of backup files. */
 
 import { expect, test } from "bun:test";
 import { Catalog } from "../../../src/backup/catalog.ts";
 import { changes, file, full, nameOf } from "./listed-files.ts";
 
-test("the order of a listing does not change a catalog", () => {
+test("a catalog does not depend on the order in which its files are listed", () => {
   const owner = (isUpgraded) => ({ id: 7, parent: null, isUpgraded });
   const expected = {
     fulls: [full(1, 1), full(1, 2, owner(false)), full(5, 3, owner(true))],
@@ -36,7 +36,7 @@ const files = {
 };
 const catalog = new Catalog(Object.values(files).map((name) => ({ name, bytes: 1 })));
 
-test("a revision can be restored if changes without a gap lead to it from a full copy", () => {
+test("a revision can be restored if an unbroken chain of change files connects it to a full copy", () => {
   expect(catalog.spans()).toMatchObject([
     { from: 10, to: 25 },
     { from: 40, to: 45 },
@@ -47,8 +47,11 @@ test.each([
   [199, ["part"]],
   [200, ["full10", "part", "to15"]],
   [9999, ["full10", "full20", "part", "to15", "to25"]],
-] as const)("restores from the time %d on do not need %j", (cutoffMs, obsolete) => {
-  expect(catalog.obsoleteFiles(cutoffMs).map(({ name }) => name)).toEqual(
-    obsolete.map((name) => files[name]),
-  );
-});
+] as const)(
+  "with a retention cutoff at time %d, the files %j are obsolete",
+  (cutoffMs, obsolete) => {
+    expect(catalog.obsoleteFiles(cutoffMs).map(({ name }) => name)).toEqual(
+      obsolete.map((name) => files[name]),
+    );
+  },
+);

@@ -1,4 +1,4 @@
-/** The requests that an import or a restore sends to its destination. */
+/** Tests the requests that an import or a restore sends to its destination. */
 import { expect, test } from "bun:test";
 import { enforcesQuota } from "../../../src/backup/older-levels.ts";
 import { restoringCaller } from "../../../src/store/operations/identity.ts";
@@ -6,7 +6,7 @@ import { create } from "./scripted-destination.ts";
 
 const always = { kind: "txn", compare: { kind: "and", operands: [] }, success: [], failure: [] };
 
-test("a request has a multiple of the timeout, names a restore, and is not sent after an abort", async () => {
+test("a request can use a multiple of the timeout, is tagged during a restore, and is not sent after an abort", async () => {
   const stopping = new AbortController();
   const { destination, send } = create(4, {
     throwIfAborted: () => stopping.signal.throwIfAborted(),
@@ -30,6 +30,6 @@ test("a request has a multiple of the timeout, names a restore, and is not sent 
   expect(await create(4, { wording, timeoutMs: 7 }).destination.send(always, 3)).toBe(21);
 });
 
-test("the quota applies as soon as one node reports level 2", () => {
+test("the quota is enforced as soon as one node reports feature level 2", () => {
   expect(enforcesQuota([{ level: 1 }, { level: 2 }])).toBe(true);
 });

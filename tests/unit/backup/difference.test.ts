@@ -1,11 +1,11 @@
-/** The difference between the keys of a backup and those of a cluster. */
+/** Tests the comparison of a backup's keys with a cluster's keys. */
 import { expect, test } from "bun:test";
 import { compareKeys } from "../../../src/backup/difference.ts";
 import { leaseBytes, ttlBytes } from "../../../src/store/operations/limits.ts";
 import { keyVersion } from "../../harness/key-versions.ts";
 import { version } from "./key-versions.ts";
 
-test("a group of differences ends at 256 KiB, and after each page of the cluster", async () => {
+test("a group of differences ends at 256 KiB and after each page of the cluster's keys", async () => {
   const saved = [..."abcefg"].map((key) => version(key, (128 << 10) - 1));
   const groups = await Array.fromAsync(compareKeys([saved], [{ items: [version("d", 0)] }]));
   const shown = groups.map((group) =>
@@ -19,21 +19,24 @@ test.each([
   [{ lease: 4 }, { lease: 4 }, 0, "unchanged"],
   [{ lease: 4 }, {}, leaseBytes, "changed"],
   [{ lease: 4, expiresAt: 1 }, {}, ttlBytes, "changed"],
-])("a key with %j in place of %j needs %d more bytes", async (saved, current, bytes, kind) => {
-  const compare = async (length) =>
-    (
-      await compareKeys(
-        [[version("k", 1, saved)]],
-        [{ items: [version("k", length, current)] }],
-      ).next()
-    ).value[0];
-  expect([await compare(bytes), await compare(bytes + 1)]).toMatchObject([
-    { grows: true },
-    { kind, grows: false },
-  ]);
-});
+])(
+  "writing a key with %j over a key with %j needs %d extra bytes",
+  async (saved, current, bytes, kind) => {
+    const compare = async (length) =>
+      (
+        await compareKeys(
+          [[version("k", 1, saved)]],
+          [{ items: [version("k", length, current)] }],
+        ).next()
+      ).value[0];
+    expect([await compare(bytes), await compare(bytes + 1)]).toMatchObject([
+      { grows: true },
+      { kind, grows: false },
+    ]);
+  },
+);
 
-test("the difference has each key of both sides once", async () => {
+test("the comparison reports each key from either side exactly once", async () => {
   const versions = (text: string) => text.split(" ").map((word) => keyVersion(word[0]!, 2, word));
   async function* current() {
     for (const items of [versions("b1 c1"), [], versions("d2 f1")]) yield { items };

@@ -1,4 +1,4 @@
-/** What a running backup tells its operator. */
+/** Tests the messages that a running backup prints for the operator. */
 import { expect, test } from "bun:test";
 import { formatEvent, isWarning } from "../../../src/backup/writing/events.ts";
 import {
@@ -36,11 +36,11 @@ test.each([
   [{ kind: "removed", files: 2 }, "removed 2 files that --keep no longer needs"],
   [{ kind: "failed", work: "start", error }, "warning: it has failed; the backup waits"],
   [{ kind: "failed", work: "full", error }, "warning: it has failed; the backup continues"],
-])("%j", (event, line) => {
+])("formats the event %j", (event, line) => {
   expect(`${isWarning(event) ? "warning: " : ""}${formatEvent(event)}`).toEqual(line);
 });
 
-test("each kind of work reports its recovery in words of its own, and not as a warning", () => {
+test("each kind of work has its own recovery message, which is not a warning", () => {
   const events = ["start", "changes", "store", "list", "full", "remove", "access"].map((work) => ({
     kind: "recovered",
     work,
@@ -50,7 +50,7 @@ test("each kind of work reports its recovery in words of its own, and not as a w
   expect([new Set(lines).size, events.some(isWarning)]).toEqual([events.length, false]);
 });
 
-test("a target of another store offers a restore and another target, the likelier one first", () => {
+test("if the target belongs to another store, the error suggests a restore and a new target, the more likely fix first", () => {
   const target = { location: "b" };
   const other = "use an empty folder or prefix for this cluster";
   const restore = {

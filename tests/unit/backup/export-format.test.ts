@@ -1,4 +1,4 @@
-/** The lines of an export: what is written, what is read, and what the checksums cover. */
+/** Tests how the lines of an export are written and parsed, and what the checksums cover. */
 import { expect, test } from "bun:test";
 import { crc32 } from "node:zlib";
 import { ExportChecksum, ExportLines, parseExportLine } from "../../../src/backup/export-format.ts";
@@ -7,7 +7,7 @@ import { encodeUtf8 } from "../../../src/base/bytes.ts";
 const parse = (line) => parseExportLine(JSON.stringify(line));
 const head = { prefix: "p", revision: 4, cluster: null };
 
-test("the first line has its optional fields only if they say something", () => {
+test("the first line omits optional fields that have their default value", () => {
   const plain = { export: "rusty-boat", version: 1, prefix: "p", revision: 4 };
   const read = { kind: "first", version: 1, revision: 4, cluster: null };
   expect(new ExportLines().first({ ...head, hasAuth: false, leadMs: 0 })).toStrictEqual(plain);
@@ -43,7 +43,7 @@ test.each([
   ],
   [{ expiresAt: 7 }, { id: 0, ttlMs: 0, expiresAt: 7 }],
   [{ expiresAt: "2030-01-01T00:00:00Z" }, { id: 0, ttlMs: 0, expiresAt: Date.UTC(2030, 0) }],
-])("a key with %j has the lease %j", (fields, lease) => {
+])("a key line with %j is parsed with the lease %j", (fields, lease) => {
   const value = encodeUtf8("v");
   expect(parse({ key: "k", value: "v", ...fields })).toEqual({
     kind: "key",
@@ -76,7 +76,7 @@ test.each(
   expect(parse(line)).toEqual({ kind: "malformed", reason });
 });
 
-test("the checksums cover the moment of a key", () => {
+test("the checksums cover a key's lease, TTL and expiry time", () => {
   const lines = new ExportLines();
   const item = { key: "k", value: null, revision: 2, lease: 5, expiresAt: 1000 };
   const line = lines.key(item, () => 60);
@@ -109,7 +109,7 @@ test("the checksums cover the moment of a key", () => {
   });
 });
 
-test("each checksum is the sum of the CRC-32 of its parts", () => {
+test("each checksum is the sum of the CRC-32 values of its parts", () => {
   const lines = new ExportLines();
   lines.first({ ...head, cluster: 7 });
   const item = { key: "k", value: encodeUtf8("v"), revision: 2, lease: 5 };

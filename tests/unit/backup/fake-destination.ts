@@ -1,6 +1,9 @@
-/** A destination of an import or a restore whose replies the test chooses. */
+/** A fake destination for an import or a restore, which lets a test choose the replies. */
 
-/** Cluster 3, at revision 50 and the time 5000. `leases` has rows of id, TTL and origin. */
+/**
+ * Returns a fake destination for cluster 3, at revision 50 and time 5000. Each row of `leases`
+ * contains a lease's ID, TTL and origin.
+ */
 export function destinationOf({ leases = [], id = 1, lacks = "", reply = () => null } = {}) {
   const sent = [];
   const send = async (operation, timeouts) => {

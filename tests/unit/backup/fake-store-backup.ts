@@ -1,10 +1,10 @@
-/** A `StoreBackup` whose cluster and target are fakes. */
+/** A `StoreBackup` with a fake cluster and a fake target. */
 import { spyOn } from "bun:test";
 import { Catalog } from "../../../src/backup/catalog.ts";
 import * as ownership from "../../../src/backup/writing/ownership.ts";
 import { backupLimits, StoreBackup } from "../../../src/backup/writing/store-backup.ts";
 
-/** A store at revision 1. The changes of each later revision have 10 bytes. */
+/** Opens a backup of a store at revision 1. Each later revision has 10 bytes of changes. */
 export async function open(limits = {}, id = 7) {
   const state = { revision: 1, now: 0, compacted: 0, files: [], events: [] };
   const source = {

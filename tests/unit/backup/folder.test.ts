@@ -1,4 +1,7 @@
-/** A folder as the target, and the commands that read one with several stores. */
+/**
+ * Tests a folder as a backup target, and the commands that read a folder with backups of several
+ * stores.
+ */
 import { afterAll, expect, test } from "bun:test";
 import { mkdtempSync, readdirSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -18,7 +21,7 @@ const nameOf = (id: number, at: number, origin = {}): string => {
   return backupFileName({ kind: "full", from: revision(at), to: revision(at), timeMs: at, owner });
 };
 
-/** A full copy in which the key `k` has the value `vREVISION`. */
+/** Writes a full copy in which the key `k` has the value `vREVISION`, and returns its path. */
 async function writeCopy(target: BackupTarget, name: string): Promise<string> {
   const to = revision(Number.parseInt(name, 10));
   const bytes = changePageSchema.encode({ to, leases: [], items: [keyVersion("k", to, `v${to}`)] });
@@ -28,7 +31,7 @@ async function writeCopy(target: BackupTarget, name: string): Promise<string> {
   return target.pathOf(name);
 }
 
-test("a store removes only its own unfinished files", async () => {
+test("a backup removes only the unfinished files of its own store", async () => {
   const target = new BackupTarget(join(root, "unfinished"));
   await expect(target.stores()).rejects.toMatchObject({ isMissing: true });
   await writeCopy(target, nameOf(1, 2));
@@ -39,7 +42,7 @@ test("a store removes only its own unfinished files", async () => {
   expect(readdirSync(target.location).sort()).toEqual([nameOf(1, 2), ...parts.slice(1)]);
 });
 
-test("--verify takes the last successor, inspect lists the stores, and both take one with --store", async () => {
+test("--verify picks the latest successor store, inspect lists the stores, and both accept --store to select one", async () => {
   const target = new BackupTarget(join(root, "several"));
   const paths = [];
   for (const name of [

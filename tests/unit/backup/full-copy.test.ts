@@ -1,4 +1,4 @@
-/** A full copy of a store whose keys need more than one page. */
+/** Tests full copies of a store whose keys span several pages. */
 
 import { expect, test } from "bun:test";
 import { KeyCopy } from "../../../src/backup/key-copy.ts";
@@ -17,7 +17,7 @@ function largeCopy(): KeyCopy {
   return copy;
 }
 
-test("a backup writes every page, and reports the keys of all of them", async () => {
+test("a backup writes every page and reports the total number of keys", async () => {
   const { backup, state, target, context } = await open();
   context.source.copy = async () => largeCopy();
   context.source.throwIfAborted = () => {};
@@ -38,7 +38,7 @@ test("an export streams every page", async () => {
   expect(pages.flatMap(({ items }) => items)).toHaveLength(count);
 });
 
-test("a copy has the TTLs from every page of leases", async () => {
+test("a full copy includes the TTLs from every page of leases", async () => {
   const source = new BackupSource({});
   const items = [7, 8].map((lease) => ({ ...keyVersion(`k${lease}`, 2, "v"), lease }));
   source.read = async ({ kind }) =>

@@ -1,4 +1,4 @@
-/** A sample of `bun run verify fuzz`: backups and imports. */
+/** Runs a short sample of `bun run verify fuzz` for backups and imports. */
 import { testTargets } from "../../fuzz/sample.ts";
 import { backup } from "../../fuzz/targets/files.ts";
 import { imports } from "../../fuzz/targets/text.ts";

@@ -1,4 +1,4 @@
-/** How an import recognizes the format of each record, and what it warns about. */
+/** Tests how an import detects the format of each record, and what it warns about. */
 import { expect, test } from "bun:test";
 import { ImportParser } from "../../../src/backup/import-parser.ts";
 
@@ -69,7 +69,7 @@ test.each([
     })),
     {},
   ],
-])("the remarks on %j are %j", (records, expected) => {
+])("parsing the records %j results in the counters %j", (records, expected) => {
   const parser = new ImportParser();
   for (const record of records) parse(parser, record);
   const all = Object.entries({ ...parser.remarks, knownRevision: parser.knownRevision });
@@ -86,7 +86,7 @@ test.each([
   ["a b", "/wD+", true],
   ...["Zm9v", "/w==", "a-b_c=", undefined].map((value) => ["a b", value, false]),
 ])(
-  "a line of etcd with the key %j and the value %j is decoded already: %p",
+  "detects whether an etcd record with the key %j and the value %j is plain text instead of base64: %p",
   (key, value, isText) => {
     const parser = new ImportParser();
     parse(parser, { ...etcd, key, value });
@@ -99,15 +99,18 @@ test.each([
   ["etcd", { ...etcd, value: "!Yg==" }, 'is a record of etcd, but its "value" is not base64'],
   ["consul", { key: 1 }, 'is a record of Consul, but has no "key" that is a string'],
   ["consul", { ...own, value: "Yg==!" }, 'is a record of Consul, but its "value" is not base64'],
-])("with the format %p, %j in the list of etcd is malformed", (format, fields, reason) => {
-  expect(parse(new ImportParser(format), fields, { kind: "kvs" })).toEqual({
-    kind: "malformed",
-    reason,
-    ...(reason.endsWith("base64") && { isNotBase64: true }),
-  });
-});
+])(
+  "with the format %p, the record %j in etcd's `kvs` list is malformed",
+  (format, fields, reason) => {
+    expect(parse(new ImportParser(format), fields, { kind: "kvs" })).toEqual({
+      kind: "malformed",
+      reason,
+      ...(reason.endsWith("base64") && { isNotBase64: true }),
+    });
+  },
+);
 
-test("lost leases and sessions are counted over all records", () => {
+test("dropped leases and sessions are counted across all records", () => {
   const parser = new ImportParser();
   for (const _ of [1, 2]) {
     parse(parser, { ...etcd, lease: 7 });

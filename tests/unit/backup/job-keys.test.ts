@@ -1,4 +1,4 @@
-/** The names that the keys of jobs get in another store. */
+/** Tests how job keys are renamed when they are written to another store. */
 import { expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { firstLevelLimits } from "../../../src/store/operations/command.ts";
@@ -21,7 +21,7 @@ test.each([
   ["a lease in cluster time", [running(9, 7)], 0, [running(0, 7)]],
   ["a lease with its clock", [queue.clock, running(9, 7)], 0, []],
   ["other keys", ["plain", queue.signal, waiting(real(-1))], 0, []],
-])("the new name of %s", async (_, keys, leadMs, expected) => {
+])("renames job keys where needed, given %s", async (_, keys, leadMs, expected) => {
   const { names } = await create().jobs.correct(
     keys.map((key) => change(key)),
     leadMs,
@@ -29,7 +29,7 @@ test.each([
   expect([...names.values()]).toEqual(expected);
 });
 
-test("only the pointer of an id changes its value, and a deleted job keeps its name", async () => {
+test("only the values of job ID pointers are rewritten, and a deleted job is not renamed", async () => {
   const { jobs, sent } = create();
   const pointer = (ms) => change(`${queue.id}a`, `${stamp(real(ms))}-00000001~group`);
   const others = [
@@ -58,7 +58,7 @@ test.each([
   ["groupedRunning", true, true],
   ["groupedTrigger", true, true],
 ])(
-  "a key of the kind %s wakes the workers: %p, and needs level 4: %p",
+  "writing a %s key has the expected effects (wakes the workers: %p, needs feature level 4: %p)",
   async (kind, wakes, isNew) => {
     const signals = ["put", "delete"].map((kind) => ({
       ...always,
@@ -79,7 +79,7 @@ test.each([
   },
 );
 
-test("the signals of many queues take several transactions", async () => {
+test("the wake-up signals for many queues are split into several transactions", async () => {
   const { jobs, sent } = create();
   const most = firstLevelLimits.txnOperationsMax;
   jobs.onWritten(Array.from({ length: most + 1 }, (_, at) => change(queueKeysOf(`${at}`).running)));
@@ -87,7 +87,7 @@ test("the signals of many queues take several transactions", async () => {
   expect(sent().map(({ success }) => success.length)).toEqual([most, most, 1, 1]);
 });
 
-test("only a job of a group changes the turns, also if it is deleted", () => {
+test("only grouped jobs mark the groups as changed, even when they are deleted", () => {
   const changing = Object.keys(queue).filter((kind) => {
     const { jobs } = create();
     jobs.onWritten([change(queue[kind], null)]);

@@ -1,9 +1,9 @@
-/** How the text of an import is split into JSON records. */
+/** Tests how the input of an import is split into JSON records. */
 import { expect, test } from "bun:test";
 import { ImportParser } from "../../../src/backup/import-parser.ts";
 import { JsonRecords, recordCharactersMax } from "../../../src/backup/json-records.ts";
 
-test("a record ends at its limit", () => {
+test("a record that exceeds the size limit is cut off and reported as malformed", () => {
   const records = new JsonRecords();
   const text = '{x"'.padEnd(recordCharactersMax, "a");
   expect([...records.push(text)]).toHaveLength(0);
@@ -19,7 +19,7 @@ test("a record ends at its limit", () => {
 const spaced = '{ "count" : "12" , "more":true,"header" : {"a":1} , "kvs" : ';
 const padded = (length) => '{"kvs":'.padEnd(length);
 
-// A record is written as its line, its place in a list, and its text.
+// Each expected record consists of its line number, its position in a list (if any), and its text.
 test.each([
   ["", 0, []],
   ["{}\r\n{\r}\n\n\r\r{}\n", 7, ["1 {}", "2 {\r}", "7 {}"]],
@@ -31,17 +31,20 @@ test.each([
   ...[`${padded(1001)}[{}]}`, '{"a":{"kvs":[{}]}}', '{"kvs":1,"a":[{}]}', '{"kvs":{}}'].map(
     (text) => [text, 1, [`1 ${text}`]],
   ),
-])("text %# has the same records in any pieces", (text, lines, expected) => {
-  for (const pieces of [[text], [...text]]) {
-    const records = new JsonRecords();
-    const all = [...pieces.flatMap((piece) => [...records.push(piece)]), ...records.end()];
-    expect(
-      all.map(({ line, list, text }) => [line, ...Object.values(list ?? {}), text].join(" ")),
-    ).toEqual(expected);
-    expect([records.lines, records.hasList, records.isInList]).toEqual([
-      lines,
-      text[0] === "[",
-      false,
-    ]);
-  }
-});
+])(
+  "input %# yields the same records whether it arrives whole or one character at a time",
+  (text, lines, expected) => {
+    for (const pieces of [[text], [...text]]) {
+      const records = new JsonRecords();
+      const all = [...pieces.flatMap((piece) => [...records.push(piece)]), ...records.end()];
+      expect(
+        all.map(({ line, list, text }) => [line, ...Object.values(list ?? {}), text].join(" ")),
+      ).toEqual(expected);
+      expect([records.lines, records.hasList, records.isInList]).toEqual([
+        lines,
+        text[0] === "[",
+        false,
+      ]);
+    }
+  },
+);

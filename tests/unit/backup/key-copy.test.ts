@@ -1,4 +1,4 @@
-/** The in-memory copy of a store's keys that a backup or a restore builds. */
+/** Tests the temporary copy of a store's keys that a backup or a restore builds. */
 import { expect, spyOn, test } from "bun:test";
 import { KeyCopy, UnknownTtls } from "../../../src/backup/key-copy.ts";
 import { collect } from "../../../src/backup/source.ts";
@@ -14,19 +14,19 @@ test.each([
   [0, 5, []],
   [4097, 5, [4096, 1]],
   [4, 512 << 10, [2, 2]],
-])("%d keys of %d bytes are in pages of %j", (count, bytes, expected) => {
+])("%d keys of %d bytes each are split into pages of %j keys", (count, bytes, expected) => {
   using copy = new KeyCopy();
   for (let at = 0; at < count; at++) copy.add(version(`${10_000 + at}`, bytes - 5));
   expect(lengths([...copy.pages()])).toEqual(expected);
 });
 
-test("a key that is added twice in a row has its last version", () => {
+test("if a key is added twice in a row, the last version wins", () => {
   using copy = new KeyCopy();
   for (const bytes of [1, 2]) copy.add(version("a", bytes));
   expect([...copy.pages()]).toEqual([[version("a", 2)]]);
 });
 
-test("a warning names three keys whose TTL is unknown, and no file has such a TTL", () => {
+test("a warning lists up to three keys whose TTL is unknown, and unknown TTLs are not saved", () => {
   using copy = new KeyCopy();
   copy.ttls.set(4, 700);
   const known = [{}, { lease: 4 }, { lease: 4 }, { lease: 5, expiresAt: 1 }];
@@ -42,13 +42,13 @@ test("a warning names three keys whose TTL is unknown, and no file has such a TT
   expect(warnings.slice(2)).toEqual([`the TTL of 3 ${text}`, `the TTL of 4 ${text}, …`]);
 });
 
-test("a copy that cannot be filled closes its spool", async () => {
+test("the spool is closed if collecting the keys fails", async () => {
   using dispose = spyOn(Spool.prototype, Symbol.dispose);
   await expect(collect(() => Promise.reject("why"))).rejects.toBe("why");
   expect(dispose).toHaveBeenCalledTimes(1);
 });
 
-test("a copy returns the last version of each key in order, also from its file", () => {
+test("a copy returns the latest version of each key in key order, even after it spills to a file", () => {
   const random = seededRandom(1);
   using copy = new KeyCopy();
   const expected = new Map<string, KeyVersion>();

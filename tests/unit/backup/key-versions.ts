@@ -1,4 +1,4 @@
-/** Versions of keys with values of a given size. */
+/** Builds key versions with values of a given size. */
 import { keyVersion } from "../../harness/key-versions.ts";
 
 export const plain = keyVersion("k", 2, "");

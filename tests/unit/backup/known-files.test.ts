@@ -1,10 +1,10 @@
-/** Which files a running backup relies on. */
+/** Tests which files a running backup treats as usable. */
 import { expect, test } from "bun:test";
 import { Catalog, parseFiles } from "../../../src/backup/catalog.ts";
 import { KnownFiles } from "../../../src/backup/writing/known-files.ts";
 import { changes, full, namesOf } from "./listed-files.ts";
 
-test("a damaged file makes what follows it useless, until a later full copy replaces it", () => {
+test("a damaged file makes later files unusable, unless a newer full copy supersedes it", () => {
   for (const [damaged, usable, useless] of [
     [changes(4, 5), [full(1), changes(2, 3)], [changes(6, 7)]],
     [changes(4, 5), [full(5), changes(6, 7)], []],
@@ -23,7 +23,7 @@ test("a damaged file makes what follows it useless, until a later full copy repl
   }
 });
 
-test("a listing does not undo what happens meanwhile, and a file of another size is damaged", async () => {
+test("a listing does not undo concurrent writes and removals, and a file whose size has changed counts as damaged", async () => {
   const known = new KnownFiles(new Catalog([full(1), full(2), full(3)]));
   known.onWritten(full(4));
   await known.refresh(async () => {

@@ -1,4 +1,4 @@
-/** Entries of a target's listing. */
+/** Builds the entries of a backup target's file listing. */
 
 import { backupFileName } from "../../../src/backup/backup-file.ts";
 import { revision } from "../../../src/base/ids.ts";

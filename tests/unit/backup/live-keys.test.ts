@@ -1,4 +1,7 @@
-/** Which keys an import leaves to running programs, and how it continues a queue. */
+/**
+ * Tests which keys an import skips because running applications own them, and how it resumes a
+ * partly imported queue.
+ */
 import { expect, test } from "bun:test";
 import { LiveKeys } from "../../../src/backup/live-keys.ts";
 import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
@@ -14,7 +17,10 @@ const queue = queueKeysOf("q");
 const job = (number) => change(`${queue.waiting}${number}`);
 const keysOf = (changes) => changes.map(({ key }) => key);
 
-/** `marks`: for each guarded write that is refused, the mark of the queue. Lease 5 was granted. */
+/**
+ * Creates a `LiveKeys` with a fake destination, in which lease 5 was granted explicitly. Each entry
+ * of `marks` makes one conditional write fail, and is returned as the queue's import mark.
+ */
 function create(options = {}, { marks = [], isOld = false } = {}) {
   const writes = [];
   const steps = [];
@@ -43,7 +49,7 @@ function create(options = {}, { marks = [], isOld = false } = {}) {
   return { live, sort, writes, steps, sizes };
 }
 
-test("locks are left out, and keys that only look like one are not", async () => {
+test("lock keys are skipped, but keys that only resemble them are not", async () => {
   const { live, sort } = create();
   const locks = [change("a/5", 5), change("b/10000000", 0x10000000), change("c/5", 5)];
   const others = [change("a/6", 6), change("a/4", 5), change("b/1000000", 0x1000000)];
@@ -63,7 +69,7 @@ test("locks are left out, and keys that only look like one are not", async () =>
   ]);
 });
 
-test("a restore of all keys, and a store at level 1, treat queues and rate limits as ordinary keys", async () => {
+test("a full restore, or a store at feature level 1, treats queues and rate limits as ordinary keys", async () => {
   const changes = [job(1), change("rate-limit/r", 6), change("lock/x/000000000001")];
   for (const { sort } of [create({ sparesOnlyLocks: true }), create({}, { isOld: true })])
     expect(await sort(changes)).toEqual({ rest: changes, written: [], revisions: [] });
@@ -74,7 +80,7 @@ test("a restore of all keys, and a store at level 1, treat queues and rate limit
   expect(dry.writes).toEqual([]);
 });
 
-test("a queue continues after its mark while the keys come in order", async () => {
+test("the import of a queue resumes after its import mark as long as the keys arrive in order", async () => {
   const { live, sort, writes } = create({}, { marks: [`8 ${job(2).key}`] });
   expect(await sort([job(1)])).toEqual({ rest: [], written: [job(1)], revisions: [] });
   await sort([job(2), job(3)]);
@@ -85,7 +91,7 @@ test("a queue continues after its mark while the keys come in order", async () =
   expect(writes).toEqual([job(3).key, mark, ...unordered, mark, `delete ${queue.import}`]);
 });
 
-test("a queue with the mark of another revision is live", async () => {
+test("a queue whose import mark is from another revision is treated as in use and skipped", async () => {
   const { live, sort, writes } = create({}, { marks: [`80 ${job(2).key}`] });
   for (const changes of [[job(1)], [job(3), { ...job(4), value: null }]])
     expect(await sort(changes)).toEqual({ rest: [], written: [], revisions: [] });
@@ -96,7 +102,7 @@ test("a queue with the mark of another revision is live", async () => {
   ]);
 });
 
-test("a queue and a rate limit are written if they are absent, and the entry of a lock if it has no lease", async () => {
+test("queues and rate limits are written only if they do not exist, and lock entries only if they have no lease", async () => {
   const { live, sort, steps, sizes } = create();
   const lock = "elect/name/000000000001";
   await sort([job(1), change("rate-limit/q", 6, "12:3"), change(lock)]);
@@ -117,7 +123,7 @@ test("a queue and a rate limit are written if they are absent, and the entry of 
   expect(sizes).toEqual([3, 1, 1]);
 });
 
-test("many queues take several transactions, and a live one takes no second", async () => {
+test("many queues are split into several transactions, and a queue that is in use is not tried again", async () => {
   const most = firstLevelLimits.txnOperationsMax;
   const { live, sort, sizes } = create({}, { marks: [""] });
   const changes = Array.from({ length: most + 2 }, (_, at) => change(queueKeysOf(`${at}`).clock));
@@ -127,7 +133,7 @@ test("many queues take several transactions, and a live one takes no second", as
   expect(sizes).toEqual([most, 2, most, 1]);
 });
 
-test("only a whole key is the entry of a lock, and a warning has its name as text", async () => {
+test("the lock pattern must match the whole key, and the warning shows lock names as readable text", async () => {
   const { live, sort } = create();
   const keys = ["xlock/a/000000000001", "lock/a/000000000001x", "a/5x", "plain"];
   const others = [...keys.map((key) => change(key, 5)), change("rate-limit/r", 5, "x1:2")];
